@@ -20,7 +20,7 @@
 #include <unistd.h>
 
 #define PIECE_BYTES ((size_t)1 << 20)
-#define HEAD_MAX (KL_BULK_NAME_MAX + 64) /* of a request or answer, without its bytes */
+#define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* of a request or answer, without its bytes */
 #define PATIENCE_MS 10000
 #define LOST_MS 10000 /* until a file whose source cannot be reached is given up */
 #define AGAIN_MS 200
@@ -36,7 +36,7 @@ struct kl__bulk {
     struct kl_pool *pool;
     _Atomic bool stopped;
     pthread_mutex_t lock;
-    struct kl_bulk_source sources[SOURCES_MAX]; /* guarded by lock */
+    struct kl_peer_source sources[SOURCES_MAX]; /* guarded by lock */
     size_t n_sources;                           /* guarded by lock */
 };
 
@@ -65,7 +65,7 @@ void kl__bulk_free(struct kl__bulk *b) {
 
 /* ---- sources ---- */
 
-void kl_bulk_serve(struct kl_cluster *c, const struct kl_bulk_source *s) {
+void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s) {
     struct kl__bulk *b = c->bulk;
     pthread_mutex_lock(&b->lock);
     KL_ASSERT(b->n_sources < SOURCES_MAX);
@@ -75,7 +75,7 @@ void kl_bulk_serve(struct kl_cluster *c, const struct kl_bulk_source *s) {
 
 /* ret_rest: of the name. */
 static enum kl_rc find_source(
-    struct kl__bulk *b, const char *name, struct kl_bulk_source *ret, const char **ret_rest, struct kl_err *err) {
+    struct kl__bulk *b, const char *name, struct kl_peer_source *ret, const char **ret_rest, struct kl_err *err) {
     const char *slash = strchr(name, '/');
     enum kl_rc rc = KL_E_NOT_FOUND;
     pthread_mutex_lock(&b->lock);
@@ -97,12 +97,12 @@ struct call {
     struct kl__bulk *bulk;
     struct kl__channel channel;
     uint16_t from;
-    char name[KL_BULK_NAME_MAX + 1]; /* of the file that is open */
+    char name[KL_PEER_NAME_MAX + 1]; /* of the file that is open */
     int file;                        /* or -1 */
 };
 
 static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err) {
-    struct kl_bulk_source s;
+    struct kl_peer_source s;
     const char *rest;
     if (x->file >= 0 && strcmp(x->name, name) == 0) {
         return KL_OK;
@@ -145,7 +145,7 @@ static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, s
 
 static enum kl_rc put_answer(
     struct call *x, const char *name, struct kl_slice question, struct kl_buf *out, struct kl_err *err) {
-    struct kl_bulk_source s;
+    struct kl_peer_source s;
     const char *rest;
     KL_TRY(find_source(x->bulk, name, &s, &rest, err));
     if (!s.answer) {
@@ -157,12 +157,12 @@ static enum kl_rc put_answer(
 }
 
 static enum kl_rc answer(struct call *x, struct kl_slice request, struct kl_buf *out, struct kl_err *err) {
-    char name[KL_BULK_NAME_MAX + 1];
+    char name[KL_PEER_NAME_MAX + 1];
     struct kl_reader r;
     kl_reader_init(&r, request);
     uint8_t kind = kl_read_u8(&r);
     struct kl_slice text = kl_read_lstr(&r);
-    if (r.failed || text.len > KL_BULK_NAME_MAX || memchr(text.ptr, 0, text.len)) {
+    if (r.failed || text.len > KL_PEER_NAME_MAX || memchr(text.ptr, 0, text.len)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the request cannot be read");
     }
     snprintf(name, sizeof name, "%.*s", KL_FMT(text));
@@ -177,8 +177,8 @@ static void run_call(struct kl_task *t) {
     struct call *x = KL_CONTAINER_OF(t, struct call, task);
     struct kl_buf in, out;
     struct kl_err err = {0};
-    kl_buf_init(&in, HEAD_MAX + KL_BULK_TEXT_MAX);
-    kl_buf_init(&out, HEAD_MAX + KL_BULK_TEXT_MAX);
+    kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
+    kl_buf_init(&out, HEAD_MAX + KL_PEER_TEXT_MAX);
     enum kl_rc rc = kl__channel_accept(&x->channel, &err);
     while (rc == KL_OK && (rc = kl__channel_receive(&x->channel, &in, &err)) == KL_OK) {
         kl_buf_clear(&out);
@@ -260,7 +260,7 @@ static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct k
 }
 
 static void put_request(struct kl_buf *b, enum request_kind kind, const char *name) {
-    KL_ASSERT(strlen(name) <= KL_BULK_NAME_MAX);
+    KL_ASSERT(strlen(name) <= KL_PEER_NAME_MAX);
     kl_buf_u8(b, (uint8_t)kind);
     kl_buf_lstr(b, kl_slice_str(name));
 }
@@ -274,14 +274,14 @@ static enum kl_rc name_node(enum kl_rc rc, bool said, uint16_t node, struct kl_e
     return rc;
 }
 
-enum kl_rc kl_bulk_ask(
-    struct kl_cluster *c, const struct kl_bulk_question *q, struct kl_buf *answer, struct kl_err *err) {
+enum kl_rc kl_peer_ask(
+    struct kl_cluster *c, const struct kl_peer_question *q, struct kl_buf *answer, struct kl_err *err) {
     struct kl__channel ch;
     struct kl_buf request, in;
     struct kl_slice text;
     bool said = false;
-    kl_buf_init(&request, HEAD_MAX + KL_BULK_TEXT_MAX);
-    kl_buf_init(&in, HEAD_MAX + KL_BULK_TEXT_MAX);
+    kl_buf_init(&request, HEAD_MAX + KL_PEER_TEXT_MAX);
+    kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
     put_request(&request, QUESTION, q->name);
     kl_buf_slice(&request, q->text);
     enum kl_rc rc = request.failed ? kl_fail(err, KL_E_TOO_LARGE, "the question is too large")
@@ -305,7 +305,7 @@ enum kl_rc kl_bulk_ask(
 /* ---- a file ---- */
 
 struct fetch {
-    const struct kl_bulk_fetch *f;
+    const struct kl_peer_fetch *f;
     struct kl__bulk *bulk;
     struct kl__channel channel;
     struct kl_buf request, in;
@@ -395,7 +395,7 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl_bulk_fetch(struct kl_cluster *c, const struct kl_bulk_fetch *f, struct kl_err *err) {
+enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err) {
     kl_autofree char *part = kl_xprintf("%s.part", f->path);
     struct fetch x = {.f = f, .bulk = c->bulk, .fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)};
     if (x.fd < 0) {

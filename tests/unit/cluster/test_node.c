@@ -592,7 +592,7 @@ static enum kl_rc answer_backwards(
 }
 
 static void serve_files(struct engine *e) {
-    kl_bulk_serve(e->cluster, &(struct kl_bulk_source){"test", open_served, answer_backwards, e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"test", open_served, answer_backwards, e});
 }
 
 static void write_file(struct engine *e, const char *name, size_t bytes) {
@@ -606,8 +606,8 @@ static struct kl_until soon(void) { return (struct kl_until){.deadline_ns = kl_c
 static enum kl_rc fetch(
     struct engine *to, struct engine *from, const char *name, const struct kl_until *until, struct kl_err *err) {
     kl_autofree char *full = kl_xprintf("test/%s", name), *path = kl_xprintf("%s/%s", to->folder, name);
-    enum kl_rc rc = kl_bulk_fetch(
-        to->cluster, &(struct kl_bulk_fetch){.node = from->at.node, .name = full, .path = path, .until = until}, err);
+    enum kl_rc rc = kl_peer_fetch(
+        to->cluster, &(struct kl_peer_fetch){.node = from->at.node, .name = full, .path = path, .until = until}, err);
     if (rc == KL_OK) {
         kl_autofree char *command = kl_xprintf("cmp '%s' '%s/%s'", path, from->folder, name);
         assert_int_equal(system(command), 0);
@@ -632,13 +632,13 @@ static void files_and_questions_pass_between_members(void **state) {
     assert_int_equal(fetch(a, b, "large", NULL, &err), KL_E_NOT_FOUND); /* it serves nothing */
 
     struct kl_until until = soon();
-    struct kl_bulk_question q = {.node = 1, .name = "test/now", .text = KL_S("abc"), .until = &until};
-    assert_int_equal(kl_bulk_ask(b->cluster, &q, &answer, &err), KL_OK);
+    struct kl_peer_question q = {.node = 1, .name = "test/now", .text = KL_S("abc"), .until = &until};
+    assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_OK);
     assert_true(kl_slice_eq_str(kl_buf_view(&answer), "2:cba"));
     q.name = "test/never";
-    assert_int_equal(kl_bulk_ask(b->cluster, &q, &answer, &err), KL_E_TIMEOUT);
+    assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_E_TIMEOUT);
     q.node = 77;
-    assert_int_equal(kl_bulk_ask(b->cluster, &q, &answer, &err), KL_E_NOT_FOUND);
+    assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_E_NOT_FOUND);
     kl_buf_deinit(&answer);
     struct kl_cluster *c = a->cluster;
     a->cluster = NULL; /* the one that never answers does now */
