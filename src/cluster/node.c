@@ -332,8 +332,7 @@ static void on_propose(struct kl_task *t) {
     kl__node_settle(c);
 }
 
-/* False: the thread takes nothing more. */
-static bool post(struct kl_cluster *c, struct kl_task *t) {
+bool kl__node_post(struct kl_cluster *c, struct kl_task *t) {
     pthread_mutex_lock(&c->lock);
     bool open = !c->closed;
     if (open) {
@@ -343,29 +342,27 @@ static bool post(struct kl_cluster *c, struct kl_task *t) {
     return open;
 }
 
-static enum kl_rc not_leader(struct kl_cluster *c, struct kl_err *err) {
-    const char *leader = NULL;
-    pthread_mutex_lock(&c->lock);
-    for (size_t i = 0; i < c->n_peers; i++) {
-        leader = c->peers[i].node == c->state.leader ? c->peers[i].api_addr : leader;
-    }
-    pthread_mutex_unlock(&c->lock);
-    return leader ? kl_fail(err, KL_E_NOT_LEADER, "This node does not lead the cluster. Leader: %s", leader)
-                  : kl_fail(err, KL_E_NOT_LEADER, "The cluster has no leader at the moment");
+enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
+    struct kl_cluster_state s;
+    kl_cluster_state(c, &s);
+    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
+    return leader && leader != s.members
+               ? kl_fail(err, KL_E_NOT_LEADER, "This node does not lead the cluster. Leader: %s", leader->api_addr)
+               : kl_fail(err, KL_E_NOT_LEADER, "The cluster has no leader at the moment");
 }
 
 enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
     struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, entry);
     enum kl_rc rc = KL_E_NOT_LEADER;
     c->proposal = e;
-    if (post(c, &c->propose)) {
+    if (kl__node_post(c, &c->propose)) {
         while (sem_wait(&c->decided) != 0) {
         }
         rc = c->verdict;
         *ret = rc == KL_OK ? e->shown.at : *ret;
     }
     kl__entry_unref(e);
-    return rc == KL_E_NOT_LEADER ? not_leader(c, err)
+    return rc == KL_E_NOT_LEADER ? kl__node_not_leader(c, err)
            : rc == KL_OK         ? KL_OK
                          : kl_fail(err, rc, "The write may or may not have happened: the cluster's leader changed");
 }
@@ -394,7 +391,7 @@ void kl_cluster_when_read(
     struct read_call *r = kl_xmalloc(sizeof *r);
     *r = (struct read_call){
         .task.run = on_read, .c = c, .loop = loop, .then = t, .for_leader = for_leader, .ret_ok = ret_ok};
-    if (!post(c, &r->task)) {
+    if (!kl__node_post(c, &r->task)) {
         free(r);
         *ret_ok = false;
         kl_loop_post(loop, t);

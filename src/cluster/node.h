@@ -150,7 +150,9 @@ struct kl_cluster {
     struct kl_cluster_report own;  /* guarded by lock */
 };
 
-void kl__node_settle(struct kl_cluster *c); /* after each event */
+void kl__node_settle(struct kl_cluster *c);                  /* after each event */
+bool kl__node_post(struct kl_cluster *c, struct kl_task *t); /* any thread. False: the thread takes nothing more */
+enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err); /* any thread; names the leader */
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err);
 /* Makes the core after the log's first entry has been written. */
 enum kl_rc kl__node_begin(struct kl_cluster *c, struct kl_position first, struct kl_slice members, struct kl_err *err);

@@ -37,6 +37,7 @@ kl__ddl_op kl__ddl_drop_view;
 void kl__ddl_ctas_start(struct kl__ddl *d);
 
 /* ---- ddl_session.c ---- */
+void kl__ddl_cluster_start(struct kl__ddl *d);
 void kl__ddl_kill_session(struct kl__ddl *d);
 
 /* ---- ddl_jobs.c ---- */

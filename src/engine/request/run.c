@@ -165,6 +165,9 @@ enum kl_rc kl__run_check_audit(struct kl__run *r) {
     for (size_t i = 0; i < r->n; i++) {
         const struct kl__stmt *s = &r->stmts[i];
         enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
+        if (kind == KL_PLAN_CLUSTER && r->e->follows) {
+            return kl__fail_not_leader(r->e, r->err);
+        }
         if (changes_nothing(kind) && kind != KL_PLAN_KILL_QUERY && kind != KL_PLAN_KILL_LIVE) {
             KL_TRY(kl_engine_may_record(r->e, r->err));
         }

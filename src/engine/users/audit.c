@@ -143,6 +143,23 @@ static void finish_posted(struct kl_task *t) {
     free_posted(p);
 }
 
+struct awaited_entry {
+    struct kl__awaited awaited;
+    const struct kl__audit_entry *entry;
+};
+
+static enum kl_rc apply_awaited(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    (void)w;
+    kl__audit(s->batch, KL_CONTAINER_OF(c, struct awaited_entry, awaited.cmd)->entry);
+    return KL_OK;
+}
+
+enum kl_rc kl__audit_now(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err) {
+    struct awaited_entry a = {.entry = entry};
+    kl__awaited_init(&a.awaited, e, KL_SHARD_META, apply_awaited);
+    return kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err);
+}
+
 /* ---- repeats ---- */
 
 /* A service that runs every statement as one of its users must not write a record for each: the first of a minute
@@ -263,6 +280,7 @@ static const char *const actions[] = {
     [KL_PLAN_RESTORE] = "RESTORE_DATABASE",
     [KL_PLAN_COPY_TO] = "COPY_TO_STORAGE",
     [KL_PLAN_RESTORE_TABLE] = "RESTORE_TABLE",
+    [KL_PLAN_CLUSTER] = "CLUSTER",
     [KL_PLAN_SHOW_STATS] = "SHOW",
     [KL_PLAN_DESCRIBE] = "DESCRIBE",
     [KL_PLAN_DESCRIBE_HISTORY] = "DESCRIBE",

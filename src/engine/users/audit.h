@@ -24,6 +24,8 @@ void kl__audit(struct kl_batch *b, const struct kl__audit_entry *e);
 /* A record of its own, soon: nothing waits for it. What repeats within a minute is counted, not recorded. Copies. Any
  * thread. */
 void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry);
+/* The same, committed when it returns. Waits for the metadata writer. */
+enum kl_rc kl__audit_now(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err);
 /* Entries in order of time, out of one snapshot. Texts are borrowed for the call. Stops at the first code that is not
  * KL_OK. Any thread. */
 typedef enum kl_rc kl__audit_visit(void *ctx, const struct kl__audit_entry *e, struct kl_err *err);

@@ -98,6 +98,7 @@ enum kl_rc kl_sql__take_storage_id(struct kl_parser *p, struct kl_slice *ret);
 enum kl_rc kl_sql__parse_check_storage(struct kl_parser *p);
 enum kl_rc kl_sql__parse_flush(struct kl_parser *p);
 enum kl_rc kl_sql__parse_compact(struct kl_parser *p);
+enum kl_rc kl_sql__parse_cluster(struct kl_parser *p);
 enum kl_rc kl_sql__parse_backup(struct kl_parser *p);
 enum kl_rc kl_sql__parse_restore(struct kl_parser *p);
 enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p);

@@ -56,7 +56,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"drop schema", kl_sql__parse_drop_schema}, {"drop view", kl_sql__parse_drop_view},
         {"drop index", kl_sql__parse_drop_index}, {"drop storage", kl_sql__parse_drop_storage},
         {"drop backup schedule", kl_sql__parse_drop_schedule}, {"drop topic", kl_sql__parse_drop_topic},
-        {"drop user", kl_sql__parse_drop_user}};
+        {"drop user", kl_sql__parse_drop_user}, {"cluster", kl_sql__parse_cluster}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -72,7 +72,6 @@ static const struct {
     int action;
 } absent[] = {
     {"create materialized view", "CREATE MATERIALIZED VIEW", KL_MAY_CREATE_VIEW},
-    {"cluster", "CLUSTER", KL_MAY_CLUSTER},
     {"explain", "EXPLAIN", KL_MAY_EXPLAIN},
     {"prepare transaction", "PREPARE TRANSACTION", ANYONE},
     {"discard", "DISCARD", ANYONE},
@@ -89,13 +88,6 @@ static const struct {
     {"vacuum", "VACUUM", ANYONE},
     {"analyze", "ANALYZE", ANYONE},
 };
-
-/* What the command line has for this; clients show the text. */
-static enum kl_rc cluster_list(struct kl_parser *p) {
-    return kl_fail(p->err, KL_E_UNSUPPORTED,
-        "CLUSTER LIST is a CLI-only command. Use \\cluster list in kalam, or query system.cluster and "
-        "system.cluster_groups directly.");
-}
 
 /* "create  function f ..." as "CREATE FUNCTION": the first words, for a statement that PostgreSQL
  * knows and we do not. */
@@ -138,10 +130,6 @@ static enum kl_rc parse_other(struct kl_parser *p) {
         if (kl_sql__take(p, absent[i].words)) {
             if (absent[i].action != ANYONE) {
                 KL_TRY(kl_auth_may(p->ctx->session->role, (enum kl_action)absent[i].action, p->err));
-            }
-            if (strcmp(absent[i].name, "CLUSTER") == 0 &&
-                (kl_sql__at_word(p, "list") || kl_sql__at_word(p, "status") || kl_sql__at_word(p, "ls"))) {
-                return cluster_list(p);
             }
             return strcmp(absent[i].name, "CREATE MATERIALIZED VIEW") == 0
                        ? kl_fail(p->err, KL_E_UNSUPPORTED, "MATERIALIZED VIEWS are not supported yet")

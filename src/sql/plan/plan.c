@@ -90,6 +90,7 @@ bool kl_plan_is_write(const struct kl_plan *p) {
     case KL_PLAN_DESCRIBE_HISTORY:
     case KL_PLAN_SET:
     case KL_PLAN_COPY_TO:
+    case KL_PLAN_CLUSTER:
         return false;
     default:
         return true;
@@ -158,6 +159,7 @@ const char *kl_plan_kind_name(enum kl_plan_kind k) {
         [KL_PLAN_DESCRIBE_HISTORY] = "describe history",
         [KL_PLAN_SET] = "set",
         [KL_PLAN_COPY] = "copy",
+        [KL_PLAN_CLUSTER] = "cluster",
     };
     return (size_t)k < KL_LEN(names) && names[k] ? names[k] : "unknown";
 }

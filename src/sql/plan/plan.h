@@ -72,6 +72,7 @@ enum kl_plan_kind {
     KL_PLAN_SET, /* name, text: for the rest of the request; statement_timeout: milliseconds in text, empty: the default
                     again. Any other name has the only value that it can have: nothing to do */
     KL_PLAN_COPY_TO, /* file, query */
+    KL_PLAN_CLUSTER, /* cluster; name: the action, as its answer calls it */
 };
 
 /* What a filter says about one column: the range, or the set, that its values lie in. A scan leaves out files by it,
@@ -319,6 +320,24 @@ struct kl_plan_restore_table {
 };
 /* What ALTER BACKUP SCHEDULE does. */
 enum kl_schedule_change { KL_SCHEDULE_PAUSE, KL_SCHEDULE_RESUME, KL_SCHEDULE_RUN };
+/* CLUSTER … */
+struct kl_plan_cluster {
+    enum kl_cluster_action {
+        KL_CLUSTER_TRANSFER_LEADER, /* node */
+        KL_CLUSTER_STEPDOWN,
+        KL_CLUSTER_TRIGGER_ELECTION,
+        KL_CLUSTER_JOIN,   /* node, rpc_addr, api_addr */
+        KL_CLUSTER_REMOVE, /* node */
+        KL_CLUSTER_SNAPSHOT,
+        KL_CLUSTER_PURGE, /* upto */
+        KL_CLUSTER_REBALANCE,
+        KL_CLUSTER_CLEAR,
+        KL_CLUSTER_UPGRADE,
+    } action;
+    uint16_t node;
+    uint64_t upto;
+    const char *rpc_addr, *api_addr;
+};
 
 struct kl_plan {
     _Atomic uint32_t refs;
@@ -364,6 +383,7 @@ struct kl_plan {
         struct kl_plan_copy *copy;
         struct kl_plan_restore_table *restore_table;
         struct kl_backup_schedule *schedule;
+        struct kl_plan_cluster *cluster;
         enum kl_schedule_change schedule_change;
     };
     /* which values the statement needs: literals and parameters first, then values derived from them by a cast */

@@ -40,3 +40,11 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
     throw new Error('nobody leads');
   }, 30_000);
 }
+
+/** Returns when that server leads. */
+export async function makeLeader(node: Server): Promise<void> {
+  await eventually(async () => {
+    const [[id]] = await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self') as [[string]];
+    await node.root().rows(`CLUSTER TRANSFER LEADER ${id}`);
+  }, 30_000);
+}

@@ -375,10 +375,9 @@ static void backups(void **state) {
 }
 
 static void unavailable(void **state) {
-    static const char *const statements[] = {"CLUSTER SNAPSHOT", "SET x = 1", "PREPARE TRANSACTION 'x'",
-        "COMMIT PREPARED 'x'", "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "ALTER VIEW a RENAME TO b",
-        "ALTER INDEX a RENAME TO b", "DISCARD ALL", "GRANT ALL ON t TO u",
-        "CREATE FUNCTION f() RETURNS int AS 'x' LANGUAGE sql", "LISTEN x",
+    static const char *const statements[] = {"SET x = 1", "PREPARE TRANSACTION 'x'", "COMMIT PREPARED 'x'",
+        "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "ALTER VIEW a RENAME TO b", "ALTER INDEX a RENAME TO b",
+        "DISCARD ALL", "GRANT ALL ON t TO u", "CREATE FUNCTION f() RETURNS int AS 'x' LANGUAGE sql", "LISTEN x",
         "MERGE INTO a USING b ON c WHEN MATCHED THEN DELETE", "SELECT 1 INTO x", "EXECUTE x",
         "CREATE TEMP TABLE x (a INT)"};
     for (size_t i = 0; i < KL_LEN(statements); i++) {

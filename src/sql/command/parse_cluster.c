@@ -1,0 +1,140 @@
+/* Statements about the servers of a cluster:
+ *
+ *   CLUSTER TRANSFER LEADER id | STEPDOWN | TRIGGER ELECTION
+ *   CLUSTER JOIN id [RPC] host:port [API] url | REMOVE id
+ *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR
+ *
+ * Two words may have a hyphen between them. Addresses may stand without quotes. */
+#include "sql/command/parse.h"
+
+#include <ctype.h>
+
+#define ADDRESS_MAX 255
+
+static const struct {
+    const char *first, *second; /* words; second may be NULL */
+    enum kl_cluster_action action;
+    const char *name, *form;
+} actions[] = {
+    {"transfer", "leader", KL_CLUSTER_TRANSFER_LEADER, "transfer-leader", "TRANSFER LEADER 2"},
+    {"stepdown", NULL, KL_CLUSTER_STEPDOWN, "stepdown", "STEPDOWN"},
+    {"trigger", "election", KL_CLUSTER_TRIGGER_ELECTION, "trigger-election", "TRIGGER ELECTION"},
+    {"join", NULL, KL_CLUSTER_JOIN, "join", "JOIN 4 '10.0.0.4:9188' 'http://10.0.0.4:8080'"},
+    {"remove", NULL, KL_CLUSTER_REMOVE, "remove", "REMOVE 2"},
+    {"snapshot", NULL, KL_CLUSTER_SNAPSHOT, "snapshot", "SNAPSHOT"},
+    {"purge", NULL, KL_CLUSTER_PURGE, "purge", "PURGE 1000"},
+    {"rebalance", NULL, KL_CLUSTER_REBALANCE, "rebalance", "REBALANCE"},
+    {"clear", NULL, KL_CLUSTER_CLEAR, "clear", "CLEAR"},
+};
+
+static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {
+    int64_t node;
+    KL_TRY(kl_sql__take_count(p, "The node id", 1, KL_SNOWFLAKE_MAX_NODE, &node));
+    *ret = (uint16_t)node;
+    return KL_OK;
+}
+
+/* An address without quotes is no token: it reaches to the next blank. */
+static struct kl_slice take_unquoted(struct kl_parser *p) {
+    const char *start = p->tok.text.ptr, *end = start;
+    while (end < p->scan.end && *end != ';' && !isspace((unsigned char)*end)) {
+        end++;
+    }
+    p->scan.cur = end;
+    kl_sql__advance(p);
+    return kl_slice(start, (size_t)(end - start));
+}
+
+static enum kl_rc take_address(struct kl_parser *p, const char *label, const char **ret) {
+    struct kl_slice text;
+    if (kl_sql__at_word(p, label) && p->scan.cur < p->scan.end && isspace((unsigned char)*p->scan.cur)) {
+        kl_sql__advance(p); /* else a host's name begins so */
+    }
+    int at = kl_sql__here(p);
+    if (p->tok.kind == KL_TOK_END || p->tok.punct == ';') {
+        return kl_sql__syntax_error(p);
+    }
+    if (p->tok.kind == KL_TOK_STRING || p->tok.kind == KL_TOK_PARAM) {
+        KL_TRY(kl_sql__take_string(p, &text));
+    } else {
+        text = take_unquoted(p);
+    }
+    if (text.len == 0 || text.len > ADDRESS_MAX) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "An address has 1 to %d bytes", ADDRESS_MAX);
+    }
+    *ret = kl_arena_printf(p->arena, "%.*s", KL_FMT(text));
+    return *ret ? KL_OK : kl_sql__no_room(p->err);
+}
+
+static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) {
+    int64_t upto;
+    switch (c->action) {
+    case KL_CLUSTER_TRANSFER_LEADER:
+    case KL_CLUSTER_REMOVE:
+        return take_node(p, &c->node);
+    case KL_CLUSTER_JOIN:
+        KL_TRY(take_node(p, &c->node));
+        KL_TRY(take_address(p, "rpc", &c->rpc_addr));
+        return take_address(p, "api", &c->api_addr);
+    case KL_CLUSTER_PURGE:
+        kl_sql__take(p, "upto");
+        KL_TRY(kl_sql__take_count(p, "The index of the last entry to go", 0, INT64_MAX, &upto));
+        c->upto = (uint64_t)upto;
+        return KL_OK;
+    default:
+        return KL_OK;
+    }
+}
+
+/* Behind the first word of actions[i]. */
+static enum kl_rc take_action(struct kl_parser *p, size_t i) {
+    struct kl_plan_cluster *c = KL_ARENA_NEW(p->arena, struct kl_plan_cluster);
+    if (c == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    kl_sql__start_plan(p, KL_PLAN_CLUSTER);
+    p->plan->cluster = c;
+    p->plan->name = kl_slice_str(actions[i].name);
+    c->action = actions[i].action;
+    if (actions[i].second != NULL) {
+        kl_sql__take_op(p, "-");
+        KL_TRY(kl_sql__need(p, actions[i].second));
+    }
+    KL_TRY(take_operands(p, c));
+    return kl_sql__need_end(p);
+}
+
+static enum kl_rc refuse_other(struct kl_parser *p) {
+    struct kl_buf all = {0};
+    if (kl_sql__at_word(p, "list") || kl_sql__at_word(p, "status") || kl_sql__at_word(p, "ls")) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED,
+            "CLUSTER LIST is a CLI-only command. Use \\cluster list in kalam, or query system.cluster and "
+            "system.cluster_groups directly.");
+    }
+    if (kl_sql__at_word(p, "leave")) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED,
+            "CLUSTER LEAVE is not supported yet. Name the server that is to leave: CLUSTER REMOVE 2");
+    }
+    enum kl_rc rc = kl_sql__syntax_error(p);
+    for (size_t i = 0; i < KL_LEN(actions); i++) {
+        kl_buf_printf(&all, "%s%.*s", i > 0 ? ", " : "", (int)strcspn(actions[i].form, "0123456789"), actions[i].form);
+        all.len -= all.len > 0 && all.data[all.len - 1] == ' ';
+    }
+    kl_err_hint(p->err, "After CLUSTER comes one of %.*s.", KL_FMT(kl_buf_view(&all)));
+    kl_buf_deinit(&all);
+    return rc;
+}
+
+enum kl_rc kl_sql__parse_cluster(struct kl_parser *p) {
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CLUSTER, p->err));
+    for (size_t i = 0; i < KL_LEN(actions); i++) {
+        if (kl_sql__take(p, actions[i].first)) {
+            enum kl_rc rc = take_action(p, i);
+            if (rc == KL_E_INVALID_SQL) {
+                kl_err_hint(p->err, "CLUSTER %s", actions[i].form);
+            }
+            return rc;
+        }
+    }
+    return refuse_other(p);
+}
