@@ -312,7 +312,7 @@ static bool put_field(const struct token *t, const struct broken *b, struct kl_b
         if (b->month >= 1 && p == P_MON) {
             put_three(t, months[b->month - 1], out);
         } else if (b->month >= 1) {
-            put_name(t, (p == P_RM ? romans : months)[b->month - 1], p == P_RM ? 4 : 9, out);
+            put_name(t, p == P_RM ? romans[b->month - 1] : months[b->month - 1], p == P_RM ? 4 : 9, out);
         }
         return true;
     case P_AD:
