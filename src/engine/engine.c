@@ -112,6 +112,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->requests = kl__request_log_new();
     e->storage_health = kl__storage_health_new();
     e->survey = kl__survey_new();
+    e->digests = kl__digests_new();
     kl_map_init(&e->gc_horizons);
     kl_map_init(&e->looked_at);
     kl_map_init(&e->files_seen);
@@ -197,5 +198,6 @@ void kl_engine_free(struct kl_engine *e) {
     kl__request_log_free(e->requests);
     kl__storage_health_free(e->storage_health);
     kl__survey_free(e->survey);
+    kl__digests_free(e);
     free(e);
 }

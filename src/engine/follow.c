@@ -107,6 +107,13 @@ static enum kl_rc follow_erasure(struct follow *f, const struct kl_op *op, struc
     return op->value.ptr != NULL ? kl__erasure_follow(f->engine, op->key, op->value, err) : KL_OK;
 }
 
+/* The entry has nothing else, so the store is before it as it is after it. */
+static enum kl_rc follow_digest(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+    (void)err;
+    kl__digest_mark(f->engine, op->key);
+    return KL_OK;
+}
+
 #define TOPIC_PARTITION_BYTES 6
 
 static void note_topic(struct follow *f, struct kl_slice partition) {

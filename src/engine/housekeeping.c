@@ -25,6 +25,7 @@
 #define OPEN_TXNS_MS 1000
 #define DISK_MS 1000
 #define DURABLE_MS (10 * 1000)
+#define DIGESTS_MS (10 * 1000)
 #define TELL_MS 1000
 #define STORAGE_HEALTH_MS (5 * 1000)
 #define FIRST_SAMPLE_MS 1000 /* the rest of the server stands by then */
@@ -64,6 +65,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__storage_health_check, FIRST_SAMPLE_MS, STORAGE_HEALTH_MS, true);
     kl__timer_add(e, look_at_disk, DISK_MS, DISK_MS, true);
     kl__timer_add(e, kl__tell_durable, DURABLE_MS, DURABLE_MS, true);
+    kl__timer_add(e, kl__digests_sweep, DIGESTS_MS, DIGESTS_MS, true);
     kl__timer_add(e, kl__tell_cluster, 1, TELL_MS, true);
     kl__timer_add(e, kl__topics_give_up, GIVE_UP_MS, GIVE_UP_MS, false);
     kl__timer_add(e, kl__index_look, INDEXES_MS, INDEXES_MS, false);

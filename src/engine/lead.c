@@ -85,8 +85,6 @@ static void on_committed(void *ctx, struct kl_log_entry *const *entries, size_t 
 
 /* ---- the lead ---- */
 
-static bool is_local(struct kl_slice key) { return key.ptr[0] == KL_META_SHARD || key.ptr[0] == KL_META_APPLIED; }
-
 /* Nothing was ever committed: what this server began with becomes the cluster's. */
 static enum kl_rc found_cluster(struct kl_engine *e, struct kl_err *err) {
     struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
@@ -98,7 +96,7 @@ static enum kl_rc found_cluster(struct kl_engine *e, struct kl_err *err) {
     }
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        if (!is_local(kl_iter_key(it))) {
+        if (!kl_record_is_local(kl_iter_key(it))) {
             kl_batch_put(batch, KL_CF_META, kl_iter_key(it), kl_iter_value(it));
         }
     }
@@ -212,6 +210,7 @@ static void run_join(struct kl_shard_call *call) {
     j->rc = j->rc == KL_OK ? kl_cluster_open(&j->options, &c, j->err) : j->rc;
     if (j->rc == KL_OK) {
         e->cluster = c;
+        kl__digests_serve(e);
     }
     kl__wait_done(&j->wait);
 }

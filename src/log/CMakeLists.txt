@@ -1,1 +1,1 @@
-kl_library(log DEPS cluster store types base LIBS)
+kl_library(log DEPS cluster store types base LIBS xxhash)

@@ -109,24 +109,39 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
     return kl_entry_end(&w, err);
 }
 
+static enum kl_rc decode_applied(
+    struct kl_slice value, struct kl_position *ret, int64_t *ret_last_seq, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, value);
+    uint8_t version = kl_read_u8(&r);
+    ret->index = kl_read_le64(&r);
+    ret->term = kl_read_le64(&r);
+    *ret_last_seq = (int64_t)kl_read_le64(&r);
+    bool bad = r.failed || version != 1 || *ret_last_seq < 0 || *ret_last_seq > KL_SEQ_MAX;
+    return bad ? kl_fail(err, KL_E_CORRUPT, "the record of what was applied cannot be read") : KL_OK;
+}
+
 static enum kl_rc read_applied(
     struct kl_store *s, bool durable, struct kl_position *ret, int64_t *ret_last_seq, struct kl_err *err) {
     struct kl_pinned p;
-    struct kl_reader r;
     *ret = (struct kl_position){0};
     *ret_last_seq = 0;
     struct kl_slice key = kl_slice(applied_key, 1);
     enum kl_rc rc =
         durable ? kl_store_get_durable(s, KL_CF_META, key, &p, err) : kl_store_get(s, NULL, KL_CF_META, key, &p, err);
     KL_TRY(rc);
-    kl_reader_init(&r, p.value);
-    uint8_t version = kl_read_u8(&r);
-    ret->index = kl_read_le64(&r);
-    ret->term = kl_read_le64(&r);
-    *ret_last_seq = (int64_t)kl_read_le64(&r);
-    bool bad = r.failed || version != 1 || *ret_last_seq < 0 || *ret_last_seq > KL_SEQ_MAX;
+    rc = decode_applied(p.value, ret, ret_last_seq, err);
     kl_pinned_release(&p);
-    return bad ? kl_fail(err, KL_E_CORRUPT, "the record of what was applied cannot be read") : KL_OK;
+    return rc;
+}
+
+enum kl_rc kl_commit_log_checkpoint(struct kl_store *s, const char *path, struct kl_position *ret, struct kl_err *err) {
+    struct kl_buf value = {0};
+    int64_t last_seq;
+    enum kl_rc rc = kl_store_checkpoint(s, path, kl_slice(applied_key, 1), &value, err);
+    rc = rc == KL_OK ? decode_applied(kl_buf_view(&value), ret, &last_seq, err) : rc;
+    kl_buf_deinit(&value);
+    return rc;
 }
 
 enum kl_rc kl_commit_log_applied(struct kl_store *s, struct kl_position *ret, struct kl_err *err) {

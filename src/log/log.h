@@ -49,6 +49,13 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
 enum kl_rc kl_commit_log_applied(struct kl_store *s, struct kl_position *ret, struct kl_err *err);
 /* The same after a crash: all up to there is on the disk. */
 enum kl_rc kl_commit_log_durable(struct kl_store *s, struct kl_position *ret, struct kl_err *err);
+/* A checkpoint of a store that follows a log (kl_store_checkpoint), and the last entry that is in it. */
+enum kl_rc kl_commit_log_checkpoint(struct kl_store *s, const char *path, struct kl_position *ret, struct kl_err *err);
+
+/* Appends 32 hex digits, the same for all stores that have applied the same commits. Reads everything. snap: NULL where
+ * nobody writes. until may be NULL. */
+enum kl_rc kl_log_digest(
+    struct kl_store *s, struct kl_snapshot *snap, const struct kl_until *until, struct kl_buf *out, struct kl_err *err);
 
 /* ---- entries: commits as bytes, for whoever reads the log (entry.c has the format) ---- */
 /* Made of a commit's operations, in their order. */
@@ -85,6 +92,7 @@ enum kl_rc kl_entry_apply(const struct kl_entry *e, const struct kl_op *op, stru
 /* ---- records of the meta family ---- */
 /* All records of a kind, in the order of their keys; snap: NULL for the latest. */
 struct kl_iter *kl_record_iter(struct kl_store *s, enum kl_meta_kind kind, struct kl_snapshot *snap);
+bool kl_record_is_local(struct kl_slice key); /* it says how far this server is, and is in no entry */
 /* Key of a record about a table in the meta family: kind u8 | table id u32 be. */
 #define KL_TABLE_KEY_BYTES 5
 struct kl_slice kl_table_key(enum kl_meta_kind kind, uint32_t table, char key[KL_TABLE_KEY_BYTES]);

@@ -358,6 +358,18 @@ static enum kl_rc need_database(const char *folder, struct kl_err *err) {
                      folder, strerror(code));
 }
 
+/* As system.digests has it, of the data of a cluster's server. */
+static enum kl_rc print_digest(struct kl_store *store, struct kl_err *err) {
+    struct kl_position at;
+    struct kl_buf digest = {0};
+    enum kl_rc rc = kl_commit_log_applied(store, &at, err);
+    if (rc == KL_OK && (rc = kl_log_digest(store, NULL, NULL, &digest, err)) == KL_OK) {
+        printf("digest %.*s at log index %llu\n", KL_FMT(kl_buf_view(&digest)), (unsigned long long)at.index);
+    }
+    kl_buf_deinit(&digest);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
     struct kl_check_report r = {.say = print_problem};
     KL_TRY(need_database(s->config->storage_data_path, err));
@@ -371,6 +383,7 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
         .cache_dir_bytes = (uint64_t)s->config->storage_cache_bytes,
         .credentials_secret = s->config->storage_credentials_secret};
     KL_TRY(kl_engine_check(&o, &r, err));
+    KL_TRY(print_digest(s->store, err));
     printf("%llu tables, %llu partitions, %llu rows, %llu files: ", (unsigned long long)r.tables,
         (unsigned long long)r.partitions, (unsigned long long)r.rows, (unsigned long long)r.files);
     if (r.problems == 0) {

@@ -280,6 +280,10 @@ void kl_store_try_again(struct kl_store *s);
 /* Writes out what a family has in memory, so that it is read from sorted files: after much was put in another order
  * than that of the keys. */
 enum kl_rc kl_store_write_out(struct kl_store *s, enum kl_cf cf, struct kl_err *err);
+/* Makes the folder `path`, which opens as this store at one moment after the call began. Files *.sst of the same name
+ * are the same in all checkpoints of an open store. Appends the value that `key` of the meta family has there. */
+enum kl_rc kl_store_checkpoint(
+    struct kl_store *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err);
 /* About how much disk a range takes. */
 uint64_t kl_store_range_bytes(struct kl_store *s, enum kl_cf cf, struct kl_slice from, struct kl_slice to);
 /* Frees the disk that deleted values take, once a quarter of the family is gone: until then it would cost more than it

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, startCluster } from './lib/cluster.js';
+import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
+import { check } from './lib/cold.js';
 import { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { build, makeTempDir, type Server } from './lib/server.js';
@@ -153,6 +154,21 @@ describe('a cluster of three', { concurrency: false }, () => {
       const members = await (await leader()).root().rows('SELECT role, status FROM system.cluster ORDER BY 1');
       assert.deepEqual(members, [['follower', 'active'], ['follower', 'active'], ['leader', 'active']]);
     }, 30_000);
+  });
+
+  test('proves by digests that all have the same data', async () => {
+    const before = await assertSameData(nodes);
+    assert.match(before, /^[0-9a-f]{32}$/);
+    await (await leader()).root().ok("UPDATE c.t SET v = 'Last' WHERE id = -2");
+    const after = await assertSameData(nodes);
+    assert.notEqual(after, before);
+    const first = await leader(), [stopped, other] = nodes.filter((n) => n !== first);
+    await stopped.stop();
+    assert.match(check(stopped.dataDir), new RegExp(`^digest ${after} at log index \\d+$`, 'm'));
+    const rows = await eventually(() => other.root().rows('SELECT digest, error IS NULL FROM system.digests ORDER BY 1'));
+    assert.deepEqual(rows, [[after, true], [after, true], [null, false]]);
+    await stopped.start();
+    await assertSameData(nodes);
   });
 
   test('tells operators how it is', async () => {

@@ -89,6 +89,7 @@ const expected: Record<string, string> = {
   'system.requests': 'request_id T!, ended_at TS!, user_id T, path T!, sql T, status S!, duration_ms D!, ' +
     'error_code T, error T, client_addr T',
   'system.problems': 'severity T!, problem T!, subject T, message T!, since TS, what_to_do T!, look_at T!, page T!',
+  'system.digests': 'node_id* B!, log_index B, digest T, error T',
   'system.indexes':
     'index_name T!, namespace_id T!, table_name T!, columns T!, is_unique Bo!, is_primary Bo!, state T!, ' +
     'created_at TS!, method T!',

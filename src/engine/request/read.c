@@ -91,6 +91,7 @@ static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct 
         return KL_OK;
     }
     scan->table = t;
+    scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
         return kl__system_scan(r->e, kl__run_catalog(r), r->ctx.session, scan, ret, err);
     }
@@ -100,7 +101,6 @@ static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct 
     scan->is_asked = r->snap != NULL;
     scan->snap = scan->view != NULL ? scan->view->snap : kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
     scan->here = r->here;
-    scan->until = &r->ctx.until;
     scan->scanned = r->scanned;
     kl__eval_init(r, b, scan->arena, &ev);
     if (path->search != NULL && scan->snap != NULL && scan->batch == NULL) {

@@ -272,7 +272,7 @@ struct kl_engine {
     struct kl_map logged; /* backup schedule -> time up to which its log is with its backups; guarded by logged_lock */
     /* background work, one thread */
     struct kl_pool *background;
-    struct kl__timer timers[24];
+    struct kl__timer timers[40];
     size_t n_timers;
     bool disk_is_full;        /* a timer's */
     struct kl_map looked_at;  /* table id -> _seq, see flush_policy.c; the background thread's */
@@ -287,6 +287,7 @@ struct kl_engine {
     struct kl__request_log *requests;
     struct kl__storage_health *storage_health;
     struct kl__survey *survey;
+    struct kl__digests *digests;
 };
 
 /* Figures of one writer, which alone stores them; read by system/counters.c. */

@@ -18,8 +18,12 @@ static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_
 enum kl_rc kl__system_scan(struct kl_engine *e, struct kl_catalog *catalog, const struct kl_session *session,
     const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     const struct kl_table *t = scan->table;
-    struct kl__sys r = {
-        .engine = e, .session = session, .cat = kl_catalog_acquire(catalog), .arena = scan->arena, .width = t->n_cols};
+    struct kl__sys r = {.engine = e,
+        .session = session,
+        .cat = kl_catalog_acquire(catalog),
+        .until = scan->until,
+        .arena = scan->arena,
+        .width = t->n_cols};
     enum kl_rc rc = fill_relation(&r, t->id, err);
     kl_cat_release(r.cat);
     if (r.failed || rc == KL_E_TOO_LARGE) {

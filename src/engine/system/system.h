@@ -82,6 +82,13 @@ struct kl__partition_size {
 enum kl_rc kl__partition_measure(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl__partition_size *ret, struct kl_err *err);
 
+/* Snapshots for system.digests (digests.c). */
+struct kl__digests *kl__digests_new(void);
+void kl__digests_free(struct kl_engine *e);
+void kl__digests_serve(struct kl_engine *e);                    /* once it has a cluster */
+void kl__digests_sweep(struct kl_engine *e);                    /* now and then */
+void kl__digest_mark(struct kl_engine *e, struct kl_slice key); /* on the writer, at the entry with this record */
+
 /* The rows of scan->table; catalog: whose definitions they show. */
 enum kl_rc kl__system_scan(struct kl_engine *e, struct kl_catalog *catalog, const struct kl_session *session,
     const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);

@@ -11,6 +11,7 @@ struct kl__sys {
     struct kl_engine *engine;
     struct kl_cat *cat;
     const struct kl_session *session;
+    const struct kl_until *until; /* of the statement; may be NULL */
     struct kl_arena *arena;
     struct kl_val *vals;
     size_t width, n, cap;
@@ -65,6 +66,7 @@ void kl__sys_cluster_groups(struct kl__sys *r);
 bool kl__history_newest(struct kl_engine *e, double ret[KL__HISTORY_COLUMNS]);
 enum kl_rc kl__sys_requests(struct kl__sys *r);
 enum kl_rc kl__sys_problems(struct kl__sys *r);
+enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err);

@@ -213,6 +213,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_user_stats(r, err);
     case KL_SYS_STATS:
         return kl__sys_stats(r, err);
+    case KL_SYS_DIGESTS:
+        return kl__sys_digests(r, err);
     case KL_SYS_PROBLEMS:
         return kl__sys_problems(r);
     case KL_SYS_REQUESTS:

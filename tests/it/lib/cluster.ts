@@ -1,4 +1,5 @@
 // Three servers that are one database.
+import assert from 'node:assert/strict';
 import type { Links } from './links.js';
 import { freePort } from './ports.js';
 import { eventually } from './random.js';
@@ -47,4 +48,19 @@ export async function makeLeader(node: Server): Promise<void> {
     const [[id]] = await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self') as [[string]];
     await node.root().rows(`CLUSTER TRANSFER LEADER ${id}`);
   }, 30_000);
+}
+
+/** The servers have the same data at one entry of the log; writes may go on. Waits for those that are behind, and leaves
+ *  out members that are not in `nodes`. Returns the digest. */
+export async function assertSameData(nodes: Server[], ms = 60_000): Promise<string> {
+  const rows = await eventually(async () => {
+    const ids = await Promise.all(nodes.map(async (node) =>
+      String((await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self'))[0][0])));
+    const all = await (await findLeader(nodes)).root().rows('SELECT node_id, digest, error FROM system.digests');
+    const wanted = all.filter(([id]) => ids.includes(String(id)));
+    assert.deepEqual(wanted.map(([, , error]) => error), nodes.map(() => null));
+    return wanted;
+  }, ms);
+  assert.equal(new Set(rows.map(([, digest]) => digest)).size, 1, `the digests differ: ${JSON.stringify(rows)}`);
+  return String(rows[0][1]);
 }

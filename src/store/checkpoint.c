@@ -1,0 +1,40 @@
+/* Checkpoints: a folder that another store can be opened from. Its table files are hard links, so it takes room only as
+ * the store moves away from it. Any thread. */
+#include "store/internal.h"
+
+/* Opened for reading, the folder stays as it is. */
+static enum kl_rc read_record(const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    rocksdb_options_t *o = rocksdb_options_create();
+    rocksdb_readoptions_t *read = rocksdb_readoptions_create();
+    const char *names[] = {"default", kl_store__family_name(KL_CF_META)};
+    const rocksdb_options_t *per_family[] = {o, o};
+    rocksdb_column_family_handle_t *handles[KL_LEN(names)];
+    char *error = NULL;
+    rocksdb_options_set_max_file_opening_threads(o, 1);
+    rocksdb_t *db =
+        rocksdb_open_for_read_only_column_families(o, path, KL_LEN(names), names, per_family, handles, 0, &error);
+    if (!error) {
+        size_t len = 0;
+        char *value = rocksdb_get_cf(db, read, handles[1], key.ptr, key.len, &len, &error);
+        kl_buf_append(out, value ? value : "", len);
+        rocksdb_free(value);
+        rocksdb_column_family_handle_destroy(handles[0]);
+        rocksdb_column_family_handle_destroy(handles[1]);
+        rocksdb_close(db);
+    }
+    rocksdb_readoptions_destroy(read);
+    rocksdb_options_destroy(o);
+    return error ? kl_store__error(error, "cannot read the checkpoint", err) : KL_OK;
+}
+
+enum kl_rc kl_store_checkpoint(
+    struct kl_store *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    char *error = NULL;
+    KL_TRY(kl_store__refuse_if_failed(s, err));
+    rocksdb_checkpoint_t *c = rocksdb_checkpoint_object_create(s->db, &error);
+    if (c) {
+        rocksdb_checkpoint_create(c, path, 0, &error);
+        rocksdb_checkpoint_object_destroy(c);
+    }
+    return error ? kl_store__error(error, "cannot make a checkpoint", err) : read_record(path, key, out, err);
+}
