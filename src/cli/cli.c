@@ -40,6 +40,16 @@ static bool run_subscribe(struct kl_cli *cli) {
     return ok;
 }
 
+static bool run_cluster(struct kl_cli *cli) {
+    struct kl_buf words = {0};
+    for (size_t i = 1; i < cli->o.n_cluster; i++) {
+        kl_buf_printf(&words, "%s%s", i > 1 ? " " : "", cli->o.cluster[i]);
+    }
+    bool ok = kl_cli__cluster(cli, kl_buf_view(&words));
+    kl_buf_deinit(&words);
+    return ok;
+}
+
 /* --command and --file, in their order. */
 static bool run_given(struct kl_cli *cli) {
     bool ok = true;
@@ -67,6 +77,8 @@ static int run(struct kl_cli *cli) {
         ok = kl_cli__dump(cli, cli->o.copy.table, cli->o.types.output);
     } else if (cli->o.ui) {
         ok = kl_cli__ui(cli);
+    } else if (cli->o.n_cluster > 0) {
+        ok = run_cluster(cli);
     } else if (cli->o.subscribe != NULL) {
         ok = run_subscribe(cli);
     } else if (cli->o.consume != NULL) {

@@ -17,7 +17,9 @@ static const char help_text[] = "Statements end with ; and may take several line
                                 "  \\dn  \\du               namespaces, users\n"
                                 "  \\storages              storages\n"
                                 "  \\jobs  \\stats          background jobs, figures of the server\n"
-                                "  \\sessions  \\cluster    open sessions, servers of the cluster\n"
+                                "  \\sessions              open sessions\n"
+                                "  \\cluster [groups|can-stop ID|transfer-leader ID|join ...|remove ID|...]\n"
+                                "                         servers of the cluster; the rest as after CLUSTER\n"
                                 "  \\health [live|ready|leader]\n"
                                 "                         whether the server is well; fails when it is not\n"
                                 "  \\flush                 move the rows of the namespace to cold storage, and\n"
@@ -291,9 +293,7 @@ static const struct {
         "ORDER BY last_seen_at DESC, session_id"},
     {"flush", kl_cli__flush, NULL},
     {"topics", NULL, "SHOW TOPICS"},
-    {"cluster", NULL,
-        "SELECT node_id, role, status, api_addr, replication_lag AS lag, disk_free_mb, version, uptime_human AS up, "
-        "keep_running FROM system.cluster ORDER BY node_id"},
+    {"cluster", kl_cli__cluster, NULL},
     {"health", health, NULL},
     {"tail", kl_cli__tail, NULL},
 };

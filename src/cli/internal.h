@@ -58,7 +58,9 @@ struct kl_cli_options {
     int64_t consume_limit;              /* 0: none */
     enum kl_cli_format format;
     bool no_color, version, help;
-    bool ui;                     /* kalam ui */
+    bool ui;                /* kalam ui */
+    const char *cluster[8]; /* kalam cluster: that word, and those behind it */
+    size_t n_cluster;
     int timeout_ms;              /* 0: none */
     int subscription_timeout_ms; /* 0: none */
     struct kl_types_options types;
@@ -249,6 +251,9 @@ bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line);
  * them. */
 const char *kl_cli__command_for(struct kl_slice statement);
 extern const char *const kl_cli__command_names[];
+
+/* cluster.c */
+bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest); /* \cluster */
 
 /* describe.c */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest);         /* \dt */

@@ -12,6 +12,7 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "       kalam dump [OPTION]... [NAMESPACE]\n"
                              "       kalam types [OPTION]...\n"
                              "       kalam ui [OPTION]...\n"
+                             "       kalam cluster [OPTION]... [can-stop ID|transfer-leader ID|...]\n"
                              "       kalam query SQL, kalam subscribe SQL, kalam connect [URL]\n"
                              "\n"
                              "Without options it opens a prompt as root on the server of this machine.\n"
@@ -84,6 +85,9 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "      --watch            again whenever something changes, until Ctrl+C\n"
                              "\n"
                              "kalam ui: the console in a browser, logged in as root. On the server's machine\n"
+                             "\n"
+                             "kalam cluster: the servers; can-stop ID fails when that one must not be stopped\n"
+                             "now, and says why; anything else is run as a CLUSTER statement\n"
                              "\n"
                              "  -v, --version          print the version and exit\n"
                              "      --help             print this and exit\n"
@@ -426,8 +430,8 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
     const char *text = NULL;
     const struct kl_types_options *t = &o->types;
     size_t runs = (o->n_runs > 0) + (o->subscribe != NULL) + (o->consume != NULL);
-    if ((t->wanted || o->ui || o->copy.way != KL_COPY_NOTHING) && runs > 0) {
-        text = "types, ui, import, export and dump take no statements";
+    if ((t->wanted || o->ui || o->n_cluster > 0 || o->copy.way != KL_COPY_NOTHING) && runs > 0) {
+        text = "types, ui, cluster, import, export and dump take no statements";
     } else if (o->ui && (o->user || o->token)) {
         text = "ui is for root on the server's machine; others log in at the server's address, /ui";
     } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || t->namespace_id || t->bigint ||
@@ -509,6 +513,13 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
     }
     if (!word || o->types.wanted || o->ui || c->way != KL_COPY_NOTHING) {
         return false;
+    }
+    if (o->n_cluster > 0 || (o->object == NULL && strcmp(word, "cluster") == 0)) {
+        bool fits = o->n_cluster < KL_LEN(o->cluster);
+        if (fits) {
+            o->cluster[o->n_cluster++] = word;
+        }
+        return fits;
     }
     if (take_verb(o, word)) {
         return true;

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #define PAUSE_MS 5
+#define INVITED_MS 1000
 #define QUIET_MS 500 /* that a handover waits for a moment without a commit under way */
 
 struct change {
@@ -17,6 +18,7 @@ struct change {
     struct kl_cluster *c;
     enum kl_rc (*step)(struct change *x, int64_t now_ms); /* KL_E_AGAIN: not yet, and `err` says why */
     uint16_t node;
+    const struct kl_cluster_peer *peer; /* that joins */
     int64_t since_ms;
     bool begun; /* something was set going: the loss of the lead does not mean that nothing has happened */
     enum kl_rc rc;
@@ -63,32 +65,40 @@ static const struct kl_cluster_member *find_node(const struct kl_cluster_state *
     return NULL;
 }
 
+/* One that was just elected leads once it has all that was committed before. */
+static enum kl_rc need_lead(struct change *x) {
+    return x->c->told_term                      ? KL_OK
+           : x->c->state.role == KL_ROLE_LEADER ? kl_fail(x->err, KL_E_AGAIN, "The leader has no majority")
+                                                : kl__node_not_leader(x->c, x->err);
+}
+
 static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
     kl_fail(err, KL_E_NOT_FOUND, "The cluster has no node %u", node);
     kl_err_hint(err, "SELECT node_id, status FROM system.cluster");
     return KL_E_NOT_FOUND;
 }
 
-/* ---- another leader ---- */
-
-static bool is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return strcmp(kl_cluster_status(s, m), "active") == 0;
+static bool is_offline(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
+    return strcmp(kl_cluster_status(s, m), "offline") == 0;
 }
+
+/* ---- another leader ---- */
 
 /* node 0: the active one that is the furthest. */
 static enum kl_rc choose_leader(
     const struct kl_cluster_state *s, uint16_t node, const struct kl_cluster_member **ret, struct kl_err *err) {
     const struct kl_cluster_member *m = find_node(s, node);
     for (size_t i = 1; node == 0 && i < s->n_members; i++) {
-        m = is_active(s, &s->members[i]) && (!m || s->members[i].last_index > m->last_index) ? &s->members[i] : m;
+        m = kl_cluster_is_active(s, &s->members[i]) && (!m || s->members[i].last_index > m->last_index) ? &s->members[i]
+                                                                                                        : m;
     }
     if (!m) {
         return node ? fail_unknown(node, err) : kl_fail(err, KL_E_EXEC, "No other server is active, so none can lead");
     }
     *ret = m;
-    return is_active(s, m) ? KL_OK
-                           : kl_fail(err, KL_E_EXEC, "Node %u cannot lead now: its status is %s, not active", node,
-                                 kl_cluster_status(s, m));
+    return kl_cluster_is_active(s, m) ? KL_OK
+                                      : kl_fail(err, KL_E_EXEC, "Node %u cannot lead now: its status is %s, not active",
+                                            node, kl_cluster_status(s, m));
 }
 
 static enum kl_rc step_hand_over(struct change *x, int64_t now_ms) {
@@ -115,5 +125,134 @@ enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *r
     struct change x = {.c = c, .step = step_hand_over, .node = node, .err = err};
     KL_TRY(run(&x));
     *ret_leader = x.node;
+    return KL_OK;
+}
+
+/* ---- a server more ---- */
+
+static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster_state *s, struct kl_err *err) {
+    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+        char since[64] = "as long as the leader has been running";
+        if (!m->votes || !is_offline(s, m)) {
+            continue;
+        }
+        if (m->silent_ms >= 0) {
+            kl_duration_text(m->silent_ms / 1000, since, sizeof since);
+        }
+        return kl_fail(err, KL_E_EXEC,
+            "Node %u has been silent for %s: start it, or CLUSTER REMOVE %u first. With a vote that nobody gives, a "
+            "larger cluster would stop at the next failure",
+            m->node, since, m->node);
+    }
+    return KL_OK;
+}
+
+/* The peer is dialled and its hello accepted for as long as steps come; join.c makes it a member. */
+static enum kl_rc invite(struct change *x, int64_t now_ms) {
+    struct kl_cluster *c = x->c;
+    struct kl__link_state link;
+    struct kl_err busy;
+    KL_TRY(refuse_if_voter_is_away(&c->state, x->err));
+    KL_TRY(kl__peers_add(c, x->node, x->err));
+    kl__peers_set_addresses(c, x->node, kl_slice_str(x->peer->rpc_addr), kl_slice_str(x->peer->api_addr));
+    c->invited = x->node;
+    c->invited_until_ms = now_ms + INVITED_MS;
+    kl__links_state(c->links, x->node, &link);
+    uint64_t removed = kl__peers_committed(c, x->node, true);
+    if (!link.connected || link.id == removed) {
+        return kl_fail(x->err, KL_E_AGAIN,
+            "Node %u at %s cannot join (%s). Start it with an empty data directory, that cluster.node_id, this "
+            "cluster's secret, and its servers in cluster.peers",
+            x->node, x->peer->rpc_addr, link.problem[0] ? link.problem : "it does not answer");
+    }
+    if (removed && kl__core_set_role(c->core, now_ms, removed, KL__OUT, &busy) != KL_OK) {
+        return kl_fail(x->err, KL_E_AGAIN, "Node %u has not joined: %s", x->node, busy.msg);
+    }
+    return kl_fail(x->err, KL_E_AGAIN, "Node %u answers, but has not become a member yet: say it again", x->node);
+}
+
+static enum kl_rc step_add(struct change *x, int64_t now_ms) {
+    struct kl_cluster *c = x->c;
+    const struct kl_cluster_member *m = find_node(&c->state, x->node);
+    KL_TRY(need_lead(x));
+    if (!m || !kl__peers_committed(c, x->node, false)) {
+        return invite(x, now_ms);
+    }
+    if (strcmp(m->rpc_addr, x->peer->rpc_addr) == 0 && !is_offline(&c->state, m)) {
+        return KL_OK;
+    }
+    kl_fail(
+        x->err, KL_E_EXISTS, "Node %u is a member already%s%s", x->node, m->rpc_addr[0] ? ", at " : "", m->rpc_addr);
+    kl_err_hint(x->err, "A new server takes a node id of its own. One that replaces node %u needs no JOIN.", x->node);
+    return KL_E_EXISTS;
+}
+
+enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *peer, struct kl_err *err) {
+    char host[KL__ADDRESS_MAX + 1], port[8];
+    if (!kl__split_address(peer->rpc_addr, host, port)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is no host:port, as cluster.rpc_addr is", peer->rpc_addr);
+    }
+    if (strncmp(peer->api_addr, "http://", 7) != 0 && strncmp(peer->api_addr, "https://", 8) != 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is no http:// or https:// address", peer->api_addr);
+    }
+    return run(&(struct change){.c = c, .step = step_add, .node = peer->node, .peer = peer, .err = err});
+}
+
+/* ---- a server less ---- */
+
+/* The change is committed by the voters that stay. */
+static enum kl_rc check_rest(
+    const struct kl_cluster_state *s, const struct kl_cluster_member *goes, struct kl_err *err) {
+    size_t voters = 0, active = 0;
+    uint16_t away = 0;
+    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+        if (m != goes && m->votes) {
+            voters++;
+            active += kl_cluster_is_active(s, m);
+            away = kl_cluster_is_active(s, m) ? away : m->node;
+        }
+        if (m != goes && m->report.files_missing > 0 && !is_offline(s, m) && !is_offline(s, goes)) {
+            return kl_fail(err, KL_E_EXEC,
+                "Node %u still lacks %lld files, which node %u alone may have: wait for them", m->node,
+                (long long)m->report.files_missing, goes->node);
+        }
+    }
+    if (voters == 0) {
+        return kl_fail(err, KL_E_EXEC, "Node %u is the only server that votes", goes->node);
+    }
+    return active > voters / 2 || !goes->votes
+               ? KL_OK
+               : kl_fail(err, KL_E_EXEC,
+                     "Without node %u nobody could write, since node %u is not active: start or "
+                     "remove that one first",
+                     goes->node, away);
+}
+
+static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
+    struct kl_cluster *c = x->c;
+    const struct kl_cluster_member *m = find_node(&c->state, x->node);
+    uint64_t id = kl__peers_member(c, x->node);
+    if (!id && kl__peers_committed(c, x->node, true)) {
+        return KL_OK;
+    }
+    KL_TRY(need_lead(x));
+    if (!m) {
+        return fail_unknown(x->node, x->err);
+    }
+    if (!x->begun) {
+        KL_TRY(check_rest(&c->state, m, x->err));
+        if (m->leads) {
+            return KL_E_DECLINED;
+        }
+        /* one that never was a member has no id: its node id stands for it */
+        x->begun = kl__core_set_role(c->core, now_ms, id ? id : x->node, KL__REMOVED, x->err) == KL_OK;
+    }
+    return x->begun ? kl_fail(x->err, KL_E_AGAIN, "The others have not agreed yet: look at system.cluster")
+                    : KL_E_AGAIN;
+}
+
+enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
+    KL_TRY(run(&(struct change){.c = c, .step = step_remove, .node = node, .err = err}));
+    kl_log_info("cluster", "node %u was removed", node);
     return KL_OK;
 }

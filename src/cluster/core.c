@@ -518,7 +518,7 @@ void kl__core_ask_all(struct kl__core *c, int64_t now_ms) {
             m.append_entries.prev_log_term = term;
             m.append_entries.leader_commit = KL_MIN(match, c->raft.commit_index);
         }
-        if (m.server_id != c->raft.id) {
+        if (m.server_id != c->raft.id && c->raft.configuration.servers[i].role != RAFT_SPARE) {
             send(c, &m);
         }
     }
@@ -559,11 +559,8 @@ void kl__core_state(const struct kl__core *c, struct kl__core_state *ret) {
 
 size_t kl__members_of(const struct raft_configuration *members, struct kl__member ret[KL__MAX_MEMBERS]) {
     for (unsigned i = 0; i < members->n; i++) {
-        ret[i] = (struct kl__member){members->servers[i].id, members->servers[i].role == RAFT_VOTER};
+        const struct raft_server *s = &members->servers[i];
+        ret[i] = (struct kl__member){.id = s->id, .votes = s->role == RAFT_VOTER, .removed = s->role == RAFT_SPARE};
     }
     return members->n;
-}
-
-size_t kl__core_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]) {
-    return kl__members_of(&c->raft.configuration, ret);
 }

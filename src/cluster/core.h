@@ -117,19 +117,22 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member);
 struct kl__member {
     uint64_t id;
     bool votes;
+    bool removed; /* no member: its id is kept, until the list needs the place */
 };
 /* The bytes of an entry of KL__ENTRY_MEMBERS. The first entry of a log is one, with term 1, and its founders all write
  * the same: a member that does not know the members votes for nobody. */
 void kl__members_encode(const struct kl__member *members, size_t n, struct kl_buf *out);
 bool kl__members_decode(
     struct kl_slice bytes, struct kl__member ret[KL__MAX_MEMBERS], size_t *ret_n); /* false: not such */
-size_t kl__core_members(
-    const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]); /* the newest that are known */
+size_t kl__core_members(const struct kl__core *c,
+    struct kl__member ret[KL__MAX_MEMBERS]); /* the newest that are known, without removed ones */
+size_t kl__core_committed_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]); /* with them */
 
 /* At the leader: one step of a member, which comes and goes as one that does not vote. KL_OK: submitted.
  * KL_E_OVERLOADED: not yet, for the reason that err tells; try again. KL_E_NOT_LEADER. KL_E_INVALID_INPUT: no such
- * step, or the leader itself, which has to hand over first. */
-enum kl__role { KL__OUT, KL__STANDBY, KL__VOTER };
+ * step, or the leader itself, which has to hand over first. KL__REMOVED is one step from any role, and KL__OUT the only
+ * one behind it; a removed member is sent nothing. */
+enum kl__role { KL__OUT, KL__STANDBY, KL__VOTER, KL__REMOVED };
 enum kl_rc kl__core_set_role(
     struct kl__core *c, int64_t now_ms, uint64_t member, enum kl__role role, struct kl_err *err);
 

@@ -6,6 +6,20 @@
 
 #define CLOSE_ENTRIES 64 /* behind the leader's last */
 
+size_t kl__core_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]) {
+    size_t all = kl__members_of(&c->raft.configuration, ret), n = 0;
+    for (size_t i = 0; i < all; i++) {
+        ret[n] = ret[i];
+        n += !ret[i].removed;
+    }
+    return n;
+}
+
+size_t kl__core_committed_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]) {
+    const struct raft *r = &c->raft;
+    return kl__members_of(r->configuration_uncommitted_index ? &r->configuration_committed : &r->configuration, ret);
+}
+
 /* Rule: the members change only when an entry of the leader's own term is committed. Else two leaders could change one
  * member each, and have majorities that do not meet. libraft makes such an entry only if something is open. */
 static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *err) {
@@ -24,21 +38,34 @@ static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *
     return kl_fail(err, KL_E_OVERLOADED, "this member has just begun to lead");
 }
 
+static void take_out(struct kl__member *members, size_t *n, size_t at) {
+    memmove(members + at, members + at + 1, (--*n - at) * sizeof(*members));
+}
+
+static enum kl__role role_of(const struct kl__member *m) {
+    return m->removed ? KL__REMOVED : m->votes ? KL__VOTER : KL__STANDBY;
+}
+
 /* As the list will be. False: no such step. */
 static bool change_list(struct kl__member *members, size_t *n, uint64_t id, enum kl__role role) {
     size_t at = 0;
     while (at < *n && members[at].id != id) {
         at++;
     }
-    enum kl__role has = at == *n ? KL__OUT : members[at].votes ? KL__VOTER : KL__STANDBY;
-    if (abs((int)has - (int)role) != 1) {
+    enum kl__role has = at == *n ? KL__OUT : role_of(&members[at]);
+    if (has == KL__REMOVED ? role != KL__OUT : role != KL__REMOVED && abs((int)has - (int)role) != 1) {
         return false;
     }
     if (role == KL__OUT) {
-        memmove(members + at, members + at + 1, (--*n - at) * sizeof(*members));
+        take_out(members, n, at);
     } else {
-        members[at] = (struct kl__member){id, role == KL__VOTER};
+        members[at] = (struct kl__member){.id = id, .votes = role == KL__VOTER, .removed = role == KL__REMOVED};
         *n = KL_MAX(*n, at + 1);
+    }
+    for (size_t i = 0; *n > KL__MAX_MEMBERS && i < at; i++) {
+        if (members[i].removed) {
+            take_out(members, n, i);
+        }
     }
     return true;
 }
@@ -46,7 +73,7 @@ static bool change_list(struct kl__member *members, size_t *n, uint64_t id, enum
 enum kl_rc kl__core_set_role(
     struct kl__core *c, int64_t now_ms, uint64_t member, enum kl__role role, struct kl_err *err) {
     struct kl__member members[KL__MAX_MEMBERS + 1];
-    size_t n = kl__core_members(c, members);
+    size_t n = kl__members_of(&c->raft.configuration, members);
     struct kl_buf bytes = {0};
     kl__core_tick(c, now_ms);
     if (!kl__core_leads(c)) {

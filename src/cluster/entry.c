@@ -34,8 +34,8 @@ void kl__members_encode(const struct kl__member *members, size_t n, struct kl_bu
     for (size_t i = 0; i < n; i++) {
         char name[24]; /* libraft wants an address, and no two alike */
         snprintf(name, sizeof(name), "%" PRIu64, members[i].id);
-        KL_ASSERT(
-            raft_configuration_add(&list, members[i].id, name, members[i].votes ? RAFT_VOTER : RAFT_STANDBY) == 0);
+        int role = members[i].removed ? RAFT_SPARE : members[i].votes ? RAFT_VOTER : RAFT_STANDBY;
+        KL_ASSERT(raft_configuration_add(&list, members[i].id, name, role) == 0);
     }
     KL_ASSERT(raft_configuration_encode(&list, &bytes) == 0);
     kl_buf_append(out, bytes.base, bytes.len);
@@ -66,10 +66,10 @@ bool kl__members_decode(struct kl_slice bytes, struct kl__member ret[KL__MAX_MEM
                 return false;
             }
         }
-        if (r.failed || (role != RAFT_VOTER && role != RAFT_STANDBY)) {
+        if (r.failed || (role != RAFT_VOTER && role != RAFT_STANDBY && role != RAFT_SPARE)) {
             return false;
         }
-        ret[i] = (struct kl__member){id, role == RAFT_VOTER};
+        ret[i] = (struct kl__member){.id = id, .votes = role == RAFT_VOTER, .removed = role == RAFT_SPARE};
     }
     *ret_n = (size_t)n;
     return true;

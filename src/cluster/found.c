@@ -117,7 +117,9 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
             "nodes %u and %u have data of two clusters, which were founded apart: move the data of one of them away",
             c->self.node, peer->node);
     }
-    if (c->core && !is_member(c, peer->id) && (c->replace_ms == 0 || c->log_first != 1)) {
+    KL_TRY(kl__peers_admit(c, peer, err));
+    bool stays_out = c->replace_ms == 0 && kl__peers_member(c, peer->node);
+    if (c->core && !b->number && !is_member(c, peer->id) && (stays_out || c->log_first != 1)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "node %u has new data, and the log does not reach back to the first entry: bring its old data back",
             peer->node);
@@ -132,6 +134,7 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
             c->seen[i] = (struct kl__identity){peer->id, peer->incarnation};
         }
     }
+    kl__peers_connected(c, peer);
     if (!c->core && !c->out) {
         kl__node_found(c);
     } else if (c->core && peer->incarnation.number == 0 && is_member(c, peer->id)) {
@@ -153,7 +156,7 @@ static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *
     } else {
         struct kl__link_state s;
         kl__links_state(c->links, p->node, &s);
-        ret->id = s.id;
+        ret->id = s.id ? s.id : kl__peers_member(c, p->node); /* never heard since the start */
         ret->reachable = s.connected;
         ret->silent_ms = s.silent_ms;
         ret->round_trip_us = s.rtt_us;
@@ -176,7 +179,7 @@ static void note_leader(
 }
 
 void kl__node_describe(struct kl_cluster *c) {
-    struct kl_cluster_state s = {.applied_index = atomic_load(&c->applied), .n_members = c->n_peers + 1};
+    struct kl_cluster_state s = {.applied_index = atomic_load(&c->applied)};
     struct kl__core_state core = {.role = RAFT_FOLLOWER};
     if (c->core && !c->out) {
         kl__core_state(c->core, &core);
@@ -189,10 +192,13 @@ void kl__node_describe(struct kl_cluster *c) {
     s.first_index = c->log_first;
     s.last_index = core.last_index;
     s.commit_index = KL_MAX(core.commit_index, c->heard_commit); /* also what this member still lacks */
-    for (size_t i = 0; i < s.n_members; i++) {
-        describe_member(c, i == 0 ? &c->self : &c->peers[i - 1], &s.members[i]);
-        s.members[i].report = i == 0 ? kl__node_own_report(c, s.commit_index) : c->reports[i - 1];
-        s.members[i].leads = s.leader && s.members[i].node == s.leader;
+    for (size_t i = 0; i <= c->n_peers; i++) {
+        if (i == 0 || kl__peers_is_shown(c, i - 1)) {
+            struct kl_cluster_member *m = &s.members[s.n_members++];
+            describe_member(c, i == 0 ? &c->self : &c->peers[i - 1], m);
+            m->report = i == 0 ? kl__node_own_report(c, s.commit_index) : c->reports[i - 1];
+            m->leads = s.leader && m->node == s.leader;
+        }
     }
     note_leader(c, &c->state, &s);
     pthread_mutex_lock(&c->lock);

@@ -37,26 +37,36 @@ static const struct kl__member *find(const struct kl__member *list, size_t n, ui
     return same_node;
 }
 
+/* Up to three voters each one helps. One more than that needs all the others. */
+static bool may_have_one_more_voter(const struct kl_cluster_state *s) {
+    size_t voters = 0, reachable = 0;
+    for (size_t i = 0; i < s->n_members; i++) {
+        voters += s->members[i].votes;
+        reachable += s->members[i].votes && s->members[i].reachable;
+    }
+    return voters < 3 || reachable == voters;
+}
+
 static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
     struct kl__member list[KL__MAX_MEMBERS];
     struct kl__link_state s;
     size_t n = kl__core_members(c->core, list);
     kl__links_state(c->links, c->peers[i].node, &s);
     const struct kl__member *m = find(list, n, s.id);
-    if (!s.connected) {
+    if (!s.connected || !kl__peers_may_join(c, c->peers[i].node)) {
         return;
     }
     if (!m) {
         set_role(c, now_ms, s.id, KL__STANDBY);
     } else if (m->id != s.id) {
-        if (now_ms - c->present_ms[i] >= c->replace_ms) {
+        if (c->replace_ms > 0 && now_ms - c->present_ms[i] >= c->replace_ms) {
             set_role(c, now_ms, m->id, m->votes ? KL__STANDBY : KL__OUT);
         }
     } else {
         c->present_ms[i] = now_ms;
         if (c->seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
             kl__node_send_founded(c, s.id);
-        } else if (!m->votes) {
+        } else if (!m->votes && may_have_one_more_voter(&c->state)) {
             set_role(c, now_ms, s.id, KL__VOTER);
         }
     }
@@ -64,7 +74,7 @@ static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
 
 void kl__node_join(struct kl_cluster *c, int64_t now_ms) {
     for (size_t i = 0; i < c->n_peers; i++) {
-        if (c->told_term && !c->out && c->replace_ms > 0) {
+        if (c->told_term && !c->out) {
             join_peer(c, i, now_ms);
         } else {
             c->present_ms[i] = now_ms; /* who leads next begins to count then */

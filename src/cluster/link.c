@@ -22,6 +22,7 @@
 #define MEET_MS 5000    /* until two members know each other */
 #define PING_MS 1000
 #define SILENT_MS 5000
+#define TWIN_MS 1500     /* without a word, until a member is believed to have moved */
 #define REFUSE_MS 1000   /* for the peer to read why */
 #define STRANGERS_MAX 32 /* connections of which it is not known yet whose they are */
 #define ADDRESSES_MAX 8
@@ -29,7 +30,9 @@
 struct kl__peer {
     struct kl__links *links;
     uint16_t node;
-    char *rpc_addr;
+    char *rpc_addr;                      /* empty: it is not dialled */
+    char said_addr[KL__ADDRESS_MAX + 1]; /* rpc_addr of its hello */
+    bool tried;                          /* it was dialled since the start */
     struct kl__conn *open, *dialling;
     uv_getaddrinfo_t lookup;
     bool looking_up;
@@ -54,6 +57,7 @@ struct kl__links {
     bool stopped;
     int64_t started_ms, tick_ms;
     char stranger_problem[KL__PROBLEM_MAX + 1]; /* the last one that was told */
+    char twin_problem[KL__PROBLEM_MAX + 1];     /* the same */
 };
 
 static struct kl__peer *find_peer(const struct kl__links *l, uint64_t node) {
@@ -161,28 +165,35 @@ void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why) {
 
 /* ---- two members meet ---- */
 
+/* A copy of a member's data directory has its id too: it differs by its address, while the first one still speaks. */
+static enum kl_rc check_twin(const struct kl__peer *p, const struct kl__hello *h, struct kl_err *err) {
+    if (!p->open || (p->shown.id == h->id &&
+                        (kl_slice_eq_str(h->rpc_addr, p->said_addr) || kl__now_ms() - p->open->heard_ms > TWIN_MS))) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "two members have the node id %u: the ones at %s and at %.*s", h->node,
+        p->said_addr, KL_FMT(h->rpc_addr));
+    kl__conn_frame(p->open, KL__FRAME_TWIN, kl_slice_str(err->msg));
+    return KL_E_PERMISSION_DENIED;
+}
+
 static enum kl_rc check_hello(
     struct kl__conn *c, const struct kl__hello *h, struct kl__peer **ret, struct kl_err *err) {
     struct kl__links *l = c->links;
     const struct kl__hello *self = l->o.self;
-    struct kl__peer *p = find_peer(l, h->node);
     if (h->node == self->node) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "two members have the node id %u: the ones at %.*s and at %.*s",
             h->node, KL_FMT(h->rpc_addr), KL_FMT(self->rpc_addr));
     }
-    if (!p) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "node %u is not in cluster.peers of node %u", h->node, self->node);
-    }
-    if (c->peer && c->peer != p) {
+    if (c->peer && c->peer->node != h->node) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "cluster.peers of node %u has node %u there, but it is node %u",
             self->node, c->peer->node, h->node);
     }
-    if (p->open && p->shown.id != h->id) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "two members have the node id %u: the ones at %s and at %s",
-            h->node, p->open->address, c->address);
-    }
-    *ret = p;
-    return l->o.ops->hello(l->o.ctx, h, err);
+    KL_TRY(l->o.ops->hello(l->o.ctx, h, err));
+    *ret = find_peer(l, h->node);
+    return *ret ? check_twin(*ret, h, err)
+                : kl_fail(
+                      err, KL_E_PERMISSION_DENIED, "node %u is not in cluster.peers of node %u", h->node, self->node);
 }
 
 static void refuse(struct kl__conn *c, const struct kl_err *err) {
@@ -218,6 +229,7 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
     p->pause_ms = 0;
     p->shown.id = h.id;
     snprintf(p->shown.api_addr, sizeof p->shown.api_addr, "%.*s", KL_FMT(h.api_addr));
+    snprintf(p->said_addr, sizeof p->said_addr, "%.*s", KL_FMT(h.rpc_addr));
     p->shown.problem[0] = 0;
     kl_log_info("cluster", "connected to node %u at %s", p->node, c->address);
     c->links->o.ops->connected(c->links->o.ctx, &h);
@@ -282,6 +294,14 @@ static void take_pong(struct kl__conn *c, struct kl_slice body) {
     c->peer->shown.offset_us = wall_us + rtt_us / 2 - kl_clock_wall_us();
 }
 
+static void hear_of_twin(struct kl__conn *c, struct kl_slice text) {
+    char *told = c->links->twin_problem;
+    if (!kl_slice_eq_str(text, told)) {
+        snprintf(told, sizeof c->links->twin_problem, "%.*s", KL_FMT(text));
+        kl_log_warn("cluster", "node %u says that %s", c->peer->node, told);
+    }
+}
+
 enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     if (f->type == KL__FRAME_REFUSED) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "it refuses: %.*s", KL_FMT(kl_utf8_cut(f->body, KL__PROBLEM_MAX)));
@@ -293,6 +313,8 @@ enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct 
         answer_ping(c, f->body);
     } else if (f->type == KL__FRAME_PONG && f->body.len == 2 * sizeof(int64_t)) {
         take_pong(c, f->body);
+    } else if (f->type == KL__FRAME_TWIN) {
+        hear_of_twin(c, kl_utf8_cut(f->body, KL__PROBLEM_MAX));
     } else if (f->type == KL__FRAME_PART) {
         return take_part(c, f, err);
     } else if (f->type > KL__FRAME_RAFT && f->type < KL__FRAME_NODE) {
@@ -318,6 +340,7 @@ static void add_conn(struct kl__links *l, struct kl__conn *c, struct kl__peer *p
 
 static void dial_next(struct kl__peer *p) {
     struct kl__links *l = p->links;
+    p->tried = true;
     p->dialling = kl__conn_dial(&l->o, l->tls, (struct sockaddr *)&p->addresses[p->next_address++]);
     if (p->dialling) {
         add_conn(l, p->dialling, p);
@@ -380,13 +403,16 @@ static void look_up(struct kl__peer *p) {
     p->looking_up = uv_getaddrinfo(kl_loop_uv(p->links->o.loop), &p->lookup, on_lookup, host, port, &hints) == 0;
 }
 
-/* Else a member that the others do not know, or look for elsewhere, would never learn why nobody comes. */
+/* Else a member that the others do not know, or look for elsewhere, would never learn why nobody comes. One that starts
+ * with data asks all at once: they may have gone on without it, and it must hear that before it is elected. */
 static bool may_dial(const struct kl__peer *p, int64_t now_ms) {
-    return p->node > p->links->o.self->node || now_ms - KL_MAX(p->heard_ms, p->links->started_ms) > UNASKED_MS;
+    const struct kl__hello *self = p->links->o.self;
+    return p->node > self->node || (self->incarnation.number && !p->tried && !p->heard_ms) ||
+           now_ms - KL_MAX(p->heard_ms, p->links->started_ms) > UNASKED_MS;
 }
 
 static void dial_when_due(struct kl__peer *p, int64_t now_ms) {
-    if (p->open || p->dialling || p->looking_up || !may_dial(p, now_ms)) {
+    if (p->open || p->dialling || p->looking_up || !p->rpc_addr[0] || !may_dial(p, now_ms)) {
         return;
     }
     if (p->next_address < p->n_addresses) {
@@ -529,6 +555,22 @@ static enum kl_rc add_peers(struct kl__links *l, struct kl_err *err) {
         *p = (struct kl__peer){.links = l, .node = from->node, .rpc_addr = kl_xstrdup(from->rpc_addr)};
     }
     return KL_OK;
+}
+
+void kl__links_add(struct kl__links *l, uint16_t node) {
+    KL_ASSERT(l->n_peers < KL__PEERS_MAX && !find_peer(l, node));
+    l->peers[l->n_peers++] = (struct kl__peer){.links = l, .node = node, .rpc_addr = kl_xstrdup("")};
+}
+
+void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr) {
+    struct kl__peer *p = find_peer(l, node);
+    if (strcmp(p->rpc_addr, rpc_addr) != 0) {
+        free(p->rpc_addr);
+        p->rpc_addr = kl_xstrdup(rpc_addr);
+        p->n_addresses = p->next_address = 0;
+        p->retry_ms = p->pause_ms = 0;
+        p->shown.problem[0] = 0;
+    }
 }
 
 enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **ret, struct kl_err *err) {

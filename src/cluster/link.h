@@ -40,11 +40,13 @@ enum kl_rc kl__verdict_read(
 /* For both ends. SSL_set_app_data() gives a connection its struct kl__key. NULL: OpenSSL refuses. */
 SSL_CTX *kl__tls_new(void);
 
-/* Made when a cluster is founded: number 0 before. */
+/* Made when a cluster is founded: number 0 before. A recovery makes the next number, and a new lower half of `random`:
+ * the upper half names the cluster. */
 struct kl__incarnation {
     uint32_t number;
     uint64_t random;
 };
+static inline uint32_t kl__cluster_of(const struct kl__incarnation *i) { return (uint32_t)(i->random >> 32); }
 struct kl__hello {
     uint16_t node;
     uint64_t id; /* Raft's, with the node in its last bits */
@@ -63,6 +65,7 @@ enum kl__frame_type {
     KL__FRAME_PONG = 4,
     KL__FRAME_PART = 5,    /* more bytes of the message before */
     KL__FRAME_CHANNEL = 6, /* hello: this connection is for calls that wait; empty: it was taken */
+    KL__FRAME_TWIN = 7,    /* text: another server has come with the receiver's node id */
     /* messages of Raft: 16 and raft_message_type */
     KL__FRAME_RAFT = 16,
     /* node.c's own */
@@ -110,7 +113,7 @@ struct kl__links;
 
 /* Called from the loop, never from inside a function below. */
 struct kl__links_ops {
-    /* A peer says who it is. Anything but KL_OK refuses it; `err` tells it why. */
+    /* A server says who it is. Anything but KL_OK refuses it; `err` tells it why. May call kl__links_add. */
     enum kl_rc (*hello)(void *ctx, const struct kl__hello *peer, struct kl_err *err);
     void (*connected)(void *ctx, const struct kl__hello *peer);         /* it was accepted: frames can be sent */
     void (*message)(void *ctx, const struct kl__message *m);            /* of raft.server_id */
@@ -137,6 +140,11 @@ void kl__links_start(struct kl__links *l);
 /* Ends all connections, on the loop's thread or before it runs. */
 void kl__links_stop(struct kl__links *l);
 void kl__links_free(struct kl__links *l); /* after the loop has been freed; accepts NULL */
+
+/* One more peer, below KL__PEERS_MAX. It is not dialled yet. */
+void kl__links_add(struct kl__links *l, uint16_t node);
+/* Where the peer is dialled from now on: host:port, or "" for nowhere. An open connection stays. */
+void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr);
 
 /* To raft.server_id. What cannot be sent soon is dropped: nobody is connected, or too much waits. */
 void kl__links_send(struct kl__links *l, const struct kl__message *m);

@@ -4,7 +4,10 @@
  *     "KLMB" | version u8, 1 | Raft id u64 | incarnation: number u32, random u64 | s cluster id
  *
  * A Raft id is the node's id in the last 10 bits and 50 random ones before it. Who lost the disk is therefore another
- * member, and cannot vote as the one that has forgotten its votes. */
+ * member, and cannot vote as the one that has forgotten its votes.
+ *
+ * The file `retired` beside it is a sentence: why this member must never take part again. */
+#include "cluster/members.h"
 #include "cluster/node.h"
 
 #include <stdio.h>
@@ -69,4 +72,35 @@ enum kl_rc kl__identity_load(
     rc = rc == KL_OK ? decode(kl_buf_view(&file), path, cluster_id, node, ret, err) : rc;
     kl_buf_deinit(&file);
     return rc;
+}
+
+struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c) {
+    pthread_mutex_lock(&c->lock);
+    struct kl__incarnation own = c->shown_hello.incarnation;
+    pthread_mutex_unlock(&c->lock);
+    return (struct kl_incarnation){kl__cluster_of(&own), own.number};
+}
+
+/* ---- a member that has ended for good ---- */
+
+enum kl_rc kl__identity_check_retired(const char *folder, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/retired", folder);
+    struct kl_buf why;
+    if (!kl_path_exists(path)) {
+        return KL_OK;
+    }
+    kl_buf_init(&why, FILE_MAX);
+    enum kl_rc rc = kl_file_read(path, FILE_MAX, &why, err);
+    rc = rc == KL_OK ? kl_fail(err, KL_E_PERMISSION_DENIED, "%.*s", KL_FMT(kl_slice_trim(kl_buf_view(&why)))) : rc;
+    kl_buf_deinit(&why);
+    return rc;
+}
+
+void kl__node_retire(struct kl_cluster *c, const struct kl_err *why) {
+    kl_autofree char *path = kl_xprintf("%s/retired", c->folder), *line = kl_xprintf("%s\n", why->msg);
+    struct kl_err err;
+    if (!c->out && kl_file_write_atomic(path, kl_slice_str(line), 0600, &err) != KL_OK) {
+        kl_log_error("cluster", "do not start this server again with its data, which cannot be marked: %s", err.msg);
+    }
+    kl__node_drop_out(c, why);
 }

@@ -10,5 +10,22 @@
 
 /* Returns when that node leads. node 0: any other one. */
 enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err);
+/* Returns when the server is a member; it gets its vote when it has caught up. May be repeated. */
+enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *peer, struct kl_err *err);
+/* Returns when the server is no member any more, and joins no more by itself. May be repeated. KL_E_DECLINED, without a
+ * text: it could go, but it is this one, the leader: hand over, and ask the next. */
+enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err);
+
+/* ---- any thread, at once ---- */
+
+bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* of its status */
+struct kl_incarnation {
+    uint32_t cluster; /* made when it was founded; a recovery keeps it */
+    uint32_t number;  /* 1, and one more after each recovery; 0: this member is in no cluster yet */
+};
+struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c);
+/* For some minutes after this call, and after a server has become active, clients are shared out among the servers. */
+void kl_cluster_rebalance(struct kl_cluster *c);
+bool kl_cluster_is_balancing(const struct kl_cluster *c);
 
 #endif

@@ -46,7 +46,7 @@ static void end_lead(struct kl_cluster *c) {
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err) {
     if (!c->out) {
         c->out = true;
-        kl_log_error("cluster", "this member takes no part any more, until it is started again: %s", err->msg);
+        kl_log_error("cluster", "this member takes no part any more: %s", err->msg);
         end_lead(c);
         c->ops->failed(c->ctx, err);
     }
@@ -521,6 +521,10 @@ static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
         kl__node_take_report(c, from, f->body);
         return;
     }
+    if (f->type == KL__FRAME_PEERS || f->type == KL__FRAME_REMOVED) {
+        (f->type == KL__FRAME_PEERS ? kl__peers_take_list(c, f->body) : kl__peers_take_removed(c, from));
+        return;
+    }
     uint64_t ticket = kl_read_le64(&r); /* or an index */
     if (f->type == KL__FRAME_HOW_FAR) {
         kl__reads_question(&c->reads, from, ticket, kl__now_ms());
@@ -560,6 +564,7 @@ static void on_tick(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, tick.task);
     kl__node_settle(c);
     kl__node_describe(c);
+    kl__peers_tick(c, kl__now_ms());
     kl__node_report(c, kl__now_ms());
     kl__node_forget(c, kl__now_ms());
     kl__node_join(c, kl__now_ms());
@@ -635,6 +640,7 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
         c->peers[c->n_peers] = copy_peer(&o->peers[c->n_peers]);
         c->reports[c->n_peers] = kl_cluster_no_report;
     }
+    c->n_configured = c->n_peers;
     c->own = kl_cluster_no_report;
     c->ops = o->ops;
     c->ctx = o->ctx;
@@ -668,6 +674,7 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
     if (rc == KL_OK) {
         rc = kl__identity_load(c->folder, c->cluster_id, c->self.node, &c->identity, err);
     }
+    rc = rc == KL_OK ? kl__identity_check_retired(c->folder, err) : rc;
     rc = rc == KL_OK ? open_links(c, o, err) : rc;
     rc = rc == KL_OK ? open_log(c, err) : rc;
     if (rc == KL_OK) {

@@ -19,6 +19,10 @@ enum kl_rc kl__identity_load(
 enum kl_rc kl__identity_save(
     const char *folder, const char *cluster_id, const struct kl__identity *i, struct kl_err *err);
 
+/* A member that must never take part again writes down why. KL_E_PERMISSION_DENIED: this one has. */
+enum kl_rc kl__identity_check_retired(const char *folder, struct kl_err *err);
+void kl__node_retire(struct kl_cluster *c, const struct kl_err *why); /* and drops out */
+
 /* ---- reads.c: reads that wait until this member has applied what was committed when they came ---- */
 
 struct kl__reads_ops {                                        /* called by kl__reads_advance */
@@ -59,6 +63,7 @@ void kl__reads_end(struct kl__reads *r);        /* all fail */
 /* ---- node.c ---- */
 
 enum { KL__FRAME_FOUNDED = KL__FRAME_NODE, KL__FRAME_HOW_FAR, KL__FRAME_SO_FAR, KL__FRAME_KEEP, KL__FRAME_REPORT };
+enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* peers.c */
 
 #define KL__LOG_MARKS 16
 struct kl__log_mark {
@@ -68,8 +73,7 @@ struct kl__log_mark {
 struct kl_cluster {
     /* constant */
     char *folder, *cluster_id;
-    struct kl_cluster_peer self, peers[KL__PEERS_MAX];
-    size_t n_peers;
+    struct kl_cluster_peer self;
     const struct kl_cluster_ops *ops;
     void *ctx;
     int64_t heartbeat_ms, election_ms, commit_timeout_ms, replace_ms;
@@ -93,6 +97,13 @@ struct kl_cluster {
     struct kl_delayed tick;
     int64_t timer_ms;
     uint64_t told_synced;
+
+    /* peers.c */
+    struct kl_cluster_peer peers[KL__PEERS_MAX]; /* those of cluster.peers first; addresses may be empty */
+    size_t n_peers, n_configured, n_active;
+    uint16_t invited; /* by CLUSTER JOIN */
+    int64_t invited_until_ms, peers_told_ms;
+    _Atomic int64_t balance_until_ms; /* any thread */
 
     /* keep.c */
     uint64_t all_have;                            /* every member has the entries up to here */
@@ -168,6 +179,21 @@ void kl__node_forget(struct kl_cluster *c, int64_t now_ms);                    /
 struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t commit_index);
 void kl__node_report(struct kl_cluster *c, int64_t now_ms);                           /* now and then */
 void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body); /* KL__FRAME_REPORT */
+
+/* ---- peers.c: the other servers, and which of them belong ---- */
+
+uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node); /* its id in the newest list; 0: none */
+uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed); /* in the committed one */
+bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node); /* it is a member, or may become one */
+bool kl__peers_is_shown(const struct kl_cluster *c, size_t i);      /* in kl_cluster_state */
+enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err); /* unless it has a place */
+/* False: it has no place, or they are no addresses. */
+bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr);
+enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);
+void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer);
+void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body); /* KL__FRAME_PEERS */
+void kl__peers_take_removed(struct kl_cluster *c, uint64_t from);     /* KL__FRAME_REMOVED */
+void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
 
 /* ---- join.c: members that come with new data ---- */
 

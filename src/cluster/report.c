@@ -4,6 +4,7 @@
  *              its length as a varint
  *
  * A member of another version sends more figures or fewer. Thread: the cluster's. */
+#include "cluster/members.h"
 #include "cluster/node.h"
 
 #include <stdio.h>
@@ -112,6 +113,10 @@ int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluste
 
 const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     return !is_heard(m) ? "offline" : kl_cluster_progress(s, m) >= 0 ? "catching_up" : !m->votes ? "joining" : "active";
+}
+
+bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
+    return is_heard(m) && kl_cluster_progress(s, m) < 0 && m->votes;
 }
 
 void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why) {

@@ -211,6 +211,7 @@ static void run_join(struct kl_shard_call *call) {
     if (j->rc == KL_OK) {
         e->cluster = c;
         kl__digests_serve(e);
+        kl__ddl_cluster_serve(e);
     }
     kl__wait_done(&j->wait);
 }

@@ -114,8 +114,9 @@ struct kl_net__loop {
     bool finish_ready;
     int64_t finish_at_ms;
     struct kl_task stop_task, finish_task, move_task;
-    int64_t move_within_ms; /* what clients are told that are asked to move */
-    int64_t move_again_ms;  /* move.c: the next time that they are asked */
+    int64_t move_within_ms;                         /* what clients are told that are asked to move */
+    int64_t move_again_ms;                          /* move.c: the next time that they are asked */
+    int64_t share_again_ms, move_stride, move_skip; /* move.c: while clients are shared out */
     struct kl_net__counts counts;
 };
 
@@ -449,7 +450,17 @@ void kl_net__forward_watch(struct kl_net__loop *l); /* now and then, while reque
 bool kl_net__take_claim(struct kl_net__request *r);
 
 /* ==== move.c: clients that go on at another server ==== */
-void kl_net__move_if_cut_off(struct kl_net__loop *l); /* now and then, while there are WebSockets */
+void kl_net__move_if_due(struct kl_net__loop *l); /* now and then, while there are WebSockets */
+
+/* ==== incarnation.c: what clients are told of the cluster ==== */
+struct kl_net__cluster {
+    struct kl_msg_cluster said; /* borrows from the rest */
+    char id[12];
+    struct kl_cluster_state state;
+    struct kl_msg_cluster_node nodes[KL_LEN(((struct kl_cluster_state *)0)->members)];
+};
+void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret); /* only in a cluster */
+bool kl_net__refuse_if_outdated(struct kl_net__request *r); /* true: the client has seen a later incarnation */
 
 /* ==== transport.c: a connection that left HTTP behind, whatever it speaks ==== */
 struct kl_net__transport;
@@ -556,6 +567,7 @@ uint32_t kl_net__now_s(const struct kl_net__loop *l);
 /* Queues a close frame and stops everything else. */
 void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
 /* Asks the clients that know other servers to go there within that time. */
+void kl_net__ws_ask_to_move(struct kl_net__ws *ws); /* within its loop's move_within_ms */
 void kl_net__ws_move_all(struct kl_net__loop *l, int64_t within_ms);
 void kl_net__ws_stop_all(struct kl_net__loop *l);
 void kl_net__ws_hang_up(struct kl_net__loop *l); /* those that have nothing more to send */

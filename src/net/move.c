@@ -1,10 +1,17 @@
-/* Clients that go on at another server, because this one is cut off: it hears less than a majority of the cluster, and
- * nobody can tell it what the others commit. If they are gone too, clients find nobody there, and stay. */
+/* Clients that go on at another server.
+ *
+ * All of them, when this one is cut off: it hears less than a majority of the cluster, and nobody can tell it what the
+ * others commit. If those are gone too, clients find nobody there, and stay. One in a hundred each second, when this
+ * one has more than its share: so a server that came back gets clients again. */
+#include "cluster/members.h"
 #include "net/internal.h"
 
 #define SILENT_MS 1500 /* members say something each second, also when there is nothing to say */
 #define WITHIN_MS 1000
 #define AGAIN_MS 5000
+#define SHARE_MS 1000
+#define STRIDE_MAX 100
+#define FEW 8 /* WebSockets above the mean that are not worth a move */
 
 static bool is_cut_off(const struct kl_net *n) {
     struct kl_cluster *c = kl_engine_cluster(n->o.engine);
@@ -19,10 +26,52 @@ static bool is_cut_off(const struct kl_net *n) {
     return heard * 2 <= s.n_members;
 }
 
-void kl_net__move_if_cut_off(struct kl_net__loop *l) {
+/* ---- a server that has more than its share ---- */
+
+/* Of the WebSockets that this server has, every how-manyth is to move now; 0: none. */
+static int64_t stride_of(const struct kl_cluster_state *s) {
+    int64_t own = s->members[0].report.websockets, all = 0, servers = 0;
+    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+        if (kl_cluster_is_active(s, m) && m->report.websockets >= 0) {
+            all += m->report.websockets;
+            servers++;
+        }
+    }
+    int64_t mean = servers > 1 ? all / servers : own;
+    return own > mean + mean / 10 + FEW ? KL_MIN(own, STRIDE_MAX) : 0;
+}
+
+static void ask_some(struct kl_net__ws *ws) {
+    struct kl_net__loop *l = ws->transport.loop;
+    if (ws->moves && l->move_skip-- == 0) {
+        l->move_skip = l->move_stride - 1;
+        kl_net__ws_ask_to_move(ws);
+    }
+}
+
+/* Only for some minutes after a change: clients that do not know the emptier server would wander for ever. */
+static void share_out(struct kl_net__loop *l, struct kl_cluster *c) {
+    struct kl_cluster_state s;
+    kl_cluster_state(c, &s);
+    l->move_stride = stride_of(&s);
+    if (l->move_stride > 0) {
+        l->move_skip = (int64_t)kl_random_below((uint64_t)l->move_stride);
+        l->move_within_ms = SHARE_MS;
+        kl_net__ws_each(l, ask_some);
+    }
+}
+
+void kl_net__move_if_due(struct kl_net__loop *l) {
+    struct kl_cluster *c = kl_engine_cluster(l->net->o.engine);
     int64_t now_ms = kl_clock_mono_ms();
-    if (now_ms >= l->move_again_ms && atomic_load(&l->net->n_moving) > 0 && is_cut_off(l->net)) {
+    if (!c || now_ms < l->move_again_ms || atomic_load(&l->net->n_moving) == 0) {
+        return;
+    }
+    if (is_cut_off(l->net)) {
         l->move_again_ms = now_ms + AGAIN_MS;
         kl_net__ws_move_all(l, WITHIN_MS);
+    } else if (now_ms >= l->share_again_ms && kl_cluster_is_balancing(c)) {
+        l->share_again_ms = now_ms + SHARE_MS;
+        share_out(l, c);
     }
 }

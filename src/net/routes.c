@@ -103,7 +103,7 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
     } else if (!(method_of(req) & route->methods)) {
         kl_net__add_header(r, "allow", route->methods == POST ? KL_S("POST, OPTIONS") : KL_S("GET, OPTIONS"));
         kl_net__respond_error(r, 405, "method_not_allowed", "This path does not take this method");
-    } else {
+    } else if (!kl_net__refuse_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;
         (route->flags & LEADER && kl_net__may_forward(r) ? kl_net__forward : route->run)(r);
     }

@@ -204,7 +204,7 @@ const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready};
 
 /* ---- the end of the server ---- */
 
-static void ask_to_move(struct kl_net__ws *ws) {
+void kl_net__ws_ask_to_move(struct kl_net__ws *ws) {
     if (ws->moves && !ws->closing) {
         struct kl_buf b = {0};
         kl_msg_put_moving(&b, &(struct kl_msg_moving){.within_ms = ws->transport.loop->move_within_ms});
@@ -216,7 +216,7 @@ static void ask_to_move(struct kl_net__ws *ws) {
 
 void kl_net__ws_move_all(struct kl_net__loop *l, int64_t within_ms) {
     l->move_within_ms = within_ms;
-    kl_net__ws_each(l, ask_to_move);
+    kl_net__ws_each(l, kl_net__ws_ask_to_move);
 }
 
 static void say_goodbye(struct kl_net__ws *ws) {

@@ -56,9 +56,15 @@ static void welcome(struct kl_net__ws *ws) {
     struct kl_buf b = {0};
     const struct kl_msg_protocol protocol = {
         .serialization = KL_S("json"), .compression = ws->gzip ? KL_S("gzip") : KL_S("none")};
+    struct kl_net__cluster cluster;
+    bool clustered = kl_engine_cluster(ws->transport.loop->net->o.engine) != NULL;
+    if (clustered) {
+        kl_net__describe_cluster(ws->transport.loop->net, &cluster);
+    }
     kl_msg_put_auth_success(&b, &(struct kl_msg_auth_success){.user = kl_net__login_user(ws->login),
                                     .role = kl_role_name((enum kl_role)ws->login->grant.role),
-                                    .protocol = &protocol});
+                                    .protocol = &protocol,
+                                    .cluster = clustered ? &cluster.said : NULL});
     kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
     kl_buf_deinit(&b);
 }

@@ -1,10 +1,15 @@
 // CLUSTER …: the lead moves, servers join and leave, and what kalam and the system relations say of it.
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { cpSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, startCluster } from './lib/cluster.js';
+import { findLeader, makeLeader, SECRET, startCluster } from './lib/cluster.js';
+import { freePort } from './lib/ports.js';
 import { eventually } from './lib/random.js';
-import type { Server } from './lib/server.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from './lib/server.js';
 
+const config = { 'cluster.election_timeout_ms': 1000 };
 let nodes: Server[];
 const idOf = (node: Server) => nodes.indexOf(node) + 1;
 
@@ -19,13 +24,33 @@ async function allActive(ids: number[]): Promise<void> {
   }
 }
 
+function kalam(at: Server, ...args: string[]): { status: number | null; text: string } {
+  const { status, stdout, stderr } =
+    spawnSync(cliBinary, ['-p', String(at.port), ...args], { env: cleanEnv(at.dir), encoding: 'utf8' });
+  return { status, text: stdout + stderr };
+}
+
+/** A server that no other one's configuration names, and whose own names `knows` alone. */
+async function startAnother(id: number, knows: Server, dir?: string): Promise<{ node: Server; rpc: string }> {
+  const [port, rpc] = [await freePort(), `127.0.0.1:${await freePort()}`];
+  const peer = await knows.root().value(
+    "SELECT node_id || '@' || rpc_addr || '@' || api_addr FROM system.cluster WHERE is_self") as string;
+  const node = await Server.start({ port, dir, config: {
+    ...config, 'auth.jwt_secret': SECRET, 'cluster.node_id': id, 'cluster.rpc_addr': rpc, 'cluster.peers': [peer],
+  } });
+  return { node, rpc };
+}
+
+const rpcOf = async (node: Server) =>
+  await node.root().value('SELECT rpc_addr FROM system.cluster WHERE is_self') as string;
+
 describe('the servers of a cluster', { concurrency: false }, () => {
   before(async () => {
-    nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1000 } });
+    nodes = await startCluster({ config });
     await allActive([1, 2, 3]);
   });
   after(async () => {
-    await Promise.all(nodes.map((n) => n.stop()));
+    await Promise.all(nodes.map((n) => n.alive() && n.stop()));
   });
 
   test('hand the lead to the one that is named, whichever is asked', async () => {
@@ -48,5 +73,102 @@ describe('the servers of a cluster', { concurrency: false }, () => {
       assert.notEqual(row.target_node_id, String(idOf(old)));
       assert.equal(row.target_node_id, String(idOf(await findLeader(nodes))));
     }
+  });
+
+  test('take CLUSTER statements from administrators only, and say how they are written', async () => {
+    const root = nodes[0].root();
+    const ann = await eventually(() => nodes[0].createUser('ann', 'service'));
+    await ann.fail('CLUSTER STEPDOWN', 'PERMISSION_DENIED', /Admin privileges .* cluster operations/);
+    await root.fail('CLUSTER LEAVE', undefined, /CLUSTER LEAVE is not supported yet.*CLUSTER REMOVE/);
+    assert.match((await root.fail('CLUSTER STEP-DOWN', 'INVALID_SQL')).hint!, /TRANSFER LEADER, STEPDOWN, .*, CLEAR/);
+    assert.match((await root.fail('CLUSTER JOIN 127.0.0.1:9001', 'INVALID_SQL')).hint!, /^CLUSTER JOIN 4 /);
+    await root.fail('CLUSTER JOIN 4 nowhere http://nowhere', undefined, /"nowhere" is no host:port/);
+    await root.fail('CLUSTER JOIN 2 127.0.0.1:1 http://nowhere', undefined, /Node 2 is a member already, at 127/);
+    await root.fail('BEGIN; CLUSTER STEPDOWN; COMMIT', undefined, /cluster is not allowed in a transaction/);
+  });
+
+  test('are shown and led by kalam', async () => {
+    assert.match(kalam(nodes[1], 'cluster').text, /node_id[^]*leader[^]*\(3 rows\)/);
+    assert.match(kalam(nodes[1], '-c', '\\cluster list groups').text, /group_type[^]*user_data/);
+    await eventually(() => assert.equal(kalam(nodes[1], '-c', '\\cluster transfer-leader 3').status, 0));
+    assert.equal(idOf(await findLeader(nodes)), 3);
+    await eventually(() =>
+      assert.deepEqual(kalam(nodes[0], 'cluster', 'can-stop', '2'), { status: 0, text: 'Server 2 may be stopped.\n' }));
+    assert.equal(kalam(nodes[0], 'cluster', 'can-stop', '9').status, 1);
+  });
+
+  test('name both machines that have one node id, also when one is a copy of the other', async () => {
+    await nodes[2].stop();
+    const copy = makeTempDir();
+    cpSync(nodes[2].dataDir, join(copy, 'data'), { recursive: true });
+    await nodes[2].start();
+    await allActive([1, 2, 3]);
+    for (const dir of [undefined, copy]) {
+      const { node, rpc } = await startAnother(3, nodes[0], dir);
+      const said = new RegExp(`two members have the node id 3: the ones at ${await rpcOf(nodes[2])} and at ${rpc}`);
+      for (const each of [node, nodes[2], nodes[0]]) {
+        await eventually(() => assert.match(each.log(), said), 30_000);
+      }
+      await node.kill();
+    }
+  });
+
+  test('take no server more, and lose no other, while one is away', async () => {
+    await makeLeader(nodes[0]);
+    await nodes[0].root().all("CREATE NAMESPACE m; CREATE TABLE m.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
+      'INSERT INTO m.t VALUES (1)');
+    await nodes[1].kill();
+    await eventually(async () => assert.deepEqual(await statuses(nodes[0]), ['1 active', '2 offline', '3 active']));
+    const { node, rpc } = await startAnother(4, nodes[0]);
+    nodes.push(node);
+    await eventually(() => nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined,
+      /Node 2 has been silent for \d+s: start it, or CLUSTER REMOVE 2 first/));
+    await eventually(() => nodes[0].root().fail('CLUSTER REMOVE 3', undefined, /Without node 3 nobody could write/));
+    const refused = kalam(nodes[0], 'cluster', 'can-stop', '3');
+    assert.equal(refused.status, 1);
+    assert.match(refused.text, /server 3 must not be stopped now: server 2 does not answer/);
+    await eventually(() => assert.match(node.log(), /is not in cluster.peers of node 1: it joins by CLUSTER JOIN 4 /));
+  });
+
+  test('put a server that no configuration names in the place of a removed one', async () => {
+    const four = nodes[3];
+    await eventually(() => nodes[2].root().ok('CLUSTER REMOVE 2'));
+    const rpc = await rpcOf(four);
+    assert.deepEqual(await eventually(() => nodes[2].root().objects(`CLUSTER JOIN 4 RPC ${rpc} API '${four.url}'`)),
+      [{ action: 'join', node_id: '4', rpc_addr: rpc, api_addr: four.url, rebalance_requested: true }]);
+    await allActive([1, 3, 4]);
+    await makeLeader(four);
+    await eventually(() => nodes[2].root().ok('INSERT INTO m.t VALUES (2) ON CONFLICT DO NOTHING'));
+    assert.deepEqual(await four.root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2]]);
+  });
+
+  test('find that one again after all were restarted, and tell the removed one', async () => {
+    const three = [nodes[0], nodes[2], nodes[3]];
+    await Promise.all(three.map((n) => n.kill()));
+    await Promise.all(three.map((n) => n.start()));
+    await allActive([1, 3, 4]);
+    await nodes[1].start().catch(() => undefined); // it may end before it listens
+    assert.equal((await nodes[1].wait()).code, 1);
+    assert.match(nodes[1].log(), /node 2 was removed from the cluster/);
+    await assert.rejects(nodes[1].start(), /kalamdb-server: node 2 was removed from the cluster.*CLUSTER JOIN 2/);
+  });
+
+  test('keep a removed one out though it is emptied and configured, until it is told to join', async () => {
+    rmSync(nodes[1].dataDir, { recursive: true });
+    await nodes[1].start();
+    await eventually(() => assert.match(nodes[1].log(), /it refuses: node 2 was removed from the cluster of/), 30_000);
+    assert.deepEqual(await statuses(nodes[0]), ['1 active', '3 active', '4 active']);
+    const rpc = await rpcOf(nodes[1]);
+    await eventually(() => nodes[0].root().ok('CLUSTER JOIN $1 $2 $3', [2, rpc, nodes[1].url]), 30_000);
+    await allActive([1, 2, 3, 4]);
+  });
+
+  test('remove the leader, which hands over first', async () => {
+    await makeLeader(nodes[3]);
+    await nodes[3].root().ok('CLUSTER REMOVE 4');
+    assert.equal((await nodes[3].wait()).code, 1);
+    await allActive([1, 2, 3]);
+    await eventually(() => nodes[1].root().ok('INSERT INTO m.t VALUES (3) ON CONFLICT DO NOTHING'));
+    assert.deepEqual(await nodes[1].root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2], [3]]);
   });
 });

@@ -567,7 +567,7 @@ void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) 
         choose(s);
     }
     for (unsigned i = 0; i < s->founders; i++) {
-        members[i] = (struct kl__member){SIM_FIRST_ID + i, true};
+        members[i] = (struct kl__member){.id = SIM_FIRST_ID + i, .votes = true};
     }
     kl__members_encode(members, s->founders, &bytes);
     struct kl__entry *first = kl__entry_new(KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, &bytes);

@@ -643,6 +643,24 @@ export interface Nack {
   reason?: string;
 }
 
+/** A server of the cluster. */
+export interface ClusterNode {
+  /** Its number. */
+  node_id: number;
+  /** Its cluster.api_addr, which may work inside the servers' own network only. */
+  url: string;
+}
+
+/** The cluster that this server is part of. */
+export interface Cluster {
+  /** Made when it was founded. */
+  id: string;
+  /** 1, and one more after each recovery. Leave a server with a lower one than you have seen. */
+  incarnation: number;
+  /** Its servers; none when they have one server.public_origin. */
+  nodes: ClusterNode[];
+}
+
 /** The token was accepted. */
 export interface AuthSuccess {
   type: "auth_success";
@@ -652,6 +670,8 @@ export interface AuthSuccess {
   role: "user" | "service" | "dba" | "system";
   /** How messages are sent. */
   protocol: Protocol;
+  /** Not of a server by itself. */
+  cluster?: Cluster;
 }
 
 /** The token was refused; the server closes the connection. */
@@ -810,7 +830,7 @@ export interface Synced {
   id: number;
 }
 
-/** The server is about to stop or cut off, and others go on: connect to one of them, then close this connection. */
+/** The server is about to stop, is cut off or has too many clients, and others go on: connect to one of them, then close this connection. */
 export interface Moving {
   type: "moving";
   /** Do it at any moment of this time, so that not all come at once. */

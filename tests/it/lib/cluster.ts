@@ -5,6 +5,8 @@ import { freePort } from './ports.js';
 import { eventually } from './random.js';
 import { Server, type StartOptions } from './server.js';
 
+export const SECRET = '0123456789abcdef'.repeat(4);
+
 /** `reach`: where the others find the server at a port, if not there. `links`: all that they say to each other. */
 export async function startCluster(
   options: StartOptions = {}, reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Links,
@@ -20,7 +22,7 @@ export async function startCluster(
     ...options,
     port,
     config: {
-      'auth.jwt_secret': '0123456789abcdef'.repeat(4),
+      'auth.jwt_secret': SECRET,
       'cluster.node_id': id,
       'cluster.rpc_addr': `127.0.0.1:${rpc}`,
       'cluster.api_addr': api,

@@ -1,0 +1,101 @@
+/* \cluster and kalam cluster: the servers, whether one may be stopped, and CLUSTER statements in fewer words. */
+#include "cli/internal.h"
+
+#include <stdlib.h>
+
+#define SERVERS                                                                                                        \
+    "SELECT node_id, role, status, api_addr, replication_lag AS lag, disk_free_mb, version, uptime_human AS up, "      \
+    "keep_running FROM system.cluster ORDER BY node_id"
+#define GROUPS                                                                                                         \
+    "SELECT group_id, group_type, current_term, last_applied, snapshot, state, current_leader "                        \
+    "FROM system.cluster_groups ORDER BY group_id"
+#define VERDICTS "SELECT node_id, status, is_leader, keep_running FROM system.cluster"
+
+static bool is_any(struct kl_slice text, const char *const *words) {
+    while (*words != NULL && !kl_slice_ieq_str(text, *words)) {
+        words++;
+    }
+    return *words != NULL;
+}
+
+static const char *text_of(const json_t *result, const json_t *row, const char *name) {
+    return json_string_value(kl_cli__cell_of(result, row, name));
+}
+
+/* A statement that runs at every server has a row for each, and fails when one of them has. */
+static bool run(struct kl_cli *cli, const char *sql) {
+    struct kl_reply reply = {0};
+    int64_t start_ns = kl_clock_mono_ns();
+    size_t i;
+    const json_t *row;
+    bool ok =
+        kl_cli__fetch(cli, sql, &reply) && kl_cli__show(cli, &reply, (double)(kl_clock_mono_ns() - start_ns) / 1e6);
+    const json_t *result = json_array_get(reply.results, 0);
+    json_array_foreach(json_object_get(result, "rows"), i, row) {
+        ok = ok && !json_is_false(kl_cli__cell_of(result, row, "success")) && !text_of(result, row, "error");
+    }
+    kl_reply_deinit(&reply);
+    return ok;
+}
+
+/* ---- can-stop ---- */
+
+/* A server that knows no leader may be the one that is cut off: what it says of the others counts for nothing. */
+static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_buf *yes, struct kl_err *err) {
+    const json_t *row, *found = NULL;
+    bool has_leader = false;
+    size_t i;
+    json_array_foreach(json_object_get(result, "rows"), i, row) {
+        const char *id = text_of(result, row, "node_id");
+        has_leader = has_leader || json_is_true(kl_cli__cell_of(result, row, "is_leader"));
+        found = id != NULL && kl_slice_eq_str(node, id) ? row : found;
+    }
+    if (found == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the cluster has no server %.*s", KL_FMT(node));
+    }
+    const char *status = text_of(result, found, "status");
+    const char *why = has_leader ? text_of(result, found, "keep_running") : "the server that was asked knows no leader";
+    if (why != NULL) {
+        return kl_fail(err, KL_E_EXEC, "server %.*s must not be stopped now: %s", KL_FMT(node), why);
+    }
+    kl_buf_printf(yes, "Server %.*s may be stopped%s.\n", KL_FMT(node),
+        status != NULL && strcmp(status, "offline") == 0 ? ": it is offline already" : "");
+    return KL_OK;
+}
+
+static bool can_stop(struct kl_cli *cli, struct kl_slice node) {
+    struct kl_reply reply = {0};
+    struct kl_buf yes = {0};
+    struct kl_err err = {0};
+    if (node.len == 0) {
+        kl_fail(&err, KL_E_INVALID_INPUT, "can-stop wants the node id of a server");
+        kl_cli__complain(cli, &err);
+        return false;
+    }
+    bool ok = kl_cli__fetch(cli, VERDICTS, &reply);
+    if (ok && judge(json_array_get(reply.results, 0), node, &yes, &err) != KL_OK) {
+        kl_cli__complain(cli, &err);
+        ok = false;
+    }
+    kl_cli__print(cli, &yes);
+    kl_buf_deinit(&yes);
+    kl_reply_deinit(&reply);
+    return ok;
+}
+
+/* ---- which it is ---- */
+
+bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest) {
+    const struct kl_slice asks = KL_S("can-stop");
+    if (rest.len == 0 || is_any(rest, (const char *const[]){"list", "ls", "status", NULL})) {
+        return run(cli, SERVERS);
+    }
+    if (is_any(rest, (const char *const[]){"groups", "list groups", NULL})) {
+        return run(cli, GROUPS);
+    }
+    if (kl_slice_starts_with(rest, asks)) {
+        return can_stop(cli, kl_slice_trim(kl_slice_from(rest, asks.len)));
+    }
+    kl_autofree char *sql = kl_xprintf("CLUSTER %.*s", KL_FMT(rest));
+    return run(cli, sql);
+}

@@ -1,0 +1,211 @@
+/* The other servers: those of cluster.peers, and those that this member learns of while it runs.
+ *
+ * The list of members in the log says who belongs, and has no addresses. A member that cluster.peers does not name gets
+ * a place here as soon as the list has it; its addresses come from its hello, from CLUSTER JOIN, or from a peer that is
+ * connected to it. The list also keeps the ids of removed members, so that no configuration brings them back.
+ *
+ *     peers     for each that the sender is connected to: node u16 | s rpc address | s api address
+ *     removed   empty: the receiver is no member any more
+ *
+ * A peer keeps its place in c->peers until the process ends. Thread: the cluster's. */
+#include "cluster/members.h"
+#include "cluster/node.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define TELL_MS 250
+#define BALANCE_MS (180 * 1000) /* at one client in a hundred a second, a third of all can move twice */
+
+/* ---- who belongs ---- */
+
+static uint64_t find_id(const struct kl__member *list, size_t n, uint16_t node, bool removed) {
+    for (size_t i = 0; i < n; i++) {
+        if ((list[i].id & KL__NODE_MAX) == node && list[i].removed == removed) {
+            return list[i].id;
+        }
+    }
+    return 0;
+}
+
+uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    return c->core ? find_id(list, kl__core_committed_members(c->core, list), node, removed) : 0;
+}
+
+uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    return c->core ? find_id(list, kl__core_members(c->core, list), node, false) : 0;
+}
+
+static size_t place_of(const struct kl_cluster *c, uint16_t node) {
+    size_t i = 0;
+    while (i < c->n_peers && c->peers[i].node != node) {
+        i++;
+    }
+    return i;
+}
+
+bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node) {
+    return kl__peers_member(c, node) || kl__peers_committed(c, node, false) ||
+           (node == c->invited && kl__now_ms() < c->invited_until_ms) ||
+           (place_of(c, node) < c->n_configured && !kl__peers_committed(c, node, true));
+}
+
+/* A member that is behind does not know the newest ones yet, and one of them may lead. */
+bool kl__peers_is_shown(const struct kl_cluster *c, size_t i) {
+    struct kl__link_state s;
+    uint16_t node = c->peers[i].node;
+    kl__links_state(c->links, node, &s);
+    return kl__peers_may_join(c, node) ||
+           (s.connected && c->seen[i].incarnation.number && s.id != kl__peers_committed(c, node, true));
+}
+
+/* ---- places and addresses ---- */
+
+enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
+    if (place_of(c, node) < c->n_peers) {
+        return KL_OK;
+    }
+    if (c->n_peers == KL__PEERS_MAX) {
+        return kl_fail(err, KL_E_EXEC,
+            "node %u knows %d other servers, which are the most: take removed ones out of its cluster.peers, and "
+            "restart it",
+            c->self.node, KL__PEERS_MAX);
+    }
+    kl__links_add(c->links, node);
+    c->reports[c->n_peers] = kl_cluster_no_report;
+    c->present_ms[c->n_peers] = kl__now_ms();
+    c->peers[c->n_peers++] = (struct kl_cluster_peer){node, kl_xstrdup(""), kl_xstrdup("")};
+    return KL_OK;
+}
+
+static void set_text(const char **text, struct kl_slice to) {
+    if (!kl_slice_eq_str(to, *text)) {
+        free((char *)*text);
+        *text = kl_xprintf("%.*s", KL_FMT(to));
+    }
+}
+
+bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr) {
+    char text[KL__ADDRESS_MAX + 1], host[KL__ADDRESS_MAX + 1], port[8];
+    size_t i = place_of(c, node);
+    snprintf(text, sizeof text, "%.*s", KL_FMT(rpc_addr));
+    if (i == c->n_peers || KL_MAX(rpc_addr.len, api_addr.len) > KL__ADDRESS_MAX ||
+        !kl__split_address(text, host, port)) {
+        return false;
+    }
+    set_text(&c->peers[i].rpc_addr, rpc_addr);
+    set_text(&c->peers[i].api_addr, api_addr);
+    return true;
+}
+
+static bool is_learned(const struct kl_cluster *c, uint16_t node) { return place_of(c, node) >= c->n_configured; }
+
+enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
+    /* With an incarnation it is a member, or has to be told that it is none. */
+    if (peer->incarnation.number || kl__peers_may_join(c, peer->node)) {
+        return kl__peers_add(c, peer->node, err);
+    }
+    bool removed = kl__peers_committed(c, peer->node, true) != 0;
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "node %u %s of node %u: it joins by CLUSTER JOIN %u '%.*s' '%.*s'",
+        peer->node, removed ? "was removed from the cluster" : "is not in cluster.peers", c->self.node, peer->node,
+        KL_FMT(peer->rpc_addr), KL_FMT(peer->api_addr));
+}
+
+void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer) {
+    if (is_learned(c, peer->node)) {
+        kl__peers_set_addresses(c, peer->node, peer->rpc_addr, peer->api_addr);
+    }
+}
+
+/* ---- what members tell each other ---- */
+
+void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, body); r.ptr < r.end && !r.failed;) {
+        uint16_t node = kl_read_le16(&r);
+        struct kl_slice rpc_addr = kl_read_lstr(&r), api_addr = kl_read_lstr(&r);
+        struct kl__link_state s;
+        if (r.failed || !is_learned(c, node) || place_of(c, node) == c->n_peers) {
+            continue;
+        }
+        kl__links_state(c->links, node, &s);
+        if (!s.connected) {
+            kl__peers_set_addresses(c, node, rpc_addr, api_addr);
+        }
+    }
+}
+
+void kl__peers_take_removed(struct kl_cluster *c, uint64_t from) {
+    struct kl_err err;
+    kl_fail(&err, KL_E_PERMISSION_DENIED,
+        "node %u was removed from the cluster, as node %u has told it. To take it again, start it with an empty data "
+        "directory and say CLUSTER JOIN %u",
+        c->self.node, (unsigned)(from & KL__NODE_MAX), c->self.node);
+    kl__node_retire(c, &err);
+}
+
+/* Without its id in the list, only a leader that is sure of the lead knows that a peer is no member. */
+static bool is_removed(const struct kl_cluster *c, size_t i) {
+    uint16_t node = c->peers[i].node;
+    return c->seen[i].id == kl__peers_committed(c, node, true) ||
+           (c->seen[i].incarnation.number && kl_cluster_may_read(c) && !kl__peers_may_join(c, node));
+}
+
+static void tell_peers(struct kl_cluster *c) {
+    struct kl_buf list = {0};
+    for (size_t i = 1; i < c->state.n_members; i++) {
+        const struct kl_cluster_member *m = &c->state.members[i];
+        if (m->reachable) {
+            kl_buf_le16(&list, m->node);
+            kl_buf_lstr(&list, kl_slice_str(m->rpc_addr));
+            kl_buf_lstr(&list, kl_slice_str(m->api_addr));
+        }
+    }
+    for (size_t i = 0; i < c->n_peers; i++) {
+        bool removed = is_removed(c, i);
+        kl__links_frame(c->links, c->seen[i].id, removed ? KL__FRAME_REMOVED : KL__FRAME_PEERS,
+            removed ? KL_S("") : kl_buf_view(&list));
+    }
+    kl_buf_deinit(&list);
+}
+
+/* ---- clients are shared out anew when the servers that can take them have changed ---- */
+
+void kl_cluster_rebalance(struct kl_cluster *c) { atomic_store(&c->balance_until_ms, kl__now_ms() + BALANCE_MS); }
+
+bool kl_cluster_is_balancing(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->balance_until_ms); }
+
+static void note_active(struct kl_cluster *c) {
+    size_t n = 0;
+    for (size_t i = 0; i < c->state.n_members; i++) {
+        n += kl_cluster_is_active(&c->state, &c->state.members[i]);
+    }
+    if (n > c->n_active) {
+        kl_cluster_rebalance(c);
+    }
+    c->n_active = n;
+}
+
+/* ---- now and then ---- */
+
+void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    struct kl_err err;
+    for (size_t i = c->core ? kl__core_members(c->core, list) : 0; i-- > 0;) {
+        uint16_t node = list[i].id & KL__NODE_MAX;
+        if (node != c->self.node && kl__peers_add(c, node, &err) != KL_OK) {
+            break; /* its hello is refused with this text */
+        }
+    }
+    for (size_t i = 0; i < c->n_peers; i++) {
+        uint16_t node = c->peers[i].node;
+        kl__links_dial(c->links, node, kl__peers_may_join(c, node) ? c->peers[i].rpc_addr : "");
+    }
+    if (!c->out && now_ms - c->peers_told_ms >= TELL_MS) {
+        c->peers_told_ms = now_ms;
+        tell_peers(c);
+        note_active(c);
+    }
+}
