@@ -107,6 +107,7 @@ struct kl_cluster_member {
     uint64_t id;
     char rpc_addr[256], api_addr[256];
     bool leads, votes, reachable;
+    unsigned newest_format;                 /* that its program knows (base/format.h); 0: it was never heard */
     uint64_t last_index;                    /* at the leader: the last entry that the member is known to have; else 0 */
     int64_t silent_ms;                      /* since it was heard; -1: never */
     int64_t round_trip_us, clock_offset_us; /* while it is reachable; offset: by how much its time of day is ahead */

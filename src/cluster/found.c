@@ -112,6 +112,12 @@ static bool is_member(struct kl_cluster *c, uint64_t id) {
 enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err) {
     struct kl_cluster *c = ctx;
     const struct kl__incarnation *a = &c->identity.incarnation, *b = &peer->incarnation;
+    if (peer->newest_format < kl_format()) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the cluster was upgraded to format %u, and the program of node %u knows formats up to %u: install the "
+            "newer KalamDB there",
+            kl_format(), peer->node, peer->newest_format);
+    }
     if (a->number && b->number && (a->number != b->number || a->random != b->random)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "nodes %u and %u have data of two clusters, which were founded apart: move the data of one of them away",
@@ -153,11 +159,13 @@ static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *
     if (p == &c->self) {
         ret->id = c->identity.id;
         ret->reachable = true;
+        ret->newest_format = kl_format_newest();
     } else {
         struct kl__link_state s;
         kl__links_state(c->links, p->node, &s);
         ret->id = s.id ? s.id : kl__peers_member(c, p->node); /* never heard since the start */
         ret->reachable = s.connected;
+        ret->newest_format = s.newest_format;
         ret->silent_ms = s.silent_ms;
         ret->round_trip_us = s.rtt_us;
         ret->clock_offset_us = s.offset_us;

@@ -10,9 +10,11 @@
  * The second key is that of the previous secret, so that secrets can change member by member; without one the first is
  * sent again. Names are HMACs: they tell nothing but whether two members have the same. Inside TLS both say hello:
  *
- *     node u16 | Raft id u64 | incarnation: number u32, random u64 | s rpc address | s api address
+ *     node u16 | Raft id u64 | incarnation: number u32, random u64 | s rpc address | s api address |
+ *     newest format u16
  *
- * Integers are little-endian, s is a LEB128 length and bytes; later protocols may append fields. */
+ * Integers are little-endian, s is a LEB128 length and bytes; later protocols may append fields. Greeting, hello and
+ * refusal are the same in every format (base/format.h), so that an old program can be told why it is refused. */
 #include "cluster/link.h"
 
 #include <openssl/crypto.h>
@@ -188,6 +190,7 @@ void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h) {
     kl_buf_le64(b, h->incarnation.random);
     kl_buf_lstr(b, h->rpc_addr);
     kl_buf_lstr(b, h->api_addr);
+    kl_buf_le16(b, h->newest_format);
 }
 
 enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct kl_err *err) {
@@ -200,6 +203,7 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     h.incarnation.random = kl_read_le64(&r);
     h.rpc_addr = kl_read_lstr(&r);
     h.api_addr = kl_read_lstr(&r);
+    h.newest_format = kl_read_le16(&r);
     if (r.failed || h.node == 0 || h.node > KL__NODE_MAX || (h.id & KL__NODE_MAX) != h.node) {
         return kl_fail(err, KL_E_INVALID_INPUT, "its hello cannot be read");
     }

@@ -228,6 +228,7 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
     p->dialling = c == p->dialling ? NULL : p->dialling;
     p->pause_ms = 0;
     p->shown.id = h.id;
+    p->shown.newest_format = h.newest_format;
     snprintf(p->shown.api_addr, sizeof p->shown.api_addr, "%.*s", KL_FMT(h.api_addr));
     snprintf(p->said_addr, sizeof p->said_addr, "%.*s", KL_FMT(h.rpc_addr));
     p->shown.problem[0] = 0;

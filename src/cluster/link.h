@@ -52,6 +52,7 @@ struct kl__hello {
     uint64_t id; /* Raft's, with the node in its last bits */
     struct kl__incarnation incarnation;
     struct kl_slice rpc_addr, api_addr;
+    uint16_t newest_format; /* that its program knows */
 };
 void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h);
 enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct kl_err *err); /* borrows the body */
@@ -153,6 +154,7 @@ void kl__links_frame(struct kl__links *l, uint64_t to, uint8_t type, struct kl_s
 struct kl__link_state {
     uint64_t id; /* 0: never heard */
     bool connected;
+    uint16_t newest_format;    /* as in its last hello */
     int64_t silent_ms;         /* -1: never heard */
     int64_t rtt_us, offset_us; /* round trip; by how much its clock is ahead of ours. Only while connected */
     char api_addr[KL__ADDRESS_MAX + 1];

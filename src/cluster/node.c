@@ -617,7 +617,8 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
         .id = c->identity.id,
         .incarnation = c->identity.incarnation,
         .rpc_addr = kl_slice_str(c->self.rpc_addr),
-        .api_addr = kl_slice_str(c->self.api_addr)};
+        .api_addr = kl_slice_str(c->self.api_addr),
+        .newest_format = (uint16_t)kl_format_newest()};
     for (size_t i = 0; i < c->n_peers; i++) {
         peers[i] = (struct kl__link_peer){c->peers[i].node, c->peers[i].rpc_addr};
     }

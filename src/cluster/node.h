@@ -2,6 +2,7 @@
 #ifndef KL_CLUSTER_NODE_H
 #define KL_CLUSTER_NODE_H
 
+#include "base/format.h"
 #include "cluster/link.h"
 #include "cluster/raft_log.h"
 

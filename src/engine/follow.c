@@ -14,6 +14,7 @@
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/archive/archive.h"
+#include "engine/ddl/upgrade.h"
 #include "engine/index/vector.h"
 #include "engine/scan/tiers.h"
 #include "engine/users/erasure.h"
@@ -29,6 +30,7 @@ struct follow {
     const struct kl_cat *cat; /* with what the entry changes; for the second reading */
     struct kl_batch *batch;
     int64_t last_seq;
+    unsigned format;       /* that the entry gives the cluster; 0: it stays */
     bool drafting;         /* the catalog has a change under way */
     bool keys_gone;        /* some that a cache may have, nobody knows which */
     struct kl_map catalog; /* keys of its records */
@@ -112,6 +114,10 @@ static enum kl_rc follow_digest(struct follow *f, const struct kl_op *op, struct
     (void)err;
     kl__digest_mark(f->engine, op->key);
     return KL_OK;
+}
+
+static enum kl_rc follow_format(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+    return kl_format_decode(op->value, &f->format, err);
 }
 
 #define TOPIC_PARTITION_BYTES 6
@@ -425,6 +431,7 @@ static enum kl_rc apply_entry(
     enum kl_rc rc = commit_entry(f, at, err);
     kl__partition_cache_commit_end(cache, w->changes, rc == KL_OK ? w->n_changes : 0);
     KL_TRY(rc);
+    kl__format_adopt(f->engine, f->format);
     end_sessions(f);
     return read_topics(f, err);
 }

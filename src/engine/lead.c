@@ -6,7 +6,7 @@
  *
  * Each server begins with records of its own. The first leader's become everybody's: they are the first entry. */
 #include "engine/archive/archive.h"
-#include "engine/ddl/ddl.h"
+#include "engine/ddl/upgrade.h"
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
@@ -120,7 +120,7 @@ static void run_lead(struct kl_task *t) {
 static void begin_to_lead(struct kl_engine *e) {
     struct kl_err err;
     kl_err_clear(&err);
-    if (found_cluster(e, &err) != KL_OK) { /* it has lost the lead again */
+    if (found_cluster(e, &err) != KL_OK || kl__format_begin(e, &err) != KL_OK) { /* it has lost the lead again */
         kl_log_warn(TARGET, "the cluster's first entry was not written: %s", err.msg);
         return;
     }

@@ -10,6 +10,7 @@
  *
  * A data directory belongs to one process: an advisory lock that dies with it. */
 #include "server/server.h"
+#include "log/format_record.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -69,6 +70,7 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
     enum kl_rc rc = kl_store_open(&o, &s->store, err);
     free(path);
     KL_TRY(rc);
+    KL_TRY(kl_format_load(s->store, o.no_log, err));
     /* Those of a cluster can move apart one day. */
     unsigned shards = o.no_log ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
     KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));

@@ -4,6 +4,7 @@
 #include "cluster/bulk.h"
 #include "cluster/members.h"
 #include "engine/ddl/ddl_internal.h"
+#include "engine/ddl/upgrade.h"
 #include "engine/users/audit.h"
 
 #define ASK_NS ((int64_t)60 * 1000000000)
@@ -130,6 +131,8 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
         return join(d, p, err);
     case KL_CLUSTER_REMOVE:
         return remove_node(d, p->node, err);
+    case KL_CLUSTER_UPGRADE:
+        return d->run->e->cluster != NULL ? kl__format_upgrade(d, err) : fail_alone(err);
     default:
         return kl_fail(
             err, KL_E_UNSUPPORTED, "CLUSTER %.*s is not available in this version", KL_FMT(d->stmt->bound.plan->name));

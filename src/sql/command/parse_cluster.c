@@ -2,7 +2,7 @@
  *
  *   CLUSTER TRANSFER LEADER id | STEPDOWN | TRIGGER ELECTION
  *   CLUSTER JOIN id [RPC] host:port [API] url | REMOVE id
- *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR
+ *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR | UPGRADE
  *
  * Two words may have a hyphen between them. Addresses may stand without quotes. */
 #include "sql/command/parse.h"
@@ -25,6 +25,7 @@ static const struct {
     {"purge", NULL, KL_CLUSTER_PURGE, "purge", "PURGE 1000"},
     {"rebalance", NULL, KL_CLUSTER_REBALANCE, "rebalance", "REBALANCE"},
     {"clear", NULL, KL_CLUSTER_CLEAR, "clear", "CLEAR"},
+    {"upgrade", NULL, KL_CLUSTER_UPGRADE, "upgrade", "UPGRADE"},
 };
 
 static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {

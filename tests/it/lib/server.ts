@@ -107,6 +107,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
 export class Server {
   readonly dir: string;
   url = '';
+  binary = serverBinary; // of the next start
   private child!: ChildProcess;
   private exited!: Promise<{ code: number | null; signal: string | null }>;
   private constructor(
@@ -141,7 +142,7 @@ export class Server {
     writeFileSync(config, toToml({ ...testConfig, ...this.options.config }));
     const log = openSync(this.logFile, 'a');
     const args = ['--config', config, '--data', this.dataDir, '--listen', `127.0.0.1:${this.port}`];
-    const [command, ...rest] = [...(this.options.wrapper ?? []), serverBinary, ...args];
+    const [command, ...rest] = [...(this.options.wrapper ?? []), this.binary, ...args];
     const child = spawn(
       command, rest, { env: cleanEnv(this.dir, this.options.env), stdio: ['ignore', 'pipe', log], cwd: this.dir });
     closeSync(log);

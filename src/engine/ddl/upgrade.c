@@ -1,0 +1,101 @@
+/* The format of a cluster: upgrade.h.
+ *
+ * The entry that raises it is the last one of the old format. A member that went back to an older program at that very
+ * moment can therefore read it, and ends with a sentence that says why. */
+#include "engine/ddl/upgrade.h"
+
+#define TARGET "cluster"
+
+/* The record is on the disk before anything in a new form is: an older program finds it at its start. */
+void kl__format_adopt(struct kl_engine *e, unsigned format) {
+    struct kl_err err;
+    if (format <= kl_format()) {
+        return;
+    }
+    if (kl_store_write_out(e->o.store, KL_CF_META, &err) != KL_OK) {
+        kl_log_warn(TARGET, "the record of format %u is not on the disk yet: %s", format, err.msg);
+    }
+    kl_format_use(format);
+    kl_log_info(TARGET, "the cluster uses format %u from now on", format);
+}
+
+static enum kl_rc commit_format(struct kl_engine *e, unsigned format, struct kl_err *err) {
+    const struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
+    kl_format_put(meta->batch, format);
+    enum kl_rc rc = kl__replicate(e, &commit, 1, err);
+    rc = rc == KL_OK ? kl__commit(e, &commit, 1, err) : rc;
+    kl_batch_clear(meta->batch);
+    KL_TRY(rc);
+    kl__format_adopt(e, format);
+    return KL_OK;
+}
+
+enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
+    unsigned format;
+    enum kl_rc rc = kl_format_get(e->o.store, &format, err);
+    return rc == KL_E_NOT_FOUND ? commit_format(e, kl_format_newest(), err) : rc;
+}
+
+/* Appends each member that stands in the way, and why. */
+static void name_obstacles(const struct kl_cluster_state *s, struct kl_buf *out) {
+    unsigned newest = 0;
+    for (size_t i = 0; i < s->n_members; i++) {
+        newest = KL_MAX(newest, s->members[i].newest_format);
+    }
+    for (size_t i = 0; i < s->n_members; i++) {
+        const struct kl_cluster_member *m = &s->members[i];
+        const char *comma = out->len > 0 ? "; " : "";
+        if (strcmp(kl_cluster_status(s, m), "offline") == 0) {
+            kl_buf_printf(out, "%snode %u does not answer", comma, m->node);
+        } else if (m->newest_format < newest) {
+            kl_buf_printf(out, "%snode %u runs an older program, which knows format %u and not %u", comma, m->node,
+                m->newest_format, newest);
+        }
+    }
+}
+
+static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
+    struct kl_cluster_state s;
+    struct kl_buf why = {0};
+    enum kl_rc rc = KL_OK;
+    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    kl_cluster_state(e->cluster, &s);
+    name_obstacles(&s, &why);
+    if (why.len > 0) {
+        rc = kl_fail(err, KL_E_EXEC, "The cluster stays at format %u: %.*s", kl_format(), KL_FMT(kl_buf_view(&why)));
+        kl_err_hint(err, "Start every server with the new program first; CLUSTER REMOVE takes out one that is gone.");
+    }
+    kl_buf_deinit(&why);
+    return rc == KL_OK && kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : rc;
+}
+
+struct upgrade {
+    struct kl_shard_call call;
+    struct kl__wait wait;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void run_upgrade(struct kl_shard_call *call) {
+    struct upgrade *u = KL_CONTAINER_OF(call, struct upgrade, call);
+    u->rc = raise_format(kl__writer_current()->engine, u->err);
+    kl__wait_done(&u->wait);
+}
+
+enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
+    struct upgrade u = {.call = {.shard = KL_SHARD_META, .run = run_upgrade}, .err = err};
+    unsigned before = kl_format();
+    kl__wait_init(&u.wait);
+    kl_engine_call_always(d->run->e, &u.call);
+    kl__wait_for(&u.wait);
+    kl__wait_deinit(&u.wait);
+    KL_TRY(u.rc);
+    if (kl_format() > before) {
+        kl__ddl_say(d, "The cluster was upgraded from format %u to %u: older programs are refused from now on", before,
+            kl_format());
+    } else {
+        kl__ddl_say(d, "The cluster has format %u, the newest that its servers know", before);
+    }
+    return KL_OK;
+}

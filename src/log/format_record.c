@@ -1,0 +1,43 @@
+/* The record of a cluster's format: format_record.h. */
+#include "log/format_record.h"
+
+static const char key[] = {KL_META_FORMAT};
+
+void kl_format_put(struct kl_batch *b, unsigned format) {
+    const char record[] = {(char)format, (char)(format >> 8)};
+    kl_batch_put(b, KL_CF_META, kl_slice(key, sizeof(key)), kl_slice(record, sizeof(record)));
+}
+
+enum kl_rc kl_format_decode(struct kl_slice record, unsigned *ret, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    unsigned format = kl_read_le16(&r);
+    if (r.failed || format < KL_FORMAT_FIRST) {
+        return kl_fail(err, KL_E_CORRUPT, "the record of the cluster's format is damaged");
+    }
+    if (format > kl_format_newest()) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the cluster was upgraded to format %u, and this program knows formats up to %u: install the newer "
+            "KalamDB that the other servers run",
+            format, kl_format_newest());
+    }
+    *ret = format;
+    return KL_OK;
+}
+
+enum kl_rc kl_format_get(struct kl_store *s, unsigned *ret, struct kl_err *err) {
+    struct kl_pinned p;
+    KL_TRY(kl_store_get(s, NULL, KL_CF_META, kl_slice(key, sizeof(key)), &p, err));
+    enum kl_rc rc = kl_format_decode(p.value, ret, err);
+    kl_pinned_release(&p);
+    return rc;
+}
+
+/* A member without the record has yet to hear of its cluster: every program understands the first format. */
+enum kl_rc kl_format_load(struct kl_store *s, bool clustered, struct kl_err *err) {
+    unsigned format = KL_FORMAT_FIRST;
+    enum kl_rc rc = kl_format_get(s, &format, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    kl_format_use(clustered ? format : kl_format_newest());
+    return KL_OK;
+}

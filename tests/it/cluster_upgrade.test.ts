@@ -1,0 +1,125 @@
+// From one program to the next and back while clients write, until CLUSTER UPGRADE. The next program is
+// tests/next/next_format.c: after the upgrade it writes entries, frames and records that this one cannot read.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { ended, jobOf } from './lib/cold.js';
+import { eventually, sleep } from './lib/random.js';
+import { build, serverBinary, type Server } from './lib/server.js';
+
+const oldProgram = serverBinary, newProgram = join(build, 'kalamdb-server-next');
+
+describe('a cluster that gets a new program', { concurrency: false }, () => {
+  const acknowledged: number[] = [];
+  let nodes: Server[], writers: Promise<void>[], next = 0, done = false;
+
+  async function write(): Promise<void> {
+    for (let at = 0; !done; at = (at + 1) % nodes.length) {
+      const id = next++;
+      try {
+        await nodes[at].root().ok(`INSERT INTO u.t VALUES (${id})`);
+        acknowledged.push(id);
+      } catch { // its server is being restarted
+      }
+      await sleep(5); // a load that leaves the machine to the restarts
+    }
+  }
+  const writesGoOn = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
+  const allAnswer = () => eventually(async () => assert.deepEqual(
+    await (await findLeader(nodes)).root().rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'"),
+    [['3']]), 60_000);
+  async function restart(node: Server, program: string): Promise<void> {
+    await node.stop();
+    node.binary = program;
+    await node.start();
+    await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 60_000);
+    await allAnswer();
+    await writesGoOn();
+  }
+  async function roll(program: string): Promise<void> {
+    for (const node of nodes.filter((n) => n.binary !== program)) {
+      await restart(node, program);
+    }
+  }
+  const upgrade = async () => {
+    const reply = await nodes[0].root().sql('CLUSTER UPGRADE');
+    return reply.error?.message ?? reply.results[0].message!;
+  };
+  const upgradeSays = (text: RegExp) => eventually(async () => assert.match(await upgrade(), text), 30_000);
+  let backups = 0;
+  const runJob = () => eventually(async () => {
+    const root = nodes[0].root();
+    const job = await ended(root, jobOf(await root.message(`BACKUP DATABASE TO 'backup-${backups++}'`))!);
+    assert.equal(job.status, 'completed');
+    return String(job.job_id);
+  }, 60_000);
+  const hasNewForms = (node: Server) => readdirSync(join(node.dataDir, 'raft')).filter((n) => n.startsWith('log-'))
+    .some((name) => readFileSync(join(node.dataDir, 'raft', name)).includes(Buffer.from('\xffnext', 'latin1')));
+
+  before(async () => {
+    nodes = await startCluster();
+    await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS u; ' +
+      'CREATE SHARED TABLE IF NOT EXISTS u.t (id BIGINT PRIMARY KEY)'), 60_000);
+    writers = [write(), write()];
+  });
+  after(async () => {
+    done = true;
+    await Promise.all(nodes.filter((n) => n.alive()).map((n) => n.stop()));
+  });
+
+  test('keeps its format while a server runs the old program, or is away', async () => {
+    await upgradeSays(/has format 1, the newest that its servers know/);
+    await restart(nodes[0], newProgram);
+    await upgradeSays(/stays at format 1: node [23] runs an older program, .*; node [23] runs an older program/);
+    await restart(nodes[1], newProgram);
+    await nodes[2].stop();
+    await upgradeSays(/stays at format 1: node 3 does not answer$/);
+    await restart(nodes[2], newProgram);
+  });
+
+  test('goes back to the old program, which reads all that the new one wrote', async () => {
+    const job = await runJob();
+    assert.deepEqual(nodes.map(hasNewForms), [false, false, false]);
+    await roll(oldProgram);
+    for (const node of nodes) {
+      assert.equal((await eventually(() => ended(node.root(), job), 30_000)).status, 'completed');
+    }
+  });
+
+  test('writes the new format after CLUSTER UPGRADE', async () => {
+    await roll(newProgram);
+    await upgradeSays(/upgraded from format 1 to 2|has format 2/);
+    await runJob();
+    await writesGoOn();
+    await eventually(() => assert.deepEqual(nodes.map(hasNewForms), [true, true, true]));
+    await upgradeSays(/has format 2, the newest/);
+  });
+
+  test('refuses the old program then, with its data or without', async () => {
+    const node = nodes[2], kept = join(node.dir, 'kept');
+    await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
+    await node.kill();
+    node.binary = oldProgram;
+    await assert.rejects(node.start(), /upgraded to format 2, and this program knows formats up to 1: install/);
+    renameSync(node.dataDir, kept);
+    await node.start();
+    await eventually(() =>
+      assert.match(node.log(), /upgraded to format 2, and the program of node 3 knows formats up to 1/), 30_000);
+    await node.kill();
+    rmSync(node.dataDir, { recursive: true });
+    renameSync(kept, node.dataDir);
+    await restart(node, newProgram);
+  });
+
+  test('has lost no write on the way', async () => {
+    done = true;
+    await Promise.all(writers);
+    for (const node of nodes) {
+      const rows = await eventually(() => node.root().rows(`SELECT id FROM u.t LIMIT ${next}`), 30_000);
+      const there = new Set(rows.map(([id]) => Number(id)));
+      assert.deepEqual(acknowledged.filter((id) => !there.has(id)), []);
+    }
+  });
+});

@@ -1,0 +1,75 @@
+/* The program of the next version, for tests of upgrades: this one, with one more format (base/format.h) in which
+ * entries, frames and the records of jobs have forms that this one refuses. Checkpoints carry the records.
+ *
+ * The linker sends each call of a function F from another file to __wrap_F; __real_F is the server's own. */
+#include "base/format.h"
+#include "cluster/link.h"
+#include "engine/jobs/jobs_internal.h"
+#include "log/log.h"
+
+#define NEXT "\xffnext" /* stands before an entry or a record, where a reader expects its version */
+#define FLAGS_AT 5      /* in the head of a frame */
+#define FLAG_NEXT 0x80
+
+#define WRAPPED(function)                                                                                              \
+    __typeof__(function) real_##function __asm__("__real_" #function), next_##function __asm__("__wrap_" #function)
+WRAPPED(kl_format_newest);
+WRAPPED(kl_commit_log_entry);
+WRAPPED(kl_entry_open);
+WRAPPED(kl__frame_head);
+WRAPPED(kl__frame_next);
+WRAPPED(kl__job_encode);
+WRAPPED(kl__job_decode);
+
+unsigned next_kl_format_newest(void) { return real_kl_format_newest() + 1; }
+
+static bool is_upgraded(void) { return kl_format() > real_kl_format_newest(); }
+
+static void put_mark(struct kl_buf *out) {
+    if (is_upgraded()) {
+        kl_buf_puts(out, NEXT);
+    }
+}
+
+static struct kl_slice behind_mark(struct kl_slice bytes) {
+    return kl_slice_starts_with(bytes, KL_S(NEXT)) ? kl_slice_from(bytes, strlen(NEXT)) : bytes;
+}
+
+/* ---- entries ---- */
+
+enum kl_rc next_kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct kl_buf *out, struct kl_err *err) {
+    put_mark(out);
+    return real_kl_commit_log_entry(commits, n, out, err);
+}
+
+enum kl_rc next_kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err) {
+    return real_kl_entry_open(behind_mark(entry), ret, err);
+}
+
+/* ---- frames ---- */
+
+void next_kl__frame_head(struct kl_buf *b, uint8_t type, size_t body_bytes) {
+    real_kl__frame_head(b, type, body_bytes);
+    if (is_upgraded() && type >= KL__FRAME_RAFT && !b->failed) {
+        b->data[b->len - KL__FRAME_HEAD + FLAGS_AT] = (char)FLAG_NEXT;
+    }
+}
+
+/* The bytes are those of a connection's own buffer. */
+enum kl_rc next_kl__frame_next(struct kl_slice *in, struct kl__frame *ret, struct kl_err *err) {
+    if (in->len >= KL__FRAME_HEAD) {
+        ((char *)in->ptr)[FLAGS_AT] &= (char)~FLAG_NEXT;
+    }
+    return real_kl__frame_next(in, ret, err);
+}
+
+/* ---- records ---- */
+
+void next_kl__job_encode(const struct kl__job *job, struct kl_buf *out) {
+    put_mark(out);
+    real_kl__job_encode(job, out);
+}
+
+enum kl_rc next_kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err) {
+    return real_kl__job_decode(key, behind_mark(rec), ret, err);
+}
