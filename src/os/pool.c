@@ -62,6 +62,7 @@ struct kl_pool {
 
 static _Thread_local void *thread_state;
 static _Thread_local struct worker *thread_worker;
+static _Thread_local unsigned thread_waits; /* that have begun and not ended */
 
 /* ---- with the lock ---- */
 
@@ -413,7 +414,7 @@ void *kl_pool_thread_state(void) { return thread_state; }
 
 void kl_pool_wait_begin(void) {
     struct worker *w = thread_worker;
-    if (w && w->pool->options.spare > 0) {
+    if (w && w->pool->options.spare > 0 && thread_waits++ == 0) {
         pthread_mutex_lock(&w->pool->lock);
         leave_turn(w);
         if (w->pool->tasks.count > 0) {
@@ -426,7 +427,7 @@ void kl_pool_wait_begin(void) {
 /* There may be one turn too many now, until a task ends. */
 void kl_pool_wait_end(void) {
     struct worker *w = thread_worker;
-    if (w && w->pool->options.spare > 0) {
+    if (w && w->pool->options.spare > 0 && --thread_waits == 0) {
         pthread_mutex_lock(&w->pool->lock);
         take_turn(w);
         pthread_mutex_unlock(&w->pool->lock);

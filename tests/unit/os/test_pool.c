@@ -127,6 +127,25 @@ static void others_go_on_while_one_waits(void **state) {
 
 static void only_count(struct kl_task *t) { atomic_fetch_add(&ran, 1); }
 
+static void wait_within_wait(struct kl_task *t) {
+    kl_pool_wait_begin();
+    kl_pool_wait_begin();
+    kl_pool_wait_end();
+    kl_pool_wait_end();
+    atomic_fetch_add(&ran, 1);
+}
+
+/* A turn that the inner wait kept would be the pool's only one. */
+static void waits_nest(void **state) {
+    struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .spare = 1, .capacity = 10});
+    struct kl_task tasks[2] = {{.run = wait_within_wait}, {.run = only_count}};
+    for (int i = 0; i < 2; i++) {
+        assert_int_equal(kl_pool_post(p, &tasks[i]), KL_OK);
+        WAIT_FOR(ran == i + 1);
+    }
+    kl_pool_free(p);
+}
+
 /* ---- turns between owners ---- */
 
 struct owned {
@@ -300,6 +319,7 @@ int main(void) {
         cmocka_unit_test_setup(starts_late_and_finishes_everything, reset),
         cmocka_unit_test_setup(a_full_pool_says_so, reset),
         cmocka_unit_test_setup(others_go_on_while_one_waits, reset),
+        cmocka_unit_test_setup(waits_nest, reset),
         cmocka_unit_test_setup(owners_take_turns, reset),
         cmocka_unit_test_setup(long_tasks_stop_nobody_else, reset),
         cmocka_unit_test_setup(a_task_comes_while_the_last_thread_ends, reset),
