@@ -274,11 +274,29 @@ static enum kl_rc name_node(enum kl_rc rc, bool said, uint16_t node, struct kl_e
     return rc;
 }
 
+struct asked {
+    struct kl_cluster *cluster;
+    uint16_t node;
+};
+
+static bool is_heard(void *ctx) {
+    const struct asked *a = ctx;
+    struct kl_cluster_state s;
+    bool heard = false;
+    kl_cluster_state(a->cluster, &s);
+    for (size_t i = 1; i < s.n_members; i++) {
+        const struct kl_cluster_member *m = &s.members[i];
+        heard = heard || (m->node == a->node && m->silent_ms >= 0 && m->silent_ms < PATIENCE_MS);
+    }
+    return heard;
+}
+
 enum kl_rc kl_peer_ask(
     struct kl_cluster *c, const struct kl_peer_question *q, struct kl_buf *answer, struct kl_err *err) {
     struct kl__channel ch;
     struct kl_buf request, in;
     struct kl_slice text;
+    struct asked asked = {c, q->node};
     bool said = false;
     kl_buf_init(&request, HEAD_MAX + KL_PEER_TEXT_MAX);
     kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
@@ -287,7 +305,8 @@ enum kl_rc kl_peer_ask(
     enum kl_rc rc = request.failed ? kl_fail(err, KL_E_TOO_LARGE, "the question is too large")
                                    : dial(c->bulk, q->node, q->until, &ch, err);
     if (rc == KL_OK) {
-        ch.patience_ms = 0; /* the answer may take long */
+        ch.is_heard = is_heard; /* the answer may take long */
+        ch.ctx = &asked;
         rc = call(&ch, kl_buf_view(&request), &in, &text, &said, err);
     }
     if (rc == KL_OK) {

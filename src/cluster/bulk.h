@@ -39,7 +39,7 @@ struct kl_peer_fetch {
 enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err);
 
 /* A question to a member's source, whose `answer` runs there meanwhile. It may have run although the call fails.
- * Appends to `answer`. */
+ * Appends to `answer`. KL_E_IO: the member is not reachable, or has been silent for some seconds. */
 struct kl_peer_question {
     uint16_t node;
     const char *name;

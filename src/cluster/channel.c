@@ -25,7 +25,8 @@ static enum kl_rc wait_for(struct kl__channel *ch, short events, struct kl_err *
     kl_pool_wait_begin();
     while ((n = poll(&p, 1, LOOK_MS)) == 0 || (n < 0 && errno == EINTR)) {
         enum kl_rc rc = atomic_load(ch->stopped) ? KL_E_SHUTTING_DOWN : kl_until_over(ch->until);
-        bool silent = ch->patience_ms && kl__now_ms() - since_ms > ch->patience_ms;
+        bool silent =
+            ch->patience_ms && kl__now_ms() - since_ms > ch->patience_ms && !(ch->is_heard && ch->is_heard(ch->ctx));
         if (rc != KL_OK || silent) {
             kl_pool_wait_end();
             return rc == KL_E_SHUTTING_DOWN ? kl_fail(err, rc, "this server is stopping")

@@ -8,7 +8,9 @@
 struct kl__channel {
     int fd; /* -1: none */
     SSL *ssl;
-    int64_t patience_ms; /* with a silent peer; 0: as long as `until` lets it */
+    int64_t patience_ms;         /* with a silent peer; 0: as long as `until` lets it */
+    bool (*is_heard)(void *ctx); /* or NULL. True: the peer lives, and may take longer than that */
+    void *ctx;
     const struct kl_until *until;
     const _Atomic bool *stopped; /* ends whatever waits, with KL_E_SHUTTING_DOWN */
 };
@@ -19,7 +21,7 @@ struct kl__dial {
     const struct kl__keys *keys;
     const struct kl__hello *self;
 };
-/* Takes the last three fields of `ch` as they are. Whatever it returns, kl__channel_end follows. */
+/* Takes the fields of `ch` from patience_ms on as they are. Whatever it returns, kl__channel_end follows. */
 enum kl_rc kl__channel_dial(struct kl__channel *ch, const struct kl__dial *d, struct kl_err *err);
 /* At the other end, first: tells that it was taken. */
 enum kl_rc kl__channel_accept(struct kl__channel *ch, struct kl_err *err);

@@ -7,6 +7,7 @@
 #include "engine/housekeeping.h"
 #include "engine/index/text.h"
 #include "engine/index/vector.h"
+#include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
@@ -134,6 +135,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
 void kl_engine_stop(struct kl_engine *e) {
     e->stopping = true;
     kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writers, so they go first */
+    kl__repair_stop(e->repair);
     kl_pool_stop(e->background);
     kl_pool_stop(e->log_reader);
     kl_pool_stop(e->building);
@@ -152,6 +154,7 @@ void kl_engine_free(struct kl_engine *e) {
     }
     kl__writers_free(e);
     kl_cluster_free(e->cluster);
+    kl__repair_free(e->repair);
     kl__open_list_free(e->open_txns);
     for (unsigned i = 0; e->shards != NULL && i < e->n_shards; i++) {
         kl_batch_free(e->shards[i].batch);

@@ -7,6 +7,7 @@
  *   primary keys     stamps of cached rows
  *   records          what log/kinds.def says for each kind
  *   segments, ranges whatever is cached of the partition goes; clients hear of a flush
+ *   files            those that segments and uploads name are fetched, in the background
  *   messages         the ends of topics, and who waits for them
  *
  * An entry is read twice: first for the batch and all that is no row, then for the rows, which need the tables that the
@@ -16,6 +17,7 @@
 #include "engine/archive/archive.h"
 #include "engine/ddl/upgrade.h"
 #include "engine/index/vector.h"
+#include "engine/repair.h"
 #include "engine/scan/tiers.h"
 #include "engine/users/erasure.h"
 
@@ -38,6 +40,7 @@ struct follow {
     struct kl_map erased;  /* users of whom nothing is left */
     struct kl_map places;  /* table u32 | user -> struct kl_flushed of a flush, or f itself */
     struct kl_map topics;  /* topic u32 be | partition u16 be */
+    struct kl_map files;   /* records that name one, for repair.c */
     struct kl_map rows;    /* _seq of a row of this entry -> 1 + place in writer->changes */
     struct kl_until until; /* for reading old versions from storages; begins with the first */
 };
@@ -216,6 +219,7 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
         return kl_fail(err, KL_E_CORRUPT, "the log has a row or segment of table %u without a number", f->entry.id);
     }
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
+    kl__repair_note(&f->files, &f->entry, op);
     switch (op->cf) {
     case KL_CF_META:
         return take_record(f, op, err);
@@ -432,13 +436,14 @@ static enum kl_rc apply_entry(
     kl__partition_cache_commit_end(cache, w->changes, rc == KL_OK ? w->n_changes : 0);
     KL_TRY(rc);
     kl__format_adopt(f->engine, f->format);
+    kl__repair_want(f->engine->repair, &f->files);
     end_sessions(f);
     return read_topics(f, err);
 }
 
 enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
-    struct kl_map *const maps[] = {&f.catalog, &f.users, &f.erased, &f.places, &f.topics, &f.rows};
+    struct kl_map *const maps[] = {&f.catalog, &f.users, &f.erased, &f.places, &f.topics, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {

@@ -52,10 +52,11 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__job_register(e->jobs, kinds[i]);
     }
     void (*const sweeps[])(struct kl_engine *) = {kl__retention_sweep, kl__audit_sweep, kl__jobs_sweep,
-        kl__garbage_look, kl__erasures_sweep, kl__exports_sweep, kl__once_sweep, kl__logins_sweep};
+        kl__garbage_look, kl__erasures_sweep, kl__once_sweep, kl__logins_sweep};
     for (size_t i = 0; i < KL_LEN(sweeps); i++) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }
+    kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);
     kl__timer_add(e, kl__storages_mark, STORAGES_MS, STORAGES_MS, false);

@@ -10,6 +10,7 @@
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
+#include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/users/erasure.h"
 
@@ -212,6 +213,7 @@ static void run_join(struct kl_shard_call *call) {
         e->cluster = c;
         kl__digests_serve(e);
         kl__ddl_cluster_serve(e);
+        e->repair = kl__repair_start(e);
     }
     kl__wait_done(&j->wait);
 }

@@ -7,7 +7,7 @@ import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { check } from './lib/cold.js';
 import { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
-import { build, makeTempDir, type Server } from './lib/server.js';
+import { build, type Server } from './lib/server.js';
 import { Socket, type Change } from './lib/ws.js';
 
 let nodes: Server[];
@@ -126,8 +126,6 @@ describe('a cluster of three', { concurrency: false }, () => {
 
   test('says everywhere which server ran a job', async () => {
     const first = await leader();
-    const made = await first.root().ok(`CREATE STORAGE folder TYPE filesystem BASE_DIRECTORY '${makeTempDir()}'`);
-    assert.match(JSON.stringify(made), /takes backups alone/);
     await first.root().ok(`BACKUP DATABASE TO 'backups/all'`);
     const [[self]] = await first.root().rows('SELECT node_id FROM system.cluster WHERE is_self');
     const jobs = "SELECT node_id FROM system.jobs WHERE job_type = 'backup' AND status = 'completed'";

@@ -118,9 +118,7 @@ void kl__flush_look(struct kl_engine *e) {
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat) && !e->stopping; i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
         const struct policy p = find_policy(e, t);
-        struct kl_err no_files;
-        if ((p.rows > 0 || p.interval_s > 0) &&
-            kl__archive_check_shared(e, t->options.storage_id, &no_files) == KL_OK) {
+        if (p.rows > 0 || p.interval_s > 0) {
             rc = consider_table(e, t, &err);
         }
     }

@@ -1,5 +1,6 @@
 /* What flush and compaction have in common: see segment_writer.h. */
 #include "engine/archive/segment_writer.h"
+#include "engine/scan/replicas.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -77,6 +78,9 @@ enum kl_rc kl__segment_build_may_commit(
     if (kl_cat_table_by_id(w->cat, m->table->id) == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "table %s was dropped meanwhile", m->table->qualified.ptr);
     }
+    if (m->segment.path != NULL && m->first_id != m->engine->first_id) { /* another leader may have removed the file */
+        return kl_fail(err, KL_E_IO, "the lead of the cluster has moved meanwhile");
+    }
     bool known = m->segment.path == NULL || kl_cat_storage(w->cat, kl_slice_str(m->segment.storage_id)) != NULL;
     return known ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "storage '%s' was dropped meanwhile", m->segment.storage_id);
 }
@@ -95,19 +99,20 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int
 
 /* Should we not come to the commit, the file goes. */
 static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
-    (void)w;
+    struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
+    m->first_id = w->engine->first_id;
     kl__garbage_put(s, m->segment.storage_id, m->segment.path);
     return KL_OK;
 }
 
 /* What fails from here on leaves a file that garbage.c removes, unless it is named after all. */
 static enum kl_rc put_and_name(
-    struct kl__segment_build *m, struct kl_blob *blob, const char *file, struct kl_err *err) {
+    struct kl__segment_build *m, struct kl__open_storage *o, const char *file, struct kl_err *err) {
     KL_TRY(kl__failed_at("segment.announce", err));
     KL_TRY(kl__segment_build_step(m, apply_announce, err));
     KL_TRY(kl__failed_at("segment.put", err));
-    KL_TRY(kl_blob_move_file(blob, m->segment.path, file, &m->until, err));
+    KL_TRY(kl_blob_move_file(kl__archive_blob(o), m->segment.path, file, &m->until, err));
+    KL_TRY(kl__replicas_make(m->engine, o, m->segment.path, m->stop, err));
     m->segment.created_us = kl_clock_wall_us();
     kl_buf_clear(&m->record);
     kl_segment_encode(&m->segment, &m->record);
@@ -116,21 +121,23 @@ static enum kl_rc put_and_name(
 }
 
 static enum kl_rc commit_file(
-    struct kl__segment_build *m, struct kl_blob *blob, const char *folder, const char *file, struct kl_err *err) {
+    struct kl__segment_build *m, struct kl__open_storage *o, const char *folder, const char *file, struct kl_err *err) {
     /* A file name is never used twice, since the old file may still be read or be about to be removed; a dropped
-     * table of the same name had its files here too. So numbers follow the clock. */
+     * table of the same name had its files here too. So numbers follow the clock; in a cluster they are ids,
+     * which name their server, since the next leader's clock may be behind. */
     struct kl__partition p = {.engine = m->engine, .table = m->table, .scope = m->scope};
     struct kl_segment *list;
     size_t n;
     KL_TRY(kl__segments(&p, &m->arena, &list, &n, err));
-    m->segment.number = (uint64_t)kl_clock_wall_ms();
+    m->segment.number =
+        (uint64_t)(m->engine->cluster != NULL ? kl_snowflake_next(m->engine->o.ids) : kl_clock_wall_ms());
     for (size_t i = 0; i < n; i++) {
         m->segment.number = KL_MAX(m->segment.number, list[i].number + 1);
     }
     m->segment.path = kl_arena_printf(&m->arena, "%sbatch-%llu.parquet", folder, (unsigned long long)m->segment.number);
     KL_TRY(m->segment.path != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
     kl__archive_claim(m->engine, m->segment.storage_id, m->segment.path, true);
-    enum kl_rc rc = put_and_name(m, blob, file, err);
+    enum kl_rc rc = put_and_name(m, o, file, err);
     kl__archive_release(m->engine, m->segment.storage_id, m->segment.path);
     return rc;
 }
@@ -139,7 +146,6 @@ static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, st
     struct kl__open_storage *o;
     struct kl_buf folder = {0};
     KL_TRY(kl__archive_storage(m->engine, m->table, m->scope.user, &m->arena, &m->segment.storage_id, err));
-    KL_TRY(kl__archive_check_shared(m->engine, m->segment.storage_id, err));
     struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(m->segment.storage_id));
     enum kl_rc rc = s != NULL ? kl__archive_folder(s, m->table, &m->scope, &folder, err)
@@ -150,7 +156,7 @@ static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, st
         rc = kl__archive_open(m->engine, m->segment.storage_id, &o, err);
     }
     if (rc == KL_OK) {
-        rc = commit_file(m, kl__archive_blob(o), folder.data, file, err);
+        rc = commit_file(m, o, folder.data, file, err);
         kl__archive_close(m->engine, o);
     }
     kl_buf_deinit(&folder);
@@ -178,14 +184,14 @@ enum kl_rc kl__make_segment(struct kl__segment_build *m, struct kl_source *rows,
 /* ---- manifest ---- */
 
 /* Beside the newest file, about those that lie there. Without any there is none: it went with the last one. */
-static enum kl_rc put_manifest(struct kl__segment_build *m, struct kl_buf *json, struct kl_err *err) {
-    struct kl__partition p = {.engine = m->engine, .table = m->table, .scope = m->scope};
-    struct kl_manifest manifest = {.table = m->table, .user = m->scope.user, .now_us = kl_clock_wall_us()};
+static enum kl_rc put_manifest(
+    const struct kl__partition *p, bool only_folder, struct kl_arena *arena, struct kl_buf *json, struct kl_err *err) {
+    struct kl_manifest manifest = {.table = p->table, .user = p->scope.user, .now_us = kl_clock_wall_us()};
     char path[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
     struct kl_segment *list;
     struct kl__open_storage *o;
     size_t n;
-    KL_TRY(kl__segments(&p, &m->arena, &list, &n, err));
+    KL_TRY(kl__segments(p, arena, &list, &n, err));
     while (n > 0 && list[n - 1].rows == 0) {
         n--;
     }
@@ -205,20 +211,28 @@ static enum kl_rc put_manifest(struct kl__segment_build *m, struct kl_buf *json,
     }
     kl__manifest_beside(newest.path, path);
     KL_TRY(kl__failed_at("segment.manifest", err));
-    KL_TRY(kl__archive_open(m->engine, newest.storage_id, &o, err));
-    kl__archive_claim(m->engine, newest.storage_id, path, true);
-    enum kl_rc rc = kl_blob_put(kl__archive_blob(o), path, kl_buf_view(json), &m->until, err);
-    kl__archive_release(m->engine, newest.storage_id, path);
-    kl__archive_close(m->engine, o);
+    KL_TRY(kl__archive_open(p->engine, newest.storage_id, &o, err));
+    enum kl_rc rc = KL_OK;
+    if (!only_folder || kl__archive_is_folder(o)) {
+        kl__archive_claim(p->engine, newest.storage_id, path, true);
+        rc = kl_blob_put(kl__archive_blob(o), path, kl_buf_view(json), p->until, err);
+        kl__archive_release(p->engine, newest.storage_id, path);
+    }
+    kl__archive_close(p->engine, o);
     return rc;
 }
 
-void kl__segment_build_manifest(struct kl__segment_build *m) {
+void kl__manifest_write(const struct kl__partition *p, bool only_folder, struct kl_arena *arena) {
     struct kl_buf json = {0};
     struct kl_err err;
     kl_err_clear(&err);
-    if (put_manifest(m, &json, &err) != KL_OK) {
-        kl_log_warn(TARGET, "the manifest of table %s was not written: %s", m->table->qualified.ptr, err.msg);
+    if (put_manifest(p, only_folder, arena, &json, &err) != KL_OK) {
+        kl_log_warn(TARGET, "the manifest of table %s was not written: %s", p->table->qualified.ptr, err.msg);
     }
     kl_buf_deinit(&json);
+}
+
+void kl__segment_build_manifest(struct kl__segment_build *m) {
+    const struct kl__partition p = {.engine = m->engine, .table = m->table, .scope = m->scope, .until = &m->until};
+    kl__manifest_write(&p, false, &m->arena);
 }

@@ -17,6 +17,7 @@ struct kl__segment_build {
     struct kl_arena arena; /* of one segment */
     struct kl_segment segment;
     struct kl_buf record;
+    int64_t first_id;               /* the engine's, when the file was announced */
     int64_t covers_from, covers_to; /* range of _seq of the segment; 0: that of its rows */
     /* On the shard's writer: makes the segment part of the partition, in the commit that it runs in, with
      * kl__segment_build_put. KL__SEGMENT_BUILD_OF(c) is this struct. */
@@ -53,6 +54,8 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
 enum kl_rc kl__make_segment(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err);
 /* The manifest that lies beside the files; it is for people and other tools, so a failure is only logged. */
 void kl__segment_build_manifest(struct kl__segment_build *m);
+/* The same for any partition. only_folder: not in a remote storage, where the leader has written it. */
+void kl__manifest_write(const struct kl__partition *p, bool only_folder, struct kl_arena *arena);
 
 struct kl__job_rows; /* jobs.h */
 /* Merges segments of the partition that `like` is about; thorough: wherever that saves anything, else only the newest

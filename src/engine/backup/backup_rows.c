@@ -1,5 +1,6 @@
 /* The rows of a table, at a snapshot, into a file of a backup. Format: backup.h. */
 #include "engine/backup/backup.h"
+#include "engine/scan/replicas.h"
 
 #include <stdlib.h>
 
@@ -56,6 +57,8 @@ static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *
     struct kl__open_storage *o;
     KL_TRY(kl_backup_reserve(d->run->backup, ret_file, err));
     kl_backup_file_path(d->run->backup, *ret_file, path);
+    const struct kl__stored_file file = {s->storage_id, s->path, s->bytes, s->checksum};
+    KL_TRY(kl__replica_need(d->run->engine, &file, &until, err));
     KL_TRY(kl__archive_open(d->run->engine, s->storage_id, &o, err));
     enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, path, &until, err);
     kl__archive_close(d->run->engine, o);

@@ -3,6 +3,7 @@
  * Nobody reads the table yet, so order does not matter and commits may be of any size (restore_out.c). A segment's
  * record is committed before its file is there: whatever ends the restore, the file is known to whoever cleans up. */
 #include "engine/backup/restore.h"
+#include "engine/scan/replicas.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -49,6 +50,7 @@ static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *
         rc = kl_blob_put_file(kl__archive_blob(o), f->path, path, &until, err);
         close(fd);
     }
+    rc = rc == KL_OK ? kl__replicas_make(l->run->engine, o, f->path, l->run->stop, err) : rc;
     kl__archive_close(l->run->engine, o);
     return rc;
 }

@@ -242,7 +242,7 @@ static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_
         struct kl_err why;
         kl_err_clear(&why);
         enum kl_rc removed = kl__garbage_clear(e, id, POLL_MS, &why);
-        if (removed != KL_OK && removed != KL_E_TIMEOUT) {
+        if (removed != KL_OK && removed != KL_E_TIMEOUT && removed != KL_E_CLUSTER_UNAVAILABLE) {
             kl_fail(err, removed,
                 "Cannot drop storage '%s': files of dropped tables or users cannot be removed from "
                 "it: %s",
@@ -330,10 +330,7 @@ static enum kl_rc put_storage(struct kl__ddl *d, struct kl_err *err) {
     if (!alter) {
         kl__storage_is_marked(d->change.batch, kl_slice_str(d->storage.id), true);
     }
-    bool for_backups = d->run->e->cluster != NULL && strcmp(d->storage.type, "filesystem") == 0;
-    kl__ddl_say(d, "Storage '%s' %s successfully%s", d->storage.id, alter ? "altered" : "created",
-        for_backups ? ". In a cluster a folder takes backups alone: tables need a storage of type s3, gcs or azure"
-                    : "");
+    kl__ddl_say(d, "Storage '%s' %s successfully", d->storage.id, alter ? "altered" : "created");
     return kl__ddl_audit(d, "");
 }
 

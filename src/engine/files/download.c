@@ -2,7 +2,7 @@
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
-#include "engine/scan/storages.h"
+#include "engine/scan/replicas.h"
 #include "engine/users/users.h"
 
 #include <xxhash.h>
@@ -94,6 +94,9 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
 }
 
 static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
+    const struct kl__stored_file file = {f->about.storage_id.ptr, f->about.path.ptr, f->about.size, f->about.checksum};
+    enum kl_rc rc = kl__replica_need(e, &file, NULL, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc); /* reading it says that it is missing */
     KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));
     f->digest = XXH3_createState(); /* without it nothing is compared */
     if (f->digest != NULL) {

@@ -3,7 +3,7 @@
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
-#include "engine/scan/storages.h"
+#include "engine/scan/replicas.h"
 #include "engine/users/users.h"
 
 /* ---- the statement ---- */
@@ -269,7 +269,6 @@ static enum kl_rc reserve_files(
     struct reserve r = {.upload = x};
     struct kl_buf folder;
     KL_TRY(kl__archive_storage(e, t, x->scope.user, x->arena, &r.storage_id, err));
-    KL_TRY(kl__archive_check_shared(e, r.storage_id, err));
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(r.storage_id));
     if (s == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", r.storage_id);
@@ -320,6 +319,7 @@ static enum kl_rc put_content(
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
     enum kl_rc rc = kl_blob_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
     rc = kl__storage_trouble(f->storage_id.ptr, rc, err);
+    rc = rc == KL_OK ? kl__replicas_make(e, o, f->path.ptr, x->cancelled, err) : rc;
     if (rc == KL_OK && x->scope.user.len > 0 && kl__is_erased_since(e, x->scope.user, x->begun_ns)) {
         kl_blob_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
         rc = kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->scope.user));

@@ -9,6 +9,7 @@
  * waited for. A thread that uses a job without the lock sets its `busy`, so that it is not freed. */
 #include "duck/duck.h"
 #include "engine/jobs/jobs_internal.h"
+#include "engine/shard/peers.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -129,6 +130,14 @@ static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded,
     return rc;
 }
 
+/* index 0: as far as the store is now. The job may be gone. */
+static void set_index(struct kl__jobs *j, const char *id, uint64_t index) {
+    struct kl__job *job = j->engine->cluster != NULL ? find_job(j, kl_slice_str(id)) : NULL;
+    if (job != NULL) {
+        job->index = index != 0 ? index : kl__stored_index(j->engine);
+    }
+}
+
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err) {
     struct saving x = {.end.table = job->table};
     const struct kl__known_kind *k = kind_of(j, job->type);
@@ -146,7 +155,12 @@ enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl
     if (has_ended(job)) {
         drop_old(j, &x.gone);
     }
-    return run_saving(j, &x, is_new, err);
+    char id[KL__JOB_ID_BYTES];
+    memcpy(id, job->id, sizeof(id));
+    set_index(j, id, UINT64_MAX);
+    enum kl_rc rc = run_saving(j, &x, is_new, err);
+    set_index(j, id, 0);
+    return rc;
 }
 
 void kl__job_register(struct kl__jobs *j, const struct kl__job_kind *k) {
@@ -347,6 +361,7 @@ static void take_up(struct kl__job *job) {
 
 static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(j->engine->o.store, KL_META_JOB, NULL);
+    uint64_t index = kl__stored_index(j->engine);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__job *job;
         if (kl__job_decode(kl_iter_key(it), kl_iter_value(it), &job, err) != KL_OK) {
@@ -360,6 +375,7 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, struct kl_err *err) {
         if (runs) {
             take_up(job);
         }
+        job->index = index;
         add_job(j, job);
     }
     return kl_iter_end(it, KL_OK, err);
@@ -405,6 +421,9 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
     struct kl__job *job = NULL;
     KL_TRY(value.ptr != NULL ? kl__job_decode(key, value, &job, err) : KL_OK);
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
+    if (job != NULL) {
+        job->index = j->engine->applied.index + 1; /* the entry that is being applied */
+    }
     pthread_mutex_lock(&j->lock);
     struct kl__job *old = find_job(j, id);
     bool replaced = old != NULL && !old->busy;
@@ -483,6 +502,7 @@ static enum kl_rc visit_job(const struct kl__job *job, unsigned max_retries, kl_
         .message = error ? "" : text,
         .error = error ? text : "",
         .node = job->node,
+        .index = job->index,
         .retries = job->retries,
         .max_retries = max_retries,
         .progress = permille > 0 ? (int)permille / 10 : -1,

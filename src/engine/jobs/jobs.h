@@ -97,7 +97,7 @@ void kl__jobs_free(struct kl__jobs *j);             /* after kl__jobs_stop; acce
 /* Reads the jobs of earlier starts. runs: from now on jobs run here, as the writers must; else another server runs
  * them, and those that still run here are told to stop. */
 enum kl_rc kl__jobs_start(struct kl__jobs *j, bool runs, struct kl_err *err);
-/* The record of a job that another server runs. value: ptr NULL: it was removed. Any thread. */
+/* The record of a job that another server runs. value: ptr NULL: it was removed. On the writer. */
 enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 bool kl__jobs_are_known(struct kl__jobs *j); /* it has read them */
 /* Tells running jobs to stop and waits for them; they go on at the next start. The writers must
@@ -126,8 +126,9 @@ struct kl__job_view {
     enum kl__job_status status;
     const char *message, *error; /* empty: none */
     unsigned retries, max_retries;
-    uint16_t node;                                           /* that ran it last; 0: this one, or none yet */
-    int progress;                                            /* percent; -1: not running, or not known */
+    uint16_t node;  /* that ran it last; 0: this one, or none yet */
+    uint64_t index; /* in a cluster: a member that has applied this entry knows that much */
+    int progress;   /* percent; -1: not running, or not known */
     int64_t created_us, updated_us, started_us, finished_us; /* 0: not yet */
     int64_t next_try_us;                                     /* RETRYING: not before; else 0 */
 };

@@ -26,6 +26,7 @@ struct kl__job {
     uint8_t retries;
     uint8_t crashes; /* starts in a row that did not see its end */
     uint16_t node;   /* of the cluster, that ran it last; 0: none yet, or it is a server by itself */
+    uint64_t index;  /* in a cluster: whoever has applied this entry has the job as it is now */
     int64_t due_ns;  /* not before */
     int64_t updated_us, started_us, finished_us;
     char message[480]; /* FAILED, RETRYING: why */

@@ -8,7 +8,7 @@
  *
  * The folder holds at most storage.cache_bytes, and less where the disk would get too full for the hot store. What was
  * not used for the longest goes first, nothing that is in use. Any thread that may block. */
-#include "engine/scan/storages.h"
+#include "engine/scan/replicas.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -168,6 +168,8 @@ static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s,
     struct kl__open_storage *o;
     char part[KL__SEGMENT_PATH_BYTES + 8];
     snprintf(part, sizeof(part), "%s.part", path);
+    const struct kl__stored_file file = kl__file_of_segment(s);
+    KL_TRY(kl__replica_need(e, &file, until, err));
     KL_TRY(kl__archive_open(e, s->storage_id, &o, err));
     enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, part, until != NULL ? until : &stop, err);
     kl__archive_close(e, o);
@@ -346,7 +348,8 @@ enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, con
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
     if (strcmp(s->storage_id, "local") == 0) {
         snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", e->o.storage_dir, s->path);
-        return KL_OK;
+        const struct kl__stored_file file = kl__file_of_segment(s);
+        return e->cluster == NULL || kl_path_exists(path) ? KL_OK : kl__replica_need(e, &file, until, err);
     }
     struct kl__copies *c = e->cold->copies;
     char name[NAME_BYTES];

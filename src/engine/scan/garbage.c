@@ -2,8 +2,11 @@
  * snapshot is left that may still read it. A file that is about to be written has such a record first, which the commit
  * that names it removes. So readers never miss a file, and a crash leaves none behind.
  *
+ * In a cluster the leader does this for all (replicas.h): it waits for their snapshots too, and the record stays until
+ * each has removed its replica. So a member that was away is told when it is back, however it caught up.
+ *
  * Key: KL_META_GARBAGE u8 | shard u16 be | hash of the value u64.  Value: version u8 (1) | storage id, 0 | path, 0. */
-#include "engine/scan/storages.h"
+#include "engine/scan/replicas.h"
 
 #include <time.h>
 #include <xxhash.h>
@@ -11,7 +14,8 @@
 #define TARGET "storage"
 #define KEY_BYTES 11
 #define POLL_MS 10
-#define REMOVE_MS 10000 /* for one file */
+#define REMOVE_MS 10000     /* for one file */
+#define REMOVED_MAX 1000000 /* files that are remembered to wait for a member */
 #define LIST_BYTES ((size_t)64 << 20)
 
 struct record {
@@ -105,38 +109,91 @@ struct file {
     const char *storage_id, *path;
 };
 
-/* storage_id NULL: in all. */
-static enum kl_rc list_files(
-    struct kl_engine *e, const char *storage_id, struct kl_arena *arena, struct file **ret, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_GARBAGE, NULL);
-    *ret = NULL;
+/* The texts borrow the value. False: it is damaged. */
+static bool read_value(struct kl_slice value, struct file *ret) {
+    const char *end =
+        value.len > 2 && value.ptr[value.len - 1] == '\0' ? memchr(value.ptr + 1, '\0', value.len - 2) : NULL;
+    if (end != NULL) {
+        ret->storage_id = value.ptr + 1;
+        ret->path = end + 1;
+    }
+    return end != NULL;
+}
+
+enum kl_rc kl__garbage_each_at(
+    struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_GARBAGE, snap);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        struct file *f = KL_ARENA_NEW(arena, struct file);
-        struct kl_slice value = f != NULL ? kl_arena_dup(arena, kl_iter_value(it)) : KL_SLICE_NONE;
-        const char *end =
-            value.len > 2 && value.ptr[value.len - 1] == '\0' ? memchr(value.ptr + 1, '\0', value.len - 2) : NULL;
-        if (end == NULL) {
-            break; /* no more room: the rest another time */
+        struct file f;
+        if (read_value(kl_iter_value(it), &f)) {
+            visit(ctx, f.storage_id, f.path);
         }
-        if (storage_id != NULL && strcmp(storage_id, value.ptr + 1) != 0) {
-            continue;
-        }
-        *f = (struct file){*ret, kl_arena_dup(arena, kl_iter_key(it)), value.ptr + 1, end + 1};
-        *ret = f;
     }
     return kl_iter_end(it, KL_OK, err);
 }
 
 enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err) {
-    struct kl_arena arena;
-    struct file *files;
-    kl_arena_init(&arena, LIST_BYTES);
-    enum kl_rc rc = list_files(e, NULL, &arena, &files, err);
-    for (const struct file *f = files; rc == KL_OK && f != NULL; f = f->next) {
-        visit(ctx, f->storage_id, f->path);
+    return kl__garbage_each_at(e, NULL, visit, ctx, err);
+}
+
+struct sweep {
+    struct kl_engine *engine;
+    const char *storage_id; /* NULL: all */
+    bool wait;              /* for a path that is claimed */
+    struct kl__peers peers; /* none for a server by itself */
+    bool left;              /* a record stays for a member */
+};
+
+/* A file that only waits for members that are away is not removed again and again. */
+static bool waits_for_member(const struct sweep *s, struct kl_slice key) {
+    struct kl__cold *c = s->engine->cold;
+    if (s->peers.all_present) {
+        return false;
     }
-    kl_arena_deinit(&arena);
-    return rc;
+    pthread_mutex_lock(&c->removed_lock);
+    uint64_t noted = (uintptr_t)kl_map_get(&c->removed, key);
+    pthread_mutex_unlock(&c->removed_lock);
+    return noted != 0 && (s->peers.present & ~noted) == 0;
+}
+
+/* done: kl__peer_bit of the members that have removed it. False: one has not. */
+static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
+    struct kl__cold *c = s->engine->cold;
+    bool all = s->peers.all_present && done == s->peers.present;
+    pthread_mutex_lock(&c->removed_lock);
+    if (all) {
+        kl_map_del(&c->removed, key);
+    } else if (c->removed.count < REMOVED_MAX) {
+        kl_map_put(&c->removed, key, (void *)(uintptr_t)(done | kl__peer_bit((uint16_t)s->engine->o.facts.node_id)));
+    }
+    pthread_mutex_unlock(&c->removed_lock);
+    s->left = s->left || !all;
+    return all;
+}
+
+static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct file **ret, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(s->engine->o.store, KL_META_GARBAGE, NULL);
+    *ret = NULL;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct file seen;
+        if (!read_value(kl_iter_value(it), &seen) ||
+            (s->storage_id != NULL && strcmp(s->storage_id, seen.storage_id) != 0)) {
+            continue;
+        }
+        if (waits_for_member(s, kl_iter_key(it))) {
+            s->left = true;
+            continue;
+        }
+        struct file *f = KL_ARENA_NEW(arena, struct file);
+        struct kl_slice key = kl_arena_dup(arena, kl_iter_key(it));
+        if (f == NULL || key.ptr == NULL || !read_value(kl_arena_dup(arena, kl_iter_value(it)), f)) {
+            break; /* no more room: the rest another time */
+        }
+        f->key = key;
+        f->next = *ret;
+        *ret = f;
+    }
+    return kl_iter_end(it, KL_OK, err);
 }
 
 struct forget {
@@ -151,7 +208,8 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
 }
 
 /* With the path claimed: a file that was being written when the list was made may belong to a segment by now. */
-static enum kl_rc remove_claimed(struct kl_engine *e, const struct file *f, struct kl_err *err) {
+static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct kl_err *err) {
+    struct kl_engine *e = s->engine;
     const struct kl_until until = {
         .deadline_ns = kl_clock_mono_ns() + REMOVE_MS * 1000000ll, .cancelled = &e->stopping};
     struct kl__open_storage *o;
@@ -177,30 +235,34 @@ static enum kl_rc remove_claimed(struct kl_engine *e, const struct file *f, stru
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* no such storage any more: nothing can be done about its files */
         return rc;
     }
+    if (rc == KL_OK && e->cluster != NULL &&
+        !note_removed(s, f->key, kl__replicas_remove(e, &s->peers, f->storage_id, f->path))) {
+        return KL_OK;
+    }
     KL_TRY(kl__failed_at("garbage.forget", err));
     struct forget x = {.key = f->key};
     kl__awaited_init(&x.awaited, e, (uint16_t)((uint8_t)f->key.ptr[1] << 8 | (uint8_t)f->key.ptr[2]), apply_forget);
     return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
 }
 
-static enum kl_rc remove_file(struct kl_engine *e, const struct file *f, bool wait, struct kl_err *err) {
-    if (!kl__archive_claim(e, f->storage_id, f->path, wait)) {
+static enum kl_rc remove_file(struct sweep *s, const struct file *f, struct kl_err *err) {
+    if (!kl__archive_claim(s->engine, f->storage_id, f->path, s->wait)) {
         return KL_OK;
     }
-    enum kl_rc rc = remove_claimed(e, f, err);
-    kl__archive_release(e, f->storage_id, f->path);
+    enum kl_rc rc = remove_claimed(s, f, err);
+    kl__archive_release(s->engine, f->storage_id, f->path);
     return rc;
 }
 
 /* A storage that fails once is left alone for this time; others go on. The first failure. */
-static enum kl_rc remove_files(struct kl_engine *e, struct file *files, bool wait, struct kl_err *err) {
+static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (struct file *f = files; f != NULL; f = f->next) {
         struct kl_err why;
         kl_err_clear(&why);
         enum kl_rc one = f->storage_id == NULL ? KL_OK
-                         : e->stopping         ? KL_E_SHUTTING_DOWN
-                                               : remove_file(e, f, wait, &why);
+                         : s->engine->stopping ? KL_E_SHUTTING_DOWN
+                                               : remove_file(s, f, &why);
         if (one == KL_OK) {
             continue;
         }
@@ -220,9 +282,13 @@ static enum kl_rc clear_garbage(
     struct kl_engine *e, const char *storage_id, int64_t patience_ms, bool wait, struct kl_err *err) {
     struct kl_arena arena;
     struct file *files;
+    struct sweep s = {.engine = e, .storage_id = storage_id, .wait = wait, .peers.all_present = true};
+    if (e->cluster != NULL) {
+        kl__peers_look(e, &s.peers);
+    }
     kl_arena_init(&arena, LIST_BYTES);
-    enum kl_rc rc = list_files(e, storage_id, &arena, &files, err);
-    uint64_t listed = kl_store_moment(e->o.store);
+    enum kl_rc rc = list_files(&s, &arena, &files, err);
+    uint64_t listed = kl_store_moment(e->o.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
     bool seen = files != NULL && kl_store_seen_from(e->o.store) < listed;
     for (int64_t waited = 0; seen && waited < patience_ms && !e->stopping; waited += POLL_MS) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
@@ -231,8 +297,10 @@ static enum kl_rc clear_garbage(
     if (rc == KL_OK && seen) {
         rc = kl_fail(err, KL_E_TIMEOUT, "files that are no longer needed are still being read");
     }
-    if (rc == KL_OK) {
-        rc = remove_files(e, files, wait, err);
+    rc = rc == KL_OK && files != NULL ? kl__replicas_unread(e, index, patience_ms, err) : rc;
+    rc = rc == KL_OK ? remove_files(&s, files, err) : rc;
+    if (rc == KL_OK && s.left) {
+        rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another server has still to remove its files");
     }
     kl_arena_deinit(&arena);
     return rc;
@@ -246,7 +314,7 @@ void kl__garbage_sweep(struct kl_engine *e, int64_t patience_ms) {
     struct kl_err err;
     kl_err_clear(&err);
     enum kl_rc rc = clear_garbage(e, NULL, patience_ms, false, &err);
-    if (rc != KL_OK && rc != KL_E_TIMEOUT && !e->stopping) {
+    if (rc != KL_OK && rc != KL_E_TIMEOUT && rc != KL_E_CLUSTER_UNAVAILABLE && !e->stopping) {
         kl_log_warn(TARGET, "files that are no longer needed stay for now: %s", err.msg);
     }
 }

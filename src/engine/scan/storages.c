@@ -13,6 +13,8 @@ struct kl__open_storage {
     unsigned refs;      /* its users, and the list while it is current */
     bool current;
     struct kl_blob *blob;
+    bool is_folder;
+    bool marked; /* the folder has, or had, its mark at this member of a cluster */
 };
 struct claim {
     struct claim *next;
@@ -105,9 +107,13 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
         rc = open_blob(e, s, &blob, err);
         if (rc == KL_OK) {
             o = kl_xcalloc(1, sizeof(*o));
-            *o = (struct kl__open_storage){a->open, kl_xstrdup(id), s->updated_us, 2, true, blob};
+            *o = (struct kl__open_storage){
+                a->open, kl_xstrdup(id), s->updated_us, 2, true, blob, strcmp(s->type, "filesystem") == 0, false};
             a->open = o;
         }
+    }
+    if (rc == KL_OK && o->is_folder && !o->marked && e->o.follows) {
+        o->marked = kl__storage_mark_here(e, s, o->blob);
     }
     pthread_mutex_unlock(&a->lock);
     kl_cat_release(cat);
@@ -118,6 +124,9 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
 struct kl_blob *kl__archive_blob(struct kl__open_storage *s) {
     return s->blob;
 }
+
+const char *kl__archive_id(const struct kl__open_storage *s) { return s->id; }
+bool kl__archive_is_folder(const struct kl__open_storage *s) { return s->is_folder; }
 
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s) {
     struct kl__archive *a = e->cold->archive;
@@ -198,21 +207,6 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     }
     *ret = u.storage_id.len > 0 ? u.storage_id.ptr : kl_arena_printf(arena, "%s", t->options.storage_id);
     return *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
-}
-
-enum kl_rc kl__archive_check_shared(struct kl_engine *e, const char *id, struct kl_err *err) {
-    if (e->cluster == NULL) {
-        return KL_OK;
-    }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(id));
-    bool is_folder = s != NULL && strcmp(s->type, "filesystem") == 0;
-    kl_cat_release(cat);
-    return is_folder ? kl_fail(err, KL_E_UNSUPPORTED,
-                           "Storage '%s' is a folder, which the cluster's other servers do not have: files need one of "
-                           "type s3, gcs or azure",
-                           id)
-                     : KL_OK;
 }
 
 /* A user's id is a part of a path: what a path has no room for is written as %2E. */

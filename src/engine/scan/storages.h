@@ -13,12 +13,16 @@ void kl__archive_free(struct kl__archive *a); /* accepts NULL */
 struct kl__open_storage;
 enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open_storage **ret, struct kl_err *err);
 struct kl_blob *kl__archive_blob(struct kl__open_storage *s);
+const char *kl__archive_id(const struct kl__open_storage *s);
+bool kl__archive_is_folder(const struct kl__open_storage *s);
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s); /* accepts NULL */
 
 /* ---- marks of folders (storage_marks.c) ---- */
 /* Marks the folders of storages that never were, as far as they are known to be the right ones. Waits for a commit:
  * neither on a loop nor on a writer. */
 void kl__storages_mark(struct kl_engine *e);
+/* A member of a cluster marks its own folder, unless it has done so before. False: it could not. */
+bool kl__storage_mark_here(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob);
 /* The storage's folder has its mark from now on, or the storage is gone. In the change that says so. */
 void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is);
 
@@ -61,8 +65,6 @@ const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage 
  * the table's. In the arena. */
 enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
     struct kl_arena *arena, const char **ret, struct kl_err *err);
-/* Before a file is put there. KL_E_UNSUPPORTED: in a cluster, other servers cannot read from this one's folders. */
-enum kl_rc kl__archive_check_shared(struct kl_engine *e, const char *id, struct kl_err *err);
 /* The folder of a partition by the storage's templates, ending in '/'. KL_E_TOO_LARGE. */
 enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
     struct kl_buf *out, struct kl_err *err);

@@ -35,6 +35,8 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
     struct kl_cold_options o = {
         .folders = e->cold->folders, .n_folders = e->cold->n_folders, .cache_bytes = e->o.cold_cache_bytes};
     e->cold->files = kl_cold_new(&o);
+    e->cold->started_ns = kl_clock_mono_ns();
+    pthread_mutex_init(&e->cold->removed_lock, NULL);
     e->cold->archive = kl__archive_new();
     e->cold->copies = kl__copies_new(e);
     pthread_rwlockattr_t attr;
@@ -61,6 +63,8 @@ void kl__cold_free(struct kl_engine *e) {
         for (size_t i = 0; i < KL__COLD_MOVING; i++) {
             pthread_rwlock_destroy(&e->cold->moving[i]);
         }
+        kl_map_deinit(&e->cold->removed);
+        pthread_mutex_destroy(&e->cold->removed_lock);
         free(e->cold);
     }
 }

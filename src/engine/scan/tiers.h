@@ -43,6 +43,10 @@ struct kl__cold {                /* of an engine */
     pthread_rwlock_t moving[KL__COLD_MOVING]; /* by table id */
     const char *folders[3];                   /* where archived files can be read */
     size_t n_folders;
+    int64_t started_ns;
+    pthread_mutex_t removed_lock; /* a leaf */
+    struct kl_map
+        removed; /* key of garbage that waits for a member -> those who have removed it; guarded by the lock */
 };
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err);
 void kl__cold_free(struct kl_engine *e);
@@ -148,13 +152,16 @@ void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struc
 bool kl__segments_are_neighbours(const struct kl_segment *a, const struct kl_segment *b); /* in one folder */
 typedef void kl__visit_file(void *ctx, const char *storage_id, const char *path);
 enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
+enum kl_rc kl__garbage_each_at(
+    struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err);
 /* Those of dropped tables, and of a restore that was not finished, that a clean-up has still to find (cleanup.c). */
 enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
 /* Removes those that no snapshot can read; waits a while for snapshots. What cannot be removed now is tried again
  * later. Background threads. */
 void kl__garbage_sweep(struct kl_engine *e, int64_t patience_ms);
 void kl__garbage_look(struct kl_engine *e); /* without patience: a timer's */
-/* The same for one storage. KL_OK: all files that were listed are gone. KL_E_TIMEOUT: some are still being read. */
+/* The same for one storage. KL_OK: all files that were listed are gone. KL_E_TIMEOUT: some are still being read.
+ * KL_E_CLUSTER_UNAVAILABLE: some wait for another member of the cluster. */
 enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t patience_ms, struct kl_err *err);
 
 /* ---- moving (tiers.c) ---- */

@@ -31,6 +31,7 @@ static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct 
     ret->cpu_permille = (int64_t)(n->cpu_percent * 10);
     ret->disk_free_bytes = (int64_t)disk_free;
     ret->disk_total_bytes = (int64_t)disk_total;
+    ret->files_missing = e->cluster != NULL ? e->files_missing : -1;
     ret->websockets = (int64_t)n->websockets;
     snprintf(ret->hostname, sizeof(ret->hostname), "%.63s", n->hostname);
     snprintf(ret->version, sizeof(ret->version), "%s", KL_VERSION);
@@ -61,7 +62,6 @@ static void look(struct kl_engine *e, struct kl_cluster_state *ret) {
         own.applied_index = ret->members[0].report.applied_index;
         own.lag_entries = ret->members[0].report.lag_entries;
         own.fill_percent = ret->members[0].report.fill_percent;
-        own.files_missing = ret->members[0].report.files_missing;
     }
     ret->members[0].report = own;
 }

@@ -98,17 +98,36 @@ static enum kl_rc job_row(void *ctx, const struct kl__job_view *job) {
     return kl__sys_rc(r);
 }
 
-static enum kl_rc job_node_row(void *ctx, const struct kl__job_view *job) {
-    struct kl__sys *r = ctx;
-    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->id));
-    kl__sys_i64(r, job->node != 0 ? job->node : node_id(r->engine));
-    kl__sys_text(r, kl__job_status_name(job->status));
-    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(job->error));
-    kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, job->created_us));
-    kl__sys_time(r, job->started_us);
-    kl__sys_time(r, job->finished_us);
-    kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, job->updated_us));
+struct job_nodes {
+    struct kl__sys *r;
+    struct kl_cluster_state cluster;
+};
+
+/* One member runs a job. For the others it is queued until they have applied its last record. */
+static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
+    const struct job_nodes *x = ctx;
+    struct kl__sys *r = x->r;
+    for (size_t i = 0; i < x->cluster.n_members; i++) {
+        const struct kl_cluster_member *m = &x->cluster.members[i];
+        bool has = i == 0 || (m->report.applied_index >= 0 && (uint64_t)m->report.applied_index >= job->index);
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->id));
+        kl__sys_i64(r, m->node);
+        kl__sys_text(r, kl__job_status_name(has ? job->status : KL__JOB_QUEUED));
+        kl__sys_optional(r, KL_T_TEXT, has ? kl_slice_str(job->error) : KL_SLICE_NONE);
+        kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, job->created_us));
+        kl__sys_time(r, has ? job->started_us : 0);
+        kl__sys_time(r, has ? job->finished_us : 0);
+        kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, has ? job->updated_us : job->created_us));
+    }
     return kl__sys_rc(r);
+}
+
+static enum kl_rc list_job_nodes(struct kl__sys *r) {
+    struct job_nodes x = {r, {.n_members = 1, .members[0].node = (uint16_t)node_id(r->engine)}};
+    if (r->engine->cluster != NULL) {
+        kl_cluster_state(r->engine->cluster, &x.cluster);
+    }
+    return kl__jobs_each(r->engine->jobs, job_node_rows, &x);
 }
 
 static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
@@ -194,7 +213,7 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
     case KL_SYS_JOBS:
         return kl__jobs_each(e->jobs, job_row, r);
     case KL_SYS_JOB_NODES:
-        return kl__jobs_each(e->jobs, job_node_row, r);
+        return list_job_nodes(r);
     case KL_SYS_EXPORTS:
         return kl__sys_exports(r);
     case KL_SYS_ERASURES:

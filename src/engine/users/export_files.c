@@ -4,6 +4,7 @@
 #include "engine/users/users.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,8 +14,7 @@
 
 #define TARGET "export"
 
-/* False: another name than one of ours. */
-static bool read_name(const char *name, struct kl__export_file *ret) {
+bool kl__export_read_name(const char *name, struct kl__export_file *ret) {
     size_t len = strlen(name);
     size_t job = len > KL__EXPORT_STAMP_LEN + 5 ? len - KL__EXPORT_STAMP_LEN - 5 : 0;
     if (job == 0 || job >= sizeof(ret->job) || name[KL__EXPORT_STAMP_LEN] != '.' ||
@@ -42,7 +42,7 @@ static enum kl_rc visit_file(
     struct kl__export_file f = *like;
     struct stat st;
     char *path = kl_xprintf("%s/%s", folder, name);
-    bool ours = read_name(name, &f) && stat(path, &st) == 0;
+    bool ours = kl__export_read_name(name, &f) && stat(path, &st) == 0;
     f.path = path;
     f.bytes = ours ? (uint64_t)st.st_size : 0;
     enum kl_rc rc = ours ? visit(ctx, &f) : KL_OK;
@@ -149,14 +149,22 @@ enum kl_rc kl__export_submit(
                : rc;
 }
 
-enum kl_rc kl__export_path(struct kl_engine *e, const struct kl__job *job, struct kl_buf *out, struct kl_err *err) {
-    const char *subject = kl__job_subject(job);
-    KL_TRY(folder_of(e, kl_slice_str(subject + KL__EXPORT_STAMP_LEN + 1), out, err));
-    KL_TRY(kl_dir_make(out->data, 0700, err));
-    out->len--; /* the NUL */
-    kl_buf_printf(out, "/%.*s.%s.zip", KL__EXPORT_STAMP_LEN, subject, kl__job_id(job));
-    kl_buf_u8(out, 0);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name) {
+    struct kl_buf folder = {0};
+    kl__archive_put_user(user, &folder);
+    char *path = kl_xprintf("%s/%.*s/%s", e->o.exports_dir, KL_FMT(kl_buf_view(&folder)), name);
+    kl_buf_deinit(&folder);
+    return path;
+}
+
+enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err) {
+    kl_autofree char *folder = kl_xprintf("%.*s", (int)(strrchr(path, '/') - path), path);
+    KL_TRY(kl_dir_make(folder, 0700, err));
+    if (rename(file, path) != 0) {
+        return kl_fail(err, KL_E_IO, "an export cannot take its place: %s", strerror(errno));
+    }
+    KL_TRY(kl_file_sync_name(path, err));
+    return kl_file_sync_name(folder, err);
 }
 
 /* ---- reading one ---- */
@@ -188,7 +196,12 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
     }
     snprintf(stamp, sizeof(stamp), "%.*s", KL_FMT(rest));
     struct wanted w = {stamp, out};
-    return kl__exports_each(e, user, find_file, &w) == KL_E_END && !out->failed ? KL_OK : KL_E_NOT_FOUND;
+    bool found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
+    if (!found && e->cluster != NULL) {
+        kl__exports_fetch(e, user);
+        found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
+    }
+    return found && !out->failed ? KL_OK : KL_E_NOT_FOUND;
 }
 
 /* ---- removing them ---- */
@@ -223,7 +236,7 @@ static enum kl_rc sweep_folder(void *ctx, const char *name) {
     for (int i = 0; i < n; i++) {
         struct kl__export_file f;
         char *path = kl_xprintf("%s/%s", folder, names[i]->d_name);
-        if (read_name(names[i]->d_name, &f)) {
+        if (kl__export_read_name(names[i]->d_name, &f)) {
             remove_old(path, &f, before_us);
         }
         free(path);

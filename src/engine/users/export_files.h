@@ -31,8 +31,19 @@ enum kl_rc kl__export_submit(
 extern const struct kl__job_kind kl__export_kind;
 /* Key of a user's jobs: one at a time. */
 #define KL__EXPORT_KEY "export:"
-/* Where the file of a job belongs; its folder is made. subject: "<stamp> <user>". */
-enum kl_rc kl__export_path(struct kl_engine *e, const struct kl__job *job, struct kl_buf *out, struct kl_err *err);
+/* Fills in stamp, job and created_us. False: it is no name of an export's file. */
+bool kl__export_read_name(const char *name, struct kl__export_file *ret);
+char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name); /* its path; to be freed */
+/* A whole file of the temporary folder takes that place, durably. */
+enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err);
+
+/* ---- in a cluster (export_replicas.c) ---- */
+void kl__exports_serve(struct kl_engine *e); /* the other ends of these calls; once */
+/* All members that answer take the new export. KL_E_IO: they are no majority. Alone: KL_OK. */
+enum kl_rc kl__export_spread(
+    struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err);
+/* Fetches the exports of a user (empty: of all) that other members have and this one lacks. False: try again. */
+bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user);
 
 /* Removes those that are older than they are kept. */
 void kl__exports_sweep(struct kl_engine *e);

@@ -9,11 +9,10 @@
  * archive as JSON. So each row is read once, and memory does not grow with their number. A table without rows is in the
  * manifest only. The whole archive takes its place when it is done: a crash leaves nothing but a temporary file, and
  * the job starts over. */
-#include "engine/scan/storages.h"
+#include "engine/scan/replicas.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -247,6 +246,8 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     kl_buf_u8(&name, 0);
     enum kl_rc rc =
         storage_id == NULL || path == NULL || name.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    const struct kl__stored_file file = {storage_id, path, f->size, f->checksum};
+    rc = rc == KL_OK ? kl__replica_need(x->engine, &file, &until, err) : rc;
     rc = rc == KL_OK ? kl__archive_open(x->engine, storage_id, &o, err) : rc;
     if (rc == KL_OK) {
         rc = kl_blob_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
@@ -346,13 +347,10 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     kl_arena_init(&x.arena, ROW_ARENA_BYTES);
     enum kl_rc rc = make_archive(&x, &bytes, err);
     if (rc == KL_OK) {
-        struct kl_buf path = {0};
-        rc = kl__export_path(x.engine, x.job, &path, err);
-        if (rc == KL_OK && rename(x.zip_path, path.data) != 0) {
-            rc = kl_fail(err, KL_E_IO, "an export cannot take its place: %s", strerror(errno));
-        }
-        kl_buf_deinit(&path);
-        rc = rc;
+        kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
+        kl_autofree char *path = kl__export_place(e, x.user, name);
+        rc = kl_path_exists(path) ? KL_OK : kl__export_put(x.zip_path, path, err); /* others may have that one */
+        rc = rc == KL_OK ? kl__export_spread(e, x.user, path, kl__job_stop(job), err) : rc;
     }
     kl_snapshot_release(x.engine->o.store, x.snap);
     kl_duck_free(x.duck);

@@ -1,0 +1,466 @@
+/* Files that this member lacks (scan/replicas.h).
+ *
+ * The thread has a list of records that name a file: of segments, and of files of FILE columns. Entries of the log add
+ * to it as they are applied. A survey of the whole store adds what the log did not bring: after a start, since the store
+ * may be a checkpoint's, and every hour. A record leaves the list when its file is here, or when it is gone itself.
+ *
+ * A record is read at a snapshot that is held until its file is in place. The leader removes no file that a snapshot
+ * may read, so nothing comes back that was removed.
+ *
+ * The thread also notices members that come back, and has the leader go on with what has waited for them. */
+#include "engine/repair.h"
+
+#include "engine/archive/segment_writer.h"
+#include "engine/scan/replicas.h"
+#include "engine/users/erasure.h"
+#include "engine/users/export_files.h"
+
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#define TARGET "storage"
+#define WANTED_MAX 100000 /* records; the next survey finds the rest */
+#define AT_ONCE 256
+#define LOOK_MS 250
+#define SURVEY_MS (3600 * 1000)
+#define AGAIN_MS 1000 /* after the first failure; twice as long after each further one */
+#define TRIES_MAX 6   /* that make the pause longer */
+#define RECORD_BYTES ((size_t)64 << 20)
+
+struct wanted {
+    int64_t due_ns;
+    unsigned tries;
+};
+struct kl__repair {
+    struct kl_engine *engine;
+    pthread_t thread;
+    bool stopped;
+    pthread_mutex_t lock; /* a leaf */
+    pthread_cond_t news;
+    struct kl_map wanted; /* family u8 | key -> struct wanted; guarded by lock */
+    bool overflowed;      /* some did not fit; guarded by lock */
+    bool has_news;        /* guarded by lock */
+    /* the thread's */
+    struct kl_arena arena;
+    uint64_t present;              /* members, at the last look */
+    int64_t survey_ns, exports_ns; /* when they are due */
+    int64_t warned_ns;
+};
+
+/* ---- the list ---- */
+
+static struct kl_slice list_key(enum kl_cf cf, struct kl_slice key, char room[1 + sizeof(struct kl_key)]) {
+    room[0] = (char)cf;
+    memcpy(room + 1, key.ptr, key.len);
+    return kl_slice(room, 1 + key.len);
+}
+
+/* With the lock. */
+static void want_record(struct kl__repair *r, struct kl_slice key) {
+    struct wanted *w = kl_map_get(&r->wanted, key);
+    if (w != NULL) {
+        *w = (struct wanted){0};
+    } else if (r->wanted.count < WANTED_MAX) {
+        kl_map_put(&r->wanted, key, kl_xcalloc(1, sizeof(*w)));
+    } else {
+        r->overflowed = true;
+    }
+    r->engine->files_missing = (int64_t)r->wanted.count;
+}
+
+void kl__repair_note(struct kl_map *records, const struct kl_entry *entry, const struct kl_op *op) {
+    char room[1 + sizeof(struct kl_key)];
+    struct kl_key key;
+    if (op->kind == KL_OP_PUT && (op->cf == KL_CF_SEG || (op->cf == KL_CF_IDX && kl_file_is_record(op->key)))) {
+        kl_key_pk(&key, &entry->scope, entry->id, op->key);
+        kl_map_put(records, list_key(op->cf, kl_key_view(&key), room), records);
+    }
+}
+
+void kl__repair_want(struct kl__repair *r, const struct kl_map *records) {
+    const struct kl_map_entry *en;
+    if (r == NULL || records->count == 0) {
+        return;
+    }
+    pthread_mutex_lock(&r->lock);
+    for (size_t it = 0; (en = kl_map_next(records, &it)) != NULL;) {
+        want_record(r, kl_slice(en->key, en->key_len));
+    }
+    r->has_news = true;
+    pthread_cond_signal(&r->news);
+    pthread_mutex_unlock(&r->lock);
+}
+
+/* ---- records ---- */
+
+struct named {
+    struct kl__stored_file file; /* path NULL: none */
+    bool is_new;                 /* of an upload that is under way */
+};
+
+/* Texts are in the arena. An entry of an index may have a key like a file's: its value is no record. */
+static struct named read_record(enum kl_cf cf, struct kl_slice key, struct kl_slice value, struct kl_arena *arena) {
+    struct kl_slice kept = kl_arena_dup(arena, value);
+    struct kl_segment s;
+    struct kl_file f;
+    struct kl_err ignored;
+    if (kept.ptr != NULL && cf == KL_CF_SEG && kl_segment_decode(kept, kl_key_row_seq(key), arena, &s) == KL_OK) {
+        return (struct named){.file = kl__file_of_segment(&s)};
+    }
+    if (kept.ptr == NULL || cf != KL_CF_IDX || kl_file_decode(kept, kl_file_key_last(key), &f, &ignored) != KL_OK) {
+        return (struct named){0};
+    }
+    const char *storage_id = kl_arena_dup(arena, f.storage_id).ptr, *path = kl_arena_dup(arena, f.path).ptr;
+    return (struct named){{storage_id, storage_id != NULL ? path : NULL, f.size, f.checksum}, f.is_new};
+}
+
+/* The manifest is made from the store, so each member writes its own. */
+static void write_manifest(struct kl__repair *r, struct kl_slice key, struct kl_snapshot *snap) {
+    struct kl__partition p = {.engine = r->engine, .snap = snap};
+    struct kl_slice rest;
+    uint32_t table;
+    if (kl_key_parse(key, &p.scope, &table, &rest) == KL_OK) {
+        p.table = kl_catalog_table(r->engine->o.catalog, table);
+    }
+    if (p.table != NULL) {
+        kl__manifest_write(&p, true, &r->arena);
+        kl_table_unref(p.table);
+    }
+}
+
+static enum kl_rc fetch_named(
+    struct kl__repair *r, enum kl_cf cf, struct kl_slice key, struct kl_snapshot *snap, struct kl_err *err) {
+    struct kl_engine *e = r->engine;
+    struct kl_pinned record;
+    enum kl_rc rc = kl_store_get(e->o.store, snap, cf, key, &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    const struct named n = read_record(cf, key, record.value, &r->arena);
+    kl_pinned_release(&record);
+    if (n.file.path != NULL && !n.is_new && kl__replica_is_missing(e, &n.file)) {
+        KL_TRY(kl_store_is_writable(e->o.store) ? KL_OK : kl_fail(err, KL_E_DISK_FULL, "the disk is full"));
+        KL_TRY(kl__replica_need(e, &n.file, NULL, err));
+        if (kl__replica_is_missing(e, &n.file)) {
+            return kl_fail(err, KL_E_IO, "the folder of storage '%s' cannot be used", n.file.storage_id);
+        }
+    }
+    if (cf == KL_CF_SEG) {
+        write_manifest(r, key, snap);
+    }
+    return KL_OK;
+}
+
+/* A restore commits a record before it puts the file, so the first failures are no news. */
+static void settle_record(struct kl__repair *r, struct kl_slice key, enum kl_rc rc, const struct kl_err *err) {
+    pthread_mutex_lock(&r->lock);
+    struct wanted *w = kl_map_get(&r->wanted, key);
+    bool warns = rc != KL_OK && w->tries > 2 && kl_clock_mono_ns() >= r->warned_ns;
+    if (rc != KL_OK) {
+        w->due_ns = kl__deadline_in((int64_t)AGAIN_MS << w->tries);
+        w->tries += w->tries < TRIES_MAX;
+    } else if (w->due_ns != 0) { /* else the log has changed the record meanwhile */
+        free(kl_map_del(&r->wanted, key));
+    }
+    r->engine->files_missing = (int64_t)r->wanted.count;
+    pthread_mutex_unlock(&r->lock);
+    if (warns && !r->engine->stopping) {
+        r->warned_ns = kl__deadline_in(SURVEY_MS);
+        kl_log_warn(TARGET, "this server lacks files, and keeps trying: %s", err->msg);
+    }
+}
+
+/* False: none was due. */
+static bool fetch_due(struct kl__repair *r) {
+    struct kl_store *store = r->engine->o.store;
+    const struct kl_map_entry *en;
+    struct kl_buf keys = {0};
+    struct kl_reader in;
+    int64_t now_ns = kl_clock_mono_ns();
+    size_t n = 0;
+    pthread_mutex_lock(&r->lock);
+    for (size_t it = 0; n < AT_ONCE && (en = kl_map_next(&r->wanted, &it)) != NULL;) {
+        struct wanted *w = en->value;
+        if (w->due_ns <= now_ns) {
+            w->due_ns = now_ns;
+            kl_buf_lstr(&keys, kl_slice(en->key, en->key_len));
+            n++;
+        }
+    }
+    pthread_mutex_unlock(&r->lock);
+    kl_reader_init(&in, kl_buf_view(&keys));
+    for (size_t i = 0; i < n && !keys.failed && !r->engine->stopping; i++) {
+        struct kl_slice key = kl_read_lstr(&in);
+        struct kl_snapshot *snap = kl_snapshot_take(store);
+        struct kl_err err;
+        kl_err_clear(&err);
+        enum kl_rc rc = fetch_named(r, (enum kl_cf)key.ptr[0], kl_slice_from(key, 1), snap, &err);
+        kl_snapshot_release(store, snap);
+        kl_arena_reset(&r->arena);
+        settle_record(r, key, rc, &err);
+    }
+    kl_buf_deinit(&keys);
+    return n > 0;
+}
+
+/* ---- the survey ---- */
+
+struct survey {
+    struct kl__repair *repair;
+    struct kl_snapshot *snap;
+    struct kl_map strays; /* name of a file in `local` -> its path; until a record is found that has the name */
+    int64_t since_us;     /* older files are not this database's */
+};
+
+static const char *name_in(const char *path) {
+    const char *slash = strrchr(path, '/');
+    return slash != NULL ? slash + 1 : path;
+}
+
+/* Names that a flush and an upload give: both have a record before the file is there. */
+static bool is_announced(const char *path) {
+    static const char digits[] = "0123456789";
+    const char *name = name_in(path), *folder = name > path ? memrchr(path, '/', (size_t)(name - 1 - path)) : NULL;
+    if (strncmp(name, "batch-", 6) == 0) {
+        return strcmp(name + 6 + strspn(name + 6, digits), ".parquet") == 0;
+    }
+    return strspn(name, digits) >= 15 && folder != NULL && folder[1] == 'f' &&
+           folder + 2 + strspn(folder + 2, digits) == name - 1;
+}
+
+static enum kl_rc note_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+    struct survey *s = ctx;
+    (void)err;
+    if (is_announced(item->path)) {
+        free(kl_map_put(&s->strays, kl_slice_str(name_in(item->path)), kl_xstrdup(item->path)));
+    }
+    return s->strays.count < WANTED_MAX ? KL_OK : KL_E_END;
+}
+
+static void keep_file(void *ctx, const char *storage_id, const char *path) {
+    struct survey *s = ctx;
+    (void)storage_id; /* another storage may lie inside `local` */
+    free(kl_map_del(&s->strays, kl_slice_str(name_in(path))));
+}
+
+/* False: it is no record of a file. */
+static bool survey_record(struct survey *s, enum kl_cf cf, struct kl_iter *it) {
+    struct kl__repair *r = s->repair;
+    char room[1 + sizeof(struct kl_key)];
+    kl_arena_reset(&r->arena);
+    const struct named n = read_record(cf, kl_iter_key(it), kl_iter_value(it), &r->arena);
+    if (n.file.path == NULL) {
+        return false;
+    }
+    keep_file(s, n.file.storage_id, n.file.path);
+    if (!n.is_new && kl__replica_is_missing(r->engine, &n.file)) {
+        pthread_mutex_lock(&r->lock);
+        want_record(r, list_key(cf, kl_iter_key(it), room));
+        pthread_mutex_unlock(&r->lock);
+    }
+    return true;
+}
+
+static enum kl_rc survey_segments(struct survey *s, struct kl_err *err) {
+    struct kl_engine *e = s->repair->engine;
+    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .snap = s->snap});
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); kl_iter_valid(it) && !e->stopping; kl_iter_next(it)) {
+        if (!survey_record(s, KL_CF_SEG, it) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
+            rc = kl_fail(err, KL_E_CORRUPT, "the record of a segment is damaged");
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+/* From one table or index of a scope to the next. */
+static enum kl_rc survey_uploads(struct survey *s, struct kl_err *err) {
+    struct kl_engine *e = s->repair->engine;
+    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .snap = s->snap});
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); kl_iter_valid(it) && !e->stopping;) {
+        struct kl_key files, next;
+        struct kl_scope scope;
+        struct kl_slice rest;
+        uint32_t id;
+        if (kl_key_parse(kl_iter_key(it), &scope, &id, &rest) != KL_OK) {
+            rc = kl_fail(err, KL_E_CORRUPT, "a key is damaged");
+            break;
+        }
+        kl_file_key(&files, &scope, id, -1);
+        kl_key_partition(&next, &scope, id + 1);
+        kl_iter_seek(it, kl_key_view(&files));
+        while (kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_key_view(&files)) &&
+               kl_iter_key(it).len == files.len + sizeof(int64_t) && survey_record(s, KL_CF_IDX, it)) {
+            kl_iter_next(it);
+        }
+        if (kl_iter_valid(it)) { /* else a seek would forget an error */
+            kl_iter_seek(it, kl_key_view(&next));
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+static void remove_strays(struct survey *s, struct kl_blob *local) {
+    struct kl_engine *e = s->repair->engine;
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&s->strays, &it)) != NULL;) {
+        kl_autofree char *file = kl_xprintf("%s/%s", e->o.storage_dir, (char *)en->value);
+        struct kl_err err;
+        struct stat st;
+        bool ours = stat(file, &st) == 0 && st.st_mtim.tv_sec * KL_US_PER_SEC + st.st_mtim.tv_nsec / 1000 > s->since_us;
+        if (ours && kl_blob_delete(local, en->value, NULL, &err) == KL_OK) {
+            kl_log_info(TARGET, "a file of storage 'local' that belonged to nothing was removed");
+        }
+    }
+}
+
+/* A deposed leader can finish a file after its successor has removed the record. Such a stray is known by its name, in
+ * `local` alone: other folders may hold the files of another database too. The files are listed first, then the store
+ * catches up: so it has the record of each, unless the leader has removed that. */
+static enum kl_rc survey_store(struct survey *s, struct kl_blob *local, struct kl_err *err) {
+    struct kl_engine *e = s->repair->engine;
+    struct kl_err ignored;
+    (void)kl_blob_list(
+        local, "", &(struct kl_blob_visitor){note_file, s}, &(struct kl_until){0, &e->stopping}, &ignored);
+    KL_TRY(kl__wait_current(e, err));
+    s->snap = kl_snapshot_take(e->o.store);
+    enum kl_rc rc = survey_segments(s, err);
+    rc = rc == KL_OK ? survey_uploads(s, err) : rc;
+    rc = rc == KL_OK ? kl__garbage_each_at(e, s->snap, keep_file, s, err) : rc;
+    kl_snapshot_release(e->o.store, s->snap);
+    if (rc == KL_OK && !e->stopping) {
+        remove_strays(s, local);
+    }
+    return rc;
+}
+
+static void run_survey(struct kl__repair *r) {
+    struct kl_engine *e = r->engine;
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    const struct kl_storage *storage = kl_cat_storage(cat, KL_S("local"));
+    struct survey s = {.repair = r, .since_us = storage != NULL ? storage->created_us : INT64_MAX};
+    const struct kl_map_entry *en;
+    struct kl__open_storage *local;
+    struct kl_err err;
+    kl_cat_release(cat);
+    kl_err_clear(&err);
+    enum kl_rc rc = kl__wait_current(e, &err); /* it costs less than the list */
+    rc = rc == KL_OK ? kl__archive_open(e, "local", &local, &err) : rc;
+    if (rc == KL_OK) {
+        rc = survey_store(&s, kl__archive_blob(local), &err);
+        kl__archive_close(e, local);
+    }
+    for (size_t it = 0; (en = kl_map_next(&s.strays, &it)) != NULL;) {
+        free(en->value);
+    }
+    kl_map_deinit(&s.strays);
+    r->survey_ns = kl__deadline_in(s.snap != NULL ? SURVEY_MS : LOOK_MS);
+    if (s.snap != NULL && rc != KL_OK) {
+        kl_log_warn(TARGET, "this server may lack files that it does not know of: %s", err.msg);
+    }
+    pthread_mutex_lock(&r->lock);
+    e->files_missing = s.snap != NULL ? (int64_t)r->wanted.count : e->files_missing;
+    pthread_mutex_unlock(&r->lock);
+}
+
+/* ---- the thread ---- */
+
+static void look_at_members(struct kl__repair *r) {
+    struct kl_engine *e = r->engine;
+    const struct kl_map_entry *en;
+    struct kl__peers p;
+    kl__peers_look(e, &p);
+    if ((p.present & ~r->present) != 0) {
+        pthread_mutex_lock(&r->lock);
+        for (size_t it = 0; (en = kl_map_next(&r->wanted, &it)) != NULL;) {
+            ((struct wanted *)en->value)->due_ns = 0;
+        }
+        pthread_mutex_unlock(&r->lock);
+        r->exports_ns = 0;
+        kl__timer_hurry(e, kl__garbage_look);
+    }
+    r->present = p.present;
+}
+
+static void wait_for_news(struct kl__repair *r) {
+    struct timespec at;
+    clock_gettime(CLOCK_MONOTONIC, &at);
+    at.tv_nsec += LOOK_MS * 1000000;
+    at.tv_sec += at.tv_nsec / 1000000000;
+    at.tv_nsec %= 1000000000;
+    pthread_mutex_lock(&r->lock);
+    if (!r->has_news) {
+        pthread_cond_timedwait(&r->news, &r->lock, &at);
+    }
+    if (r->overflowed && r->wanted.count < WANTED_MAX / 2) {
+        r->overflowed = false;
+        r->survey_ns = 0;
+    }
+    r->has_news = false;
+    pthread_mutex_unlock(&r->lock);
+}
+
+static void *run_repair(void *arg) {
+    struct kl__repair *r = arg;
+    struct kl_engine *e = r->engine;
+    kl_thread_name("repair");
+    while (!e->stopping) {
+        look_at_members(r);
+        if (kl_clock_mono_ns() >= r->survey_ns) {
+            run_survey(r);
+        }
+        if (kl_clock_mono_ns() >= r->exports_ns) {
+            r->exports_ns = kl__deadline_in(kl__exports_fetch(e, KL_SLICE_NONE) ? SURVEY_MS : AGAIN_MS);
+        }
+        if (!fetch_due(r)) {
+            wait_for_news(r);
+        }
+    }
+    return NULL;
+}
+
+struct kl__repair *kl__repair_start(struct kl_engine *e) {
+    struct kl__repair *r = kl_xcalloc(1, sizeof(*r));
+    pthread_condattr_t monotonic;
+    r->engine = e;
+    e->files_missing = -1;
+    kl_arena_init(&r->arena, RECORD_BYTES);
+    pthread_mutex_init(&r->lock, NULL);
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(&r->news, &monotonic);
+    pthread_condattr_destroy(&monotonic);
+    kl__peers_serve(e);
+    kl__replicas_serve(e);
+    kl__exports_serve(e);
+    KL_ASSERT(kl_thread_start(&r->thread, run_repair, r) == 0);
+    return r;
+}
+
+void kl__repair_stop(struct kl__repair *r) {
+    if (r != NULL && !r->stopped) {
+        r->stopped = true;
+        pthread_mutex_lock(&r->lock);
+        r->has_news = true;
+        pthread_cond_signal(&r->news);
+        pthread_mutex_unlock(&r->lock);
+        pthread_join(r->thread, NULL);
+    }
+}
+
+void kl__repair_free(struct kl__repair *r) {
+    const struct kl_map_entry *en;
+    if (r == NULL) {
+        return;
+    }
+    for (size_t it = 0; (en = kl_map_next(&r->wanted, &it)) != NULL;) {
+        free(en->value);
+    }
+    kl_map_deinit(&r->wanted);
+    kl_arena_deinit(&r->arena);
+    pthread_cond_destroy(&r->news);
+    pthread_mutex_destroy(&r->lock);
+    free(r);
+}

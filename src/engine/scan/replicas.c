@@ -1,0 +1,302 @@
+/* Files of storages in a cluster: see replicas.h. Both ends of the calls between members.
+ *
+ *   storage/<id>/<path>   as a file: the replica. As a question: 't', take it from me; 'r', remove yours
+ *   readers/              question: index u64 | patience in ms u64, little-endian; answered when nobody reads before it
+ *
+ * A replica is fetched and removed with its path claimed, so a removal never overtakes a fetch. */
+#include "engine/scan/replicas.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define NAME_BYTES (KL_PEER_NAME_MAX + 1)
+#define ID_BYTES 80
+#define MAJORITY_MS 5000 /* until a file that too few members take is given up */
+#define AGAIN_MS 200
+#define READERS_MIN_MS 1000 /* a follower applies an entry a little later than the leader */
+#define READERS_MAX_MS 60000
+#define FORGOTTEN_MS 60000 /* of silence, after which a member's readers do not count */
+
+static void name_file(const char *storage_id, const char *path, char ret[NAME_BYTES]) {
+    snprintf(ret, NAME_BYTES, "storage/%s/%s", storage_id, path);
+}
+
+static bool has_replicas(const struct kl_engine *e, const struct kl__open_storage *s) {
+    return e->cluster != NULL && kl__archive_is_folder(s);
+}
+
+/* ---- fetching ---- */
+
+/* A folder whose disk is not mounted lacks nothing: whoever reads there is told what is wrong. */
+static bool is_missing(struct kl__open_storage *s, const char *path) {
+    uint64_t bytes;
+    struct kl_err ignored;
+    return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, &ignored) == KL_E_NOT_FOUND;
+}
+
+/* f->bytes 0: size and checksum are not known. */
+static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
+    const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
+    char name[NAME_BYTES];
+    kl_autofree char *file = kl_xprintf("%s/replica-%016llx", e->o.temp_dir, (unsigned long long)kl_random_u64());
+    const struct kl_segment expected = {.path = f->path, .bytes = f->bytes, .checksum = f->checksum};
+    name_file(f->storage_id, f->path, name);
+    KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){node, name, file, until, NULL}, err));
+    enum kl_rc rc = f->bytes > 0 ? kl_cold_verify(&expected, file, err) : KL_OK;
+    if (rc == KL_E_CORRUPT) {
+        kl_fail(err, rc, "file %s in storage '%s' of server %u is not what was written", f->path, f->storage_id, node);
+    }
+    rc = rc == KL_OK ? kl_blob_move_file(kl__archive_blob(s), f->path, file, until, err) : rc;
+    unlink(file);
+    return rc;
+}
+
+static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s, const struct kl__stored_file *f,
+    const struct kl_until *until, struct kl_err *err) {
+    struct kl__peers p;
+    enum kl_rc rc = kl_fail(err, KL_E_NOT_FOUND, "no server has file %s of storage '%s'", f->path, f->storage_id);
+    kl__peers_look(e, &p);
+    for (size_t i = 0; i < p.n; i++) {
+        struct kl_err why;
+        kl_err_clear(&why);
+        enum kl_rc one = p.list[i].reachable ? fetch_from(e, p.list[i].node, s, f, until, &why)
+                                             : kl_fail(&why, KL_E_IO, "server %u does not answer", p.list[i].node);
+        if (one == KL_OK) {
+            kl_err_clear(err);
+            return KL_OK;
+        }
+        KL_TRY(kl_until_check(until, err));
+        if (one != KL_E_NOT_FOUND && rc == KL_E_NOT_FOUND) {
+            rc = kl_fail(err, one == KL_E_CORRUPT ? one : KL_E_OVERLOADED,
+                "This server lacks file %s of storage '%s', and cannot get it now: %s", f->path, f->storage_id,
+                why.msg);
+        }
+    }
+    return rc;
+}
+
+/* node 0: from any. */
+static enum kl_rc fetch_missing(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
+    const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
+    while (!kl__archive_claim(e, f->storage_id, f->path, false)) {
+        KL_TRY(kl_until_check(until, err));
+        if (!kl__poll_again(e, INT64_MAX)) {
+            return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
+        }
+    }
+    enum kl_rc rc = !is_missing(s, f->path) ? KL_OK
+                    : node != 0             ? fetch_from(e, node, s, f, until, err)
+                                            : fetch_from_any(e, s, f, until, err);
+    kl__archive_release(e, f->storage_id, f->path);
+    return rc;
+}
+
+bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f) {
+    struct kl__open_storage *s;
+    struct kl_err ignored;
+    uint64_t bytes;
+    if (e->cluster == NULL || kl__archive_open(e, f->storage_id, &s, &ignored) != KL_OK) {
+        return false;
+    }
+    bool missing = has_replicas(e, s) && kl_blob_size(kl__archive_blob(s), f->path, &bytes, NULL, &ignored) != KL_OK;
+    kl__archive_close(e, s);
+    return missing;
+}
+
+enum kl_rc kl__replica_need(
+    struct kl_engine *e, const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
+    const struct kl_until stop = {.cancelled = &e->stopping};
+    struct kl__open_storage *s;
+    if (e->cluster == NULL) {
+        return KL_OK;
+    }
+    KL_TRY(kl__archive_open(e, f->storage_id, &s, err));
+    enum kl_rc rc = has_replicas(e, s) && is_missing(s, f->path)
+                        ? fetch_missing(e, 0, s, f, until != NULL ? until : &stop, err)
+                        : KL_OK;
+    kl__archive_close(e, s);
+    return rc;
+}
+
+/* ---- a new file ---- */
+
+/* One member after the other, since one is enough among three. *has: kl__peer_bit of those that have it. */
+static bool offer_file(
+    struct kl_engine *e, const char *name, const _Atomic bool *stop, uint64_t *has, struct kl_err *err) {
+    struct kl__peers p;
+    kl__peers_look(e, &p);
+    for (size_t i = 0; i < p.n && (size_t)__builtin_popcountll(*has) + 1 < p.majority; i++) {
+        const struct kl__peer *m = &p.list[i];
+        bool may = m->votes && m->reachable && !(*has & kl__peer_bit(m->node));
+        if (may && kl__peer_ask(e, m->node, name, KL_S("t"), stop, err) == KL_OK) {
+            *has |= kl__peer_bit(m->node);
+        }
+    }
+    return (size_t)__builtin_popcountll(*has) + 1 >= p.majority;
+}
+
+enum kl_rc kl__replicas_make(
+    struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err) {
+    const struct kl_until until = {.cancelled = stop};
+    int64_t deadline_ns = kl__deadline_in(MAJORITY_MS);
+    char name[NAME_BYTES];
+    struct kl_err why;
+    uint64_t has = 0;
+    if (!has_replicas(e, s)) {
+        return KL_OK;
+    }
+    name_file(kl__archive_id(s), path, name);
+    kl_fail(&why, KL_E_IO, "the others do not answer");
+    while (!offer_file(e, name, stop, &has, &why)) {
+        KL_TRY(e->follows ? kl__fail_not_leader(e, err) : kl_until_check(&until, err));
+        if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
+            return kl_fail(err, KL_E_OVERLOADED, "A file of storage '%s' has not reached a majority of the servers: %s",
+                kl__archive_id(s), why.msg);
+        }
+        for (int64_t again_ns = kl__deadline_in(AGAIN_MS); kl__poll_again(e, again_ns);) {
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- a file that goes ---- */
+
+static enum kl_rc ask_readers(struct kl_engine *e, uint16_t node, uint64_t index, int64_t ms, struct kl_err *err) {
+    char room[32];
+    struct kl_buf question = kl_buf_on(room, sizeof(room));
+    kl_buf_le64(&question, index);
+    kl_buf_le64(&question, (uint64_t)ms);
+    return kl__peer_ask(e, node, "readers/", kl_buf_view(&question), NULL, err);
+}
+
+/* A member that was cut off a moment ago may go on with its queries. */
+static bool may_read(const struct kl_engine *e, const struct kl__peer *m) {
+    int64_t silent_ms = m->silent_ms >= 0 ? m->silent_ms : (kl_clock_mono_ns() - e->cold->started_ns) / 1000000;
+    bool is_behind = m->reachable && !m->present && silent_ms < READERS_MIN_MS;
+    return m->present || (!is_behind && silent_ms < FORGOTTEN_MS);
+}
+
+enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err) {
+    struct kl__peers p;
+    struct kl_err why;
+    if (e->cluster == NULL) {
+        return KL_OK;
+    }
+    kl_err_clear(&why);
+    kl__peers_look(e, &p);
+    for (size_t i = 0; i < p.n; i++) {
+        const struct kl__peer *m = &p.list[i];
+        if (may_read(e, m) && (!m->present || ask_readers(e, m->node, index, patience_ms, &why) != KL_OK)) {
+            return kl_fail(err, m->present && why.rc == KL_E_TIMEOUT ? KL_E_TIMEOUT : KL_E_CLUSTER_UNAVAILABLE,
+                "files that are no longer needed may still be read at server %u", m->node);
+        }
+    }
+    return KL_OK;
+}
+
+uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path) {
+    char name[NAME_BYTES];
+    uint64_t done = 0;
+    name_file(storage_id, path, name);
+    for (size_t i = 0; i < p->n; i++) {
+        struct kl__peer *m = &p->list[i];
+        struct kl_err why;
+        enum kl_rc rc = m->present ? kl__peer_ask(e, m->node, name, KL_S("r"), NULL, &why) : KL_E_IO;
+        if (rc == KL_OK) {
+            done |= kl__peer_bit(m->node);
+        } else if (rc != KL_E_EXEC) {
+            m->present = p->all_present = false;
+            p->present &= ~kl__peer_bit(m->node);
+        }
+    }
+    return done;
+}
+
+/* ---- what others ask ---- */
+
+/* rest: "<id>/<path>". blob/ checks the path. */
+static enum kl_rc open_named(
+    struct kl_engine *e, const char *rest, struct kl__open_storage **ret, const char **ret_path, struct kl_err *err) {
+    const char *slash = strchr(rest, '/');
+    char id[ID_BYTES];
+    if (slash == NULL || slash - rest >= ID_BYTES) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" is no file of a storage", rest);
+    }
+    snprintf(id, sizeof(id), "%.*s", (int)(slash - rest), rest);
+    *ret_path = slash + 1;
+    return kl__archive_open(e, id, ret, err);
+}
+
+static enum kl_rc open_replica(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
+    struct kl__open_storage *s = NULL;
+    const char *path = NULL;
+    KL_TRY(open_named(ctx, rest, &s, &path, err));
+    enum kl_rc rc = kl__archive_is_folder(s) ? kl_blob_open_file(kl__archive_blob(s), path, ret_fd, err)
+                                             : kl_fail(err, KL_E_NOT_FOUND, "the storage is no folder");
+    kl__archive_close(ctx, s);
+    return rc;
+}
+
+/* The room that is left on a full disk is for the log. */
+static enum kl_rc take_replica(
+    struct kl_engine *e, uint16_t from, struct kl__open_storage *s, const char *path, struct kl_err *err) {
+    const struct kl__stored_file f = {.storage_id = kl__archive_id(s), .path = path};
+    const struct kl_until until = {.cancelled = &e->stopping};
+    uint64_t bytes;
+    if (!kl_store_is_writable(e->o.store)) {
+        return kl_fail(err, KL_E_DISK_FULL, "the disk of server %u is full", e->o.facts.node_id);
+    }
+    KL_TRY(fetch_missing(e, from, s, &f, &until, err));
+    return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, err);
+}
+
+/* KL_E_EXEC tells the leader that this member is there, and has trouble with this storage alone. */
+static enum kl_rc remove_replica(
+    struct kl_engine *e, struct kl__open_storage *s, const char *path, struct kl_err *err) {
+    const char *id = kl__archive_id(s);
+    kl__archive_claim(e, id, path, true);
+    enum kl_rc rc = kl__archive_is_folder(s) ? kl_blob_delete(kl__archive_blob(s), path, NULL, err) : KL_OK;
+    kl__archive_release(e, id, path);
+    kl__archive_drop_copy(e, id, path);
+    return rc == KL_OK ? KL_OK : (err->rc = KL_E_EXEC);
+}
+
+static enum kl_rc answer_file(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl__open_storage *s = NULL;
+    const char *path = NULL;
+    (void)answer;
+    if (open_named(ctx, rest, &s, &path, err) != KL_OK) {
+        return err->rc = KL_E_EXEC;
+    }
+    enum kl_rc rc = kl_slice_eq(question, KL_S("t"))   ? take_replica(ctx, from, s, path, err)
+                    : kl_slice_eq(question, KL_S("r")) ? remove_replica(ctx, s, path, err)
+                                                       : kl_fail(err, KL_E_UNSUPPORTED, "the question is not known");
+    kl__archive_close(ctx, s);
+    return rc;
+}
+
+static enum kl_rc answer_readers(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader r;
+    (void)from, (void)rest, (void)answer;
+    kl_reader_init(&r, question);
+    uint64_t index = kl_read_le64(&r), asked_ms = kl_read_le64(&r);
+    int64_t patience_ms = KL_MAX((int64_t)KL_MIN(asked_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
+    int64_t deadline_ns = kl__deadline_in(patience_ms);
+    KL_TRY(r.failed ? kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read") : KL_OK);
+    KL_TRY(kl__wait_stored(e, index, patience_ms, err));
+    for (uint64_t moment = kl_store_moment(e->o.store); kl_store_seen_from(e->o.store) < moment;) {
+        if (!kl__poll_again(e, deadline_ns)) {
+            return kl_fail(err, KL_E_TIMEOUT, "an older moment is still being read");
+        }
+    }
+    return KL_OK;
+}
+
+void kl__replicas_serve(struct kl_engine *e) {
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"storage", open_replica, answer_file, e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"readers", NULL, answer_readers, e});
+}

@@ -1,0 +1,103 @@
+/* The other members of the cluster: see peers.h. */
+#include "engine/shard/peers.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#define POLL_MS 10
+#define ANSWER_MS (3600 * 1000) /* of a member that is heard all the while */
+#define CURRENT_MS 5000
+
+/* ---- who is there ---- */
+
+static int heard_last_first(const void *x, const void *y) {
+    uint64_t a = (uint64_t)((const struct kl__peer *)x)->silent_ms,
+             b = (uint64_t)((const struct kl__peer *)y)->silent_ms;
+    return (a > b) - (a < b); /* -1 is the greatest */
+}
+
+void kl__peers_look(struct kl_engine *e, struct kl__peers *ret) {
+    struct kl_cluster_state s;
+    size_t voters = 1;
+    kl_cluster_state(e->cluster, &s);
+    *ret = (struct kl__peers){.all_present = s.n_members > 0};
+    for (size_t i = 1; i < s.n_members && ret->n < KL_LEN(ret->list); i++) {
+        const struct kl_cluster_member *m = &s.members[i];
+        bool present = strcmp(kl_cluster_status(&s, m), "offline") != 0 && kl_cluster_progress(&s, m) < 0;
+        ret->list[ret->n++] = (struct kl__peer){m->node, m->votes, m->reachable, present, m->silent_ms};
+        ret->present |= present ? kl__peer_bit(m->node) : 0;
+        ret->all_present = ret->all_present && present;
+        voters += m->votes;
+    }
+    ret->majority = voters / 2 + 1;
+    qsort(ret->list, ret->n, sizeof(*ret->list), heard_last_first);
+}
+
+enum kl_rc kl__peer_ask(struct kl_engine *e, uint16_t node, const char *name, struct kl_slice text,
+    const _Atomic bool *stop, struct kl_err *err) {
+    const struct kl_until until = {kl__deadline_in(ANSWER_MS), stop != NULL ? stop : &e->stopping};
+    struct kl_buf answer = {0};
+    enum kl_rc rc = kl_peer_ask(e->cluster, &(struct kl_peer_question){node, name, text, &until}, &answer, err);
+    kl_buf_deinit(&answer);
+    return rc;
+}
+
+/* ---- how far the store is ---- */
+
+bool kl__poll_again(const struct kl_engine *e, int64_t deadline_ns) {
+    if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
+        return false;
+    }
+    kl_pool_wait_begin();
+    nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
+    kl_pool_wait_end();
+    return true;
+}
+
+uint64_t kl__stored_index(struct kl_engine *e) {
+    struct kl_position at;
+    struct kl_err ignored;
+    return kl_commit_log_applied(e->o.store, &at, &ignored) == KL_OK ? at.index : 0;
+}
+
+enum kl_rc kl__wait_stored(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err) {
+    int64_t deadline_ns = kl__deadline_in(patience_ms);
+    while (kl__stored_index(e) < index) {
+        if (!kl__poll_again(e, deadline_ns)) {
+            return kl_fail(err, KL_E_TIMEOUT, "server %u has not caught up yet", e->o.facts.node_id);
+        }
+    }
+    return KL_OK;
+}
+
+/* Answer: the index, u64 le. */
+static enum kl_rc answer_index(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    (void)from, (void)rest, (void)question;
+    KL_TRY(kl_cluster_may_read(e->cluster) ? KL_OK : kl__fail_not_leader(e, err));
+    kl_buf_le64(answer, kl__stored_index(e));
+    return KL_OK;
+}
+
+void kl__peers_serve(struct kl_engine *e) {
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "stored", .answer = answer_index, .ctx = e});
+}
+
+enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err) {
+    const struct kl_until until = {kl__deadline_in(CURRENT_MS), &e->stopping};
+    struct kl_cluster_state s;
+    struct kl_buf answer = {0};
+    struct kl_reader r;
+    if (kl_cluster_may_read(e->cluster)) {
+        return KL_OK;
+    }
+    kl_cluster_state(e->cluster, &s);
+    const struct kl_peer_question q = {.node = s.leader, .name = "stored/", .until = &until};
+    enum kl_rc rc = kl_peer_ask(e->cluster, &q, &answer, err);
+    kl_reader_init(&r, kl_buf_view(&answer));
+    uint64_t index = kl_read_le64(&r);
+    kl_buf_deinit(&answer);
+    KL_TRY(rc == KL_OK && r.failed ? kl_fail(err, KL_E_IO, "the leader's answer cannot be read") : rc);
+    return kl__wait_stored(e, index, CURRENT_MS, err);
+}

@@ -1,0 +1,150 @@
+/* Exports in a cluster: every member has each. Their files are the only record of them, so members compare their lists.
+ *
+ *   export/<user>/<name>   as a file: the export. As a question: take it from me
+ *   export/                question: a user, or nothing for all; answer: "<user>/<name>" of each, after its length
+ *
+ * The id of a user may have a '/' in it, the name of a file has none. */
+#include "engine/shard/peers.h"
+#include "engine/users/erasure.h"
+#include "engine/users/export_files.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define KIND "export/"
+#define LIST_MS 10000
+
+/* rest: "<user>/<name>", of another member. ret->user borrows it; *ret_path is to be freed. */
+static enum kl_rc read_rest(
+    struct kl_engine *e, const char *rest, struct kl__export_file *ret, char **ret_path, struct kl_err *err) {
+    const char *slash = strrchr(rest, '/');
+    *ret = (struct kl__export_file){.user = kl_slice(rest, slash != NULL ? (size_t)(slash - rest) : 0)};
+    if (slash == NULL || e->o.exports_dir == NULL || kl_user_id_check(ret->user, NULL) != KL_OK ||
+        !kl__export_read_name(slash + 1, ret)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "there is no such export");
+    }
+    *ret_path = kl__export_place(e, ret->user, slash + 1);
+    return KL_OK;
+}
+
+/* The member that has it may have been away while its user was erased, or while it grew too old. */
+static bool is_kept(struct kl_engine *e, const struct kl__export_file *f) {
+    struct kl_arena arena;
+    struct kl_user u;
+    kl_arena_init(&arena, (size_t)1 << 20);
+    bool has_user = !kl__is_erased(e, f->user) && kl_user_get(e->o.store, f->user, &arena, &u, NULL) == KL_OK;
+    kl_arena_deinit(&arena);
+    return has_user && f->created_us >= kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;
+}
+
+/* An erasure marks its user first and removes the folder then: an export that comes in between goes here. */
+static enum kl_rc take_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
+    const struct kl_until until = {.cancelled = &e->stopping};
+    kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest);
+    kl_autofree char *file = kl_xprintf("%s/export-%016llx.zip", e->o.temp_dir, (unsigned long long)kl_random_u64());
+    struct kl__export_file f;
+    KL_TRY(read_rest(e, rest, &f, &path, err));
+    if (kl_path_exists(path) || !is_kept(e, &f)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_store_is_writable(e->o.store) ? KL_OK : kl_fail(err, KL_E_DISK_FULL, "the disk is full"));
+    KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));
+    enum kl_rc rc = kl__export_put(file, path, err);
+    unlink(file);
+    if (!is_kept(e, &f)) {
+        unlink(path);
+    }
+    return rc;
+}
+
+/* ---- a new one ---- */
+
+enum kl_rc kl__export_spread(
+    struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl__peers p;
+    struct kl_err why;
+    size_t replicas = 1;
+    if (e->cluster == NULL) {
+        return KL_OK;
+    }
+    kl_autofree char *name = kl_xprintf(KIND "%.*s%s", KL_FMT(user), strrchr(path, '/'));
+    kl_fail(&why, KL_E_IO, "the others do not answer");
+    kl__peers_look(e, &p);
+    for (size_t i = 0; i < p.n; i++) {
+        const struct kl__peer *m = &p.list[i];
+        replicas += m->reachable && kl__peer_ask(e, m->node, name, KL_SLICE_NONE, stop, &why) == KL_OK && m->votes;
+    }
+    return replicas >= p.majority
+               ? KL_OK
+               : kl_fail(err, KL_E_IO, "the export has not reached a majority of the servers: %s", why.msg);
+}
+
+/* ---- those that were missed ---- */
+
+static enum kl_rc take_listed(struct kl_engine *e, uint16_t node, struct kl_slice user, struct kl_err *err) {
+    const struct kl_until until = {kl__deadline_in(LIST_MS), &e->stopping};
+    struct kl_buf list;
+    struct kl_reader r;
+    kl_buf_init(&list, KL_PEER_TEXT_MAX);
+    enum kl_rc rc = kl_peer_ask(e->cluster, &(struct kl_peer_question){node, KIND, user, &until}, &list, err);
+    for (kl_reader_init(&r, kl_buf_view(&list)); rc == KL_OK && !r.failed && r.ptr != r.end;) {
+        struct kl_slice one = kl_read_lstr(&r);
+        kl_autofree char *rest = kl_xprintf("%.*s", (int)KL_MIN(one.len, KL_PEER_NAME_MAX - sizeof(KIND)), one.ptr);
+        rc = take_export(e, node, rest, err);
+        rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_buf_deinit(&list);
+    return rc;
+}
+
+bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user) {
+    struct kl__peers p;
+    struct kl_err err;
+    if (kl__wait_current(e, &err) != KL_OK) { /* the store has to know who was erased */
+        return false;
+    }
+    bool all = true;
+    kl__peers_look(e, &p);
+    for (size_t i = 0; i < p.n; i++) {
+        all = (!p.list[i].present || take_listed(e, p.list[i].node, user, &err) == KL_OK) && all;
+    }
+    return all;
+}
+
+/* ---- what others ask ---- */
+
+static enum kl_rc list_export(void *ctx, const struct kl__export_file *f) {
+    kl_autofree char *rest = kl_xprintf("%.*s%s", KL_FMT(f->user), strrchr(f->path, '/'));
+    kl_buf_lstr(ctx, kl_slice_str(rest));
+    return KL_OK;
+}
+
+static enum kl_rc answer_export(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    if (rest[0] != '\0') {
+        KL_TRY(kl__wait_current(ctx, err));
+        return take_export(ctx, from, rest, err);
+    }
+    if (question.len == 0) {
+        return kl__exports_of_all(ctx, list_export, answer);
+    }
+    KL_TRY(kl_user_id_check(question, err));
+    return kl__exports_each(ctx, question, list_export, answer);
+}
+
+static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
+    kl_autofree char *path = NULL;
+    struct kl__export_file f;
+    KL_TRY(read_rest(ctx, rest, &f, &path, err));
+    *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
+    return *ret_fd >= 0 ? KL_OK
+                        : kl_fail(err, errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO, "an export cannot be read: %s",
+                              strerror(errno));
+}
+
+void kl__exports_serve(struct kl_engine *e) {
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"export", open_export, answer_export, e});
+}

@@ -1,0 +1,246 @@
+// Archived rows, uploads and exports in a cluster whose servers have a folder each, or one for all.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { compact, ended, flush, jobOf, objectsIn } from './lib/cold.js';
+import { download, filesBelow, reference, storedName, upload, uploaded } from './lib/files.js';
+import { Client } from './lib/http.js';
+import { startGcs } from './lib/objectstores.js';
+import { eventually } from './lib/random.js';
+import { makeTempDir, type Server } from './lib/server.js';
+import { TroubledStore } from './lib/trouble.js';
+import { unzip } from './lib/zip.js';
+
+const patience = 30_000;
+const uploadBytes = process.env.KL_CLUSTER_FULL ? 20 << 20 : 1_500_000;
+let nodes: Server[];
+let ann: Client;
+
+const as = (node: Server) => new Client(() => node.url, () => ann.token, 'ann');
+const folderOf = (node: Server) => join(node.dataDir, 'storage');
+const stored = (node: Server) => filesBelow(folderOf(node)).filter((path) => !path.startsWith('.'));
+const parquetOf = (node: Server) => stored(node).filter((path) => path.endsWith('.parquet'));
+const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
+
+async function roles(): Promise<Server[]> {
+  const leader = await findLeader(nodes);
+  return [leader, ...nodes.filter((n) => n !== leader)];
+}
+
+/** Every server has the same files, and knows that it lacks none. */
+async function settled(): Promise<string[]> {
+  return await eventually(async () => {
+    assert.deepEqual(await nodes[0].root().rows('SELECT files_missing FROM system.cluster'), [['0'], ['0'], ['0']]);
+    const [files, ...others] = nodes.map(stored);
+    assert.deepEqual(others, [files, files]);
+    return files;
+  }, patience);
+}
+
+async function attach(node: Server, id: number, content: Buffer): Promise<void> {
+  await uploaded(as(node), `INSERT INTO f.docs VALUES (${id}, FILE("doc"))`, { doc: content });
+}
+
+async function fetchDoc(node: Server, id: number): Promise<Response> {
+  const ref = await eventually(() => reference(as(node), `SELECT doc FROM f.docs WHERE id = ${id}`), patience);
+  return await download(ann, node.url, 'f.docs', { sub: ref.sub, at: storedName(ref) });
+}
+
+async function assertDoc(node: Server, id: number, content: Buffer): Promise<void> {
+  const reply = await fetchDoc(node, id);
+  assert.equal(reply.status, 200);
+  assert.ok(Buffer.from(await reply.arrayBuffer()).equals(content));
+}
+
+async function archive(node: Server, table: string, from: number): Promise<void> {
+  await as(node).ok(`INSERT INTO ${table} SELECT i, 'row ' || i FROM generate_series(${from}, ${from + 99}) s(i)`);
+  await flush(node.root(), table);
+}
+
+const total = (node: Server, table: string) => as(node).value(`SELECT COUNT(DISTINCT v) FROM ${table}`);
+
+async function runJob(node: Server, client: Client, sql: string): Promise<void> {
+  const job = await ended(node.root(), /Job ID: ([\w-]+)/.exec(await client.message(sql))![1]);
+  assert.equal(job.status, 'completed', JSON.stringify(job));
+}
+
+describe('files in a cluster', { concurrency: false }, () => {
+  const first = randomBytes(uploadBytes), second = randomBytes(1000);
+  before(async () => {
+    nodes = await startCluster({ config: {
+      'storage.cold_cache_bytes': 0,
+      'storage.credentials_secret': 'fedcba9876543210'.repeat(4),
+      'flush.check_interval_seconds': 1, // files that are no longer needed go then, too
+    } });
+    const [leader] = await roles();
+    await leader.root().all(`CREATE NAMESPACE f;
+      CREATE TABLE f.notes (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER');
+      CREATE TABLE f.docs (id INT PRIMARY KEY, doc FILE) WITH (TYPE = 'USER')`);
+    ann = await leader.createUser('ann');
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('an upload through a follower is on two disks when it is answered, and comes from every server', async () => {
+    const [, follower] = await roles();
+    await attach(follower, 1, first);
+    assert.ok(nodes.filter((n) => stored(n).length === 1).length >= 2);
+    for (const node of nodes) {
+      await assertDoc(node, 1, first);
+    }
+  });
+
+  test('archived rows lie in the folder of each server, with their manifest', async () => {
+    const [, follower] = await roles();
+    await archive(follower, 'f.notes', 0);
+    await archive(follower, 'f.notes', 100);
+    for (const node of nodes) {
+      assert.equal(await total(node, 'f.notes'), '200');
+      await eventually(() => {
+        const manifest = readFileSync(join(folderOf(node), dirname(parquetOf(node)[0]), 'manifest.json'), 'utf8');
+        assert.equal(JSON.parse(manifest).segments.length, 2);
+      });
+    }
+    assert.equal((await settled()).length, 4);
+  });
+
+  test('a file that is lost is fetched when it is needed, and never from a damaged replica', async () => {
+    const [leader, a, b] = await roles();
+    const lose = (node: Server) => stored(node).filter((path) => !path.endsWith('.json'))
+      .forEach((path) => rmSync(join(folderOf(node), path)));
+    const damaged = join(folderOf(leader), parquetOf(leader)[0]);
+    writeFileSync(damaged, Buffer.alloc(readFileSync(damaged).length));
+    lose(a);
+    assert.equal(await total(a, 'f.notes'), '200');
+    await assertDoc(a, 1, first);
+    lose(leader);
+    await runJob(leader, leader.root(), "BACKUP DATABASE TO 'all'");
+    lose(leader);
+    await runJob(leader, as(b), 'EXPORT USER DATA');
+    lose(leader);
+    await compact(leader.root(), 'f.notes');
+    await assertDoc(leader, 1, first);
+    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), patience);
+    await settled();
+  });
+
+  test('a server that was away gets what is new, and loses what is gone or belongs to nothing', async () => {
+    const [leader, , away] = await roles();
+    const stray = join(dirname(parquetOf(away)[0]), 'batch-7.parquet'), foreign = 'reports/2026.parquet';
+    await away.stop();
+    for (const path of [stray, foreign]) {
+      mkdirSync(dirname(join(folderOf(away), path)), { recursive: true });
+      writeFileSync(join(folderOf(away), path), 'x');
+    }
+    rmSync(join(away.dataDir, 'exports'), { recursive: true });
+    await attach(leader, 2, second);
+    await as(leader).ok("INSERT INTO f.notes VALUES (-1, 'last')");
+    const job = jobOf(await leader.root().message('STORAGE FLUSH TABLE f.notes'))!;
+    const states = `SELECT node_id, status FROM system.job_nodes WHERE job_id = '${job}' ORDER BY 1`;
+    await eventually(async () => assert.deepEqual(await leader.root().rows(states),
+      nodes.map((n) => [idOf(n), n === away ? 'queued' : 'completed'])), patience);
+    await compact(leader.root(), 'f.notes');
+
+    await away.start();
+    await eventually(() => assert.ok(!stored(away).includes(stray)), patience);
+    rmSync(join(folderOf(away), foreign));
+    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), patience);
+    assert.equal((await settled()).length, 4);
+    await eventually(() => assert.equal(filesBelow(join(away.dataDir, 'exports')).length, 1), patience);
+    for (const node of nodes) {
+      await eventually(async () =>
+        assert.deepEqual(await node.root().rows(states), nodes.map((n) => [idOf(n), 'completed'])), patience);
+    }
+  });
+
+  test('nothing is written to a disk that is not mounted, and nothing is taken without a majority', async () => {
+    const [leader, ...followers] = await roles();
+    for (const node of followers) {
+      renameSync(folderOf(node), `${folderOf(node)}-away`);
+      mkdirSync(folderOf(node));
+    }
+    const reply = await upload(as(leader), 'INSERT INTO f.docs VALUES (9, FILE("doc"))', { doc: 'alone' });
+    assert.equal(reply.http, 503);
+    assert.match(reply.error!.message, /not reached a majority.*not mounted/);
+    for (const node of followers) {
+      assert.deepEqual(filesBelow(folderOf(node)), []);
+      rmSync(folderOf(node), { recursive: true });
+      renameSync(`${folderOf(node)}-away`, folderOf(node));
+    }
+    assert.equal((await settled()).length, 4);
+  });
+
+  test('files and exports outlive their leader', async () => {
+    const [gone, ...left] = await roles();
+    const last = randomBytes(100_000);
+    await attach(gone, 3, last);
+    await gone.kill();
+    for (const node of left) {
+      await assertDoc(node, 3, last);
+      assert.equal(await total(node, 'f.notes'), '201');
+      const [{ download_url: url }] = await as(node).objects('SHOW EXPORT');
+      rmSync(join(node.dataDir, 'exports', node === left[0] ? 'ann' : 'nobody'), { recursive: true, force: true });
+      const reply = await fetch(String(url), { headers: { authorization: `Bearer ${ann.token}` } });
+      assert.ok(String(url).startsWith(node.url));
+      assert.ok(unzip(Buffer.from(await reply.arrayBuffer())).has('f.notes.jsonl'));
+    }
+    await gone.start();
+    await settled();
+  });
+
+  test('a restore puts its files on every server', async () => {
+    const [leader] = await roles();
+    const backup = join(makeTempDir(), 'b');
+    await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
+    const had = (await settled()).length;
+    await runJob(leader, leader.root(), `RESTORE TABLE f.docs FROM '${backup}' INTO f.docs_again`);
+    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had + 3)), patience);
+    await leader.root().ok('DROP TABLE f.docs_again');
+    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had)), patience);
+  });
+
+  test('a folder that all servers mount has each file once', async () => {
+    const [leader, follower] = await roles();
+    const shared = makeTempDir();
+    await leader.root().all(`CREATE STORAGE nfs TYPE filesystem BASE_DIRECTORY '${shared}';
+      CREATE TABLE f.wide (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER', STORAGE_ID = 'nfs')`);
+    await archive(follower, 'f.wide', 0);
+    await archive(follower, 'f.wide', 100);
+    await compact(leader.root(), 'f.wide');
+    await eventually(() => assert.equal(objectsIn(shared).length, 2), patience);
+    assert.deepEqual(await Promise.all(nodes.map((n) => total(n, 'f.wide'))), ['200', '200', '200']);
+    await leader.root().all('DROP TABLE f.wide; DROP STORAGE nfs');
+    assert.deepEqual(objectsIn(shared), []);
+    assert.ok(existsSync(shared));
+  });
+
+  test('a file stays for as long as a query at a follower may read it', async () => {
+    const [leader, follower] = await roles();
+    const store = await startGcs();
+    const proxy = await TroubledStore.start(String(store.config.endpoint));
+    try {
+      await leader.root().all(`CREATE STORAGE far TYPE gcs BUCKET '${store.bucket}'
+        CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify({ endpoint: proxy.endpoint })}';
+        CREATE TABLE f.far (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER', STORAGE_ID = 'far')`);
+      await archive(leader, 'f.far', 0);
+      await archive(leader, 'f.far', 100);
+      const reads = proxy.reads;
+      await proxy.make({ kind: 'stall' }, 1);
+      const slow = as(follower).rows('SELECT v FROM f.far'); // has the first of two files on its way
+      await eventually(() => assert.ok(proxy.reads > reads));
+      await compact(leader.root(), 'f.far');
+      assert.equal(store.gcs.objects.size, 4);
+      await proxy.calm();
+      assert.equal((await slow).length, 200);
+      await eventually(() => assert.equal(store.gcs.objects.size, 2), patience);
+      await eventually(() => assert.deepEqual(filesBelow(join(follower.dataDir, 'cache')), []));
+    } finally {
+      await proxy.stop();
+      await store.stop();
+    }
+  });
+});
