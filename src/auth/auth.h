@@ -116,8 +116,8 @@ struct kl_tokens_options {
 enum kl_rc kl_tokens_new(
     struct kl_store *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err);
 void kl_tokens_free(struct kl_tokens *t);
-/* A key of 32 bytes for another use of the same secret. */
-void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32]);
+/* A key of 32 bytes for another use of the same secret; and one of the previous secret, or the first again. */
+void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]);
 void kl_token_id_new(char ret[33]); /* for a token or session */
 /* Fills id, issued_s, expires_s of `claims`, and a new session when there is none; appends the compact JWT. */
 enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, struct kl_buf *out);

@@ -257,8 +257,9 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
 }
 
 /* No token's text is such a word. */
-void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32]) {
+void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]) {
     KL_ASSERT(make_mac(t->mac, kl_slice_str(use), ret));
+    KL_ASSERT(make_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));
 }
 
 /* ---- verification ---- */

@@ -64,8 +64,10 @@ bool kl_file_stored_id(struct kl_slice name, int64_t *ret);
 
 /* ---- links that work without a login (link.c) ---- */
 #define KL_FILE_KEY_BYTES 32
-/* Before anything else here. origin: what addresses begin with, which outlives all; NULL: they are relative. */
-void kl_file_links_start(const uint8_t key[KL_FILE_KEY_BYTES], const char *origin);
+/* Before anything else here. origin: what addresses begin with, which outlives all; NULL: they are relative. Links
+ * of the previous key stay good. */
+void kl_file_links_start(
+    const uint8_t key[KL_FILE_KEY_BYTES], const uint8_t previous_key[KL_FILE_KEY_BYTES], const char *origin);
 /* f: id and name. */
 void kl_file_put_link(struct kl_slice user, const struct kl_file *f, int64_t expires_s, struct kl_buf *out);
 bool kl_file_check_link(struct kl_slice user, int64_t id, int64_t expires_s, struct kl_slice signature);

@@ -9,29 +9,32 @@
 #define MAC_BYTES 32
 
 static struct {
-    uint8_t key[KL_FILE_KEY_BYTES];
+    uint8_t key[KL_FILE_KEY_BYTES], previous_key[KL_FILE_KEY_BYTES];
     const char *origin;
 } links; /* constant once the server serves */
 
-void kl_file_links_start(const uint8_t key[KL_FILE_KEY_BYTES], const char *origin) {
+void kl_file_links_start(
+    const uint8_t key[KL_FILE_KEY_BYTES], const uint8_t previous_key[KL_FILE_KEY_BYTES], const char *origin) {
+    memcpy(links.previous_key, previous_key, sizeof(links.previous_key));
     memcpy(links.key, key, sizeof(links.key));
     links.origin = origin;
 }
 
-static void sign(struct kl_slice user, int64_t id, int64_t expires_s, uint8_t ret[MAC_BYTES]) {
+static void sign(
+    const uint8_t key[KL_FILE_KEY_BYTES], struct kl_slice user, int64_t id, int64_t expires_s, uint8_t ret[MAC_BYTES]) {
     struct kl_buf text = {0};
     unsigned len = MAC_BYTES;
     kl_buf_le64(&text, (uint64_t)id);
     kl_buf_le64(&text, (uint64_t)expires_s);
     kl_buf_slice(&text, user);
-    KL_ASSERT(!text.failed && HMAC(EVP_sha256(), links.key, sizeof(links.key), (const unsigned char *)text.data,
-                                  text.len, ret, &len) != NULL);
+    KL_ASSERT(!text.failed && HMAC(EVP_sha256(), key, KL_FILE_KEY_BYTES, (const unsigned char *)text.data, text.len,
+                                  ret, &len) != NULL);
     kl_buf_deinit(&text);
 }
 
 void kl_file_put_link(struct kl_slice user, const struct kl_file *f, int64_t expires_s, struct kl_buf *out) {
     uint8_t mac[MAC_BYTES];
-    sign(user, f->id, expires_s, mac);
+    sign(links.key, user, f->id, expires_s, mac);
     kl_buf_puts(out, links.origin != NULL ? links.origin : "");
     kl_buf_puts(out, "/v1/files/signed/");
     kl_file_put_stored_name(f, out);
@@ -42,11 +45,14 @@ void kl_file_put_link(struct kl_slice user, const struct kl_file *f, int64_t exp
 }
 
 bool kl_file_check_link(struct kl_slice user, int64_t id, int64_t expires_s, struct kl_slice signature) {
-    uint8_t mac[MAC_BYTES];
+    uint8_t mac[MAC_BYTES], previous[MAC_BYTES];
     struct kl_buf given = {0};
     bool good = signature.len < 64 && kl_base64_decode(&given, signature, true) && given.len == sizeof(mac);
-    sign(user, id, expires_s, mac);
-    good = good && CRYPTO_memcmp(mac, given.data, sizeof(mac)) == 0 && kl_clock_wall_us() / 1000000 < expires_s;
+    sign(links.key, user, id, expires_s, mac);
+    sign(links.previous_key, user, id, expires_s, previous);
+    good = good &&
+           (CRYPTO_memcmp(mac, given.data, sizeof(mac)) == 0 || CRYPTO_memcmp(previous, given.data, sizeof(mac)) == 0);
+    good = good && kl_clock_wall_us() / 1000000 < expires_s;
     kl_buf_deinit(&given);
     return good;
 }

@@ -132,10 +132,10 @@ static bool is_private(const struct kl_config *c) {
 }
 
 static void start_links(struct kl_server *s) {
-    uint8_t key[KL_FILE_KEY_BYTES];
+    uint8_t key[KL_FILE_KEY_BYTES], previous[KL_FILE_KEY_BYTES];
     const char *origin = s->config->server_public_origin;
-    kl_tokens_derive(s->tokens, "links to files", key);
-    kl_file_links_start(key, origin[0] ? origin : NULL);
+    kl_tokens_derive(s->tokens, "links to files", key, previous);
+    kl_file_links_start(key, previous, origin[0] ? origin : NULL);
 }
 
 static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {

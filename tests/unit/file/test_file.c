@@ -121,11 +121,11 @@ static void records(void **state) {
 }
 
 static void links(void **state) {
-    static const uint8_t key[KL_FILE_KEY_BYTES] = {1};
+    static const uint8_t key[KL_FILE_KEY_BYTES] = {1}, next[KL_FILE_KEY_BYTES] = {2};
     const struct kl_file f = {.id = 7, .name = KL_S("a.txt")};
     int64_t end = kl_clock_wall_us() / 1000000 + 100;
     struct kl_buf out = {0};
-    kl_file_links_start(key, "https://x");
+    kl_file_links_start(key, key, "https://x");
     kl_file_put_link(KL_S("a b&c"), &f, end, &out);
     assert_true(
         kl_slice_starts_with(kl_buf_view(&out), KL_S("https://x/v1/files/signed/7-a.txt?user=a%20b%26c&expires=")));
@@ -135,6 +135,10 @@ static void links(void **state) {
     assert_false(kl_file_check_link(KL_S("a b&c"), 8, end, signature));
     assert_false(kl_file_check_link(KL_S("a b&c"), 7, end + 1, signature));
     assert_false(kl_file_check_link(KL_S("a b&c"), 7, end, kl_slice_from(signature, 1)));
+    kl_file_links_start(next, key, NULL);
+    assert_true(kl_file_check_link(KL_S("a b&c"), 7, end, signature));
+    kl_file_links_start(next, next, NULL);
+    assert_false(kl_file_check_link(KL_S("a b&c"), 7, end, signature));
     kl_buf_deinit(&out);
 }
 
