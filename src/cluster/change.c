@@ -84,13 +84,14 @@ static bool is_offline(const struct kl_cluster_state *s, const struct kl_cluster
 
 /* ---- another leader ---- */
 
-/* node 0: the active one that is the furthest. */
+/* node 0: the active one that is the fittest, and then the furthest. */
 static enum kl_rc choose_leader(
     const struct kl_cluster_state *s, uint16_t node, const struct kl_cluster_member **ret, struct kl_err *err) {
     const struct kl_cluster_member *m = find_node(s, node);
     for (size_t i = 1; node == 0 && i < s->n_members; i++) {
-        m = kl_cluster_is_active(s, &s->members[i]) && (!m || s->members[i].last_index > m->last_index) ? &s->members[i]
-                                                                                                        : m;
+        const struct kl_cluster_member *x = &s->members[i];
+        int fitter = m ? kl__unfitness(m) - kl__unfitness(x) : 1;
+        m = kl_cluster_is_active(s, x) && (fitter > 0 || (fitter == 0 && x->last_index > m->last_index)) ? x : m;
     }
     if (!m) {
         return node ? fail_unknown(node, err) : kl_fail(err, KL_E_EXEC, "No other server is active, so none can lead");

@@ -21,6 +21,9 @@ struct kl_log_entry {
 };
 void kl_log_entry_unref(struct kl_log_entry *e); /* any thread; accepts NULL */
 
+/* What is left of a disk. LOW: enough for deletions and the server's own records. */
+enum kl_room { KL_ROOM_AMPLE, KL_ROOM_LOW, KL_ROOM_NONE };
+
 /* Called on the cluster's thread; they post to the writer and return at once. */
 struct kl_cluster_ops {
     /* In order, each once after a start, and on this member's own disk too. Not those that kl_cluster_commit waits for.
@@ -32,11 +35,21 @@ struct kl_cluster_ops {
     /* Once: its log or its disk has failed, and this member takes no part any more. Let the process end: started again,
      * it may be able to. */
     void (*failed)(void *ctx, const struct kl_err *err);
+    enum kl_room (*room)(void *ctx); /* of the store, twenty times a second. NULL: ample */
+    /* The time of day was set back by seconds or more, to that of the majority. With this function the member sets
+     * kl_clock_wall_us() of its process (clock.c); NULL: it leaves it alone. */
+    void (*clock_went_back)(void *ctx);
 };
 
 struct kl_cluster_peer {
     uint16_t node;                   /* 1 to 1023 */
     const char *rpc_addr, *api_addr; /* host:port; URL */
+};
+/* A setting that has to be the same at all members. */
+#define KL_CLUSTER_SETTINGS_MAX 32
+struct kl_cluster_setting {
+    const char *name; /* static */
+    uint64_t digest;  /* of its value */
 };
 struct kl_cluster_options {
     const char *folder; /* data/raft: log and member file */
@@ -52,6 +65,8 @@ struct kl_cluster_options {
      * all entries there ever were: so the newest log_keep_bytes stay in the log, though all members have them. */
     int64_t replace_ms;
     uint64_t log_keep_bytes;
+    const struct kl_cluster_setting *settings;
+    size_t n_settings;
     struct kl_position applied; /* the last entry that the store has: the next ones are given to `committed` */
     const struct kl_cluster_ops *ops;
     void *ctx;
@@ -77,6 +92,16 @@ void kl_cluster_when_read(struct kl_cluster *c, struct kl_loop *loop, struct kl_
 void kl_cluster_applied(struct kl_cluster *c, struct kl_position p); /* the writer has applied all up to p */
 void kl_cluster_durable(struct kl_cluster *c, struct kl_position p); /* the store has all up to p on its disk */
 
+/* Any thread, no lock. The room that a majority of the members has, of those that are heard. */
+enum kl_room kl_cluster_room(const struct kl_cluster *c);
+/* KL_E_DISK_FULL, naming the members, when the majority has less room than `needed`. */
+enum kl_rc kl_cluster_check_room(struct kl_cluster *c, enum kl_room needed, struct kl_err *err);
+/* Any thread, no lock: this member's disk is full, and the others go on without it. */
+bool kl_cluster_falls_behind(const struct kl_cluster *c);
+
+#define KL_CLUSTER_CLOCK_WARN_MS 250   /* that a clock is away from the majority's */
+#define KL_CLUSTER_CLOCK_WRONG_MS 5000 /* beyond it the member takes the majority's time, and lets others lead */
+
 /* What each member tells the others of itself. -1: not known. A new figure is a word at the end of this list, and its
  * value in engine/report.c: members of different versions talk to each other, and skip what they don't know. */
 #define KL_CLUSTER_FIGURES(F)                                                                                          \
@@ -90,7 +115,9 @@ void kl_cluster_durable(struct kl_cluster *c, struct kl_position p); /* the stor
     F(disk_total_bytes)                                                                                                \
     F(websockets)                                                                                                      \
     F(fill_percent)                                                                                                    \
-    F(files_missing)
+    F(files_missing)                                                                                                   \
+    F(room)                                                                                                            \
+    F(clock_error_ms)
 #define KL_CLUSTER_FIGURE(name) int64_t name;
 struct kl_cluster_report {
     KL_CLUSTER_FIGURES(KL_CLUSTER_FIGURE)
@@ -110,8 +137,9 @@ struct kl_cluster_member {
     unsigned newest_format;                 /* that its program knows (base/format.h); 0: it was never heard */
     uint64_t last_index;                    /* at the leader: the last entry that the member is known to have; else 0 */
     int64_t silent_ms;                      /* since it was heard; -1: never */
-    int64_t round_trip_us, clock_offset_us; /* while it is reachable; offset: by how much its time of day is ahead */
+    int64_t round_trip_us, clock_offset_us; /* 0: never measured; by how much its machine's clock is ahead */
     struct kl_cluster_report report;        /* as it told it last */
+    uint32_t other_settings;                /* a bit for each that differs from this member's */
 };
 struct kl_cluster_state {
     enum kl_cluster_role role;
@@ -132,6 +160,8 @@ int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster
 int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* percent; -1: current */
 /* Appends why the member must not be stopped now, or nothing. */
 void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why);
+/* Appends the names of the settings that the member has otherwise than this one, or nothing. */
+void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names);
 /* Since a majority was heard, this member among it; -1: never. */
 int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s);
 

@@ -18,7 +18,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
-#include <time.h>
 #include <unistd.h>
 
 #define READ_BYTES (16u << 10)
@@ -39,12 +38,6 @@ struct append {
     size_t at_byte;
     struct kl__entry *entries[];
 };
-
-int64_t kl__now_ms(void) {
-    struct timespec t;
-    clock_gettime(CLOCK_BOOTTIME, &t);
-    return t.tv_sec * INT64_C(1000) + t.tv_nsec / 1000000;
-}
 
 /* ---- what waits to be sent ---- */
 

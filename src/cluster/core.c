@@ -13,6 +13,7 @@
 /* After a conflict libraft goes back one entry a round trip, so that a long uncommitted end of a log would keep a
  * member away for long. */
 #define UNCOMMITTED_ENTRIES 64
+#define HOLD_BACK_ELECTIONS 5 /* timeouts: the others have tried twice by then */
 
 /* ---- entries ---- */
 
@@ -114,11 +115,39 @@ static unsigned without_change(const struct kl__core *c, uint64_t member, uint64
     return !loses || kl_fault("core.change_sent") ? n : (unsigned)KL_MIN(n, change > prev ? change - prev - 1 : 0);
 }
 
+static struct kl__answer *find_answer(struct kl__core *c, uint64_t member) {
+    for (size_t i = 0; i < c->n_answers; i++) {
+        if (c->answers[i].member == member) {
+            return &c->answers[i];
+        }
+    }
+    return NULL;
+}
+
+/* A member whose disk is full gets heartbeats in place of entries, and no more than it needs: libraft would send the
+ * entries again after each answer. False: nothing is sent. */
+static bool spare_full_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
+    struct kl__answer *to = find_answer(c, member);
+    if (!to || !to->is_full || a->n_entries == 0) {
+        return true;
+    }
+    if (c->now_ms - to->spared_ms < c->raft.heartbeat_timeout / 2) {
+        return false;
+    }
+    to->spared_ms = c->now_ms;
+    a->n_entries = 0;
+    a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
+    return true;
+}
+
 static void send_entries(struct kl__core *c, struct kl__message *m) {
     struct raft_append_entries *a = &m->raft.append_entries;
     struct kl__entry *entries[KL__MESSAGE_ENTRIES];
     unsigned n = 0;
     size_t bytes = 0;
+    if (!spare_full_member(c, m->raft.server_id, a)) {
+        return;
+    }
     a->n_entries = without_change(c, m->raft.server_id, a->prev_log_index, a->n_entries);
     if (a->n_entries) {
         n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
@@ -145,6 +174,7 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
         m.clock_ms = c->heard_term == raft->append_entries_result.term ? c->heard_clock_ms : 0;
+        m.raft.append_entries_result.capacity = c->is_full ? 0 : UINT16_MAX;
         break;
     case RAFT_REQUEST_VOTE_RESULT:
         /* Rule: a refused pre-vote tells a higher term. libraft repeats the candidate's, so that a member with the
@@ -231,7 +261,12 @@ void kl__core_timeout(struct kl__core *c, int64_t now_ms) {
     KL_ASSERT(kl__core_happen(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
 }
 
-int64_t kl__core_deadline_ms(const struct kl__core *c) { return (int64_t)raft_timeout(&c->raft); }
+void kl__core_hold_back(struct kl__core *c, bool holds_back) { c->holds_back = holds_back; }
+
+int64_t kl__core_deadline_ms(const struct kl__core *c) {
+    bool waits = c->holds_back && c->raft.state == RAFT_FOLLOWER;
+    return (int64_t)raft_timeout(&c->raft) + (waits ? (HOLD_BACK_ELECTIONS - 1) * c->election_ms : 0);
+}
 
 void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
     size_t n = 0;
@@ -377,16 +412,15 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
     return KL_OK;
 }
 
-static void note_answer(struct kl__core *c, uint64_t member, int64_t clock_ms) {
-    size_t i = 0;
-    while (i < c->n_answers && c->answers[i].member != member) {
-        i++;
+static void note_answer(struct kl__core *c, const struct kl__message *m) {
+    struct kl__answer *a = find_answer(c, m->raft.server_id);
+    if (!a && c->n_answers < KL_LEN(c->answers)) {
+        a = &c->answers[c->n_answers++];
+        *a = (struct kl__answer){.member = m->raft.server_id};
     }
-    if (i == c->n_answers && i < KL_LEN(c->answers)) {
-        c->answers[c->n_answers++] = (struct kl__answer){member, 0};
-    }
-    if (i < c->n_answers) {
-        c->answers[i].clock_ms = KL_MAX(c->answers[i].clock_ms, clock_ms);
+    if (a) {
+        a->clock_ms = KL_MAX(a->clock_ms, m->clock_ms);
+        a->is_full = m->raft.append_entries_result.capacity == 0;
     }
 }
 
@@ -398,7 +432,7 @@ static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, s
         if (r->rejected && (r->rejected <= match || r->last_log_index < match) && !kl_fault("core.late_refusal")) {
             return KL_OK;
         }
-        note_answer(c, m->raft.server_id, m->clock_ms);
+        note_answer(c, m);
     }
     return receive(c, &m->raft, NULL, 0, err);
 }

@@ -76,6 +76,8 @@ void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number); /*
 void kl__core_timeout(struct kl__core *c, int64_t now_ms);
 /* A member whose disk is full takes no more entries. It hears the leader and votes, and catches up later. */
 void kl__core_set_full(struct kl__core *c, bool is_full);
+/* A member that holds back stands for election only when the others have had time for it, in vain. */
+void kl__core_hold_back(struct kl__core *c, bool holds_back);
 int64_t kl__core_deadline_ms(const struct kl__core *c); /* changes with every event */
 
 /* At the leader: sends it to all, and holds it. Sets e->shown.at; nobody else may have the entry before. It is

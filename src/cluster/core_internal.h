@@ -11,7 +11,9 @@ struct kl__unsynced {
 
 struct kl__answer {
     uint64_t member;
-    int64_t clock_ms; /* of the newest message that the member has answered in this term */
+    int64_t clock_ms;  /* of the newest message that the member has answered in this term */
+    bool is_full;      /* as that answer said */
+    int64_t spared_ms; /* when it was last sent a heartbeat in place of entries */
 };
 
 struct kl__core {
@@ -22,7 +24,8 @@ struct kl__core {
     uint64_t term, vote; /* on disk */
     bool may_vote;       /* since the start, any leader from before it must have lost its lease */
 
-    bool is_full; /* the disk */
+    bool is_full;    /* the disk */
+    bool holds_back; /* in elections */
 
     struct kl__window window;
     uint64_t given; /* the last that kl__core_committed() gave */

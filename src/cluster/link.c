@@ -39,7 +39,8 @@ struct kl__peer {
     struct sockaddr_storage addresses[ADDRESSES_MAX];
     unsigned n_addresses, next_address;
     int64_t retry_ms, pause_ms;
-    int64_t heard_ms; /* when its last connection ended; 0: never heard */
+    int64_t heard_ms;     /* when its last connection ended; 0: never heard */
+    int64_t boot_time_us; /* of this machine, by the peer's time of day */
     struct kl__link_state shown;
 };
 
@@ -274,7 +275,7 @@ static enum kl_rc take_part(struct kl__conn *c, const struct kl__frame *f, struc
 static void send_ping(struct kl__conn *c) {
     char room[16];
     struct kl_buf b = kl_buf_on(room, sizeof room);
-    kl_buf_le64(&b, (uint64_t)kl_clock_mono_ns() / 1000);
+    kl_buf_le64(&b, (uint64_t)kl__boot_us());
     kl__conn_frame(c, KL__FRAME_PING, kl_buf_view(&b));
 }
 
@@ -282,17 +283,24 @@ static void answer_ping(struct kl__conn *c, struct kl_slice ping) {
     char room[32];
     struct kl_buf b = kl_buf_on(room, sizeof room);
     kl_buf_slice(&b, ping);
-    kl_buf_le64(&b, (uint64_t)kl_clock_wall_us());
+    kl_buf_le64(&b, (uint64_t)(kl__boot_time_us() + kl__boot_us()));
     kl__conn_frame(c, KL__FRAME_PONG, kl_buf_view(&b));
 }
 
+/* The peer read its clock between ping and pong. The earlier measure stays as far as it fits into that span, so that a
+ * slow answer makes it no worse. */
 static void take_pong(struct kl__conn *c, struct kl_slice body) {
     struct kl_reader r;
     kl_reader_init(&r, body);
     int64_t sent_us = (int64_t)kl_read_le64(&r), wall_us = (int64_t)kl_read_le64(&r);
-    int64_t rtt_us = kl_clock_mono_ns() / 1000 - sent_us;
-    c->peer->shown.rtt_us = rtt_us;
-    c->peer->shown.offset_us = wall_us + rtt_us / 2 - kl_clock_wall_us();
+    struct kl__peer *p = c->peer;
+    int64_t now_us = kl__boot_us();
+    if (sent_us < 0 || sent_us > now_us || wall_us < 0 || wall_us > INT64_MAX / 4) {
+        return;
+    }
+    int64_t least_us = wall_us - now_us, most_us = wall_us - sent_us;
+    p->boot_time_us = p->shown.rtt_us ? KL_MAX(least_us, KL_MIN(p->boot_time_us, most_us)) : (least_us + most_us) / 2;
+    p->shown.rtt_us = KL_MAX(now_us - sent_us, 1);
 }
 
 static void hear_of_twin(struct kl__conn *c, struct kl_slice text) {
@@ -630,5 +638,6 @@ void kl__links_state(const struct kl__links *l, uint16_t node, struct kl__link_s
     int64_t heard_ms = p->open ? p->open->heard_ms : p->heard_ms;
     *ret = p->shown;
     ret->connected = p->open != NULL;
+    ret->offset_us = ret->rtt_us ? p->boot_time_us - kl__boot_time_us() : 0;
     ret->silent_ms = heard_ms ? kl__now_ms() - heard_ms : -1;
 }

@@ -156,7 +156,7 @@ struct kl__link_state {
     bool connected;
     uint16_t newest_format;    /* as in its last hello */
     int64_t silent_ms;         /* -1: never heard */
-    int64_t rtt_us, offset_us; /* round trip; by how much its clock is ahead of ours. Only while connected */
+    int64_t rtt_us, offset_us; /* round trip; by how much its machine's clock is ahead. rtt_us 0: never measured */
     char api_addr[KL__ADDRESS_MAX + 1];
     char problem[KL__PROBLEM_MAX + 1]; /* why it is not connected, or empty */
 };
@@ -164,6 +164,8 @@ void kl__links_state(const struct kl__links *l, uint16_t node, struct kl__link_s
 
 /* "host:port", "[::1]:port" */
 bool kl__split_address(const char *text, char host[KL__ADDRESS_MAX + 1], char port[8]);
-int64_t kl__now_ms(void); /* the clock of core.h: monotonic, and goes on while the machine sleeps */
+int64_t kl__boot_us(void);      /* the same clock as the next */
+int64_t kl__boot_time_us(void); /* when this machine booted, by its time of day: constant, until that is set */
+int64_t kl__now_ms(void);       /* the clock of core.h: monotonic, and goes on while the machine sleeps */
 
 #endif

@@ -76,7 +76,7 @@ static struct kl__told *find_told(struct kl_cluster *c, uint64_t member) {
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_cluster *c = ctx;
     const struct raft_append_entries *a = &m->raft.append_entries;
-    if (c->out) {
+    if (c->out || c->vote_waits) {
         return;
     }
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
@@ -88,7 +88,8 @@ static void core_send(void *ctx, const struct kl__message *m) {
 
 static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_cluster *c = ctx;
-    if (!c->out && !kl__raft_log_vote(c->log, term, vote)) {
+    c->vote_waits = !c->out && !kl__raft_log_vote(c->log, term, vote);
+    if (c->vote_waits && atomic_load(&c->log_failed)) {
         drop_out_by_log(c); /* so that no message leaves */
     }
 }
@@ -176,7 +177,7 @@ static void tell_role(struct kl_cluster *c) {
     if (c->told_term != term) {
         end_lead(c);
     }
-    if (term && !c->told_term) {
+    if (term && !c->told_term && kl__node_may_begin_lead(c, kl__now_ms())) {
         c->told_term = term;
         c->lead_from = c->given;
         c->ops->role(c->ctx, true, term);
@@ -191,6 +192,7 @@ static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, 
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
         v.lease_ms = kl__core_lease_ms(c->core);
         v.heard_ms = kl__core_heard_ms(c->core);
+        v.falls_behind = c->falls_behind && !v.leads;
     }
     return kl__reads_wait(&c->reads) && kl__reads_advance(&c->reads, &v);
 }
@@ -322,6 +324,7 @@ void kl_cluster_applied(struct kl_cluster *c, struct kl_position p) {
 static void on_propose(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, propose);
     int64_t now_ms = kl__now_ms();
+    kl__node_give_way(c, now_ms); /* now that no entry is under way */
     if (!c->told_term || !kl__core_submit(c->core, now_ms, c->proposal)) {
         c->verdict = KL_E_NOT_LEADER;
         sem_post(&c->decided);
@@ -554,7 +557,7 @@ static void on_stop(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, stop);
     int64_t now_ms = kl__now_ms();
     c->stop_ms = now_ms;
-    if (c->core && !c->out && kl__core_hand_over(c->core, now_ms, 0)) {
+    if (c->core && !c->out && kl__core_hand_over(c->core, now_ms, kl__node_fittest_other(c))) {
         c->stop_ms += c->election_ms;
         kl__node_settle(c);
     }
@@ -565,6 +568,9 @@ static void on_tick(struct kl_task *t) {
     kl__node_settle(c);
     kl__node_describe(c);
     kl__peers_tick(c, kl__now_ms());
+    kl__node_look_at_room(c);
+    kl__node_look_at_clocks(c);
+    kl__node_look_at_fitness(c, kl__now_ms());
     kl__node_report(c, kl__now_ms());
     kl__node_forget(c, kl__now_ms());
     kl__node_join(c, kl__now_ms());
@@ -650,6 +656,10 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     c->commit_timeout_ms = o->commit_timeout_ms;
     c->replace_ms = o->replace_ms;
     c->log_keep_bytes = o->log_keep_bytes;
+    for (; c->n_settings < KL_MIN(o->n_settings, KL_LEN(c->settings)); c->n_settings++) {
+        c->settings[c->n_settings] = o->settings[c->n_settings];
+    }
+    kl__node_start_clock(c);
     c->timer_ms = INT64_MAX;
     c->applied = o->applied.index;
     c->bulk = kl__bulk_new(c);

@@ -39,6 +39,7 @@ struct kl__reads_view {
     uint64_t leader;            /* else: who does, or 0 */
     int64_t lease_ms, heard_ms; /* of the core */
     uint64_t commit_index, applied;
+    bool falls_behind; /* no more entries come: a read that needs some fails at once */
 };
 
 struct kl__read;
@@ -119,8 +120,27 @@ struct kl_cluster {
     int64_t present_ms[KL__PEERS_MAX]; /* at the leader: when the member with this node id was connected last */
 
     /* report.c */
-    struct kl_cluster_report reports[KL__PEERS_MAX]; /* of the peers */
-    int64_t reported_ms;
+    struct kl_cluster_report reports[KL__PEERS_MAX];             /* of the peers */
+    int64_t reported_ms;                                         /* 0: the next report is due */
+    struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* constant */
+    size_t n_settings;
+    uint32_t other_settings[KL__PEERS_MAX];
+
+    /* room.c */
+    enum kl_room room;                  /* this member's */
+    bool vote_waits;                    /* for room in the log: no message may leave */
+    _Atomic enum kl_room majority_room; /* any thread reads it */
+    _Atomic bool falls_behind;          /* the same */
+
+    /* clock.c */
+    int64_t time_base_us;    /* the cluster's time of day at the boot of this machine */
+    int64_t clock_error_ms;  /* of the machine's clock; -1: no majority was heard yet, and the time is a guess */
+    int64_t warned_clock_ms; /* the limit that it was last said to be beyond, or 0 */
+
+    /* fitness.c */
+    uint64_t successor;  /* at the leader: a member that is fitter; 0: none */
+    int64_t follower_ms; /* when this member was last seen not to lead */
+    int64_t gave_way_ms;
 
     /* given to the writer */
     uint64_t told_term;    /* in which the engine leads; 0: it follows */
@@ -180,6 +200,20 @@ void kl__node_forget(struct kl_cluster *c, int64_t now_ms);                    /
 struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t commit_index);
 void kl__node_report(struct kl_cluster *c, int64_t now_ms);                           /* now and then */
 void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body); /* KL__FRAME_REPORT */
+
+bool kl__is_heard(const struct kl_cluster_member *m);
+
+/* ---- room.c, clock.c, fitness.c: full disks, wrong clocks, and who should lead; by `state` ---- */
+
+void kl__node_look_at_room(struct kl_cluster *c);                    /* now and then */
+void kl__node_start_clock(struct kl_cluster *c);                     /* before its thread runs */
+void kl__node_look_at_clocks(struct kl_cluster *c);                  /* now and then */
+void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms); /* the same */
+/* Lower is fitter to lead; 0: nothing speaks against it. */
+int kl__unfitness(const struct kl_cluster_member *m);
+uint64_t kl__node_fittest_other(const struct kl_cluster *c);  /* at the leader; 0: nobody could take over now */
+void kl__node_give_way(struct kl_cluster *c, int64_t now_ms); /* hands over, if it should */
+bool kl__node_may_begin_lead(const struct kl_cluster *c, int64_t now_ms); /* elected: the engine may be told */
 
 /* ---- peers.c: the other servers, and which of them belong ---- */
 

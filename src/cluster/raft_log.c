@@ -3,7 +3,11 @@
  * A record that is not whole ends the log if it was never synced: the power failed as it was written. If it was, the
  * disk has lost what this member has confirmed, and others may have counted on it. Later records tell the two apart,
  * which say how far the log was synced when they were written; a segment is begun after the one before is synced to its
- * end. Each start begins a new segment, so that nothing behind a torn end can ever be taken for new. */
+ * end. Each start begins a new segment, so that nothing behind a torn end can ever be taken for new.
+ *
+ * A full disk. Records are written only into room that was allocated before, and a reserve of a sixteenth of a segment
+ * is allocated beyond them. An append that does not fit waits in memory, with all later ones, until there is room. Votes
+ * pass it: the last sixteenth of the reserve is theirs. */
 #include "cluster/raft_log.h"
 #include "cluster/segment.h"
 
@@ -14,6 +18,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include <xxhash.h>
 
@@ -21,6 +26,9 @@
 #define WRITE_BYTES ((size_t)1 << 20)
 #define LARGEST_SEGMENT ((size_t)UINT32_MAX) /* with a single large entry */
 #define JOBS 1024
+#define RESERVE_PART 16
+#define SPARE_SEGMENTS 8 /* free on the disk, or no file is kept ahead of its use */
+#define FULL_DISK_MS 200 /* between two attempts */
 
 struct kl__raft_log {
     char *folder;
@@ -33,16 +41,20 @@ struct kl__raft_log {
     bool runs;
 
     /* the thread's, and the owner's until it runs */
-    uint32_t first_segment, segment; /* segment 0: none yet */
-    int fd, folder_fd;               /* fd: the segment's, or -1 */
-    int next_fd;                     /* the file that becomes the next segment, or -1 */
-    size_t next_bytes;               /* of it that are on disk */
-    size_t at;                       /* the segment's end, with what is still in `out` */
+    uint32_t first_segment, segment;        /* segment 0: none yet */
+    int fd, folder_fd;                      /* fd: the segment's, or -1 */
+    int next_fd;                            /* the file that becomes the next segment, or -1 */
+    size_t next_bytes;                      /* of it that are on disk */
+    size_t at;                              /* the segment's end, with what is still in `out` */
+    size_t allocated, next_allocated;       /* of both files: so much can be written whatever becomes of the disk */
+    struct kl_task *appends, **appends_end; /* that wait for room */
+    bool vote_waits, lacks_reserve;
     struct kl_buf out;
     uint64_t last, term, vote, synced_to;
     bool keeps_all;    /* its beginning could not be cut off the last time */
     struct kl_err err; /* nothing is written any more when it has a code */
 
+    _Atomic enum kl_room room;
     pthread_mutex_t lock;
     pthread_cond_t voted;
     struct kl__extents extents; /* guarded by lock */
@@ -61,9 +73,11 @@ struct job {
     struct kl__entry *entries[];
 };
 
+static bool is_disk_full(void) { return errno == ENOSPC || errno == EDQUOT; }
+
 static void broken(struct kl__raft_log *l, const char *doing, const char *path) {
     if (l->err.rc == KL_OK) {
-        enum kl_rc rc = errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO;
+        enum kl_rc rc = is_disk_full() ? KL_E_DISK_FULL : KL_E_IO;
         kl_fail(&l->err, rc, "cannot %s %s: %s", doing, path, strerror(errno));
         l->failed(l->ctx, &l->err);
     }
@@ -77,7 +91,10 @@ static void write_out(struct kl__raft_log *l) {
         ssize_t n = kl_fault("raft_log.write")
                         ? (errno = EIO, -1)
                         : pwrite(l->fd, l->out.data + done, l->out.len - done, (off_t)(offset + done));
-        if (n < 0 && errno != EINTR) {
+        if (n < 0 && is_disk_full() && !kl_mailbox_closed(&l->jobs)) { /* a file system that allocates nothing ahead */
+            l->room = KL_ROOM_NONE;
+            usleep(FULL_DISK_MS * 1000);
+        } else if (n < 0 && errno != EINTR) {
             broken(l, "write the log in", l->folder);
         }
         done += n > 0 ? (size_t)n : 0;
@@ -105,22 +122,33 @@ static void drop_next(struct kl__raft_log *l) {
     }
     unlink(path);
     l->next_fd = -1;
-    l->next_bytes = 0;
+    l->next_bytes = l->next_allocated = 0;
 }
+
+static bool open_next(struct kl__raft_log *l) {
+    if (l->next_fd < 0) {
+        kl_autofree char *path = next_path(l);
+        l->next_fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    }
+    return l->next_fd >= 0;
+}
+
+static uint64_t free_bytes(const struct kl__raft_log *l) {
+    struct statvfs fs;
+    return fstatvfs(l->folder_fd, &fs) == 0 && fs.f_blocks > 0 ? (uint64_t)fs.f_bavail * fs.f_frsize : UINT64_MAX;
+}
+
+static bool has_spare_room(const struct kl__raft_log *l) { return free_bytes(l) / SPARE_SEGMENTS >= l->segment_bytes; }
 
 /* The next segment is filled with zeros while this one is: a file that has its size already syncs sooner. When there is
  * no room for it, it is made when it is needed. */
 static void fill_next(struct kl__raft_log *l) {
     static const char zeros[WRITE_BYTES];
     size_t n = KL_MIN(WRITE_BYTES, l->segment_bytes - KL_MIN(l->segment_bytes, l->next_bytes));
-    if (n == 0 || l->next_bytes > 2 * l->at) {
+    if (n == 0 || l->next_bytes > 2 * l->at || !has_spare_room(l)) {
         return;
     }
-    if (l->next_fd < 0) {
-        kl_autofree char *path = next_path(l);
-        l->next_fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    }
-    bool ok = l->next_fd >= 0 && pwrite(l->next_fd, zeros, n, (off_t)l->next_bytes) == (ssize_t)n;
+    bool ok = open_next(l) && pwrite(l->next_fd, zeros, n, (off_t)l->next_bytes) == (ssize_t)n;
     if (ok && fdatasync(l->next_fd) == 0) {
         l->next_bytes += n;
     } else {
@@ -132,7 +160,8 @@ static void fill_next(struct kl__raft_log *l) {
 static void use_again(struct kl__raft_log *l, uint32_t segment) {
     kl_autofree char *old = kl__segment_path(l->folder, segment), *path = next_path(l);
     struct stat st;
-    if (l->next_bytes >= l->segment_bytes || stat(old, &st) != 0 || (size_t)st.st_size < l->segment_bytes) {
+    if (l->next_bytes >= l->segment_bytes || stat(old, &st) != 0 || (size_t)st.st_size < l->segment_bytes ||
+        !has_spare_room(l)) {
         unlink(old);
         return;
     }
@@ -142,29 +171,8 @@ static void use_again(struct kl__raft_log *l, uint32_t segment) {
     }
 }
 
-static void put(struct kl__raft_log *l, struct kl__record r);
-
-static void begin_segment(struct kl__raft_log *l) {
-    if (l->fd >= 0) {
-        sync_segment(l);
-        close(l->fd);
-    }
-    kl_autofree char *path = kl__segment_path(l->folder, ++l->segment), *next = next_path(l);
-    l->fd = l->next_fd >= 0 && rename(next, path) == 0 ? l->next_fd
-                                                       : open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    l->next_fd = -1;
-    l->next_bytes = l->at = 0;
-    if (l->fd < 0 || fsync(l->folder_fd) != 0) {
-        broken(l, "make", path);
-    }
-    put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
-}
-
 static void put(struct kl__raft_log *l, struct kl__record r) {
     size_t bytes = KL__RECORD_BYTES + r.bytes.len;
-    if (l->err.rc == KL_OK && (l->fd < 0 || (l->at + bytes > l->segment_bytes && l->at > KL__RECORD_BYTES))) {
-        begin_segment(l);
-    }
     if (l->err.rc != KL_OK) {
         return;
     }
@@ -180,6 +188,66 @@ static void put(struct kl__raft_log *l, struct kl__record r) {
     if (l->out.len >= WRITE_BYTES) {
         write_out(l);
     }
+}
+
+/* The file gets room for `bytes` and the reserve, in steps of a quarter of that; its size stays. The disk is looked at
+ * first, since an allocation that fails keeps what it got. */
+static void allocate(struct kl__raft_log *l, int fd, size_t *allocated, size_t bytes) {
+    size_t reserve = l->segment_bytes / RESERVE_PART, end = bytes + reserve + reserve / 4;
+    l->lacks_reserve =
+        *allocated < bytes + reserve &&
+        (kl_fault("raft_log.room") || free_bytes(l) < end - *allocated ||
+            (fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)*allocated, (off_t)(end - *allocated)) != 0 && is_disk_full()));
+    *allocated = *allocated < bytes + reserve && !l->lacks_reserve ? end : *allocated;
+}
+
+static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
+    l->lacks_reserve = true;
+    l->next_allocated = KL_MAX(l->next_allocated, l->next_bytes);
+    if (open_next(l)) {
+        allocate(l, l->next_fd, &l->next_allocated, 2 * KL__RECORD_BYTES + bytes);
+    } else if (!is_disk_full()) {
+        broken(l, "make a file in", l->folder);
+    }
+    return !l->lacks_reserve;
+}
+
+static void begin_segment(struct kl__raft_log *l) {
+    kl_autofree char *path = kl__segment_path(l->folder, l->segment + 1), *next = next_path(l);
+    struct stat st;
+    if (l->fd >= 0) {
+        sync_segment(l);
+    }
+    if (l->err.rc != KL_OK || rename(next, path) != 0) {
+        l->lacks_reserve = true;
+        if (!is_disk_full()) {
+            broken(l, "make", path);
+        }
+        return;
+    }
+    if (l->fd >= 0) {
+        (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0); /* gives its reserve back */
+        close(l->fd);
+    }
+    l->segment++;
+    l->fd = l->next_fd;
+    l->allocated = l->next_allocated;
+    l->next_fd = -1;
+    l->next_bytes = l->next_allocated = l->at = 0;
+    if (fsync(l->folder_fd) != 0) {
+        broken(l, "make", path);
+    }
+    put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
+}
+
+/* Whether records of `bytes` can be put, and leave `spare`. Without room for the next segment this one goes on. */
+static bool make_room(struct kl__raft_log *l, size_t bytes, size_t spare) {
+    if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= KL__RECORD_BYTES)) {
+        allocate(l, l->fd, &l->allocated, l->at + bytes);
+    } else if (l->err.rc == KL_OK && allocate_next(l, bytes)) {
+        begin_segment(l);
+    }
+    return l->err.rc != KL_OK || (l->fd >= 0 && l->at + bytes + spare <= l->allocated);
 }
 
 static void put_entries(struct kl__raft_log *l, const struct job *j) {
@@ -228,38 +296,63 @@ static void forget(struct kl__raft_log *l, struct job *j) {
     }
 }
 
-static void do_job(struct kl__raft_log *l, struct job *j) {
-    switch (j->kind) {
-    case JOB_APPEND:
-        put_entries(l, j);
-        break;
-    case JOB_VOTE:
-        l->term = j->term;
-        l->vote = j->vote;
+static size_t bytes_of_append(const struct job *j) {
+    size_t bytes = KL__RECORD_BYTES; /* of a cut */
+    for (unsigned i = 0; i < j->n; i++) {
+        bytes += KL__RECORD_BYTES + j->entries[i]->bytes.len;
+    }
+    return bytes;
+}
+
+/* The vote and the appends that wait, as far as there is room. Those that were put are added to `done`. */
+static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
+    size_t for_votes = l->segment_bytes / RESERVE_PART / RESERVE_PART;
+    if (l->vote_waits && make_room(l, KL__RECORD_BYTES, 0)) {
         put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
-        break;
-    case JOB_FORGET:
-        forget(l, j);
-        break;
+        l->vote_waits = false;
+    }
+    while (l->appends && !l->vote_waits) {
+        struct job *j = KL_CONTAINER_OF(l->appends, struct job, task);
+        if (!make_room(l, bytes_of_append(j), for_votes)) {
+            return;
+        }
+        put_entries(l, j);
+        l->appends = j->task.next;
+        l->appends_end = l->appends ? l->appends_end : &l->appends;
+        j->task.next = *done;
+        *done = &j->task;
     }
 }
 
-/* Everything that waits, and one sync for it. */
-static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
+static void take_job(struct kl__raft_log *l, struct job *j, struct kl_task **done) {
+    if (j->kind == JOB_APPEND) {
+        j->task.next = NULL;
+        *l->appends_end = &j->task;
+        l->appends_end = &j->task.next;
+        return;
+    }
+    put_waiting(l, done);
+    if (j->kind == JOB_VOTE) {
+        l->term = j->term;
+        l->vote = j->vote;
+        l->vote_waits = true;
+    } else {
+        forget(l, j);
+    }
+    j->task.next = *done;
+    *done = &j->task;
+}
+
+/* Answers and frees them. Returns the highest number of an append. */
+static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
     uint64_t number = 0;
-    for (struct kl_task *t = first; t; t = t->next) {
-        do_job(l, KL_CONTAINER_OF(t, struct job, task));
-    }
-    if (l->fd >= 0 && l->err.rc == KL_OK) {
-        sync_segment(l);
-    }
     while (first) {
         struct job *j = KL_CONTAINER_OF(first, struct job, task);
         first = first->next;
         number = KL_MAX(number, j->number);
         if (j->answer) {
             pthread_mutex_lock(&l->lock);
-            *j->answer = l->err.rc == KL_OK ? 1 : -1;
+            *j->answer = l->err.rc == KL_OK && !l->vote_waits ? 1 : -1;
             pthread_cond_broadcast(&l->voted);
             pthread_mutex_unlock(&l->lock);
         }
@@ -268,10 +361,29 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
         }
         free(j);
     }
+    return number;
+}
+
+/* Everything that waits, and one sync for it. Without jobs: another attempt to get room. */
+static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
+    struct kl_task *done = NULL;
+    if (!first) {
+        (void)(l->fd < 0 ? allocate_next(l, 0) : make_room(l, 0, 0));
+    }
+    for (struct kl_task *next; first; first = next) {
+        next = first->next;
+        take_job(l, KL_CONTAINER_OF(first, struct job, task), &done);
+    }
+    put_waiting(l, &done);
+    if (l->fd >= 0 && l->err.rc == KL_OK && l->synced_to != kl__position(l->segment, l->at)) {
+        sync_segment(l);
+    }
+    l->room = l->appends || l->vote_waits ? KL_ROOM_NONE : l->lacks_reserve ? KL_ROOM_LOW : KL_ROOM_AMPLE;
+    uint64_t number = end_jobs(l, done);
     if (number && l->err.rc == KL_OK) {
         l->synced(l->ctx, number);
     }
-    if (l->err.rc == KL_OK) {
+    if (l->err.rc == KL_OK && l->fd >= 0) {
         fill_next(l);
     }
 }
@@ -279,13 +391,14 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
 static void *run(void *arg) {
     struct kl__raft_log *l = arg;
     kl_thread_name("raft-log");
+    do_jobs(l, NULL);
     for (;;) {
-        struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, -1);
-        if (jobs) {
-            do_jobs(l, jobs);
-        } else if (kl_mailbox_closed(&l->jobs)) {
+        struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, l->room == KL_ROOM_AMPLE ? -1 : FULL_DISK_MS);
+        if (!jobs && kl_mailbox_closed(&l->jobs)) {
+            end_jobs(l, l->appends);
             return NULL;
         }
+        do_jobs(l, jobs);
     }
 }
 
@@ -317,6 +430,8 @@ bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote) {
     pthread_mutex_unlock(&l->lock);
     return answer > 0;
 }
+
+enum kl_room kl__raft_log_room(const struct kl__raft_log *l) { return l->room; }
 
 void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first) {
     KL_ASSERT(first <= base->at.index + 1);
@@ -531,6 +646,7 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     l->ctx = o->ctx;
     l->first_segment = 1;
     l->fd = l->next_fd = -1;
+    l->appends_end = &l->appends;
     l->folder_fd = open(o->folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     kl_mailbox_init(&l->jobs, JOBS);
     pthread_mutex_init(&l->lock, NULL);

@@ -15,7 +15,7 @@ struct kl__raft_log_options {
     size_t segment_bytes; /* of each file; 0: 64 MB */
     /* On the log's thread: all appends up to `number` are on disk. */
     void (*synced)(void *ctx, uint64_t number);
-    /* On the log's thread, once: nothing more will be written. A full disk is KL_E_DISK_FULL. */
+    /* On the log's thread, once: nothing more will be written. A full disk is waited for instead. */
     void (*failed)(void *ctx, const struct kl_err *err);
     void *ctx;
 };
@@ -37,8 +37,11 @@ void kl__raft_log_close(struct kl__raft_log *l); /* writes what waits first; acc
 /* See `append` in core.h. `commit_index` is noted beside the entries. */
 void kl__raft_log_append(
     struct kl__raft_log *l, uint64_t number, struct kl__entry *const *entries, unsigned n, uint64_t commit_index);
-/* Returns when term and vote are on disk, with all that was appended before. False: the log has failed. */
+/* Returns when term and vote are on disk, with all that was appended before and had room. False: the log has failed;
+ * or the vote has no room either, and is on disk when kl__raft_log_room() is no longer KL_ROOM_NONE. */
 bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote);
+/* Any thread. KL_ROOM_LOW: it writes into its reserve. KL_ROOM_NONE: what it was given waits for room. */
+enum kl_room kl__raft_log_room(const struct kl__raft_log *l);
 /* See `read` in core.h. Any thread. Gives about 64 KB at once, but at least one entry. */
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n);
 /* Notes the base and takes its members, then removes or uses again the files that have only entries before `first`,

@@ -71,6 +71,7 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
         return read->index || late;
     }
     bool ok = read->index && read->index <= v->applied;
+    late = late || (read->index && v->falls_behind);
     if (ok || late) {
         kl_histogram_ns(&r->took_ns, kl_clock_mono_ns() - read->came_ns);
         *read->ret_ok = ok;

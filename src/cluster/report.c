@@ -1,7 +1,7 @@
 /* What members tell each other of themselves, twice a second: for people, and for decisions that need no agreement.
  *
  *     report   n u8 | n figures, i64 each, in the order of KL_CLUSTER_FIGURES | hostname, version, os, arch: each with
- *              its length as a varint
+ *              its length as a varint | n u8 | n settings: name, with its length; digest u64
  *
  * A member of another version sends more figures or fewer. Thread: the cluster's. */
 #include "cluster/members.h"
@@ -35,27 +35,65 @@ static void encode_report(struct kl_cluster_report *r, struct kl_buf *b) {
     }
 }
 
+static void encode_settings(const struct kl_cluster *c, struct kl_buf *b) {
+    kl_buf_u8(b, (uint8_t)c->n_settings);
+    for (size_t i = 0; i < c->n_settings; i++) {
+        kl_buf_lstr(b, kl_slice_str(c->settings[i].name));
+        kl_buf_le64(b, c->settings[i].digest);
+    }
+}
+
+/* A bit for each of this member's settings. One that only one of the two knows does not differ. */
+static uint32_t compare_settings(const struct kl_cluster *c, struct kl_reader *in) {
+    uint32_t other = 0;
+    for (size_t n = kl_read_u8(in); n > 0; n--) {
+        struct kl_slice name = kl_read_lstr(in);
+        uint64_t digest = kl_read_le64(in);
+        for (size_t i = 0; i < c->n_settings && !in->failed; i++) {
+            other |= (uint32_t)(kl_slice_eq_str(name, c->settings[i].name) && digest != c->settings[i].digest) << i;
+        }
+    }
+    return other;
+}
+
+void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names) {
+    for (size_t i = 0, n = 0; i < c->n_settings; i++) {
+        if (m->other_settings >> i & 1) {
+            kl_buf_printf(names, "%s%s", n++ ? ", " : "", c->settings[i].name);
+        }
+    }
+}
+
+static void note_settings(struct kl_cluster *c, size_t peer, uint32_t other) {
+    struct kl_buf names = {0};
+    if (other != c->other_settings[peer] && other != 0) {
+        kl_cluster_other_settings(c, &(struct kl_cluster_member){.other_settings = other}, &names);
+        kl_log_warn("cluster", "node %u has other settings than this one, and they have to be the same: %.*s",
+            c->peers[peer].node, KL_FMT(kl_buf_view(&names)));
+    }
+    c->other_settings[peer] = other;
+    kl_buf_deinit(&names);
+}
+
 static void take_text(struct kl_reader *in, char *out, size_t size) {
     struct kl_slice s = kl_read_lstr(in);
     snprintf(out, size, "%.*s", (int)KL_MIN(s.len, size), s.len > 0 ? s.ptr : "");
 }
 
-static bool decode_report(struct kl_slice body, struct kl_cluster_report *ret) {
-    struct kl_reader in;
+static bool decode_report(struct kl_reader *in, struct kl_cluster_report *ret) {
     *ret = kl_cluster_no_report;
-    kl_reader_init(&in, body);
-    size_t n = kl_read_u8(&in);
+    size_t n = kl_read_u8(in);
     for (size_t i = 0; i < n; i++) {
-        int64_t value = (int64_t)kl_read_le64(&in);
+        int64_t value = (int64_t)kl_read_le64(in);
         if (i < KL_LEN(figures)) {
             *figure_of(ret, i) = value;
         }
     }
-    take_text(&in, ret->hostname, sizeof ret->hostname);
-    take_text(&in, ret->version, sizeof ret->version);
-    take_text(&in, ret->os, sizeof ret->os);
-    take_text(&in, ret->arch, sizeof ret->arch);
-    return !in.failed;
+    take_text(in, ret->hostname, sizeof ret->hostname);
+    take_text(in, ret->version, sizeof ret->version);
+    take_text(in, ret->os, sizeof ret->os);
+    take_text(in, ret->arch, sizeof ret->arch);
+    return !in->failed;
 }
 
 struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t commit_index) {
@@ -64,6 +102,8 @@ struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t comm
     pthread_mutex_unlock(&c->lock);
     r.applied_index = (int64_t)atomic_load(&c->applied);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
+    r.room = c->room;
+    r.clock_error_ms = c->clock_error_ms;
     return r;
 }
 
@@ -75,6 +115,7 @@ void kl__node_report(struct kl_cluster *c, int64_t now_ms) {
     c->reported_ms = now_ms;
     struct kl_cluster_report own = kl__node_own_report(c, c->state.commit_index);
     encode_report(&own, &b);
+    encode_settings(c, &b);
     for (size_t i = 0; i < c->n_peers; i++) {
         kl__links_frame(c->links, c->seen[i].id, KL__FRAME_REPORT, kl_buf_view(&b));
     }
@@ -83,9 +124,12 @@ void kl__node_report(struct kl_cluster *c, int64_t now_ms) {
 
 void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
     struct kl_cluster_report r;
+    struct kl_reader in;
+    kl_reader_init(&in, body);
     for (size_t i = 0; i < c->n_peers; i++) {
-        if (c->seen[i].id == from && decode_report(body, &r)) {
+        if (c->seen[i].id == from && decode_report(&in, &r)) {
             c->reports[i] = r;
+            note_settings(c, i, compare_settings(c, &in));
         }
     }
 }
@@ -94,10 +138,10 @@ void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice b
 
 #define SILENT_MS 1500
 
-static bool is_heard(const struct kl_cluster_member *m) { return m->reachable && m->silent_ms < SILENT_MS; }
+bool kl__is_heard(const struct kl_cluster_member *m) { return m->reachable && m->silent_ms < SILENT_MS; }
 
 int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    if (is_heard(m) && m->report.lag_entries >= 0) {
+    if (kl__is_heard(m) && m->report.lag_entries >= 0) {
         return m->report.lag_entries; /* its own index and the leader's at one moment */
     }
     int64_t has = KL_MAX(m->report.applied_index, (int64_t)m->last_index);
@@ -107,22 +151,26 @@ int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster
 int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     int64_t lag = kl_cluster_lag(s, m);
     return m->report.fill_percent >= 0 ? (int)m->report.fill_percent
-           : lag > KL_CLUSTER_BEHIND   ? (int)(100 - lag * 100 / (int64_t)KL_MAX(s->commit_index, (uint64_t)lag))
-                                       : -1;
+           : lag > (m->report.room == KL_ROOM_NONE ? 0 : KL_CLUSTER_BEHIND)
+               ? (int)(100 - lag * 100 / (int64_t)KL_MAX(s->commit_index, (uint64_t)lag))
+               : -1;
 }
 
 const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return !is_heard(m) ? "offline" : kl_cluster_progress(s, m) >= 0 ? "catching_up" : !m->votes ? "joining" : "active";
+    return !kl__is_heard(m)                 ? "offline"
+           : kl_cluster_progress(s, m) >= 0 ? "catching_up"
+           : !m->votes                      ? "joining"
+                                            : "active";
 }
 
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return is_heard(m) && kl_cluster_progress(s, m) < 0 && m->votes;
+    return kl__is_heard(m) && kl_cluster_progress(s, m) < 0 && m->votes;
 }
 
 void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why) {
     size_t voters = 0, others = 0;
     const struct kl_cluster_member *missing = NULL;
-    if (!is_heard(m) || !m->votes) {
+    if (!kl__is_heard(m) || !m->votes) {
         return;
     }
     if (s->leader == 0) {
@@ -131,14 +179,16 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
     }
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *x = &s->members[i];
-        bool is_current = is_heard(x) && kl_cluster_progress(s, x) < 0;
+        bool is_current = kl__is_heard(x) && kl_cluster_progress(s, x) < 0 && x->report.room <= KL_ROOM_AMPLE;
         voters += x->votes;
         others += x->votes && x != m && is_current;
         missing = x != m && (!is_current || x->report.files_missing > 0) ? x : missing;
     }
     if (others <= voters / 2 && missing != NULL) {
         kl_buf_printf(why, "server %u %s: without this one too, nobody can write", missing->node,
-            is_heard(missing) ? "is still catching up" : "does not answer");
+            !kl__is_heard(missing)                 ? "does not answer"
+            : missing->report.room > KL_ROOM_AMPLE ? "has a full disk"
+                                                   : "is still catching up");
     } else if (others <= voters / 2) {
         kl_buf_puts(why, "without it nobody can write: three servers can go on without one");
     } else if (missing != NULL && missing->report.files_missing > 0) {

@@ -366,7 +366,7 @@ static void begin_fresh(struct kl__run *r) {
         begin_request(r);
         return;
     }
-    kl__run_end(r, r->x->passed_on
+    kl__run_end(r, r->x->passed_on || kl_cluster_falls_behind(r->e->cluster)
                        ? kl_fail(r->err, KL_E_NOT_LEADER, "This server does not lead the cluster")
                        : kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again"));
 }

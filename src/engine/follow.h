@@ -12,6 +12,8 @@ enum kl_rc kl__follow(
 /* The server that writes goes on with what an earlier one has left unfinished (lead.c). Waits for the writer. */
 enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err);
 
+/* A leader whose first commit was refused, as by full disks, tries it again. On the background thread. */
+void kl__retry_lead(struct kl_engine *e);
 /* Tells the cluster how much of its log it can forget, as far as this server goes. On the background thread. */
 void kl__tell_durable(struct kl_engine *e);
 /* Tells the other servers of this one: its memory, its disk. On the background thread. */

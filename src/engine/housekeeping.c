@@ -31,10 +31,11 @@
 #define FIRST_SAMPLE_MS 1000 /* the rest of the server stands by then */
 #define SAMPLE_MS (30 * 1000)
 
-/* Every write tells its client that the disk is full; the log says it once. */
+/* Every write tells its client that the disk is full; the log says it once. A cluster does so itself. */
 static void look_at_disk(struct kl_engine *e) {
     kl_store_try_again(e->o.store);
-    bool full = !kl_store_is_writable(e->o.store) && !kl_store_failed(e->o.store);
+    kl__spend_reserve(e);
+    bool full = e->cluster == NULL && !kl_store_is_writable(e->o.store) && !kl_store_failed(e->o.store);
     if (full && !e->disk_is_full) {
         kl_log_error("engine", "the disk is full: writes are refused until there is room again");
     } else if (!full && e->disk_is_full) {
@@ -67,6 +68,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, look_at_disk, DISK_MS, DISK_MS, true);
     kl__timer_add(e, kl__tell_durable, DURABLE_MS, DURABLE_MS, true);
     kl__timer_add(e, kl__digests_sweep, DIGESTS_MS, DIGESTS_MS, true);
+    kl__timer_add(e, kl__retry_lead, TELL_MS, TELL_MS, true);
     kl__timer_add(e, kl__tell_cluster, 1, TELL_MS, true);
     kl__timer_add(e, kl__topics_give_up, GIVE_UP_MS, GIVE_UP_MS, false);
     kl__timer_add(e, kl__index_look, INDEXES_MS, INDEXES_MS, false);

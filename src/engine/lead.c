@@ -121,8 +121,14 @@ static void run_lead(struct kl_task *t) {
 static void begin_to_lead(struct kl_engine *e) {
     struct kl_err err;
     kl_err_clear(&err);
-    if (found_cluster(e, &err) != KL_OK || kl__format_begin(e, &err) != KL_OK) { /* it has lost the lead again */
-        kl_log_warn(TARGET, "the cluster's first entry was not written: %s", err.msg);
+    enum kl_rc rc = found_cluster(e, &err);
+    rc = rc == KL_OK ? kl__format_begin(e, &err) : rc;
+    bool is_retry = e->lead_waits;
+    e->lead_waits = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN; /* that one ends the lead */
+    if (rc != KL_OK) {
+        if (!is_retry) {
+            kl_log_warn(TARGET, "the cluster's first entry was not written, and is tried again: %s", err.msg);
+        }
         return;
     }
     for (unsigned i = 0; i < e->n_shards; i++) {
@@ -136,6 +142,21 @@ static void begin_to_lead(struct kl_engine *e) {
     x->task.run = run_lead;
     if (kl_pool_post(e->background, &x->task) != KL_OK) {
         free(x);
+    }
+}
+
+static void run_retry(struct kl_task *t) {
+    struct news *x = KL_CONTAINER_OF(t, struct news, task);
+    if (x->engine->lead_waits && x->engine->leads && !x->engine->broken) {
+        kl__writer_flush(&x->engine->writers[0]);
+        begin_to_lead(x->engine);
+    }
+    free(x);
+}
+
+void kl__retry_lead(struct kl_engine *e) {
+    if (e->cluster != NULL && e->follows) {
+        post_news(e, kl_xcalloc(1, sizeof(struct news)), run_retry);
     }
 }
 
@@ -179,6 +200,28 @@ static void on_role(void *ctx, bool leads, uint64_t term) {
     post_news(ctx, x, run_role);
 }
 
+/* ---- disk and clock ---- */
+
+static enum kl_room look_at_room(void *ctx) {
+    struct kl_store *s = ((struct kl_engine *)ctx)->o.store;
+    return kl_store_is_writable(s) ? KL_ROOM_AMPLE : kl_store_is_full(s) ? KL_ROOM_NONE : KL_ROOM_LOW;
+}
+
+/* The generator of ids never goes back by itself, and has been used with the wrong time. None of a follower's ids is in
+ * the log, so it can begin again behind those that are. */
+static void run_clock(struct kl_task *t) {
+    struct news *x = KL_CONTAINER_OF(t, struct news, task);
+    struct kl_engine *e = x->engine;
+    if (e->follows) {
+        atomic_store(&e->o.ids->state, 0);
+        kl_snowflake_observe(e->o.ids, e->last_seq);
+        e->first_id = kl_snowflake_next(e->o.ids);
+    }
+    free(x);
+}
+
+static void on_clock(void *ctx) { post_news(ctx, kl_xcalloc(1, sizeof(struct news)), run_clock); }
+
 void kl__tell_durable(struct kl_engine *e) {
     struct kl_position at;
     struct kl_err err;
@@ -200,7 +243,11 @@ struct joining {
 
 /* On the writer, which hears of nothing before it has the cluster. */
 static void run_join(struct kl_shard_call *call) {
-    static const struct kl_cluster_ops ops = {.committed = on_committed, .role = on_role, .failed = on_failed};
+    static const struct kl_cluster_ops ops = {.committed = on_committed,
+        .role = on_role,
+        .failed = on_failed,
+        .room = look_at_room,
+        .clock_went_back = on_clock};
     struct joining *j = KL_CONTAINER_OF(call, struct joining, call);
     struct kl_engine *e = j->engine;
     struct kl_cluster *c;

@@ -9,12 +9,11 @@
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
-#include <time.h>
 
 #define BASIC_CACHE_S 300
 #define BASIC_MAX 1024 /* bytes of base64 */
 
-static int64_t now_s(void) { return time(NULL); /* cheaper than a clock that knows more */ }
+static int64_t now_s(void) { return kl_clock_wall_us() / KL_US_PER_SEC; }
 
 static enum kl_rc from_cached(
     const struct kl_cached_session *s, struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {

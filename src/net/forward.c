@@ -15,7 +15,6 @@
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include <stdio.h>
-#include <time.h>
 
 #define AGAIN_MS 50
 #define SILENT_MS 1500 /* members say something each second, also when there is nothing to say */
@@ -79,8 +78,8 @@ static void sign(const struct kl_net__request *r, const uint8_t key[32], struct 
 static void put_claim(const struct kl_net__request *r, struct kl_buf *out) {
     uint8_t signature[32];
     size_t at = out->len;
-    kl_buf_printf(out, "%lld -%s%s%s %s", (long long)time(NULL), r->local ? "l" : "", is_by_root_token(r) ? "r" : "",
-        r->https ? "s" : "", r->ip_text);
+    kl_buf_printf(out, "%lld -%s%s%s %s", (long long)(kl_clock_wall_us() / KL_US_PER_SEC), r->local ? "l" : "",
+        is_by_root_token(r) ? "r" : "", r->https ? "s" : "", r->ip_text);
     sign(r, r->loop->net->member_keys[0], kl_slice_from(kl_buf_view(out), at), signature);
     kl_buf_putc(out, ' ');
     kl_hex_encode(out, kl_slice(signature, sizeof signature));
@@ -108,7 +107,7 @@ bool kl_net__take_claim(struct kl_net__request *r) {
     }
     claim.len = claim.len > words[3].len ? claim.len - words[3].len - 1 : 0;
     if (!cluster_of(r) || !is_signed(r, claim, words[3]) || !kl_parse_i64(words[0], &at_s) ||
-        llabs(at_s - time(NULL)) > CLOCK_SKEW_S || !kl_ip_parse(words[2], &r->ip)) {
+        llabs(at_s - kl_clock_wall_us() / KL_US_PER_SEC) > CLOCK_SKEW_S || !kl_ip_parse(words[2], &r->ip)) {
         return false;
     }
     kl_ip_format(&r->ip, r->ip_text);

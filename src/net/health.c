@@ -45,11 +45,13 @@ static const char *why_not_serving(const struct kl_net__request *r) {
                                                          : NULL;
 }
 
-/* A full disk is no reason: reading goes on. */
+/* A full disk is no reason, since reading goes on; unless the other servers go on without this one. */
 void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster_state s = state_of(r);
     const char *no = why_not_serving(r);
     bool filling = s.commit_index > s.applied_index + KL_CLUSTER_BEHIND;
+    const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
+    no = no ? no : c && kl_cluster_falls_behind(c) ? "disk_full" : NULL;
     no = no ? no : s.leader == 0 ? "no_leader" : filling ? "filling" : NULL;
     respond_probe(r, no, "ready", filling ? (int64_t)(s.applied_index * 100 / s.commit_index) : 0);
 }

@@ -1,7 +1,8 @@
 /* Clients that go on at another server.
  *
  * All of them, when this one is cut off: it hears less than a majority of the cluster, and nobody can tell it what the
- * others commit. If those are gone too, clients find nobody there, and stay. One in a hundred each second, when this
+ * others commit. If those are gone too, clients find nobody there, and stay. All, too, when its disk is full and it takes
+ * no more changes. One in a hundred each second, when this
  * one has more than its share: so a server that came back gets clients again. */
 #include "cluster/members.h"
 #include "net/internal.h"
@@ -23,7 +24,7 @@ static bool is_cut_off(const struct kl_net *n) {
     for (size_t i = 1; i < s.n_members; i++) {
         heard += s.members[i].silent_ms >= 0 && s.members[i].silent_ms < SILENT_MS;
     }
-    return heard * 2 <= s.n_members;
+    return heard * 2 <= s.n_members || (c && kl_cluster_falls_behind(c));
 }
 
 /* ---- a server that has more than its share ---- */

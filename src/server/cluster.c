@@ -1,6 +1,7 @@
 /* The configured cluster: who its servers are, and joining them. */
 #include "server/server.h"
 
+#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -90,17 +91,55 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) 
     return KL_OK;
 }
 
+/* The leader's value counts for all, or each server's for the same data; a lease rests on the election timeout of the
+ * others. auth.jwt_secret is not here: servers with different ones do not connect, except while it is changed. */
+static const char *const equal_settings[] = {"storage.credentials_secret", "auth.root_password",
+    "auth.jwt_trusted_issuers", "auth.jwt_expiry_hours", "retention.default_deleted_retention_hours",
+    "retention.dba_stats_retention_days", "user_management.deletion_grace_period_days",
+    "user_management.export_retention_days", "flush.default_row_limit", "flush.default_time_interval",
+    "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes", "cluster.election_timeout_ms"};
+
+static struct kl_cluster_setting digest_setting(const struct kl_config *c, const char *name) {
+    struct kl_cluster_setting s = {.name = name};
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    struct kl_buf text = {0};
+    struct kl_reader r;
+    size_t n;
+    const struct kl_config_key *key = kl_config_keys(&n);
+    for (; strcmp(key->key, name) != 0; key++) {
+        KL_ASSERT(--n > 0);
+    }
+    kl_buf_printf(&text, "%s=", name);
+    if (key->type == KL_CONFIG_TYPE_SECRET) {
+        kl_buf_puts(&text, *(const char *const *)((const char *)c + key->offset));
+    } else {
+        kl_config_show(c, key, &text);
+    }
+    SHA256((const uint8_t *)text.data, text.len, digest);
+    explicit_bzero(text.data, text.len);
+    kl_buf_deinit(&text);
+    kl_reader_init(&r, kl_slice(digest, sizeof(digest)));
+    s.digest = kl_read_le64(&r);
+    return s;
+}
+
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_cluster_peer peers[PEERS_MAX];
     kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
+    struct kl_cluster_setting settings[KL_LEN(equal_settings)];
+    for (size_t i = 0; i < KL_LEN(settings); i++) {
+        settings[i] = digest_setting(c, equal_settings[i]);
+    }
     char address[320];
     kl_server_address(s, address, sizeof(address));
     struct kl_cluster_options o = {.folder = folder,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, address},
         .peers = peers,
+        .settings = settings,
+        .n_settings = KL_LEN(settings),
         .secret = kl_slice_str(c->auth_jwt_secret),
         .previous_secret = kl_slice_str(c->auth_jwt_previous_secret),
         .heartbeat_ms = c->cluster_heartbeat_interval_ms,
@@ -109,6 +148,10 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         .replace_ms = c->cluster_replace_after_ms,
         .log_keep_bytes = (uint64_t)c->cluster_log_keep_bytes};
     enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
+    if (rc == KL_OK && o.n_peers == 1) {
+        kl_log_warn(
+            "cluster", "cluster.peers makes a cluster of two servers, which stops when either fails: take three");
+    }
     rc = rc == KL_OK ? kl_engine_join(s->engine, &o, err) : rc;
     kl_buf_deinit(&texts);
     return rc;

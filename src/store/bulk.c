@@ -287,7 +287,7 @@ enum kl_rc kl_bulk_new(
     const struct kl_batch *from, const struct kl_snowflake_block *seqs, struct kl_bulk **ret, struct kl_err *err) {
     struct kl_store *s = kl_batch__store(from);
     KL_ASSERT(kl_batch_is_large(from));
-    KL_TRY(kl_store__may_write(s, kl_batch_bytes(from), err));
+    KL_TRY(kl_store_check_commit(s, kl_batch_bytes(from), err));
     struct kl_bulk *b = kl_xcalloc(1, sizeof(*b));
     b->store = s;
     b->number = atomic_fetch_add(&s->bulks, 1) + 1;

@@ -22,7 +22,7 @@ struct kl_store {
     size_t bulk_ops;                    /* from which on a batch is large */
     bool no_log;                        /* so what is on disk has to be of one moment */
     uint64_t kept_bytes;                /* of free disk space; see room.c */
-    bool has_reserve;                   /* or cannot have one; of who calls kl_store_try_again */
+    atomic_bool has_reserve;            /* or cannot have one */
     atomic_bool is_low;                 /* as far as is known, there is less than twice as much */
     atomic_bool waits;                  /* RocksDB refused a write, as a table file had found no room */
     atomic_bool failed;                 /* set by any thread, never cleared */
@@ -75,8 +75,6 @@ static inline void kl_store__no_counters(void) {
 char *kl_store__write_out_moment(struct kl_store *s); /* returns RocksDB's error */
 enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err); /* for whatever writes */
 
-/* The same, and KL_E_DISK_FULL when there is no room for so many bytes. */
-enum kl_rc kl_store__may_write(struct kl_store *s, size_t bytes, struct kl_err *err);
 /* ---- reserve.c; path: of the database, kept: kept_bytes ---- */
 /* Gives the reserve back to a full disk. Before the database is opened. */
 void kl_store__use_reserve(const char *path, uint64_t kept);

@@ -2,14 +2,17 @@
  *
  * A start writes what the log has into table files, and RocksDB ends the process when there is no room for that. So a
  * file beside the database, the reserve, holds as much of the disk as a start and some deletions take. A start that
- * finds the disk full removes it; it is made again when there is room. */
+ * finds the disk full removes it; it is made again when there is room. A server of a cluster gives most of it back
+ * while it runs, when the cluster has no majority with room for a deletion. */
 #include "store/internal.h"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
 #define MORE ((uint64_t)8 << 20) /* than what room.c keeps */
+#define FOR_START (MORE / 4)     /* of a store without a log */
 #define SMALLEST_PART 8          /* of a small disk */
 
 struct disk {
@@ -35,11 +38,23 @@ void kl_store__use_reserve(const char *path, uint64_t kept) {
     }
 }
 
+static uint64_t size_of(const char *file) {
+    struct stat st;
+    return stat(file, &st) == 0 ? (uint64_t)st.st_size : 0;
+}
+
+bool kl_store_spend_reserve(struct kl_store *s) {
+    kl_autofree char *file = kl_xprintf("%s.reserve", s->path);
+    bool spent = size_of(file) > FOR_START && truncate(file, FOR_START) == 0;
+    s->has_reserve = false;
+    return spent;
+}
+
 bool kl_store__keep_reserve(const char *path, uint64_t kept) {
     kl_autofree char *file = kl_xprintf("%s.reserve", path);
     struct disk d;
     if (!look_at_disk(path, kept, &d) || d.free < 4 * d.reserve) {
-        return access(file, F_OK) == 0;
+        return size_of(file) > FOR_START;
     }
     int fd = open(file, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     if (fd >= 0 && fallocate(fd, 0, 0, (off_t)d.reserve) != 0) { /* some file systems cannot set room aside */

@@ -44,7 +44,7 @@ static enum kl_rc refuse(const struct room *r, uint64_t needed, struct kl_err *e
     return KL_E_DISK_FULL;
 }
 
-enum kl_rc kl_store__may_write(struct kl_store *s, size_t bytes, struct kl_err *err) {
+enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err) {
     KL_TRY(kl_store__refuse_if_failed(s, err));
     struct room r = look(s);
     uint64_t needed = r.kept + 2 * (uint64_t)bytes; /* in the log, and in a table file */
@@ -69,9 +69,16 @@ bool kl_store_is_writable(struct kl_store *s) {
     return !kl_store_failed(s) && !atomic_load(&s->waits) && r.free >= 2 * r.kept;
 }
 
+bool kl_store_is_full(struct kl_store *s) {
+    struct room r = look(s);
+    return atomic_load(&s->waits) || r.free < r.kept;
+}
+
 void kl_store_try_again(struct kl_store *s) {
-    s->has_reserve = s->has_reserve || kl_store__keep_reserve(s->path, s->kept_bytes);
-    if (!atomic_load(&s->waits) || kl_store__may_write(s, 0, NULL) != KL_OK) {
+    if (!s->has_reserve) {
+        s->has_reserve = kl_store__keep_reserve(s->path, s->kept_bytes);
+    }
+    if (!atomic_load(&s->waits) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
         return;
     }
     char *error = NULL;

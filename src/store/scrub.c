@@ -243,7 +243,7 @@ enum kl_rc kl_store_scrub(struct kl_store *s, struct kl_slice prefix, const _Ato
     memcpy(to.data, prefix.ptr, prefix.len);
     bool bounded = kl_key_next_prefix(&to);
     KL_ASSERT(bounded);
-    KL_TRY(kl_store__may_write(s, KL_STORE__MANIFEST_BYTES, err));
+    KL_TRY(kl_store_check_commit(s, KL_STORE__MANIFEST_BYTES, err));
     enum kl_rc rc = scrub(s, prefix, kl_key_view(&to), &old, stop, err);
     free_files(&old);
     return rc;

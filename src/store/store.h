@@ -275,6 +275,12 @@ enum kl_rc kl_store_check_room(struct kl_store *s, struct kl_err *err);
 /* The same for files, which fill a disk fast: they leave more of it. */
 enum kl_rc kl_store_check_files(struct kl_store *s, struct kl_err *err);
 bool kl_store_is_writable(struct kl_store *s); /* it has not failed, and the disk is not full */
+/* The last line, for deletions too: KL_E_DISK_FULL when there is no room for a commit of so many bytes. A store without
+ * a log leaves this to its caller, since its commits go to memory. */
+enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err);
+bool kl_store_is_full(struct kl_store *s); /* not even a deletion has room */
+/* Gives the room that was set aside to a full disk, but for what a start without a log needs. False: it is gone. */
+bool kl_store_spend_reserve(struct kl_store *s);
 /* Once a second or so, by one thread: notices that a full disk has room again, and sets some aside (reserve.c). */
 void kl_store_try_again(struct kl_store *s);
 /* Writes out what a family has in memory, so that it is read from sorted files: after much was put in another order

@@ -90,7 +90,7 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     if (dirty == 0) {
         return KL_OK;
     }
-    KL_TRY(kl_store__may_write(s, bytes, err));
+    KL_TRY(s->no_log ? KL_OK : kl_store_check_commit(s, bytes, err));
     if (kl_fault("store.commit")) {
         return kl_fail(err, KL_E_IO, "cannot commit: fault point");
     }

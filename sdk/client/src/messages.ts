@@ -417,7 +417,7 @@ export interface Health {
 /** The answer to a supervisor or a load balancer. */
 export interface Probe {
   /** The first three with 200, the others with 503: why not. */
-  status: "live" | "ready" | "leader" | "starting" | "stopping" | "no_leader" | "filling" | "follower";
+  status: "live" | "ready" | "leader" | "starting" | "stopping" | "no_leader" | "filling" | "disk_full" | "follower";
   /** While it is filled: how much it has of what the others have. */
   percent?: number;
 }

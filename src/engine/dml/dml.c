@@ -282,7 +282,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     bool gone = t->type != KL_TABLE_SHARED && kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
     KL_TRY(gone ? kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user)) : KL_OK);
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
-    KL_TRY(adds ? kl_store_check_room(w->engine->o.store, err) : KL_OK);
+    KL_TRY(adds ? kl__check_room(w->engine, err) : KL_OK);
     KL_TRY(check_length(w, t, x->given != NULL ? x->given->n : x->bound->n_rows, bytes_of_values(x->bound)));
     KL_TRY(begin_returning(x, err));
     x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_until(x->ctx->until) : kl_steps_brief();

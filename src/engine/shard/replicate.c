@@ -6,19 +6,31 @@
 #include <time.h>
 #include <unistd.h>
 
-#define FULL_DISK_MS 200            /* between two attempts */
-#define ENTRY_MAX ((size_t)1 << 30) /* the members take no larger one (cluster/frame.c) */
+#define FULL_DISK_MS 200              /* between two attempts */
+#define ENTRY_MAX ((size_t)1 << 30)   /* the members take no larger one (cluster/frame.c) */
+#define SMALL_ENTRY ((size_t)1 << 20) /* fits into the reserve of every member's log */
+
+enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err) {
+    return e->cluster != NULL ? kl_cluster_check_room(e->cluster, KL_ROOM_AMPLE, err)
+                              : kl_store_check_room(e->o.store, err);
+}
+
+void kl__spend_reserve(struct kl_engine *e) {
+    if (e->cluster != NULL && kl_cluster_room(e->cluster) == KL_ROOM_NONE && kl_store_is_full(e->o.store) &&
+        kl_store_spend_reserve(e->o.store)) {
+        kl_log_warn("cluster", "no majority has room on its disk: this server gives up its reserve, for deletions");
+    }
+}
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     struct kl_buf entry;
     if (e->cluster == NULL) {
         return KL_OK;
     }
-    if (!kl_store_is_writable(e->o.store)) {
-        return kl_fail(err, KL_E_DISK_FULL, "The disk is full");
-    }
+    KL_TRY(kl_cluster_check_room(e->cluster, KL_ROOM_LOW, err));
     kl_buf_init(&entry, ENTRY_MAX);
     enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
+    rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_store_check_commit(e->o.store, entry.len, err) : rc;
     rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->applied, err) : rc;
     kl_buf_deinit(&entry);
     if (rc == KL_E_COMMIT_UNKNOWN) { /* what comes next might rest on it: nothing does, until the log has told */
@@ -31,6 +43,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
     while ((rc = kl_commit_log_apply(e->log, &e->applied, commits, n, err)) == KL_E_DISK_FULL && !e->stopping) {
+        kl__spend_reserve(e); /* timers wait for this thread */
         nanosleep(&(struct timespec){.tv_nsec = FULL_DISK_MS * 1000000}, NULL);
     }
     for (size_t i = 0; rc == KL_OK && i < n; i++) {

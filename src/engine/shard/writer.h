@@ -149,7 +149,11 @@ enum kl_rc kl__remove_scope(struct kl_engine *e, const struct kl_scope *scope, s
 /* In a cluster: makes an entry of the commits and waits until its log has it. KL_E_NOT_LEADER: nothing happened.
  * KL_E_COMMIT_UNKNOWN: what was committed comes back by the log. Alone: nothing. */
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
-/* After that: into the store. KL_E_COMMIT_UNKNOWN: the cluster has it, and this server, which ends, does not. */
+/* For commands that add data: KL_E_DISK_FULL when the room that is left, here or at a majority, is for deletions. */
+enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err);
+/* Lets deletions go on when this disk and the majority's are full. Now and then; any thread. */
+void kl__spend_reserve(struct kl_engine *e);
+/* After kl__replicate: into the store. KL_E_COMMIT_UNKNOWN: the cluster has it, and this server, which ends, does not. */
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
 /* Whoever writes asks first whether e->follows: KL_E_NOT_LEADER, with the leader's address. */
 enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err);
@@ -232,6 +236,7 @@ struct kl_engine {
     _Atomic int64_t last_seq;             /* the highest that was committed; in a cluster */
     struct kl_position applied;           /* the last entry of the log that the store has; writer 0 */
     bool leads;                           /* as the cluster told last; writer 0 */
+    bool lead_waits;                      /* it leads, and has yet to begin; writer 0 */
     bool broken;                          /* it is no copy any more, and ends; writer 0 */
     _Atomic bool out_of_cluster;          /* see kl_engine_is_out */
     struct kl__key_stamps *key_stamps;    /* see row_cache.c */

@@ -45,6 +45,10 @@ static const struct {
         "Archived rows in it cannot be read. Mount its disk, or see to its network and credentials: STORAGE CHECK."},
     [KL_PROBLEM_SERVER_AWAY] = {"server_away", true,
         "Start it again. With a majority the cluster goes on; without, nobody can write."},
+    [KL_PROBLEM_SERVER_FULL] = {"server_full", true, "Make room on its disk; it then catches up by itself."},
+    [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Let NTP set the clocks of all machines."},
+    [KL_PROBLEM_SETTINGS_DIFFER] = {"settings_differ", false,
+        "Give all servers the same values, and restart one after the other: system.settings shows them at each."},
     [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
         "Their connection is slow, or they ask for more than they can use."},
 };
@@ -91,10 +95,14 @@ static void look_at_store(struct look *l) {
         report(l, KL_PROBLEM_STORE_FAILED, KL_SLICE_NONE, 0);
         return;
     }
-    bool full = !kl_store_is_writable(store);
+    struct kl_cluster *c = l->engine->cluster;
+    bool full = c != NULL ? kl_cluster_room(c) != KL_ROOM_AMPLE : !kl_store_is_writable(store);
     if (full || s.disk_free_bytes < s.disk_total_bytes / 100 * DISK_LOW_PERCENT) {
-        kl_buf_printf(&l->message, "%s: %llu MB of %llu MB are left",
-            full ? "Nothing can be written: the disk is full" : "The disk is nearly full", free_mb, total_mb);
+        kl_buf_printf(&l->message, "%s: %llu MB of %llu MB are left%s",
+            !full       ? "The disk is nearly full"
+            : c != NULL ? "Nothing can be added: no majority has room on its disk"
+                        : "Nothing can be written: the disk is full",
+            free_mb, total_mb, c != NULL ? " here" : "");
         kl_buf_puts(&l->page, "storage");
         kl_buf_puts(&l->sql, "SELECT * FROM system.table_stats ORDER BY hot_bytes + cold_bytes DESC LIMIT 20");
         report(l, full ? KL_PROBLEM_DISK_FULL : KL_PROBLEM_DISK_LOW, KL_SLICE_NONE, 0);
@@ -341,6 +349,34 @@ static void report_storage(void *ctx, const struct kl__storage_failure *f) {
 
 /* ---- other servers of the cluster ---- */
 
+static void report_server(
+    struct look *l, enum kl_problem_kind kind, uint16_t node, const char *columns, int64_t since_us) {
+    char subject[8];
+    snprintf(subject, sizeof(subject), "%u", node);
+    kl_buf_printf(&l->sql, "SELECT node_id, %s FROM system.cluster", columns);
+    kl_buf_puts(&l->page, "cluster");
+    report(l, kind, kl_slice_str(subject), since_us);
+}
+
+static void look_at_server(struct look *l, const struct kl_cluster_member *m) {
+    if (m->report.room > KL_ROOM_AMPLE) {
+        kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
+            m->report.room == KL_ROOM_LOW ? "nearly full: it lets others lead" : "full: it takes no more changes");
+        report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
+    }
+    if (m->report.clock_error_ms >= KL_CLUSTER_CLOCK_WARN_MS) {
+        kl_buf_printf(&l->message, "The clock of server %u is %.1f s away from the majority's%s", m->node,
+            (double)m->report.clock_error_ms / 1000,
+            m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? ": it goes by theirs, and lets others lead" : "");
+        report_server(l, KL_PROBLEM_CLOCK_WRONG, m->node, "clock_offset_ms", 0);
+    }
+    if (m->other_settings != 0) {
+        kl_buf_printf(&l->message, "Server %u has other settings than this one: ", m->node);
+        kl_cluster_other_settings(l->engine->cluster, m, &l->message);
+        report_server(l, KL_PROBLEM_SETTINGS_DIFFER, m->node, "settings_differ", 0);
+    }
+}
+
 static void look_at_servers(struct look *l) {
     struct kl_cluster_state s = {0};
     if (l->engine->cluster != NULL) {
@@ -348,15 +384,13 @@ static void look_at_servers(struct look *l) {
     }
     for (size_t i = 0; i < s.n_members; i++) {
         const struct kl_cluster_member *m = &s.members[i];
-        if (m->reachable || (m->silent_ms >= 0 && m->silent_ms < AWAY_MS)) {
-            continue;
+        if (m->reachable) {
+            look_at_server(l, m);
+        } else if (m->silent_ms < 0 || m->silent_ms >= AWAY_MS) {
+            kl_buf_printf(&l->message, "Server %u of the cluster, at %s, does not answer", m->node, m->rpc_addr);
+            report_server(l, KL_PROBLEM_SERVER_AWAY, m->node, "status, api_addr",
+                m->silent_ms < 0 ? 0 : l->now_us - m->silent_ms * 1000);
         }
-        char node[8];
-        snprintf(node, sizeof(node), "%u", m->node);
-        kl_buf_printf(&l->message, "Server %s of the cluster, at %s, does not answer", node, m->rpc_addr);
-        kl_buf_puts(&l->sql, "SELECT node_id, status, api_addr FROM system.cluster");
-        kl_buf_puts(&l->page, "cluster");
-        report(l, KL_PROBLEM_SERVER_AWAY, kl_slice_str(node), m->silent_ms < 0 ? 0 : l->now_us - m->silent_ms * 1000);
     }
 }
 

@@ -102,6 +102,15 @@ static void put_keep_running(struct kl__sys *r, const struct kl_cluster_state *s
     kl_buf_deinit(&why);
 }
 
+static void put_other_settings(struct kl__sys *r, const struct kl_cluster_member *m) {
+    struct kl_buf names = {0};
+    if (m->other_settings != 0) {
+        kl_cluster_other_settings(r->engine->cluster, m, &names);
+    }
+    kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&names));
+    kl_buf_deinit(&names);
+}
+
 static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     const char *status = kl_cluster_status(s, m);
     bool clustered = r->engine->cluster != NULL, here = strcmp(status, "offline") != 0, self = m == &s->members[0];
@@ -136,7 +145,7 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
         kl__sys_null(r, KL_T_BIGINT);
     }
     put_known(r, here, m->report.files_missing);
-    kl__sys_null(r, KL_T_TEXT);
+    put_other_settings(r, m);
     put_keep_running(r, s, m);
 }
 

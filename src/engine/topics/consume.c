@@ -63,7 +63,7 @@ enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *given, 
     if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
         return add_for_each_partition(w, given, err);
     }
-    KL_TRY(op.kind == KL_TOPIC_PUBLISH ? kl_store_check_room(w->engine->o.store, err) : KL_OK);
+    KL_TRY(op.kind == KL_TOPIC_PUBLISH ? kl__check_room(w->engine, err) : KL_OK);
     KL_TRY(kl_topic_check(w->engine->topics, &op, err));
     if (op.once && w->kind != KL__PRIVATE) { /* which adds it again on a writer */
         KL_TRY(kl_topic_claim(w->engine->topics, &op, err));

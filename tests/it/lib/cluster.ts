@@ -7,9 +7,13 @@ import { Server, type StartOptions } from './server.js';
 
 export const SECRET = '0123456789abcdef'.repeat(4);
 
-/** `reach`: where the others find the server at a port, if not there. `links`: all that they say to each other. */
+/**
+ * `each`: what is different for a node. `reach`: where the others find the server at a port, if not there. `links`: all
+ * that they say to each other.
+ */
 export async function startCluster(
-  options: StartOptions = {}, reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Links,
+  options: StartOptions & { each?: (id: number) => StartOptions } = {},
+  reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Links,
 ): Promise<Server[]> {
   const places: { id: number; port: number; rpc: number; api: string }[] = [];
   for (const id of [1, 2, 3]) {
@@ -20,6 +24,7 @@ export async function startCluster(
     `${p.id}@${(await links?.address(self, p.id, p.rpc)) ?? `127.0.0.1:${p.rpc}`}@${p.api}`));
   return await Promise.all(places.map(async ({ id, port, rpc, api }) => await Server.start({
     ...options,
+    ...options.each?.(id),
     port,
     config: {
       'auth.jwt_secret': SECRET,
@@ -28,6 +33,7 @@ export async function startCluster(
       'cluster.api_addr': api,
       'cluster.peers': await peers(id),
       ...options.config,
+      ...options.each?.(id).config,
     },
   })));
 }

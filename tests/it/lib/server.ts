@@ -111,14 +111,14 @@ export class Server {
   private child!: ChildProcess;
   private exited!: Promise<{ code: number | null; signal: string | null }>;
   private constructor(
-    readonly port: number, // the same after a restart
+    public port: number, // the same after a restart
     private readonly options: StartOptions,
   ) {
     this.dir = options.dir ?? makeTempDir();
   }
 
   static async start(options: StartOptions = {}): Promise<Server> {
-    const server = new Server(options.port ?? (await freePort()), options);
+    const server = new Server(options.port ?? (await freePort()), { ...options });
     mkdirSync(join(server.dir, 'run'), { recursive: true, mode: 0o700 });
     await server.launch();
     return server;
@@ -232,6 +232,12 @@ export class Server {
     this.child.kill('SIGKILL');
     await this.exited;
     this.checkLog();
+  }
+
+  /** For its next start. */
+  configure(config: Config, port = this.port): void {
+    this.options.config = { ...this.options.config, ...config };
+    this.port = port;
   }
 
   async start(): Promise<void> {

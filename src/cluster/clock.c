@@ -1,0 +1,134 @@
+/* The time of day of a member. Order, leases and cursors don't depend on it; NOW(), the expiry of tokens and the time in
+ * ids do, and one id from tomorrow would make all later ones count on from there.
+ *
+ * So the process does not read the machine's time of day. It counts from the boot, and adds the time at which that was.
+ * This base is looked at twenty times a second: it is the machine's own while that is within 5 s of the majority's, and
+ * else the majority's. A clock that jumps is thus compared before anybody has seen its new time.
+ *
+ * The majority's time is the median of the voters' clocks, as the links measured them last: a member that is away still
+ * counts. Of an even number it is the middle one that is closer to the time so far.
+ *
+ * Thread: the cluster's; the clocks themselves any. */
+#include "cluster/node.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#define READ_US 100 /* two clocks count as read at one moment */
+#define READ_TRIES 5
+#define STEP_US 1000 /* a smaller change of the base is noise */
+
+static int64_t read_us(clockid_t id) {
+    struct timespec t;
+    clock_gettime(id, &t);
+    return t.tv_sec * KL_US_PER_SEC + t.tv_nsec / 1000;
+}
+
+int64_t kl__boot_us(void) { return read_us(CLOCK_BOOTTIME); }
+int64_t kl__now_ms(void) { return kl__boot_us() / 1000; }
+
+int64_t kl__boot_time_us(void) {
+    for (int tries = 1;; tries++) {
+        int64_t before_us = kl__boot_us(), wall_us = read_us(CLOCK_REALTIME);
+        if (kl__boot_us() - before_us <= READ_US || tries == READ_TRIES) {
+            return wall_us - before_us;
+        }
+    }
+}
+
+/* ---- the time of the process ---- */
+
+static _Atomic int64_t process_base_us;
+
+static int64_t process_time_us(void *ctx) {
+    return kl__boot_us() + atomic_load_explicit(&process_base_us, memory_order_relaxed);
+}
+
+void kl__node_start_clock(struct kl_cluster *c) {
+    c->clock_error_ms = -1;
+    c->time_base_us = kl__boot_time_us();
+    if (c->ops->clock_went_back) {
+        process_base_us = c->time_base_us;
+        kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = process_time_us});
+    }
+}
+
+static void set_time(struct kl_cluster *c, int64_t base_us) {
+    int64_t step_us = base_us - c->time_base_us;
+    if (llabs(step_us) < STEP_US || !c->ops->clock_went_back) {
+        return;
+    }
+    process_base_us = c->time_base_us = base_us;
+    if (step_us < -KL_CLUSTER_CLOCK_WRONG_MS * 1000) {
+        c->ops->clock_went_back(c->ctx);
+    }
+}
+
+/* ---- the majority's time ---- */
+
+static int by_value(const void *a, const void *b) {
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x > y) - (x < y);
+}
+
+/* By how much it is ahead of this machine's. False: no majority was measured. Without a time so far that of a member
+ * counts who has one; and without that the earlier clock, which cannot harm ids. */
+static bool find_majority(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
+    const struct kl_cluster_state *s = &c->state;
+    int64_t offsets[KL_LEN(s->members)], so_far_us = INT64_MIN;
+    size_t n = 0, all = 0;
+    for (size_t i = 0; i < s->n_members; i++) {
+        const struct kl_cluster_member *m = &s->members[i];
+        bool counts = m->votes || !s->members[0].votes; /* a new member does not know who votes */
+        all += counts;
+        if (counts && (i == 0 || (m->round_trip_us > 0 && m->report.room >= 0))) {
+            offsets[n++] = m->clock_offset_us;
+            bool is_right = m->report.clock_error_ms >= 0 && m->report.clock_error_ms <= KL_CLUSTER_CLOCK_WRONG_MS;
+            so_far_us = is_right ? m->clock_offset_us : so_far_us;
+        }
+    }
+    if (n <= all / 2) {
+        return false;
+    }
+    so_far_us = c->clock_error_ms >= 0 ? c->time_base_us - own_base_us : so_far_us;
+    qsort(offsets, n, sizeof *offsets, by_value);
+    int64_t early_us = offsets[(n - 1) / 2], late_us = offsets[n / 2];
+    *ret_offset_us = so_far_us > (early_us + late_us) / 2 ? late_us : early_us;
+    return true;
+}
+
+/* The warning ends at half of its limit, so that a clock at the limit does not fill the log. */
+static void note_error(struct kl_cluster *c, int64_t offset_us) {
+    int64_t error_ms = llabs(offset_us) / 1000, warn_ms = KL_CLUSTER_CLOCK_WARN_MS / (c->warned_clock_ms ? 2 : 1);
+    int64_t limit_ms = error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? KL_CLUSTER_CLOCK_WRONG_MS
+                       : error_ms >= warn_ms                ? KL_CLUSTER_CLOCK_WARN_MS
+                                                            : 0;
+    bool is_news = limit_ms != c->warned_clock_ms || c->clock_error_ms < 0;
+    if (limit_ms != c->warned_clock_ms && limit_ms > 0) {
+        kl_log_warn("cluster", "the clock of this machine is %.1f s %s the majority's%s: let NTP set it",
+            (double)error_ms / 1000, offset_us < 0 ? "ahead of" : "behind",
+            limit_ms == KL_CLUSTER_CLOCK_WRONG_MS ? ", so this server goes by theirs and lets others lead" : "");
+    } else if (limit_ms != c->warned_clock_ms) {
+        kl_log_warn("cluster", "the clock of this machine agrees with the majority's again");
+    }
+    c->warned_clock_ms = limit_ms;
+    c->clock_error_ms = error_ms;
+    if (is_news) {
+        c->reported_ms = 0;
+        kl__node_describe(c);
+    }
+}
+
+void kl__node_look_at_clocks(struct kl_cluster *c) {
+    int64_t own_base_us = kl__boot_time_us(), offset_us;
+    kl__node_describe(c);
+    if (llabs(kl__boot_time_us() - own_base_us) >= STEP_US) { /* it was set just now: the offsets may be from before */
+        return;
+    }
+    if (find_majority(c, own_base_us, &offset_us)) {
+        note_error(c, offset_us);
+        set_time(c, own_base_us + (c->clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? offset_us : 0));
+    } else if (c->clock_error_ms < 0) {
+        set_time(c, own_base_us);
+    }
+}

@@ -1,0 +1,83 @@
+/* A member with a full disk or a wrong clock lets a fitter one lead.
+ *
+ * While it hears such a one it holds back in elections. It is elected all the same when nobody else has its entries; then
+ * it hands over as soon as the other has them, and its engine never begins to lead. Where that fails, or nobody is
+ * fitter, it leads: that is better than no leader.
+ *
+ * Thread: the cluster's. */
+#include "cluster/node.h"
+
+#define AGAIN_ELECTIONS 10 /* timeouts between two handovers: one that fails holds writes up for a timeout */
+#define WAIT_ELECTIONS 3   /* that the engine of an elected member waits for a fitter one, or for the time of day */
+#define CLOSE_ENTRIES 64   /* behind the leader's last */
+
+int kl__unfitness(const struct kl_cluster_member *m) {
+    return 4 * (m->report.room >= KL_ROOM_NONE) + 2 * (m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS) +
+           (m->report.room == KL_ROOM_LOW);
+}
+
+static bool is_candidate(const struct kl_cluster_member *m) {
+    return m->votes && kl__is_heard(m) && m->report.clock_error_ms >= 0;
+}
+
+static bool hears_fitter(const struct kl_cluster_state *s) {
+    for (size_t i = 1; i < s->n_members; i++) {
+        if (is_candidate(&s->members[i]) && kl__unfitness(&s->members[i]) < kl__unfitness(&s->members[0])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* At the leader: the fittest of the others that could take over at once, and of those the furthest. */
+static const struct kl_cluster_member *find_fittest(const struct kl_cluster_state *s) {
+    const struct kl_cluster_member *best = NULL;
+    for (size_t i = 1; i < s->n_members; i++) {
+        const struct kl_cluster_member *m = &s->members[i];
+        int fitter = best ? kl__unfitness(best) - kl__unfitness(m) : 1;
+        bool is_current = m->last_index > 0 && m->last_index + CLOSE_ENTRIES >= s->last_index;
+        if (is_candidate(m) && is_current && kl_cluster_progress(s, m) < 0 &&
+            (fitter > 0 || (fitter == 0 && m->last_index > best->last_index))) {
+            best = m;
+        }
+    }
+    return best;
+}
+
+uint64_t kl__node_fittest_other(const struct kl_cluster *c) {
+    const struct kl_cluster_member *m = find_fittest(&c->state);
+    return m ? m->id : 0;
+}
+
+void kl__node_give_way(struct kl_cluster *c, int64_t now_ms) {
+    if (!c->successor || c->out || now_ms - c->gave_way_ms < AGAIN_ELECTIONS * c->election_ms) {
+        return;
+    }
+    if (kl__core_hand_over(c->core, now_ms, c->successor)) {
+        c->gave_way_ms = now_ms;
+        kl_log_warn("cluster", "this server hands the lead to node %u, because of its %s",
+            (unsigned)(c->successor & KL__NODE_MAX), c->room != KL_ROOM_AMPLE ? "disk" : "clock");
+    }
+}
+
+/* A handover would leave the verdict on an entry unknown: the next proposal begins it, unless this one is stuck. */
+void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms) {
+    const struct kl_cluster_state *s = &c->state;
+    const struct kl_cluster_member *m = s->role == KL_ROLE_LEADER ? find_fittest(s) : NULL;
+    c->successor = m && kl__unfitness(m) < kl__unfitness(&s->members[0]) ? m->id : 0;
+    if (s->role != KL_ROLE_LEADER) {
+        c->follower_ms = now_ms;
+        c->gave_way_ms = 0;
+    }
+    if (c->core) {
+        kl__core_hold_back(c->core, hears_fitter(s));
+    }
+    if (!c->proposed || (kl_clock_mono_ns() - c->proposed_ns) / 1000000 > c->election_ms) {
+        kl__node_give_way(c, now_ms);
+    }
+}
+
+bool kl__node_may_begin_lead(const struct kl_cluster *c, int64_t now_ms) {
+    return (c->clock_error_ms >= 0 && !hears_fitter(&c->state)) ||
+           now_ms - c->follower_ms > WAIT_ELECTIONS * c->election_ms;
+}

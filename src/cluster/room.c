@@ -1,0 +1,77 @@
+/* Full disks. Members tell each other how much room they have; the majority's decides what can be written.
+ *
+ *     this member   the majority   what happens
+ *     low           ample          it lets another one lead (fitness.c)
+ *     none          ample or low   it takes no entries, hears and votes, and catches up later
+ *     any           low            the engine refuses what adds data
+ *     any           none           the engine refuses all commands; members take entries into the reserve of their logs,
+ *                                  so that a new leader gets its barrier and reading goes on
+ *
+ * Thread: the cluster's, unless cluster.h says otherwise. */
+#include "cluster/node.h"
+
+/* Members that are away don't count: a missing majority is not a matter of disks. */
+static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
+    size_t voters = 0, heard = 0, with[KL_ROOM_NONE] = {0}; /* with[r]: heard ones that have at least r */
+    for (size_t i = 0; i < s->n_members; i++) {
+        const struct kl_cluster_member *m = &s->members[i];
+        bool counts = m->votes && kl__is_heard(m);
+        voters += m->votes;
+        heard += counts;
+        with[KL_ROOM_AMPLE] += counts && m->report.room <= KL_ROOM_AMPLE;
+        with[KL_ROOM_LOW] += counts && m->report.room <= KL_ROOM_LOW;
+    }
+    size_t needed = KL_MIN(voters / 2 + 1, heard);
+    return with[KL_ROOM_AMPLE] >= needed ? KL_ROOM_AMPLE : with[KL_ROOM_LOW] >= needed ? KL_ROOM_LOW : KL_ROOM_NONE;
+}
+
+static void note_own_room(struct kl_cluster *c, enum kl_room room) {
+    static const char *const texts[] = {[KL_ROOM_AMPLE] = "there is room on the disk again",
+        [KL_ROOM_LOW] = "the disk is nearly full: this server lets others lead",
+        [KL_ROOM_NONE] = "the disk is full: this server takes no changes until there is room again"};
+    if (room != c->room) {
+        kl_log_warn("cluster", "%s", texts[room]);
+        c->room = room;
+        c->reported_ms = 0;
+        kl__node_describe(c);
+    }
+}
+
+void kl__node_look_at_room(struct kl_cluster *c) {
+    enum kl_room log = kl__raft_log_room(c->log);
+    note_own_room(c, log != KL_ROOM_AMPLE ? KL_ROOM_NONE : c->ops->room ? c->ops->room(c->ctx) : KL_ROOM_AMPLE);
+    enum kl_room majority = room_of_majority(&c->state), before = atomic_exchange(&c->majority_room, majority);
+    if (majority != KL_ROOM_AMPLE && before == KL_ROOM_AMPLE) {
+        kl_log_error("cluster", "no majority has room on its disk: writes are refused until there is room again");
+    } else if (majority == KL_ROOM_AMPLE && before != KL_ROOM_AMPLE) {
+        kl_log_warn("cluster", "a majority has room on its disk again: writes go on");
+    }
+    c->vote_waits = c->vote_waits && log == KL_ROOM_NONE;
+    c->falls_behind = c->room == KL_ROOM_NONE && majority != KL_ROOM_NONE;
+    if (c->core) {
+        kl__core_set_full(c->core, c->falls_behind || log == KL_ROOM_NONE);
+    }
+}
+
+enum kl_room kl_cluster_room(const struct kl_cluster *c) { return c->majority_room; }
+
+bool kl_cluster_falls_behind(const struct kl_cluster *c) { return c->falls_behind; }
+
+enum kl_rc kl_cluster_check_room(struct kl_cluster *c, enum kl_room needed, struct kl_err *err) {
+    struct kl_cluster_state s;
+    struct kl_buf nodes = {0};
+    if (kl_cluster_room(c) <= needed) {
+        return KL_OK;
+    }
+    kl_cluster_state(c, &s);
+    for (size_t i = 0; i < s.n_members; i++) {
+        if (s.members[i].report.room > KL_ROOM_AMPLE) {
+            kl_buf_printf(&nodes, "%s%u", nodes.len ? ", " : "", s.members[i].node);
+        }
+    }
+    kl_fail(err, KL_E_DISK_FULL, "the disk is full at these nodes, and a majority has to store each write: %.*s",
+        KL_FMT(kl_buf_view(&nodes)));
+    kl_err_hint(err, "Nothing was written. Try again when there is room on their disks; DROP TABLE makes some.");
+    kl_buf_deinit(&nodes);
+    return KL_E_DISK_FULL;
+}

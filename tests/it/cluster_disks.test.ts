@@ -1,0 +1,161 @@
+// Disks of a cluster that fill: nobody ends, what can go on does, and the rest by itself when there is room.
+import assert from 'node:assert/strict';
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, afterEach, before, describe, test } from 'node:test';
+import { findLeader } from './lib/cluster.js';
+import { low, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
+import { Inserts } from './lib/inserts.js';
+import { eventually, seeded } from './lib/random.js';
+import type { Server } from './lib/server.js';
+
+let nodes: Server[];
+let disks: SmallDisk[];
+let inserts: Inserts | undefined;
+const soon = <T>(probe: () => Promise<T> | T) => eventually(probe, 30_000);
+const diskOf = (node: Server) => disks[nodes.indexOf(node)];
+const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
+const ready = async (node: Server) => await (await fetch(`${node.url}/health/ready`)).json() as { status: string };
+const count = (node: Server) => node.root().value('SELECT count(*) FROM default.t');
+const fullOnes = async (node: Server) =>
+  (await node.root().rows("SELECT subject FROM system.problems WHERE problem = 'server_full' ORDER BY 1")).flat();
+
+let spare = 0; // ids of rows that are there to be deleted: -1, -2, …
+async function deleteOne(node: Server): Promise<void> {
+  const id = --spare;
+  await soon(() => node.root().ok(`DELETE FROM default.t WHERE id = ${id}`));
+  assert.deepEqual(await soon(() => node.root().rows(`SELECT id FROM default.t WHERE id = ${id}`)), []);
+}
+
+async function isRefused(node: Server, sql = "UPDATE default.t SET v = 'no' WHERE id = 0"): Promise<string> {
+  const { http, error } = await node.root().sql(sql);
+  assert.deepEqual([http, error?.code, error?.retryable], [507, 'DISK_FULL', true], JSON.stringify(error));
+  return error!.message;
+}
+
+describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
+  before(async () => {
+    ({ nodes, disks } = await startOnSmallDisks());
+    await soon(async () => await (await findLeader(nodes)).root().all(
+      "CREATE TABLE IF NOT EXISTS default.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED');" +
+      "INSERT INTO default.t SELECT -i, 'spare' FROM generate_series(0, 2000) AS g(i) ON CONFLICT DO NOTHING"));
+  });
+  afterEach(async () => {
+    await inserts?.stop();
+    assert.deepEqual(nodes.filter((n) => !n.alive()).map((n) => n.log()), []);
+    disks.forEach((disk) => disk.makeRoom());
+    for (const node of nodes) {
+      await soon(async () => assert.deepEqual(await fullOnes(node), []));
+      await soon(() => node.root().ok("UPDATE default.t SET v = 'again' WHERE id = 0"));
+    }
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('a leader that is low hands over, and nothing is refused', async () => {
+    const leader = await findLeader(nodes);
+    inserts = new Inserts(nodes, 'default.t');
+    await diskOf(leader).fill(low);
+    await soon(async () => assert.notEqual(await findLeader(nodes), leader));
+    await inserts.goOn();
+    await inserts.check();
+    assert.equal(inserts.refused.size, 0);
+    assert.deepEqual(await fullOnes(await findLeader(nodes)), [idOf(leader)]);
+  });
+
+  test('a server with nothing left passes reads on, starts, votes, and catches up', async () => {
+    const full = await findLeader(nodes);
+    const applied = async (node: Server) =>
+      Number(await node.root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
+    inserts = new Inserts(nodes, 'default.t');
+    await diskOf(full).fill();
+    await soon(async () => assert.deepEqual(await ready(full), { status: 'disk_full' }));
+    await inserts.goOn(20);
+    await inserts.check();
+    assert.equal(inserts.refused.size, 0);
+    const leader = await findLeader(nodes);
+    assert.ok(await applied(full) < await applied(leader));
+    assert.match(String(await leader.root().value('SELECT keep_running FROM system.cluster WHERE is_self')),
+      new RegExp(`server ${idOf(full)} has a full disk`));
+
+    await full.kill();
+    await diskOf(full).fill();
+    await full.start();
+    await diskOf(full).fill();
+    const rows = await soon(() => count(leader));
+    assert.equal(await soon(() => count(full)), rows);
+    await leader.kill();
+    const third = nodes.find((n) => n.alive() && n !== full)!;
+    assert.equal(await soon(() => count(third)), rows);
+    await soon(() => isRefused(third));
+    await leader.start();
+
+    diskOf(full).makeRoom();
+    const last = await applied(third);
+    await soon(async () => assert.ok(await applied(full) >= last));
+    await soon(async () => assert.deepEqual(await ready(full), { status: 'ready' }));
+  });
+
+  test('where two are low, nothing is added, and rows are read and deleted', async () => {
+    await Promise.all([disks[0].fill(low), disks[1].fill(low)]);
+    await soon(async () => assert.equal(await findLeader(nodes), nodes[2]));
+    for (const node of nodes) {
+      await soon(async () => assert.match(await isRefused(node), /the disk is full at these nodes.*: 1, 2$/));
+      await deleteOne(node);
+    }
+  });
+
+  test('all three filled at once, under load: rows are read and deleted', async () => {
+    const reserve = (node: Server) => statSync(join(node.dataDir, 'rocksdb.reserve')).size;
+    await soon(() => assert.ok(nodes.every((n) => reserve(n) > 16 * mib)));
+    inserts = new Inserts(nodes, 'default.t', 2000);
+    await inserts.goOn();
+    await Promise.all(disks.map((disk) => disk.fill()));
+    await soon(() => assert.ok(inserts!.refused.size > 0));
+    await inserts.check();
+    for (const node of nodes) {
+      await deleteOne(node);
+    }
+
+    // The reserves are taken too. A new leader still gets its barrier.
+    for (const node of nodes) {
+      await soon(async () => {
+        await Promise.all(disks.map((disk) => disk.fill()));
+        assert.ok(nodes.every((n) => reserve(n) < 16 * mib));
+        await isRefused(node, `DELETE FROM default.t WHERE id = ${--spare}`);
+      });
+    }
+    const rows = await soon(() => count(nodes[0]));
+    await Promise.all(nodes.map((n) => n.kill()));
+    await Promise.all(disks.map((disk) => disk.fill()));
+    await Promise.all(nodes.map((n) => n.start()));
+    for (const node of nodes) {
+      assert.equal(await soon(() => count(node)), rows);
+    }
+  });
+
+  test('disks that fill and empty at random, while the stores write their files', async () => {
+    const random = seeded('cluster disks');
+    await soon(() => nodes[0].root().ok("CREATE TABLE default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
+    inserts = new Inserts(nodes, 'default.big', process.env.KL_CLUSTER_FULL ? 20_000 : 100_000);
+    for (let round = 0; round < (process.env.KL_CLUSTER_FULL ? 20 : 3); round++) {
+      await inserts.goOn(random.range(1, 20));
+      const some = disks.filter((_, i) => i === round % 3 || random.range(0, 2) > 0);
+      await Promise.all(some.map((disk) => disk.fill()));
+      await soon(async () => assert.notDeepEqual(await fullOnes(nodes[round % 3]), []));
+      some.forEach((disk) => disk.makeRoom());
+    }
+    await inserts.goOn(1);
+    await inserts.check();
+  });
+
+  test.skip('its own rows fill the disks, and DROP TABLE makes room', async () => {
+    inserts = new Inserts(nodes, 'default.big', 500_000);
+    await eventually(() => assert.ok(inserts!.refused.size > 10), 60_000);
+    await inserts.check();
+    const before = disks.map((disk) => disk.free());
+    await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
+    await eventually(() => assert.ok(disks.every((disk, i) => disk.free() > before[i] + 16 * mib)), 60_000);
+  });
+});

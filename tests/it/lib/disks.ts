@@ -1,0 +1,79 @@
+// Small disks that a test fills and empties, and a cluster on three of them. Mounting needs root.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, rmSync, statfsSync } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { join } from 'node:path';
+import { startCluster } from './cluster.js';
+import { makeTempDir, type Server } from './server.js';
+
+export const mib = 2 ** 20;
+const mounted = new Set<SmallDisk>();
+process.prependListener('exit', () => mounted.forEach((disk) => disk.unmount()));
+
+export class SmallDisk {
+  readonly path = join(makeTempDir(), 'disk');
+
+  /** It takes as much memory as it holds. */
+  constructor(sizeMib: number) {
+    mkdirSync(this.path);
+    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${sizeMib}m`, 'tmpfs', this.path], { stdio: 'ignore' });
+    mounted.add(this);
+  }
+
+  free(): number {
+    const { bavail, bsize } = statfsSync(this.path);
+    return bavail * bsize;
+  }
+
+  /** Somebody else's file, which leaves so many bytes. Call it again to take what a server has given back. */
+  async fill(left = 0): Promise<void> {
+    const file = await open(join(this.path, 'other'), 'a');
+    const piece = Buffer.alloc(8 * mib);
+    try {
+      for (let more; (more = this.free() - left) > 0;) {
+        await file.write(piece, 0, Math.min(piece.length, more));
+      }
+    } catch (e) {
+      assert.equal((e as NodeJS.ErrnoException).code, 'ENOSPC');
+    } finally {
+      await file.close();
+    }
+  }
+
+  makeRoom(): void {
+    rmSync(join(this.path, 'other'), { force: true });
+  }
+
+  unmount(): void {
+    if (mounted.delete(this)) {
+      execFileSync('umount', ['-l', this.path]);
+    }
+  }
+}
+
+/** For the option `skip` of a test. */
+export function withoutSmallDisks(): string | undefined {
+  try {
+    new SmallDisk(1).unmount();
+    return undefined;
+  } catch {
+    return 'needs to mount a small tmpfs';
+  }
+}
+
+/** For `fill`: with so much left, a server of startOnSmallDisks() is low and still deletes. */
+export const low = 28 * mib;
+
+/** `disks[i]` has the data of `nodes[i]`. The disks go when the process ends. */
+export async function startOnSmallDisks(
+  sizeMib = 192, ...[options = {}, ...rest]: Parameters<typeof startCluster>
+): Promise<{ nodes: Server[]; disks: SmallDisk[] }> {
+  const disks = [1, 2, 3].map(() => new SmallDisk(sizeMib));
+  const nodes = await startCluster({
+    ...options,
+    config: { 'storage.write_buffer_bytes': 16 * mib, ...options.config },
+    each: (id) => ({ ...options.each?.(id), dataDir: join(disks[id - 1].path, 'data') }),
+  }, ...rest);
+  return { nodes, disks };
+}

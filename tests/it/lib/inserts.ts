@@ -1,0 +1,62 @@
+// Rows that are inserted through every server of a cluster while a test does something to it.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { eventually, sleep } from './random.js';
+import type { Server } from './server.js';
+
+let nextId = 1;
+
+/** The table has `id BIGINT PRIMARY KEY, v TEXT`. */
+export class Inserts {
+  readonly acked = new Set<number>();
+  /** Those that a server said it has not written. */
+  readonly refused = new Set<number>();
+  private readonly ackedAt = new Map<Server, number>();
+  private readonly running: Promise<void>[];
+  private over = false;
+
+  constructor(private readonly nodes: Server[], private readonly table: string, private readonly bytes = 10) {
+    this.running = nodes.map((node) => this.run(node));
+  }
+
+  private async run(node: Server): Promise<void> {
+    while (!this.over) {
+      const id = nextId++;
+      const reply = await node.root()
+        .sql(`INSERT INTO ${this.table} VALUES (${id}, '${randomBytes(this.bytes / 2).toString('hex')}')`)
+        .catch(() => undefined);
+      if (reply?.status === 'success') {
+        this.acked.add(id);
+        this.ackedAt.set(node, (this.ackedAt.get(node) ?? 0) + 1);
+        continue;
+      }
+      if (reply?.error?.code === 'DISK_FULL') {
+        this.refused.add(id);
+      }
+      await sleep(20); // a pause between two attempts
+    }
+  }
+
+  /** Returns when each server that runs has acknowledged so many more. */
+  async goOn(rows = 10): Promise<void> {
+    const before = new Map(this.ackedAt);
+    const waits = (n: Server) => n.alive() && (this.ackedAt.get(n) ?? 0) < (before.get(n) ?? 0) + rows;
+    await eventually(() => assert.deepEqual(this.nodes.filter(waits).map((n) => n.log()), []), 60_000);
+  }
+
+  async stop(): Promise<void> {
+    this.over = true;
+    await Promise.all(this.running);
+  }
+
+  /** Stops, and wants each server to show all that was acknowledged and nothing that was refused. */
+  async check(): Promise<void> {
+    await this.stop();
+    for (const node of this.nodes) {
+      const rows = await eventually(() => node.root().rows(`SELECT id FROM ${this.table}`), 30_000);
+      const there = new Set(rows.map(([id]) => Number(id)));
+      assert.deepEqual([...this.acked].filter((id) => !there.has(id)), [], 'acknowledged and lost');
+      assert.deepEqual([...this.refused].filter((id) => there.has(id)), [], 'refused, and there');
+    }
+  }
+}
