@@ -14,6 +14,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -25,8 +26,16 @@
 #define LOST_MS 10000 /* until a file whose source cannot be reached is given up */
 #define AGAIN_MS 200
 #define REST_MAX_MS 2000
-#define SOURCES_MAX 16
+#define SOURCES_MAX 32
 #define CALLS_MAX 256 /* of others that wait for a thread */
+#define IDLE_MAX 12   /* connections that wait for another question: each has a thread of the other member */
+#define IDLE_MS (PATIENCE_MS / 2)
+
+struct idle {
+    struct kl__channel channel;
+    uint16_t node;
+    int64_t since_ms;
+};
 
 enum request_kind { FILE_PIECE = 1, QUESTION = 2 };
 
@@ -38,6 +47,8 @@ struct kl__bulk {
     pthread_mutex_t lock;
     struct kl_peer_source sources[SOURCES_MAX]; /* guarded by lock */
     size_t n_sources;                           /* guarded by lock */
+    struct idle idle[IDLE_MAX];                 /* guarded by lock; the newest last */
+    size_t n_idle;                              /* guarded by lock */
 };
 
 struct kl__bulk *kl__bulk_new(struct kl_cluster *c) {
@@ -46,7 +57,7 @@ struct kl__bulk *kl__bulk_new(struct kl_cluster *c) {
     b->tls = kl__tls_new();
     KL_ASSERT(b->tls);
     b->pool =
-        kl_pool_new(&(struct kl_pool_options){.name = "members", .threads = 1, .spare = 31, .capacity = CALLS_MAX});
+        kl_pool_new(&(struct kl_pool_options){.name = "members", .threads = 1, .spare = 127, .capacity = CALLS_MAX});
     pthread_mutex_init(&b->lock, NULL);
     return b;
 }
@@ -58,6 +69,9 @@ void kl__bulk_stop(struct kl__bulk *b) {
 
 void kl__bulk_free(struct kl__bulk *b) {
     kl_pool_free(b->pool);
+    for (size_t i = 0; i < b->n_idle; i++) {
+        kl__channel_end(&b->idle[i].channel);
+    }
     SSL_CTX_free(b->tls);
     pthread_mutex_destroy(&b->lock);
     free(b);
@@ -180,7 +194,8 @@ static void run_call(struct kl_task *t) {
     kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
     kl_buf_init(&out, HEAD_MAX + KL_PEER_TEXT_MAX);
     enum kl_rc rc = kl__channel_accept(&x->channel, &err);
-    while (rc == KL_OK && (rc = kl__channel_receive(&x->channel, &in, &err)) == KL_OK) {
+    while (
+        rc == KL_OK && !atomic_load(&x->bulk->stopped) && (rc = kl__channel_receive(&x->channel, &in, &err)) == KL_OK) {
         kl_buf_clear(&out);
         rc = answer(x, kl_buf_view(&in), &out, &err);
         if (rc != KL_OK) {
@@ -291,6 +306,38 @@ static bool is_heard(void *ctx) {
     return heard;
 }
 
+/* One on which something can be read was closed by the other member. */
+static bool take_idle(struct kl__bulk *b, uint16_t node, struct kl__channel *ret) {
+    bool found = false;
+    pthread_mutex_lock(&b->lock);
+    for (size_t i = b->n_idle; i-- > 0;) {
+        struct idle x = b->idle[i];
+        bool wanted = !found && x.node == node, old = kl__now_ms() - x.since_ms > IDLE_MS;
+        if (wanted || old) {
+            memmove(&b->idle[i], &b->idle[i + 1], (--b->n_idle - i) * sizeof x);
+        }
+        if (wanted && !old && poll(&(struct pollfd){.fd = x.channel.fd, .events = POLLIN}, 1, 0) == 0) {
+            *ret = x.channel;
+            found = true;
+        } else if (wanted || old) {
+            kl__channel_end(&x.channel);
+        }
+    }
+    pthread_mutex_unlock(&b->lock);
+    return found;
+}
+
+/* False: there is no room. */
+static bool keep_idle(struct kl__bulk *b, uint16_t node, const struct kl__channel *ch) {
+    pthread_mutex_lock(&b->lock);
+    bool kept = b->n_idle < IDLE_MAX;
+    if (kept) {
+        b->idle[b->n_idle++] = (struct idle){*ch, node, kl__now_ms()};
+    }
+    pthread_mutex_unlock(&b->lock);
+    return kept;
+}
+
 enum kl_rc kl_peer_ask(
     struct kl_cluster *c, const struct kl_peer_question *q, struct kl_buf *answer, struct kl_err *err) {
     struct kl__channel ch;
@@ -302,9 +349,11 @@ enum kl_rc kl_peer_ask(
     kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
     put_request(&request, QUESTION, q->name);
     kl_buf_slice(&request, q->text);
-    enum kl_rc rc = request.failed ? kl_fail(err, KL_E_TOO_LARGE, "the question is too large")
-                                   : dial(c->bulk, q->node, q->until, &ch, err);
+    enum kl_rc rc = request.failed                     ? kl_fail(err, KL_E_TOO_LARGE, "the question is too large")
+                    : take_idle(c->bulk, q->node, &ch) ? KL_OK
+                                                       : dial(c->bulk, q->node, q->until, &ch, err);
     if (rc == KL_OK) {
+        ch.until = q->until;
         ch.is_heard = is_heard; /* the answer may take long */
         ch.ctx = &asked;
         rc = call(&ch, kl_buf_view(&request), &in, &text, &said, err);
@@ -313,7 +362,7 @@ enum kl_rc kl_peer_ask(
         kl_buf_slice(answer, text);
         rc = answer->failed ? kl_fail(err, KL_E_TOO_LARGE, "the answer is too large") : KL_OK;
     }
-    if (!request.failed) {
+    if (!request.failed && !((rc == KL_OK || said) && keep_idle(c->bulk, q->node, &ch))) {
         kl__channel_end(&ch);
     }
     kl_buf_deinit(&request);

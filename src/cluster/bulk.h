@@ -11,7 +11,7 @@
 #include "cluster/cluster.h"
 
 #define KL_PEER_NAME_MAX 2048
-#define KL_PEER_TEXT_MAX ((size_t)16 << 20) /* of a question, and of an answer */
+#define KL_PEER_TEXT_MAX ((size_t)64 << 20) /* of a question, and of an answer */
 
 /* Both functions are called on threads that may wait, several at a time, until kl_cluster_stop. Either may be NULL. An
  * error goes to the member that asked, with its code and text. */
@@ -39,7 +39,8 @@ struct kl_peer_fetch {
 enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err);
 
 /* A question to a member's source, whose `answer` runs there meanwhile. It may have run although the call fails.
- * Appends to `answer`. KL_E_IO: the member is not reachable, or has been silent for some seconds. */
+ * Appends to `answer`. KL_E_IO: the member is not reachable, or has been silent for some seconds.
+ * The connection is kept for some seconds, for the next question. */
 struct kl_peer_question {
     uint16_t node;
     const char *name;

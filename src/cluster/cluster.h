@@ -61,6 +61,7 @@ struct kl_cluster_options {
     struct kl_slice previous_secret;   /* also accepted, so that members can change theirs one by one; or empty */
     int64_t heartbeat_ms, election_ms; /* election_ms: the least time without a leader until one is elected */
     int64_t commit_timeout_ms;
+    bool no_lease; /* each read waits for a round of heartbeats, so that none depends on a clock */
     /* A member that comes back without its data takes its own place when that was empty for so long; 0: never. It gets
      * all entries there ever were: so the newest log_keep_bytes stay in the log, though all members have them. */
     int64_t replace_ms;
@@ -89,6 +90,12 @@ bool kl_cluster_may_read(const struct kl_cluster *c);
 /* The task is posted to `loop` once this member has applied all that was committed when this was called, or it is known
  * that there is no leader (then `*ret_ok` is false). for_leader: also when this member does not lead, or no longer. */
 void kl_cluster_when_read(struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok);
+/* Any thread, no lock: this member has applied all that was committed so long ago. INT64_MAX: not known. */
+int64_t kl_cluster_staleness_ms(const struct kl_cluster *c);
+/* A number for what the leader tells beside the log. It comes to the others with each answer to kl_cluster_when_read,
+ * before the task is posted. Any thread, no lock. */
+void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number);
+uint64_t kl_cluster_heard_beside(const struct kl_cluster *c);
 void kl_cluster_applied(struct kl_cluster *c, struct kl_position p); /* the writer has applied all up to p */
 void kl_cluster_durable(struct kl_cluster *c, struct kl_position p); /* the store has all up to p on its disk */
 

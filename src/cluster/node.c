@@ -190,7 +190,7 @@ static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, 
     if (c->core) {
         v.leads = kl__core_leads(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
-        v.lease_ms = kl__core_lease_ms(c->core);
+        v.lease_ms = c->no_lease ? 0 : kl__core_lease_ms(c->core);
         v.heard_ms = kl__core_heard_ms(c->core);
         v.falls_behind = c->falls_behind && !v.leads;
     }
@@ -263,7 +263,7 @@ void kl__node_settle(struct kl_cluster *c) {
     soon = spread_commit(c, s.commit_index, now_ms) || soon;
     bool serves = c->told_term && applied >= c->lead_from;
     bool wants = kl__reads_wait(&c->reads) || c->unapplied_bytes >= UNAPPLIED_MAX || (c->told_term && !serves);
-    atomic_store(&c->lease_ms, serves ? kl__core_lease_ms(c->core) : 0);
+    atomic_store(&c->lease_ms, serves && !c->no_lease ? kl__core_lease_ms(c->core) : 0);
     atomic_store(&c->wants_applied, wants);
     if (wants && atomic_load(&c->applied) != applied) { /* it moved before the writer could see that it matters */
         post_news(c);
@@ -438,6 +438,7 @@ static void answer_so_far(void *ctx, uint64_t to, uint64_t ticket, uint64_t inde
     struct kl_buf b = kl_buf_on(room, sizeof room);
     kl_buf_le64(&b, ticket);
     kl_buf_le64(&b, index);
+    kl_buf_le64(&b, c->told_beside);
     kl__links_frame(c->links, to, KL__FRAME_SO_FAR, kl_buf_view(&b));
 }
 
@@ -533,6 +534,7 @@ static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
         kl__reads_question(&c->reads, from, ticket, kl__now_ms());
     } else if (f->type == KL__FRAME_SO_FAR) {
         kl__reads_answer(&c->reads, ticket, kl_read_le64(&r));
+        c->heard_beside = kl_read_le64(&r);
     } else if (f->type == KL__FRAME_KEEP) {
         kl__node_take_keep(c, ticket);
     }
@@ -565,6 +567,7 @@ static void on_stop(struct kl_task *t) {
 
 static void on_tick(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, tick.task);
+    kl__reads_refresh(&c->reads, kl__now_ms());
     kl__node_settle(c);
     kl__node_describe(c);
     kl__peers_tick(c, kl__now_ms());
@@ -654,6 +657,7 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     c->heartbeat_ms = o->heartbeat_ms;
     c->election_ms = o->election_ms;
     c->commit_timeout_ms = o->commit_timeout_ms;
+    c->no_lease = o->no_lease;
     c->replace_ms = o->replace_ms;
     c->log_keep_bytes = o->log_keep_bytes;
     for (; c->n_settings < KL_MIN(o->n_settings, KL_LEN(c->settings)); c->n_settings++) {

@@ -49,12 +49,14 @@ struct kl__reads {
     int64_t asked_ms, round_ms;
     int64_t patience_ms; /* after which a read fails */
     struct kl_histogram took_ns;
+    _Atomic int64_t fresh_ms; /* when the newest read came that has ended well; 0: none has */
     const struct kl__reads_ops *ops;
     void *ctx;
 };
 void kl__reads_init(struct kl__reads *r, int64_t patience_ms, const struct kl__reads_ops *ops, void *ctx);
 void kl__reads_add(
     struct kl__reads *r, struct kl_loop *loop, struct kl_task *then, bool for_leader, bool *ret_ok, int64_t now_ms);
+void kl__reads_refresh(struct kl__reads *r, int64_t now_ms); /* now and then: keeps fresh_ms recent without readers */
 void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms);
 void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index);
 /* After each event, and now and then. True: again in a millisecond. */
@@ -80,6 +82,7 @@ struct kl_cluster {
     void *ctx;
     int64_t heartbeat_ms, election_ms, commit_timeout_ms, replace_ms;
     uint64_t log_keep_bytes;
+    bool no_lease;
     struct kl__keys keys;
     struct kl_loop *loop;
     struct kl__links *links;
@@ -174,6 +177,7 @@ struct kl_cluster {
     _Atomic uint64_t elections, unknown_commits; /* counted by this thread */
     struct kl_histogram commit_ns;               /* the same */
     _Atomic int64_t lease_ms;                    /* until then this member may answer reads from its own state */
+    _Atomic uint64_t told_beside, heard_beside;
     pthread_mutex_t lock;
     bool closed;                   /* guarded by lock: nothing can be posted any more */
     struct kl_cluster_state state; /* guarded by lock: a copy for others */

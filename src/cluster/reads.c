@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #define ASK_AGAIN_MS 300
+#define REFRESH_MS 250
 
 struct kl__read {
     struct kl__read *next;
@@ -18,8 +19,8 @@ struct kl__read {
     uint64_t index;  /* 0: not known */
     uint64_t from;   /* a member that asks; 0: the reader is here */
     struct kl_loop *loop;
-    struct kl_task *then;
-    bool for_leader; /* it fails as soon as this member does not lead */
+    struct kl_task *then; /* NULL, without `from`: nobody waits for it */
+    bool for_leader;      /* it fails as soon as this member does not lead */
     bool *ret_ok;
 };
 
@@ -44,6 +45,12 @@ void kl__reads_add(
     read->then = then;
     read->for_leader = for_leader;
     read->ret_ok = ret_ok;
+}
+
+void kl__reads_refresh(struct kl__reads *r, int64_t now_ms) {
+    if (!r->first && now_ms - r->fresh_ms >= REFRESH_MS) {
+        add(r, now_ms);
+    }
 }
 
 void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms) {
@@ -72,7 +79,10 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
     }
     bool ok = read->index && read->index <= v->applied;
     late = late || (read->index && v->falls_behind);
-    if (ok || late) {
+    if (ok && read->came_ms > r->fresh_ms) {
+        r->fresh_ms = read->came_ms;
+    }
+    if ((ok || late) && read->then) {
         kl_histogram_ns(&r->took_ns, kl_clock_mono_ns() - read->came_ns);
         *read->ret_ok = ok;
         kl_loop_post(read->loop, read->then);
@@ -137,7 +147,7 @@ void kl__reads_end(struct kl__reads *r) {
     while (r->first) {
         struct kl__read *read = r->first;
         r->first = read->next;
-        if (!read->from) {
+        if (read->then) {
             *read->ret_ok = false;
             kl_loop_post(read->loop, read->then);
         }
@@ -145,3 +155,13 @@ void kl__reads_end(struct kl__reads *r) {
     }
     r->end = &r->first;
 }
+
+/* ---- for other threads ---- */
+
+int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
+    int64_t fresh_ms = c->reads.fresh_ms;
+    return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* both are rounded down */
+}
+
+void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number) { c->told_beside = number; }
+uint64_t kl_cluster_heard_beside(const struct kl_cluster *c) { return c->heard_beside; }

@@ -9,6 +9,7 @@
 #include "engine/index/vector.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/relay.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
@@ -142,6 +143,8 @@ void kl_engine_stop(struct kl_engine *e) {
     kl_pool_stop(e->pool);
     kl__hashing_stop(e->hashing);
     if (e->cluster != NULL) {
+        kl__relay_in_stop(e->relay_in);
+        kl__relay_drain(e);
         kl_cluster_stop(e->cluster);
     }
     kl__writers_stop(e);
@@ -155,6 +158,8 @@ void kl_engine_free(struct kl_engine *e) {
     kl__writers_free(e);
     kl_cluster_free(e->cluster);
     kl__repair_free(e->repair);
+    kl__relay_in_free(e->relay_in);
+    kl__relay_out_free(e->relay_out);
     kl__open_list_free(e->open_txns);
     for (unsigned i = 0; e->shards != NULL && i < e->n_shards; i++) {
         kl_batch_free(e->shards[i].batch);

@@ -6,6 +6,7 @@
 #include "engine/ddl/ddl.h"
 #include "engine/request/copy.h"
 #include "engine/request/once.h"
+#include "engine/shard/relay.h"
 
 /* ---- in the query pool ---- */
 
@@ -323,9 +324,7 @@ static enum kl_rc check_fed(struct kl__run *r) {
                : kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy takes one statement: COPY .. FROM STDIN");
 }
 
-/* All are bound, or none will run. */
-static void begin_statements(struct kl__run *r) {
-    r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
+static void run_bound(struct kl__run *r) {
     if (r->x->feed != NULL) {
         r->rc = r->rc == KL_OK ? check_fed(r) : r->rc;
     } else if (r->x->once_key.len > 0) {
@@ -336,6 +335,37 @@ static void begin_statements(struct kl__run *r) {
         return;
     }
     run_statements(r);
+}
+
+static bool reads_stream(struct kl__run *r) {
+    struct kl_partition read[KL_QUERY_PARTITIONS_MAX];
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
+        const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
+        for (size_t n = p != NULL ? kl_engine_query_reads(r->e, p, s->session.user, read) : 0; n-- > 0;) {
+            if (read[n].table->type == KL_TABLE_STREAM) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static void wait_for_relay(struct kl__run *r) {
+    r->rc = kl__relay_wait(r->e, r->err);
+    kl__run_to_loop(r, run_bound);
+}
+
+/* All are bound, or none will run. Rows of STREAM tables come beside the log, and may be later than it. */
+static void begin_statements(struct kl__run *r) {
+    r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
+    if (r->rc == KL_OK && r->e->follows && r->x->max_staleness_ms >= 0 && !kl__relay_is_current(r->e) &&
+        reads_stream(r)) {
+        if (!start_in_pool(r, wait_for_relay)) {
+            return;
+        }
+        kl_fail(r->err, r->rc, "the server is overloaded, try again");
+    }
+    run_bound(r);
 }
 
 static void prepare_in_pool(struct kl__run *r) {
@@ -402,12 +432,19 @@ static bool asks_how_things_are(struct kl__run *r) {
     return does;
 }
 
+/* Whether this server has all that the request has to see. */
+static bool is_fresh_enough(const struct kl_cluster *c, const struct kl_exec *x) {
+    return c == NULL || kl_cluster_may_read(c) ||
+           (x->max_staleness_ms != 0 && !x->passed_on &&
+               (x->max_staleness_ms < 0 || kl_cluster_staleness_ms(c) <= x->max_staleness_ms));
+}
+
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
     struct kl__run *r = kl__run_new(l, x, next_statement);
     if (r == NULL) {
         x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "the request is larger than its memory");
         x->done(x);
-    } else if (l->engine->cluster != NULL && !kl_cluster_may_read(l->engine->cluster) && !asks_how_things_are(r)) {
+    } else if (!is_fresh_enough(l->engine->cluster, x) && !asks_how_things_are(r)) {
         kl__run_when_fresh(r, begin_fresh);
     } else {
         begin_request(r);

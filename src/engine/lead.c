@@ -12,6 +12,7 @@
 #include "engine/housekeeping.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
 
 #include <stdlib.h>
@@ -39,6 +40,7 @@ struct news {
     struct kl_task task;
     struct kl_engine *engine;
     bool leads;
+    uint64_t term;
     size_t n;
     struct kl_log_entry *entries[]; /* held */
 };
@@ -160,21 +162,10 @@ void kl__retry_lead(struct kl_engine *e) {
     }
 }
 
-/* Rows of STREAM tables are in no log: they were this server's alone. */
-static void drop_streams(struct kl_engine *e) {
-    const struct kl_cat *cat = e->writers[0].cat;
-    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(cat, i);
-        for (unsigned k = 0; t->type == KL_TABLE_STREAM && k < e->n_shards; k++) {
-            kl__streams_drop_table(e->shards[k].streams, t->id);
-        }
-    }
-}
-
 static void begin_to_follow(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
-    drop_streams(e);
+    kl_topics_wake_all(e->topics); /* consumers that wait ask the next leader */
     if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
         kl_log_error(TARGET, "system.jobs may be old: %s", err.msg);
     }
@@ -188,6 +179,7 @@ static void run_role(struct kl_task *t) {
     if (x->leads != e->leads && !e->broken) {
         e->leads = x->leads;
         kl_log_info(TARGET, "this server %s", x->leads ? "leads" : "follows");
+        kl__relay_lead(e, x->leads ? x->term : 0);
         (x->leads ? begin_to_lead : begin_to_follow)(e);
     }
     free(x);
@@ -195,7 +187,7 @@ static void run_role(struct kl_task *t) {
 
 static void on_role(void *ctx, bool leads, uint64_t term) {
     struct news *x = kl_xcalloc(1, sizeof(*x));
-    (void)term;
+    x->term = term;
     x->leads = leads;
     post_news(ctx, x, run_role);
 }
@@ -261,6 +253,8 @@ static void run_join(struct kl_shard_call *call) {
         kl__digests_serve(e);
         kl__ddl_cluster_serve(e);
         e->repair = kl__repair_start(e);
+        e->relay_out = kl__relay_out_new(e, c);
+        e->relay_in = kl__relay_in_start(e, c);
     }
     kl__wait_done(&j->wait);
 }

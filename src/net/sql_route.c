@@ -121,7 +121,10 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     x->transaction = body->transaction;
     x->keep_transaction = body->keep_transaction;
     x->transaction_id = body->transaction_id;
-    return KL_OK;
+    x->max_staleness_ms = body->max_staleness_ms;
+    return x->max_staleness_ms >= -1 ? KL_OK
+                                     : kl_fail(err, KL_E_INVALID_INPUT,
+                                           "max_staleness_ms must be a number of milliseconds, or -1 for any age");
 }
 
 /* An empty key is a mistake: the client would think that it had one. */

@@ -145,6 +145,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         .heartbeat_ms = c->cluster_heartbeat_interval_ms,
         .election_ms = c->cluster_election_timeout_ms,
         .commit_timeout_ms = c->cluster_replication_timeout_ms,
+        .no_lease = !c->cluster_lease_reads,
         .replace_ms = c->cluster_replace_after_ms,
         .log_keep_bytes = (uint64_t)c->cluster_log_keep_bytes};
     enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);

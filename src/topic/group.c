@@ -93,6 +93,7 @@ enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s
         if (partition < s->n_logs && name.len <= KL_GROUP_NAME_MAX) {
             struct kl_progress *p = read_record(kl_iter_value(it), s->logs[partition].end);
             kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
+            kl_topic__lay_leases(ts, s->id, partition, name, p);
             if (p->damaged) {
                 kl_log_error("topic", "the position of group %.*s in partition %u of topic %u is damaged", KL_FMT(name),
                     partition, s->id);
@@ -250,10 +251,21 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
     if (rc == KL_OK) {
         kl_progress_give_back(p, op->offset, now + delay_ns);
         kl_progress_blame(p, op->offset, op->value);
+        kl_topic__tell_leases(ts, s, op->partition, op->group);
         kl_topic__wake(s, (int)op->partition); /* also for later: who waits learns when */
     }
     pthread_mutex_unlock(&ts->state_lock);
     return rc;
+}
+
+/* Of all partitions. */
+static void tell_leases(struct kl_topics *ts, const struct kl_topic *t, struct kl_slice group) {
+    pthread_mutex_lock(&ts->state_lock);
+    struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
+    for (uint32_t i = 0; s != NULL && s->has_groups && group.len <= KL_GROUP_NAME_MAX && i < s->n_logs; i++) {
+        kl_topic__tell_leases(ts, s, i, group);
+    }
+    pthread_mutex_unlock(&ts->state_lock);
 }
 
 enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
@@ -271,6 +283,7 @@ enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_sl
         pthread_mutex_unlock(&ts->state_lock);
     }
     *ret_lost = lost;
+    tell_leases(ts, t, group);
     return KL_OK;
 }
 
@@ -280,6 +293,7 @@ void kl_topic_release(struct kl_topics *ts, struct kl_topic *t, struct kl_slice 
     for (uint32_t i = 0; s != NULL && i < s->n_logs; i++) {
         struct kl_progress *p = kl_topic__known_group(s, i, group);
         if (p != NULL && kl_progress_release(p, consumer) > 0) {
+            kl_topic__tell_leases(ts, s, i, group);
             kl_topic__wake(s, (int)i);
         }
     }
@@ -297,6 +311,7 @@ void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice g
         }
     }
     pthread_mutex_unlock(&ts->state_lock);
+    tell_leases(ts, t, group);
 }
 
 /* Returns how many messages it has acknowledged. */
@@ -360,6 +375,9 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
         if (!writes_same_record(op, next)) {
             put_record(p, kl_buf_view(&key), batch);
         }
+    }
+    if (rc == KL_OK && (op->kind == KL_TOPIC_SEEK || op->kind == KL_TOPIC_FORGET)) {
+        kl_topic__tell_leases(ts, s, op->partition, op->group);
     }
     pthread_mutex_unlock(&ts->state_lock);
     kl_buf_deinit(&key);

@@ -27,6 +27,8 @@ struct kl_topics {
     pthread_mutex_t publish_lock; /* from kl_publish to kl_publish_end */
     pthread_mutex_t state_lock;   /* taken for moments; inside publish_lock */
     struct kl_map states;         /* topic id u32 -> struct kl_topic__state; guarded by state_lock */
+    struct kl_map leases;         /* see leases.c; guarded by state_lock */
+    size_t leases_swept;          /* how many were left then; the same */
     _Atomic uint64_t published, consumed, acknowledged; /* messages since the start */
 };
 
@@ -81,6 +83,14 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
 void kl_topic__unclaim(struct kl_topics *ts, const struct kl_topic_op *op);
 /* With state_lock. Its record stays. */
 void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
+
+/* ---- leases.c, with state_lock ---- */
+/* After leases of the group were given, lengthened or ended. */
+void kl_topic__tell_leases(
+    struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition, struct kl_slice group);
+/* Gives a group that was just read the leases that were told last. */
+void kl_topic__lay_leases(
+    struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_slice group, struct kl_progress *p);
 
 /* ---- wait.c ---- */
 /* Whoever waits for messages of the partition; -1: of any. With state_lock. */

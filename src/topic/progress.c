@@ -449,3 +449,43 @@ enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, str
     }
     return KL_OK;
 }
+
+/* ---- leases ---- */
+
+static bool is_same_lease(const struct kl_progress_slot *a, const struct kl_progress_slot *b) {
+    return a->acked == b->acked && a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries;
+}
+
+int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out) {
+    int64_t last = now;
+    for (uint64_t o = p->floor, end; o < p->next; o = end) {
+        const struct kl_progress_slot *s = slot_at(p, o);
+        for (end = o + 1; end < p->next && is_same_lease(s, slot_at(p, end)); end++) {
+        }
+        if (!s->acked && s->due > now) {
+            kl_buf_varint(out, o);
+            kl_buf_varint(out, end - o);
+            kl_buf_le64(out, s->consumer);
+            kl_buf_varint(out, s->deliveries);
+            kl_buf_varint(out, (uint64_t)(s->due - now));
+            last = KL_MAX(last, s->due);
+        }
+    }
+    return last;
+}
+
+void kl_progress_lay_leases(struct kl_progress *p, struct kl_slice leases, int64_t then) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, leases); r.ptr < r.end && !r.failed;) {
+        uint64_t first = kl_read_varint(&r), n = kl_read_varint(&r), consumer = kl_read_le64(&r);
+        uint32_t deliveries = (uint32_t)kl_read_varint(&r);
+        int64_t due = (int64_t)((uint64_t)then + kl_read_varint(&r));
+        for (uint64_t o = KL_MAX(first, p->floor); !r.failed && o - first < n && was_handed_out(p, o); o++) {
+            struct kl_progress_slot *s = slot_at(p, o);
+            s->due = due;
+            s->consumer = consumer;
+            s->deliveries = deliveries;
+            p->first_due = KL_MIN(p->first_due, due);
+        }
+    }
+}

@@ -108,5 +108,10 @@ void kl_progress_trim(struct kl_progress *p, uint64_t first);
  * The second list is left out when it is empty. A delivery under way was not in vain yet. */
 void kl_progress_encode(const struct kl_progress *p, struct kl_buf *out);
 enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, struct kl_err *err);
+/* Messages that are not due, for another server. Any number of times: offset varint | how many varint | consumer u64 |
+ * deliveries varint | nanoseconds from `now` until they are due, varint. Returns when the last one is. */
+int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out);
+/* Onto what kl_progress_decode has made. Leases that make no sense there are left out. */
+void kl_progress_lay_leases(struct kl_progress *p, struct kl_slice leases, int64_t then);
 
 #endif

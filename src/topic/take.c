@@ -184,6 +184,9 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
             ret[n++] = (struct handed){partition, leases[k]};
         }
         *ret_n = n;
+        if (got > 0) {
+            kl_topic__tell_leases(ts, s, partition, c->group);
+        }
         if (got > 0 || i == 0) {
             c->next_partition = partition;
             c->next_offset = got > 0 ? leases[got - 1].offset + 1 : p->next;
@@ -240,6 +243,9 @@ static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct
     for (size_t i = 0; i < n; i++) {
         if (kl_topic__find_group(ts, s, handed[i].partition, c->group, &p, &err) == KL_OK) {
             kl_progress_untake(p, c->consumer, &handed[i].lease);
+        }
+        if (s->has_groups && (i + 1 == n || handed[i + 1].partition != handed[i].partition)) {
+            kl_topic__tell_leases(ts, s, handed[i].partition, c->group);
         }
     }
     kl_topic__wake(s, -1);

@@ -32,6 +32,8 @@ struct kl_topic_commits {
     enum kl_rc (*commit)(void *ctx, const struct kl_topic_op *ops, size_t n, struct kl_err *err);
     /* Removes keys that nobody can name any more. */
     enum kl_rc (*delete_range)(void *ctx, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err);
+    /* A record for kl_topics_follow_leases of other servers. Under a lock: it returns at once. NULL: there are none. */
+    void (*tell)(void *ctx, const struct kl_buf *record);
 };
 struct kl_topics *kl_topics_open(struct kl_store *store, const struct kl_topic_commits *commits);
 void kl_topics_close(struct kl_topics *ts); /* accepts NULL; no publisher may be left */
@@ -217,6 +219,11 @@ void kl_topic_unwait(struct kl_topics *ts, struct kl_topic_waiter *w); /* also w
 /* Its commit has messages or records of this partition: what memory has of it is read again, who waits for messages is
  * woken. On a writer, after the commit. */
 enum kl_rc kl_topic_follow(struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_err *err);
+/* Who holds which message there, as its `tell` had it. clock_ns: by how much the monotonic clock is ahead here. */
+enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record, int64_t clock_ns, struct kl_err *err);
+void kl_topics_forget_leases(struct kl_topics *ts); /* before it tells all of them again */
+void kl_topics_tell_leases(struct kl_topics *ts);   /* all that this server knows, by `tell` */
+void kl_topics_wake_all(struct kl_topics *ts);
 
 /* ---- removing ---- */
 /* Removes messages below an offset; they are gone for every group. Blocks. */

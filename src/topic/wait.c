@@ -54,3 +54,12 @@ void kl_topic__wake_dropped(struct kl_topics *ts, struct kl_cat *cat) {
     }
     pthread_mutex_unlock(&ts->state_lock);
 }
+
+void kl_topics_wake_all(struct kl_topics *ts) {
+    struct kl_map_entry *e;
+    pthread_mutex_lock(&ts->state_lock);
+    for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
+        kl_topic__wake(e->value, -1);
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+}

@@ -84,7 +84,7 @@ export function createCore(options: CoreOptions): Core {
   /** Texts of writes to STREAM tables, which keep neither rows nor idempotency keys. */
   const keyless = new Set<string | undefined>();
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
-    const body = { namespace_id: namespace, ...(await withParams(statements)) };
+    const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
     const send = (idempotencyKey?: string) => request<SqlResponse>('/v1/api/sql', body,
       { repeatable: READS.test(statements.sql ?? '') || undefined, ...more, idempotencyKey });
     try {

@@ -11,6 +11,8 @@ export interface RequestOptions {
   signal?: AbortSignal;
   /** Names a write: sent again with the same key, it is not done twice. */
   idempotencyKey?: string;
+  /** In a cluster: a read may lack what was written in so many milliseconds before, and need not ask the leader. */
+  maxStalenessMs?: number;
   /** The single row that the statement writes: with a queue, watches show it meanwhile. @internal */
   row?: RowWrite;
 }

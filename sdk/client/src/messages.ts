@@ -63,6 +63,8 @@ export interface SqlRequest {
   transaction_id?: string;
   /** A string among `params` that is stored in a JSON column becomes a JSON string. Else it must be JSON text. */
   json_strings?: boolean;
+  /** In a cluster: the answer may lack what was written in so many milliseconds before; -1: it may be of any age. */
+  max_staleness_ms?: number;
 }
 
 /** One statement of `statements`. */

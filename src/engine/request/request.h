@@ -38,8 +38,9 @@ struct kl_exec {
     /* The request happens once: sent again under this key within a day, it is answered as the first time. Then the
      * other two are called, on whatever thread it is. Empty: it happens as often as it comes. */
     struct kl_slice once_key;
-    bool passed_on;    /* by another server, which took this one for the leader: KL_E_NOT_LEADER if it is not */
-    bool brings_files; /* that kl_engine_upload has stored */
+    bool passed_on;           /* by another server, which took this one for the leader: KL_E_NOT_LEADER if it is not */
+    int64_t max_staleness_ms; /* in a cluster: it may miss what others have committed for so long; -1: any */
+    bool brings_files;        /* that kl_engine_upload has stored */
     struct kl_slice once_asked; /* what it asks for, where the parts' texts differ each time; empty: they tell */
     struct kl_slice (*answered)(struct kl_exec *x);              /* all that the sink was given, as text */
     void (*answer)(struct kl_exec *x, struct kl_slice answered); /* such a text in place of all results */

@@ -52,9 +52,11 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
     return rc;
 }
 
-/* Rows of STREAM tables are in no entry. */
+/* Rows of STREAM tables are in no entry. To a scan 0 would mean no bound. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
-    return e->cluster == NULL || type == KL_TABLE_STREAM ? kl_snowflake_next(e->o.ids) : e->last_seq;
+    return e->cluster == NULL        ? kl_snowflake_next(e->o.ids)
+           : type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->stream_seq, 1)
+                                     : e->last_seq;
 }
 
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {

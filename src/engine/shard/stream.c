@@ -7,56 +7,28 @@
  *
  * The shard's writer alone changes a partition; others read under the lock and copy. A row past its deadline is
  * invisible at once, the sweep that removes it and tells the listener follows within a millisecond. Bounds: rows of a
- * partition, bytes of the whole server; past them the oldest rows go as if they had expired. */
-#include "engine/shard/writer.h"
+ * partition, bytes of the whole server; past them the oldest rows go as if they had expired.
+ *
+ * In a cluster the leader does all this, and the others do as it says: stream_relay.c. */
+#include "engine/shard/stream.h"
 
 #include <stdlib.h>
 
 #define GAPS_MIN 64 /* so many empty entries are nothing to tidy up for */
 
-struct ring_row {
-    int64_t seq, deadline_ns;
-    uint32_t len, key_len;
-    char *bytes; /* of the row, then of its encoded primary key. NULL: it is gone; never that of the first entry */
-};
-
-struct part {
-    uint32_t table_id;
-    struct kl_table *table; /* version of the newest row, for the bytes of tombstones; counted */
-    char *user;
-    size_t user_len;
-    struct ring_row *rows;         /* ring of cap entries */
-    size_t cap, head, count, gone; /* entries; empty ones among them */
-    struct kl_map keys;            /* encoded primary key -> _seq of its row */
-    uint64_t bytes;                /* of its rows, as counted against stream_max_bytes */
-    int64_t gc_horizon;            /* highest _seq that is gone */
-    size_t heap_at;                /* place in the heap */
-};
-
-struct kl__streams {
-    struct kl_engine *engine;
-    pthread_rwlock_t lock;
-    struct kl_map parts; /* table id u32 | user -> part; guarded by lock */
-    struct part **heap;  /* writer */
-    size_t n_heap, cap_heap;
-    int64_t gc_horizon; /* of partitions that no longer exist; guarded by lock */
-};
-
 struct kl__streams *kl__streams_new(struct kl_engine *e, uint16_t shard) {
     struct kl__streams *s = kl_xcalloc(1, sizeof(*s));
-    (void)shard;
     s->engine = e;
+    s->shard = shard;
     pthread_rwlock_init(&s->lock, NULL);
     kl_map_init(&s->parts);
     s->gc_horizon = kl_snowflake_next(e->o.ids); /* whatever was before this start is gone */
     return s;
 }
 
-static struct ring_row *row_at(struct part *p, size_t i) { return &p->rows[(p->head + i) % p->cap]; }
-
-static void part_free(struct part *p) {
+static void part_free(struct kl__ring *p) {
     for (size_t i = 0; i < p->count; i++) {
-        free(row_at(p, i)->bytes);
+        free(kl__ring_at(p, i)->bytes);
     }
     kl_table_unref(p->table);
     kl_map_deinit(&p->keys);
@@ -81,10 +53,10 @@ void kl__streams_free(struct kl__streams *s) {
 
 /* ---- the heap: earliest first row on top ---- */
 
-static int64_t part_due(struct part *p) { return p->count > 0 ? row_at(p, 0)->deadline_ns : INT64_MAX; }
+static int64_t part_due(struct kl__ring *p) { return p->count > 0 ? kl__ring_at(p, 0)->deadline_ns : INT64_MAX; }
 
 static void heap_swap(struct kl__streams *s, size_t a, size_t b) {
-    struct part *t = s->heap[a];
+    struct kl__ring *t = s->heap[a];
     s->heap[a] = s->heap[b];
     s->heap[b] = t;
     s->heap[a]->heap_at = a;
@@ -111,14 +83,14 @@ static void heap_fix(struct kl__streams *s, size_t i) {
     }
 }
 
-static void heap_add(struct kl__streams *s, struct part *p) {
+static void heap_add(struct kl__streams *s, struct kl__ring *p) {
     KL_GROW(s->heap, s->cap_heap, s->n_heap + 1);
     p->heap_at = s->n_heap;
     s->heap[s->n_heap++] = p;
     heap_fix(s, p->heap_at);
 }
 
-static void heap_remove(struct kl__streams *s, struct part *p) {
+static void heap_remove(struct kl__streams *s, struct kl__ring *p) {
     size_t i = p->heap_at;
     heap_swap(s, i, s->n_heap - 1);
     s->n_heap--;
@@ -136,15 +108,15 @@ static struct kl_slice part_key(uint32_t table, struct kl_slice user, char key[4
     return kl_slice(key, 4 + user.len);
 }
 
-static struct part *part_find(struct kl__streams *s, uint32_t table, struct kl_slice user) {
+struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user) {
     char key[4 + KL_USER_ID_MAX];
     return kl_map_get(&s->parts, part_key(table, user, key));
 }
 
 /* Under the write lock. */
-static struct part *part_make(struct kl__streams *s, struct kl_table *t, struct kl_slice user) {
+static struct kl__ring *part_make(struct kl__streams *s, struct kl_table *t, struct kl_slice user) {
     char key[4 + KL_USER_ID_MAX];
-    struct part *p = part_find(s, t->id, user);
+    struct kl__ring *p = kl__ring_find(s, t->id, user);
     if (p == NULL) {
         p = kl_xcalloc(1, sizeof(*p));
         p->table_id = t->id;
@@ -164,7 +136,7 @@ static struct part *part_make(struct kl__streams *s, struct kl_table *t, struct 
     return p;
 }
 
-static void part_remove(struct kl__streams *s, struct part *p) {
+static void part_remove(struct kl__streams *s, struct kl__ring *p) {
     char key[4 + KL_USER_ID_MAX];
     s->gc_horizon = KL_MAX(s->gc_horizon, p->gc_horizon);
     heap_remove(s, p);
@@ -172,12 +144,12 @@ static void part_remove(struct kl__streams *s, struct part *p) {
     part_free(p);
 }
 
-static void part_push(struct part *p, const struct ring_row *row) {
+static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
     if (p->count == p->cap) {
         size_t cap = p->cap * 2 + 8;
-        struct ring_row *rows = kl_xmalloc(cap * sizeof(*rows));
+        struct kl__ring_row *rows = kl_xmalloc(cap * sizeof(*rows));
         for (size_t i = 0; i < p->count; i++) {
-            rows[i] = *row_at(p, i);
+            rows[i] = *kl__ring_at(p, i);
         }
         free(p->rows);
         p->rows = rows;
@@ -185,10 +157,10 @@ static void part_push(struct part *p, const struct ring_row *row) {
         p->head = 0;
     }
     p->count++;
-    *row_at(p, p->count - 1) = *row;
+    *kl__ring_at(p, p->count - 1) = *row;
 }
 
-static void count_row(struct kl_engine *e, struct part *p, const struct ring_row *r, int sign) {
+static void count_row(struct kl_engine *e, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
     uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + sizeof(*r)));
     e->stream_rows += (uint64_t)(int64_t)sign;
     e->stream_bytes += bytes;
@@ -196,52 +168,54 @@ static void count_row(struct kl_engine *e, struct part *p, const struct ring_row
 }
 
 /* Tells that a row is gone. The tombstone is made here so that subscribers see what any other deletion looks like. */
-static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct part *p, const struct ring_row *r) {
+static void tell_deleted(struct kl__writer *w, struct kl_change c, const struct kl__ring_row *r) {
     struct kl_row_head head;
     struct kl_slice bytes = kl_slice(r->bytes, r->len);
-    int64_t seq = kl_snowflake_next(s->engine->o.ids);
     kl_buf_clear(&w->row);
-    if (kl_row_head(bytes, r->seq, &head) != KL_OK || kl_row_to_tombstone(bytes, &head, seq, &w->row) != KL_OK) {
+    if (kl_row_head(bytes, r->seq, &head) != KL_OK || kl_row_to_tombstone(bytes, &head, c.seq, &w->row) != KL_OK) {
         return; /* the row is in our own memory: only corruption leads here, and there is no one to report it to */
     }
-    struct kl_slice user = kl_arena_dup(&w->drain, kl_slice(p->user, p->user_len));
-    struct kl_change c = {
-        .op = KL_CHANGE_DELETE,
-        .table = p->table,
-        .user = user,
-        .seq = seq,
-        .prev_seq = r->seq,
-        .shard = kl_shard_of_user(user, s->engine->user_shards),
-        .new_row = kl_buf_view(&w->row),
-        .old_row = bytes,
-    };
+    c.op = KL_CHANGE_DELETE;
+    c.prev_seq = r->seq;
+    c.new_row = kl_buf_view(&w->row);
+    c.old_row = bytes;
     (void)kl__writer_change(w, &c, NULL);
 }
 
-static struct kl_slice key_of(const struct ring_row *r) { return kl_slice(r->bytes + r->len, r->key_len); }
+/* It has expired, or makes room. */
+static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, const struct kl__ring_row *r) {
+    const struct kl_change c = {.table = p->table,
+        .shard = s->shard,
+        .user = kl_arena_dup(&w->drain, kl_slice(p->user, p->user_len)),
+        .seq = kl_snowflake_next(s->engine->o.ids)};
+    tell_deleted(w, c, r);
+    kl__stream_relay_gone(s, p, r->seq, c.seq);
+}
+
+static struct kl_slice key_of(const struct kl__ring_row *r) { return kl_slice(r->bytes + r->len, r->key_len); }
 
 /* NULL: it is gone. */
-static struct ring_row *find_row(struct part *p, int64_t seq) {
+static struct kl__ring_row *find_row(struct kl__ring *p, int64_t seq) {
     size_t lo = 0, hi = p->count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        row_at(p, mid)->seq < seq ? (lo = mid + 1) : (hi = mid);
+        kl__ring_at(p, mid)->seq < seq ? (lo = mid + 1) : (hi = mid);
     }
-    struct ring_row *r = lo < p->count ? row_at(p, lo) : NULL;
+    struct kl__ring_row *r = lo < p->count ? kl__ring_at(p, lo) : NULL;
     return r != NULL && r->seq == seq && r->bytes != NULL ? r : NULL;
 }
 
-static struct ring_row *find_key(struct part *p, struct kl_slice key) {
+static struct kl__ring_row *find_key(struct kl__ring *p, struct kl_slice key) {
     void *seq = key.len > 0 ? kl_map_get(&p->keys, key) : NULL;
     return seq != NULL ? find_row(p, (int64_t)(intptr_t)seq) : NULL;
 }
 
 /* Empty entries would otherwise fill memory until they expire. */
-static void close_gaps(struct part *p) {
+static void close_gaps(struct kl__ring *p) {
     size_t n = 0;
     for (size_t i = 0; i < p->count; i++) {
-        if (row_at(p, i)->bytes != NULL) {
-            *row_at(p, n++) = *row_at(p, i);
+        if (kl__ring_at(p, i)->bytes != NULL) {
+            *kl__ring_at(p, n++) = *kl__ring_at(p, i);
         }
     }
     p->count = n;
@@ -249,7 +223,7 @@ static void close_gaps(struct part *p) {
 }
 
 /* Under the write lock; the partition's place in the heap is left to the caller. */
-static void drop_row(struct kl__streams *s, struct part *p, struct ring_row *r) {
+static void drop_row(struct kl__streams *s, struct kl__ring *p, struct kl__ring_row *r) {
     p->gc_horizon = KL_MAX(p->gc_horizon, r->seq);
     count_row(s->engine, p, r, -1);
     if (r->key_len > 0) {
@@ -258,7 +232,7 @@ static void drop_row(struct kl__streams *s, struct part *p, struct ring_row *r) 
     free(r->bytes);
     r->bytes = NULL;
     p->gone++;
-    while (p->count > 0 && row_at(p, 0)->bytes == NULL) {
+    while (p->count > 0 && kl__ring_at(p, 0)->bytes == NULL) {
         p->head = (p->head + 1) % p->cap;
         p->count--;
         p->gone--;
@@ -268,10 +242,10 @@ static void drop_row(struct kl__streams *s, struct part *p, struct ring_row *r) 
     }
 }
 
-static void drop_first(struct kl__streams *s, struct part *p) { drop_row(s, p, row_at(p, 0)); }
+static void drop_first(struct kl__streams *s, struct kl__ring *p) { drop_row(s, p, kl__ring_at(p, 0)); }
 
-static void drop_key(struct kl__streams *s, struct part *p, struct kl_slice key) {
-    struct ring_row *r = find_key(p, key);
+static void drop_key(struct kl__streams *s, struct kl__ring *p, struct kl_slice key) {
+    struct kl__ring_row *r = find_key(p, key);
     if (r != NULL) {
         drop_row(s, p, r);
     }
@@ -286,14 +260,14 @@ static uint64_t max_rows(const struct kl_engine *e, const struct kl_table *t) {
  * afterwards. */
 static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct kl_change of,
     const struct kl__stream_row *rows, size_t n, struct kl_err *err) {
-    struct part *p = part_find(s, of.table->id, of.user);
+    struct kl__ring *p = kl__ring_find(s, of.table->id, of.user);
     struct kl_map newest; /* rows of the statement by key */
     enum kl_rc rc = KL_OK;
     kl_map_init(&newest);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         const struct kl__stream_row *same =
             n > 1 && rows[i].key.len > 0 ? kl_map_put(&newest, rows[i].key, (void *)&rows[i]) : NULL;
-        const struct ring_row *old = same == NULL && p != NULL ? find_key(p, rows[i].key) : NULL;
+        const struct kl__ring_row *old = same == NULL && p != NULL ? find_key(p, rows[i].key) : NULL;
         of.seq = rows[i].seq;
         of.new_row = rows[i].bytes;
         of.op = same != NULL || old != NULL ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
@@ -305,8 +279,8 @@ static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct 
     return rc;
 }
 
-static void push_row(struct kl__streams *s, struct part *p, const struct kl__stream_row *from) {
-    struct ring_row r = {.seq = from->seq,
+static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl__stream_row *from) {
+    struct kl__ring_row r = {.seq = from->seq,
         .deadline_ns = from->deadline_ns,
         .len = (uint32_t)from->bytes.len,
         .key_len = (uint32_t)from->key.len,
@@ -325,7 +299,7 @@ static void push_row(struct kl__streams *s, struct part *p, const struct kl__str
 static enum kl_rc check_bounds(struct kl__streams *s, const struct kl_table *t, struct kl_slice user, size_t n,
     uint64_t bytes, struct kl_err *err) {
     const struct kl_engine *e = s->engine;
-    const struct part *p = part_find(s, t->id, user);
+    const struct kl__ring *p = kl__ring_find(s, t->id, user);
     uint64_t most = max_rows(e, t), limit = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
     if (n > most || bytes > limit) {
         return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit into the buffer of stream table %s (%llu rows)", n,
@@ -343,18 +317,19 @@ enum kl_rc kl__stream_append(struct kl__streams *s, struct kl__writer *w, struct
     struct kl_engine *e = s->engine;
     uint64_t most = max_rows(e, t), limit = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX, bytes = 0;
     for (size_t i = 0; i < n; i++) {
-        bytes += rows[i].bytes.len + rows[i].key.len + sizeof(struct ring_row);
+        bytes += rows[i].bytes.len + rows[i].key.len + sizeof(struct kl__ring_row);
     }
     KL_TRY(check_bounds(s, t, user, n, bytes, err));
     const struct kl_change of = {.table = t, .shard = kl_shard_of_user(user, e->user_shards), .user = user};
     KL_TRY(tell_rows(s, w, of, rows, n, err));
+    kl__stream_relay_rows(s, &of, rows, n);
     pthread_rwlock_wrlock(&s->lock);
-    struct part *p = part_make(s, t, user);
+    struct kl__ring *p = part_make(s, t, user);
     for (size_t i = 0; i < n; i++) { /* before room is made, so that nobody hears of them twice */
         drop_key(s, p, rows[i].key);
     }
     while (p->count > 0 && (p->count - p->gone + n > most || e->stream_bytes + bytes > limit)) {
-        tell_gone(s, w, p, row_at(p, 0));
+        tell_gone(s, w, p, kl__ring_at(p, 0));
         drop_first(s, p);
     }
     for (size_t i = 0; i < n; i++) {
@@ -371,11 +346,11 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
     size_t n = 0;
     struct kl__stream_row *out = NULL;
     pthread_rwlock_rdlock(&s->lock);
-    struct part *p = part_find(s, table, user);
+    struct kl__ring *p = kl__ring_find(s, table, user);
     size_t count = p != NULL ? p->count : 0;
     out = KL_ARENA_ARRAY(arena, struct kl__stream_row, count + 1);
     for (size_t i = 0; out != NULL && i < count; i++) {
-        struct ring_row *r = row_at(p, i);
+        struct kl__ring_row *r = kl__ring_at(p, i);
         if (r->bytes == NULL || r->seq <= after || r->deadline_ns <= now || (upto > 0 && r->seq > upto)) {
             continue;
         }
@@ -396,8 +371,11 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
 
 void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t seq) {
     pthread_rwlock_wrlock(&s->lock);
-    struct part *p = part_find(s, table, user);
-    struct ring_row *r = p != NULL ? find_row(p, seq) : NULL;
+    struct kl__ring *p = kl__ring_find(s, table, user);
+    struct kl__ring_row *r = p != NULL ? find_row(p, seq) : NULL;
+    if (r != NULL && s->engine->leads) {
+        kl__stream_relay_gone(s, p, seq, kl_snowflake_more(s->engine->o.ids));
+    }
     if (r != NULL) {
         drop_row(s, p, r);
         heap_fix(s, p->heap_at);
@@ -410,18 +388,21 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
 
 int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_slice user) {
     pthread_rwlock_rdlock(&s->lock);
-    struct part *p = part_find(s, table, user);
+    struct kl__ring *p = kl__ring_find(s, table, user);
     int64_t seq = p != NULL ? p->gc_horizon : s->gc_horizon;
     pthread_rwlock_unlock(&s->lock);
     return seq;
 }
 
 int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t now_ns) {
+    if (s->n_heap == 0 || s->engine->follows) {
+        return INT64_MAX;
+    }
     while (s->n_heap > 0 && part_due(s->heap[0]) <= now_ns) {
-        struct part *p = s->heap[0];
+        struct kl__ring *p = s->heap[0];
         pthread_rwlock_wrlock(&s->lock);
-        while (p->count > 0 && row_at(p, 0)->deadline_ns <= now_ns) {
-            tell_gone(s, w, p, row_at(p, 0));
+        while (p->count > 0 && kl__ring_at(p, 0)->deadline_ns <= now_ns) {
+            tell_gone(s, w, p, kl__ring_at(p, 0));
             drop_first(s, p);
         }
         if (p->count == 0) {
@@ -444,7 +425,7 @@ static void drop_parts(struct kl__streams *s, uint32_t table, struct kl_slice us
     struct kl_map_entry *en;
     pthread_rwlock_wrlock(&s->lock);
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
-        struct part *p = en->value;
+        struct kl__ring *p = en->value;
         if ((table == 0 || p->table_id == table) &&
             (user.len == 0 || kl_slice_eq(kl_slice(p->user, p->user_len), user))) {
             while (p->count > 0) {
@@ -458,15 +439,60 @@ static void drop_parts(struct kl__streams *s, uint32_t table, struct kl_slice us
 
 void kl__streams_drop_table(struct kl__streams *s, uint32_t table) { drop_parts(s, table, KL_SLICE_NONE); }
 
-void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user) { drop_parts(s, 0, user); }
+void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user) {
+    drop_parts(s, 0, user);
+    kl__stream_relay_user(s, user);
+}
 
 bool kl__streams_any(struct kl__streams *s, uint32_t table) {
     struct kl_map_entry *en;
     bool any = false;
     pthread_rwlock_rdlock(&s->lock);
     for (size_t it = 0; !any && (en = kl_map_next(&s->parts, &it)) != NULL;) {
-        any = ((struct part *)en->value)->table_id == table;
+        any = ((struct kl__ring *)en->value)->table_id == table;
     }
     pthread_rwlock_unlock(&s->lock);
     return any;
+}
+
+/* ---- changes that another server has made ---- */
+
+/* Under the write lock. */
+static void push_rows(struct kl__streams *s, struct kl__ring *p, const struct kl__stream_row *rows, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        push_row(s, p, &rows[i]);
+    }
+    heap_fix(s, p->heap_at);
+    if (p->count == 0) {
+        part_remove(s, p);
+    }
+}
+
+enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
+    const struct kl__stream_row *rows, size_t n, struct kl_err *err) {
+    KL_TRY(tell_rows(s, w, *of, rows, n, err));
+    pthread_rwlock_wrlock(&s->lock);
+    push_rows(s, part_make(s, of->table, of->user), rows, n);
+    pthread_rwlock_unlock(&s->lock);
+    return KL_OK;
+}
+
+void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of) {
+    struct kl__ring *p = kl__ring_find(s, of->table->id, of->user);
+    const struct kl__ring_row *r = p != NULL ? find_row(p, of->prev_seq) : NULL;
+    if (r != NULL) {
+        tell_deleted(w, *of, r);
+        kl__stream_remove(s, of->table->id, of->user, of->prev_seq);
+    }
+}
+
+void kl__stream_replace(
+    struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
+    pthread_rwlock_wrlock(&s->lock);
+    struct kl__ring *p = part_make(s, of->table, of->user);
+    while (p->count > 0) {
+        drop_first(s, p);
+    }
+    push_rows(s, p, rows, n);
+    pthread_rwlock_unlock(&s->lock);
 }

@@ -1,4 +1,5 @@
 /* See topics.h. */
+#include "engine/shard/relay.h"
 #include "engine/topics/topics.h"
 
 #include <stdlib.h>
@@ -120,8 +121,16 @@ static enum kl_rc delete_range(void *ctx, enum kl_cf cf, struct kl_slice from, s
     return kl__remove_ranges(e, KL_SHARD_META, &(struct kl__range){cf, from, to}, 1, err);
 }
 
+static void tell_leases(void *ctx, const struct kl_buf *record) {
+    struct kl_engine *e = ctx;
+    if (e->relay_out != NULL) {
+        kl__relay_tell(e, KL__RELAY_LEASES, KL_SHARD_META, record);
+    }
+}
+
 void kl__topics_open(struct kl_engine *e) {
-    e->topics = kl_topics_open(e->o.store, &(struct kl_topic_commits){e, commit_ops, delete_range});
+    e->topics = kl_topics_open(
+        e->o.store, &(struct kl_topic_commits){e, commit_ops, delete_range, e->o.follows ? tell_leases : NULL});
 }
 
 void kl__topics_sweep(struct kl_engine *e) {

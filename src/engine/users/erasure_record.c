@@ -4,6 +4,7 @@
  * Value: version u8 (1) | state u8 | job u64 | done at i64 | rows u64 | files u64 | bytes u64 | digest, 32 bytes | s
  * outstanding, when there is any; integers little-endian, `s` a LEB128 length and bytes. */
 #include "engine/jobs/running.h"
+#include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
 
 #include <inttypes.h>
@@ -98,6 +99,10 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
 enum kl_rc kl__erasure_follow(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__erasure x;
     KL_TRY(decode_record(key, value, &x, err));
+    if (x.state != KL__ERASURE_DONE || kl__is_erased(e, x.user)) { /* the next user of that name must see none */
+        kl__streams_drop_user(e->shards[kl_shard_of_user(x.user, e->user_shards)].streams, x.user);
+        kl__relay_again(e);
+    }
     kl__erased_set(e, x.user, x.state != KL__ERASURE_DONE);
     return KL_OK;
 }

@@ -38,7 +38,7 @@ static enum kl_rc delete_range(void *ctx, enum kl_cf cf, struct kl_slice from, s
 }
 
 static void open_topics(void) {
-    topics = kl_topics_open(world.store, &(struct kl_topic_commits){NULL, commit_ops, delete_range});
+    topics = kl_topics_open(world.store, &(struct kl_topic_commits){NULL, commit_ops, delete_range, NULL});
     publisher = kl_publisher_new(topics);
     refresh_sources();
 }

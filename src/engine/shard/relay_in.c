@@ -1,0 +1,242 @@
+/* A follower's side of the relay (relay.h): one thread asks the leader, and has the writer apply what comes. It asks
+ * again when that is done, so a follower that is slow gets larger pieces, and nothing piles up here. */
+#include "cluster/bulk.h"
+#include "engine/shard/relay.h"
+
+#include <stdlib.h>
+#include <time.h>
+#include <unistd.h>
+
+#define TARGET "cluster"
+#define ANSWER_MS (KL__RELAY_POLL_MS + 2000) /* then the leader is taken for gone */
+#define AGAIN_MS 20                          /* between two sessions */
+#define IDLE_MS 50                           /* between two looks for a leader to follow */
+#define LOG_MS 5000                          /* how long a record waits for the log */
+#define READ_MS 1000                         /* how long a read waits for records */
+
+struct kl__relay_in {
+    struct kl_task task;
+    struct kl_engine *engine;
+    struct kl_cluster *cluster;
+    struct kl_pool *thread;
+    _Atomic bool stopped;
+    _Atomic uint64_t restarts; /* a session holds while it stays the same */
+    _Atomic uint64_t number;   /* all changes up to it are applied; 0: there was no whole copy yet */
+    pthread_mutex_t lock;      /* for `applied` alone */
+    pthread_cond_t applied;
+};
+
+struct session {
+    struct kl_shard_call call;
+    struct kl__relay_in *in;
+    uint64_t id, restarts;
+    uint16_t leader;
+    bool begun, whole;
+    struct kl_buf bytes; /* that have come, and are not applied */
+    int64_t clock_ns;
+    /* of the call */
+    struct kl__wait wait;
+    bool lacks_log;
+    enum kl_rc rc;
+    struct kl_err err;
+};
+
+/* ---- on the writer ---- */
+
+/* False: not all of it has come. */
+static bool next_record(struct kl_slice *bytes, struct kl__relay_record *ret) {
+    struct kl_reader r;
+    kl_reader_init(&r, *bytes);
+    uint64_t len = kl_read_le64(&r);
+    ret->kind = kl_read_u8(&r);
+    ret->number = kl_read_le64(&r);
+    ret->index = kl_read_le64(&r);
+    if (r.failed || len > bytes->len - KL__RELAY_HEAD) {
+        return false;
+    }
+    ret->body = kl_read_bytes(&r, len);
+    *bytes = kl_slice_from(*bytes, KL__RELAY_HEAD + len);
+    return true;
+}
+
+static enum kl_rc apply_record(struct session *s, const struct kl__relay_record *r) {
+    s->whole = s->whole || r->kind == KL__RELAY_WHOLE;
+    if (r->kind == KL__RELAY_LEASES) {
+        return kl_topics_follow_leases(s->in->engine->topics, r->body, s->clock_ns, &s->err);
+    }
+    return kl__streams_follow(kl__writer_current(), r, &s->err);
+}
+
+static void run_apply(struct kl_shard_call *call) {
+    struct session *s = KL_CONTAINER_OF(call, struct session, call);
+    struct kl_engine *e = s->in->engine;
+    struct kl_slice left = kl_buf_view(&s->bytes), behind = left;
+    struct kl__relay_record r = {.clock_ns = s->clock_ns};
+    s->rc = s->restarts == s->in->restarts && !e->leads ? KL_OK : KL_E_CANCELLED;
+    s->lacks_log = false;
+    if (s->rc == KL_OK && !s->begun) {
+        kl_topics_forget_leases(e->topics);
+        s->begun = true;
+    }
+    while (s->rc == KL_OK && next_record(&behind, &r) && !(s->lacks_log = r.index > e->applied.index)) {
+        s->rc = apply_record(s, &r);
+        left = behind;
+        if (s->rc == KL_OK && s->whole) {
+            s->in->number = r.number;
+        }
+    }
+    kl__writer_end_batch(kl__writer_current());
+    if (left.len < s->bytes.len) {
+        memmove(s->bytes.data, left.ptr, left.len);
+        s->bytes.len = left.len;
+    }
+    kl__wait_done(&s->wait);
+}
+
+void kl__relay_again(struct kl_engine *e) {
+    if (e->relay_in != NULL) {
+        e->relay_in->restarts++;
+    }
+}
+
+/* ---- the thread ---- */
+
+static enum kl_rc apply_records(struct session *s) {
+    struct kl__relay_in *in = s->in;
+    int64_t end_ms = kl_clock_mono_ms() + LOG_MS;
+    for (useconds_t pause_us = 250;; pause_us = KL_MIN(2 * pause_us, 20000u)) {
+        kl_engine_call_always(in->engine, &s->call);
+        kl__wait_for(&s->wait);
+        pthread_mutex_lock(&in->lock);
+        pthread_cond_broadcast(&in->applied);
+        pthread_mutex_unlock(&in->lock);
+        if (s->rc != KL_OK || !s->lacks_log) {
+            return s->rc;
+        }
+        if (in->stopped || kl_clock_mono_ms() > end_ms) {
+            return KL_E_TIMEOUT;
+        }
+        usleep(pause_us);
+    }
+}
+
+static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
+    char room[32];
+    struct kl_buf text = kl_buf_on(room, sizeof(room));
+    struct kl_reader r;
+    kl_buf_le64(&text, s->id);
+    kl_buf_u8(&text, !s->begun);
+    kl_buf_le64(&text, (uint64_t)s->in->engine->stream_seq);
+    const struct kl_until until = {kl_clock_mono_ns() + ANSWER_MS * INT64_C(1000000), &s->in->stopped};
+    const struct kl_peer_question q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
+    kl_buf_clear(answer);
+    KL_TRY(kl_peer_ask(s->in->cluster, &q, answer, &s->err));
+    kl_reader_init(&r, kl_buf_view(answer));
+    s->clock_ns = (int64_t)((uint64_t)kl_clock_mono_ns() - kl_read_le64(&r));
+    kl_buf_append(&s->bytes, r.ptr, (size_t)(r.end - r.ptr));
+    return r.failed || s->bytes.failed ? kl_fail(&s->err, KL_E_CORRUPT, "the answer is too short or too long") : KL_OK;
+}
+
+/* 0: this server, or none. */
+static uint16_t other_leader(struct kl__relay_in *in) {
+    struct kl_cluster_state state;
+    kl_cluster_state(in->cluster, &state);
+    return state.role == KL_ROLE_LEADER ? 0 : state.leader;
+}
+
+static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct kl_err *err) {
+    struct session s = {.call = {.shard = KL_SHARD_META, .run = run_apply},
+        .in = in,
+        .id = kl_random_u64() | 1,
+        .restarts = in->restarts,
+        .leader = leader};
+    size_t rows_max = in->engine->o.stream_max_bytes;
+    struct kl_buf answer = {0};
+    enum kl_rc rc = KL_OK;
+    kl_buf_init(&s.bytes, rows_max > 0 ? KL__RELAY_BACKLOG + 2 * rows_max : SIZE_MAX / 2);
+    kl__wait_init(&s.wait);
+    while (rc == KL_OK && !in->stopped && other_leader(in) == leader) {
+        rc = ask_leader(&s, &answer);
+        rc = rc == KL_OK ? apply_records(&s) : rc;
+        if (s.bytes.len == 0 && s.bytes.cap > KL_PEER_TEXT_MAX) {
+            kl_buf_fit(&s.bytes);
+        }
+    }
+    *err = s.err;
+    kl__wait_deinit(&s.wait);
+    kl_buf_deinit(&s.bytes);
+    kl_buf_deinit(&answer);
+    return rc;
+}
+
+static void run_sessions(struct kl_task *t) {
+    struct kl__relay_in *in = KL_CONTAINER_OF(t, struct kl__relay_in, task);
+    bool told = false;
+    while (!in->stopped) {
+        struct kl_err err;
+        uint16_t leader = other_leader(in);
+        enum kl_rc rc = leader != 0 ? run_session(in, leader, &err) : KL_OK;
+        if (rc == KL_E_CORRUPT && !told) { /* the others come with a leader that changes, or is away */
+            kl_log_error(TARGET, "rows of STREAM tables cannot be copied from node %u: %s", leader, err.msg);
+        }
+        told = rc == KL_E_CORRUPT;
+        usleep((leader != 0 && !told ? AGAIN_MS : IDLE_MS) * 1000);
+    }
+}
+
+struct kl__relay_in *kl__relay_in_start(struct kl_engine *e, struct kl_cluster *c) {
+    struct kl__relay_in *in = kl_xcalloc(1, sizeof(*in));
+    pthread_condattr_t monotonic;
+    in->task.run = run_sessions;
+    in->engine = e;
+    in->cluster = c;
+    pthread_mutex_init(&in->lock, NULL);
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(&in->applied, &monotonic);
+    pthread_condattr_destroy(&monotonic);
+    in->thread = kl_pool_new(&(struct kl_pool_options){.name = "relay", .threads = 1, .capacity = 1});
+    kl_pool_post_always(in->thread, &in->task);
+    return in;
+}
+
+void kl__relay_in_stop(struct kl__relay_in *in) {
+    if (in != NULL) {
+        in->stopped = true;
+        kl_pool_stop(in->thread);
+    }
+}
+
+void kl__relay_in_free(struct kl__relay_in *in) {
+    if (in != NULL) {
+        kl_pool_free(in->thread);
+        pthread_cond_destroy(&in->applied);
+        pthread_mutex_destroy(&in->lock);
+        free(in);
+    }
+}
+
+/* ---- reads ---- */
+
+static bool has(const struct kl_engine *e, uint64_t number) {
+    return !e->follows || e->relay_in->number >= KL_MAX(number, 1u);
+}
+
+bool kl__relay_is_current(const struct kl_engine *e) {
+    return e->relay_in == NULL || has(e, kl_cluster_heard_beside(e->cluster));
+}
+
+enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err) {
+    struct kl__relay_in *in = e->relay_in;
+    uint64_t number = kl_cluster_heard_beside(e->cluster);
+    struct timespec end;
+    clock_gettime(CLOCK_MONOTONIC, &end);
+    end.tv_sec += READ_MS / 1000;
+    kl_pool_wait_begin();
+    pthread_mutex_lock(&in->lock);
+    while (!has(e, number) && pthread_cond_timedwait(&in->applied, &in->lock, &end) == 0) {
+    }
+    pthread_mutex_unlock(&in->lock);
+    kl_pool_wait_end();
+    return has(e, number) ? KL_OK : kl__fail_not_leader(e, err);
+}

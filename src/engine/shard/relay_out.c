@@ -1,0 +1,286 @@
+/* The leader's side of the relay (relay.h): a queue of records for each follower.
+ *
+ * The copy is made shard by shard, as the follower takes it: the writer is held up for moments, and memory has little
+ * of it. Changes of a shard are queued once it is copied. A follower that is too slow, or stops asking, loses its
+ * session.
+ *
+ * Threads: the writer and consumers add records, threads of the cluster take them. The lock is a leaf. */
+#include "cluster/bulk.h"
+#include "engine/shard/relay.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#define SESSIONS 9                    /* members of a cluster, at most */
+#define PIECE_BYTES ((size_t)1 << 20) /* of an answer */
+#define SILENT_MS 10000               /* of a follower, until its session ends */
+#define DRAIN_MS 500
+#define TERM_SHIFT 40 /* a number is the term, and a count within it */
+
+struct session {
+    uint64_t id; /* 0: none */
+    uint16_t node;
+    unsigned copied;   /* shards */
+    int64_t known_seq; /* as in its first question */
+    int64_t asked_ms;
+    bool waits; /* it has applied all that it was sent, and a question is open */
+    struct kl_buf queue;
+    size_t sent; /* bytes at the beginning of the queue */
+};
+
+struct kl__relay_out {
+    struct kl_engine *engine;
+    struct kl_cluster *cluster;
+    pthread_mutex_t lock; /* guards what follows */
+    pthread_cond_t changed;
+    bool leads;
+    uint64_t number; /* of the last change */
+    struct session sessions[SESSIONS];
+};
+
+static size_t queued(const struct session *s) { return s->queue.len - s->sent; }
+
+static void end_session(struct session *s) {
+    kl_buf_deinit(&s->queue);
+    *s = (struct session){0};
+}
+
+static void wait_ms(struct kl__relay_out *o, int64_t ms) {
+    struct timespec t;
+    clock_gettime(CLOCK_MONOTONIC, &t);
+    int64_t ns = t.tv_nsec + ms * 1000000;
+    t = (struct timespec){.tv_sec = t.tv_sec + ns / 1000000000, .tv_nsec = ns % 1000000000};
+    pthread_cond_timedwait(&o->changed, &o->lock, &t);
+}
+
+/* ---- adding ---- */
+
+static void add_record(
+    struct kl__relay_out *o, struct session *s, enum kl__relay_kind kind, uint64_t index, const struct kl_buf *body) {
+    s->queue.limit = s->sent + KL__RELAY_BACKLOG + 2 * o->engine->stream_bytes;
+    s->queue.failed = body->failed || s->queue.len + KL__RELAY_HEAD + body->len > s->queue.limit;
+    if (!s->queue.failed) {
+        kl_buf_le64(&s->queue, body->len);
+        kl_buf_u8(&s->queue, (uint8_t)kind);
+        kl_buf_le64(&s->queue, o->number);
+        kl_buf_le64(&s->queue, index);
+        kl_buf_slice(&s->queue, kl_buf_view(body));
+    }
+    if (s->queue.failed || kl_clock_mono_ms() - s->asked_ms > SILENT_MS) {
+        end_session(s);
+    }
+}
+
+void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body) {
+    struct kl__relay_out *o = e->relay_out;
+    bool of_rows = shard != KL_SHARD_META;
+    pthread_mutex_lock(&o->lock);
+    if (o->leads) {
+        kl_cluster_tell_beside(o->cluster, o->number += of_rows); /* no read waits for leases */
+    }
+    for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
+        if (s->id != 0 && (!of_rows || shard < s->copied)) {
+            add_record(o, s, kind, of_rows ? e->applied.index : 0, body);
+        }
+    }
+    pthread_mutex_unlock(&o->lock);
+    pthread_cond_broadcast(&o->changed);
+}
+
+/* ---- the copy ---- */
+
+struct copying {
+    struct kl_shard_call call;
+    struct kl__relay_out *out;
+    struct session *session;
+    uint64_t id;
+    struct kl__wait wait;
+};
+
+/* False: enough for now. Only the writer changes rows and `copied`, so the lock can be left meanwhile. */
+static bool copy_shard(const struct copying *c, struct kl_buf *body) {
+    struct kl__relay_out *o = c->out;
+    struct kl_engine *e = o->engine;
+    struct session *s = c->session;
+    if (s->id != c->id || s->copied == e->n_shards || queued(s) >= PIECE_BYTES) {
+        return false;
+    }
+    struct kl__streams *streams = e->shards[s->copied++].streams;
+    int64_t known_seq = s->known_seq;
+    kl_buf_clear(body);
+    pthread_mutex_unlock(&o->lock);
+    kl__streams_copy(streams, known_seq, body);
+    pthread_mutex_lock(&o->lock);
+    if (s->id == c->id) {
+        add_record(o, s, KL__RELAY_SHARD, e->applied.index, body);
+    }
+    if (s->id == c->id && s->copied == e->n_shards) {
+        add_record(o, s, KL__RELAY_WHOLE, e->applied.index, &(struct kl_buf){0});
+    }
+    return true;
+}
+
+static void run_copying(struct kl_shard_call *call) {
+    struct copying *c = KL_CONTAINER_OF(call, struct copying, call);
+    struct kl_buf body;
+    kl_buf_init(&body, SIZE_MAX / 2); /* rows have their own limit */
+    pthread_mutex_lock(&c->out->lock);
+    while (copy_shard(c, &body)) {
+    }
+    pthread_mutex_unlock(&c->out->lock);
+    kl_buf_deinit(&body);
+    kl__wait_done(&c->wait);
+}
+
+/* With the lock, which is left meanwhile. */
+static void copy_more(struct kl__relay_out *o, struct session *s) {
+    struct copying c = {.call = {.shard = KL_SHARD_META, .run = run_copying}, .out = o, .session = s, .id = s->id};
+    pthread_mutex_unlock(&o->lock);
+    kl__wait_init(&c.wait);
+    kl_engine_call_always(o->engine, &c.call);
+    kl__wait_for(&c.wait);
+    kl__wait_deinit(&c.wait);
+    pthread_mutex_lock(&o->lock);
+}
+
+/* ---- questions ---- */
+
+/* The node's own place, else that of who has not asked for the longest time. */
+static struct session *place_of(struct kl__relay_out *o, uint16_t node) {
+    struct session *found = o->sessions;
+    for (struct session *s = o->sessions; s < o->sessions + SESSIONS && found->node != node; s++) {
+        found = s->node == node || s->asked_ms < found->asked_ms ? s : found;
+    }
+    return found;
+}
+
+static void take_piece(struct session *s, struct kl_buf *answer) {
+    size_t n = KL_MIN(queued(s), PIECE_BYTES);
+    kl_buf_le64(answer, (uint64_t)kl_clock_mono_ns());
+    if (n == 0) {
+        return;
+    }
+    kl_buf_append(answer, s->queue.data + s->sent, n);
+    s->sent += n;
+    if (s->sent >= queued(s)) {
+        memmove(s->queue.data, s->queue.data + s->sent, queued(s));
+        s->queue.len -= s->sent;
+        s->sent = 0;
+    }
+    if (s->queue.len == 0 && s->queue.cap > 2 * PIECE_BYTES) {
+        kl_buf_deinit(&s->queue);
+    }
+}
+
+/* With the lock. */
+static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_t id) {
+    int64_t end_ms = (s->asked_ms = kl_clock_mono_ms()) + KL__RELAY_POLL_MS;
+    if (s->copied < o->engine->n_shards && queued(s) < PIECE_BYTES) {
+        copy_more(o, s);
+    }
+    for (int64_t left; s->id == id && queued(s) == 0 && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+        s->waits = true;
+        wait_ms(o, left);
+    }
+    s->waits = s->waits && s->id != id;
+}
+
+static enum kl_rc answer_follower(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl__relay_out *o = ctx;
+    struct kl_reader r;
+    kl_reader_init(&r, question);
+    uint64_t id = kl_read_le64(&r);
+    bool first = kl_read_u8(&r);
+    int64_t known_seq = (int64_t)kl_read_le64(&r);
+    if (r.failed || id == 0 || known_seq < 0 || known_seq >= KL_OWN_SEQ) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+    }
+    kl_pool_wait_begin();
+    pthread_mutex_lock(&o->lock);
+    struct session *s = place_of(o, from);
+    if (first && o->leads) {
+        end_session(s);
+        *s = (struct session){.id = id, .node = from, .known_seq = known_seq, .asked_ms = kl_clock_mono_ms()};
+        pthread_mutex_unlock(&o->lock);
+        kl_topics_tell_leases(o->engine->topics);
+        pthread_mutex_lock(&o->lock);
+    }
+    if (s->id == id) {
+        wait_for_records(o, s, id);
+    }
+    bool goes_on = s->id == id;
+    if (goes_on) {
+        take_piece(s, answer);
+    }
+    pthread_mutex_unlock(&o->lock);
+    kl_pool_wait_end();
+    return goes_on ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "it does not lead, or this server was too slow");
+}
+
+/* ---- the lead ---- */
+
+void kl__relay_lead(struct kl_engine *e, uint64_t term) {
+    struct kl__relay_out *o = e->relay_out;
+    pthread_mutex_lock(&o->lock);
+    o->leads = term != 0;
+    o->number = KL_MAX(o->number + 1, term << TERM_SHIFT);
+    kl_cluster_tell_beside(o->cluster, o->leads ? o->number : 0);
+    for (size_t i = 0; i < SESSIONS; i++) {
+        end_session(&o->sessions[i]);
+    }
+    pthread_mutex_unlock(&o->lock);
+    pthread_cond_broadcast(&o->changed);
+    kl__relay_again(e);
+}
+
+static bool is_drained(const struct kl__relay_out *o) {
+    int64_t now_ms = kl_clock_mono_ms();
+    for (const struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
+        if (s->id != 0 && (queued(s) > 0 || !s->waits) && now_ms - s->asked_ms < 2 * KL__RELAY_POLL_MS) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void kl__relay_drain(struct kl_engine *e) {
+    struct kl__relay_out *o = e->relay_out;
+    int64_t end_ms = kl_clock_mono_ms() + DRAIN_MS;
+    pthread_mutex_lock(&o->lock);
+    while (!is_drained(o) && kl_clock_mono_ms() < end_ms) {
+        wait_ms(o, 1);
+    }
+    o->leads = false;
+    for (size_t i = 0; i < SESSIONS; i++) { /* open questions would hold up the end */
+        end_session(&o->sessions[i]);
+    }
+    pthread_mutex_unlock(&o->lock);
+    pthread_cond_broadcast(&o->changed);
+}
+
+struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *c) {
+    struct kl__relay_out *o = kl_xcalloc(1, sizeof(*o));
+    pthread_condattr_t monotonic;
+    o->engine = e;
+    o->cluster = c;
+    pthread_mutex_init(&o->lock, NULL);
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(&o->changed, &monotonic);
+    pthread_condattr_destroy(&monotonic);
+    kl_peer_serve(c, &(struct kl_peer_source){.kind = KL__RELAY_NAME, .answer = answer_follower, .ctx = o});
+    return o;
+}
+
+void kl__relay_out_free(struct kl__relay_out *o) {
+    if (o == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < SESSIONS; i++) {
+        end_session(&o->sessions[i]);
+    }
+    pthread_cond_destroy(&o->changed);
+    pthread_mutex_destroy(&o->lock);
+    free(o);
+}

@@ -1,0 +1,60 @@
+/* STREAM partitions from inside: what stream.c shares with stream_relay.c, which tells other servers of them. */
+#ifndef KL_ENGINE_SHARD_STREAM_H
+#define KL_ENGINE_SHARD_STREAM_H
+
+#include "engine/shard/relay.h"
+
+struct kl__ring_row {
+    int64_t seq, deadline_ns;
+    uint32_t len, key_len;
+    char *bytes; /* of the row, then of its encoded primary key. NULL: it is gone; never that of the first entry */
+};
+
+struct kl__ring {
+    uint32_t table_id;
+    struct kl_table *table; /* version of the newest row, for the bytes of tombstones; counted */
+    char *user;
+    size_t user_len;
+    struct kl__ring_row *rows;     /* ring of cap entries */
+    size_t cap, head, count, gone; /* entries; empty ones among them */
+    struct kl_map keys;            /* encoded primary key -> _seq of its row */
+    uint64_t bytes;                /* of its rows, as counted against stream_max_bytes */
+    int64_t gc_horizon;            /* highest _seq that is gone */
+    size_t heap_at;                /* place in the heap */
+};
+
+struct kl__streams {
+    struct kl_engine *engine;
+    uint16_t shard;
+    pthread_rwlock_t lock;
+    struct kl_map parts;    /* table id u32 | user -> kl__ring; guarded by lock */
+    struct kl__ring **heap; /* writer */
+    size_t n_heap, cap_heap;
+    int64_t gc_horizon; /* of partitions that no longer exist; guarded by lock */
+};
+
+static inline struct kl__ring_row *kl__ring_at(const struct kl__ring *p, size_t i) {
+    return &p->rows[(p->head + i) % p->cap];
+}
+
+/* All on the writer. A partition is named as in a change: by its table, shard and user. */
+
+/* ---- stream.c: changes that another server has made ---- */
+
+struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user);
+/* Appends rows, whatever the bounds, and tells the listener. */
+enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
+    const struct kl__stream_row *rows, size_t n, struct kl_err *err);
+/* Removes the row of->prev_seq, if it is there, and tells the listener with of->seq. */
+void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of);
+/* These rows in place of all that the partition has. Tells nobody. */
+void kl__stream_replace(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
+
+/* ---- stream_relay.c: changes of this server; nothing happens unless it leads a cluster ---- */
+
+void kl__stream_relay_rows(
+    struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
+void kl__stream_relay_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
+void kl__stream_relay_user(struct kl__streams *s, struct kl_slice user);
+
+#endif

@@ -1,0 +1,251 @@
+/* Rows of STREAM tables as records of the relay (relay.h), and back. On the writer, the only one.
+ *
+ *     ROWS    partition | rows                               one statement's
+ *     GONE    partition | _seq of the row i64 | _seq i64     it was deleted, has expired, or made room
+ *     USER    s user                                         an erasure
+ *     SHARD   shard u16 | _seq i64 | partitions with rows    all that the shard has
+ *
+ *     partition   table u32 | s user
+ *     rows        n varint | n times: _seq i64 | deadline i64 | s bytes | s primary key
+ *
+ * A follower makes no change of its own, and no number: rows expire when the leader says so, and are invisible from
+ * their deadline on. So e->stream_seq, the highest number so far, is a cursor at every server. A copy gets a number
+ * above those of both servers. Live queries of a partition that it changes get all rows again.
+ *
+ * The log may be ahead of the records: rows of a table that is gone are passed over. */
+#include "engine/shard/stream.h"
+
+#include <stdlib.h>
+
+#define ROW_MIN_BYTES 18
+
+/* ---- at the leader ---- */
+
+static void put_partition(struct kl_buf *b, uint32_t table, struct kl_slice user) {
+    kl_buf_le32(b, table);
+    kl_buf_lstr(b, user);
+}
+
+static void put_row(struct kl_buf *b, const struct kl__stream_row *r) {
+    kl_buf_le64(b, (uint64_t)r->seq);
+    kl_buf_le64(b, (uint64_t)r->deadline_ns);
+    kl_buf_lstr(b, r->bytes);
+    kl_buf_lstr(b, r->key);
+}
+
+static void tell(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf *body, int64_t seq) {
+    s->engine->stream_seq = KL_MAX((int64_t)s->engine->stream_seq, seq);
+    kl__relay_tell(s->engine, kind, s->shard, body);
+    kl_buf_deinit(body);
+}
+
+void kl__stream_relay_rows(
+    struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
+    struct kl_buf b = {.limit = SIZE_MAX / 2}; /* rows have their own limit */
+    if (!s->engine->leads || n == 0) {
+        return;
+    }
+    put_partition(&b, of->table->id, of->user);
+    kl_buf_varint(&b, n);
+    for (size_t i = 0; i < n; i++) {
+        put_row(&b, &rows[i]);
+    }
+    tell(s, KL__RELAY_ROWS, &b, rows[n - 1].seq);
+}
+
+void kl__stream_relay_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq) {
+    struct kl_buf b = {0};
+    if (s->engine->leads) {
+        put_partition(&b, p->table_id, kl_slice(p->user, p->user_len));
+        kl_buf_le64(&b, (uint64_t)row_seq);
+        kl_buf_le64(&b, (uint64_t)seq);
+        tell(s, KL__RELAY_GONE, &b, seq);
+    }
+}
+
+void kl__stream_relay_user(struct kl__streams *s, struct kl_slice user) {
+    struct kl_buf b = {0};
+    if (s->engine->leads) {
+        kl_buf_lstr(&b, user);
+        tell(s, KL__RELAY_USER, &b, 0);
+    }
+}
+
+void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out) {
+    struct kl_engine *e = s->engine;
+    const struct kl_map_entry *en;
+    e->stream_seq = KL_MAX(kl_engine_cursor(e, KL_TABLE_STREAM), known_seq) + 1;
+    kl_snowflake_observe(e->o.ids, e->stream_seq);
+    kl_buf_le16(out, s->shard);
+    kl_buf_le64(out, (uint64_t)e->stream_seq);
+    for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
+        const struct kl__ring *p = en->value;
+        put_partition(out, p->table_id, kl_slice(p->user, p->user_len));
+        kl_buf_varint(out, p->count - p->gone);
+        for (size_t i = 0; i < p->count; i++) {
+            const struct kl__ring_row *r = kl__ring_at(p, i);
+            if (r->bytes != NULL) {
+                put_row(out, &(struct kl__stream_row){r->seq, r->deadline_ns, kl_slice(r->bytes, r->len),
+                                 kl_slice(r->bytes + r->len, r->key_len)});
+            }
+        }
+    }
+}
+
+/* ---- at a follower ---- */
+
+struct reading {
+    struct kl__writer *w;
+    struct kl_engine *engine;
+    struct kl_reader r;
+    int64_t clock_ns;
+    struct kl_change of; /* the partition; table NULL: it is gone */
+    struct kl__stream_row *rows;
+    size_t n, cap;
+};
+
+static struct kl__streams *streams_of(const struct reading *x) { return x->engine->shards[x->of.shard].streams; }
+
+static void read_user(struct reading *x) {
+    x->of.user = kl_read_lstr(&x->r);
+    x->r.failed = x->r.failed || x->of.user.len == 0 || x->of.user.len > KL_USER_ID_MAX;
+    x->of.shard = x->r.failed ? 0 : kl_shard_of_user(x->of.user, x->engine->user_shards);
+}
+
+static void read_partition(struct reading *x) {
+    x->of = (struct kl_change){.table = kl_cat_table_by_id(x->w->cat, kl_read_le32(&x->r))};
+    x->r.failed = x->r.failed || (x->of.table != NULL && x->of.table->type != KL_TABLE_STREAM);
+    read_user(x);
+}
+
+static int64_t read_seq(struct reading *x, int64_t above) {
+    int64_t seq = (int64_t)kl_read_le64(&x->r);
+    x->r.failed = x->r.failed || seq <= above || seq >= KL_OWN_SEQ;
+    return seq;
+}
+
+/* Returns the last _seq. */
+static int64_t read_rows(struct reading *x, int64_t seq) {
+    uint64_t n = kl_read_varint(&x->r);
+    x->r.failed = x->r.failed || n > (size_t)(x->r.end - x->r.ptr) / ROW_MIN_BYTES;
+    for (x->n = 0; x->n < n && !x->r.failed; x->n++) {
+        struct kl_row_head head;
+        KL_GROW(x->rows, x->cap, x->n + 1);
+        struct kl__stream_row *row = &x->rows[x->n];
+        row->seq = seq = read_seq(x, seq);
+        row->deadline_ns = (int64_t)(kl_read_le64(&x->r) + (uint64_t)x->clock_ns);
+        row->bytes = kl_read_lstr(&x->r);
+        row->key = kl_read_lstr(&x->r);
+        x->r.failed = x->r.failed || kl_row_head(row->bytes, seq, &head) != KL_OK;
+    }
+    return seq;
+}
+
+static void note_seq(struct reading *x, int64_t seq) {
+    x->engine->stream_seq = seq;
+    kl_snowflake_observe(x->engine->o.ids, seq);
+}
+
+static enum kl_rc follow_rows(struct reading *x, struct kl_err *err) {
+    read_partition(x);
+    int64_t seq = read_rows(x, x->engine->stream_seq);
+    if (x->r.failed) {
+        return KL_OK;
+    }
+    note_seq(x, seq);
+    return x->of.table != NULL ? kl__stream_take(streams_of(x), x->w, &x->of, x->rows, x->n, err) : KL_OK;
+}
+
+static void follow_gone(struct reading *x) {
+    read_partition(x);
+    x->of.prev_seq = read_seq(x, 0);
+    x->of.seq = read_seq(x, KL_MAX((int64_t)x->engine->stream_seq, x->of.prev_seq));
+    if (!x->r.failed) {
+        note_seq(x, x->of.seq);
+    }
+    if (!x->r.failed && x->of.table != NULL) {
+        kl__stream_take_gone(streams_of(x), x->w, &x->of);
+    }
+}
+
+/* A _seq is given once, so the same numbers are the same rows. */
+static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row *rows, size_t n) {
+    bool same = (p != NULL ? p->count - p->gone : 0) == n;
+    for (size_t i = 0, k = 0; same && k < n; i++) {
+        const struct kl__ring_row *r = kl__ring_at(p, i);
+        same = r->bytes == NULL || r->seq == rows[k++].seq;
+    }
+    return same;
+}
+
+/* change: the two numbers of the copy. */
+static void replace_rows(struct reading *x, struct kl_change change) {
+    if (!has_same_rows(kl__ring_find(streams_of(x), x->of.table->id, x->of.user), x->rows, x->n)) {
+        change.table = x->of.table;
+        change.user = kl_arena_dup(&x->w->drain, x->of.user);
+        KL_ASSERT(change.user.ptr != NULL); /* the rows of a copy are not in there */
+        kl__stream_replace(streams_of(x), &change, x->rows, x->n);
+        (void)kl__writer_change(x->w, &change, NULL); /* without bytes it cannot fail */
+    }
+}
+
+/* Partitions that the copy has not named are empty. */
+static void drop_others(struct reading *x, const struct kl_change *change, const struct kl_map *named) {
+    const struct kl_map_entry *en;
+    x->n = 0;
+    for (size_t it = 0; (en = kl_map_next(&x->engine->shards[change->shard].streams->parts, &it)) != NULL;) {
+        const struct kl__ring *p = en->value;
+        x->of = (struct kl_change){.table = kl_cat_table_by_id(x->w->cat, p->table_id),
+            .shard = change->shard,
+            .user = kl_slice(p->user, p->user_len)};
+        if (x->of.table != NULL && kl_map_get(named, kl_slice(&p, sizeof(p))) == NULL) {
+            replace_rows(x, *change);
+        }
+    }
+}
+
+static void follow_shard(struct reading *x) {
+    struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->r)};
+    change.prev_seq = kl_engine_cursor(x->engine, KL_TABLE_STREAM);
+    struct kl_map named = {0};
+    change.seq = read_seq(x, change.prev_seq);
+    if (x->r.failed || change.shard >= x->engine->n_shards) {
+        x->r.failed = true;
+        return;
+    }
+    note_seq(x, change.seq);
+    while (x->r.ptr < x->r.end && !x->r.failed) {
+        read_partition(x);
+        x->r.failed = read_rows(x, 0) >= change.seq || x->r.failed || x->of.shard != change.shard;
+        if (!x->r.failed && x->of.table != NULL) {
+            replace_rows(x, change);
+            const struct kl__ring *p = kl__ring_find(streams_of(x), x->of.table->id, x->of.user);
+            x->r.failed = p != NULL && kl_map_put(&named, kl_slice(&p, sizeof(p)), x) != NULL;
+        }
+    }
+    if (!x->r.failed) {
+        drop_others(x, &change, &named);
+    }
+    kl_map_deinit(&named);
+    kl__writer_end_batch(x->w);
+}
+
+enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err) {
+    struct reading x = {.w = w, .engine = w->engine, .clock_ns = r->clock_ns};
+    enum kl_rc rc = KL_OK;
+    kl_reader_init(&x.r, r->body);
+    if (r->kind == KL__RELAY_ROWS) {
+        rc = follow_rows(&x, err);
+    } else if (r->kind == KL__RELAY_GONE) {
+        follow_gone(&x);
+    } else if (r->kind == KL__RELAY_SHARD) {
+        follow_shard(&x);
+    } else if (r->kind == KL__RELAY_USER) {
+        read_user(&x);
+        if (!x.r.failed) {
+            kl__streams_drop_user(streams_of(&x), x.of.user);
+        }
+    } /* others are of a newer version, which does not depend on them */
+    free(x.rows);
+    return x.r.failed ? kl_fail(err, KL_E_CORRUPT, "a record of kind %u cannot be read", r->kind) : rc;
+}

@@ -1,0 +1,132 @@
+/* Leases that outlive a server: in a cluster the others are told who holds which message, so that consumers keep them
+ * when another server takes the lead.
+ *
+ *     record   topic u32 | partition u32 | s group | when it was made i64 | when its last lease ends i64 |
+ *              what kl_progress_encode_leases writes
+ *
+ * A record has all leases of a group in a partition, and takes the place of the one before. Every server keeps the
+ * newest ones, and lays them over a group whenever that is read from the store. An acknowledgement tells nothing: it is
+ * in the store. Records whose leases have all ended are removed whenever their number has doubled. */
+#include "topic/internal.h"
+
+#include <stdlib.h>
+
+#define SWEEP_MIN 64
+
+struct leases {
+    int64_t made_ns, last_ns; /* of this server's clock */
+    size_t len;
+    char bytes[];
+};
+
+static void put_key(struct kl_buf *b, uint32_t topic, uint32_t partition, struct kl_slice group) {
+    kl_buf_le32(b, topic);
+    kl_buf_le32(b, partition);
+    kl_buf_lstr(b, group);
+}
+
+/* ---- with state_lock ---- */
+
+static void sweep(struct kl_topics *ts, int64_t now) {
+    struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&ts->leases, &it));) {
+        if (((struct leases *)e->value)->last_ns <= now) {
+            free(kl_map_del(&ts->leases, kl_slice(e->key, e->key_len)));
+        }
+    }
+    ts->leases_swept = ts->leases.count;
+}
+
+static const struct leases *keep(
+    struct kl_topics *ts, struct kl_slice key, struct kl_slice list, int64_t made_ns, int64_t last_ns) {
+    struct leases *l = kl_xmalloc(sizeof(*l) + list.len);
+    *l = (struct leases){.made_ns = made_ns, .last_ns = last_ns, .len = list.len};
+    if (list.len > 0) {
+        memcpy(l->bytes, list.ptr, list.len);
+    }
+    if (ts->leases.count > 2 * ts->leases_swept + SWEEP_MIN) {
+        sweep(ts, kl_clock_mono_ns());
+    }
+    free(kl_map_put(&ts->leases, key, l));
+    return l;
+}
+
+static void tell(struct kl_topics *ts, struct kl_slice key, const struct leases *l) {
+    struct kl_buf b = {0};
+    kl_buf_slice(&b, key);
+    kl_buf_le64(&b, (uint64_t)l->made_ns);
+    kl_buf_le64(&b, (uint64_t)l->last_ns);
+    kl_buf_append(&b, l->bytes, l->len);
+    ts->commits.tell(ts->commits.ctx, &b);
+    kl_buf_deinit(&b);
+}
+
+void kl_topic__tell_leases(
+    struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition, struct kl_slice group) {
+    if (ts->commits.tell == NULL) {
+        return;
+    }
+    char room[KL_GROUP_NAME_MAX + 16];
+    struct kl_buf key = kl_buf_on(room, sizeof(room)), list = {0};
+    const struct kl_progress *p = kl_topic__known_group(s, partition, group);
+    int64_t now = kl_clock_mono_ns(), last = p != NULL ? kl_progress_encode_leases(p, now, &list) : now;
+    put_key(&key, s->id, partition, group);
+    if (list.len > 0 || kl_map_get(&ts->leases, kl_buf_view(&key)) != NULL) {
+        tell(ts, kl_buf_view(&key), keep(ts, kl_buf_view(&key), kl_buf_view(&list), now, last));
+    }
+    kl_buf_deinit(&list);
+}
+
+void kl_topic__lay_leases(
+    struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_slice group, struct kl_progress *p) {
+    char room[KL_GROUP_NAME_MAX + 16];
+    struct kl_buf key = kl_buf_on(room, sizeof(room));
+    put_key(&key, topic, partition, group);
+    const struct leases *l = kl_map_get(&ts->leases, kl_buf_view(&key));
+    if (l != NULL && !p->damaged) {
+        kl_progress_lay_leases(p, kl_slice(l->bytes, l->len), l->made_ns);
+    }
+}
+
+/* ---- for the owner ---- */
+
+void kl_topics_tell_leases(struct kl_topics *ts) {
+    struct kl_map_entry *e;
+    pthread_mutex_lock(&ts->state_lock);
+    sweep(ts, kl_clock_mono_ns());
+    for (size_t it = 0; (e = kl_map_next(&ts->leases, &it));) {
+        tell(ts, kl_slice(e->key, e->key_len), e->value);
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+}
+
+void kl_topics_forget_leases(struct kl_topics *ts) {
+    struct kl_map_entry *e;
+    pthread_mutex_lock(&ts->state_lock);
+    sweep(ts, INT64_MAX);
+    for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
+        kl_topic__forget_groups(e->value);
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+}
+
+enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record, int64_t clock_ns, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    uint32_t topic = kl_read_le32(&r), partition = kl_read_le32(&r);
+    kl_read_lstr(&r);
+    struct kl_slice key = kl_slice(record.ptr, (size_t)(r.ptr - record.ptr));
+    uint64_t made_ns = kl_read_le64(&r) + (uint64_t)clock_ns, last_ns = kl_read_le64(&r) + (uint64_t)clock_ns;
+    if (r.failed) {
+        return kl_fail(err, KL_E_CORRUPT, "the leases of a consumer group cannot be read");
+    }
+    pthread_mutex_lock(&ts->state_lock);
+    keep(ts, key, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), (int64_t)made_ns, (int64_t)last_ns);
+    struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
+    if (s != NULL && partition < s->n_logs) {
+        kl_topic__forget_groups(s);
+        kl_topic__wake(s, (int)partition); /* messages may have been given back */
+    }
+    pthread_mutex_unlock(&ts->state_lock);
+    return KL_OK;
+}

@@ -1,0 +1,187 @@
+// Rows of STREAM tables in a cluster: every server has them, and they outlive the one that led.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { Client } from './lib/http.js';
+import { Links } from './lib/links.js';
+import { eventually } from './lib/random.js';
+import type { Server } from './lib/server.js';
+import { Socket, type Ack, type Batch, type Change } from './lib/ws.js';
+
+const FULL = process.env.KL_CLUSTER_FULL === '1';
+const links = new Links();
+let nodes: Server[];
+let ann: Client;
+
+const at = (node: Server, user = ann) => new Client(() => node.url, () => user.token, 'ann');
+const ids = async (client: Client, table: string) =>
+  (await client.rows(`SELECT id FROM s.${table} ORDER BY id`)).map(([id]) => id);
+const range = (from: number, n: number) => Array.from({ length: n }, (_, i) => from + i);
+
+/** A client's copy of a table, from the messages of a live query alone. */
+class Copy {
+  readonly rows = new Map<unknown, unknown>();
+  readonly faults: string[] = [];
+  private seq = 0n;
+  private constructor(readonly socket: Socket) {}
+
+  static async open(client: Client, table: string): Promise<Copy> {
+    const copy = new Copy(await Socket.open(client));
+    copy.socket.handlers.set('s', (m) => copy.take(m as Ack & Batch & Change));
+    copy.socket.subscribe('s', `SELECT * FROM s.${table}`, {});
+    await copy.socket.find((m) => m.type === 'subscription_ack');
+    return copy;
+  }
+  private take(m: Ack & Batch & Change): void {
+    if (m.type === 'subscription_ack') {
+      this.rows.clear();
+    } else if (m.type === 'error') {
+      this.faults.push(JSON.stringify(m));
+    }
+    for (const row of (m.change_type === 'delete' ? m.old_values : m.rows) ?? []) {
+      const wrong = m.type === 'change' &&
+        (BigInt(String(row._seq)) <= this.seq || this.rows.has(row.id) !== (m.change_type !== 'insert'));
+      if (wrong) {
+        this.faults.push(JSON.stringify(m));
+      }
+      this.seq = m.type === 'change' ? BigInt(String(row._seq)) : this.seq;
+      m.change_type === 'delete' ? this.rows.delete(row.id) : this.rows.set(row.id, row.v);
+    }
+  }
+  async becomes(rows: unknown[][]): Promise<void> {
+    await eventually(() => assert.deepEqual(this.rows, new Map(rows as [unknown, unknown][])), 20_000);
+    assert.deepEqual(this.faults, []);
+  }
+}
+
+async function create(table: string, options = 'TTL_SECONDS = 600'): Promise<void> {
+  await nodes[0].root().ok(`CREATE TABLE s.${table} (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'STREAM', ${options})`);
+  await Promise.all(nodes.map((n) => ids(at(n), table))); // now each of them knows it
+}
+
+describe('STREAM tables in a cluster', { concurrency: false }, () => {
+  before(async () => {
+    nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1000 } }, undefined, links);
+    const leader = await findLeader(nodes);
+    await leader.root().ok('CREATE NAMESPACE s');
+    ann = await leader.createUser('ann');
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('a row that was written through one server is found at once through any, by its user alone', async () => {
+    await create('found');
+    for (let id = 0; id < 30; id++) {
+      await at(nodes[id % 3]).ok(`INSERT INTO s.found VALUES (${id}, 'v')`);
+      for (const node of nodes) {
+        assert.deepEqual(await ids(at(node), 'found'), range(0, id + 1));
+      }
+    }
+    for (const node of nodes) {
+      assert.deepEqual(await ids(node.root(), 'found'), []);
+    }
+  });
+
+  test('live queries at every server hear of keys, deletes, full buffers and expiry', async () => {
+    await create('told', 'TTL_SECONDS = 600, MAX_BUFFER = 3');
+    await create('brief', 'TTL_SECONDS = 1');
+    const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'told')));
+    const brief = await Promise.all(nodes.map((n) => Copy.open(at(n), 'brief')));
+    await at(nodes[0]).ok("INSERT INTO s.brief VALUES (1, 'soon gone')");
+    for (const [sql, rows] of [
+      ["INSERT INTO s.told VALUES (1, 'a'), (2, 'b'), (1, 'c')", [[2, 'b'], [1, 'c']]],
+      ["INSERT INTO s.told VALUES (3, 'd'), (4, 'e')", [[1, 'c'], [3, 'd'], [4, 'e']]],
+      ['DELETE FROM s.told WHERE id = 3', [[1, 'c'], [4, 'e']]],
+    ] as [string, unknown[][]][]) {
+      await at(nodes[1]).ok(sql);
+      for (const [i, node] of nodes.entries()) {
+        assert.deepEqual(await at(node).rows('SELECT id, v FROM s.told ORDER BY _seq'), rows);
+        await copies[i].becomes(rows);
+      }
+    }
+    for (const [i, copy] of brief.entries()) {
+      await copy.socket.find((m) => m.change_type === 'delete');
+      await copy.becomes([]);
+      assert.deepEqual(await ids(at(nodes[i]), 'brief'), []);
+    }
+    await Promise.all([...copies, ...brief].map((c) => c.socket.close()));
+  });
+
+  test('rows go with their table and their user, and stay when the table is altered', async () => {
+    await create('gone');
+    await at(nodes[0]).ok("INSERT INTO s.gone VALUES (1, 'old')");
+    await nodes[1].root().ok('DROP TABLE s.gone');
+    await create('gone');
+    await at(nodes[2]).ok("INSERT INTO s.gone VALUES (2, 'new')");
+    await nodes[1].root().ok('ALTER TABLE s.gone ADD COLUMN more INT');
+    await at(nodes[2]).ok("INSERT INTO s.gone VALUES (3, 'newer', 7)");
+    await (await nodes[0].createUser('bob')).ok("INSERT INTO s.gone VALUES (4, 'his', 8)");
+    await nodes[0].root().ok("DROP USER 'bob' IMMEDIATELY");
+    const next = await eventually(() => nodes[0].createUser('bob'), 30_000);
+    for (const node of nodes) {
+      assert.deepEqual(await at(node).rows('SELECT id, more FROM s.gone ORDER BY id'), [[2, null], [3, 7]]);
+      assert.deepEqual(await ids(at(node, next), 'gone'), []);
+    }
+  });
+
+  test('a server that was away has all rows, and they outlive two leaders', { timeout: 120_000 }, async () => {
+    await create('kept');
+    const text = 'x'.repeat(FULL ? 500_000 : 20_000), n = 150; // a copy of several pieces
+    const away = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
+    await away.kill();
+    for (let id = 0; id < n; id++) {
+      await eventually(async () => at(await findLeader(nodes)).ok('INSERT INTO s.kept VALUES ($1, $2)', [id, text]));
+    }
+    await away.start();
+    const stale = async (node: Server) => { // what it has itself, whatever the leader has
+      const reply = await at(node).post('/v1/api/sql', { sql: 'SELECT COUNT(*) FROM s.kept', max_staleness_ms: -1 });
+      return Number((await reply.json() as { results: { rows: unknown[][] }[] }).results[0].rows[0][0]);
+    };
+    const allHave = (count: number) => eventually(async () =>
+      assert.deepEqual(await Promise.all(nodes.map(stale)), [count, count, count]), 30_000);
+    for (const [i, end] of (['kill', 'stop'] as const).entries()) {
+      await allHave(n + i);
+      const leader = await findLeader(nodes), other = nodes.find((x) => x !== leader)!;
+      await leader[end]();
+      await eventually(() => at(other).ok(`INSERT INTO s.kept VALUES (${n + i}, 'later')`), 30_000);
+      assert.deepEqual(await at(other).rows('SELECT id FROM s.kept ORDER BY _seq'), range(0, n + i + 1).map((x) => [x]));
+      await leader.start();
+    }
+    await allHave(n + 2);
+  });
+
+  test('live queries end with what the next leader has, also at the one that was cut off', async () => {
+    await create('moved');
+    const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'moved')));
+    const old = await findLeader(nodes), other = nodes.find((x) => x !== old)!;
+    await at(old).ok("INSERT INTO s.moved VALUES (1, 'before'), (2, 'before')");
+    await Promise.all(copies.map((c) => c.becomes([[1, 'before'], [2, 'before']])));
+    links.isolate(nodes.indexOf(old) + 1);
+    await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')"); // taken while its lease lasts, and told to nobody
+    await eventually(async () => {
+      assert.notEqual(await findLeader(nodes.filter((x) => x !== old)), old);
+      await at(other).all("DELETE FROM s.moved WHERE id IN (1, 3); INSERT INTO s.moved VALUES (4, 'after')");
+    }, 30_000);
+    links.heal();
+    await eventually(() => at(old).ok("INSERT INTO s.moved VALUES (2, 'again')"), 30_000);
+    await Promise.all(copies.map((c) => c.becomes([[2, 'again'], [4, 'after']])));
+    await Promise.all(copies.map((c) => c.socket.close()));
+  });
+
+  test('heavy traffic costs no election, and every server ends with the same rows', { timeout: 300_000 }, async () => {
+    await create('heavy');
+    const leader = await findLeader(nodes), text = 'y'.repeat(500_000);
+    const term = () => leader.root().value('SELECT current_term FROM system.cluster WHERE is_self');
+    const first = await term();
+    await Promise.all(range(0, 4).map(async (id) => {
+      for (let i = 0; i < (FULL ? 1000 : 25); i++) {
+        await at(leader).ok('INSERT INTO s.heavy VALUES ($1, $2)', [id * 10 + i % 10, `${i} ${text}`]);
+      }
+    }));
+    const all = await Promise.all(nodes.map((n) => at(n).rows('SELECT id, _seq, LENGTH(v) FROM s.heavy ORDER BY id')));
+    assert.equal(all[0].length, 40);
+    assert.deepEqual(all, [all[0], all[0], all[0]]);
+    assert.equal(await term(), first);
+  });
+});
