@@ -39,6 +39,12 @@ struct kl_cluster_ops {
     /* The time of day was set back by seconds or more, to that of the majority. With this function the member sets
      * kl_clock_wall_us() of its process (clock.c); NULL: it leaves it alone. */
     void (*clock_went_back)(void *ctx);
+    /* Once: this member lacked entries that the leader no longer has, a checkpoint of the leader's store is here, and
+     * the member takes no part any more. Close the store, and start again with kl_cluster_install. */
+    void (*filled)(void *ctx);
+    /* Unlike the others on a thread that may wait. Makes the folder `path`: files that are the store as of the entry
+     * *ret, which is at least the last one that was applied before the call. Files *.sst never change. */
+    enum kl_rc (*checkpoint)(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err);
 };
 
 struct kl_cluster_peer {
@@ -62,10 +68,9 @@ struct kl_cluster_options {
     int64_t heartbeat_ms, election_ms; /* election_ms: the least time without a leader until one is elected */
     int64_t commit_timeout_ms;
     bool no_lease; /* each read waits for a round of heartbeats, so that none depends on a clock */
-    /* A member that comes back without its data takes its own place when that was empty for so long; 0: never. It gets
-     * all entries there ever were: so the newest log_keep_bytes stay in the log, though all members have them. */
-    int64_t replace_ms;
-    uint64_t log_keep_bytes;
+    int64_t replace_ms;      /* a member that comes back without its data takes its own place after so long; 0: never */
+    uint64_t log_keep_bytes; /* of the log, for members that are away */
+    bool has_data;           /* the store is a single server's: it has applied no entry, and is not empty */
     const struct kl_cluster_setting *settings;
     size_t n_settings;
     struct kl_position applied; /* the last entry that the store has: the next ones are given to `committed` */
@@ -78,6 +83,10 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
 void kl_cluster_stop(
     struct kl_cluster *c); /* hands the lead over if it has it; waiting commits end; no more calls of ops */
 void kl_cluster_free(struct kl_cluster *c); /* accepts NULL */
+/* Before the store is opened: whether a checkpoint waits in the log's folder, and putting it in the place of the folder
+ * `store`. After a failure or a crash it still waits. */
+bool kl_cluster_is_filled(const char *folder);
+enum kl_rc kl_cluster_install(const char *folder, const char *store, struct kl_err *err);
 
 /* On the writer, one at a time; blocks. Takes the bytes out of `entry`, which has not failed and has no charge.
  * KL_OK: committed, apply it now. KL_E_NOT_LEADER: nothing happened, and nothing will.
@@ -131,7 +140,7 @@ struct kl_cluster_report {
     char hostname[64], version[32], os[32], arch[32];
 };
 extern const struct kl_cluster_report kl_cluster_no_report; /* nothing is known */
-/* Of this member; the first two figures are set here. The others hear it within half a second. Any thread. */
+/* Of this member; its index, lag and fill_percent are set here. The others hear it within half a second. Any thread. */
 void kl_cluster_tell(struct kl_cluster *c, const struct kl_cluster_report *r);
 
 /* For people and for passing requests on; any thread. */
@@ -159,6 +168,10 @@ struct kl_cluster_state {
 };
 void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret);
 const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s); /* one of its members; or NULL */
+/* This member has no data yet, or too old ones, and knows it: reads fail at once, and are for the leader to answer. */
+static inline bool kl_cluster_is_filling(const struct kl_cluster_state *s) {
+    return s->n_members > 0 && s->members[0].report.fill_percent >= 0;
+}
 
 #define KL_CLUSTER_BEHIND 10000 /* entries that a member may lack and be current: some seconds of the busiest cluster */
 /* A server by itself is like a member that is always heard. `m` is one of `s`. */

@@ -149,6 +149,11 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
         return;
     }
     a->n_entries = without_change(c, m->raft.server_id, a->prev_log_index, a->n_entries);
+    const struct kl__answer *answer = find_answer(c, m->raft.server_id);
+    if (answer && answer->is_behind) { /* libraft would try all its entries on it, at each heartbeat */
+        a->n_entries = 0;
+        a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
+    }
     if (a->n_entries) {
         n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
     }
@@ -421,6 +426,7 @@ static void note_answer(struct kl__core *c, const struct kl__message *m) {
     if (a) {
         a->clock_ms = KL_MAX(a->clock_ms, m->clock_ms);
         a->is_full = m->raft.append_entries_result.capacity == 0;
+        a->is_behind = m->raft.append_entries_result.last_log_index < c->raft.trail.offset;
     }
 }
 
@@ -462,6 +468,13 @@ static enum kl_rc hear_candidate(struct kl__core *c, const struct kl__message *m
     return rc;
 }
 
+/* The message may be from before the member got its checkpoint. */
+static void hear_behind(struct kl__core *c, uint64_t leader, const struct raft_install_snapshot *s) {
+    if (s->term >= c->term && !kl__core_has(c, (struct kl_position){s->last_index, s->last_term})) {
+        c->ops->behind(c->ctx, leader);
+    }
+}
+
 enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl__message *m, struct kl_err *err) {
     kl__core_tick(c, now_ms);
     if (m->raft.server_id == 0 || m->raft.server_id == c->raft.id) {
@@ -479,9 +492,7 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
     case RAFT_TIMEOUT_NOW:
         return receive(c, &m->raft, NULL, 0, err);
     case RAFT_INSTALL_SNAPSHOT: /* libraft would empty the log before the checkpoint is there */
-        if (m->raft.install_snapshot.term >= c->term) {
-            c->ops->behind(c->ctx, m->raft.server_id);
-        }
+        hear_behind(c, m->raft.server_id, &m->raft.install_snapshot);
         return KL_OK;
     }
     return kl_fail(err, KL_E_INVALID_INPUT, "a message of kind %d", (int)m->raft.type);
@@ -588,7 +599,9 @@ void kl__core_state(const struct kl__core *c, struct kl__core_state *ret) {
         .leader = leader,
         .last_index = c->window.last,
         .stored_index = c->raft.last_stored,
-        .commit_index = c->raft.commit_index};
+        .commit_index = c->raft.commit_index,
+        .vote = c->vote,
+        .members_index = KL_MAX(c->raft.configuration_uncommitted_index, c->raft.configuration_committed_index)};
 }
 
 size_t kl__members_of(const struct raft_configuration *members, struct kl__member ret[KL__MAX_MEMBERS]) {

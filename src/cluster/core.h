@@ -108,6 +108,8 @@ struct kl__core_state {
     enum raft_state role;
     uint64_t term, leader; /* leader 0: none is known */
     uint64_t last_index, stored_index, commit_index;
+    uint64_t vote;          /* in that term */
+    uint64_t members_index; /* of the entry that made the newest members; 0: none are known */
 };
 void kl__core_state(const struct kl__core *c, struct kl__core_state *ret);
 /* At the leader: the last entry that a member is known to have on disk; else 0. */
@@ -140,6 +142,8 @@ enum kl_rc kl__core_set_role(
 
 /* ---- a log that forgets its beginning ---- */
 
+/* Whether the log has this committed entry, or had it once. */
+bool kl__core_has(const struct kl__core *c, struct kl_position at);
 /* What a start needs to know of `index` when entries up to there are gone. The caller deinits ret->members. False: the
  * entry is not known to be committed and given yet, or the members have changed since: ask for a later one. */
 bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log_base *ret);

@@ -14,6 +14,7 @@ struct kl__answer {
     int64_t clock_ms;  /* of the newest message that the member has answered in this term */
     bool is_full;      /* as that answer said */
     int64_t spared_ms; /* when it was last sent a heartbeat in place of entries */
+    bool is_behind;    /* by its last answer its log ends before this one's begins */
 };
 
 struct kl__core {

@@ -97,6 +97,10 @@ enum kl_rc kl__core_set_role(
     return ok ? KL_OK : kl_fail(err, KL_E_OVERLOADED, "too much is under way");
 }
 
+bool kl__core_has(const struct kl__core *c, struct kl_position at) {
+    return at.index <= c->raft.commit_index || kl__core_term_of(c, at.index) == at.term;
+}
+
 bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log_base *ret) {
     const struct raft *r = &c->raft;
     struct kl__member members[KL__MAX_MEMBERS];

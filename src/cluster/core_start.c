@@ -16,6 +16,7 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     raft_set_pre_vote(&c->raft, true);
     raft_set_heartbeat_timeout(&c->raft, (unsigned)o->heartbeat_ms);
     raft_set_election_timeout(&c->raft, (unsigned)o->election_ms);
+    raft_set_install_snapshot_timeout(&c->raft, (unsigned)o->election_ms); /* then it looks where the member is */
     raft_set_max_inflight_entries(&c->raft, KL__MESSAGE_ENTRIES);
     c->ops = o->ops;
     c->ctx = o->ctx;
@@ -62,10 +63,10 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     if (base && c->base.configuration.n == 0) {
         return kl_fail(err, KL_E_CORRUPT, "nothing tells the members of the cluster at entry %" PRIu64, base);
     }
-    if (first > base + 1 || last < KL_MAX(base, c->given)) {
+    if (first > KL_MIN(base, c->given) + 1 || last < KL_MAX(base, c->given)) {
         return kl_fail(err, KL_E_CORRUPT,
             "the log has entries %" PRIu64 " to %" PRIu64 ", and the store all up to %" PRIu64 ": some are missing",
-            first, last, KL_MAX(base, c->given));
+            first, last, c->given);
     }
     for (uint64_t i = 0; i < c->n_recovered; i++) {
         const struct raft_entry *e = &c->raft_entries[i];

@@ -1,12 +1,17 @@
 /* Who belongs to the cluster: its foundation, who is refused, and the list for people.
  *
  * A new member has an identity and no core. When all configured peers are connected and none of them is in a cluster,
- * the one with the lowest node id founds it: it makes the incarnation and the list of members, and each of them writes
- * that list as the first entry of its log. Who missed it is told when it comes back.
+ * one founds it, and makes the incarnation:
+ *
+ *     all are empty                  the lowest node id. Each writes the list of all as the first entry of its log; a
+ *                                    founder that missed it is told when it comes back
+ *     one has a single server's data  that one, as the only member. Its log begins behind the data, so that the others
+ *                                    need a checkpoint
+ *
  * join.c has what happens to members that come later.
  *
  * Thread: the cluster's. */
-#include "cluster/node.h"
+#include "cluster/fill.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -23,23 +28,30 @@ static enum kl_rc write_first(
     return kl__raft_log_vote(c->log, at.term, 0) ? KL_OK : kl_fail(err, KL_E_IO, "the log cannot be written");
 }
 
-/* Without members the log begins empty, and the leader sends all that is in it. */
-static enum kl_rc begin_log(
-    struct kl_cluster *c, struct kl__incarnation incarnation, struct kl_slice members, struct kl_err *err) {
-    struct kl_position at = {members.len > 0, members.len > 0};
-    KL_TRY(members.len ? write_first(c, at, members, err) : KL_OK);
+/* members: entry 1. Without them and without a base the log is empty, and the leader sends what it needs. */
+static enum kl_rc begin_log(struct kl_cluster *c, struct kl__incarnation incarnation,
+    const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err) {
+    KL_TRY(members.len ? write_first(c, (struct kl_position){1, 1}, members, err) : KL_OK);
+    KL_TRY(log->base.at.index ? kl__log_begin_behind(c->log, c->folder, log, err) : KL_OK);
     c->identity.incarnation = c->hello.incarnation = incarnation;
+    c->hello.has_data = false;
     KL_TRY(kl__identity_save(c->folder, c->cluster_id, &c->identity, err));
-    return kl__node_begin(c, at, members, err);
+    return kl__node_begin(c, log, members, err);
 }
 
 static void begin(struct kl_cluster *c, struct kl__incarnation incarnation, struct kl_slice members) {
+    struct kl__raft_log_found log = {.term = members.len > 0};
     struct kl_err err;
-    if (begin_log(c, incarnation, members, &err) == KL_OK) {
+    if (c->has_data) {
+        log.base = (struct kl__raft_log_base){{KL__DATA_INDEX, 1}, 1, {0}};
+        kl_buf_slice(&log.base.members, members);
+    }
+    if (begin_log(c, incarnation, &log, c->has_data ? KL_SLICE_NONE : members, &err) == KL_OK) {
         kl__node_settle(c);
     } else {
         kl__node_drop_out(c, &err);
     }
+    kl_buf_deinit(&log.base.members);
 }
 
 static int by_id(const void *a, const void *b) {
@@ -48,15 +60,19 @@ static int by_id(const void *a, const void *b) {
 }
 
 void kl__node_send_founded(struct kl_cluster *c, uint64_t to) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    struct kl__core_state s;
     struct kl_buf b = {0};
+    kl__core_state(c->core, &s);
     kl_buf_le32(&b, c->identity.incarnation.number);
     kl_buf_le64(&b, c->identity.incarnation.random);
-    kl_buf_slice(&b, kl_buf_view(&c->first_members));
+    if (s.members_index == 1) { /* a founder may be needed for the first election */
+        kl__members_encode(list, kl__core_members(c->core, list), &b);
+    }
     kl__links_frame(c->links, to, KL__FRAME_FOUNDED, kl_buf_view(&b));
     kl_buf_deinit(&b);
 }
 
-/* When all are connected, none is in a cluster, and this one has the lowest node id. */
 void kl__node_found(struct kl_cluster *c) {
     struct kl__member list[KL__PEERS_MAX + 1] = {{.id = c->identity.id, .votes = true}};
     struct kl__incarnation incarnation = {.number = 1};
@@ -64,15 +80,18 @@ void kl__node_found(struct kl_cluster *c) {
     for (size_t i = 0; i < c->n_peers; i++) {
         struct kl__link_state s;
         kl__links_state(c->links, c->peers[i].node, &s);
-        if (!s.connected || c->seen[i].incarnation.number || c->peers[i].node < c->self.node) {
+        bool comes_first = !c->has_data && (c->seen_data[i] || c->peers[i].node < c->self.node);
+        if (!s.connected || c->seen[i].incarnation.number || comes_first) {
             return;
         }
         list[i + 1] = (struct kl__member){.id = s.id, .votes = true};
     }
-    qsort(list, c->n_peers + 1, sizeof *list, by_id);
-    kl__members_encode(list, c->n_peers + 1, &members);
+    size_t n = c->has_data ? 1 : c->n_peers + 1;
+    qsort(list, n, sizeof *list, by_id);
+    kl__members_encode(list, n, &members);
     kl_random_bytes(&incarnation.random, sizeof incarnation.random);
-    kl_log_info("cluster", "the cluster \"%s\" begins, with %zu members", c->cluster_id, c->n_peers + 1);
+    kl_log_info("cluster", "the cluster \"%s\" begins, with %zu members%s", c->cluster_id, c->n_peers + 1,
+        c->has_data ? " and the data of this one" : "");
     begin(c, incarnation, kl_buf_view(&members));
     for (size_t i = 0; i < c->n_peers && !c->out; i++) {
         kl__node_send_founded(c, c->seen[i].id);
@@ -97,7 +116,8 @@ void kl__node_founded(struct kl_cluster *c, struct kl_slice body) {
     struct kl__incarnation incarnation = {.number = kl_read_le32(&r)};
     incarnation.random = kl_read_le64(&r);
     struct kl_slice members = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
-    if (c->core || c->out || r.failed || !incarnation.number || !kl__members_decode(members, list, &n)) {
+    if (c->core || c->out || c->has_data || r.failed || !incarnation.number ||
+        (members.len && !kl__members_decode(members, list, &n))) {
         return;
     }
     begin(c, incarnation, is_in(list, n, c->identity.id) ? members : KL_SLICE_NONE);
@@ -107,6 +127,23 @@ static bool is_member(struct kl_cluster *c, uint64_t id) {
     struct kl__member list[KL__MAX_MEMBERS];
     size_t n = kl__core_members(c->core, list);
     return n == 0 || is_in(list, n, id); /* 0: not known yet */
+}
+
+/* A checkpoint would take the place of the data. */
+static enum kl_rc check_data(const struct kl__hello *a, const struct kl__hello *b, struct kl_err *err) {
+    if (a->has_data && b->has_data) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "nodes %u and %u both have the data of a single server, and a cluster begins with that of one: start the "
+            "other with an empty data directory",
+            KL_MIN(a->node, b->node), KL_MAX(a->node, b->node));
+    }
+    if (a->has_data && b->incarnation.number) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "node %u has the data of a single server, and node %u is in a cluster already: start node %u with an empty "
+            "data directory",
+            a->node, b->node, a->node);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err) {
@@ -123,12 +160,13 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
             "nodes %u and %u have data of two clusters, which were founded apart: move the data of one of them away",
             c->self.node, peer->node);
     }
+    KL_TRY(check_data(&c->hello, peer, err));
+    KL_TRY(check_data(peer, &c->hello, err));
     KL_TRY(kl__peers_admit(c, peer, err));
-    bool stays_out = c->replace_ms == 0 && kl__peers_member(c, peer->node);
-    if (c->core && !b->number && !is_member(c, peer->id) && (stays_out || c->log_first != 1)) {
+    if (c->replace_ms == 0 && !b->number && kl__peers_member(c, peer->node) && !is_member(c, peer->id)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "node %u has new data, and the log does not reach back to the first entry: bring its old data back",
-            peer->node);
+            "node %u has new data, and cluster.replace_after_ms is 0: CLUSTER REMOVE %u, then CLUSTER JOIN it",
+            peer->node, peer->node);
     }
     return KL_OK;
 }
@@ -138,8 +176,10 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
     for (size_t i = 0; i < c->n_peers; i++) {
         if (c->peers[i].node == peer->node) {
             c->seen[i] = (struct kl__identity){peer->id, peer->incarnation};
+            c->seen_data[i] = peer->has_data;
         }
     }
+    c->kept_ms = 0; /* it hears at once who leads */
     kl__peers_connected(c, peer);
     c->reported_ms = 0;
     if (!c->core && !c->out) {
@@ -198,6 +238,10 @@ void kl__node_describe(struct kl_cluster *c) {
                                            : KL_ROLE_FOLLOWER;
     s.term = core.term;
     s.leader = (core.role == RAFT_LEADER ? c->identity.id : core.leader) & KL__NODE_MAX;
+    if (!s.leader && kl__node_waits_outside(c)) {
+        s.term = c->keeper.term;
+        s.leader = c->keeper.node;
+    }
     s.first_index = c->log_first;
     s.last_index = core.last_index;
     s.commit_index = KL_MAX(core.commit_index, c->heard_commit); /* also what this member still lacks */

@@ -190,6 +190,7 @@ void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h) {
     kl_buf_le64(b, h->incarnation.random);
     kl_buf_lstr(b, h->rpc_addr);
     kl_buf_lstr(b, h->api_addr);
+    kl_buf_u8(b, h->has_data);
     kl_buf_le16(b, h->newest_format);
 }
 
@@ -203,6 +204,7 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     h.incarnation.random = kl_read_le64(&r);
     h.rpc_addr = kl_read_lstr(&r);
     h.api_addr = kl_read_lstr(&r);
+    h.has_data = kl_read_u8(&r) != 0;
     h.newest_format = kl_read_le16(&r);
     if (r.failed || h.node == 0 || h.node > KL__NODE_MAX || (h.id & KL__NODE_MAX) != h.node) {
         return kl_fail(err, KL_E_INVALID_INPUT, "its hello cannot be read");

@@ -3,19 +3,13 @@
  * The leader takes one step at a time, each a change of the members that has to be committed:
  *
  *     a member with the same node id is away    it loses its vote, then its place, when it was away for replace_ms
- *     nobody has the node id                    the new one becomes a member without a vote, and gets the whole log
+ *     nobody has the node id                    the new one becomes a member without a vote, and gets the log or a checkpoint
  *     the new one has caught up                 it votes
  *
  * So there is never a vote that nobody can give: four voters of whom one is gone would not bear another loss.
  *
  * Thread: the cluster's. */
 #include "cluster/node.h"
-
-void kl__node_take_first(struct kl_cluster *c, struct kl_slice members) {
-    c->log_first = 1;
-    kl_buf_clear(&c->first_members);
-    kl_buf_slice(&c->first_members, members);
-}
 
 static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl__role role) {
     static const char *const became[] = {"is no member any more", "is a member without a vote", "votes"};

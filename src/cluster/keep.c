@@ -1,64 +1,80 @@
-/* What may go from the log: entries that the store has on its disk and every member has too, but for the newest ones up
- * to log_keep_bytes, from which a member can begin anew. The leader knows how far all are, and tells the others now and
- * then, so that whoever leads next still has what the slowest one lacks.
+/* What may go from the log: entries that the store has on its disk, and that no member needs. A member that is away holds
+ * log_keep_bytes at most, and needs a checkpoint after that. One that is there holds more, since it is on its way.
+ *
+ * The leader knows how far all are, and tells all that are connected now and then: so the next leader has the same
+ * entries, and a server that is no member yet knows where to pass requests on to.
+ *
+ *     keep   first entry that is needed u64 | term u64
  *
  * Thread: the cluster's, unless it says otherwise. */
-#include "cluster/node.h"
+#include "cluster/fill.h"
 
 #define TELL_MS 500
+#define SILENT_MS 1500
+#define STARTING_MS (120 * 1000)          /* that a member may be silent while it starts from its checkpoint */
+#define PRESENT_BYTES ((uint64_t)1 << 30) /* more for a member that is there, and as much as a checkpoint has */
 
 void kl_cluster_durable(struct kl_cluster *c, struct kl_position p) { /* any thread */
     atomic_store(&c->durable, p.index);
 }
 
-void kl__node_take_keep(struct kl_cluster *c, uint64_t index) { c->all_have = index; }
+/* ---- at the leader ---- */
 
-void kl__node_count_entry(struct kl_cluster *c, uint64_t index, size_t bytes) {
-    size_t newest = c->n_marks - 1;
-    c->log_bytes += bytes;
-    if (c->n_marks > 0 && c->log_bytes - c->marks[newest].bytes < c->log_keep_bytes / KL__LOG_MARKS) {
-        return;
-    }
-    if (c->n_marks == KL_LEN(c->marks)) {
-        memmove(c->marks, c->marks + 1, newest * sizeof *c->marks);
-        c->n_marks--;
-    }
-    c->marks[c->n_marks++] = (struct kl__log_mark){index, c->log_bytes};
-}
-
-/* The last entry behind which there are more than log_keep_bytes. */
-static uint64_t last_of_old(const struct kl_cluster *c) {
-    uint64_t last = 0;
-    for (size_t i = 0; i < c->n_marks && c->log_bytes - c->marks[i].bytes >= c->log_keep_bytes; i++) {
-        last = c->marks[i].index;
-    }
-    return last;
-}
-
-/* At the leader: the last entry that every member has, and whoever waits to become one: 0 while a new one needs all. */
-static uint64_t last_of_all(struct kl_cluster *c) {
-    struct kl__member list[KL__MAX_MEMBERS];
-    size_t n = kl__core_members(c->core, list);
-    uint64_t last = UINT64_MAX;
-    for (size_t i = 0; i < n; i++) {
-        last = list[i].id == c->identity.id ? last : KL_MIN(last, kl__core_match(c->core, list[i].id));
-    }
+static bool is_present(struct kl_cluster *c, uint64_t id) {
     for (size_t i = 0; i < c->n_peers; i++) {
         struct kl__link_state s;
         kl__links_state(c->links, c->peers[i].node, &s);
-        last = s.connected ? KL_MIN(last, kl__core_match(c->core, s.id)) : last;
+        if (s.id == id) {
+            return s.connected || (c->reports[i].fill_percent >= 0 && s.silent_ms < STARTING_MS);
+        }
     }
-    return n == 0 ? 0 : last;
+    return false;
+}
+
+/* A member's last entry stays: what follows is sent with its term. */
+static uint64_t first_needed(struct kl_cluster *c) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    uint64_t more = PRESENT_BYTES + kl__checkpoints_bytes(c->checkpoints), first = c->given;
+    for (size_t i = kl__core_members(c->core, list); i-- > 0;) {
+        if (list[i].id != c->identity.id) {
+            uint64_t limit = kl__raft_log_before(c->log, c->log_keep_bytes + (is_present(c, list[i].id) ? more : 0));
+            first = KL_MIN(first, KL_MAX(kl__core_match(c->core, list[i].id), limit));
+        }
+    }
+    return first;
 }
 
 static void tell_all(struct kl_cluster *c) {
-    char room[16];
+    char room[32];
     struct kl_buf b = kl_buf_on(room, sizeof room);
-    kl__node_take_keep(c, last_of_all(c));
-    kl_buf_le64(&b, c->all_have);
+    c->needed = first_needed(c);
+    kl_buf_le64(&b, c->needed);
+    kl_buf_le64(&b, c->told_term);
     for (size_t i = 0; i < c->n_peers; i++) {
         kl__links_frame(c->links, c->seen[i].id, KL__FRAME_KEEP, kl_buf_view(&b));
     }
+}
+
+/* ---- everywhere ---- */
+
+void kl__node_take_keep(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
+    struct kl_reader r;
+    kl_reader_init(&r, body);
+    uint64_t needed = kl_read_le64(&r), term = kl_read_le64(&r);
+    if (!r.failed && term >= c->keeper.term) {
+        c->needed = needed;
+        c->keeper.node = from & KL__NODE_MAX;
+        c->keeper.term = term;
+        c->keeper.at_ms = kl__now_ms();
+    }
+}
+
+bool kl__node_waits_outside(const struct kl_cluster *c) {
+    struct kl__core_state s = {0};
+    if (c->core && !c->out) {
+        kl__core_state(c->core, &s);
+    }
+    return s.last_index == 0 && c->keeper.node && kl__now_ms() - c->keeper.at_ms < SILENT_MS;
 }
 
 void kl__node_forget(struct kl_cluster *c, int64_t now_ms) {
@@ -70,8 +86,7 @@ void kl__node_forget(struct kl_cluster *c, int64_t now_ms) {
     if (c->told_term) {
         tell_all(c);
     }
-    /* The last one that all have stays: what follows is sent with its term. */
-    uint64_t durable = atomic_load(&c->durable), first = KL_MIN(KL_MIN(durable, c->all_have), last_of_old(c));
+    uint64_t durable = atomic_load(&c->durable), first = KL_MIN(durable, c->needed);
     if (first <= c->log_first || !kl__core_base(c->core, durable, &base)) {
         return;
     }

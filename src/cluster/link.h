@@ -52,6 +52,7 @@ struct kl__hello {
     uint64_t id; /* Raft's, with the node in its last bits */
     struct kl__incarnation incarnation;
     struct kl_slice rpc_addr, api_addr;
+    bool has_data;          /* of a single server, and it is in no cluster yet */
     uint16_t newest_format; /* that its program knows */
 };
 void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h);

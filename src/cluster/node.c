@@ -9,7 +9,7 @@
  * engine loses the lead, until it is known what became of the entry.
  *
  * found.c has how a member gets its core. */
-#include "cluster/node.h"
+#include "cluster/fill.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -96,6 +96,7 @@ static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
 
 static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
     struct kl_cluster *c = ctx;
+    kl__fill_end(c->fill);
     kl__raft_log_append(c->log, number, entries, n, c->commit_index);
 }
 
@@ -111,12 +112,7 @@ static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entr
 
 static void core_behind(void *ctx, uint64_t leader) {
     struct kl_cluster *c = ctx;
-    if (!c->is_behind) {
-        c->is_behind = true;
-        kl_log_error("cluster",
-            "node %u leads, and has no longer what this member lacks: its data has to be copied anew",
-            (unsigned)(leader & KL__NODE_MAX));
-    }
+    kl__fill_begin(c->fill, leader & KL__NODE_MAX);
 }
 
 static const struct kl__core_ops core_ops = {core_send, core_vote, core_append, core_read, core_behind};
@@ -138,10 +134,6 @@ static void give_committed(struct kl_cluster *c, uint64_t applied) {
     }
     while (c->unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
         c->given = e->shown.at.index;
-        kl__node_count_entry(c, c->given, e->bytes.len);
-        if (c->given == 1) { /* a member that joined with an empty log has it from now on */
-            kl__node_take_first(c, e->bytes);
-        }
         if (is_proposed(c, e)) {
             decide(c, KL_OK);
             kl__entry_unref(e);
@@ -187,6 +179,9 @@ static void tell_role(struct kl_cluster *c) {
 /* True: again in a millisecond. */
 static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
     struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
+    if (c->state.leader && kl_cluster_is_filling(&c->state)) {
+        kl__reads_end(&c->reads);
+    }
     if (c->core) {
         v.leads = kl__core_leads(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
@@ -453,10 +448,7 @@ static const struct kl__reads_ops reads_ops = {ask_how_far, answer_so_far, ask_a
 
 static void log_found(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
     struct kl_cluster *c = ctx;
-    c->log_first = c->log_first ? c->log_first : at.index;
-    if (type == KL__ENTRY_MEMBERS && at.index == 1) {
-        kl__node_take_first(c, bytes);
-    }
+    c->log_first = KL_MIN(c->log_first, at.index);
     if (type) {
         kl__core_recovered(c->core, type, at, bytes);
     } else {
@@ -467,6 +459,10 @@ static void log_found(void *ctx, enum kl__entry_type type, struct kl_position at
 static void ignore_found(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {}
 
 static void make_core(struct kl_cluster *c, const struct kl__raft_log_found *f) {
+    if (c->has_data) {
+        atomic_store(&c->applied, KL__DATA_INDEX);
+    }
+    c->log_first = f->base.at.index + 1;
     struct kl__core_options o = {.id = c->identity.id,
         .heartbeat_ms = c->heartbeat_ms,
         .election_ms = c->election_ms,
@@ -483,11 +479,11 @@ static void make_core(struct kl_cluster *c, const struct kl__raft_log_found *f) 
     c->given = o.applied;
 }
 
-enum kl_rc kl__node_begin(struct kl_cluster *c, struct kl_position first, struct kl_slice members, struct kl_err *err) {
-    struct kl__raft_log_found found = {.term = first.term};
-    make_core(c, &found);
+enum kl_rc kl__node_begin(
+    struct kl_cluster *c, const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err) {
+    make_core(c, log);
     if (members.len) {
-        log_found(c, KL__ENTRY_MEMBERS, first, members);
+        log_found(c, KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, members);
     }
     return kl__core_start(c->core, kl__now_ms(), err);
 }
@@ -529,14 +525,14 @@ static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
         (f->type == KL__FRAME_PEERS ? kl__peers_take_list(c, f->body) : kl__peers_take_removed(c, from));
         return;
     }
-    uint64_t ticket = kl_read_le64(&r); /* or an index */
+    uint64_t ticket = kl_read_le64(&r);
     if (f->type == KL__FRAME_HOW_FAR) {
         kl__reads_question(&c->reads, from, ticket, kl__now_ms());
     } else if (f->type == KL__FRAME_SO_FAR) {
         kl__reads_answer(&c->reads, ticket, kl_read_le64(&r));
         c->heard_beside = kl_read_le64(&r);
     } else if (f->type == KL__FRAME_KEEP) {
-        kl__node_take_keep(c, ticket);
+        kl__node_take_keep(c, from, f->body);
     }
     kl__node_settle(c);
 }
@@ -577,6 +573,7 @@ static void on_tick(struct kl_task *t) {
     kl__node_report(c, kl__now_ms());
     kl__node_forget(c, kl__now_ms());
     kl__node_join(c, kl__now_ms());
+    kl__fill_tick(c->fill, kl__now_ms());
     if (c->stop_ms && (c->state.role != KL_ROLE_LEADER || kl__now_ms() >= c->stop_ms)) {
         end_here(c);
     } else {
@@ -612,6 +609,10 @@ static enum kl_rc open_log(struct kl_cluster *c, struct kl_err *err) {
         make_core(c, &found);
     }
     kl_buf_deinit(&found.base.members);
+    if (c->core && c->has_data && found.base.at.index != KL__DATA_INDEX) {
+        return kl_fail(
+            err, KL_E_CORRUPT, "the store is a single server's, and %s is of another one's cluster", c->folder);
+    }
     KL_TRY(kl__raft_log_replay(c->log, c->core ? log_found : ignore_found, c, err));
     return c->core ? kl__core_start(c->core, kl__now_ms(), err) : KL_OK;
 }
@@ -627,6 +628,7 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
         .incarnation = c->identity.incarnation,
         .rpc_addr = kl_slice_str(c->self.rpc_addr),
         .api_addr = kl_slice_str(c->self.api_addr),
+        .has_data = c->has_data && !c->identity.incarnation.number,
         .newest_format = (uint16_t)kl_format_newest()};
     for (size_t i = 0; i < c->n_peers; i++) {
         peers[i] = (struct kl__link_peer){c->peers[i].node, c->peers[i].rpc_addr};
@@ -666,7 +668,10 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     kl__node_start_clock(c);
     c->timer_ms = INT64_MAX;
     c->applied = o->applied.index;
+    c->has_data = o->has_data;
     c->bulk = kl__bulk_new(c);
+    c->checkpoints = kl__checkpoints_new(c);
+    c->fill = kl__fill_new(c);
     c->start.run = on_start;
     c->stop.run = on_stop;
     c->news.run = on_news;
@@ -713,6 +718,7 @@ void kl_cluster_stop(struct kl_cluster *c) {
     pthread_mutex_unlock(&c->lock);
     if (!closed) {
         kl__bulk_stop(c->bulk);
+        kl__fill_stop(c->fill);
         kl_loop_post(c->loop, &c->stop);
         kl_loop_join(c->loop);
     }
@@ -728,8 +734,9 @@ void kl_cluster_free(struct kl_cluster *c) {
     kl_loop_free(c->loop);
     kl__links_free(c->links);
     kl__bulk_free(c->bulk);
+    kl__fill_free(c->fill);
+    kl__checkpoints_free(c->checkpoints);
     kl__keys_deinit(&c->keys);
-    kl_buf_deinit(&c->first_members);
     free_peer(&c->self);
     for (size_t i = 0; i < c->n_peers; i++) {
         free_peer(&c->peers[i]);

@@ -69,10 +69,9 @@ void kl__reads_end(struct kl__reads *r);        /* all fail */
 enum { KL__FRAME_FOUNDED = KL__FRAME_NODE, KL__FRAME_HOW_FAR, KL__FRAME_SO_FAR, KL__FRAME_KEEP, KL__FRAME_REPORT };
 enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* peers.c */
 
-#define KL__LOG_MARKS 16
-struct kl__log_mark {
-    uint64_t index, bytes; /* of all entries up to there, since the start */
-};
+/* The log of a cluster that a single server founds begins behind this entry, which stands for its data. Not entry 1:
+ * libraft would believe that it still has that. */
+#define KL__DATA_INDEX 2
 
 struct kl_cluster {
     /* constant */
@@ -89,13 +88,16 @@ struct kl_cluster {
     struct kl__raft_log *log;
     struct kl_task start, stop;
     struct kl__bulk *bulk;
+    struct kl__checkpoints *checkpoints; /* see fill.h */
+    struct kl__fill *fill;
+    bool has_data;
 
     struct kl__identity identity;
     struct kl__hello hello;
     struct kl__identity seen[KL__PEERS_MAX]; /* as the peers introduced themselves last */
+    bool seen_data[KL__PEERS_MAX];           /* has_data of the same */
     struct kl__core *core;                   /* NULL: not in a cluster yet, or out of it */
     bool out;                                /* it can go on no more */
-    bool is_behind;                          /* it lacks entries that nobody has any more */
     bool is_unreadable;                      /* the last look into its log found nothing */
     int64_t stop_ms;                         /* when it ends at the latest; 0: it goes on */
     struct kl_delayed timer;                 /* for the core's next deadline */
@@ -111,15 +113,16 @@ struct kl_cluster {
     _Atomic int64_t balance_until_ms; /* any thread */
 
     /* keep.c */
-    uint64_t all_have;                            /* every member has the entries up to here */
-    uint64_t log_first;                           /* those before may be gone from the log */
-    uint64_t log_bytes;                           /* of all entries since the start */
-    struct kl__log_mark marks[KL__LOG_MARKS + 1]; /* the oldest first */
-    size_t n_marks;
+    uint64_t needed;    /* the first entry that another member may need, as the leader sees it */
+    uint64_t log_first; /* those before may be gone from the log */
+    struct {
+        uint16_t node;
+        uint64_t term;
+        int64_t at_ms;
+    } keeper; /* the leader that said so last */
     int64_t kept_ms;
 
     /* join.c */
-    struct kl_buf first_members;       /* the log's first entry, if it is there */
     int64_t present_ms[KL__PEERS_MAX]; /* at the leader: when the member with this node id was connected last */
 
     /* report.c */
@@ -190,14 +193,16 @@ void kl__node_settle(struct kl_cluster *c);                  /* after each event
 bool kl__node_post(struct kl_cluster *c, struct kl_task *t); /* any thread. False: the thread takes nothing more */
 enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err); /* any thread; names the leader */
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err);
-/* Makes the core after the log's first entry has been written. */
-enum kl_rc kl__node_begin(struct kl_cluster *c, struct kl_position first, struct kl_slice members, struct kl_err *err);
+/* Makes the core over a log that was just begun. members: its entry 1, or empty. */
+enum kl_rc kl__node_begin(
+    struct kl_cluster *c, const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err);
 
 /* ---- keep.c: what may go from the log ---- */
 
-void kl__node_count_entry(struct kl_cluster *c, uint64_t index, size_t bytes); /* each that was committed */
-void kl__node_take_keep(struct kl_cluster *c, uint64_t index);                 /* KL__FRAME_KEEP */
-void kl__node_forget(struct kl_cluster *c, int64_t now_ms);                    /* now and then */
+void kl__node_take_keep(struct kl_cluster *c, uint64_t from, struct kl_slice body); /* KL__FRAME_KEEP */
+void kl__node_forget(struct kl_cluster *c, int64_t now_ms);                         /* now and then */
+/* This member hears no heartbeats, since it has no log or is about to start again, and c->keeper leads. */
+bool kl__node_waits_outside(const struct kl_cluster *c);
 
 /* ---- report.c: what members tell each other of themselves ---- */
 
@@ -236,8 +241,7 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
 
 /* ---- join.c: members that come with new data ---- */
 
-void kl__node_join(struct kl_cluster *c, int64_t now_ms);                /* now and then */
-void kl__node_take_first(struct kl_cluster *c, struct kl_slice members); /* the log's first entry has come */
+void kl__node_join(struct kl_cluster *c, int64_t now_ms); /* now and then */
 void kl__node_send_founded(struct kl_cluster *c, uint64_t to);
 
 /* ---- bulk.c: files and questions between members ---- */

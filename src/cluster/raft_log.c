@@ -439,6 +439,13 @@ void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base,
     kl_buf_init(&base->members, 0);
 }
 
+uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes) {
+    pthread_mutex_lock(&l->lock);
+    uint64_t index = kl__extents_before(&l->extents, bytes);
+    pthread_mutex_unlock(&l->lock);
+    return index;
+}
+
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n) {
     struct kl__extent x;
     struct kl__record r;

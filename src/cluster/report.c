@@ -5,7 +5,7 @@
  *
  * A member of another version sends more figures or fewer. Thread: the cluster's. */
 #include "cluster/members.h"
-#include "cluster/node.h"
+#include "cluster/fill.h"
 
 #include <stdio.h>
 
@@ -100,6 +100,7 @@ struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t comm
     pthread_mutex_lock(&c->lock);
     struct kl_cluster_report r = c->own;
     pthread_mutex_unlock(&c->lock);
+    r.fill_percent = KL_MAX(kl__fill_percent(c->fill), kl__node_waits_outside(c) ? 0 : -1);
     r.applied_index = (int64_t)atomic_load(&c->applied);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
     r.room = c->room;

@@ -86,6 +86,16 @@ void kl__extents_forget(struct kl__extents *x, uint64_t first) {
     memmove(x->items, x->items + n, x->n * sizeof(*x->items));
 }
 
+uint64_t kl__extents_before(const struct kl__extents *x, uint64_t bytes) {
+    uint64_t behind = 0;
+    for (size_t i = x->n; i-- > 0; behind += x->items[i].to - x->items[i].from) {
+        if (behind >= bytes) {
+            return x->items[i].last;
+        }
+    }
+    return 0;
+}
+
 bool kl__extents_find(const struct kl__extents *x, uint64_t index, struct kl__extent *ret) {
     size_t from = 0, to = x->n;
     while (from < to) {

@@ -46,6 +46,8 @@ struct kl__extents {
 void kl__extents_add(struct kl__extents *x, uint64_t index, uint64_t from, uint64_t to);
 void kl__extents_cut(struct kl__extents *x, uint64_t index);    /* entries from `index` on are void */
 void kl__extents_forget(struct kl__extents *x, uint64_t first); /* those that end before it */
+/* The newest entry behind which there are at least so many bytes, within an extent's length; 0: none. */
+uint64_t kl__extents_before(const struct kl__extents *x, uint64_t bytes);
 bool kl__extents_find(const struct kl__extents *x, uint64_t index, struct kl__extent *ret);
 
 #endif

@@ -25,10 +25,12 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
     struct kl_batch *batch = kl_batch_new(s);
     struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
     enum kl_rc rc = kl_catalog_init_store(batch, user_shards, err);
+    bool is_new = kl_batch_count(batch) > 0; /* a single server's store must not look like one that follows */
     rc = rc == KL_OK ? kl_auth_init_store(batch, err) : rc;
     rc = rc == KL_OK ? kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err) : rc;
     if (rc == KL_OK && kl_batch_count(batch) > 0) {
-        rc = follows ? kl_commit_log_apply(log, &nothing, &first, 1, err) : kl_commit_log_commit(log, &first, 1, err);
+        rc = follows && is_new ? kl_commit_log_apply(log, &nothing, &first, 1, err)
+                               : kl_commit_log_commit(log, &first, 1, err);
     }
     kl_batch_free(batch);
     kl_commit_log_free(log);

@@ -44,9 +44,11 @@ enum kl_rc kl_engine_follow(
 
 /* ---- in a cluster (lead.c) ---- */
 /* From now on it applies what the cluster commits, and takes writes while it leads. With the option `follows`, and a
- * store without a log. o: without `applied`, `ops` and `ctx`. Before the first request. */
+ * store without a log. o: without `applied`, `has_data`, `ops` and `ctx`. Before the first request. */
 enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *o, struct kl_err *err);
 struct kl_cluster *kl_engine_cluster(const struct kl_engine *e); /* NULL: a server by itself */
+/* The signal by which it asks its own process to start again, since a checkpoint waits for kl_cluster_install. */
+#define KL_ENGINE_RESTART SIGRTMIN
 /* It has asked its own process to end, since it is no part of the cluster any more: no clean end. */
 bool kl_engine_is_out(const struct kl_engine *e);
 

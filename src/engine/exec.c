@@ -390,14 +390,18 @@ static void begin_request(struct kl__run *r) {
     begin_statements(r);
 }
 
-/* It has waited for what others had committed. */
+/* It has waited for what others had committed. Where this server is too far behind, the leader can answer. */
 static void begin_fresh(struct kl__run *r) {
+    struct kl_cluster_state s;
     if (r->is_fresh) {
         begin_request(r);
         return;
     }
+    kl_cluster_state(r->e->cluster, &s);
     kl__run_end(r, r->x->passed_on || kl_cluster_falls_behind(r->e->cluster)
                        ? kl_fail(r->err, KL_E_NOT_LEADER, "This server does not lead the cluster")
+                   : s.leader != 0 && s.role != KL_ROLE_LEADER
+                       ? kl__fail_not_leader(r->e, r->err)
                        : kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again"));
 }
 

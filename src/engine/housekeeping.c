@@ -24,7 +24,7 @@
 #define SCHEDULES_MS 1000
 #define OPEN_TXNS_MS 1000
 #define DISK_MS 1000
-#define DURABLE_MS (10 * 1000)
+#define DURABLE_MS 1000
 #define DIGESTS_MS (10 * 1000)
 #define TELL_MS 1000
 #define STORAGE_HEALTH_MS (5 * 1000)

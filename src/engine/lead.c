@@ -4,7 +4,8 @@
  * to lead has applied all that was committed before. What an earlier leader has left unfinished goes on then: jobs,
  * clean-ups, erasures, index builds.
  *
- * Each server begins with records of its own. The first leader's become everybody's: they are the first entry. */
+ * Each server begins with records of its own. The first leader's become everybody's: they are the first entry. A
+ * single server's data are in no entry: the others get them by a checkpoint. */
 #include "engine/archive/archive.h"
 #include "engine/ddl/upgrade.h"
 #include "engine/engine.h"
@@ -15,7 +16,9 @@
 #include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
 
+#include <signal.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #define TARGET "cluster"
 
@@ -93,9 +96,9 @@ static enum kl_rc found_cluster(struct kl_engine *e, struct kl_err *err) {
     struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
     const struct kl_commit first = {KL_SHARD_META, batch, e->shards[KL_SHARD_META].last_seq};
     struct kl_position stored;
-    KL_TRY(kl_commit_log_applied(e->o.store, &stored, err));
-    if (stored.index > 0) {
-        return KL_OK;
+    enum kl_rc rc = kl_commit_log_applied(e->o.store, &stored, err);
+    if (rc != KL_OK || stored.index > 0) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* not found: a single server's data */
     }
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -103,7 +106,7 @@ static enum kl_rc found_cluster(struct kl_engine *e, struct kl_err *err) {
             kl_batch_put(batch, KL_CF_META, kl_iter_key(it), kl_iter_value(it));
         }
     }
-    enum kl_rc rc = kl_iter_end(it, KL_OK, err);
+    rc = kl_iter_end(it, KL_OK, err);
     rc = rc == KL_OK ? kl__replicate(e, &first, 1, err) : rc;
     rc = rc == KL_OK ? kl__commit(e, &first, 1, err) : rc;
     kl_batch_clear(batch);
@@ -222,6 +225,41 @@ void kl__tell_durable(struct kl_engine *e) {
     }
 }
 
+/* ---- checkpoints ---- */
+
+static void on_filled(void *ctx) { kill(getpid(), KL_ENGINE_RESTART); }
+
+struct noting {
+    struct kl_shard_call call;
+    struct kl_engine *engine;
+    struct kl__wait wait;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+/* The store notes an entry without bytes only with the next one that has some. A checkpoint has to be behind the last
+ * change of members. */
+static void note_applied(struct kl_shard_call *call) {
+    struct noting *n = KL_CONTAINER_OF(call, struct noting, call);
+    struct kl_engine *e = n->engine;
+    const struct kl_commit nothing = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->last_seq};
+    n->rc = e->broken || e->applied.index == 0 ? kl_fail(n->err, KL_E_AGAIN, "its store has applied nothing yet")
+                                               : kl_commit_log_apply(e->log, &e->applied, &nothing, 1, n->err);
+    kl_batch_clear(nothing.batch);
+    kl__wait_done(&n->wait);
+}
+
+static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct noting n = {.call = {.shard = KL_SHARD_META, .run = note_applied}, .engine = e, .err = err};
+    kl__wait_init(&n.wait);
+    kl_engine_call_always(e, &n.call);
+    kl__wait_for(&n.wait);
+    kl__wait_deinit(&n.wait);
+    KL_TRY(n.rc);
+    return kl_commit_log_checkpoint(e->o.store, path, ret, err);
+}
+
 /* ---- joining ---- */
 
 struct joining {
@@ -239,11 +277,15 @@ static void run_join(struct kl_shard_call *call) {
         .role = on_role,
         .failed = on_failed,
         .room = look_at_room,
-        .clock_went_back = on_clock};
+        .clock_went_back = on_clock,
+        .filled = on_filled,
+        .checkpoint = make_checkpoint};
     struct joining *j = KL_CONTAINER_OF(call, struct joining, call);
     struct kl_engine *e = j->engine;
     struct kl_cluster *c;
     j->rc = kl_commit_log_applied(e->o.store, &e->applied, j->err);
+    j->options.has_data = j->rc == KL_E_NOT_FOUND;
+    j->rc = j->options.has_data ? KL_OK : j->rc;
     j->options.ops = &ops;
     j->options.ctx = e;
     j->options.applied = e->applied;

@@ -390,14 +390,14 @@ bool kl_net__may_forward(struct kl_net__request *r) {
     return r->term > 0;
 }
 
-/* In one term one server leads. */
+/* In one term one server leads; in none one that is being filled. */
 bool kl_net__still_follows(const struct kl_net__request *r) {
     struct kl_cluster_state s;
     if (r->term == 0) {
         return false;
     }
     kl_cluster_state(cluster_of(r), &s);
-    return s.role != KL_ROLE_LEADER && s.leader != 0 && s.term == r->term;
+    return s.role != KL_ROLE_LEADER && s.leader != 0 && (s.term == r->term || kl_cluster_is_filling(&s));
 }
 
 static void on_cancel(struct kl_net__request *r) {

@@ -49,11 +49,11 @@ static const char *why_not_serving(const struct kl_net__request *r) {
 void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster_state s = state_of(r);
     const char *no = why_not_serving(r);
-    bool filling = s.commit_index > s.applied_index + KL_CLUSTER_BEHIND;
     const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
     no = no ? no : c && kl_cluster_falls_behind(c) ? "disk_full" : NULL;
-    no = no ? no : s.leader == 0 ? "no_leader" : filling ? "filling" : NULL;
-    respond_probe(r, no, "ready", filling ? (int64_t)(s.applied_index * 100 / s.commit_index) : 0);
+    int percent = s.n_members > 0 ? kl_cluster_progress(&s, &s.members[0]) : -1;
+    no = no ? no : s.leader == 0 ? "no_leader" : percent >= 0 ? "filling" : NULL;
+    respond_probe(r, no, "ready", KL_MAX(percent, 0));
 }
 
 void kl_net__health_leader(struct kl_net__request *r) {

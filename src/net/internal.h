@@ -450,6 +450,7 @@ void kl_net__forward_watch(struct kl_net__loop *l); /* now and then, while reque
 bool kl_net__take_claim(struct kl_net__request *r);
 
 /* ==== move.c: clients that go on at another server ==== */
+bool kl_net__is_filling(const struct kl_net *n);  /* its store is empty or old, and nothing is answered from it */
 void kl_net__move_if_due(struct kl_net__loop *l); /* now and then, while there are WebSockets */
 
 /* ==== incarnation.c: what clients are told of the cluster ==== */

@@ -1,7 +1,7 @@
 /* Clients that go on at another server.
  *
  * All of them, when this one is cut off: it hears less than a majority of the cluster, and nobody can tell it what the
- * others commit. If those are gone too, clients find nobody there, and stay. All, too, when its disk is full and it takes
+ * others commit. If those are gone too, clients find nobody there, and stay. All, too, when it is being filled, or its disk is full and it takes
  * no more changes. One in a hundred each second, when this
  * one has more than its share: so a server that came back gets clients again. */
 #include "cluster/members.h"
@@ -24,7 +24,17 @@ static bool is_cut_off(const struct kl_net *n) {
     for (size_t i = 1; i < s.n_members; i++) {
         heard += s.members[i].silent_ms >= 0 && s.members[i].silent_ms < SILENT_MS;
     }
-    return heard * 2 <= s.n_members || (c && kl_cluster_falls_behind(c));
+    return heard * 2 <= s.n_members || kl_cluster_is_filling(&s) || (c && kl_cluster_falls_behind(c));
+}
+
+bool kl_net__is_filling(const struct kl_net *n) {
+    struct kl_cluster *c = kl_engine_cluster(n->o.engine);
+    struct kl_cluster_state s;
+    if (!c) {
+        return false;
+    }
+    kl_cluster_state(c, &s);
+    return kl_cluster_is_filling(&s);
 }
 
 /* ---- a server that has more than its share ---- */

@@ -22,7 +22,8 @@ struct kl_net_options {
     struct kl_store *store;
     struct kl_budget *budget; /* of what users make the server hold */
     const char *host;
-    int port; /* 0: a free one */
+    int port;              /* 0: a free one */
+    const char *listeners; /* of kl_net_keep_listeners before an exec; or NULL */
     unsigned loops;
     int backlog;
     uint32_t max_connections;
@@ -56,6 +57,8 @@ void kl_net_run(struct kl_net *n); /* returns when the loops have ended: after k
 /* When other servers of the cluster go on, asks the clients that know them to go there, and waits until they have, for
  * some seconds at most. Before kl_net_stop, and on the same thread. */
 void kl_net_move(struct kl_net *n);
+/* Appends the numbers of copies of the listening sockets, which outlive an exec. Before kl_net_stop. */
+void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out);
 /* Stops listening and accepting requests, closes WebSockets with 1001, waits until the engine
  * has answered every request that it has. Any thread but a loop's. */
 void kl_net_stop(struct kl_net *n);

@@ -11,8 +11,9 @@ struct route {
     unsigned flags;
 };
 /* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
- * in a cluster, the leader's to answer. */
-enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4 };
+ * in a cluster, the leader's to answer. At a server that is being filled, STORE: the same; STORE_HERE: refused, since
+ * the answer is too long to be passed on. */
+enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16 };
 
 static const struct route routes[] = {
     {"/", GET, kl_net__welcome, 0},
@@ -23,11 +24,11 @@ static const struct route routes[] = {
     {"/api/sql", POST, kl_net__sql, 0},
     {"/api/v1/query", POST, kl_net__sql, 0},
     {"/v1/api/copy", POST, kl_net__copy, LEADER},
-    {"/v1/ws", GET, kl_net__ws_upgrade, 0},
-    {"/ws", GET, kl_net__ws_upgrade, 0},
-    {"/v1/exports/", GET, kl_net__export, 0},
-    {"/v1/files/", GET, kl_net__file, 0},
-    {"/api/v1/files/", GET, kl_net__file, 0},
+    {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
+    {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
+    {"/v1/exports/", GET, kl_net__export, STORE_HERE},
+    {"/v1/files/", GET, kl_net__file, STORE_HERE},
+    {"/api/v1/files/", GET, kl_net__file, STORE_HERE},
     {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER},
     {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER},
     {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER},
@@ -45,9 +46,9 @@ static const struct route routes[] = {
     {"/v1/api/auth/refresh", POST, kl_net__auth_refresh, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/logout", POST, kl_net__auth_logout, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/password", POST, kl_net__auth_password, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE},
+    {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE},
     {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER},
-    {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE},
+    {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE},
 };
 
 static unsigned method_of(const h2o_req_t *req) {
@@ -74,6 +75,18 @@ static void unknown(struct kl_net__request *r) {
     snprintf(text, sizeof(text), "There is nothing at %.*s. SQL goes to POST /v1/api/sql",
         (int)KL_MIN(r->path.len, (size_t)100), r->path.ptr);
     kl_net__respond_error(r, 404, "not_found", text);
+}
+
+static void run_route(const struct route *route, struct kl_net__request *r) {
+    struct kl_err err = {0};
+    if (!(route->flags & (STORE | STORE_HERE)) || !kl_net__is_filling(r->loop->net)) {
+        (route->flags & LEADER && kl_net__may_forward(r) ? kl_net__forward : route->run)(r);
+    } else if (route->flags & STORE && !r->passed_on) {
+        kl_net__forward(r);
+    } else {
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "This server is being filled with the cluster's data: ask another one");
+        kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
+    }
 }
 
 int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
@@ -105,7 +118,7 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
         kl_net__respond_error(r, 405, "method_not_allowed", "This path does not take this method");
     } else if (!kl_net__refuse_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;
-        (route->flags & LEADER && kl_net__may_forward(r) ? kl_net__forward : route->run)(r);
+        run_route(route, r);
     }
     return 0;
 }

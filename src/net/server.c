@@ -11,6 +11,7 @@
 
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -191,14 +192,46 @@ static enum kl_rc listen_on(struct kl_net__loop *l, int fd, struct kl_err *err) 
     return rc == 0 ? KL_OK : kl_fail(err, KL_E_IO, "cannot listen on port %d: %s", l->net->port, uv_strerror(rc));
 }
 
+void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out) {
+    for (unsigned i = 0; i < n->n_loops; i++) {
+        uv_os_fd_t fd;
+        if (uv_fileno((uv_handle_t *)&n->loops[i].listener, &fd) == 0 && (fd = dup(fd)) >= 0) {
+            kl_buf_printf(out, "%d ", fd);
+        }
+    }
+}
+
+/* The sockets that were kept, as far as the configuration still wants them. Returns how many. */
+static unsigned take_listeners(struct kl_net *n, const struct addrinfo *ai, int *fds) {
+    unsigned taken = 0;
+    char *end;
+    for (const char *at = n->o.listeners; at && *at; at = end) {
+        struct sockaddr_storage sa;
+        socklen_t len = sizeof sa;
+        int fd = (int)strtol(at, &end, 10);
+        if (end == at || getsockname(fd, (struct sockaddr *)&sa, &len) != 0) {
+            break;
+        }
+        set_port(ai->ai_addr, n->o.port ? n->o.port : port_of(fd));
+        if (taken < n->n_loops && len == ai->ai_addrlen && memcmp(&sa, ai->ai_addr, len) == 0 &&
+            fcntl(fd, F_SETFD, FD_CLOEXEC) == 0) {
+            fds[taken++] = fd;
+            n->port = port_of(fd);
+        } else {
+            close(fd);
+        }
+    }
+    return taken;
+}
+
 static enum kl_rc open_listeners(struct kl_net *n, struct kl_err *err) {
     struct addrinfo *ai = NULL;
     int fds[256];
-    unsigned opened = 0;
     enum kl_rc rc = resolve(n->o.host, &ai, err);
     if (rc != KL_OK) {
         return rc;
     }
+    unsigned opened = take_listeners(n, ai, fds);
     for (; rc == KL_OK && opened < n->n_loops; opened += rc == KL_OK) {
         int fd = open_listener(ai, opened ? n->port : n->o.port, opened == 0, err);
         if (fd < 0) {

@@ -71,22 +71,54 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
                : kl_fail(err, KL_E_INVALID_INPUT, "storage.durability must be sync in a cluster");
 }
 
+static bool has(const struct kl_config *c, const char *name) {
+    kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, name);
+    return kl_path_exists(path);
+}
+
+/* Graphs of vectors and copies of remote files were made from the old store, and may hold what was erased since. */
+static enum kl_rc remove_derived(const struct kl_config *c, struct kl_err *err) {
+    static const char *const derived[] = {"vectors", "cache"};
+    for (size_t i = 0; i < KL_LEN(derived); i++) {
+        kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, derived[i]);
+        if (kl_dir_remove(path) != KL_OK) {
+            return kl_fail(err, KL_E_IO, "cannot remove %s, which is of the data before the checkpoint", path);
+        }
+    }
+    return KL_OK;
+}
+
+/* A large commit that a crash has left half done is finished with the store's own log, which ends here. */
+static enum kl_rc end_own_log(struct kl_store_options o, struct kl_err *err) {
+    struct kl_store *store;
+    o.no_log = false;
+    KL_TRY(kl_store_open(&o, &store, err));
+    kl_store_close(store);
+    return KL_OK;
+}
+
+enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err) {
+    kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
+    if (kl_cluster_is_filled(folder)) {
+        KL_TRY(remove_derived(c, err));
+        return kl_cluster_install(folder, o->path, err);
+    }
+    return o->no_log && has(c, "rocksdb/CURRENT") && !has(c, "raft/base") && !has(c, "raft/log-00000001")
+               ? end_own_log(*o, err)
+               : KL_OK;
+}
+
+/* The store of a single server that has founded a cluster says so only when it has been written out. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) {
-    const char *folder = s->config->storage_data_path;
     struct kl_position at;
     enum kl_rc rc = kl_commit_log_applied(s->store, &at, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (rc == KL_OK && !kl_server_is_clustered(s->config)) {
+    if (!kl_server_is_clustered(s->config) && (rc == KL_OK || has(s->config, "raft/base"))) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "the data directory %s is that of a cluster's server: set cluster.peers as it was", folder);
-    }
-    if (rc == KL_E_NOT_FOUND && kl_server_is_clustered(s->config)) {
-        return kl_fail(err, KL_E_INVALID_INPUT,
-            "the data directory %s is that of a single server, and a cluster begins with empty ones: BACKUP DATABASE "
-            "there, then RESTORE DATABASE in the cluster",
-            folder);
+            "the data directory %s is that of a cluster's server: set cluster.peers as it was",
+            s->config->storage_data_path);
     }
     return KL_OK;
 }

@@ -3,7 +3,8 @@
  * Standard output carries "listening on http://HOST:PORT" when everything is ready, and a line on how to see the
  * console; errors go to standard error. Exit codes: 0 after SIGTERM, SIGINT or SIGQUIT, 1 when the server cannot
  * start, 2 for a wrong command line. A second signal during the stop ends the process at once.
- * SIGHUP reopens the log and reads the configuration again; SIGUSR1 and SIGUSR2 do nothing. */
+ * SIGHUP reopens the log and reads the configuration again; SIGUSR1 and SIGUSR2 do nothing. A server of a
+ * cluster may start again by itself: restart.c. */
 #include "server/server.h"
 #include "sql/sql.h"
 
@@ -29,6 +30,7 @@ static sigset_t stop_signals(void) {
 static sigset_t handled_signals(void) {
     sigset_t set = stop_signals();
     sigaddset(&set, SIGHUP);
+    sigaddset(&set, KL_ENGINE_RESTART);
     return set;
 }
 
@@ -50,11 +52,13 @@ struct signal_wait {
     struct kl_server *server;
     const struct kl_config_source *source;
     bool ends_with_terminal;
+    bool restarts;
+    struct kl_buf listeners; /* when it restarts */
 };
 
 /* SIGHUP also says that the terminal was closed in which the server was started: then it is a reason to stop. */
 static void *wait_for_signals(void *arg) {
-    const struct signal_wait *w = arg;
+    struct signal_wait *w = arg;
     sigset_t handled = handled_signals(), stop = stop_signals();
     int which = 0;
     kl_thread_name("signals");
@@ -63,10 +67,16 @@ static void *wait_for_signals(void *arg) {
             kl_server_reload(w->server, w->source);
         }
     }
-    signal(which, SIG_DFL);
-    pthread_sigmask(SIG_UNBLOCK, &stop, NULL);
-    kl_log_info("server", "stopping");
-    kl_server_notify("STOPPING=1");
+    w->restarts = which == KL_ENGINE_RESTART;
+    if (w->restarts) { /* a signal to stop stays blocked until the next start takes it */
+        kl_net_keep_listeners(w->server->net, &w->listeners);
+        kl_buf_putc(&w->listeners, '\0');
+    } else {
+        signal(which, SIG_DFL);
+        pthread_sigmask(SIG_UNBLOCK, &stop, NULL);
+        kl_log_info("server", "stopping");
+        kl_server_notify("STOPPING=1");
+    }
     kl_server_stop(w->server);
     return NULL;
 }
@@ -104,7 +114,7 @@ static int complain(const struct kl_err *err, int code) {
     return code;
 }
 
-static int serve(const struct kl_config *config, const struct kl_config_source *source) {
+static int serve(const struct kl_config *config, const struct kl_config_source *source, char **argv) {
     struct kl_server server;
     struct signal_wait wait = {.server = &server, .source = source, .ends_with_terminal = ends_with_terminal()};
     struct kl_err err = {0};
@@ -112,7 +122,9 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     if (open_log(config, &err) != KL_OK || kl_server_start(&server, config, &err) != KL_OK) {
         return complain(&err, 1);
     }
-    print_ready(&server);
+    if (!kl_server_inherited()) {
+        print_ready(&server);
+    }
     if (pthread_create(&signals, NULL, wait_for_signals, &wait) != 0) {
         fprintf(stderr, "kalamdb-server: cannot start a thread\n");
         kl_root_token_remove(server.port);
@@ -121,13 +133,18 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     kl_server_notify("READY=1");
     kl_server_run(&server);
     pthread_join(signals, NULL);
-    int code = kl_engine_is_out(server.engine) ? 1 : 0; /* so that a supervisor starts it again */
+    int code = kl_engine_is_out(server.engine) ? 1 : 0;      /* so that a supervisor starts it again */
+    server.root_token = server.root_token && !wait.restarts; /* its file stays */
     kl_server_free(&server);
+    if (wait.restarts && kl_server_exec(argv, wait.listeners.data, &err) != KL_OK) {
+        code = complain(&err, 1);
+    }
+    kl_buf_deinit(&wait.listeners);
     kl_log_info("server", "stopped");
     return code;
 }
 
-static int run(const struct kl_config_args *args) {
+static int run(const struct kl_config_args *args, char **argv) {
     char found[4096];
     struct kl_config config = {0};
     struct kl_err err = {0};
@@ -145,7 +162,7 @@ static int run(const struct kl_config_args *args) {
     }
     int code = 0;
     if (args->action != KL_CONFIG_CHECK) {
-        code = serve(&config, &source);
+        code = serve(&config, &source, argv);
     } else if (kl_server_check(&config, &err) != KL_OK) {
         code = complain(&err, 1);
     }
@@ -181,5 +198,6 @@ int main(int argc, char **argv) {
     signal(SIGUSR2, SIG_IGN);
     pthread_sigmask(SIG_BLOCK, &set, NULL);
     raise_file_limit();
-    return run(&args);
+    kl_server_inherit(argv[0]);
+    return run(&args, argv);
 }

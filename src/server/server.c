@@ -67,7 +67,8 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
         .background_jobs = (int)c->storage_rocksdb_max_background_jobs,
         .no_log = kl_server_is_clustered(c),
     };
-    enum kl_rc rc = kl_store_open(&o, &s->store, err);
+    enum kl_rc rc = kl_server_prepare_store(c, &o, err);
+    rc = rc == KL_OK ? kl_store_open(&o, &s->store, err) : rc;
     free(path);
     KL_TRY(rc);
     KL_TRY(kl_format_load(s->store, o.no_log, err));
@@ -262,6 +263,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .budget = s->budget,
         .host = c->server_host,
         .port = (int)c->server_port,
+        .listeners = kl_server_inherited(),
         .loops = c->server_workers ? (unsigned)c->server_workers : kl_cpu_count(),
         .backlog = (int)c->performance_backlog,
         .max_connections = (uint32_t)c->performance_max_connections,
@@ -298,6 +300,21 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Requests with it wait in the sockets that the server has inherited. */
+static bool keep_root_token(struct kl_server *s) {
+    struct kl_buf path = {0}, token = {0};
+    struct kl_err err;
+    enum kl_rc rc = kl_root_token_path(s->port, &path, false, &err);
+    kl_buf_putc(&path, '\0');
+    s->root_token = rc == KL_OK && kl_file_read(path.data, 64, &token, &err) == KL_OK && token.len == 64;
+    if (s->root_token) {
+        kl_net_set_root_token(s->net, kl_buf_view(&token));
+    }
+    kl_buf_deinit(&path);
+    kl_buf_deinit(&token);
+    return s->root_token;
+}
+
 /* Without the token file everything works but the connection without a password from the same
  * machine. */
 static void write_root_token(struct kl_server *s) {
@@ -325,7 +342,9 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     start_links(s);
     KL_TRY(start_engine(s, err));
     KL_TRY(start_net(s, err));
-    write_root_token(s);
+    if (!kl_server_inherited() || !keep_root_token(s)) {
+        write_root_token(s);
+    }
     return KL_OK;
 }
 

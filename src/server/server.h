@@ -48,11 +48,19 @@ void kl_server_free(struct kl_server *s); /* accepts a half-started one */
 /* ---- cluster.c ---- */
 bool kl_server_is_clustered(const struct kl_config *c);
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err);
+/* Before the store is opened: a checkpoint that waits takes its place; a single server's store is put in order. */
+enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err);
 /* Whether the store fits to what is configured: a cluster's or a single server's. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
 /* Under which others find this server. */
 void kl_server_address(const struct kl_server *s, char *out, size_t size);
+
+/* ---- restart.c ---- */
+void kl_server_inherit(const char *program); /* first of all: takes what the process before has left */
+const char *kl_server_inherited(void);       /* its listening sockets; NULL: this is the first start */
+/* After kl_server_free. listeners: of kl_net_keep_listeners. Returns only when it fails. */
+enum kl_rc kl_server_exec(char *const *argv, const char *listeners, struct kl_err *err);
 
 /* "READY=1", "STOPPING=1": to the service manager that started the process, if one did. Any thread. */
 void kl_server_notify(const char *state);

@@ -1,0 +1,152 @@
+/* Checkpoints for members that are being filled (fill.h): at most one for each, until it says that it has all of it, or
+ * nobody has asked for a while. They are hard links, which hold the disk of files that the store has replaced.
+ *
+ * Threads: the pool of calls, unless it says otherwise. */
+#include "cluster/bulk.h"
+#include "cluster/fill.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+#define STALE_MS (10 * 60 * 1000)
+
+struct kl__checkpoints {
+    struct kl_cluster *cluster;
+    char *folder;
+    uint64_t source;
+    pthread_mutex_t lock;     /* of the folder's content */
+    uint64_t number;          /* of the last one; guarded by lock */
+    _Atomic int64_t stale_ms; /* from when on the folder may go */
+    _Atomic uint64_t bytes;
+};
+
+/* ---- who the members were at its last entry ---- */
+
+struct base_call {
+    struct kl_task task;
+    struct kl_cluster *cluster;
+    struct kl_position at;
+    struct kl__raft_log_base *ret;
+    bool known;
+    sem_t done;
+};
+
+static void on_base(struct kl_task *t) { /* on the cluster's thread */
+    struct base_call *x = KL_CONTAINER_OF(t, struct base_call, task);
+    x->known = x->cluster->core && !x->cluster->out && kl__core_base(x->cluster->core, x->at.index, x->ret);
+    sem_post(&x->done);
+}
+
+static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct kl_buf *answer, struct kl_err *err) {
+    struct kl__raft_log_base base = {0};
+    struct base_call x = {.task.run = on_base, .cluster = c, .at = at, .ret = &base};
+    sem_init(&x.done, 0, 0);
+    if (kl__node_post(c, &x.task)) {
+        while (sem_wait(&x.done) != 0) {
+        }
+    }
+    sem_destroy(&x.done);
+    kl__base_encode(answer, &base);
+    kl_buf_deinit(&base.members);
+    return x.known ? KL_OK : kl_fail(err, KL_E_AGAIN, "the members have changed while the checkpoint was made");
+}
+
+/* ---- questions ---- */
+
+static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct kl_buf *answer, struct kl_err *err) {
+    DIR *dir = opendir(path);
+    bool ok = dir != NULL;
+    uint64_t bytes = 0;
+    struct stat st;
+    for (struct dirent *d; ok && (errno = 0, d = readdir(dir), ok = errno == 0) && d;) {
+        ok = fstatat(dirfd(dir), d->d_name, &st, 0) == 0;
+        if (ok && S_ISREG(st.st_mode)) {
+            kl_buf_lstr(answer, kl_slice_str(d->d_name));
+            kl_buf_le64(answer, (uint64_t)st.st_size);
+            bytes += (uint64_t)st.st_size;
+        }
+    }
+    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
+    if (dir) {
+        closedir(dir);
+    }
+    atomic_store(&g->bytes, bytes);
+    return rc;
+}
+
+static enum kl_rc make(struct kl__checkpoints *g, const char *folder, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_cluster *c = g->cluster;
+    struct kl_position at;
+    kl_autofree char *path = kl_xprintf("%s/%" PRIu64, folder, ++g->number);
+    atomic_store(&g->stale_ms, kl__now_ms() + STALE_MS);
+    KL_TRY(kl_dir_make(folder, 0700, err));
+    KL_TRY(c->ops->checkpoint(c->ctx, path, &at, err));
+    kl_buf_le64(answer, g->source);
+    kl_buf_le64(answer, g->number);
+    KL_TRY(put_base(c, at, answer, err));
+    return put_files(g, path, answer, err);
+}
+
+static enum kl_rc answer_member(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl__checkpoints *g = ctx;
+    kl_autofree char *folder = kl_xprintf("%s/%u", g->folder, from);
+    bool is_new = strcmp(rest, "new") == 0;
+    if (!is_new && strcmp(rest, "end") != 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "checkpoint/%s is a question of a newer KalamDB", rest);
+    }
+    pthread_mutex_lock(&g->lock);
+    (void)kl_dir_remove(folder);
+    enum kl_rc rc = is_new ? make(g, folder, answer, err) : KL_OK;
+    if (rc != KL_OK) {
+        (void)kl_dir_remove(folder);
+    }
+    pthread_mutex_unlock(&g->lock);
+    return rc;
+}
+
+static enum kl_rc open_file(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
+    struct kl__checkpoints *g = ctx;
+    kl_autofree char *path = kl_xprintf("%s/%s", g->folder, rest);
+    if (strstr(rest, "..") || (*ret_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the checkpoint's file %s is not there any more", rest);
+    }
+    atomic_store(&g->stale_ms, kl__now_ms() + STALE_MS);
+    return KL_OK;
+}
+
+/* ---- life ---- */
+
+struct kl__checkpoints *kl__checkpoints_new(struct kl_cluster *c) {
+    struct kl__checkpoints *g = kl_xcalloc(1, sizeof *g);
+    g->cluster = c;
+    g->folder = kl_xprintf("%s/out", c->folder);
+    g->stale_ms = kl_path_exists(g->folder) ? 0 : INT64_MAX;
+    kl_random_bytes(&g->source, sizeof g->source);
+    pthread_mutex_init(&g->lock, NULL);
+    kl_peer_serve(c, &(struct kl_peer_source){"checkpoint", open_file, answer_member, g});
+    return g;
+}
+
+void kl__checkpoints_free(struct kl__checkpoints *g) {
+    pthread_mutex_destroy(&g->lock);
+    free(g->folder);
+    free(g);
+}
+
+uint64_t kl__checkpoints_bytes(const struct kl__checkpoints *g) { return atomic_load(&g->bytes); }
+
+bool kl__checkpoints_are_stale(const struct kl__checkpoints *g) { return kl__now_ms() >= atomic_load(&g->stale_ms); }
+
+void kl__checkpoints_sweep(struct kl__checkpoints *g) {
+    pthread_mutex_lock(&g->lock);
+    if (kl__checkpoints_are_stale(g)) {
+        atomic_store(&g->stale_ms, INT64_MAX);
+        (void)kl_dir_remove(g->folder);
+    }
+    pthread_mutex_unlock(&g->lock);
+}

@@ -1,0 +1,349 @@
+/* This member is filled with a checkpoint (fill.h).
+ *
+ *     not wanted --the leader lacks entries--> wanted: one attempt after the other --whole--> marked, and out
+ *          ^-------------entries come------------'
+ *
+ * Until the mark it stays a member that hears and votes with its old log, over its old store. An attempt that fails, or
+ * a crash, leaves the files that have come for the next one.
+ *
+ * Threads: the cluster's decides; one of its own fetches, and removes what is not needed any more. */
+#include "cluster/fill.h"
+#include "cluster/bulk.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#define MAKE_MS (120 * 1000) /* for the giver to write out its store */
+#define END_MS 2000
+#define SILENT_MS 3000 /* after which the giver counts as lost */
+#define AGAIN_MS 200   /* after a failure; twice as long after each further one */
+#define AGAIN_MAX_MS 10000
+#define SPARE_BYTES ((uint64_t)128 << 20) /* of the disk, for the log and for opening the new store */
+#define NAME_MAX_BYTES 200
+
+struct file {
+    char name[NAME_MAX_BYTES + 1];
+    uint64_t bytes;
+    bool is_here;
+};
+
+/* The fetching thread's while `busy`, else the cluster's. */
+struct attempt {
+    uint16_t giver; /* not written while busy */
+    uint64_t source, number;
+    struct kl__raft_log_base base;
+    struct file *files;
+    size_t n_files, files_cap;
+    enum kl_rc rc;
+    struct kl_err err;
+};
+
+struct kl__fill {
+    struct kl_cluster *cluster;
+    char *in, *source, *old; /* paths */
+    struct kl_pool *pool;
+    struct kl_task work, done;
+    struct attempt attempt; /* giver 0: the work is to remove */
+    bool removes_in;        /* of that work */
+    _Atomic bool cancelled;
+    _Atomic uint64_t bytes, total_bytes;
+
+    /* the cluster thread's */
+    bool wanted, busy;
+    bool has_in, has_old;
+    bool in_is_stale; /* entries have come since */
+    int64_t again_ms, pause_ms;
+    struct kl_err told; /* the last failure in the log */
+};
+
+/* ---- an attempt ---- */
+
+static bool is_plain(struct kl_slice name) {
+    return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
+           !memchr(name.ptr, 0, name.len);
+}
+
+static bool decode_list(struct kl_slice answer, struct attempt *a) {
+    struct kl_reader r;
+    kl_reader_init(&r, answer);
+    a->source = kl_read_le64(&r);
+    a->number = kl_read_le64(&r);
+    bool ok = kl__base_decode(&r, &a->base);
+    while (ok && r.ptr < r.end) {
+        struct kl_slice name = kl_read_lstr(&r);
+        struct file file = {.bytes = kl_read_le64(&r)};
+        if ((ok = !r.failed && is_plain(name))) {
+            memcpy(file.name, name.ptr, name.len);
+            KL_GROW(a->files, a->files_cap, a->n_files + 1);
+            a->files[a->n_files++] = file;
+        }
+    }
+    return ok && a->n_files > 0;
+}
+
+static enum kl_rc ask(struct kl__fill *f, const char *name, int64_t ms, struct kl_buf *answer, struct kl_err *err) {
+    const struct kl_until until = {kl_clock_mono_ns() + ms * 1000000, &f->cancelled};
+    const struct kl_peer_question q = {.node = f->attempt.giver, .name = name, .until = &until};
+    return kl_peer_ask(f->cluster, &q, answer, err);
+}
+
+static enum kl_rc ask_for_list(struct kl__fill *f, struct kl_err *err) {
+    struct kl_buf answer;
+    kl_buf_init(&answer, KL_PEER_TEXT_MAX);
+    enum kl_rc rc = ask(f, "checkpoint/new", MAKE_MS, &answer, err);
+    if (rc == KL_OK && !decode_list(kl_buf_view(&answer), &f->attempt)) {
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "its list of files cannot be read");
+    }
+    kl_buf_deinit(&answer);
+    return rc;
+}
+
+/* Files of another source mean something else under the same names. */
+static enum kl_rc take_source(struct kl__fill *f, struct kl_err *err) {
+    struct kl_slice source = kl_slice(&f->attempt.source, sizeof f->attempt.source);
+    struct kl_buf had = {0};
+    struct kl_err ignored;
+    bool same = kl_file_read(f->source, source.len, &had, &ignored) == KL_OK && kl_slice_eq(kl_buf_view(&had), source);
+    kl_buf_deinit(&had);
+    if (!same && kl_path_exists(f->in) && kl_dir_remove(f->in) != KL_OK) {
+        return kl_fail(err, KL_E_IO, "cannot remove %s", f->in);
+    }
+    KL_TRY(kl_file_sync_name(f->in, err));
+    KL_TRY(same ? KL_OK : kl_file_write_atomic(f->source, source, 0600, err));
+    KL_TRY(kl_dir_make(f->in, 0700, err));
+    return kl_file_sync_name(f->in, err);
+}
+
+static bool keep_file(struct attempt *a, const char *name, const struct stat *st) {
+    const char *dot = strrchr(name, '.');
+    for (size_t i = 0; dot && strcmp(dot, ".sst") == 0 && i < a->n_files; i++) {
+        if (a->files[i].bytes == (uint64_t)st->st_size && strcmp(a->files[i].name, name) == 0) {
+            return a->files[i].is_here = true;
+        }
+    }
+    return false;
+}
+
+/* Of what an earlier attempt has fetched, only files of this checkpoint stay. */
+static enum kl_rc sort_out(struct kl__fill *f, struct kl_err *err) {
+    DIR *dir = opendir(f->in);
+    bool ok = dir != NULL;
+    struct stat st;
+    for (struct dirent *d; ok && (d = readdir(dir));) {
+        ok = fstatat(dirfd(dir), d->d_name, &st, 0) == 0 &&
+             (S_ISDIR(st.st_mode) || keep_file(&f->attempt, d->d_name, &st) || unlinkat(dirfd(dir), d->d_name, 0) == 0);
+    }
+    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot clear %s: %s", f->in, strerror(errno));
+    if (dir) {
+        closedir(dir);
+    }
+    return rc;
+}
+
+/* A disk that the checkpoint fills would end the member's log too. */
+static enum kl_rc measure(struct kl__fill *f, struct kl_err *err) {
+    const struct attempt *a = &f->attempt;
+    struct statvfs fs;
+    uint64_t total = 0, here = 0;
+    for (size_t i = 0; i < a->n_files; i++) {
+        total += a->files[i].bytes;
+        here += a->files[i].is_here ? a->files[i].bytes : 0;
+    }
+    atomic_store(&f->bytes, here);
+    atomic_store(&f->total_bytes, total);
+    uint64_t wanted = total - here + KL_MIN(total, SPARE_BYTES);
+    if (statvfs(f->in, &fs) == 0 && fs.f_blocks > 0 && (uint64_t)fs.f_bavail * fs.f_frsize < wanted) {
+        return kl_fail(err, KL_E_DISK_FULL,
+            "it needs %" PRIu64 " MB beside the old data, and the disk has %" PRIu64
+            ": make room, or start this server with an empty data directory",
+            (wanted >> 20) + 1, (uint64_t)fs.f_bavail * fs.f_frsize >> 20);
+    }
+    kl_log_info("cluster", "node %u has made a checkpoint at entry %" PRIu64 ": %" PRIu64 " KB, %" PRIu64 " are here",
+        a->giver, a->base.at.index, total >> 10, here >> 10);
+    return KL_OK;
+}
+
+static enum kl_rc fetch_file(struct kl__fill *f, const struct file *file, struct kl_err *err) {
+    const struct attempt *a = &f->attempt;
+    kl_autofree char *path = kl_xprintf("%s/%s", f->in, file->name);
+    kl_autofree char *name = kl_xprintf("checkpoint/%u/%" PRIu64 "/%s", f->cluster->self.node, a->number, file->name);
+    const struct kl_until until = {.cancelled = &f->cancelled};
+    uint64_t before = atomic_load(&f->bytes);
+    KL_TRY(kl_fault("fill.file") ? kl_fail(err, KL_E_IO, "fault point fill.file") : KL_OK);
+    KL_TRY(kl_peer_fetch(f->cluster, &(struct kl_peer_fetch){a->giver, name, path, &until, &f->bytes}, err));
+    if (atomic_load(&f->bytes) - before != file->bytes) {
+        unlink(path);
+        return kl_fail(err, KL_E_IO, "%s has another size than its list says", file->name);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fetch_checkpoint(struct kl__fill *f, struct kl_err *err) {
+    KL_TRY(ask_for_list(f, err));
+    KL_TRY(take_source(f, err));
+    KL_TRY(sort_out(f, err));
+    KL_TRY(measure(f, err));
+    for (size_t i = 0; i < f->attempt.n_files; i++) {
+        KL_TRY(f->attempt.files[i].is_here ? KL_OK : fetch_file(f, &f->attempt.files[i], err));
+    }
+    return KL_OK;
+}
+
+static void run_work(struct kl_task *t) {
+    struct kl__fill *f = KL_CONTAINER_OF(t, struct kl__fill, work);
+    (void)kl_dir_remove(f->old);
+    kl__checkpoints_sweep(f->cluster->checkpoints);
+    if (f->attempt.giver) {
+        struct kl_buf nothing = {0};
+        struct kl_err ignored; /* the giver removes it by itself, later */
+        f->attempt.rc = fetch_checkpoint(f, &f->attempt.err);
+        atomic_store(&f->cancelled, false);
+        (void)ask(f, "checkpoint/end", END_MS, &nothing, &ignored);
+        kl_buf_deinit(&nothing);
+    } else if (f->removes_in) {
+        unlink(f->source);
+        (void)kl_dir_remove(f->in);
+    }
+    kl__node_post(f->cluster, &f->done);
+}
+
+/* ---- on the cluster's thread ---- */
+
+static void clear_attempt(struct attempt *a) {
+    kl_buf_deinit(&a->base.members);
+    free(a->files);
+    *a = (struct attempt){0};
+}
+
+static void post_work(struct kl__fill *f, uint16_t giver) {
+    f->attempt.giver = giver;
+    f->removes_in = !giver && f->in_is_stale;
+    f->has_in = giver || (f->has_in && !f->removes_in);
+    f->has_old = false;
+    atomic_store(&f->cancelled, false);
+    f->busy = kl_pool_post(f->pool, &f->work) == KL_OK;
+}
+
+/* The mark voids the log, so the member confirms nothing after it: not even when it is not sure to be on the disk. */
+static void mark(struct kl__fill *f) {
+    struct kl_cluster *c = f->cluster;
+    struct kl__core_state s;
+    struct kl_err err;
+    kl__core_state(c->core, &s);
+    struct kl__raft_log_found log = {f->attempt.base, s.term, s.vote};
+    if (log.term < log.base.at.term) {
+        log.term = log.base.at.term;
+        log.vote = 0;
+    }
+    enum kl_rc rc = kl_fault("fill.mark") ? kl_fail(&err, KL_E_IO, "fault point fill.mark")
+                                          : kl__install_mark(c->folder, &log, &err);
+    if (rc != KL_OK) {
+        kl__node_drop_out(c, &err);
+        return;
+    }
+    c->out = true;
+    kl_log_info("cluster", "the checkpoint is here: this server starts again from it");
+    c->ops->filled(c->ctx);
+}
+
+static void note_failure(struct kl__fill *f) {
+    const struct attempt *a = &f->attempt;
+    if (a->rc != KL_E_AGAIN && a->rc != KL_E_CANCELLED && strcmp(a->err.msg, f->told.msg) != 0) {
+        kl_log_warn("cluster", "no checkpoint of node %u yet, this server tries again: %s", a->giver, a->err.msg);
+        f->told = a->err;
+    }
+    f->again_ms = kl__now_ms() + f->pause_ms;
+    f->pause_ms = KL_MIN(2 * f->pause_ms, AGAIN_MAX_MS);
+}
+
+static void on_done(struct kl_task *t) {
+    struct kl__fill *f = KL_CONTAINER_OF(t, struct kl__fill, done);
+    struct kl_cluster *c = f->cluster;
+    f->busy = false;
+    if (f->attempt.giver && f->wanted && !c->out) {
+        if (f->attempt.rc != KL_OK) {
+            note_failure(f);
+        } else if (kl__core_has(c->core, f->attempt.base.at)) { /* a majority may count on the entries behind it */
+            kl__fill_end(f);
+        } else {
+            mark(f);
+        }
+    }
+    clear_attempt(&f->attempt);
+}
+
+void kl__fill_begin(struct kl__fill *f, uint16_t leader) {
+    if (!f->wanted) {
+        kl_log_warn(
+            "cluster", "the log of node %u no longer has all that this server lacks: it fetches a checkpoint", leader);
+        f->wanted = true;
+        f->in_is_stale = false;
+        f->again_ms = 0;
+        f->pause_ms = AGAIN_MS;
+        atomic_store(&f->total_bytes, 0);
+    }
+    if (!f->busy && kl__now_ms() >= f->again_ms) {
+        post_work(f, leader);
+    }
+}
+
+void kl__fill_end(struct kl__fill *f) {
+    if (f->wanted) {
+        kl_log_info("cluster", "this server needs no checkpoint any more: the leader's log has what it lacks");
+        atomic_store(&f->cancelled, true);
+    }
+    f->wanted = false;
+    f->in_is_stale = true;
+}
+
+void kl__fill_tick(struct kl__fill *f, int64_t now_ms) {
+    struct kl_cluster *c = f->cluster;
+    struct kl__link_state s;
+    if (f->busy && f->attempt.giver) {
+        kl__links_state(c->links, f->attempt.giver, &s);
+        if (!s.connected || s.silent_ms > SILENT_MS) {
+            atomic_store(&f->cancelled, true);
+        }
+    } else if (!f->busy && !c->out &&
+               (f->has_old || (f->has_in && f->in_is_stale) || kl__checkpoints_are_stale(c->checkpoints))) {
+        post_work(f, 0);
+    }
+}
+
+int kl__fill_percent(const struct kl__fill *f) {
+    uint64_t total = atomic_load(&f->total_bytes);
+    return !f->wanted ? -1 : total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
+}
+
+/* ---- life ---- */
+
+struct kl__fill *kl__fill_new(struct kl_cluster *c) {
+    struct kl__fill *f = kl_xcalloc(1, sizeof *f);
+    f->cluster = c;
+    f->in = kl_xprintf("%s/in", c->folder);
+    f->source = kl_xprintf("%s/in-source", c->folder);
+    f->old = kl_xprintf("%s/old", c->folder);
+    f->has_in = kl_path_exists(f->in) || kl_path_exists(f->source);
+    f->has_old = kl_path_exists(f->old);
+    f->pool = kl_pool_new(&(struct kl_pool_options){.name = "fill", .threads = 1, .capacity = 1});
+    f->work.run = run_work;
+    f->done.run = on_done;
+    return f;
+}
+
+void kl__fill_stop(struct kl__fill *f) { kl_pool_stop(f->pool); /* its calls end with those of bulk.c */ }
+
+void kl__fill_free(struct kl__fill *f) {
+    kl_pool_free(f->pool);
+    clear_attempt(&f->attempt);
+    free(f->in);
+    free(f->source);
+    free(f->old);
+    free(f);
+}
