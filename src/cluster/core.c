@@ -124,11 +124,11 @@ static struct kl__answer *find_answer(struct kl__core *c, uint64_t member) {
     return NULL;
 }
 
-/* A member whose disk is full gets heartbeats in place of entries, and no more than it needs: libraft would send the
+/* A member whose disk is full, or that needs a checkpoint, gets heartbeats in place of entries, and no more than it needs: libraft would send the
  * entries again after each answer. False: nothing is sent. */
-static bool spare_full_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
+static bool spare_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
     struct kl__answer *to = find_answer(c, member);
-    if (!to || !to->is_full || a->n_entries == 0) {
+    if (!to || !(to->is_full || to->is_behind) || a->n_entries == 0) {
         return true;
     }
     if (c->now_ms - to->spared_ms < c->raft.heartbeat_timeout / 2) {
@@ -145,15 +145,10 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     struct kl__entry *entries[KL__MESSAGE_ENTRIES];
     unsigned n = 0;
     size_t bytes = 0;
-    if (!spare_full_member(c, m->raft.server_id, a)) {
+    if (!spare_member(c, m->raft.server_id, a)) {
         return;
     }
     a->n_entries = without_change(c, m->raft.server_id, a->prev_log_index, a->n_entries);
-    const struct kl__answer *answer = find_answer(c, m->raft.server_id);
-    if (answer && answer->is_behind) { /* libraft would try all its entries on it, at each heartbeat */
-        a->n_entries = 0;
-        a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
-    }
     if (a->n_entries) {
         n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
     }

@@ -13,7 +13,7 @@ export const SECRET = '0123456789abcdef'.repeat(4);
  */
 export async function startCluster(
   options: StartOptions & { each?: (id: number) => StartOptions } = {},
-  reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Links,
+  reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Pick<Links, 'address'>,
 ): Promise<Server[]> {
   const places: { id: number; port: number; rpc: number; api: string }[] = [];
   for (const id of [1, 2, 3]) {

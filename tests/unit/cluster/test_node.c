@@ -27,7 +27,7 @@ struct engine {
     size_t n;                      /* guarded by lock */
     struct kl_position applied;    /* guarded by lock */
     _Atomic uint64_t leads;        /* term */
-    _Atomic bool failed;
+    _Atomic bool failed, filled;
     struct kl_cluster_peer at;
     char folder[200], rpc_addr[32], api_addr[48];
 };
@@ -79,7 +79,29 @@ static void on_role(void *ctx, bool leads, uint64_t term) {
 
 static void on_failed(void *ctx, const struct kl_err *err) { ((struct engine *)ctx)->failed = true; }
 
-static const struct kl_cluster_ops ops = {on_committed, on_role, on_failed};
+static void on_filled(void *ctx) { ((struct engine *)ctx)->filled = true; }
+
+/* One file: the position, then the entries. */
+static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
+    struct engine *e = ctx;
+    struct kl_buf b = {0};
+    kl_autofree char *file = kl_xprintf("%s/entries", path);
+    KL_TRY(kl_dir_make(path, 0700, err));
+    pthread_mutex_lock(&e->lock);
+    *ret = e->applied;
+    kl_buf_append(&b, ret, sizeof *ret);
+    kl_buf_append(&b, e->entries, e->n * sizeof *e->entries);
+    pthread_mutex_unlock(&e->lock);
+    enum kl_rc rc = kl_file_write_atomic(file, kl_buf_view(&b), 0600, err);
+    kl_buf_deinit(&b);
+    return rc;
+}
+
+static const struct kl_cluster_ops ops = {.committed = on_committed,
+    .role = on_role,
+    .failed = on_failed,
+    .filled = on_filled,
+    .checkpoint = make_checkpoint};
 
 /* ---- members ---- */
 
@@ -146,7 +168,7 @@ static int new_cluster(void **state) {
         close(fds[i]);
         e->n = 0;
         e->applied = (struct kl_position){0};
-        e->failed = false;
+        e->failed = e->filled = false;
         snprintf(e->folder, sizeof e->folder, "%s/cluster-%d-%zu", KL_TEST_TMP, (int)getpid(), i);
         snprintf(command, sizeof command, "rm -rf '%s'", e->folder);
         assert_int_equal(system(command), 0);
@@ -397,6 +419,7 @@ static void say_durable(void) {
 }
 
 static void the_log_keeps_what_a_member_lacks(void **state) {
+    log_keep_bytes = 1 << 20;
     start_all();
     write_some(20);
     WAIT_FOR(is_even());
@@ -526,10 +549,8 @@ static void lose_data(struct engine *e) {
 
 static void who_lost_the_data_gets_them_again(void **state) {
     replace_ms = 300;
-    log_keep_bytes = 1 << 20;
     start_all();
     write_some(100);
-    say_durable();
     WAIT_FOR(is_even());
     struct engine *lost = leader(), *other = lost == &engines[0] ? &engines[1] : &engines[0];
     lose_data(lost);
@@ -551,22 +572,48 @@ static void who_lost_the_data_gets_them_again(void **state) {
     assert_same_entries();
 }
 
-static void the_log_keeps_what_a_new_member_will_need(void **state) {
+static void start_from_checkpoint(struct engine *e) {
+    kl_autofree char *store = kl_xprintf("%s/store", e->folder), *file = kl_xprintf("%s/entries", store);
+    struct kl_buf b = {0};
+    struct kl_err err;
+    WAIT_FOR(e->filled);
+    stop(e);
+    assert_true(kl_cluster_is_filled(e->folder));
+    assert_int_equal(kl_cluster_install(e->folder, store, &err), KL_OK);
+    assert_false(kl_cluster_is_filled(e->folder));
+    assert_int_equal(kl_file_read(file, 1 << 20, &b, &err), KL_OK);
+    memcpy(&e->applied, b.data, sizeof e->applied);
+    memcpy(e->entries, b.data + sizeof e->applied, b.len - sizeof e->applied);
+    e->n = (b.len - sizeof e->applied) / sizeof *e->entries;
+    e->filled = false;
+    kl_buf_deinit(&b);
+    start(e);
+}
+
+static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void **state) {
     struct kl_cluster_state s;
-    replace_ms = 2000;
+    election_ms = 600;
     log_keep_bytes = 1 << 20;
     start_all();
-    write_some(100);
+    write_some(20);
     WAIT_FOR(is_even());
-    struct engine *l = leader(), *lost = l == &engines[0] ? &engines[1] : &engines[0];
-    lose_data(lost);
-    WAIT_FOR((kl_cluster_state(l->cluster, &s), s.members[1].reachable && s.members[2].reachable));
-    for (int i = 0; i < 40; i++) {
+    struct engine *l = leader(), *away = l == &engines[0] ? &engines[1] : &engines[0];
+    stop(away);
+    uint64_t had = applied_of(away).index, term = l->leads;
+    for (int i = 0; i < 20; i++) {
         assert_int_equal(write_at(l, next_number++, 100 << 10), KL_OK);
     }
-    WAIT_FOR((say_durable(), votes(lost)));
+    WAIT_FOR((write_some(1), say_durable(), usleep(20000), first_index(l) > had + 1));
+    assert_true(first_index(l) <= had + 13);
+    start(away);
+    WAIT_FOR(away->filled);
+    uint64_t first = first_index(l);
+    write_some(20); /* behind the checkpoint */
+    stop(l);
+    start_from_checkpoint(away);
+    WAIT_FOR((kl_cluster_state(away->cluster, &s), s.term >= term && s.first_index > first));
+    write_some(20); /* which needs it */
     assert_same_entries();
-    WAIT_FOR((write_some(1), say_durable(), first_index(l) > 1)); /* nobody needs it any more */
 }
 
 /* ---- files and questions ---- */
@@ -662,7 +709,7 @@ int main(void) {
         TEST(one_with_another_secret_stays_outside),
         TEST(lost_data_make_no_second_cluster),
         TEST(who_lost_the_data_gets_them_again),
-        TEST(the_log_keeps_what_a_new_member_will_need),
+        TEST(who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint),
         TEST(files_and_questions_pass_between_members),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

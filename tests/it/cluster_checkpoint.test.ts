@@ -1,0 +1,322 @@
+// Servers that the log cannot bring up to date are filled with a checkpoint, while clients write and a supervisor asks.
+// KL_CLUSTER_FULL=1: 10 GB are written while one is away; KL_CLUSTER_AWAY_MB: so many.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { get } from 'node:http';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { Gate } from './lib/gate.js';
+import { eventually } from './lib/random.js';
+import { build, Server, type Config } from './lib/server.js';
+
+const MB = 1 << 20;
+const awayBytes = Number(process.env.KL_CLUSTER_AWAY_MB ?? (process.env.KL_CLUSTER_FULL ? 10_240 : 0)) * MB;
+const patience = 60_000 + (awayBytes / MB) * 1000;
+const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
+const small: Config = {
+  'cluster.log_keep_bytes': MB / 4,
+  'cluster.replace_after_ms': 1500,
+  'storage.write_buffer_bytes': 4 * MB,
+  'logging.level': 'info',
+};
+
+const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
+const timesFilled = (node: Server) => logOf(node).split('goes on from the checkpoint').length - 1;
+const until = (what: () => unknown, ms = patience) => eventually(async () => assert.ok(await what(), String(what)), ms);
+
+/** Over a new connection, as supervisors ask. */
+function probe(node: Server, path: string): Promise<{ http?: number; status?: string; percent?: number }> {
+  return new Promise((done, fail) => {
+    get(node.url + path, { agent: false, signal: AbortSignal.timeout(30_000) }, async (reply) => {
+      await reply.toArray().then((body) => done({ http: reply.statusCode, ...JSON.parse(body.join('')) }), fail);
+    }).on('error', fail);
+  });
+}
+
+/** Writers at all servers, readers that must find what was just acknowledged, and a supervisor for each server. */
+class Load {
+  private static next = 0;
+  private readonly acknowledged: number[] = [];
+  private readonly wrong: string[] = [];
+  private readonly down = new Set<Server>();
+  private readonly loops: Promise<void>[];
+  private done = false;
+
+  constructor(private readonly nodes: Server[]) {
+    this.loops = nodes.flatMap((node, i) => [this.write(node, nodes[(i + 1) % nodes.length]), this.supervise(node)]);
+  }
+
+  private async write(node: Server, reader: Server): Promise<void> {
+    for (; !this.done; await sleep(10)) { // a pace, so that the load leaves the processor to what is tested
+      const id = Load.next++;
+      if ((await node.root().sql(`INSERT INTO c.small VALUES (${id})`).catch(() => null))?.http === 200) {
+        this.acknowledged.push(id);
+        const read = await reader.root().sql(`SELECT id FROM c.small WHERE id = ${id}`).catch(() => null);
+        if (read && (read.http === 200 ? read.results[0].row_count !== 1 : read.http < 500 && read.http !== 401)) {
+          this.wrong.push(`${reader.url} has not row ${id}: ${JSON.stringify(read)}`);
+        }
+      }
+    }
+  }
+
+  // A connection that is taken in the last moment before a restart may be closed; none is ever refused.
+  private async supervise(node: Server): Promise<void> {
+    for (; !this.done; await sleep(10)) {
+      const wasUp = !this.down.has(node);
+      const answer = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
+      if (answer !== 200 && answer !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
+        this.wrong.push(`${node.url}/health/live: ${answer}`);
+      }
+    }
+  }
+
+  async kill(node: Server): Promise<void> {
+    this.down.add(node);
+    await node.kill();
+  }
+  async start(node: Server): Promise<void> {
+    await node.start();
+    this.down.delete(node);
+  }
+
+  /** All vote, have the same data while writes go on, and have lost none; no copies are left over. */
+  async assertWhole(): Promise<void> {
+    await eventually(async () => {
+      const members = await (await findLeader(this.nodes)).root().rows('SELECT status FROM system.cluster');
+      assert.deepEqual(members.flat(), ['active', 'active', 'active']);
+    }, patience);
+    const count = this.acknowledged.length;
+    await until(() => this.acknowledged.length > count);
+    await assertSameData(this.nodes, patience);
+    const wanted = [...this.acknowledged];
+    const ids = await eventually(() => this.nodes[0].root().rows('SELECT id FROM c.small LIMIT 1000000'), patience);
+    const found = new Set(ids.map(([id]) => Number(id)));
+    assert.deepEqual(wanted.filter((id) => !found.has(id)), []);
+    assert.deepEqual(this.wrong, []);
+    for (const node of this.nodes) {
+      await until(() => !['in', 'old', 'filled'].some((name) => existsSync(join(node.dataDir, 'raft', name))));
+    }
+  }
+
+  async stop(): Promise<void> {
+    this.done = true;
+    await Promise.all(this.loops);
+    await Promise.all(this.nodes.map((node) => node.stop()));
+  }
+}
+
+async function makeTables(node: Server): Promise<void> {
+  await eventually(() => node.root().all(`CREATE NAMESPACE IF NOT EXISTS c;
+    CREATE TABLE IF NOT EXISTS c.small (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED');
+    CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`), patience);
+}
+
+/** Rows that cannot be compressed much. */
+async function writeLarge(node: Server, bytes: number): Promise<void> {
+  const row = () => `('${randomBytes(8).toString('hex')}', '${randomBytes(12_288).toString('base64')}')`;
+  for (let written = 0; written < bytes; written += MB / 2) {
+    await eventually(() => node.root().ok(`INSERT INTO c.large VALUES ${Array.from({ length: 32 }, row).join()}`), 60_000);
+  }
+}
+
+/** Writes until no running server has the entries that are in the log now. */
+async function outrunLog(nodes: Server[], bytes = 0): Promise<void> {
+  const leader = await findLeader(nodes);
+  const figure = async (node: Server, column: string) =>
+    Number(await node.root().value(`SELECT ${column} FROM system.cluster_groups LIMIT 1`));
+  const last = await figure(leader, 'last_log_index') + 10; // the figure is a moment old
+  await writeLarge(leader, bytes);
+  for (const node of nodes.filter((n) => n.alive())) {
+    while (await figure(node, 'purged') <= last) {
+      await writeLarge(leader, MB / 2);
+      await sleep(100); // a pace: servers look at their logs once a second
+    }
+  }
+}
+
+describe('a server of three is filled', { timeout: 600_000 }, () => {
+  const gate = new Gate(), env: Record<string, string> = {};
+  let nodes: Server[], load: Load;
+  before(async () => {
+    nodes = await startCluster({ config: small, env }, undefined, gate);
+    await makeTables(nodes[0]);
+    await writeLarge(nodes[0], 4 * MB);
+    load = new Load(nodes);
+  });
+  after(() => load.stop());
+
+  /** A follower comes back too late, and has got a part of its checkpoint. */
+  async function fillHalf(): Promise<Server> {
+    const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
+    await load.kill(late);
+    await outrunLog(nodes);
+    gate.hold(nodes.indexOf(late) + 1, 1.5 * MB); // more than one piece
+    await load.start(late);
+    await until(() => gate.holds);
+    return late;
+  }
+
+  test('when it was away for more than the log keeps; meanwhile it passes requests on', async () => {
+    const late = await fillHalf(), { pid } = late, id = nodes.indexOf(late) + 1;
+    await eventually(async () => {
+      const { http, status, percent } = await probe(late, '/health/ready');
+      assert.deepEqual([http, status, percent! > 0 && percent! < 100], [503, 'filling', true]);
+      assert.deepEqual(await (await findLeader(nodes)).root().rows(
+        `SELECT status, catchup_progress_pct FROM system.cluster WHERE node_id = ${id}`), [['catching_up', percent]]);
+    }, patience);
+    await eventually(() => late.root().ok('CREATE TABLE IF NOT EXISTS c.meanwhile (id INT PRIMARY KEY)'), patience);
+    assert.equal(await eventually(() => late.root().value('SELECT COUNT(*) FROM c.meanwhile'), patience), '0');
+    assert.equal((await probe(late, '/v1/files/c/large/f/1')).http, 503);
+    const graph = join(late.dataDir, 'vectors', 'of-the-old-store');
+    mkdirSync(join(graph, '..'), { recursive: true });
+    writeFileSync(graph, '');
+    gate.release();
+    await load.assertWhole();
+    assert.deepEqual([timesFilled(late), late.pid, late.alive(), existsSync(graph)], [1, pid, true, false]);
+    assert.equal(readFileSync(`/proc/${pid}/comm`, 'utf8'), 'kalamdb-server\n');
+    await until(async () => (await probe(late, '/health/ready')).http === 200);
+    await until(() => nodes.every((n) => !existsSync(join(n.dataDir, 'raft', 'out', String(id)))));
+  });
+
+  test('when it is killed in the middle, and keeps the files that it has', async () => {
+    for (let round = 1; ; round++) { // again when the leader has compacted those files meanwhile
+      const late = await fillHalf(), folder = join(late.dataDir, 'raft', 'in');
+      while (existsSync(folder) && !readdirSync(folder).some((name) => name.endsWith('.sst'))) {
+        gate.release();
+        gate.hold(nodes.indexOf(late) + 1, MB / 2);
+        await until(() => gate.holds || !existsSync(folder));
+      }
+      await load.kill(late);
+      const seen = logOf(late).length;
+      gate.release();
+      await load.start(late);
+      await load.assertWhole();
+      if (/KB, [1-9]\d* are here/.test(logOf(late).slice(seen))) {
+        break;
+      }
+      assert.ok(round < 5, 'it fetches all files again');
+    }
+  });
+
+  test('when the leader is lost in the middle', async () => {
+    const late = await fillHalf(), leader = await findLeader(nodes), filled = timesFilled(late);
+    await load.kill(leader);
+    gate.release();
+    await until(() => timesFilled(late) > filled); // by the third one, which it has helped to elect
+    await eventually(() => late.root().ok('DELETE FROM c.meanwhile WHERE id = 1'), patience);
+    await load.start(leader);
+    await load.assertWhole();
+  });
+
+  test('when it crashes at each step', { skip: hasFaults ? false : 'needs a build with KL_FAULTS' }, async () => {
+    const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
+    await load.kill(late);
+    await outrunLog(nodes);
+    for (const step of ['file:3', 'mark:1', 'move:1', 'move:2', 'log:1', 'unmark:1']) {
+      env.KALAMDB_FAULT = `fill.${step}!`;
+      await late.start().catch(() => undefined);
+      assert.equal((await late.wait()).signal, 'SIGKILL', step);
+    }
+    delete env.KALAMDB_FAULT;
+    await load.start(late);
+    await load.assertWhole();
+  });
+
+  for (const [index, what] of ['node 1 has an empty disk, and founds no second cluster', 'it replaces a dead leader'].entries()) {
+    test(`when ${what}`, async () => {
+      const lost = nodes[index], filled = timesFilled(lost);
+      await makeLeader(nodes[1]);
+      const others = nodes.filter((n) => n !== lost).map((node) => ({ node, seen: logOf(node).length }));
+      await load.kill(lost);
+      rmSync(lost.dataDir, { recursive: true });
+      await load.start(lost);
+      await until(async () => (await probe(lost, '/health/ready')).status === 'filling');
+      assert.notEqual(await eventually(() => lost.root().value('SELECT COUNT(*) FROM c.large'), patience), '0');
+      await until(() => timesFilled(lost) > filled);
+      await load.assertWhole();
+      // Never four voters: the old one is out before the new one comes in. A step is made again when the lead moves.
+      const steps = others.flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n')).sort()
+        .flatMap((line) => new RegExp(`node ${index + 1} (is a member without a vote|is no member|votes)`).exec(line)?.[1] ?? []);
+      assert.deepEqual(steps.filter((step, i) => step !== steps[i - 1]),
+        ['is a member without a vote', 'is no member', 'is a member without a vote', 'votes']);
+    });
+  }
+});
+
+test('much is written while a server is away', { skip: !awayBytes && 'set KL_CLUSTER_FULL', timeout: 4 * patience }, async (t) => {
+  const keep = Math.min(awayBytes / 8, 1024 * MB);
+  const nodes = await startCluster(
+    { config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' } });
+  await makeTables(nodes[0]);
+  const load = new Load(nodes), leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
+  t.after(() => load.stop());
+  await load.kill(late);
+  await outrunLog(nodes, awayBytes);
+  const folder = join(leader.dataDir, 'raft');
+  await until(() => readdirSync(folder).reduce((n, f) => n + statSync(join(folder, f)).size, 0) < keep + 320 * MB);
+  const since = Date.now();
+  await load.start(late);
+  await until(async () => timesFilled(late) > 0 && (await probe(late, '/health/ready')).http === 200);
+  t.diagnostic(`${awayBytes / MB} MB: ready after ${Date.now() - since} ms`);
+  await load.assertWhole();
+  assert.equal(timesFilled(late), 1);
+});
+
+describe('a single server', { timeout: 300_000 }, () => {
+  async function startSingle(): Promise<Server> {
+    const single = await Server.start({ config: { 'execution.writers': 3 } });
+    await makeTables(single);
+    return single;
+  }
+
+  test('becomes a cluster of three by its configuration', async (t) => {
+    const single = await startSingle();
+    await writeLarge(single, 2 * MB);
+    const users = await Promise.all(['ann', 'bob', 'eve', 'joe'].map((name) => single.createUser(name)));
+    await Promise.all(users.map((user) => user.ok(`INSERT INTO c.large VALUES ('own', '${user.user}')`)));
+    await single.kill(); // its rows are in the store's own log
+    const nodes = await startCluster({ config: small, each: (id) => ({ dir: id === 2 ? single.dir : undefined }) });
+    const load = new Load(nodes);
+    t.after(() => load.stop());
+    await load.assertWhole();
+    assert.deepEqual(nodes.map(timesFilled), [1, 0, 1]);
+    await load.kill(nodes[1]);
+    await eventually(async () => {
+      const ann = await nodes[0].login('ann');
+      await ann.ok("UPDATE c.large SET v = 'Ann' WHERE id = 'own' AND v = 'ann'");
+      assert.deepEqual(await ann.rows('SELECT id, v FROM c.large'), [['own', 'Ann']]);
+    }, patience);
+    await assert.rejects(Server.start({ dir: single.dir }), /is that of a cluster's server/);
+    await load.start(nodes[1]);
+    await load.assertWhole();
+  });
+
+  test('is not put together with the data of another one', async (t) => {
+    const [one, other] = [await startSingle(), await startSingle()];
+    const digest = await other.root().value('SELECT digest FROM system.digests');
+    await Promise.all([one.stop(), other.stop()]);
+    const nodes = await startCluster({ config: small, each: (id) => ({ dir: [one.dir, undefined, other.dir][id - 1] }) });
+    t.after(() => Promise.all(nodes.map((node) => node.stop())));
+    for (const node of [nodes[0], nodes[2]]) {
+      await until(() => /nodes 1 and 3 both have the data of a single server/.test(logOf(node)));
+      assert.equal((await probe(node, '/health/ready')).status, 'no_leader');
+    }
+    await nodes[2].stop();
+    const aside = join(other.dir, 'aside');
+    renameSync(nodes[2].dataDir, aside);
+    await nodes[2].start();
+    await assertSameData(nodes);
+    await nodes[2].stop();
+    rmSync(nodes[2].dataDir, { recursive: true });
+    renameSync(aside, nodes[2].dataDir);
+    await nodes[2].start();
+    await until(() => /node 3 has the data of a single server, and node \d is in a cluster already/.test(logOf(nodes[2])));
+    await nodes[2].stop();
+    await other.start(); // as it was
+    assert.equal(await other.root().value('SELECT digest FROM system.digests'), digest);
+    await other.stop();
+  });
+});
