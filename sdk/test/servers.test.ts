@@ -4,8 +4,9 @@ import { after, before, test } from 'node:test';
 import {
   Auth, core, createClient, LogLevel, type Client, type ClientOptions, type LiveEvent,
 } from '@kalamdb/client';
-import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
+import { findLeader, recover, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually, seeded } from '../../tests/it/lib/random.js';
+import { Links } from '../../tests/it/lib/links.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { Chaos } from './lib/chaos.js';
@@ -137,6 +138,44 @@ test('a server of a cluster that stops sends its clients to another one first', 
     await client.disconnect();
   } finally {
     await Promise.all(nodes.slice(1).map((node) => node.stop()));
+  }
+});
+
+test('a client that has seen a recovered cluster does not follow two servers from before the recovery', async () => {
+  const links = new Links();
+  const nodes = await startCluster({}, undefined, links);
+  const [survivor, old] = [nodes[2]!, nodes.slice(0, 2)];
+  const ids = async (at: Server) => (await at.root().rows('SELECT id FROM sdk.t ORDER BY id')).flat();
+  try {
+    const leader = await findLeader(nodes);
+    await leader.root().all("CREATE NAMESPACE sdk; CREATE TABLE sdk.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
+    const { token } = await leader.createUser('ann', 'dba');
+    await ids(survivor); // it has all of that
+    await Promise.all(nodes.map((node) => node.kill()));
+    assert.equal(recover(survivor).status, 0);
+    links.isolate(3);
+    await Promise.all(nodes.map((node) => node.start()));
+    await eventually(() => old[0]!.root().ok('INSERT INTO sdk.t VALUES (-1) ON CONFLICT DO NOTHING'), 30_000);
+
+    let attempts = 0;
+    const client = create({ url: [survivor, ...old].map(({ url }) => url), auth: Auth.jwt(token),
+      onError: () => attempts++ });
+    const seen: unknown[] = [];
+    await client[core].live.subscribe({ sql: 'SELECT id FROM sdk.t' }, (event) =>
+      void seen.push(...('rows' in event ? event.rows.map((row) => row.id) : []))).ready;
+    await survivor.kill();
+    await eventually(() => assert.ok(attempts > 6)); // each address, twice
+    await assert.rejects(client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }));
+    assert.deepEqual(await eventually(() => ids(old[0]!)), [-1]);
+
+    await survivor.start();
+    await eventually(() => client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }), 30_000);
+    await eventually(() => assert.deepEqual(seen, [1]));
+    links.heal();
+    await eventually(() => assert.deepEqual(old.map((node) => node.alive()), [false, false]), 30_000);
+    await client.disconnect();
+  } finally {
+    await Promise.all(nodes.map((node) => node.kill()));
   }
 });
 

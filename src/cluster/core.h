@@ -112,6 +112,7 @@ struct kl__core_state {
     uint64_t members_index; /* of the entry that made the newest members; 0: none are known */
 };
 void kl__core_state(const struct kl__core *c, struct kl__core_state *ret);
+struct kl_position kl__core_last(const struct kl__core *c); /* of the log */
 /* At the leader: the last entry that a member is known to have on disk; else 0. */
 uint64_t kl__core_match(const struct kl__core *c, uint64_t member);
 

@@ -101,6 +101,10 @@ bool kl__core_has(const struct kl__core *c, struct kl_position at) {
     return at.index <= c->raft.commit_index || kl__core_term_of(c, at.index) == at.term;
 }
 
+struct kl_position kl__core_last(const struct kl__core *c) {
+    return (struct kl_position){c->window.last, kl__core_term_of(c, c->window.last)};
+}
+
 bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log_base *ret) {
     const struct raft *r = &c->raft;
     struct kl__member members[KL__MAX_MEMBERS];

@@ -148,22 +148,17 @@ static enum kl_rc check_data(const struct kl__hello *a, const struct kl__hello *
 
 enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err) {
     struct kl_cluster *c = ctx;
-    const struct kl__incarnation *a = &c->identity.incarnation, *b = &peer->incarnation;
     if (peer->newest_format < kl_format()) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "the cluster was upgraded to format %u, and the program of node %u knows formats up to %u: install the "
             "newer KalamDB there",
             kl_format(), peer->node, peer->newest_format);
     }
-    if (a->number && b->number && (a->number != b->number || a->random != b->random)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "nodes %u and %u have data of two clusters, which were founded apart: move the data of one of them away",
-            c->self.node, peer->node);
-    }
+    KL_TRY(kl__node_check_incarnation(c, peer, err));
     KL_TRY(check_data(&c->hello, peer, err));
     KL_TRY(check_data(peer, &c->hello, err));
     KL_TRY(kl__peers_admit(c, peer, err));
-    if (c->replace_ms == 0 && !b->number && kl__peers_member(c, peer->node) && !is_member(c, peer->id)) {
+    if (c->replace_ms == 0 && !peer->incarnation.number && kl__peers_member(c, peer->node) && !is_member(c, peer->id)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "node %u has new data, and cluster.replace_after_ms is 0: CLUSTER REMOVE %u, then CLUSTER JOIN it",
             peer->node, peer->node);

@@ -16,7 +16,21 @@ enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *pe
  * text: it could go, but it is this one, the leader: hand over, and ask the next. */
 enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err);
 
+/* ---- a majority that is lost for good ---- */
+
+struct kl_recovered {
+    uint32_t incarnation;     /* the new one */
+    struct kl_position last;  /* of the log as it was */
+    struct kl_buf last_write; /* the newest entry with bytes, or empty; zeroed and deinited by the caller */
+};
+/* Makes this member the only one of the next incarnation, with all that its log has. Instead of kl_cluster_open, in a
+ * process that has locked the data directory. Refused while a peer answers. */
+enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err);
+
 /* ---- any thread, at once ---- */
+
+/* KL_E_CLUSTER_UNAVAILABLE: most voters have been silent for seconds. `err` names them, and says what to do. */
+enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err);
 
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* of its status */
 struct kl_incarnation {

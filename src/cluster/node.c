@@ -652,6 +652,7 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
         c->peers[c->n_peers] = copy_peer(&o->peers[c->n_peers]);
         c->reports[c->n_peers] = kl_cluster_no_report;
     }
+    c->started_ms = kl__now_ms();
     c->n_configured = c->n_peers;
     c->own = kl_cluster_no_report;
     c->ops = o->ops;

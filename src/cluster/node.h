@@ -112,6 +112,10 @@ struct kl_cluster {
     int64_t invited_until_ms, peers_told_ms;
     _Atomic int64_t balance_until_ms; /* any thread */
 
+    /* recover.c */
+    int64_t started_ms, no_majority_said_ms;
+    char no_majority[448]; /* a sentence, or empty; written under lock */
+
     /* keep.c */
     uint64_t needed;    /* the first entry that another member may need, as the leader sees it */
     uint64_t log_first; /* those before may be gone from the log */
@@ -238,6 +242,12 @@ void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer);
 void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body); /* KL__FRAME_PEERS */
 void kl__peers_take_removed(struct kl_cluster *c, uint64_t from);     /* KL__FRAME_REMOVED */
 void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
+
+/* ---- recover.c: a majority that is lost, and incarnations ---- */
+
+void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms); /* now and then */
+/* Refuses a peer of another incarnation; this member retires when its own is the older one. */
+enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);
 
 /* ---- join.c: members that come with new data ---- */
 

@@ -207,5 +207,6 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
         c->peers_told_ms = now_ms;
         tell_peers(c);
         note_active(c);
+        kl__node_note_majority(c, now_ms);
     }
 }

@@ -2,6 +2,7 @@
  *
  * Statements run one after the other. What is done in a moment is done here, on the request's loop; everything else
  * goes to the folders below with the run (request/run.h), and comes back through r->go_on, which is next_statement. */
+#include "cluster/members.h"
 #include "engine/backup/backup.h"
 #include "engine/ddl/ddl.h"
 #include "engine/request/copy.h"
@@ -395,6 +396,10 @@ static void begin_fresh(struct kl__run *r) {
     struct kl_cluster_state s;
     if (r->is_fresh) {
         begin_request(r);
+        return;
+    }
+    if (!r->x->passed_on && kl_cluster_check_majority(r->e->cluster, r->err) != KL_OK) {
+        kl__run_end(r, KL_E_CLUSTER_UNAVAILABLE);
         return;
     }
     kl_cluster_state(r->e->cluster, &s);

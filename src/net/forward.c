@@ -9,6 +9,7 @@
  *
  * A machine that is gone answers nothing, and its connections last for long. So nobody waits for a server that leads no
  * more and has fallen silent. */
+#include "cluster/members.h"
 #include "net/internal.h"
 
 #include <openssl/crypto.h>
@@ -224,8 +225,10 @@ static void refuse_without_leader(struct kl_net__forward *f, const struct kl_clu
             at += (size_t)snprintf(away + at, sizeof away - at, "%s%u", at ? ", " : "", s->members[i].node);
         }
     }
-    kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader%s%s",
-        away[0] ? ": these nodes do not answer: " : "", away);
+    if (kl_cluster_check_majority(cluster_of(f->r), &err) == KL_OK) {
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader%s%s",
+            away[0] ? ": these nodes do not answer: " : "", away);
+    }
     refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
 

@@ -14,6 +14,10 @@ void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *re
     bool one_origin = n->o.public_origin && n->o.public_origin[0];
     snprintf(ret->id, sizeof ret->id, "%08x", own.cluster);
     ret->said = (struct kl_msg_cluster){.id = kl_slice_str(ret->id), .incarnation = own.number, .nodes = ret->nodes};
+    if (own.number > 1) {
+        snprintf(ret->query, sizeof ret->query, "?cluster=%s.%u&", ret->id, own.number);
+        ret->said.query = kl_slice_str(ret->query);
+    }
     kl_cluster_state(c, &ret->state);
     for (size_t i = 0; !one_origin && i < ret->state.n_members; i++) {
         const struct kl_cluster_member *m = &ret->state.members[i];

@@ -456,7 +456,7 @@ void kl_net__move_if_due(struct kl_net__loop *l); /* now and then, while there a
 /* ==== incarnation.c: what clients are told of the cluster ==== */
 struct kl_net__cluster {
     struct kl_msg_cluster said; /* borrows from the rest */
-    char id[12];
+    char id[12], query[40];
     struct kl_cluster_state state;
     struct kl_msg_cluster_node nodes[KL_LEN(((struct kl_cluster_state *)0)->members)];
 };

@@ -1,4 +1,5 @@
 /* The configured cluster: who its servers are, and joining them. */
+#include "cluster/members.h"
 #include "server/server.h"
 
 #include <openssl/sha.h>
@@ -186,6 +187,62 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
             "cluster", "cluster.peers makes a cluster of two servers, which stops when either fails: take three");
     }
     rc = rc == KL_OK ? kl_engine_join(s->engine, &o, err) : rc;
+    kl_buf_deinit(&texts);
+    return rc;
+}
+
+/* ---- kalamdb-server --cluster-recover ---- */
+
+/* Each entry ends with a fresh `_seq`, which has the time. */
+static void put_write_time(struct kl_slice entry, struct kl_buf *out) {
+    struct kl_entry e;
+    struct kl_err err;
+    int64_t last_seq = 0;
+    for (bool more = entry.len > 0 && kl_entry_open(entry, &e, &err) == KL_OK; more;) {
+        more = kl_entry_section(&e, &err) == KL_OK;
+        last_seq = more ? KL_MAX(last_seq, e.last_seq) : last_seq;
+    }
+    if (last_seq > 0) {
+        kl_buf_puts(out, ", and its last write is of ");
+        kl_rfc3339(out, kl_snowflake_ms(last_seq) * 1000);
+    }
+}
+
+static void print_recovered(const struct kl_config *c, const struct kl_recovered *r) {
+    struct kl_buf time = {0};
+    put_write_time(kl_buf_view(&r->last_write), &time);
+    printf("Node %d is the only server of the cluster \"%s\" now, in its incarnation %u.\n"
+           "Its log ends at term %llu, index %llu%.*s.\n"
+           "Whatever the others acknowledged after that is lost, and so are files that had not come here yet.\n"
+           "Start this server as usual. Then start the others with empty data directories: they join by themselves.\n"
+           "Do not start them with their old data: two that cannot reach this server would be a second cluster.\n",
+        (int)c->cluster_node_id, c->cluster_cluster_id, r->incarnation, (unsigned long long)r->last.term,
+        (unsigned long long)r->last.index, KL_FMT(kl_buf_view(&time)));
+    kl_buf_deinit(&time);
+}
+
+enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err) {
+    struct kl_cluster_peer peers[PEERS_MAX];
+    kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
+    struct kl_buf texts = {0};
+    struct kl_recovered r = {0};
+    struct kl_cluster_options o = {.folder = folder,
+        .cluster_id = c->cluster_cluster_id,
+        .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, c->cluster_api_addr},
+        .peers = peers,
+        .secret = kl_slice_str(c->auth_jwt_secret),
+        .previous_secret = kl_slice_str(c->auth_jwt_previous_secret)};
+    if (!kl_server_is_clustered(c)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "cluster.peers is empty: give the configuration that the server runs with");
+    }
+    KL_TRY(kl_server_check_peers(c, err));
+    enum kl_rc rc = read_peers(c, &texts, peers, &o.n_peers, err);
+    rc = rc == KL_OK ? kl_cluster_recover(&o, &r, err) : rc;
+    if (rc == KL_OK) {
+        print_recovered(c, &r);
+    }
+    kl_buf_deinit(&r.last_write);
     kl_buf_deinit(&texts);
     return rc;
 }

@@ -77,7 +77,7 @@ const struct kl_config_key *kl_config_keys(size_t *ret_count);
 void kl_config_show(const struct kl_config *c, const struct kl_config_key *key, struct kl_buf *out);
 
 /* ---- command line ---- */
-enum kl_config_action { KL_CONFIG_RUN, KL_CONFIG_HELP, KL_CONFIG_VERSION, KL_CONFIG_CHECK };
+enum kl_config_action { KL_CONFIG_RUN, KL_CONFIG_HELP, KL_CONFIG_VERSION, KL_CONFIG_CHECK, KL_CONFIG_RECOVER };
 struct kl_config_args {
     enum kl_config_action action;
     const char *backup;                     /* to be verified; NULL: none */

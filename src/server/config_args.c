@@ -14,6 +14,9 @@ static const char usage[] = "Usage: kalamdb-server [--config FILE] [--data DIR] 
                             "  --verify-backup DIR\n"
                             "                      read a backup as a restore would, say what is in it and exit: 0\n"
                             "                      when it is whole and can be restored\n"
+                            "  --cluster-recover   when most servers of a cluster are lost for good, and all are\n"
+                            "                      stopped: make this one the only server, say what may be lost\n"
+                            "                      and exit\n"
                             "  --version           print the version and exit\n"
                             "  --help              print this and exit\n"
                             "\n"
@@ -45,6 +48,7 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
         {"--help", NULL, KL_CONFIG_HELP},
         {"-h", NULL, KL_CONFIG_HELP},
         {"--check", NULL, KL_CONFIG_CHECK},
+        {"--cluster-recover", NULL, KL_CONFIG_RECOVER},
         {"--version", NULL, KL_CONFIG_VERSION},
         {"-V", NULL, KL_CONFIG_VERSION},
     };

@@ -424,6 +424,17 @@ enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {
     return rc;
 }
 
+enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err) {
+    struct kl_server s = {.config = config, .lock_fd = -1};
+    KL_TRY(need_database(config->storage_data_path, err));
+    pthread_mutex_init(&s.cpu_lock, NULL);
+    pthread_mutex_init(&s.reload_lock, NULL);
+    enum kl_rc rc = open_data_dir(&s, err);
+    rc = rc == KL_OK ? kl_server_recover_cluster(config, err) : rc;
+    kl_server_free(&s);
+    return rc;
+}
+
 void kl_server_run(struct kl_server *s) { kl_net_run(s->net); }
 
 void kl_server_stop(struct kl_server *s) {

@@ -53,6 +53,8 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
 /* Whether the store fits to what is configured: a cluster's or a single server's. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
+/* kl_server_recover, once the data directory is locked. */
+enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err);
 /* Under which others find this server. */
 void kl_server_address(const struct kl_server *s, char *out, size_t size);
 
@@ -79,6 +81,8 @@ char *kl_server_log_path(struct kl_server *s); /* the caller frees it; NULL: no 
 /* Looks at everything in the data directory and prints what does not fit together. KL_E_CORRUPT when something does
  * not. */
 enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err);
+/* Makes this server the only one of its cluster, and prints what may be lost. */
+enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err);
 /* Reads a backup and prints what is in it. KL_OK: it can be restored. */
 enum kl_rc kl_server_verify_backup(const char *path, struct kl_err *err);
 

@@ -115,7 +115,7 @@ export async function post<T>(
   for (let repeat = 0; ; repeat++) {
     const { url } = servers;
     try {
-      return await send<T>(url + path, body, options);
+      return await send<T>(url + path + servers.query, body, options);
     } catch (cause) {
       const error = cause as KalamError;
       const { retryable, status, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;

@@ -659,6 +659,8 @@ export interface Cluster {
   id: string;
   /** 1, and one more after each recovery. Leave a server with a lower one than you have seen. */
   incarnation: number;
+  /** After a recovery: `?cluster=…&`. Put it behind each path, and servers with a lower one answer 503. */
+  query?: string;
   /** Its servers; none when they have one server.public_origin. */
   nodes: ClusterNode[];
 }

@@ -7,6 +7,8 @@ export interface Servers {
   readonly name: string;
   /** How many there are besides the one in use. */
   readonly others: number;
+  /** Ends each address once the cluster was recovered, so that servers from before that refuse. */
+  query: string;
   /** This one has failed: the next one is in use now, unless another call has found that out before. */
   leave(url: string): void;
 }
@@ -20,6 +22,7 @@ export function createServers(given: string | readonly string[]): Servers {
   return {
     name,
     others: others.length,
+    query: '',
     get url() {
       return inUse();
     },

@@ -149,7 +149,7 @@ export function createSocket(
   }
 
   function dial(to: string): Wire {
-    const made = openWire(`${to.replace(/^http/, 'ws')}/v1/ws`, !options.disableCompression, {
+    const made = openWire(`${to.replace(/^http/, 'ws')}/v1/ws${servers.query || '?'}`, !options.disableCompression, {
       opened: () => authenticate(made),
       message(text) {
         if (made === next) {
@@ -183,6 +183,7 @@ export function createSocket(
     tell(options.onReceive, text);
     const message = parseJson(text) as ServerMessage;
     if (message.type === 'auth_success') {
+      servers.query = message.cluster?.query ?? '';
       if (state === 'joining') {
         joined(message.user);
       }

@@ -15,6 +15,7 @@ export interface WireEvents {
 const unzip = (data: ArrayBuffer): Promise<string> =>
   new Response(new Blob([data]).stream().pipeThrough(new DecompressionStream('gzip'))).text();
 
+/** `url` ends with ? or &. */
 export function openWire(url: string, compressed: boolean, events: WireEvents): Wire {
   let socket: WebSocket | undefined;
   let unread: Promise<void> | undefined; // messages being unzipped, and those behind them
@@ -56,7 +57,7 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
       return;
     }
     const canUnzip = compressed && typeof DecompressionStream === 'function';
-    socket = new Socket(`${url}?compress=${canUnzip}`) as WebSocket;
+    socket = new Socket(`${url}compress=${canUnzip}`) as WebSocket;
     socket.binaryType = 'arraybuffer';
     socket.onopen = () => void (isClosed || events.opened());
     socket.onmessage = (event: MessageEvent<string | ArrayBuffer>) => receive(event.data);

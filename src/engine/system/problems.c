@@ -4,6 +4,7 @@
  * It looks at records and figures that are kept anyway, whenever somebody asks. Only whether storages can be reached is
  * tried beforehand, on the background thread (scan/storage_health.c). */
 #include "base/json.h"
+#include "cluster/members.h"
 #include "engine/jobs/jobs.h"
 #include "engine/scan/storages.h"
 #include "engine/system/system_internal.h"
@@ -43,6 +44,8 @@ static const struct {
     [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "CREATE BACKUP SCHEDULE makes them by themselves."},
     [KL_PROBLEM_STORAGE_AWAY] = {"storage_away", true,
         "Archived rows in it cannot be read. Mount its disk, or see to its network and credentials: STORAGE CHECK."},
+    [KL_PROBLEM_NO_MAJORITY] = {"no_majority", true,
+        "Nobody can read or write. A recovery loses what only the others have: try to start them first."},
     [KL_PROBLEM_SERVER_AWAY] = {"server_away", true,
         "Start it again. With a majority the cluster goes on; without, nobody can write."},
     [KL_PROBLEM_SERVER_FULL] = {"server_full", true, "Make room on its disk; it then catches up by itself."},
@@ -377,6 +380,16 @@ static void look_at_server(struct look *l, const struct kl_cluster_member *m) {
     }
 }
 
+static void look_at_majority(struct look *l) {
+    struct kl_err why;
+    if (l->engine->cluster != NULL && kl_cluster_check_majority(l->engine->cluster, &why) != KL_OK) {
+        kl_buf_puts(&l->message, why.msg);
+        kl_buf_puts(&l->sql, "SELECT node_id, status, last_heard_at FROM system.cluster");
+        kl_buf_puts(&l->page, "cluster");
+        report(l, KL_PROBLEM_NO_MAJORITY, KL_SLICE_NONE, 0);
+    }
+}
+
 static void look_at_servers(struct look *l) {
     struct kl_cluster_state s = {0};
     if (l->engine->cluster != NULL) {
@@ -424,6 +437,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     kl__storage_failures_each(e, report_storage, &l);
     look_at_topics(&l);
     look_at_backups(&l, look_at_jobs(&l));
+    look_at_majority(&l);
     look_at_servers(&l);
     look_at_clients(&l);
     kl_cat_release(l.cat);

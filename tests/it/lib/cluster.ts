@@ -1,9 +1,11 @@
 // Three servers that are one database.
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { join } from 'node:path';
 import type { Links } from './links.js';
 import { freePort } from './ports.js';
 import { eventually } from './random.js';
-import { Server, type StartOptions } from './server.js';
+import { cleanEnv, Server, serverBinary, type StartOptions } from './server.js';
 
 export const SECRET = '0123456789abcdef'.repeat(4);
 
@@ -71,4 +73,11 @@ export async function assertSameData(nodes: Server[], ms = 60_000): Promise<stri
   }, ms);
   assert.equal(new Set(rows.map(([, digest]) => digest)).size, 1, `the digests differ: ${JSON.stringify(rows)}`);
   return String(rows[0][1]);
+}
+
+/** `kalamdb-server --cluster-recover` over the data of a server that was stopped. */
+export function recover({ dir, dataDir }: Server): { status: number | null; text: string } {
+  const args = ['--config', join(dir, 'server.toml'), '--data', dataDir, '--cluster-recover'];
+  const { status, stdout, stderr } = spawnSync(serverBinary, args, { env: cleanEnv(dir), encoding: 'utf8' });
+  return { status, text: stdout + stderr };
 }

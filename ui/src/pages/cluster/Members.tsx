@@ -1,5 +1,8 @@
 // The servers of a cluster side by side: whether each is well, what room it has, and whether it may be stopped.
+import { useState } from 'preact/hooks';
 import { bytes, count, duration } from '../../data/words.js';
+import { Act } from '../../parts/Act.js';
+import { Button } from '../../parts/controls.js';
 import { Icon } from '../../parts/Icon.js';
 import { Progress } from '../../parts/Progress.js';
 import { Facts } from '../../parts/Table.js';
@@ -54,6 +57,20 @@ function Figures({ member }: { member: Member }) {
   );
 }
 
+function MakeLeader({ id }: { id: string }) {
+  const [asks, ask] = useState(false);
+  return (
+    <>
+      <Button onClick={() => ask(true)}>Make leader</Button>
+      {asks && (
+        <Act title="Make leader" sql={`CLUSTER TRANSFER LEADER ${id}`} close={() => ask(false)}>
+          <p>Server {id} takes the writes from then on. Open transactions end, and are begun again by their programs.</p>
+        </Act>
+      )}
+    </>
+  );
+}
+
 function One({ member, leads }: { member: Member; leads: boolean }) {
   const { node_id: id, status, is_leader: isLeader, is_self: isSelf, api_addr: address } = member;
   const away = status === 'offline';
@@ -62,6 +79,7 @@ function One({ member, leads }: { member: Member; leads: boolean }) {
       <header>
         <h3>Server {id}</h3>
         <span class={isLeader ? 'role leads' : 'role'}>{away ? 'away' : isLeader ? 'leads' : 'follows'}</span>
+        {leads && status === 'active' && !isLeader && <MakeLeader id={id} />}
       </header>
       <p class="quiet">
         {member.hostname && `${member.hostname} · `}

@@ -1,0 +1,217 @@
+/* A majority that is lost: what each member says of it, and the recovery that makes one of them the only voter.
+ *
+ * A recovery begins the next incarnation. It writes that into the file `member` first, and then appends the new list of
+ * members: after a crash in between, the member has no majority and the old ones no longer accept it, so the recovery
+ * is simply run again. The other order could let a second leader speak to the old members.
+ *
+ * Threads: the cluster's; a recovery runs in a process that does nothing else. */
+#include "cluster/channel.h"
+#include "cluster/members.h"
+#include "cluster/node.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define AWAY_MS 3000 /* longer than an election, and than most restarts */
+#define SAY_AGAIN_MS 60000
+#define ASK_MS 3000
+#define LOOK_BACK 64 /* entries, for the last one that is a write */
+
+/* ---- while it is missing ---- */
+
+/* Appends the voters that are away. False: the others are a majority. */
+static bool name_away(const struct kl_cluster *c, int64_t now_ms, struct kl_buf *out) {
+    size_t voters = 0, away = 0;
+    for (const struct kl_cluster_member *m = c->state.members; m < c->state.members + c->state.n_members; m++) {
+        int64_t silent_ms = m->silent_ms < 0 ? now_ms - c->started_ms : m->silent_ms;
+        char time[64];
+        voters += m->votes;
+        if (m->votes && silent_ms >= AWAY_MS) {
+            kl_duration_text(silent_ms / 1000, time, sizeof time);
+            kl_buf_printf(out, "%snode %u %sfor %s%s", away > 0 ? ", " : "", m->node,
+                away > 0 ? "" : "has been silent ", m->silent_ms < 0 ? "at least " : "", time);
+            away++;
+        }
+    }
+    return away > 0 && voters - away <= voters / 2;
+}
+
+void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms) {
+    struct kl_buf away = {0};
+    char text[sizeof c->no_majority] = "";
+    if (c->core && !c->state.leader && name_away(c, now_ms, &away)) {
+        struct kl_position last = kl__core_last(c->core);
+        snprintf(text, sizeof text,
+            "The cluster has no majority: %.*s. Start them again. If they are lost for good, stop all servers, and run "
+            "kalamdb-server --cluster-recover at the one with the highest term and then index: node %u has term "
+            "%" PRIu64 ", index %" PRIu64,
+            KL_FMT(kl_slice_head(kl_buf_view(&away), 180)), c->self.node, last.term, last.index);
+    }
+    kl_buf_deinit(&away);
+    if (text[0] && (!c->no_majority[0] || now_ms - c->no_majority_said_ms >= SAY_AGAIN_MS)) {
+        c->no_majority_said_ms = now_ms;
+        kl_log_error("cluster", "%s", text);
+    }
+    pthread_mutex_lock(&c->lock);
+    memcpy(c->no_majority, text, sizeof text);
+    pthread_mutex_unlock(&c->lock);
+}
+
+enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err) {
+    pthread_mutex_lock(&c->lock);
+    enum kl_rc rc = c->no_majority[0] ? kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "%s", c->no_majority) : KL_OK;
+    pthread_mutex_unlock(&c->lock);
+    return rc;
+}
+
+/* ---- members of two incarnations meet ---- */
+
+enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
+    const struct kl__incarnation *own = &c->identity.incarnation, *other = &peer->incarnation;
+    if (!own->number || !other->number || (own->number == other->number && own->random == other->random)) {
+        return KL_OK;
+    }
+    if (kl__cluster_of(own) != kl__cluster_of(other) || own->number == other->number) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "nodes %u and %u have data of two clusters, which were %s apart: move the data of one of them away",
+            c->self.node, peer->node, kl__cluster_of(own) == kl__cluster_of(other) ? "recovered" : "founded");
+    }
+    bool is_old = own->number < other->number;
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "node %u has data from before the recovery of its cluster (incarnation %u; node %u has %u): move its data "
+        "directory away, and start it with an empty one",
+        is_old ? c->self.node : peer->node, KL_MIN(own->number, other->number), is_old ? peer->node : c->self.node,
+        KL_MAX(own->number, other->number));
+    if (is_old) {
+        kl__node_retire(c, err);
+    }
+    return KL_E_PERMISSION_DENIED;
+}
+
+/* ---- the recovery ---- */
+
+struct recovery {
+    const struct kl_cluster_options *o;
+    struct kl__identity identity;
+    struct kl__raft_log *log;
+    struct kl__raft_log_found found; /* with the newest list of members */
+    uint64_t last_index;
+    struct kl_err log_error;
+};
+
+/* A server that still runs may have more, and may have a majority with another one. */
+static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err) {
+    const struct kl_cluster_options *o = r->o;
+    const struct kl__hello self = {.node = o->self.node,
+        .id = r->identity.id,
+        .incarnation = r->identity.incarnation,
+        .rpc_addr = kl_slice_str(o->self.rpc_addr),
+        .api_addr = kl_slice_str(o->self.api_addr)};
+    const _Atomic bool stopped = false;
+    struct kl__keys keys;
+    SSL_CTX *tls = kl__tls_new();
+    enum kl_rc rc = tls ? KL_OK : kl_fail(err, KL_E_INTERNAL, "TLS cannot be set up");
+    kl__keys_init(&keys, o->cluster_id, o->secret, o->previous_secret);
+    for (const struct kl_cluster_peer *p = o->peers; rc == KL_OK && p < o->peers + o->n_peers; p++) {
+        char host[KL__ADDRESS_MAX + 1], port[8];
+        struct kl__channel ch = {.fd = -1, .patience_ms = ASK_MS, .stopped = &stopped};
+        enum kl_rc said = kl__split_address(p->rpc_addr, host, port)
+                              ? kl__channel_dial(&ch, &(struct kl__dial){p->rpc_addr, tls, &keys, &self}, err)
+                              : KL_E_INVALID_INPUT;
+        kl__channel_end(&ch);
+        if (said == KL_OK || said == KL_E_PERMISSION_DENIED) {
+            rc = kl_fail(
+                err, KL_E_EXEC, "node %u is running, at %s: stop all servers before a recovery", p->node, p->rpc_addr);
+        }
+    }
+    kl__keys_deinit(&keys);
+    SSL_CTX_free(tls);
+    return rc;
+}
+
+static void note_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
+    struct recovery *r = ctx;
+    r->last_index = type ? at.index : at.index - 1;
+    if (type == KL__ENTRY_MEMBERS && at.index > r->found.base.members_index) {
+        kl_buf_clear(&r->found.base.members);
+        kl_buf_slice(&r->found.base.members, bytes);
+    }
+}
+
+static void ignore_synced(void *ctx, uint64_t number) {}
+static void note_failure(void *ctx, const struct kl_err *err) { ((struct recovery *)ctx)->log_error = *err; }
+
+static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct kl_err *err) {
+    const struct kl__raft_log_options o = {
+        .folder = r->o->folder, .synced = ignore_synced, .failed = note_failure, .ctx = r};
+    struct kl__entry *e;
+    KL_TRY(kl__raft_log_open(&o, &r->found, &r->log, err));
+    KL_TRY(kl__raft_log_replay(r->log, note_entry, r, err));
+    ret->last = r->found.base.at;
+    for (uint64_t i = r->last_index; i > 0 && r->last_index - i < LOOK_BACK && ret->last_write.len == 0; i--) {
+        if (kl__raft_log_read(r->log, i, &e, 1) == 0) {
+            break;
+        }
+        ret->last = i > ret->last.index ? e->shown.at : ret->last;
+        kl_buf_slice(&ret->last_write, e->shown.bytes);
+        kl__entry_unref(e);
+    }
+    if (ret->last.index < r->last_index) {
+        return kl_fail(err, KL_E_CORRUPT, "entry %" PRIu64 " of the log cannot be read", r->last_index);
+    }
+    return ret->last.index > 1 ? KL_OK : kl_fail(err, KL_E_EXEC, "this server has not got any data of its cluster yet");
+}
+
+/* This member alone; removed ones stay removed. */
+static void encode_alone(const struct recovery *r, struct kl_buf *out) {
+    struct kl__member old[KL__MAX_MEMBERS], list[KL__MAX_MEMBERS] = {{.id = r->identity.id, .votes = true}};
+    size_t n_old = 0, n = 1;
+    kl__members_decode(kl_buf_view(&r->found.base.members), old, &n_old);
+    for (size_t i = 0; i < n_old && n < KL__MAX_MEMBERS; i++) {
+        if (old[i].removed && (old[i].id & KL__NODE_MAX) != r->o->self.node) {
+            list[n++] = old[i];
+        }
+    }
+    kl__members_encode(list, n, out);
+}
+
+static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct kl_err *err) {
+    struct kl__incarnation *i = &r->identity.incarnation;
+    const struct kl_position at = {index, r->found.term + 1};
+    struct kl_buf members = {0};
+    uint32_t random;
+    kl_random_bytes(&random, sizeof random);
+    *i = (struct kl__incarnation){i->number + 1, (uint64_t)kl__cluster_of(i) << 32 | random};
+    KL_TRY(kl__identity_save(r->o->folder, r->o->cluster_id, &r->identity, err));
+    encode_alone(r, &members);
+    struct kl__entry *e = kl__entry_new(KL__ENTRY_MEMBERS, at, &members);
+    bool ok = kl__raft_log_vote(r->log, at.term, r->identity.id); /* no entry has a term above the log's */
+    if (ok) {
+        kl__raft_log_append(r->log, 0, &e, 1, 0);
+        ok = kl__raft_log_vote(r->log, at.term, r->identity.id);
+    }
+    kl__entry_unref(e);
+    return ok ? KL_OK : kl_fail(err, KL_E_IO, "the log cannot be written; run this again: %s", r->log_error.msg);
+}
+
+enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err) {
+    struct recovery r = {.o = o};
+    kl_autofree char *member = kl_xprintf("%s/member", o->folder);
+    KL_TRY(
+        kl_path_exists(member) ? kl__identity_load(o->folder, o->cluster_id, o->self.node, &r.identity, err) : KL_OK);
+    KL_TRY(kl__identity_check_retired(o->folder, err));
+    if (!r.identity.incarnation.number) {
+        return kl_fail(err, KL_E_EXEC, "this server has never been in a cluster: there is nothing to recover");
+    }
+    if (kl_cluster_is_filled(o->folder)) {
+        return kl_fail(
+            err, KL_E_EXEC, "this server has just got a checkpoint: start and stop it once, so that it takes it");
+    }
+    KL_TRY(check_all_stopped(&r, err));
+    enum kl_rc rc = read_log(&r, ret, err);
+    rc = rc == KL_OK ? begin_incarnation(&r, ret->last.index + 1, err) : rc;
+    ret->incarnation = r.identity.incarnation.number;
+    kl__raft_log_close(r.log);
+    kl_buf_deinit(&r.found.base.members);
+    return rc;
+}

@@ -1,0 +1,93 @@
+// Two of three servers are lost: the third says so, is recovered, and refuses the two when they come back.
+import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
+import { after, before, describe, test } from 'node:test';
+import { findLeader, makeLeader, recover, startCluster } from './lib/cluster.js';
+import { eventually } from './lib/random.js';
+import type { Server } from './lib/server.js';
+
+let nodes: Server[];
+const ids = async (at: Server) => (await at.root().rows('SELECT id FROM r.t ORDER BY id')).flat();
+const insert = (at: Server, id: number) =>
+  eventually(() => at.root().ok(`INSERT INTO r.t VALUES (${id}) ON CONFLICT DO NOTHING`), 30_000);
+
+describe('a cluster that has lost its majority', { concurrency: false }, () => {
+  let survivor: Server;
+  let lost: Server[];
+  before(async () => {
+    nodes = await startCluster({ config: { 'cluster.replication_timeout_ms': 2000 } });
+    [survivor, lost] = [nodes[2], nodes.slice(0, 2)];
+    await makeLeader(nodes[0]);
+    await nodes[0].root().all("CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
+    await insert(survivor, 1);
+    assert.deepEqual(await ids(survivor), [1]);
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.alive() && n.stop()));
+  });
+
+  test('is not recovered while a server runs', async () => {
+    assert.match(recover(survivor).text, /is in use by another server/);
+    await survivor.kill();
+    const { status, text } = recover(survivor);
+    assert.match(text, /node 1 is running, at 127.0.0.1:\d+: stop all servers before a recovery/);
+    assert.equal(status, 1);
+    await insert(lost[0], 2); // the survivor never gets it
+    await Promise.all(lost.map((n) => n.kill()));
+  });
+
+  test('says which servers are away, how far it is, and what to do', async () => {
+    await survivor.start();
+    const said = new RegExp('The cluster has no majority: node 1 has been silent for at least \\d+s, node 2 for at ' +
+      'least \\d+s\\. Start them again\\. .* --cluster-recover .*: node 3 has term \\d+, index \\d+');
+    await eventually(() => assert.match(survivor.log(), said), 30_000);
+    const root = survivor.root();
+    assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string, said);
+    await Promise.all(['SELECT * FROM r.t', 'INSERT INTO r.t VALUES (9)'].map((sql) => root.fail5xx(sql, said)));
+  });
+
+  test('goes on with one server, which says what may be lost', async () => {
+    const [, position] = /node 3 has (term \d+, index \d+)/.exec(survivor.log())!;
+    await survivor.stop();
+    const { status, text } = recover(survivor);
+    assert.match(text, /^Node 3 is the only server of the cluster "cluster" now, in its incarnation 2\./);
+    assert.ok(text.includes(position), text);
+    const lastWrite = Date.parse(/last write is of (\S+)\.\n/.exec(text)![1]);
+    assert.ok(Math.abs(Date.now() - lastWrite) < 300_000, text);
+    assert.equal(status, 0);
+    await survivor.start();
+    await insert(survivor, 3);
+    assert.deepEqual(await ids(survivor), [1, 3]);
+  });
+
+  test('refuses those that come back with old data, for ever', async () => {
+    await Promise.all(lost.map((n) => n.start().catch(() => undefined))); // they may end before they listen
+    for (const [i, old] of lost.entries()) {
+      const why = new RegExp(`node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`);
+      await eventually(() => assert.ok(!old.alive()), 30_000);
+      assert.equal((await old.wait()).code, 1);
+      assert.match(old.log(), why);
+      await eventually(() => assert.match(survivor.log(), why));
+    }
+    await survivor.kill(); // so that nobody can tell them again
+    for (const old of lost) {
+      await assert.rejects(old.start(), /kalamdb-server: node \d has data from before the recovery/);
+      assert.equal(recover(old).status, 1);
+    }
+    await survivor.start();
+  });
+
+  test('takes them again when they are emptied', async () => {
+    for (const old of lost) {
+      rmSync(old.dataDir, { recursive: true });
+      await old.start();
+    }
+    await eventually(async () => assert.deepEqual(
+      (await survivor.root().rows('SELECT status FROM system.cluster')).flat(), ['active', 'active', 'active']), 60_000);
+    await survivor.kill();
+    await insert(await findLeader(nodes), 4);
+    for (const node of lost) {
+      assert.deepEqual(await eventually(() => ids(node)), [1, 3, 4]);
+    }
+  });
+});
