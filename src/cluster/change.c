@@ -131,19 +131,23 @@ enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *r
 
 /* ---- a server more ---- */
 
-static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster_state *s, struct kl_err *err) {
-    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_err *err) {
+    struct kl__voter voters[KL__MAX_MEMBERS];
+    for (size_t i = kl__peers_voters(c, voters); i-- > 0;) {
+        const struct kl_cluster_member *m = voters[i].shown;
         char since[64] = "as long as the leader has been running";
-        if (!m->votes || !is_offline(s, m)) {
-            continue;
+        if (!m) {
+            return kl_fail(err, KL_E_EXEC, "Node %u is just being replaced: wait until it is active", voters[i].node);
         }
         if (m->silent_ms >= 0) {
             kl_duration_text(m->silent_ms / 1000, since, sizeof since);
         }
-        return kl_fail(err, KL_E_EXEC,
-            "Node %u has been silent for %s: start it, or CLUSTER REMOVE %u first. With a vote that nobody gives, a "
-            "larger cluster would stop at the next failure",
-            m->node, since, m->node);
+        if (is_offline(&c->state, m)) {
+            return kl_fail(err, KL_E_EXEC,
+                "Node %u has been silent for %s: start it, or CLUSTER REMOVE %u first. With a vote that nobody gives, "
+                "a larger cluster would stop at the next failure",
+                m->node, since, m->node);
+        }
     }
     return KL_OK;
 }
@@ -153,7 +157,7 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     struct kl__link_state link;
     struct kl_err busy;
-    KL_TRY(refuse_if_voter_is_away(&c->state, x->err));
+    KL_TRY(refuse_if_voter_is_away(c, x->err));
     KL_TRY(kl__peers_add(c, x->node, x->err));
     kl__peers_set_addresses(c, x->node, kl_slice_str(x->peer->rpc_addr), kl_slice_str(x->peer->api_addr));
     c->invited = x->node;
@@ -202,31 +206,38 @@ enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *pe
 /* ---- a server less ---- */
 
 /* The change is committed by the voters that stay. */
-static enum kl_rc check_rest(
-    const struct kl_cluster_state *s, const struct kl_cluster_member *goes, struct kl_err *err) {
-    size_t voters = 0, active = 0;
+static enum kl_rc check_majority_stays(const struct kl_cluster *c, uint16_t goes, struct kl_err *err) {
+    struct kl__voter voters[KL__MAX_MEMBERS];
+    size_t n = kl__peers_voters(c, voters), stay = 0, active = 0;
     uint16_t away = 0;
-    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
-        if (m != goes && m->votes) {
-            voters++;
-            active += kl_cluster_is_active(s, m);
-            away = kl_cluster_is_active(s, m) ? away : m->node;
+    for (const struct kl__voter *v = voters; v < voters + n; v++) {
+        bool is_active = v->shown && kl_cluster_is_active(&c->state, v->shown);
+        if (v->node != goes) {
+            stay++;
+            active += is_active;
+            away = is_active ? away : v->node;
         }
-        if (m != goes && m->report.files_missing > 0 && !is_offline(s, m) && !is_offline(s, goes)) {
+    }
+    if (stay == n || active > stay / 2) {
+        return KL_OK;
+    }
+    return stay == 0 ? kl_fail(err, KL_E_EXEC, "Node %u is the only server that votes", goes)
+                     : kl_fail(err, KL_E_EXEC,
+                           "Without node %u nobody could write, since node %u is not active: start or remove that one "
+                           "first",
+                           goes, away);
+}
+
+static enum kl_rc check_files_stay(
+    const struct kl_cluster_state *s, const struct kl_cluster_member *goes, struct kl_err *err) {
+    for (const struct kl_cluster_member *m = s->members; !is_offline(s, goes) && m < s->members + s->n_members; m++) {
+        if (m != goes && m->report.files_missing > 0 && !is_offline(s, m)) {
             return kl_fail(err, KL_E_EXEC,
                 "Node %u still lacks %lld files, which node %u alone may have: wait for them", m->node,
                 (long long)m->report.files_missing, goes->node);
         }
     }
-    if (voters == 0) {
-        return kl_fail(err, KL_E_EXEC, "Node %u is the only server that votes", goes->node);
-    }
-    return active > voters / 2 || !goes->votes
-               ? KL_OK
-               : kl_fail(err, KL_E_EXEC,
-                     "Without node %u nobody could write, since node %u is not active: start or "
-                     "remove that one first",
-                     goes->node, away);
+    return KL_OK;
 }
 
 static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
@@ -241,7 +252,8 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
         return fail_unknown(x->node, x->err);
     }
     if (!x->begun) {
-        KL_TRY(check_rest(&c->state, m, x->err));
+        KL_TRY(check_majority_stays(c, x->node, x->err));
+        KL_TRY(check_files_stay(&c->state, m, x->err));
         if (m->leads) {
             return KL_E_DECLINED;
         }

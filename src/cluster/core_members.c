@@ -38,6 +38,12 @@ static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *
     return kl_fail(err, KL_E_OVERLOADED, "this member has just begun to lead");
 }
 
+/* It has the last change too: a member that does not find itself in its list gives no vote. */
+static bool has_caught_up(const struct kl__core *c, uint64_t member) {
+    uint64_t match = kl__core_match(c, member);
+    return match + CLOSE_ENTRIES >= c->window.last && match >= c->raft.configuration_committed_index;
+}
+
 static void take_out(struct kl__member *members, size_t *n, size_t at) {
     memmove(members + at, members + at + 1, (--*n - at) * sizeof(*members));
 }
@@ -87,7 +93,7 @@ enum kl_rc kl__core_set_role(
             KL__MAX_MEMBERS);
     }
     KL_TRY(may_change(c, now_ms, err));
-    if (role == KL__VOTER && kl__core_match(c, member) + CLOSE_ENTRIES < c->window.last) {
+    if (role == KL__VOTER && !has_caught_up(c, member)) {
         return kl_fail(err, KL_E_OVERLOADED, "member %" PRIu64 " has not caught up yet", member);
     }
     kl__members_encode(members, n, &bytes);

@@ -32,13 +32,13 @@ static const struct kl__member *find(const struct kl__member *list, size_t n, ui
 }
 
 /* Up to three voters each one helps. One more than that needs all the others. */
-static bool may_have_one_more_voter(const struct kl_cluster_state *s) {
-    size_t voters = 0, reachable = 0;
-    for (size_t i = 0; i < s->n_members; i++) {
-        voters += s->members[i].votes;
-        reachable += s->members[i].votes && s->members[i].reachable;
+static bool may_have_one_more_voter(const struct kl_cluster *c) {
+    struct kl__voter voters[KL__MAX_MEMBERS];
+    size_t n = kl__peers_voters(c, voters), reachable = 0;
+    for (size_t i = 0; i < n; i++) {
+        reachable += voters[i].shown && voters[i].shown->reachable;
     }
-    return voters < 3 || reachable == voters;
+    return n < 3 || reachable == n;
 }
 
 static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
@@ -60,7 +60,7 @@ static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
         c->present_ms[i] = now_ms;
         if (c->seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
             kl__node_send_founded(c, s.id);
-        } else if (!m->votes && may_have_one_more_voter(&c->state)) {
+        } else if (!m->votes && may_have_one_more_voter(c)) {
             set_role(c, now_ms, s.id, KL__VOTER);
         }
     }

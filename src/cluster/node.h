@@ -234,6 +234,11 @@ uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node); /* its id 
 uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed); /* in the committed one */
 bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node); /* it is a member, or may become one */
 bool kl__peers_is_shown(const struct kl_cluster *c, size_t i);      /* in kl_cluster_state */
+struct kl__voter {
+    uint16_t node;
+    const struct kl_cluster_member *shown; /* of c->state; NULL: a server with other data has its node id now */
+};
+size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]); /* by node id */
 enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err); /* unless it has a place */
 /* False: it has no place, or they are no addresses. */
 bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr);

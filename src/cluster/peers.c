@@ -61,6 +61,24 @@ bool kl__peers_is_shown(const struct kl_cluster *c, size_t i) {
            (s.connected && c->seen[i].incarnation.number && s.id != kl__peers_committed(c, node, true));
 }
 
+static int by_node(const void *a, const void *b) {
+    return ((const struct kl__voter *)a)->node - ((const struct kl__voter *)b)->node;
+}
+
+size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    size_t all = c->core ? kl__core_members(c->core, list) : 0, n = 0;
+    for (size_t i = 0; i < all; i++) {
+        ret[n] = (struct kl__voter){list[i].id & KL__NODE_MAX, NULL};
+        for (size_t k = 0; k < c->state.n_members; k++) {
+            ret[n].shown = c->state.members[k].id == list[i].id ? &c->state.members[k] : ret[n].shown;
+        }
+        n += list[i].votes;
+    }
+    qsort(ret, n, sizeof *ret, by_node);
+    return n;
+}
+
 /* ---- places and addresses ---- */
 
 enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err) {

@@ -21,19 +21,24 @@
 
 /* Appends the voters that are away. False: the others are a majority. */
 static bool name_away(const struct kl_cluster *c, int64_t now_ms, struct kl_buf *out) {
-    size_t voters = 0, away = 0;
-    for (const struct kl_cluster_member *m = c->state.members; m < c->state.members + c->state.n_members; m++) {
-        int64_t silent_ms = m->silent_ms < 0 ? now_ms - c->started_ms : m->silent_ms;
+    struct kl__voter voters[KL__MAX_MEMBERS];
+    size_t n = kl__peers_voters(c, voters), away = 0;
+    for (const struct kl__voter *v = voters; v < voters + n; v++) {
+        bool was_heard = v->shown && v->shown->silent_ms >= 0;
+        int64_t silent_ms = was_heard ? v->shown->silent_ms : now_ms - c->started_ms;
         char time[64];
-        voters += m->votes;
-        if (m->votes && silent_ms >= AWAY_MS) {
-            kl_duration_text(silent_ms / 1000, time, sizeof time);
-            kl_buf_printf(out, "%snode %u %sfor %s%s", away > 0 ? ", " : "", m->node,
-                away > 0 ? "" : "has been silent ", m->silent_ms < 0 ? "at least " : "", time);
-            away++;
+        if (silent_ms < AWAY_MS) {
+            continue;
+        }
+        kl_duration_text(silent_ms / 1000, time, sizeof time);
+        kl_buf_printf(out, "%snode %u ", away++ > 0 ? ", " : "", v->node);
+        if (v->shown) {
+            kl_buf_printf(out, "has been silent for %s%s", was_heard ? "" : "at least ", time);
+        } else {
+            kl_buf_puts(out, "has lost its data");
         }
     }
-    return away > 0 && voters - away <= voters / 2;
+    return away > 0 && n - away <= n / 2;
 }
 
 void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms) {

@@ -202,11 +202,12 @@ int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s) {
     int64_t least = -1;
     for (size_t i = 0; i < s->n_members; i++) {
         int64_t silent_ms = s->members[i].silent_ms;
-        size_t heard = 0;
-        for (size_t k = 0; k < s->n_members; k++) {
-            heard += s->members[k].silent_ms >= 0 && s->members[k].silent_ms <= silent_ms;
+        size_t voters = 0, heard = 0;
+        for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+            voters += m->votes;
+            heard += m->votes && m->silent_ms >= 0 && m->silent_ms <= silent_ms;
         }
-        least = silent_ms >= 0 && heard > s->n_members / 2 && (least < 0 || silent_ms < least) ? silent_ms : least;
+        least = silent_ms >= 0 && heard > voters / 2 && (least < 0 || silent_ms < least) ? silent_ms : least;
     }
     return least;
 }

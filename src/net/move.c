@@ -1,9 +1,9 @@
 /* Clients that go on at another server.
  *
  * All of them, when this one is cut off: it hears less than a majority of the cluster, and nobody can tell it what the
- * others commit. If those are gone too, clients find nobody there, and stay. All, too, when it is being filled, or its disk is full and it takes
- * no more changes. One in a hundred each second, when this
- * one has more than its share: so a server that came back gets clients again. */
+ * others commit. If those are gone too, clients find nobody there, and stay. All, too, when it is being filled, or its
+ * disk is full and it takes no more changes. One in a hundred each second, when it has more than its share: so a server
+ * that came back gets clients again. */
 #include "cluster/members.h"
 #include "net/internal.h"
 
@@ -20,11 +20,12 @@ static bool is_cut_off(const struct kl_net *n) {
     if (c) {
         kl_cluster_state(c, &s);
     }
-    size_t heard = 1; /* itself */
-    for (size_t i = 1; i < s.n_members; i++) {
-        heard += s.members[i].silent_ms >= 0 && s.members[i].silent_ms < SILENT_MS;
+    size_t voters = 0, heard = 0; /* itself among them */
+    for (const struct kl_cluster_member *m = s.members; m < s.members + s.n_members; m++) {
+        voters += m->votes;
+        heard += m->votes && m->silent_ms >= 0 && m->silent_ms < SILENT_MS;
     }
-    return heard * 2 <= s.n_members || kl_cluster_is_filling(&s) || (c && kl_cluster_falls_behind(c));
+    return heard * 2 <= voters || kl_cluster_is_filling(&s) || (c && kl_cluster_falls_behind(c));
 }
 
 bool kl_net__is_filling(const struct kl_net *n) {

@@ -38,8 +38,8 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
 
   test('says which servers are away, how far it is, and what to do', async () => {
     await survivor.start();
-    const said = new RegExp('The cluster has no majority: node 1 has been silent for at least \\d+s, node 2 for at ' +
-      'least \\d+s\\. Start them again\\. .* --cluster-recover .*: node 3 has term \\d+, index \\d+');
+    const said = new RegExp('The cluster has no majority: node 1 has been silent for at least \\d+s, node 2 has ' +
+      'been silent for at least \\d+s\\. Start them again\\. .* --cluster-recover .*: node 3 has term \\d+, index \\d+');
     await eventually(() => assert.match(survivor.log(), said), 30_000);
     const root = survivor.root();
     assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string, said);

@@ -88,7 +88,7 @@ static void files_of_one_copy_keep_a_server_running(void **state) {
 static void a_member_never_heard_is_unknown(void **state) {
     struct kl_cluster_state s = well();
     s.members[1] = s.members[2] =
-        (struct kl_cluster_member){.node = 2, .silent_ms = -1, .report = kl_cluster_no_report};
+        (struct kl_cluster_member){.node = 2, .votes = true, .silent_ms = -1, .report = kl_cluster_no_report};
     assert_is(&s, 1, "offline", -1, -1);
     assert_int_equal(kl_cluster_quorum_silence_ms(&s), -1);
     s.members[1].last_index = 49990; /* the leader knows what it has */
