@@ -77,6 +77,11 @@ static void finish(struct kl_load *l, enum kl_rc rc, const struct kl_err *err) {
     pthread_mutex_unlock(&l->lock);
 }
 
+/* A cluster has lost its leader in the middle of the request: some of the rows may be in. */
+static bool is_unknown(const struct kl_reply *reply) {
+    return reply->failed && (reply->http_status == 502 || strcmp(reply->code, "COMMIT_UNKNOWN") == 0);
+}
+
 static bool is_busy(const struct kl_reply *reply) {
     return reply->failed && (reply->http_status == 429 || reply->http_status == 503);
 }
@@ -93,7 +98,8 @@ static enum kl_rc ask(
     int64_t give_up = kl_clock_mono_ms() + PATIENCE_MS;
     for (int wait = 50;; wait = KL_MIN(wait * 2, 1000)) {
         enum kl_rc rc = kl_client_copy(l->client, &request, ret, err);
-        bool again = (rc == KL_E_IO && l->o.id != NULL) || (rc == KL_OK && is_busy(ret));
+        bool lost = rc == KL_E_IO || (rc == KL_OK && is_unknown(ret));
+        bool again = lost ? l->o.id != NULL : rc == KL_OK && is_busy(ret);
         if (!again || kl_clock_mono_ms() >= give_up || is_over(l) || !kl_cli__rest(wait)) {
             return rc;
         }
