@@ -48,7 +48,8 @@ int64_t kl__job_pause_ms(const struct kl_engine *e, unsigned retries) {
 static void settle_job(
     struct kl__jobs *j, const struct kl__job_kind *k, struct kl__job *job, enum kl_rc rc, const struct kl_err *err) {
     job->updated_us = kl_clock_wall_us();
-    bool goes_on = j->stopping || job->handed_over; /* after a restart, or on another server */
+    /* After a restart, or on another server. A commit may tell that the lead is gone before the job is handed over. */
+    bool goes_on = j->stopping || job->handed_over || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
     job->busy = job->last_step = false;
     if (job->handed_over) {
         job->handed_over = job->stop = false;

@@ -30,6 +30,9 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     KL_TRY(kl_cluster_check_room(e->cluster, KL_ROOM_LOW, err));
     kl_buf_init(&entry, ENTRY_MAX);
     enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
+    if (rc == KL_E_TOO_LARGE) {
+        kl_fail(err, rc, "One commit of a cluster may have %zu MiB: write fewer rows at a time", ENTRY_MAX >> 20);
+    }
     rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_store_check_commit(e->o.store, entry.len, err) : rc;
     rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->applied, err) : rc;
     kl_buf_deinit(&entry);

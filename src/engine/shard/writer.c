@@ -327,7 +327,7 @@ static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc,
 
 /* Nothing of it is written, for sure, or all of it is written elsewhere: the cause says so. */
 static bool tells_itself(enum kl_rc rc) {
-    return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
+    return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE;
 }
 
 static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_err *cause) {
