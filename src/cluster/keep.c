@@ -1,5 +1,6 @@
 /* What may go from the log: entries that the store has on its disk, and that no member needs. A member that is away holds
  * log_keep_bytes at most, and needs a checkpoint after that. One that is there holds more, since it is on its way.
+ * The log of a backup holds log_keep_bytes at most, too (history.h).
  *
  * The leader knows how far all are, and tells all that are connected now and then: so the next leader has the same
  * entries, and a server that is no member yet knows where to pass requests on to.
@@ -41,7 +42,7 @@ static uint64_t first_needed(struct kl_cluster *c) {
             first = KL_MIN(first, KL_MAX(kl__core_match(c->core, list[i].id), limit));
         }
     }
-    return first;
+    return KL_MIN(first, KL_MAX(atomic_load(&c->first_wanted), kl__raft_log_before(c->log, c->log_keep_bytes)));
 }
 
 static void tell_all(struct kl_cluster *c) {

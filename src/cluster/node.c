@@ -668,6 +668,7 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     }
     kl__node_start_clock(c);
     c->timer_ms = INT64_MAX;
+    c->first_wanted = UINT64_MAX;
     c->applied = o->applied.index;
     c->has_data = o->has_data;
     c->bulk = kl__bulk_new(c);

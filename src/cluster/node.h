@@ -181,6 +181,7 @@ struct kl_cluster {
     struct kl_task news; /* posted when `synced` or `applied` has changed */
     _Atomic bool news_posted, wants_applied, log_failed;
     _Atomic uint64_t synced, applied, durable;
+    _Atomic uint64_t first_wanted;               /* see kl_cluster_keep */
     _Atomic uint64_t elections, unknown_commits; /* counted by this thread */
     struct kl_histogram commit_ns;               /* the same */
     _Atomic int64_t lease_ms;                    /* until then this member may answer reads from its own state */
@@ -239,7 +240,7 @@ struct kl__voter {
     const struct kl_cluster_member *shown; /* of c->state; NULL: a server with other data has its node id now */
 };
 size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]); /* by node id */
-enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err); /* unless it has a place */
+enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err);          /* unless it has a place */
 /* False: it has no place, or they are no addresses. */
 bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr);
 enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);

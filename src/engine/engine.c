@@ -147,10 +147,13 @@ void kl_engine_stop(struct kl_engine *e) {
     if (e->cluster != NULL) {
         kl__relay_in_stop(e->relay_in);
         kl__relay_drain(e);
+        kl__log_readers_end(e); /* while it reaches the others; what comes later is the next leader's */
         kl_cluster_stop(e->cluster);
     }
     kl__writers_stop(e);
-    kl__log_readers_end(e);
+    if (e->cluster == NULL) {
+        kl__log_readers_end(e);
+    }
 }
 
 void kl_engine_free(struct kl_engine *e) {

@@ -6,7 +6,9 @@
  *
  * Each server begins with records of its own. The first leader's become everybody's: they are the first entry. A
  * single server's data are in no entry: the others get them by a checkpoint. */
+#include "cluster/history.h"
 #include "engine/archive/archive.h"
+#include "engine/backup/peer.h"
 #include "engine/ddl/upgrade.h"
 #include "engine/engine.h"
 #include "engine/follow.h"
@@ -29,8 +31,12 @@ enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err) {
         kl_engine_set_root_password(e, e->o.root_password);
     }
     kl__storages_mark(e);
-    KL_TRY(kl__jobs_start(e->jobs, true, err));
-    KL_TRY(kl__cleanup_resume(e, err));
+    /* A restore that goes on writes records of clean-ups for what it loads: they must not be taken up. */
+    struct kl_snapshot *before = kl_snapshot_take(e->o.store);
+    enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
+    rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
+    kl_snapshot_release(e->o.store, before);
+    KL_TRY(rc);
     KL_TRY(kl__erasures_start(e, err));
     KL_TRY(kl__dba_tables(e, err));
     kl__index_resume(e);
@@ -168,7 +174,8 @@ void kl__retry_lead(struct kl_engine *e) {
 static void begin_to_follow(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
-    kl_topics_wake_all(e->topics); /* consumers that wait ask the next leader */
+    kl_cluster_keep(e->cluster, 0); /* at its next lead, until it has looked at what the logs of backups lack */
+    kl_topics_wake_all(e->topics);  /* consumers that wait ask the next leader */
     if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
         kl_log_error(TARGET, "system.jobs may be old: %s", err.msg);
     }
@@ -292,6 +299,8 @@ static void run_join(struct kl_shard_call *call) {
     j->rc = j->rc == KL_OK ? kl_cluster_open(&j->options, &c, j->err) : j->rc;
     if (j->rc == KL_OK) {
         e->cluster = c;
+        kl_cluster_keep(c, 0);
+        kl__backup_serve(e, c);
         kl__digests_serve(e);
         kl__ddl_cluster_serve(e);
         e->repair = kl__repair_start(e);

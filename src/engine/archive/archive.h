@@ -15,7 +15,7 @@ void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table); /* withdraws it *
 /* before: a catalog that still knows it, or NULL. */
 void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before);
 void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]);
-enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_err *err);
+enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err);
 
 /* ---- retention of tombstones (retention.c) ---- */
 enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err);

@@ -88,9 +88,20 @@ static enum kl_rc remove_segments(void *ctx, const struct kl_scope *scope, struc
     return remove_range(r, KL_CF_SEG, scope, err);
 }
 
-/* The id is a table's or an index's: no other thing has it. */
+static enum kl_rc find_record(struct kl_engine *e, uint32_t table, struct kl_err *err) {
+    char key[KL_TABLE_KEY_BYTES];
+    struct kl_pinned p;
+    KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_META, kl_table_key(KL_META_CLEANUP, table, key), &p, err));
+    kl_pinned_release(&p);
+    return KL_OK;
+}
+
+/* The id is a table's or an index's: no other thing has it. Only the record says that it may go: a restore that was not
+ * told how its last commit ended asks for the clean-up of tables that may be in use. */
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct removal r = {e, kl__job_table(job), kl__job_stop(job)};
+    enum kl_rc rc = find_record(e, r.table, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_E_UNCHANGED : rc);
     kl__vector_drop(e, r.table);
     KL_TRY(kl__each_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
     KL_TRY(kl__each_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));
@@ -135,9 +146,9 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
 }
 
 /* Each id whose rows or entries are still to be removed. */
-static enum kl_rc each_record(struct kl_engine *e, enum kl_rc (*visit)(void *ctx, uint32_t id, struct kl_err *err),
-    void *ctx, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_CLEANUP, NULL);
+static enum kl_rc each_record(struct kl_engine *e, struct kl_snapshot *snap,
+    enum kl_rc (*visit)(void *ctx, uint32_t id, struct kl_err *err), void *ctx, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_CLEANUP, snap);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
@@ -156,8 +167,8 @@ static enum kl_rc resume_cleanup(void *ctx, uint32_t id, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_err *err) {
-    return each_record(e, resume_cleanup, e, err);
+enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err) {
+    return each_record(e, snap, resume_cleanup, e, err);
 }
 
 /* ---- files that are still to go ---- */
@@ -215,5 +226,5 @@ static enum kl_rc files_of(void *ctx, uint32_t id, struct kl_err *err) {
 
 enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err) {
     struct files f = {.engine = e, .visit = visit, .ctx = ctx};
-    return each_record(e, files_of, &f, err);
+    return each_record(e, NULL, files_of, &f, err);
 }

@@ -2,8 +2,10 @@
  *
  * While it runs, the snapshot keeps what it reads: rows that are replaced, and files of segments that are merged or
  * dropped (garbage.c). */
+#include "cluster/history.h"
 #include "engine/backup/schedule.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #define TEXT_BYTES ((size_t)64 << 20)
@@ -19,7 +21,8 @@ struct job {
     struct kl_arena arena;
     size_t tables;
     int64_t taken_us;
-    uint64_t position; /* of the store's log, before the snapshot */
+    uint64_t position; /* of the store's log, or the cluster's, before the snapshot */
+    int64_t log_id;    /* of the cluster's */
     uint32_t *ids;     /* of tables and topics */
 };
 
@@ -163,9 +166,20 @@ static enum kl_rc publish_backup(struct job *j, const struct kl_backup_about *ab
                                      : kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
 }
 
+#define AT_NODE_BYTES 16
+/* For messages: in a cluster a folder is one server's. node 0: this one's. */
+static const char *at_node(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
+    const struct kl_engine *e = j->run.engine;
+    snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->o.facts.node_id);
+    return e->cluster != NULL && !kl__backup_is_remote(j->subject.path) ? ret : "";
+}
+
 static enum kl_rc write_all(struct job *j, struct kl_err *err) {
-    struct kl_backup_about about = {
-        .server_version = KL_VERSION, .taken_us = j->taken_us, .job = kl__job_id(j->job), .position = j->position};
+    struct kl_backup_about about = {.server_version = KL_VERSION,
+        .taken_us = j->taken_us,
+        .job = kl__job_id(j->job),
+        .position = j->position,
+        .log_id = j->log_id};
     struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
     about.only = only.len > 0 ? only.ptr : NULL;
     KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
@@ -186,18 +200,39 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     KL_TRY(write_definitions(j, &about, err));
     kl_snapshot_release(j->run.engine->o.store, j->run.snap);
     j->run.snap = NULL;
+    kl__log_readers_close(j->run.engine); /* the log of the backup before has to reach this one's moment */
     KL_TRY(publish_backup(j, &about, err));
-    kl__job_say(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s", j->tables,
-        kl_backup_n_files(j->run.backup), (unsigned long long)kl_backup_bytes(j->run.backup), j->subject.path);
+    char node[AT_NODE_BYTES];
+    kl__job_say(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
+        kl_backup_n_files(j->run.backup), (unsigned long long)kl_backup_bytes(j->run.backup), j->subject.path,
+        at_node(j, 0, node));
     return KL_OK;
 }
 
 /* The server ended after the backup was whole, and before that was recorded. */
 static bool was_made(const struct job *j, const struct kl_backup_rules *rules) {
     struct kl__backup_listed list;
-    struct kl_err ignored;
-    return kl__backup_read_list(j->run.engine, rules, j->subject.path, KL_SLICE_NONE, &list, &ignored) == KL_OK &&
-           strcmp(list.job, kl__job_id(j->job)) == 0;
+    struct kl_err ignored = {0};
+    char node[AT_NODE_BYTES];
+    if (kl__backup_read_list(j->run.engine, rules, j->subject.path, &list, &ignored) != KL_OK ||
+        strcmp(list.job, kl__job_id(j->job)) != 0) {
+        return false;
+    }
+    kl__job_say(j->job, "Backed up before the server ended, in %s%s", j->subject.path, at_node(j, list.node, node));
+    return true;
+}
+
+static enum kl_rc find_position(struct job *j, struct kl_err *err) {
+    struct kl_engine *e = j->run.engine;
+    struct kl_position applied;
+    if (e->cluster == NULL) {
+        j->position = kl_store_next_position(e->o.store);
+        return KL_OK;
+    }
+    KL_TRY(kl_commit_log_applied(e->o.store, &applied, err));
+    j->position = applied.index + 1;
+    j->log_id = kl_cluster_log_id(e->cluster);
+    return KL_OK;
 }
 
 static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
@@ -211,13 +246,11 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     kl_dir_remove(stage); /* of a try that a stop of the server interrupted */
     enum kl_rc rc = kl__backup_location(e, location, err);
     bool made = rc == KL_OK && was_made(&j, &location->rules);
-    if (made) {
-        kl__job_say(job, "Backed up before the server ended, in %s", j.subject.path);
-    } else if (rc == KL_OK) {
+    if (rc == KL_OK && !made) {
         rc = kl_backup_create(remote ? &staged : &location->rules, remote ? stage : j.subject.path, &j.run.backup, err);
+        rc = rc == KL_OK ? find_position(&j, err) : rc;
     }
     if (rc == KL_OK && !made) {
-        j.position = kl_store_next_position(e->o.store);
         j.run.snap = kl_snapshot_take(e->o.store);
         j.taken_us = kl_clock_wall_us();
         kl__job_say(job, "Writing"); /* the statement waits for this */

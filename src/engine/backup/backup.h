@@ -68,13 +68,16 @@ struct kl__backup_order {
 };
 enum kl_rc kl__backup_submit(
     struct kl_engine *e, const struct kl__backup_order *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
-/* What the list of the backup there says. ns: it must have this namespace; empty: any. */
+/* What the list of the backup there says. */
 struct kl__backup_listed {
     char job[KL__JOB_ID_BYTES]; /* that made it; empty: it does not say */
     uint64_t position;          /* where its log begins; 0: it can have none */
+    int64_t log_id, taken_us;   /* as in struct kl_backup_about */
+    uint16_t node;              /* of the other server in whose folder it lies (peer.h); 0: it is reached from here */
+    uint16_t away;              /* a server that could not be asked, also after KL_E_NOT_FOUND; 0: none */
 };
 enum kl_rc kl__backup_read_list(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl_slice ns, struct kl__backup_listed *ret, struct kl_err *err);
+    struct kl__backup_listed *ret, struct kl_err *err);
 /* Subject of the jobs: namespace, empty for the whole database; '@' and a moment, if there is one; newline; place. */
 struct kl__backup_subject {
     struct kl_slice ns;
@@ -89,8 +92,8 @@ static inline bool kl__backup_wants(struct kl_slice ns, const char *name) {
 }
 
 /* ---- in a storage (backup_storage.c) ---- */
-/* What a statement names, as a place: an absolute path of this machine, or "storage://id/path". KL_E_NOT_FOUND: no
- * storage covers the address. */
+/* What a statement names, as a place: an absolute path of this machine, or "storage://id/path". In a cluster a relative
+ * path stays so: each server has a base of its own. KL_E_NOT_FOUND: no storage covers the address. */
 enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,
     char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
 bool kl__backup_is_remote(const char *location); /* the latter; the rest is for such places */
@@ -103,10 +106,11 @@ struct kl_backup_rules kl__backup_stage(const struct kl_engine *e, const char *i
 /* Takes a finished backup there, and cannot be cancelled once it is whole. */
 enum kl_rc kl__backup_upload(
     struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location, struct kl_err *err);
-/* Opens the backup of any place. Of one in a storage the list alone comes, into the folder `stage`. */
+/* Opens the backup of any place. Of one in a storage, or at another server, the list alone comes, into the folder
+ * `stage`. */
 enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
     const char *stage, struct kl_backup **ret, struct kl_err *err);
-/* One more file of such a backup. */
+/* One more file of such a backup; those of others are here. */
 enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const struct kl_backup *b, uint32_t number,
     const _Atomic bool *stop, struct kl_err *err);
 /* Removes the backup there, or what is left of one. */

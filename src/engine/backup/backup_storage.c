@@ -7,6 +7,7 @@
  * In what follows a place is an absolute path of this machine, or "storage://id/path". */
 #include "engine/backup/backup.h"
 #include "engine/backup/folder_internal.h"
+#include "engine/backup/peer.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -79,10 +80,22 @@ static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s
                : kl_fail(err, KL_E_INVALID_INPUT, "The path of a backup may have %d bytes", KL_BACKUP_PATH_MAX - 1);
 }
 
+static enum kl_rc place_in_folder(const struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,
+    char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
+    KL_TRY(kl_backup_path(rules, given, ret, err));
+    if (e->cluster != NULL && given.ptr[0] != '/') {
+        const char *rest = ret + strlen(rules->base);
+        if (rest[0] == '/' && strchr("~$", rest[1]) == NULL) { /* else it could not be given as a relative path */
+            memmove(ret, rest + 1, strlen(rest));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,
     char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
     if (given.len == 0 || memmem(given.ptr, given.len, "://", 3) == NULL) {
-        return kl_backup_path(rules, given, ret, err);
+        return place_in_folder(e, rules, given, ret, err);
     }
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_slice path;
@@ -258,30 +271,61 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     const _Atomic bool *stop, struct kl_err *err) {
     char object[OBJECT_BYTES], name[24], file[KL_BACKUP_FILE_PATH_BYTES];
     struct remote r;
+    kl_backup_file_path(b, number, file);
+    if (b->node != 0) {
+        snprintf(name, sizeof(name), "%u", number);
+        return kl__peer_get_part(&(struct kl__peer_backup){e, b->node, location, {.cancelled = stop}}, name, file, err);
+    }
+    if (!kl__backup_is_remote(location)) {
+        return KL_OK;
+    }
     KL_TRY(open_remote(e, location, stop, &r, err));
     snprintf(name, sizeof(name), "data/%06u", number);
-    kl_backup_file_path(b, number, file);
     enum kl_rc rc = kl_blob_get_file(r.blob, object_of(&r, name, object), NULL, file, &r.until, err);
     kl__archive_close(e, r.storage);
     return rc;
 }
 
+static const struct kl_backup_rules anywhere = {.base = "/"};
+
+static enum kl_rc make_stage(const char *stage, char ret_list[OBJECT_BYTES], struct kl_err *err) {
+    kl_autofree char *data = kl_xprintf("%s/data", stage);
+    kl_dir_remove(stage); /* of a try that a stop of the server interrupted */
+    snprintf(ret_list, OBJECT_BYTES, "%s/" LIST, stage);
+    return kl_dir_make(data, 0700, err);
+}
+
+/* The folder may be another server's. */
+static enum kl_rc open_in_cluster(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
+    const char *stage, struct kl_backup **ret, struct kl_err *err) {
+    struct kl__backup_listed list;
+    char file[OBJECT_BYTES];
+    KL_TRY(kl__backup_read_list(e, rules, location, &list, err));
+    if (list.node == 0) {
+        return kl_backup_open(rules, location, ret, err);
+    }
+    const struct kl__peer_backup there = {e, list.node, location, {.cancelled = &e->stopping}};
+    KL_TRY(make_stage(stage, file, err));
+    KL_TRY(kl__peer_get_part(&there, "0", file, err));
+    KL_TRY(kl_backup_open(&anywhere, stage, ret, err));
+    (*ret)->node = list.node;
+    snprintf((*ret)->path, sizeof((*ret)->path), "%.1000s at node %u", location, list.node);
+    return KL_OK;
+}
+
 static enum kl_rc download_list(struct remote *r, const char *location, const char *stage, struct kl_err *err) {
     char object[OBJECT_BYTES], file[OBJECT_BYTES];
-    kl_dir_remove(stage); /* of a try that a stop of the server interrupted */
-    snprintf(file, sizeof(file), "%s/data", stage);
-    KL_TRY(kl_dir_make(file, 0700, err));
-    snprintf(file, sizeof(file), "%s/" LIST, stage);
+    KL_TRY(make_stage(stage, file, err));
     enum kl_rc rc = kl_blob_get_file(r->blob, object_of(r, LIST, object), NULL, file, &r->until, err);
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "There is no backup in %s", location) : rc;
 }
 
 enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
     const char *stage, struct kl_backup **ret, struct kl_err *err) {
-    static const struct kl_backup_rules anywhere = {.base = "/"};
     struct remote r;
     if (!kl__backup_is_remote(location)) {
-        return kl_backup_open(rules, location, ret, err);
+        return e->cluster != NULL ? open_in_cluster(e, rules, location, stage, ret, err)
+                                  : kl_backup_open(rules, location, ret, err);
     }
     KL_TRY(open_remote(e, location, NULL, &r, err));
     enum kl_rc rc = download_list(&r, location, stage, err);

@@ -2,6 +2,7 @@
  * job does the rest. */
 #include "engine/backup/backup.h"
 #include "engine/backup/folder_internal.h"
+#include "engine/backup/peer.h"
 #include "engine/ddl/ddl.h"
 
 #include <errno.h>
@@ -57,37 +58,79 @@ bool kl__backup_under_way(struct kl_engine *e, const char *path) {
 
 /* ---- checks ---- */
 
-enum kl_rc kl__backup_read_list(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl_slice ns, struct kl__backup_listed *ret, struct kl_err *err) {
-    char id[24], stage[KL_BACKUP_PATH_MAX];
-    struct kl_backup *b = NULL;
+/* The backup is open, with its list in a folder of its own if it is not here. */
+struct listing {
+    char stage[KL_BACKUP_PATH_MAX];
+    struct kl_backup *backup; /* or NULL */
+};
+
+static void listing_begin(const struct kl_engine *e, struct listing *l) {
+    char id[24];
     snprintf(id, sizeof(id), "%016llx", (unsigned long long)kl_random_u64());
-    kl__backup_stage(e, id, stage);
-    enum kl_rc rc = kl__backup_open(e, rules, path, stage, &b, err);
-    if (rc == KL_OK) {
-        const struct kl_backup_about *a = kl_backup_about(b);
-        bool found = ns.len == 0;
-        for (size_t i = 0; !found && i < a->n_holds; i++) {
-            found = kl_slice_eq_str(ns, a->holds[i]);
-        }
-        rc = found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no namespace '%.*s'", path, KL_FMT(ns));
-        snprintf(ret->job, sizeof(ret->job), "%s", a->job != NULL ? a->job : "");
-        ret->position = a->position;
-    }
-    kl_backup_close(b);
-    kl_dir_remove(stage);
-    return rc;
+    kl__backup_stage(e, id, l->stage);
+    l->backup = NULL;
 }
 
-/* One that is being made has no list yet. */
+static void listing_end(struct listing *l) {
+    kl_backup_close(l->backup);
+    kl_dir_remove(l->stage);
+}
+
+enum kl_rc kl__backup_read_list(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
+    struct kl__backup_listed *ret, struct kl_err *err) {
+    struct listing l;
+    bool remote = kl__backup_is_remote(path);
+    listing_begin(e, &l);
+    *ret = (struct kl__backup_listed){0};
+    enum kl_rc rc =
+        remote ? kl__backup_open(e, rules, path, l.stage, &l.backup, err) : kl_backup_open(rules, path, &l.backup, err);
+    if (rc == KL_OK) {
+        const struct kl_backup_about *a = kl_backup_about(l.backup);
+        *ret = (struct kl__backup_listed){.position = a->position, .log_id = a->log_id, .taken_us = a->taken_us};
+        snprintf(ret->job, sizeof(ret->job), "%s", a->job != NULL ? a->job : "");
+    }
+    listing_end(&l);
+    return remote || e->cluster == NULL ? rc : kl__peer_find_backup(e, path, rc, ret, err);
+}
+
+static enum kl_rc need_namespace(const struct kl_backup *b, const char *path, struct kl_slice ns, struct kl_err *err) {
+    const struct kl_backup_about *a = kl_backup_about(b);
+    bool found = ns.len == 0;
+    for (size_t i = 0; !found && i < a->n_holds; i++) {
+        found = kl_slice_eq_str(ns, a->holds[i]);
+    }
+    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no namespace '%.*s'", path, KL_FMT(ns));
+}
+
+/* One that is being made has no list yet. ns: it must have this namespace; empty: any. */
 static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
     struct kl_slice ns, struct kl_err *err) {
-    struct kl__backup_listed list;
+    struct listing l;
     if (kl__backup_under_way(e, path)) {
         return KL_OK;
     }
-    enum kl_rc rc = kl__backup_read_list(e, rules, path, ns, &list, err);
+    listing_begin(e, &l);
+    enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
+    rc = rc == KL_OK ? need_namespace(l.backup, path, ns, err) : rc;
+    listing_end(&l);
     return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc; /* not the server's own data */
+}
+
+/* A path names one backup in the whole cluster. */
+static enum kl_rc check_target(
+    struct kl_engine *e, const struct kl_backup_rules *rules, const char *path, struct kl_err *err) {
+    struct kl__backup_listed list;
+    struct kl_err ignored = {0};
+    if (kl__backup_is_remote(path)) {
+        return kl__backup_remote_free(e, path, err);
+    }
+    KL_TRY(kl_backup_may_create(rules, path, err));
+    if (e->cluster == NULL || kl__backup_read_list(e, rules, path, &list, &ignored) != KL_OK) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup there", path, list.node);
+    kl_err_hint(err, "a backup is made in a folder of its own, which need not exist");
+    return KL_E_EXISTS;
 }
 
 /* ---- the job ---- */
@@ -171,8 +214,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     char path[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(kl__backup_find_location(d->run->e, &location->rules, p->text, path, err));
     if (backup) {
-        KL_TRY(kl__backup_is_remote(path) ? kl__backup_remote_free(d->run->e, path, err)
-                                          : kl_backup_may_create(&location->rules, path, err));
+        KL_TRY(check_target(d->run->e, &location->rules, path, err));
     } else {
         KL_TRY(check_source(d->run->e, &location->rules, path, p->name, err));
     }

@@ -19,9 +19,6 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     struct kl_backup_schedule s = *plan->schedule, old;
     struct kl_arena *arena = &kl__writer_current()->scratch;
     size_t n = 0;
-    if (s.with_log && d->run->e->cluster != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "WITH LOG needs a single server: a cluster's log is not in its stores");
-    }
     enum kl_rc rc = kl_backup_schedule_get(d->change.batch, s.name, arena, &old, err);
     if (rc == KL_OK && plan->if_not_exists) {
         kl__ddl_say(d, "Backup schedule '%.*s' already exists (skipped)", KL_FMT(s.name));

@@ -102,8 +102,7 @@ static enum kl_rc lock_folder(struct kl_backup *b, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc prepare_folder(struct kl_backup *b, const struct kl_backup_rules *r, struct kl_err *err) {
-    KL_TRY(kl_backup__walk(r, b->path, true, &b->folder, err));
+static enum kl_rc prepare_folder(struct kl_backup *b, struct kl_err *err) {
     KL_TRY(kl_backup__check_free(b->folder, b->path, err));
     KL_TRY(lock_folder(b, err));
     KL_TRY(clear_folder(b->folder, b->path, err));
@@ -114,18 +113,24 @@ static enum kl_rc prepare_folder(struct kl_backup *b, const struct kl_backup_rul
     return b->data >= 0 ? KL_OK : kl_backup__io("write to", b->path, errno, err);
 }
 
-static struct kl_backup *backup_new(const char *path) {
+static struct kl_backup *backup_new(void) {
     struct kl_backup *b = kl_xcalloc(1, sizeof(*b));
-    snprintf(b->path, sizeof(b->path), "%s", path);
     b->folder = b->data = b->partial = -1;
     kl_arena_init(&b->arena, LIST_BYTES_MAX);
     return b;
 }
 
+static enum kl_rc open_folder(
+    struct kl_backup *b, const struct kl_backup_rules *r, const char *path, bool make, struct kl_err *err) {
+    KL_TRY(kl_backup__absolute(r, path, b->path, err));
+    return kl_backup__walk(r, b->path, make, &b->folder, err);
+}
+
 enum kl_rc kl_backup_create(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
-    struct kl_backup *b = backup_new(path);
-    enum kl_rc rc = prepare_folder(b, r, err);
+    struct kl_backup *b = backup_new();
+    enum kl_rc rc = open_folder(b, r, path, true, err);
+    rc = rc == KL_OK ? prepare_folder(b, err) : rc;
     if (rc != KL_OK) {
         kl_backup_close(b);
         return rc;
@@ -209,16 +214,7 @@ static enum kl_rc read_list(struct kl_backup *b, struct kl_buf *text, struct kl_
     return text->failed ? kl_fail(err, KL_E_TOO_LARGE, "%s in %s is too large", KL_BACKUP__LIST, b->path) : KL_OK;
 }
 
-static enum kl_rc open_whole(struct kl_backup *b, const struct kl_backup_rules *r, struct kl_err *err) {
-    struct kl_buf text;
-    KL_TRY(kl_backup__walk(r, b->path, false, &b->folder, err));
-    kl_buf_init(&text, LIST_BYTES_MAX);
-    enum kl_rc rc = read_list(b, &text, err);
-    if (rc == KL_OK) {
-        rc = kl_backup__list_decode(b, kl_buf_view(&text), err);
-    }
-    kl_buf_deinit(&text);
-    KL_TRY(rc);
+static enum kl_rc open_data(struct kl_backup *b, struct kl_err *err) {
     b->data = openat(b->folder, KL_BACKUP__DATA, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     if (b->data < 0) {
         return kl_fail(err, KL_E_CORRUPT, "The backup in %s is damaged: its folder %s is missing or cannot be read",
@@ -227,16 +223,42 @@ static enum kl_rc open_whole(struct kl_backup *b, const struct kl_backup_rules *
     return KL_OK;
 }
 
+static enum kl_rc open_whole(struct kl_backup *b, struct kl_err *err) {
+    struct kl_buf text;
+    kl_buf_init(&text, LIST_BYTES_MAX);
+    enum kl_rc rc = read_list(b, &text, err);
+    if (rc == KL_OK) {
+        rc = kl_backup__list_decode(b, kl_buf_view(&text), err);
+    }
+    kl_buf_deinit(&text);
+    return rc == KL_OK ? open_data(b, err) : rc;
+}
+
 enum kl_rc kl_backup_open(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
-    struct kl_backup *b = backup_new(path);
-    enum kl_rc rc = open_whole(b, r, err);
+    struct kl_backup *b = backup_new();
+    enum kl_rc rc = open_folder(b, r, path, false, err);
+    rc = rc == KL_OK ? open_whole(b, err) : rc;
     if (rc != KL_OK) {
         kl_backup_close(b);
         return rc;
     }
     *ret = b;
     return KL_OK;
+}
+
+enum kl_rc kl_backup_open_part(
+    const struct kl_backup_rules *r, const char *path, uint32_t number, int *ret_fd, struct kl_err *err) {
+    struct kl_backup *b = backup_new();
+    enum kl_rc rc = open_folder(b, r, path, false, err);
+    rc = rc == KL_OK ? open_data(b, err) : rc;
+    if (rc == KL_OK && number > 0) {
+        rc = kl_backup_open_file(b, number, ret_fd, err);
+    } else if (rc == KL_OK && (*ret_fd = kl_backup__open_plain(b->folder, KL_BACKUP__LIST)) < 0) {
+        rc = kl_backup__io("read", b->path, errno, err);
+    }
+    kl_backup_close(b);
+    return rc;
 }
 
 void kl_backup_close(struct kl_backup *b) {
@@ -274,14 +296,25 @@ static enum kl_rc take_apart(struct kl_backup *b, struct kl_err *err) {
 }
 
 enum kl_rc kl_backup_remove(const struct kl_backup_rules *r, const char *path, struct kl_err *err) {
-    struct kl_backup *b = backup_new(path);
-    enum kl_rc rc = kl_backup__walk(r, path, false, &b->folder, err);
+    struct kl_backup *b = backup_new();
+    char whole[KL_BACKUP_PATH_MAX];
+    enum kl_rc rc = open_folder(b, r, path, false, err);
     rc = rc == KL_OK ? take_apart(b, err) : rc;
+    memcpy(whole, b->path, sizeof(whole));
     kl_backup_close(b);
     if (rc == KL_OK) {
-        rmdir(path);
+        rmdir(whole);
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl_backup_remove_made(
+    const struct kl_backup_rules *r, const char *path, struct kl_slice job, struct kl_err *err) {
+    struct kl_backup *b = NULL;
+    enum kl_rc rc = kl_backup_open(r, path, &b, err);
+    bool goes = rc == KL_E_NOT_FOUND || (rc == KL_OK && b->about.job != NULL && kl_slice_eq_str(job, b->about.job));
+    kl_backup_close(b);
+    return goes ? kl_backup_remove(r, path, err) : rc == KL_E_CORRUPT ? KL_OK : rc;
 }
 
 const struct kl_backup_about *kl_backup_about(const struct kl_backup *b) { return &b->about; }

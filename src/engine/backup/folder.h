@@ -31,6 +31,7 @@ struct kl_backup_rules {
  * "..", NUL or another control character in it. */
 enum kl_rc kl_backup_path(
     const struct kl_backup_rules *r, struct kl_slice given, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
+/* Functions below take what kl_backup_path gives, or a path that is relative to the base. */
 /* Whether kl_backup_create could begin; changes nothing. */
 enum kl_rc kl_backup_may_create(const struct kl_backup_rules *r, const char *path, struct kl_err *err);
 
@@ -44,6 +45,7 @@ struct kl_backup_about {
     const char *job; /* that made it; NULL: not known */
     /* for the log that begins with it (log_folder.h) */
     uint64_t position;   /* in the store's log, at or before the moment; 0: an older version made the backup */
+    int64_t log_id;      /* of a cluster's log, if the position is in that; else 0 */
     const uint32_t *ids; /* of tables and topics, in the order of the definitions */
     size_t n_ids;
 };
@@ -61,6 +63,9 @@ enum kl_rc kl_backup_open(
 void kl_backup_close(struct kl_backup *b);
 /* Removes a backup, or what is left of one, and its folder if nothing else is in it. KL_OK also when there is none. */
 enum kl_rc kl_backup_remove(const struct kl_backup_rules *r, const char *path, struct kl_err *err);
+/* The same unless the backup is damaged, or another job has made it. */
+enum kl_rc kl_backup_remove_made(
+    const struct kl_backup_rules *r, const char *path, struct kl_slice job, struct kl_err *err);
 /* Of an open backup; lives as long as it does. */
 const struct kl_backup_about *kl_backup_about(const struct kl_backup *b);
 uint32_t kl_backup_n_files(const struct kl_backup *b); /* they have the numbers 1 .. n */
@@ -69,6 +74,9 @@ uint64_t kl_backup_bytes(const struct kl_backup *b);   /* of all files */
 /* ---- files ---- */
 /* To read a file that others may have put there: it is a file, and no link. KL_E_CORRUPT. */
 enum kl_rc kl_backup_open_file(const struct kl_backup *b, uint32_t number, int *ret_fd, struct kl_err *err);
+/* The same without reading the list, which is number 0. */
+enum kl_rc kl_backup_open_part(
+    const struct kl_backup_rules *r, const char *path, uint32_t number, int *ret_fd, struct kl_err *err);
 /* A path by which other functions reach a file of the server's own folder for as long as the backup is open. */
 void kl_backup_file_path(const struct kl_backup *b, uint32_t number, char ret[KL_BACKUP_FILE_PATH_BYTES]);
 

@@ -16,6 +16,7 @@ struct kl_backup__entry {
 };
 struct kl_backup {
     char path[KL_BACKUP_PATH_MAX]; /* for messages */
+    uint16_t node;                 /* of the server that its files are fetched from; 0: none */
     int folder, data;              /* open folders; -1: not yet */
     int partial;                   /* the locked file of a backup that is being written, or -1 */
     struct kl_backup__entry *files;
@@ -28,7 +29,9 @@ struct kl_backup {
 enum kl_rc kl_backup__io(const char *doing, const char *path, int code, struct kl_err *err);
 
 /* ---- folder_path.c ---- */
-/* Opens the folder. make: it and those above it are made where they are missing. KL_E_NOT_FOUND. */
+enum kl_rc kl_backup__absolute(
+    const struct kl_backup_rules *r, const char *path, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
+/* Opens the folder of an absolute path. make: it and those above it are made where they are missing. KL_E_NOT_FOUND. */
 enum kl_rc kl_backup__walk(
     const struct kl_backup_rules *r, const char *path, bool make, int *ret_fd, struct kl_err *err);
 

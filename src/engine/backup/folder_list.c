@@ -6,6 +6,7 @@
  *     "holds": ["app", "default"],     namespaces
  *     "job": "BK-0123456789ab",        that made it; may be missing
  *     "position": 1234, "ids": [7, 9],    see struct kl_backup_about; may be missing
+ *     "log": 5678,                     the same; only a cluster writes it
  *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
  *     "xxh3": "0123456789abcdef" }     of all bytes before this member
  *
@@ -59,6 +60,9 @@ void kl_backup__list_encode(const struct kl_backup *b, const struct kl_backup_ab
         kl_buf_printf(out, "%s%u", i > 0 ? ", " : "", about->ids[i]);
     }
     kl_buf_puts(out, "],\n");
+    if (about->log_id != 0) {
+        kl_buf_printf(out, "\"log\": %" PRId64 ",\n", about->log_id);
+    }
     kl_buf_puts(out, "\"files\": [");
     for (size_t i = 0; i < b->n_files; i++) {
         kl_buf_printf(out, "%s\n{\"bytes\": %" PRIu64 ", \"xxh3\": \"%016" PRIx64 "\"}", i > 0 ? "," : "",
@@ -101,7 +105,7 @@ static bool read_files(struct kl_backup *b, struct kl_slice files) {
 /* Without them the backup is good, but has no log. */
 static void read_position(struct kl_backup *b, struct kl_slice list) {
     struct kl_slice all = kl_json_member(list, KL_S("ids")), key, id;
-    int64_t n = kl_json_length(all), position;
+    int64_t n = kl_json_length(all), position, log_id;
     struct kl_json_walk w;
     if (n < 0 || n > IDS_MAX || !kl_json_int(list, "position", &position) || position <= 0 ||
         !kl_json_walk(&w, all, false)) {
@@ -112,6 +116,7 @@ static void read_position(struct kl_backup *b, struct kl_slice list) {
         ids[i] = (uint32_t)strtoul(id.ptr, NULL, 10); /* what follows it is no digit */
     }
     b->about.position = ids != NULL ? (uint64_t)position : 0;
+    b->about.log_id = kl_json_int(list, "log", &log_id) ? log_id : 0;
     b->about.ids = ids;
     b->about.n_ids = (size_t)n;
 }

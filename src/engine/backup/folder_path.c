@@ -93,6 +93,15 @@ enum kl_rc kl_backup_path(
     return KL_OK;
 }
 
+enum kl_rc kl_backup__absolute(
+    const struct kl_backup_rules *r, const char *path, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
+    if (path[0] != '/') {
+        return kl_backup_path(r, kl_slice_str(path), ret, err);
+    }
+    snprintf(ret, KL_BACKUP_PATH_MAX, "%s", path);
+    return KL_OK;
+}
+
 /* ---- the way there ---- */
 
 static enum kl_rc check_open(const struct kl_backup_rules *r, int fd, const char *path, struct kl_err *err) {
@@ -189,9 +198,11 @@ enum kl_rc kl_backup__walk(
     return KL_OK;
 }
 
-enum kl_rc kl_backup_may_create(const struct kl_backup_rules *r, const char *path, struct kl_err *err) {
+enum kl_rc kl_backup_may_create(const struct kl_backup_rules *r, const char *given, struct kl_err *err) {
+    char path[KL_BACKUP_PATH_MAX];
     bool whole;
     int way;
+    KL_TRY(kl_backup__absolute(r, given, path, err));
     KL_TRY(walk_path(r, path, false, &way, &whole, err));
     enum kl_rc rc =
         faccessat(way, ".", W_OK | X_OK, AT_EACCESS) == 0 ? KL_OK : kl_backup__io("write to", path, errno, err);

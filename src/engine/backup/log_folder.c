@@ -1,6 +1,9 @@
-/* Files of a backup's log: log_folder.h. */
+/* Files of a backup's log: log_folder.h. Those that lie at another server are fetched into a temporary folder when they
+ * are read. */
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/log_folder.h"
+#include "engine/backup/peer.h"
+#include "engine/scan/replicas.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -21,6 +24,8 @@ struct kl__log_folder {
     struct kl_blob *blob;
     struct kl__open_storage *storage; /* whose blob it is; NULL: its own */
     struct kl_backup *backup;         /* of this machine */
+    struct kl__peer_backup peer;      /* node 0: it is at no other server */
+    char *location, *fetched;         /* of such a one: for `peer`; the folder that `blob` is */
 };
 
 /* ---- open ---- */
@@ -46,13 +51,26 @@ static enum kl_rc open_here(
     return kl_blob_open(&c, &f->blob, err);
 }
 
-enum kl_rc kl__log_folder_open(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
-    struct kl_until until, struct kl__log_folder **ret, struct kl_err *err) {
+char *kl__log_temp_path(const struct kl_engine *e) {
+    return kl_xprintf("%s/" KL__BACKUP_OUT "%016llx", e->o.temp_dir, (unsigned long long)kl_random_u64());
+}
+
+static enum kl_rc open_at_peer(struct kl__log_folder *f, const struct kl__log_place *place, struct kl_err *err) {
+    f->location = kl_xstrdup(place->location);
+    f->peer = (struct kl__peer_backup){f->engine, place->node, f->location, f->until};
+    f->fetched = kl__log_temp_path(f->engine);
+    const struct kl_blob_config c = {.type = KL_BLOB_FILESYSTEM, .name = "backups", .base = f->fetched};
+    return kl_blob_open(&c, &f->blob, err);
+}
+
+enum kl_rc kl__log_folder_open(struct kl_engine *e, const struct kl__log_place *place, struct kl_until until,
+    struct kl__log_folder **ret, struct kl_err *err) {
     struct kl__log_folder *f = kl_xcalloc(1, sizeof(*f));
     f->engine = e;
     f->until = until;
-    enum kl_rc rc =
-        kl__backup_is_remote(location) ? open_in_storage(f, location, err) : open_here(f, rules, location, err);
+    enum kl_rc rc = place->node != 0                        ? open_at_peer(f, place, err)
+                    : kl__backup_is_remote(place->location) ? open_in_storage(f, place->location, err)
+                                                            : open_here(f, place->rules, place->location, err);
     if (rc != KL_OK) {
         kl__log_folder_close(f);
         return rc;
@@ -70,7 +88,29 @@ void kl__log_folder_close(struct kl__log_folder *f) {
     }
     kl__archive_close(f->engine, f->storage);
     kl_backup_close(f->backup);
+    if (f->fetched != NULL) {
+        kl_dir_remove(f->fetched);
+    }
+    free(f->fetched);
+    free(f->location);
     free(f);
+}
+
+struct kl_blob *kl__log_folder_blob(const struct kl__log_folder *f) {
+    return f->blob;
+}
+
+/* The object is in f->blob afterwards, if the log has it. */
+static enum kl_rc need_object(struct kl__log_folder *f, const char *path, struct kl_err *err) {
+    uint64_t bytes;
+    if (f->peer.node == 0 || kl_blob_size(f->blob, path, &bytes, &f->until, err) == KL_OK) {
+        return KL_OK;
+    }
+    kl_autofree char *name = kl_xprintf(KL_BACKUP__LOG "/%s", path), *file = kl__log_temp_path(f->engine);
+    KL_TRY(kl__peer_get_part(&f->peer, name, file, err));
+    enum kl_rc rc = kl_blob_move_file(f->blob, path, file, &f->until, err);
+    unlink(file);
+    return rc;
 }
 
 /* ---- files ---- */
@@ -82,7 +122,14 @@ static char *path_of(const struct kl__log_folder *f, const struct kl__log_file *
 enum kl_rc kl__log_put(
     struct kl__log_folder *f, const struct kl__log_file *file, struct kl_slice records, struct kl_err *err) {
     kl_autofree char *path = path_of(f, file);
-    return kl_blob_put(f->blob, path, records, &f->until, err);
+    if (f->peer.node == 0) {
+        return kl_blob_put(f->blob, path, records, &f->until, err);
+    }
+    kl_autofree char *out = kl__log_temp_path(f->engine);
+    KL_TRY(kl_file_write_atomic(out, records, 0600, err));
+    enum kl_rc rc = kl__peer_put_log(&f->peer, path, out, err);
+    unlink(out);
+    return rc;
 }
 
 struct list {
@@ -115,7 +162,8 @@ enum kl_rc kl__log_files(
     struct kl__log_folder *f, uint64_t position, struct kl__log_file **ret, size_t *ret_n, struct kl_err *err) {
     struct list l = {0};
     const struct kl_blob_visitor visitor = {add_file, &l};
-    enum kl_rc rc = kl_blob_list(f->blob, f->prefix, &visitor, &f->until, err);
+    enum kl_rc rc = f->peer.node != 0 ? kl__peer_list_log(&f->peer, &visitor, err)
+                                      : kl_blob_list(f->blob, f->prefix, &visitor, &f->until, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         free(l.all);
         return rc;
@@ -155,9 +203,11 @@ struct object {
 /* By way of a file of this machine. */
 static enum kl_rc copy_object(
     struct kl__log_folder *f, const struct object *from, const struct object *to, struct kl_err *err) {
-    kl_autofree char *file = kl_xprintf("%s/log-%016llx", f->engine->o.temp_dir, (unsigned long long)kl_random_u64());
+    kl_autofree char *file = kl__log_temp_path(f->engine);
     KL_TRY(kl_blob_get_file(from->blob, from->path, NULL, file, &f->until, err));
-    enum kl_rc rc = kl_blob_move_file(to->blob, to->path, file, &f->until, err);
+    enum kl_rc rc = f->peer.node != 0 && to->blob == f->blob
+                        ? kl__peer_put_log(&f->peer, to->path, file, err)
+                        : kl_blob_move_file(to->blob, to->path, file, &f->until, err);
     unlink(file);
     return rc;
 }
@@ -166,9 +216,12 @@ static enum kl_rc copy_content(struct kl__log_folder *f, const struct kl_file *f
     kl_autofree char *kept = path_of_content(f, file), *path = kl_xprintf("%.*s", KL_FMT(file->path));
     kl_autofree char *storage = kl_xprintf("%.*s", KL_FMT(file->storage_id));
     struct kl__open_storage *o;
+    const struct kl__stored_file stored = {storage, path, file->size, file->checksum};
+    KL_TRY(back ? need_object(f, kept, err) : kl__replica_need(f->engine, &stored, &f->until, err));
     KL_TRY(kl__archive_open(f->engine, storage, &o, err));
     const struct object here = {f->blob, kept}, there = {kl__archive_blob(o), path};
     enum kl_rc rc = copy_object(f, back ? &here : &there, back ? &there : &here, err);
+    rc = rc == KL_OK && back ? kl__replicas_make(f->engine, o, path, f->until.cancelled, err) : rc;
     kl__archive_close(f->engine, o);
     return rc;
 }
@@ -225,6 +278,7 @@ enum kl_rc kl__log_each(
     kl_autofree char *path = path_of(f, file);
     struct kl_buf read;
     uint64_t bytes, at = file->first;
+    KL_TRY(need_object(f, path, err));
     KL_TRY(kl_blob_size(f->blob, path, &bytes, &f->until, err));
     kl_buf_init(&read, UINT32_MAX + 2 * PART_BYTES);
     enum kl_rc rc = KL_OK;

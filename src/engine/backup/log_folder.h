@@ -9,18 +9,26 @@
  *
  *   files/<SHA-256>    contents of files of FILE columns that came since the backup
  *
- * Positions are those of the store's log. A file begins where the one before it ends, or before that: after a write
- * that may have failed, the next file has its commits once more. The first one begins at the backup's position, or
+ * Positions are those of the store's log; in a cluster they are indexes of its log, and so the same at every leader. A
+ * file begins where the one before it ends, or before that: after a write that may have failed, the next file has its
+ * commits once more. The first one begins at the backup's position, or
  * before it. Everything here blocks. */
 #ifndef KL_ENGINE_BACKUP_LOG_FOLDER_H
 #define KL_ENGINE_BACKUP_LOG_FOLDER_H
 
 #include "engine/backup/backup.h"
 
-struct kl__log_folder; /* of a backup on this machine or in a storage */
-enum kl_rc kl__log_folder_open(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
-    struct kl_until until, struct kl__log_folder **ret, struct kl_err *err);
-void kl__log_folder_close(struct kl__log_folder *f); /* accepts NULL */
+struct kl__log_folder; /* of a backup on this machine, in a storage, or at another server */
+struct kl__log_place {
+    const struct kl_backup_rules *rules;
+    const char *location;
+    uint16_t node; /* as in struct kl__backup_listed */
+};
+enum kl_rc kl__log_folder_open(struct kl_engine *e, const struct kl__log_place *place, struct kl_until until,
+    struct kl__log_folder **ret, struct kl_err *err);
+void kl__log_folder_close(struct kl__log_folder *f);                 /* accepts NULL */
+struct kl_blob *kl__log_folder_blob(const struct kl__log_folder *f); /* the files of one on this machine, by name */
+char *kl__log_temp_path(const struct kl_engine *e);                  /* for a file on its way; freed by the caller */
 
 struct kl__log_file {
     uint64_t first, next;

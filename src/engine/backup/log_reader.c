@@ -6,7 +6,11 @@
  * restart a reader goes on behind the last file that lies with the backup.
  *
  * The log cannot go on after a gap: where the store had to let go of what was not read, and after a restore, whose
- * archived rows are in no log. Then the schedule makes a new backup at once. */
+ * archived rows are in no log. Then the schedule makes a new backup at once.
+ *
+ * In a cluster the leader reads the cluster's log, which all members keep. A new leader goes on like a server after a
+ * restart, also when the backup lies at another server (peer.h). When that one stays away, a new backup is made. */
+#include "cluster/history.h"
 #include "engine/backup/log_folder.h"
 #include "engine/backup/restore.h"
 #include "engine/backup/schedule.h"
@@ -19,21 +23,28 @@
 #define RECORDS_BYTES ((size_t)64 << 20)
 #define FILE_BYTES ((size_t)16 << 20)
 #define FILE_NS (60 * INT64_C(1000000000))
-#define END_NS (5 * INT64_C(1000000000)) /* for all of them, when the server stops */
+#define AWAY_NS (60 * INT64_C(1000000000)) /* that a cluster waits for the place of a log */
+#define END_NS (5 * INT64_C(1000000000))   /* for all of them, when the server stops */
 
 struct reader {
     struct reader *next;
     char *schedule;
     int64_t created_us; /* of the schedule */
     char location[KL_BACKUP_PATH_MAX];
-    struct kl_tail *tail;  /* NULL: there is no log to go on with */
+    uint16_t node;         /* see struct kl__backup_listed */
+    struct kl_tail *tail;  /* of a single server's log; or NULL */
+    uint64_t index;        /* of the next entry of a cluster's log; or 0 */
+    int64_t read_us;       /* in a cluster: all that was committed before it has been read */
     struct kl_buf records; /* of the file that comes next */
     uint64_t first;        /* position where that begins */
     int64_t since_ns;
-    bool seen, fails; /* fails: it was told */
+    int64_t failing_ns;  /* since when; 0: it works */
+    int64_t given_up_us; /* the moment of the last backup that a new one was asked for in place of */
+    bool seen;
 };
 struct kl__log_readers {
     struct reader *all;
+    int64_t first_id; /* the engine's, which changes with each lead: other leaders have written meanwhile */
     _Atomic bool looking;
     struct kl_task task;
     struct kl_engine *engine;
@@ -50,9 +61,14 @@ struct look {
 
 /* ---- one reader ---- */
 
+static bool has_log(const struct reader *r) { return r->tail != NULL || r->index != 0; }
+
+static uint64_t position_of(const struct reader *r) { return r->tail != NULL ? kl_tail_position(r->tail) : r->index; }
+
 static void reader_stop(struct reader *r) {
     kl_tail_free(r->tail);
     r->tail = NULL;
+    r->index = 0;
     kl_buf_deinit(&r->records);
     kl_buf_init(&r->records, 0);
 }
@@ -70,25 +86,34 @@ static void note_until(struct kl_engine *e, const struct reader *r, int64_t us) 
     pthread_mutex_unlock(&e->logged_lock);
 }
 
-/* Behind what lies with the backup already. */
+/* Behind what lies with the backup already. KL_E_END: its positions are those of another log. */
 static enum kl_rc reader_start(struct look *l, struct reader *r, const char *location, struct kl_err *err) {
     struct kl__log_folder *folder;
     struct kl__log_file *files;
     struct kl__backup_listed list;
+    struct kl_cluster *cluster = l->engine->cluster;
     size_t n;
     reader_stop(r);
-    KL_TRY(kl__backup_read_list(l->engine, l->rules, location, KL_SLICE_NONE, &list, err));
+    KL_TRY(kl__backup_read_list(l->engine, l->rules, location, &list, err));
+    if (list.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
+        return kl_fail(err, KL_E_END, "the cluster was founded or recovered since the last one");
+    }
     r->first = list.position;
-    KL_TRY(kl__log_folder_open(l->engine, l->rules, location, l->until, &folder, err));
+    r->node = list.node;
+    r->read_us = list.taken_us;
+    const struct kl__log_place place = {l->rules, location, r->node};
+    KL_TRY(kl__log_folder_open(l->engine, &place, l->until, &folder, err));
     enum kl_rc rc = kl__log_files(folder, r->first, &files, &n, err);
     kl__log_folder_close(folder);
     KL_TRY(rc);
     if (n > 0) {
         r->first = files[n - 1].next;
-        note_until(l->engine, r, files[n - 1].until_us);
+        r->read_us = files[n - 1].until_us;
+        note_until(l->engine, r, r->read_us);
     }
     free(files);
-    r->tail = r->first > 0 ? kl_tail_new(l->engine->o.store, r->first) : NULL;
+    r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(l->engine->o.store, r->first) : NULL;
+    r->index = cluster != NULL ? r->first : 0;
     r->since_ns = kl_clock_mono_ns();
     snprintf(r->location, sizeof(r->location), "%s", location);
     return KL_OK;
@@ -101,18 +126,15 @@ static bool ends_log(const struct kl_op *op) {
 }
 
 static enum kl_rc open_folder(struct look *l, const struct reader *r, struct kl_err *err) {
-    return l->folder != NULL ? KL_OK : kl__log_folder_open(l->engine, l->rules, r->location, l->until, &l->folder, err);
+    const struct kl__log_place place = {l->rules, r->location, r->node};
+    return l->folder != NULL ? KL_OK : kl__log_folder_open(l->engine, &place, l->until, &l->folder, err);
 }
 
-/* The record of a file that a row names. */
+/* The record of a file that a row names. op: of an entry. */
 static enum kl_rc keep_file(struct look *l, const struct reader *r, const struct kl_op *op, struct kl_err *err) {
-    struct kl_scope scope;
-    struct kl_slice rest;
     struct kl_file file;
-    uint32_t table;
-    if (op->cf != KL_CF_IDX || op->kind != KL_OP_PUT || kl_key_parse(op->key, &scope, &table, &rest) != KL_OK ||
-        !kl_file_is_record(rest) || kl_file_decode(op->value, kl_file_key_last(rest), &file, NULL) != KL_OK ||
-        file.is_new) {
+    if (op->cf != KL_CF_IDX || op->kind != KL_OP_PUT || !kl_file_is_record(op->key) ||
+        kl_file_decode(op->value, kl_file_key_last(op->key), &file, NULL) != KL_OK || file.is_new) {
         return KL_OK;
     }
     KL_TRY(open_folder(l, r, err));
@@ -120,38 +142,68 @@ static enum kl_rc keep_file(struct look *l, const struct reader *r, const struct
     return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
 }
 
+/* next: the position behind it. */
+static enum kl_rc keep_entry(
+    struct look *l, struct reader *r, struct kl_slice bytes, uint64_t next, struct kl_err *err) {
+    struct kl_entry e;
+    struct kl_op op;
+    enum kl_rc rc;
+    KL_TRY(kl_entry_open(bytes, &e, err));
+    while ((rc = kl_entry_section(&e, err)) == KL_OK) {
+        r->read_us = KL_MAX(r->read_us, e.time_us);
+        while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
+            KL_TRY(ends_log(&op) ? kl_fail(err, KL_E_NOT_FOUND, "a backup was restored") : keep_file(l, r, &op, err));
+        }
+        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    }
+    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    kl__log_record(&r->records, next, bytes);
+    return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+/* Of a cluster; those without bytes are its own. */
+static enum kl_rc read_entries(struct look *l, struct reader *r, struct kl_err *err) {
+    struct kl_log_entry *entries[KL_CLUSTER_READ_MAX];
+    size_t n = 0;
+    enum kl_rc rc = kl_cluster_read(l->engine->cluster, r->index, entries, &n, err);
+    for (size_t i = 0; i < n; i++) {
+        r->index++;
+        rc = rc == KL_OK && entries[i]->bytes.len > 0 ? keep_entry(l, r, entries[i]->bytes, r->index, err) : rc;
+        kl_log_entry_unref(entries[i]);
+    }
+    return rc;
+}
+
+/* Of a single server. */
 static enum kl_rc read_commit(struct look *l, struct reader *r, struct kl_buf *entry, struct kl_err *err) {
     struct kl_entry_writer w;
     struct kl_op op;
+    struct kl_commit_at at;
     enum kl_rc rc;
+    KL_TRY(kl_tail_next(r->tail, &at, err));
     kl_buf_clear(entry);
     kl_entry_begin(&w, entry);
     while ((rc = kl_tail_op(r->tail, &op, err)) == KL_OK) {
-        KL_TRY(ends_log(&op) ? kl_fail(err, KL_E_NOT_FOUND, "a backup was restored") : kl_entry_add(&w, &op, err));
-        KL_TRY(keep_file(l, r, &op, err));
+        KL_TRY(kl_entry_add(&w, &op, err));
     }
     KL_TRY(rc == KL_E_END ? kl_entry_end(&w, err) : rc);
-    if (entry->len > 1) { /* else it was the store's own */
-        kl__log_record(&r->records, kl_tail_position(r->tail), kl_buf_view(entry));
-    }
-    return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    bool is_stores_own = entry->len <= 1;
+    return is_stores_own ? KL_OK : keep_entry(l, r, kl_buf_view(entry), kl_tail_position(r->tail), err);
 }
 
 static enum kl_rc read_file(struct look *l, struct reader *r, struct kl_err *err) {
     struct kl_buf entry;
-    struct kl_commit_at at;
     enum kl_rc rc = KL_OK;
     kl_buf_init(&entry, UINT32_MAX);
     while (rc == KL_OK && r->records.len < FILE_BYTES) {
-        rc = kl_tail_next(r->tail, &at, err);
-        rc = rc == KL_OK ? read_commit(l, r, &entry, err) : rc;
+        rc = r->tail != NULL ? read_commit(l, r, &entry, err) : read_entries(l, r, err);
     }
     kl_buf_deinit(&entry);
     return rc;
 }
 
 static enum kl_rc put_file(struct look *l, struct reader *r, int64_t until_us, struct kl_err *err) {
-    const struct kl__log_file file = {.first = r->first, .next = kl_tail_position(r->tail), .until_us = until_us};
+    const struct kl__log_file file = {.first = r->first, .next = position_of(r), .until_us = until_us};
     KL_TRY(open_folder(l, r, err));
     KL_TRY(kl__log_put(l->folder, &file, kl_buf_view(&r->records), err));
     kl_buf_clear(&r->records);
@@ -164,7 +216,11 @@ static enum kl_rc put_file(struct look *l, struct reader *r, int64_t until_us, s
 static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) {
     for (;;) {
         int64_t now_us = kl_clock_wall_us(); /* before it reads: then all that is older is in the file */
+        bool has_all = l->engine->cluster == NULL || kl_cluster_may_read(l->engine->cluster); /* nobody else leads */
         enum kl_rc rc = read_file(l, r, err);
+        if (l->engine->cluster != NULL) {
+            now_us = r->read_us = has_all && rc == KL_E_END ? KL_MAX(r->read_us, now_us) : r->read_us;
+        }
         bool full = rc == KL_OK, old = kl_clock_mono_ns() - r->since_ns >= FILE_NS;
         if (rc != KL_OK && rc != KL_E_END) { /* the commit under way is not in the file: it is read again */
             r->location[0] = '\0';
@@ -201,6 +257,16 @@ static struct reader *find_reader(struct kl__log_readers *all, const struct kl_b
     return all->all = r;
 }
 
+static enum kl_rc begin_anew(struct look *l, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
+    if (r->given_up_us == s->success_us) {
+        return KL_OK;
+    }
+    kl_log_warn(TARGET, "backup schedule %s: its log cannot go on, so a new backup begins: %s", r->schedule, err->msg);
+    KL_TRY(kl__schedule_hurry(l->engine, s, err));
+    r->given_up_us = s->success_us;
+    return KL_OK;
+}
+
 static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
     char location[KL_BACKUP_PATH_MAX];
     if (l->rules == NULL) {
@@ -208,22 +274,17 @@ static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backu
         l->rules = &l->location->rules;
     }
     KL_TRY(kl__schedule_path(l->engine, l->rules, s, s->success_us, location, err));
-    if (strcmp(location, r->location) != 0) {
-        KL_TRY(reader_start(l, r, location, err));
-    }
-    if (r->tail == NULL) {
-        return KL_OK;
-    }
-    enum kl_rc rc = read_on(l, r, err);
+    enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(l, r, location, err) : KL_OK;
+    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    rc = rc != KL_OK ? KL_E_NOT_FOUND : has_log(r) ? read_on(l, r, err) : KL_OK;
     kl__log_folder_close(l->folder);
     l->folder = NULL;
-    if (rc == KL_E_NOT_FOUND) {
-        kl_log_warn(
-            TARGET, "backup schedule %s: its log cannot go on, so a new backup begins: %s", r->schedule, err->msg);
-        snprintf(r->location, sizeof(r->location), "%s", location); /* it is not read again */
-        return kl__schedule_hurry(l->engine, s, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
     }
-    return rc;
+    KL_TRY(begin_anew(l, r, s, err));
+    snprintf(r->location, sizeof(r->location), "%s", location); /* it is not read again */
+    return KL_OK;
 }
 
 static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
@@ -237,12 +298,15 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
     kl_err_clear(&why);
     (void)err;
     enum kl_rc rc = s->success_us != 0 ? follow(l, r, s, &why) : KL_OK;
-    if (rc != KL_OK && !r->fails && kl_until_over(&l->until) == KL_OK) { /* once: it is tried every second */
+    if (rc != KL_OK && r->failing_ns == 0 && kl_until_over(&l->until) == KL_OK) { /* once: it is tried every second */
         kl_log_warn(TARGET, "backup schedule %s: its log waits: %s", r->schedule, why.msg);
     }
-    r->fails = rc != KL_OK;
-    bool waits = s->run_us != 0 || s->success_us == 0 || (rc != KL_OK && r->tail == NULL);
-    l->kept = waits ? 0 : r->tail != NULL ? KL_MIN(l->kept, r->first) : l->kept;
+    r->failing_ns = rc == KL_OK ? 0 : r->failing_ns != 0 ? r->failing_ns : kl_clock_mono_ns();
+    if (rc != KL_OK && l->engine->cluster != NULL && s->run_us == 0 && kl_clock_mono_ns() - r->failing_ns > AWAY_NS) {
+        (void)begin_anew(l, r, s, &why); /* else the next look tries again */
+    }
+    bool waits = s->run_us != 0 || s->success_us == 0 || (rc != KL_OK && !has_log(r));
+    l->kept = waits ? 0 : has_log(r) ? KL_MIN(l->kept, r->first) : l->kept;
     return KL_OK;
 }
 
@@ -267,6 +331,10 @@ static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until)
         .kept = UINT64_MAX};
     struct kl_arena arena;
     struct kl_err err;
+    if (e->log_readers->first_id != e->first_id) {
+        e->log_readers->first_id = e->first_id;
+        drop_unseen(e->log_readers); /* all of them */
+    }
     kl_err_clear(&err);
     kl_arena_init(&arena, RECORDS_BYTES);
     enum kl_rc rc = kl_backup_schedules_each(e->o.store, NULL, &arena, look_at_schedule, &l, &err);
@@ -274,8 +342,11 @@ static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until)
         if (rc == KL_OK) {
             drop_unseen(e->log_readers);
         }
-        kl_store_forget_log(
-            e->o.store, rc == KL_OK ? l.kept : 0); /* also after an error: else it would fill the disk */
+        if (e->cluster == NULL) { /* also after an error: else it would fill the disk */
+            kl_store_forget_log(e->o.store, rc == KL_OK ? l.kept : 0);
+        } else {
+            kl_cluster_keep(e->cluster, rc == KL_OK && !e->follows ? l.kept : 0);
+        }
     }
     kl_arena_deinit(&arena);
     free(l.location);
@@ -295,9 +366,6 @@ struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
 }
 
 void kl__log_readers_look(struct kl_engine *e) {
-    if (e->cluster != NULL) { /* its store has no log */
-        return;
-    }
     if (!atomic_exchange(&e->log_readers->looking, true) &&
         kl_pool_post(e->log_reader, &e->log_readers->task) != KL_OK) {
         e->log_readers->looking = false;
@@ -326,7 +394,7 @@ void kl__log_readers_close(struct kl_engine *e) {
 }
 
 void kl__log_readers_end(struct kl_engine *e) {
-    if (e->log_readers->all != NULL) {
+    if (e->log_readers->all != NULL && !e->follows) {
         look_at_all(e, true, (struct kl_until){.deadline_ns = kl_clock_mono_ns() + END_NS});
     }
 }

@@ -1,5 +1,6 @@
 /* The log of a backup, put onto what was loaded from it: replay.h. */
 #include "engine/backup/replay.h"
+#include "engine/backup/folder_internal.h"
 #include "log/log.h"
 
 #include <stdlib.h>
@@ -457,7 +458,8 @@ enum kl_rc kl__replay_open(
     r->run = run;
     kl_arena_init(&r->arena, TEXT_BYTES);
     kl_arena_init(&r->due, FILES_BYTES);
-    enum kl_rc rc = kl__log_folder_open(run->engine, rules, run->location, until, &r->folder, err);
+    const struct kl__log_place place = {rules, run->location, run->backup->node};
+    enum kl_rc rc = kl__log_folder_open(run->engine, &place, until, &r->folder, err);
     rc = rc == KL_OK ? kl__log_files(r->folder, position, &r->files, &r->n_files, err) : rc;
     rc = rc == KL_OK ? check_moment(r, err) : rc;
     rc = rc == KL_OK ? walk_log(r, note_op, err) : rc;

@@ -11,6 +11,8 @@
 
 #define TEXT_BYTES ((size_t)1 << 30)
 #define POLL_MS 20
+#define ASK_MS 500
+#define HOLDER_NS (60 * INT64_C(1000000000))
 #define MARK_BYTES 256
 
 /* ---- a change of the catalog that the job waits for ---- */
@@ -25,7 +27,10 @@ struct step {
 
 static void run_step(struct kl_shard_call *call) {
     struct step *s = KL_CONTAINER_OF(call, struct step, call);
-    s->rc = kl__ddl_change(&s->change, &s->err);
+    const struct kl__restore_run *run = s->change.ctx;
+    /* A job is stopped on this thread when the lead goes: another leader may have cleaned up what it has loaded. */
+    s->rc =
+        *run->stop ? kl_fail(&s->err, KL_E_CANCELLED, "the restore was stopped") : kl__ddl_change(&s->change, &s->err);
     kl__wait_done(&s->wait);
 }
 
@@ -221,10 +226,23 @@ enum kl_rc kl__restore_was_done(
 /* ---- the job ---- */
 
 enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err) {
-    if (kl__backup_is_remote(run->location)) {
+    if (number > 0 && number <= kl_backup_n_files(run->backup)) { /* else verifying says what is wrong */
         KL_TRY(kl__backup_fetch(run->engine, run->location, run->backup, number, run->stop, err));
     }
     return kl_backup_verify(run->backup, number, run->stop, err);
+}
+
+/* The job may have come here because the server with the backup is being restarted. */
+static void await_holder(const struct kl__restore_run *run, const struct kl_backup_rules *rules) {
+    struct kl__backup_listed list;
+    struct kl_err ignored = {0};
+    int64_t until_ns = kl_clock_mono_ns() + HOLDER_NS;
+    while (!*run->stop && kl_clock_mono_ns() < until_ns &&
+           kl__backup_read_list(run->engine, rules, run->location, &list, &ignored) == KL_E_NOT_FOUND &&
+           list.away != 0) {
+        kl__job_say(run->job, "Waiting for node %u, which may have the backup", list.away);
+        nanosleep(&(struct timespec){.tv_nsec = ASK_MS * 1000000}, NULL);
+    }
 }
 
 /* Jobs run in the order of their statements, so a backup that is not whole yet is being made already, and needs none of
@@ -235,6 +253,9 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
     }
     enum kl_rc rc = kl__backup_location(run->engine, location, err);
+    if (rc == KL_OK && run->engine->cluster != NULL) {
+        await_holder(run, &location->rules);
+    }
     rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
     if (rc == KL_OK && run->moment_us != 0) {
         kl__log_readers_close(run->engine); /* a moment ago is in the log then */
@@ -245,9 +266,10 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
 }
 
 static void run_deinit(struct kl__restore_run *run) {
+    bool left = run->begun && !run->shown && !run->engine->follows; /* else the next leader cleans up */
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;
-        for (uint32_t k = 0; run->begun && !run->shown && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
+        for (uint32_t k = 0; left && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
             kl__cleanup_start(run->engine, t->id + k, NULL);
         }
         kl_table_unref(t);

@@ -1,5 +1,6 @@
 /* What the background thread does for backup schedules, and the job that removes their old backups: schedule.h. */
 #include "engine/backup/schedule.h"
+#include "engine/backup/peer.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -196,8 +197,9 @@ static enum kl_rc follow_run(struct look *l, const struct kl_backup_schedule *s,
         return s->keep > 0 && s->n_made >= s->keep ? clean_up_after(l->engine, s, err) : KL_OK;
     }
     if (o.status == KL__JOB_FAILED || o.status == KL__JOB_CANCELLED) {
-        if (!kl__backup_is_remote(path)) {
-            rmdir(path); /* an empty folder */
+        char whole[KL_BACKUP_PATH_MAX];
+        if (!kl__backup_is_remote(path) && kl_backup_path(l->rules, kl_slice_str(path), whole, err) == KL_OK) {
+            rmdir(whole); /* an empty folder */
         }
         return note_failure(l, s, o.error, o.status == KL__JOB_FAILED, err);
     }
@@ -268,6 +270,7 @@ struct cleanup {
     struct kl_backup_schedule schedule;
     bool found;
     unsigned removed;
+    size_t passed; /* the oldest ones, which a server that is away may have: they go after a later backup */
 };
 
 static enum kl_rc find_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
@@ -280,12 +283,22 @@ static enum kl_rc find_schedule(void *ctx, const struct kl_backup_schedule *s, s
     return KL_OK;
 }
 
-/* Removes the backup, or finds that there is none which the schedule has made. */
+/* Each server that has led while the job ran may have a part. */
+static enum kl_rc remove_folder(struct cleanup *c, const char *path, struct kl_slice job, struct kl_err *err) {
+    kl_autofree char *id = kl_xprintf("%.*s", KL_FMT(job));
+    KL_TRY(kl_backup_remove_made(c->rules, path, job, err));
+    return c->engine->cluster != NULL ? kl__peer_remove_backup(c->engine, path, id, err) : KL_OK;
+}
+
+/* Removes the backup, or finds that there is none which the schedule has made. KL_E_AGAIN: that cannot be said now. */
 static enum kl_rc remove_backup(struct cleanup *c, const struct kl_backup_made *m, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX];
     struct kl__backup_listed list;
     KL_TRY(kl__schedule_path(c->engine, c->rules, &c->schedule, m->at_us, path, err));
-    enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, KL_SLICE_NONE, &list, err);
+    enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, &list, err);
+    if (rc == KL_E_NOT_FOUND && list.away != 0) {
+        return KL_E_AGAIN;
+    }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
         return rc;
     }
@@ -297,7 +310,7 @@ static enum kl_rc remove_backup(struct cleanup *c, const struct kl_backup_made *
     kl__job_say(c->job, "Removing %s", path);
     c->removed += rc == KL_OK;
     return kl__backup_is_remote(path) ? kl__backup_remote_remove(c->engine, path, kl__job_stop(c->job), err)
-                                      : kl_backup_remove(c->rules, path, err);
+                                      : remove_folder(c, path, m->job, err);
 }
 
 /* KL_E_END: there are no more than the schedule keeps, or none can go now. */
@@ -308,20 +321,23 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
     c->found = false;
     kl_arena_reset(arena);
     KL_TRY(kl_backup_schedules_each(c->engine->o.store, NULL, arena, find_schedule, c, err));
-    if (!c->found || s->keep == 0 || s->n_made <= s->keep) {
+    if (!c->found || s->keep == 0 || s->n_made <= s->keep + c->passed) {
         return KL_E_END;
     }
     if (kl__job_under_way(c->engine, KL__RESTORE_KEY)) { /* maybe of the oldest, which goes after the next backup */
         return KL_E_END;
     }
-    const struct kl_backup_made *newest = &s->made[s->n_made - 1], *goes = &s->made[0];
+    const struct kl_backup_made *newest = &s->made[s->n_made - 1], *goes = &s->made[c->passed];
     KL_TRY(kl__schedule_path(c->engine, c->rules, s, newest->at_us, path, err));
-    enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, KL_SLICE_NONE, &list, err);
+    enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, &list, err);
+    if (rc == KL_E_NOT_FOUND && list.away != 0) { /* an older one may be the only one */
+        return KL_E_END;
+    }
     if (rc == KL_E_NOT_FOUND) { /* somebody has taken it away: it does not count */
         goes = newest;
-    } else {
-        KL_TRY(rc);
-        KL_TRY(remove_backup(c, goes, err));
+    } else if (rc != KL_OK || (rc = remove_backup(c, goes, err)) != KL_OK) {
+        c->passed += rc == KL_E_AGAIN;
+        return rc == KL_E_AGAIN ? KL_OK : rc;
     }
     char *gone = kl_xprintf("%.*s", KL_FMT(goes->job));
     struct change x = {.schedule = s, .set = forget_backup, .job = gone};

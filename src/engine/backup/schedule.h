@@ -35,7 +35,7 @@ void kl__log_readers_free(struct kl__log_readers *all); /* before the store is c
 void kl__log_readers_look(struct kl_engine *e);
 /* What was committed until now is with the backups when it returns. On a thread of jobs. */
 void kl__log_readers_close(struct kl_engine *e);
-/* The same when the server stops, after its writers and that thread have. */
+/* The same when the server stops, after that thread has, and a single server's writers. */
 void kl__log_readers_end(struct kl_engine *e);
 
 #endif

@@ -250,7 +250,8 @@ static enum kl_rc verify_log(struct verify *v, struct kl_err *err) {
     if (faccessat(v->backup->data, KL_BACKUP__LOG, F_OK, AT_SYMLINK_NOFOLLOW) != 0) {
         return KL_OK;
     }
-    KL_TRY(kl__log_folder_open(NULL, &anywhere, v->backup->path, (struct kl_until){0}, &folder, err));
+    const struct kl__log_place place = {.rules = &anywhere, .location = v->backup->path};
+    KL_TRY(kl__log_folder_open(NULL, &place, (struct kl_until){0}, &folder, err));
     enum kl_rc rc = verify_log_files(v, folder, err);
     kl__log_folder_close(folder);
     return rc;

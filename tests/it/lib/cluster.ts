@@ -52,11 +52,12 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
   }, 30_000);
 }
 
-/** Returns when that server leads. */
-export async function makeLeader(node: Server): Promise<void> {
+/** Returns when that server leads, and `witness` knows it: until then it may answer NOT_LEADER. */
+export async function makeLeader(node: Server, witness = node): Promise<void> {
   await eventually(async () => {
     const [[id]] = await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self') as [[string]];
     await node.root().rows(`CLUSTER TRANSFER LEADER ${id}`);
+    assert.deepEqual(await witness.root().rows('SELECT node_id FROM system.cluster WHERE is_leader'), [[id]]);
   }, 30_000);
 }
 

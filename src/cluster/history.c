@@ -1,0 +1,33 @@
+/* The cluster's log, read again: history.h. */
+#include "cluster/history.h"
+#include "cluster/node.h"
+
+#include <inttypes.h>
+#include <xxhash.h>
+
+int64_t kl_cluster_log_id(struct kl_cluster *c) {
+    pthread_mutex_lock(&c->lock);
+    const struct kl__incarnation i = c->shown_hello.incarnation;
+    pthread_mutex_unlock(&c->lock);
+    return (int64_t)(XXH3_64bits_withSeed(&i.random, sizeof i.random, i.number) >> 12) + 1; /* exact in JSON */
+}
+
+void kl_cluster_keep(struct kl_cluster *c, uint64_t index) { atomic_store(&c->first_wanted, index); }
+
+/* An applied entry is on this member's disk, and is never replaced. */
+enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_entry *ret[KL_CLUSTER_READ_MAX],
+    size_t *ret_n, struct kl_err *err) {
+    struct kl__entry *entries[KL_CLUSTER_READ_MAX];
+    uint64_t applied = atomic_load(&c->applied);
+    if (index > applied) {
+        return KL_E_END;
+    }
+    *ret_n = kl__raft_log_read(c->log, index, entries, (unsigned)KL_MIN(applied - index + 1, KL_LEN(entries)));
+    for (size_t i = 0; i < *ret_n; i++) {
+        ret[i] = &entries[i]->shown;
+    }
+    return *ret_n > 0 ? KL_OK
+                      : kl_fail(err, KL_E_NOT_FOUND,
+                            "the log of node %u has entry %" PRIu64 " no longer: see cluster.log_keep_bytes",
+                            c->self.node, index);
+}

@@ -1,0 +1,156 @@
+/* This server's backups, for the one that leads: peer.h has the calls. Locations pass the same rules as those of a
+ * statement. On the threads of cluster/bulk.h. */
+#include "cluster/bulk.h"
+#include "engine/backup/folder_internal.h"
+#include "engine/backup/log_folder.h"
+#include "engine/backup/peer.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define LOG_PART KL_BACKUP__LOG "/"
+
+struct call {
+    struct kl_engine *engine;
+    struct kl__backup_location location;
+    char path[KL_BACKUP_PATH_MAX];
+    struct kl_until until;
+    struct kl_backup *backup;   /* or NULL */
+    struct kl__log_folder *log; /* or NULL */
+    struct kl_reader question;  /* behind the location */
+};
+
+static enum kl_rc call_begin(struct call *x, struct kl_engine *e, struct kl_slice location, struct kl_err *err) {
+    x->engine = e;
+    x->until.cancelled = &e->stopping;
+    KL_TRY(kl__backup_location(e, &x->location, err));
+    return kl_backup_path(&x->location.rules, location, x->path, err);
+}
+
+static void call_free(struct call *x) {
+    kl__log_folder_close(x->log);
+    kl_backup_close(x->backup);
+    free(x);
+}
+
+static enum kl_rc open_backup(struct call *x, struct kl_err *err) {
+    return kl_backup_open(&x->location.rules, x->path, &x->backup, err);
+}
+
+static enum kl_rc open_log(struct call *x, struct kl_err *err) {
+    const struct kl__log_place place = {.rules = &x->location.rules, .location = x->path};
+    return kl__log_folder_open(x->engine, &place, x->until, &x->log, err);
+}
+
+/* ---- files ---- */
+
+static enum kl_rc open_part(struct call *x, const char *name, int *ret_fd, struct kl_err *err) {
+    uint64_t number;
+    if (kl_slice_starts_with(kl_slice_str(name), KL_S(LOG_PART))) {
+        KL_TRY(open_log(x, err));
+        return kl_blob_open_file(kl__log_folder_blob(x->log), name + strlen(LOG_PART), ret_fd, err);
+    }
+    if (kl_parse_u64(kl_slice_str(name), &number) && number <= KL_BACKUP_FILES_MAX) {
+        return kl_backup_open_part(&x->location.rules, x->path, (uint32_t)number, ret_fd, err);
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT, "a backup has no such part");
+}
+
+static enum kl_rc open_outgoing(const struct kl_engine *e, const char *name, int *ret_fd, struct kl_err *err) {
+    if (!kl_slice_starts_with(kl_slice_str(name), KL_S(KL__BACKUP_OUT)) || strchr(name, '/') != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "that is no file for the log of a backup");
+    }
+    kl_autofree char *path = kl_xprintf("%s/%s", e->o.temp_dir, name);
+    *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
+    return *ret_fd >= 0 ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
+}
+
+static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
+    const char *end = strchr(rest, '\n');
+    if (strncmp(rest, "out/", 4) == 0) {
+        return open_outgoing(ctx, rest + 4, ret_fd, err);
+    }
+    if (strncmp(rest, "part/", 5) != 0 || end == NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "that is no file of a backup");
+    }
+    kl_autofree char *name = kl_xprintf("%.*s", (int)(end - rest - 5), rest + 5);
+    struct call *x = kl_xcalloc(1, sizeof(*x));
+    enum kl_rc rc = call_begin(x, ctx, kl_slice_str(end + 1), err);
+    rc = rc == KL_OK ? open_part(x, name, ret_fd, err) : rc;
+    call_free(x);
+    return rc;
+}
+
+/* ---- questions ---- */
+
+static enum kl_rc tell_list(struct call *x, struct kl_buf *answer, struct kl_err *err) {
+    KL_TRY(open_backup(x, err));
+    const struct kl_backup_about *a = kl_backup_about(x->backup);
+    kl_buf_le64(answer, (uint64_t)a->taken_us);
+    kl_buf_le64(answer, a->position);
+    kl_buf_le64(answer, (uint64_t)a->log_id);
+    kl_buf_lstr(answer, kl_slice_str(a->job != NULL ? a->job : ""));
+    return KL_OK;
+}
+
+static enum kl_rc add_name(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+    (void)err;
+    if (strchr(item->path, '/') == NULL) { /* else it is the content of a file */
+        kl_buf_lstr(ctx, kl_slice_str(item->path));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc tell_log(struct call *x, struct kl_buf *answer, struct kl_err *err) {
+    KL_TRY(open_log(x, err));
+    return kl_blob_list(kl__log_folder_blob(x->log), "", &(struct kl_blob_visitor){add_name, answer}, &x->until, err);
+}
+
+static enum kl_rc take_log_file(struct call *x, uint16_t from, struct kl_err *err) {
+    struct kl_slice given = kl_read_lstr(&x->question), out = kl_read_lstr(&x->question);
+    if (x->question.failed || out.len > KL_PEER_NAME_MAX / 2) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+    }
+    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(given)), *there = kl_xprintf("backup/out/%.*s", KL_FMT(out));
+    kl_autofree char *file = kl__log_temp_path(x->engine);
+    const struct kl_peer_fetch f = {.node = from, .name = there, .path = file, .until = &x->until};
+    KL_TRY(open_log(x, err));
+    KL_TRY(kl_peer_fetch(x->engine->cluster, &f, err));
+    enum kl_rc rc = kl_blob_move_file(kl__log_folder_blob(x->log), name, file, &x->until, err);
+    unlink(file);
+    return rc;
+}
+
+static enum kl_rc answer_call(
+    struct call *x, uint16_t from, const char *name, struct kl_buf *answer, struct kl_err *err) {
+    if (strcmp(name, "list") == 0) {
+        return tell_list(x, answer, err);
+    }
+    if (strcmp(name, "log") == 0) {
+        return tell_log(x, answer, err);
+    }
+    if (strcmp(name, "put") == 0) {
+        return take_log_file(x, from, err);
+    }
+    return strcmp(name, "remove") == 0
+               ? kl_backup_remove_made(&x->location.rules, x->path, kl_read_lstr(&x->question), err)
+               : kl_fail(err, KL_E_UNSUPPORTED, "this question about a backup is one of a newer KalamDB");
+}
+
+static enum kl_rc serve_question(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct call *x = kl_xcalloc(1, sizeof(*x));
+    kl_reader_init(&x->question, question);
+    enum kl_rc rc = call_begin(x, ctx, kl_read_lstr(&x->question), err);
+    rc = rc == KL_OK ? answer_call(x, from, rest, answer, err) : rc;
+    call_free(x);
+    return rc;
+}
+
+void kl__backup_serve(struct kl_engine *e, struct kl_cluster *c) {
+    kl_peer_serve(
+        c, &(struct kl_peer_source){.kind = "backup", .open = serve_file, .answer = serve_question, .ctx = e});
+}

@@ -1,0 +1,176 @@
+// Backups of a cluster, from wherever the lead is. Paths are relative, and each server has a base of its own: so no
+// server sees another one's folders, as on machines of their own.
+import assert from 'node:assert/strict';
+import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { ended, flush, jobOf } from './lib/cold.js';
+import { download, filesBelow, storedName, uploaded, type Reference } from './lib/files.js';
+import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import { Server } from './lib/server.js';
+
+const full = process.env.KL_CLUSTER_FULL === '1';
+
+describe('backups of a cluster', { concurrency: false }, () => {
+  let nodes: Server[], ann: Client;
+  // The first server stays up. A lead that moves by chance would spoil where things lie, so elections take long.
+  const root = () => nodes[0].root();
+  const lead = (id: number) => makeLeader(nodes[id - 1], nodes[0]);
+  async function run(sql: string, at = root()): Promise<string> {
+    const job = await ended(at, jobOf(await at.message(sql))!);
+    assert.equal(job.status, 'completed', JSON.stringify(job));
+    return String(job.message);
+  }
+  const holders = (path: string) => nodes.filter((n) => existsSync(join(n.dir, path))).map((n) => nodes.indexOf(n) + 1);
+  const stateAt = async (admin: Client) => JSON.stringify([await admin.rows('SELECT id, v FROM b.s ORDER BY id'),
+    await admin.rows("EXECUTE AS USER 'ann' (SELECT id, v FROM b.u ORDER BY id)")]);
+  const state = () => stateAt(root());
+  let changes = 0;
+  async function change(): Promise<void> {
+    const id = ++changes;
+    await root().all(`INSERT INTO b.s VALUES (${id}, 'new'); UPDATE b.s SET v = 'before ${id}' WHERE id < ${id};
+      DELETE FROM b.s WHERE id = ${id - 3}`);
+    await ann.ok(`INSERT INTO b.u VALUES (${id}, 'hers')`);
+  }
+  async function bringBack(node: Server): Promise<void> {
+    await node.start();
+    await assertSameData(nodes);
+  }
+
+  before(async () => {
+    nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1000 } });
+    await lead(2);
+    await root().all(`CREATE NAMESPACE b; CREATE SHARED TABLE b.s (id INT PRIMARY KEY, v TEXT);
+      CREATE INDEX ON b.s (v); CREATE TABLE b.u (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`);
+    ann = await nodes[0].createUser('ann');
+    await change();
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('lie at the server that led, and are restored from there by another one', async () => {
+    const was = await state();
+    assert.match(await run("BACKUP DATABASE TO 'first'"), /in first at node 2$/);
+    assert.deepEqual(holders('first'), [2]);
+    await lead(3);
+    await root().fail("BACKUP DATABASE TO 'first'", undefined, /not empty: node 2 has a backup there/);
+    await root().fail("RESTORE DATABASE FROM 'none'", undefined, /no other server of the cluster has a backup there/);
+    await change();
+    await run("RESTORE TABLE b.s FROM 'first'");
+    await run("RESTORE USER 'ann' FROM 'first'");
+    assert.equal(await state(), was);
+    await change();
+    await run("RESTORE DATABASE FROM 'first'");
+    for (const node of nodes) {
+      assert.deepEqual(await node.root().rows("SELECT id FROM b.s WHERE v = 'new'"), [[1]]);
+    }
+    assert.equal(await state(), was);
+    await assertSameData(nodes);
+    assert.deepEqual(filesBelow(join(nodes[2].dataDir, 'tmp')), []);
+  });
+
+  test('name the server that is away, and may have one', async () => {
+    await nodes[1].stop();
+    await eventually(() =>
+      root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 does not answer, and may have the backup/));
+    await bringBack(nodes[1]);
+  });
+
+  test('have nothing of the cluster, and go to a single server and back', async () => {
+    const member = readFileSync(join(nodes[1].dataDir, 'raft/member'));
+    const secrets = [member.subarray(5, 13), member.subarray(17, 25), Buffer.from('0123456789abcdef'.repeat(4))];
+    const folder = join(nodes[1].dir, 'first');
+    for (const file of filesBelow(folder)) {
+      assert.deepEqual(secrets.filter((bytes) => readFileSync(join(folder, file)).includes(bytes)), [], file);
+    }
+    const single = await Server.start();
+    await run(`RESTORE DATABASE FROM '${join(nodes[1].dir, 'first')}'`, single.root());
+    assert.equal(await stateAt(single.root()), await state());
+    await single.root().ok("INSERT INTO b.s VALUES (-1, 'alone')");
+    await run("BACKUP DATABASE TO 'single'", single.root());
+    cpSync(join(single.dir, 'single'), join(nodes[0].dir, 'single'), { recursive: true }); // not where the lead is
+    await run("RESTORE DATABASE FROM 'single'");
+    assert.equal(await state(), await stateAt(single.root()));
+    await single.stop();
+    await assertSameData(nodes);
+  });
+
+  const newest = (name: string, other = '', ms = 60_000) => eventually(async () => {
+    const [row] = await root().objects(`SELECT * FROM system.backup_schedules WHERE name = '${name}'`);
+    assert.ok(row.last_backup && row.last_backup !== other && row.status === 'active', JSON.stringify(row));
+    return String(row.last_backup);
+  }, ms);
+  async function another(name: string, last = ''): Promise<string> {
+    await root().ok(`ALTER BACKUP SCHEDULE ${name} RUN`);
+    return await newest(name, last);
+  }
+
+  test('of a schedule are removed wherever they lie', async () => {
+    const kept = () => nodes.map((n) => existsSync(join(n.dir, 'kept')) ? readdirSync(join(n.dir, 'kept')) : []);
+    await root().ok("CREATE BACKUP SCHEDULE kept TO 'kept' EVERY '30 days' AT '03:00' KEEP 1");
+    const first = await another('kept');
+    await lead(1);
+    await nodes[2].stop();
+    const second = await another('kept', first);
+    await bringBack(nodes[2]);
+    assert.deepEqual(kept(), [[basename(second)], [], [basename(first)]]); // its server was away
+    await lead(2);
+    const third = await another('kept', second);
+    await eventually(() => assert.deepEqual(kept(), [[], [basename(third)], []]), 30_000);
+  });
+
+  test('WITH LOG have every moment, whoever led then', async () => {
+    const moments: [string, string][] = [];
+    const docsAt = async (node: Server) => await Promise.all((await ann.rows('SELECT doc FROM b.f ORDER BY id')).map(
+      async ([doc]) => {
+        const ref = JSON.parse(String(doc)) as Reference;
+        return await (await download(ann, node.url, 'b.f', { ...ref, at: storedName(ref) })).text();
+      }));
+    async function note(): Promise<void> {
+      await change();
+      await uploaded(ann, `INSERT INTO b.f VALUES (${moments.length}, FILE("doc"))`, { doc: `${moments.length}` });
+      moments.push([String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()]);
+    }
+    await root().ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
+    const from = await newest('logged');
+    await root().ok("CREATE TABLE b.f (id INT PRIMARY KEY, doc FILE) WITH (TYPE = 'USER')");
+    await note();
+    await flush(root(), 'b.s');
+    await lead(3);
+    await note();
+    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${moments[1][0]}' INTO b.beside`); // it ends a file
+    await note();
+    await nodes[2].kill(); // with commits that are in no file yet
+    await lead(1);
+    await note();
+    const later = await another('logged', from);
+    await bringBack(nodes[2]);
+    await lead(3);
+    await change();
+    assert.deepEqual([holders(from), holders(later)], [[2], [1]]);
+    for (const [moment, was] of moments) {
+      await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${moment}'`);
+      assert.equal(await state(), was, `the state of ${moment}`);
+    }
+    await nodes[2].kill(); // the others have the files that it has restored
+    await lead(1);
+    assert.deepEqual(await docsAt(nodes[1]), ['0', '1', '2', '3']);
+    await bringBack(nodes[2]);
+    await change();
+    await run(`RESTORE USER 'ann' FROM '${from}' TO TIMESTAMP '${moments[0][0]}'`);
+    assert.deepEqual(JSON.parse(await state())[1], JSON.parse(moments[0][1])[1]);
+    await assertSameData(nodes);
+  });
+
+  test('WITH LOG begin anew when the server with the newest one stays away', { skip: !full }, async () => {
+    const last = await another('logged', await newest('logged'));
+    const holder = await findLeader(nodes);
+    assert.deepEqual(holders(last), [3]);
+    await holder.kill();
+    assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]); // after a minute
+    await bringBack(holder);
+  });
+});

@@ -1,0 +1,152 @@
+// Large things through a follower: COPY, kalam import, long writes, restores. KL_CLUSTER_FULL=1: over 1 GB, and then
+// nobody may be elected meanwhile or need much memory; KL_LARGE_MB: another size.
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { request, type IncomingMessage } from 'node:http';
+import { Readable } from 'node:stream';
+import { text } from 'node:stream/consumers';
+import { after, before, describe, test, type TestContext } from 'node:test';
+import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { jobOf } from './lib/cold.js';
+import { eventually, sleep } from './lib/random.js';
+import { cleanEnv, cliBinary, type Server } from './lib/server.js';
+
+const full = process.env.KL_CLUSTER_FULL === '1';
+const rows = Number(process.env.KL_LARGE_MB ?? (full ? 1100 : 12)) * 1000; // of 1,000 bytes
+const some = Math.min(rows / 2, 90_000); // that one statement writes
+const patience = full ? 1_800_000 : 120_000;
+
+const noise = randomBytes(1 << 20).toString('base64'); // which the store cannot compress
+function lines(from: number, to: number): string {
+  let all = '';
+  for (let id = from; id < to; id++) {
+    const at = id * 997 % (noise.length - 992);
+    all += `${id},${noise.slice(at, at + 992)}\n`;
+  }
+  return all;
+}
+function* pieces(n: number): Generator<string> {
+  for (let at = 0; at < n; at += 1000) {
+    yield lines(at, Math.min(at + 1000, n));
+  }
+}
+
+describe('large things through a follower', { concurrency: false }, () => {
+  let nodes: Server[]; // the first one follows, and stays up
+  const root = () => nodes[0].root();
+  const lead = (id: number) => makeLeader(nodes[id - 1], nodes[0]);
+  const count = (table: string, at = nodes[0]) =>
+    eventually(async () => Number(await at.root().value(`SELECT COUNT(*) FROM ${table}`)), patience);
+  const term = async () => await root().value('SELECT current_term FROM system.cluster WHERE is_self');
+  const peakMb = (n: Server) => Number(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${n.pid}/status`, 'utf8'))![1]) >> 10;
+  const jobRow = async (id: string) => (await root().objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`))[0];
+  async function completed(id: string): Promise<void> {
+    const job = await eventually(async () => {
+      await sleep(50); // between two looks
+      const row = await jobRow(id);
+      assert.ok(row.finished_at, JSON.stringify(row));
+      return row;
+    }, patience);
+    assert.equal(job.status, 'completed', JSON.stringify(job));
+  }
+  const run = async (sql: string) => await completed(jobOf(await root().message(sql))!);
+  // A busy machine elects by chance, so that is looked at with the full size alone.
+  async function calmly(t: TestContext, mostMb: number, work: () => Promise<void>): Promise<void> {
+    await lead(2);
+    const was = await term();
+    await work();
+    t.diagnostic(`terms ${was} to ${await term()}; most memory so far: ${nodes.map(peakMb).join(', ')} MB`);
+    if (full) {
+      assert.equal(await term(), was, 'there was an election');
+      assert.deepEqual(nodes.map(peakMb).filter((mb) => mb > mostMb), []);
+    }
+    await assertSameData(nodes, patience);
+  }
+
+  before(async () => {
+    nodes = await startCluster(
+      { config: { 'cluster.election_timeout_ms': full ? 500 : 1000, 'execution.statement_timeout_ms': patience } });
+    await lead(2);
+    await root().all('CREATE NAMESPACE l; ' +
+      "CREATE TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC'); " +
+      'CREATE SHARED TABLE l.imported (id BIGINT PRIMARY KEY, v TEXT); ' +
+      "CREATE TABLE l.own (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
+    await nodes[0].createUser('ann');
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('COPY in one request', (t) => calmly(t, 500, async () => {
+    const sql = encodeURIComponent('COPY l.copied FROM STDIN WITH (FORMAT csv)');
+    const sent = request(`${nodes[0].url}/v1/api/copy?sql=${sql}`,
+      { method: 'POST', headers: { authorization: `Bearer ${root().token}`, 'content-type': 'text/csv' } });
+    Readable.from(pieces(rows)).pipe(sent);
+    const [answer] = await once(sent, 'response') as [IncomingMessage];
+    assert.equal(answer.statusCode, 200, await text(answer));
+    assert.equal(await count('l.copied'), rows);
+  }));
+
+  test('INSERT of a query, and UPDATE, each in one commit', (t) => calmly(t, 1500, async () => {
+    await root().ok(`EXECUTE AS USER 'ann' (INSERT INTO l.own SELECT id, v FROM l.copied WHERE id < ${some})`);
+    await root().ok(`UPDATE l.copied SET v = upper(v) WHERE id < ${some}`);
+    assert.equal(await count(`l.copied WHERE id < ${some} AND v = upper(v)`, nodes[2]), some);
+  }));
+
+  test('a backup, and the restore of one user by another leader', async (t) => {
+    await lead(3);
+    await run("BACKUP DATABASE TO 'all'");
+    await root().ok("EXECUTE AS USER 'ann' (DELETE FROM l.own WHERE id > 0)");
+    await calmly(t, 1500, () => run("RESTORE USER 'ann' FROM 'all'"));
+    assert.equal(await root().value("EXECUTE AS USER 'ann' (SELECT COUNT(*) FROM l.own)"), String(some));
+  });
+
+  test('kalam import, while one leader is stopped and the next is killed', async () => {
+    const n = 2 * some;
+    const kalam = spawn(cliBinary, ['-p', String(nodes[0].port), 'import', '-', 'l.imported', '--format', 'csv'],
+      { cwd: nodes[0].dir, env: cleanEnv(nodes[0].dir), stdio: ['pipe', 'ignore', 'pipe'] });
+    const said = text(kalam.stderr), exit = once(kalam, 'exit');
+    await lead(2);
+    kalam.stdin.on('error', () => undefined).write(`id,v\n${lines(0, some)}`);
+    await eventually(async () => assert.ok(await count('l.imported') > 0), patience);
+    await nodes[1].restart();
+    await lead(3);
+    process.kill(nodes[2].pid, 'SIGSTOP'); // so that it dies with a request
+    kalam.stdin.end(lines(some, n));
+    await findLeader(nodes.slice(0, 2));
+    await nodes[2].kill();
+    await nodes[2].start();
+    assert.deepEqual(await exit, [0, null], await said);
+    assert.equal(await count('l.imported'), n);
+    await assertSameData(nodes, patience);
+  });
+
+  test('RESTORE DATABASE is seen whole or not at all, though the leader dies', async () => {
+    await root().all('DROP TABLE l.copied; CREATE SHARED TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT)');
+    await lead(2);
+    const imported = await count('l.imported'), seen = new Set<string>();
+    const look = async () => void seen.add(String(await eventually(() =>
+      root().rows('SELECT (SELECT COUNT(*) FROM l.copied), (SELECT COUNT(*) FROM l.imported)'), patience)));
+    const entries = async () => Number(await root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
+    const begun = await entries(), job = jobOf(await root().message("RESTORE DATABASE FROM 'all'"))!;
+    while (await entries() < begun + 4 + rows / 6000) { // a third of the rows, at 2 MB an entry
+      await sleep(5); // between two looks
+    }
+    await nodes[1].kill();
+    await look();
+    await nodes[1].start();
+    while (!(await eventually(() => jobRow(job), patience)).finished_at) {
+      await look();
+      await sleep(50); // between two looks
+    }
+    await completed(job);
+    await look();
+    assert.deepEqual([...seen].filter((state) => state !== `0,${imported}`), [`${rows},0`]);
+    await eventually(async () => assert.deepEqual(await (await findLeader(nodes)).root().rows(
+      "SELECT job_id FROM system.jobs WHERE job_type = 'cleanup' AND status NOT IN ('completed', 'skipped')"), []), patience);
+    await assertSameData(nodes, patience);
+  });
+});
