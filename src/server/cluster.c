@@ -3,6 +3,8 @@
 #include "server/server.h"
 
 #include <openssl/sha.h>
+#include "cluster/members.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -189,6 +191,15 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     rc = rc == KL_OK ? kl_engine_join(s->engine, &o, err) : rc;
     kl_buf_deinit(&texts);
     return rc;
+}
+
+void kl_server_hand_over(struct kl_server *s) {
+    struct kl_cluster *c = kl_engine_cluster(s->engine);
+    struct kl_err err = {0};
+    uint16_t leader;
+    if (c != NULL && kl_cluster_hand_over(c, 0, &leader, &err) == KL_E_TIMEOUT) {
+        kl_log_warn("cluster", "this server stops while it leads: %s", err.msg);
+    }
 }
 
 /* ---- kalamdb-server --cluster-recover ---- */

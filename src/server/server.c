@@ -438,6 +438,7 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
 void kl_server_run(struct kl_server *s) { kl_net_run(s->net); }
 
 void kl_server_stop(struct kl_server *s) {
+    kl_server_hand_over(s);
     kl_net_move(s->net);
     kl_net_stop(s->net);
     kl_engine_stop(s->engine);

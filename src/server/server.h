@@ -55,6 +55,8 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
 /* kl_server_recover, once the data directory is locked. */
 enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err);
+/* Before the port is closed: the other servers pass their writes on to the leader. */
+void kl_server_hand_over(struct kl_server *s);
 /* Under which others find this server. */
 void kl_server_address(const struct kl_server *s, char *out, size_t size);
 
