@@ -16,6 +16,7 @@
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/relay.h"
+#include "engine/txn/open.h"
 #include "engine/users/erasure.h"
 
 #include <signal.h>
@@ -176,6 +177,7 @@ static void begin_to_follow(struct kl_engine *e) {
     e->follows = true;
     kl_cluster_keep(e->cluster, 0); /* at its next lead, until it has looked at what the logs of backups lack */
     kl_topics_wake_all(e->topics);  /* consumers that wait ask the next leader */
+    kl__open_end_all(e);
     if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
         kl_log_error(TARGET, "system.jobs may be old: %s", err.msg);
     }

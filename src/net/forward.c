@@ -328,7 +328,7 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
     if (again) {
         kl_loop_post_later(f->r->loop->loop, &f->again, AGAIN_MS);
     } else if (unknown && did_nothing(f->r)) {
-        kl_fail(&err, KL_E_CONFLICT, "The transaction is lost with the server that led the cluster: begin it again");
+        kl_fail(&err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
         refuse(f, KL_E_CONFLICT, &err);
     } else if (rc == KL_OK) {
         relay(f, c->answer);

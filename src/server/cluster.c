@@ -2,9 +2,9 @@
 #include "cluster/members.h"
 #include "server/server.h"
 
-#include <openssl/sha.h>
 #include "cluster/members.h"
 
+#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 

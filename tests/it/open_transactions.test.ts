@@ -250,6 +250,29 @@ test('who is erased, dropped or gets another role has none; a kill leaves nothin
   assert.deepEqual(await root.rows('SELECT id FROM t.notes'), []);
 });
 
+test('a COMMIT with a key says whether its transaction was committed, also after a restart', async () => {
+  const root = server.root();
+  const commit = async ({ id }: Open, key = id!, sql = 'COMMIT') => {
+    const reply = await root.post('/v1/api/sql', { sql, transaction_id: id }, { 'idempotency-key': key });
+    const { results, error } = (await reply.json()) as Answer;
+    return error ? error.sqlstate : [results[0].message, reply.headers.has('idempotent-replayed')];
+  };
+  await root.ok("CREATE TABLE t.once (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
+  const [done, lost, other, mixed] =
+    await Promise.all([1, 2, 3, 4].map((id) => Open.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)));
+  assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, false]);
+  assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, true]);
+  assert.equal(await commit(done, 'another key'), '25P01');
+  assert.equal(typeof await commit(other, done.id), 'string', 'the key of another transaction');
+  assert.equal(typeof await commit(mixed, mixed.id, 'INSERT INTO t.once VALUES (5); COMMIT'), 'string');
+  await server.kill();
+  await server.start();
+  assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, true]);
+  assert.equal(await commit(lost), '40001');
+  await lost.fails('SELECT 1', '40001');
+  assert.deepEqual(await root.rows('SELECT id FROM t.once'), [[1]]);
+});
+
 test('limits: how many a user has, and how long one waits', async () => {
   const zoe = await server.createUser('zoe', 'service');
   const many = await Promise.all(Array.from({ length: 41 }, async () =>

@@ -3,6 +3,8 @@
  * Such a request is one transaction, and its commit has a record of what it answered: there is neither without the
  * other. Who sends it again, within a day, gets that answer. One that has failed has left nothing, and runs again.
  *
+ * The COMMIT of a transaction over several requests can be such a request too. It asks for that transaction's commit.
+ *
  * The record is looked for
  *
  *   - before the first statement                          the usual case: an answer got lost
@@ -67,6 +69,9 @@ bool kl__once_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_BYTES]) {
         for (size_t k = 0; k < x->parts[i].n_params; k++) {
             digest_value(md, &x->parts[i].params[k]);
         }
+    }
+    if (ok && x->transaction_id.len > 0) {
+        digest_text(md, x->transaction_id);
     }
     if (ok) {
         digest_text(md, x->session.ns);
@@ -203,14 +208,11 @@ static void place_record(
     kl_key_pk(&ret->key, &scope, KL_ANSWERS_ID, kl_slice((const char *)name, KL__NAME_BYTES));
 }
 
-enum kl_rc kl__once_begin(struct kl__run *r) {
-    struct kl_err err;
-    if (r->n == 0 || only_reads(r)) {
-        return r->rc;
-    }
+/* Sets r->once, for statements that run as `user`. */
+static enum kl_rc look_first(struct kl__run *r, struct kl_slice user) {
     struct kl__once *o = KL_ARENA_NEW(r->x->arena, struct kl__once);
-    const struct kl_session *first = &r->stmts[0].session; /* empty when nothing could be bound */
-    struct kl_slice caller = r->x->session.user, user = first->user.len > 0 ? first->user : caller;
+    struct kl_slice caller = r->x->session.user;
+    struct kl_err err;
     uint8_t name[KL__DIGEST_BYTES];
     if (o == NULL || !kl__once_digest(r->x, o->answer.asked) || !kl__once_name(r->x, name) ||
         !digest_texts(&user, 1, o->claim.asked)) {
@@ -224,8 +226,28 @@ enum kl_rc kl__once_begin(struct kl__run *r) {
     enum kl_rc rc = look_in_store(r, &err);
     if (rc != KL_OK) {
         *r->err = err;
-        return rc;
     }
+    return rc;
+}
+
+enum kl_rc kl__once_begin_commit(struct kl__run *r) { return look_first(r, r->x->session.user); }
+
+static enum kl_rc check_commit(const struct kl__run *r) {
+    return r->n == 1 && r->stmts[0].bound.plan->kind == KL_PLAN_COMMIT
+               ? KL_OK
+               : kl_fail(r->err, KL_E_INVALID_INPUT,
+                     "In an open transaction, a request with an Idempotency-Key has one statement: COMMIT");
+}
+
+enum kl_rc kl__once_begin(struct kl__run *r) {
+    if (r->once != NULL) {
+        return r->rc == KL_OK ? check_commit(r) : r->rc;
+    }
+    if (r->n == 0 || only_reads(r)) {
+        return r->rc;
+    }
+    struct kl_slice user = r->stmts[0].session.user; /* empty when nothing could be bound */
+    KL_TRY(look_first(r, user.len > 0 ? user : r->x->session.user));
     KL_TRY(r->rc);
     r->x->transaction = true;
     return check_statements(r);
@@ -287,7 +309,7 @@ static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl
 
 enum kl_rc kl__once_claim(const struct kl__run *r, struct kl_slice user, struct kl_err *err) {
     struct claim c;
-    uint8_t name[KL__DIGEST_BYTES], request[KL__DIGEST_BYTES];
+    uint8_t name[KL__DIGEST_BYTES], request[KL__DIGEST_BYTES] = {0};
     const struct kl_slice asked[] = {kl_slice((const char *)request, sizeof(request)), user};
     if (!kl__once_name(r->x, name) || !kl__once_digest(r->x, request) ||
         !digest_texts(asked, KL_LEN(asked), c.record.asked)) {

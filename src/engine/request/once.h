@@ -8,6 +8,9 @@
 /* On the loop, when the statements are bound or have failed to be. KL_E_END: the request has its answer, which is that
  * of the first time. */
 enum kl_rc kl__once_begin(struct kl__run *r);
+/* The same for a request in an open transaction, before that is taken: it is gone if it has committed. Only a COMMIT
+ * can have a key there, which kl__once_begin checks. */
+enum kl_rc kl__once_begin_commit(struct kl__run *r);
 /* The shards whose batches get records: the transaction has to include them. Returns how many. */
 #define KL__ONCE_SHARDS 2
 size_t kl__once_shards(const struct kl__run *r, struct kl__shard *ret[KL__ONCE_SHARDS]);

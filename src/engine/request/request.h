@@ -46,8 +46,10 @@ struct kl_exec {
     void (*answer)(struct kl_exec *x, struct kl_slice answered); /* such a text in place of all results */
     struct kl_sink *sink;                                        /* one begin..end or message per statement, in order */
     struct kl_arena *arena;                                      /* of the request; used by whichever thread runs it */
-    struct kl_charge *charge;        /* pays for the memory that the request takes; NULL: nobody does */
-    _Atomic bool cancelled;          /* set when the client has gone */
+    struct kl_charge *charge; /* pays for the memory that the request takes; NULL: nobody does */
+    _Atomic bool cancelled;   /* set when the client has gone */
+    /* On the loop, when it has waited for the commits of a cluster, which may have ended the session. Or NULL. */
+    enum kl_rc (*check_caller)(struct kl_exec *x);
     void (*done)(struct kl_exec *x); /* on the loop, exactly once; may run before kl_engine_exec returns */
     void *ctx;
     /* out: state while a sink function runs */
@@ -66,6 +68,9 @@ struct kl_exec {
     void *run;
 };
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x);
+/* The error of a request for which kl_cluster_when_read has failed. */
+enum kl_rc kl_engine_not_fresh(bool passed_on, struct kl_err *err);
+#define KL_TRANSACTION_LOST "The transaction is lost with the server that had it: begin it again"
 /* False: nothing in it ends an open transaction by keeping what it did. */
 bool kl_engine_may_commit(struct kl_slice sql);
 /* The answer did not reach the client: x->lent is given back, for others to have at once. On the loop, after `done`;

@@ -39,6 +39,14 @@ static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 
 static void end_transaction(struct kl__run *r);
 
+/* The result of its COMMIT or ROLLBACK. */
+static void say_ended(const struct kl__txn *x, bool rolled_back) {
+    if (!x->implicit) {
+        kl__run_begin_statement(x->run, x->to);
+        kl__run_message(x->run, 0, "Transaction %s (%s)", rolled_back ? "rolled back" : "committed", x->id);
+    }
+}
+
 /* ---- on the writer ---- */
 
 static bool is_stale(const struct kl__txn *x, const struct kl_cat *cat) {
@@ -67,7 +75,11 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     }
     KL_TRY(rc);
     KL_TRY(x->stage == KL__STAGE_BESIDE ? kl__workspace_commit(x->ws, w, err) : kl__txn_run(x, w, w->worker, err));
-    return r->once != NULL ? kl__once_keep(r, &x->answers, x->ws, err) : KL_OK;
+    if (r->once == NULL) {
+        return KL_OK;
+    }
+    say_ended(x, false);
+    return kl__once_keep(r, &x->answers, x->ws, err);
 }
 
 static enum kl_rc run_short(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
@@ -218,10 +230,10 @@ static void end_transaction(struct kl__run *r) {
         r->i = KL_MIN(r->i, x->implicit ? x->to - 1 : x->to);
     } else {
         r->i = x->implicit ? x->to - 1 : x->to;
-        r->rc = r->once != NULL && x->writes ? KL_OK : send_results(x, r->err); /* has them already */
-        if (!x->implicit && r->rc == KL_OK) {
-            kl__run_begin_statement(r, x->to);
-            kl__run_message(r, 0, "Transaction %s (%s)", rolled_back ? "rolled back" : "committed", x->id);
+        bool has_results = r->once != NULL && x->writes;
+        r->rc = has_results ? KL_OK : send_results(x, r->err);
+        if (!has_results && r->rc == KL_OK) {
+            say_ended(x, rolled_back);
         }
     }
     kl__answers_clear(&x->answers);
@@ -381,6 +393,9 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     x->writes = true;
     for (uint16_t shard; kl__workspace_shard(ws, x->n_shards, &shard);) {
         x->shards[x->n_shards++].shard = kl__shard(r->e, shard);
+    }
+    if (r->once != NULL) {
+        kl__txn_add_record_shards(x);
     }
     enter_stage(x, KL__STAGE_BESIDE);
     enum kl_rc rc = kl__run_to_pool(r, commit_open);

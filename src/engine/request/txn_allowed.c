@@ -52,6 +52,13 @@ static void add_shard(struct kl__txn *x, struct kl__shard *shard) {
     x->shards[x->n_shards++].shard = shard;
 }
 
+void kl__txn_add_record_shards(struct kl__txn *x) {
+    struct kl__shard *kept[KL__ONCE_SHARDS];
+    for (size_t i = 0, n = kl__once_shards(x->run, kept); i < n; i++) {
+        add_shard(x, kept[i]);
+    }
+}
+
 static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const struct kl__stmt *s, struct kl_err *err) {
     KL_TRY(check_table(x, t, err));
     if (!kl__txn_keeps_rows(t)) {
@@ -169,10 +176,7 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
     if (r->once != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
         kl_err_hint(r->err, "A request with an Idempotency-Key is one transaction.");
     } else if (r->once != NULL && x->writes) {
-        struct kl__shard *kept[KL__ONCE_SHARDS];
-        for (size_t i = 0, n = kl__once_shards(r, kept); i < n; i++) {
-            add_shard(x, kept[i]);
-        }
+        kl__txn_add_record_shards(x);
     }
     return rc;
 }

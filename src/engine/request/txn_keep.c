@@ -1,14 +1,14 @@
 /* An open transaction (txn/open.h) comes with a request, and stays behind it. */
-#include "engine/request/run.h"
+#include "engine/request/once.h"
 #include "engine/txn/open.h"
 
 static enum kl_rc check_request(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
-    const char *what = x->transaction        ? "\"transaction\": true"
-                       : x->once_key.len > 0 ? "an Idempotency-Key"
-                       : x->brings_files     ? "files"
-                       : x->feed != NULL     ? "rows of a COPY"
-                                             : NULL;
+    const char *what = x->transaction                                      ? "\"transaction\": true"
+                       : x->once_key.len > 0 && x->transaction_id.len == 0 ? "an Idempotency-Key"
+                       : x->brings_files                                   ? "files"
+                       : x->feed != NULL                                   ? "rows of a COPY"
+                                                                           : NULL;
     return what == NULL ? KL_OK
                         : kl_fail(r->err, KL_E_INVALID_INPUT,
                               "a request with %s is a transaction of its own, and takes part in no other", what);
@@ -31,22 +31,19 @@ bool kl_engine_may_commit(struct kl_slice sql) {
     return false;
 }
 
-/* The server that led before had it in its memory alone. Its COMMIT may have been done there: that is not said here. */
-static bool was_lost(const struct kl__run *r) {
+/* A transaction is in the memory of one server. Its COMMIT may have been done there, unless a key shows that it was not. */
+static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
-    uint8_t uuid[16];
-    uint64_t ms = 0;
-    if (r->e->cluster == NULL || !kl_uuid_parse(x->transaction_id, uuid)) {
-        return false;
+    bool may_be_done = false;
+    for (size_t i = 0; i < x->n_parts && r->once == NULL; i++) {
+        may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);
     }
-    for (size_t i = 0; i < 6; i++) {
-        ms = ms << 8 | uuid[i];
+    if (r->e->follows) {
+        return kl_fail(r->err, KL_E_NOT_LEADER, "This server does not lead the cluster");
     }
-    bool may_commit = false;
-    for (size_t i = 0; i < x->n_parts; i++) {
-        may_commit = may_commit || kl_engine_may_commit(x->parts[i].sql);
-    }
-    return !may_commit && (int64_t)ms < kl_snowflake_ms(r->e->first_id);
+    return may_be_done || !kl__open_began_elsewhere(r->e, x->transaction_id)
+               ? KL_E_NOT_FOUND
+               : kl_fail(r->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
 }
 
 enum kl_rc kl__run_take_open(struct kl__run *r) {
@@ -58,11 +55,10 @@ enum kl_rc kl__run_take_open(struct kl__run *r) {
     if (x->transaction_id.len == 0) {
         return KL_OK;
     }
-    enum kl_rc rc = kl__open_take(r->e, x->transaction_id, x->session.actor, &r->open, r->err);
-    if (rc == KL_E_NOT_FOUND && was_lost(r)) {
-        rc = kl_fail(
-            r->err, KL_E_CONFLICT, "The transaction is lost with the server that led the cluster: begin it again");
-    }
+    enum kl_rc rc = x->once_key.len > 0 ? kl__once_begin_commit(r) : KL_OK;
+    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    rc = rc == KL_OK ? kl__open_take(r->e, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
+    rc = rc == KL_E_NOT_FOUND ? explain_missing(r) : rc;
     if (rc != KL_OK && rc != KL_E_OVERLOADED) {
         x->transaction_id = KL_SLICE_NONE;
     }

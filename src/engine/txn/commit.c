@@ -146,22 +146,23 @@ static void tell_partitions(const struct kl__workspace *ws, struct kl__writer *w
     }
 }
 
-/* Another leader may have given the ids of its new tables to others. */
-static enum kl_rc merge_definitions(const struct kl__workspace *ws, struct kl_err *err) {
+/* Another leader may have given the ids of its new tables to others, or told its client that it is lost. */
+static enum kl_rc check_lead(const struct kl__workspace *ws, struct kl_err *err) {
     if (ws->first_id != ws->e->first_id) {
         return kl_fail(err, KL_E_CONFLICT,
             "could not serialize access: another server has led the cluster meanwhile; begin the transaction again");
     }
-    return kl_catalog_merge(ws->e->o.catalog, ws->own, err);
+    return KL_OK;
 }
 
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
     struct kl__writer *own = &ws->writer;
     size_t n;
     KL_ASSERT(ws->prepared);
+    KL_TRY(check_lead(ws, err));
     KL_TRY(kl__txn_look(ws, NULL, &n, err));
     KL_TRY(kl__txn_look_at_watched(ws, &n, err));
-    KL_TRY(kl__workspace_defines(ws) ? merge_definitions(ws, err) : KL_OK);
+    KL_TRY(kl__workspace_defines(ws) ? kl_catalog_merge(ws->e->o.catalog, ws->own, err) : KL_OK);
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         KL_TRY(p->written ? commit_partition(ws, p, kl__shard(ws->e, p->scope.shard), err) : KL_OK);
     }

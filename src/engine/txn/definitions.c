@@ -60,7 +60,6 @@ enum kl_rc kl__workspace_define(
     struct kl__shard *meta = kl__txn_open_shard(ws, KL_SHARD_META);
     if (ws->own == NULL) {
         ws->own = kl_catalog_fork(ws->e->o.catalog);
-        ws->first_id = ws->e->first_id;
         see_catalog(ws);
     }
     *ret = ws->own;

@@ -31,7 +31,7 @@ struct kl__workspace {
     struct kl_snapshot *snap; /* NULL: paused */
     struct kl_cat *cat;
     struct kl_catalog *own; /* with the transaction's definitions; NULL: it has none */
-    int64_t first_id;       /* of the engine, when it began to define */
+    int64_t first_id;       /* of the engine, when the transaction began */
     struct kl__txn_watch *watches;
     int64_t looked_ms; /* wall clock at the last look */
     struct kl__writer writer;

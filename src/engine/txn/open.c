@@ -104,6 +104,19 @@ static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
 
 /* ---- begin, take, give back, end ---- */
 
+/* The last bytes of an id, in place of random ones, are the same for as long as this server runs and leads. */
+#define MARK_AT 12
+static uint32_t mark_of(const struct kl_engine *e) {
+    int64_t first_id = e->first_id;
+    return (uint32_t)kl_slice_hash(kl_slice(&first_id, sizeof(first_id)));
+}
+
+bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id) {
+    uint8_t uuid[16];
+    uint32_t mark = mark_of(e);
+    return kl_uuid_parse(id, uuid) && memcmp(uuid + MARK_AT, &mark, sizeof(mark)) != 0;
+}
+
 enum kl_rc kl__open_begin(struct kl_engine *e, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err) {
     struct kl__open_list *l = e->open_txns;
     struct kl__open_txn *t = kl_xcalloc(1, sizeof(*t)), *old = NULL;
@@ -114,6 +127,7 @@ enum kl_rc kl__open_begin(struct kl_engine *e, struct kl_slice actor, struct kl_
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->o.ids, uuid);
+    memcpy(uuid + MARK_AT, &(uint32_t){mark_of(e)}, sizeof(uint32_t));
     kl_uuid_format(uuid, t->id);
     kl_charge_begin(&t->charge, e->long_writes, kl_slice_str(t->actor));
     t->ws = kl__workspace_new(e, &t->charge);
@@ -300,6 +314,13 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows) {
     end_all(e, is_of_user, &(struct ending){user, rows});
 }
+
+static bool is_idle(struct kl__open_txn *t, const void *arg) {
+    t->unwanted = true;
+    return !t->taken;
+}
+
+void kl__open_end_all(struct kl_engine *e) { end_all(e, is_idle, NULL); }
 
 struct sweep {
     int64_t now_ns;

@@ -31,7 +31,7 @@ struct kl__open_savepoint {
 struct kl__open_txn {
     struct kl__open_txn *next; /* of the same user; guarded by the list's lock, as the next two */
     bool taken;                /* a request has it */
-    bool unwanted;             /* its user is gone: it ends when it is given back */
+    bool unwanted;             /* its user or the lead is gone: it ends when it is given back */
     struct kl_engine *e;
     char *actor; /* who began it */
     char id[40];
@@ -56,6 +56,8 @@ enum kl_rc kl__open_begin(struct kl_engine *e, struct kl_slice actor, struct kl_
  * request has it. */
 enum kl_rc kl__open_take(
     struct kl_engine *e, struct kl_slice id, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err);
+/* Whether the id is that of a transaction of another server, or of this one before its last start or election. */
+bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id);
 void kl__open_give_back(struct kl__open_txn *t);
 void kl__open_end(struct kl__open_txn *t); /* what it has not committed is gone */
 
@@ -72,6 +74,7 @@ enum kl_rc kl__open_release(struct kl__open_txn *t, struct kl_slice name, struct
 /* ---- from outside ---- */
 /* Rolls back those that a user has begun; with `rows` also those of others that rest on rows of the user. */
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows);
-void kl__open_sweep(struct kl_engine *e); /* those that were idle for too long; a timer */
+void kl__open_end_all(struct kl_engine *e); /* the server has lost the lead */
+void kl__open_sweep(struct kl_engine *e);   /* those that were idle for too long; a timer */
 
 #endif

@@ -9,6 +9,7 @@
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
     struct kl__workspace *ws = kl_xcalloc(1, sizeof(*ws));
     ws->e = e;
+    ws->first_id = e->first_id;
     ws->begun_ns = kl_clock_mono_ns();
     ws->writer.engine = e;
     ws->writer.kind = KL__PRIVATE;
