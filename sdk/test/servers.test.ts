@@ -86,7 +86,7 @@ test('a client begins with whichever server answers, and logs in there', async (
 });
 
 test('a write without a key is sent again only when it cannot have arrived', async () => {
-  const client = create();
+  const client = create({ repeatWrites: false });
   await client.query('SELECT 1');
   inUse(client).stop();
   await client.insert('sdk.t', { id: -1, n: 0 });
@@ -99,6 +99,35 @@ test('a write without a key is sent again only when it cannot have arrived', asy
   await assert.rejects(writing, { code: 'NETWORK', retryable: true });
   assert.notEqual(inUse(client), before);
   await proxies[0]!.open();
+});
+
+/** The server does what the next such request says, and its answer is lost. */
+async function withLostAnswer<T>(of: RegExp, work: () => Promise<T>): Promise<T> {
+  const { fetch } = globalThis;
+  globalThis.fetch = async (url, init) => {
+    const response = await fetch(url, init);
+    if (of.test(String(init?.body))) {
+      globalThis.fetch = fetch;
+      throw new TypeError('fetch failed');
+    }
+    return response;
+  };
+  const result = await work();
+  assert.equal(globalThis.fetch, fetch, 'an answer was lost');
+  return result;
+}
+
+test('writes and transactions whose answers are lost happen once', async () => {
+  const client = create();
+  const add = 'UPDATE sdk.t SET n = n + 1 WHERE id = -3';
+  await client.insert('sdk.t', { id: -3, n: 0 });
+  await withLostAnswer(/UPDATE/, () => client.query(add));
+  await withLostAnswer(/UPDATE/, () => client.transaction((tx) => tx.query(add)));
+  await withLostAnswer(/UPDATE/, () => client.transaction((tx) => tx.query(add).catch(() => undefined)));
+  await withLostAnswer(/COMMIT/, () => client.transaction((tx) => tx.query(add)));
+  assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
+  const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
+  assert.equal(String(text).length, 100_000, 'also with an answer that cannot be kept');
 });
 
 test('a server that falls silent is left', async () => {

@@ -1,7 +1,7 @@
 // One database, as one user: what all calls of a client have in common, and other packages build on.
 import { createTokens, type AuthCredentials, type AuthProvider, type Tokens } from './auth.js';
 import type { KalamError } from './errors.js';
-import { isKeyless, post, withParams, type PostOptions, type RequestOptions } from './http.js';
+import { isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { WriteQueue } from './offline.js';
 import { createServers, type Servers } from './servers.js';
@@ -30,6 +30,11 @@ export interface CoreOptions extends SocketOptions {
   authProviderInitialBackoffMs?: number;
   /** 2000 */
   authProviderMaxBackoffMs?: number;
+  /**
+   * Gives each INSERT, UPDATE and DELETE an idempotency key, so that it is sent again when its answer does not come.
+   * True with several addresses.
+   */
+  repeatWrites?: boolean;
   /** Of names without one. */
   namespace?: string;
   /** `createQueue()` of `@kalamdb/client/offline`: writes wait for the connection. */
@@ -55,6 +60,8 @@ export interface Core {
 
 /** One statement that changes nothing. */
 const READS = /^\s*(select|show|describe|values)\b[^;]*;?\s*$/i;
+/** One statement that changes rows. */
+const WRITES = /^\s*(insert|update|delete)\b[^;]*;?\s*$/i;
 
 export function createCore(options: CoreOptions): Core {
   const { auth, authProvider = auth && (() => auth), namespace } = options;
@@ -81,16 +88,22 @@ export function createCore(options: CoreOptions): Core {
     }
   }
 
-  /** Texts of writes to STREAM tables, which keep neither rows nor idempotency keys. */
+  /** Texts of writes that can have no key: those to STREAM tables. */
   const keyless = new Set<string | undefined>();
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
+    const { sql = '' } = statements;
     const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
+    const ownKey = !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && WRITES.test(sql);
     const send = (idempotencyKey?: string) => request<SqlResponse>('/v1/api/sql', body,
-      { repeatable: READS.test(statements.sql ?? '') || undefined, ...more, idempotencyKey });
+      { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
     try {
-      return await send(keyless.has(statements.sql) ? undefined : more?.idempotencyKey);
-    } catch (error) {
-      if (!isKeyless(error as KalamError)) {
+      return await send(keyless.has(statements.sql) ? undefined : ownKey ? newKey() : more?.idempotencyKey);
+    } catch (cause) {
+      const error = cause as KalamError;
+      if (ownKey && error.sqlstate === '54000' && error.message.includes('Idempotency-Key')) {
+        return send(); // its answer is too long to be kept
+      }
+      if (!isKeyless(error)) {
         throw error;
       }
       keyless.add(statements.sql);

@@ -34,6 +34,10 @@ const PATIENCE_MS = 30_000;
 /** The server, or who stands before it, cannot answer now. */
 const isGatewayError = (status: number) => status > 501 && status < 505;
 
+/** Another server may be able to. */
+export const isAway = ({ retryable, status }: KalamError): boolean =>
+  retryable && (status === 0 || isGatewayError(status));
+
 export const aborted = (signal: AbortSignal) =>
   new KalamError('ABORTED', 'The call was aborted', { cause: signal.reason });
 
@@ -118,11 +122,10 @@ export async function post<T>(
       return await send<T>(url + path + servers.query, body, options);
     } catch (cause) {
       const error = cause as KalamError;
-      const { retryable, status, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
-      const isAway = retryable && (status === 0 || isGatewayError(status));
-      const hasNext = isAway && repeat < others;
+      const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
+      const hasNext = isAway(error) && repeat < others;
       const may = options.repeatable ?? (options.idempotencyKey || (hasNext && isUnsent(error)));
-      if (isAway) {
+      if (isAway(error)) {
         servers.leave(url);
       }
       if (!retryable || !may || repeat === REPEATS + others || (!hasNext && retryAfterMs > PATIENCE_MS)) {

@@ -1,20 +1,24 @@
 // Transactions that wait for the program between their statements.
 import type { Core } from './core.js';
 import type { KalamError } from './errors.js';
-import { pause, withParams, type PostOptions, type RequestOptions } from './http.js';
+import { isAway, pause, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 
 type Run = Core['run'];
 type Server = Pick<Core, 'namespace' | 'request'>;
 
 const ATTEMPTS = 5;
-const isConflict = (error: unknown) => (error as KalamError | undefined)?.sqlstate === '40001';
+
+/** Ends an attempt of which nothing was committed, and whose next one may succeed. */
+class Again {
+  constructor(readonly error: KalamError) {}
+}
 
 /** Statements go through `run`, one at a time in the order of the calls, and the end behind them. */
 async function attempt<T>(server: Server, work: (run: Run) => T, options?: RequestOptions): Promise<Awaited<T>> {
   let id: string | undefined;
   let last: Promise<unknown> | undefined;
-  let conflict: unknown; // `work` may catch it
+  let again: Again | undefined; // `work` may catch it
   let ended = false;
 
   const run = (statements: SqlRequest, more?: PostOptions) => {
@@ -32,8 +36,8 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Reque
         transaction_id: id,
       }, rest);
     })();
-    last = answer.catch((error) => {
-      conflict ??= isConflict(error) ? error : undefined;
+    last = answer.catch((error: KalamError) => {
+      again ??= error.sqlstate === '40001' || (!ended && isAway(error)) ? new Again(error) : undefined;
     });
     return answer;
   };
@@ -46,13 +50,17 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Reque
   id = (await run({ sql: 'BEGIN' }, { repeatable: true })).transaction_id; // there may be too many at the moment
   try {
     const result = await work(run);
-    await end('COMMIT');
+    await last;
+    if (again) {
+      throw again;
+    }
+    await end('COMMIT', { idempotencyKey: id });
     return result;
   } catch (error) {
     if (!ended) { // the server would do it by itself, but later
       await end('ROLLBACK', { signal: undefined, repeatable: true }).catch(() => undefined);
     }
-    throw conflict ?? error;
+    throw again ?? error;
   }
 }
 
@@ -61,8 +69,8 @@ export async function inTransaction<T>(server: Server, work: (run: Run) => T, op
     try {
       return await attempt(server, work, options);
     } catch (error) {
-      if (!isConflict(error) || n === ATTEMPTS) {
-        throw error;
+      if (!(error instanceof Again) || n === ATTEMPTS) {
+        throw error instanceof Again ? error.error : error;
       }
       await pause(Math.random() * 10 * 2 ** n, options?.signal);
     }
