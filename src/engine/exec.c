@@ -391,23 +391,29 @@ static void begin_request(struct kl__run *r) {
     begin_statements(r);
 }
 
-/* It has waited for what others had committed. Where this server is too far behind, the leader can answer. */
-static void begin_fresh(struct kl__run *r) {
+/* Where this server is too far behind, the leader can answer. */
+enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err) {
     struct kl_cluster_state s;
-    if (r->is_fresh) {
+    KL_TRY(passed_on ? KL_OK : kl_cluster_check_majority(e->cluster, err));
+    kl_cluster_state(e->cluster, &s);
+    if (passed_on || kl_cluster_falls_behind(e->cluster)) {
+        return kl_fail(err, KL_E_NOT_LEADER, "This server does not lead the cluster");
+    }
+    return s.leader != 0 && s.role != KL_ROLE_LEADER
+               ? kl__fail_not_leader(e, err)
+               : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
+}
+
+/* It has waited for what others had committed. */
+static void begin_fresh(struct kl__run *r) {
+    struct kl_exec *x = r->x;
+    enum kl_rc rc = r->is_fresh ? KL_OK : kl_engine_not_fresh(r->e, x->passed_on, r->err);
+    rc = rc == KL_OK && x->check_caller != NULL ? x->check_caller(x) : rc;
+    if (rc == KL_OK) {
         begin_request(r);
-        return;
+    } else {
+        kl__run_end(r, rc);
     }
-    if (!r->x->passed_on && kl_cluster_check_majority(r->e->cluster, r->err) != KL_OK) {
-        kl__run_end(r, KL_E_CLUSTER_UNAVAILABLE);
-        return;
-    }
-    kl_cluster_state(r->e->cluster, &s);
-    kl__run_end(r, r->x->passed_on || kl_cluster_falls_behind(r->e->cluster)
-                       ? kl_fail(r->err, KL_E_NOT_LEADER, "This server does not lead the cluster")
-                   : s.leader != 0 && s.role != KL_ROLE_LEADER
-                       ? kl__fail_not_leader(r->e, r->err)
-                       : kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again"));
 }
 
 /* What a server says of itself, and of the others as it sees them. */

@@ -169,18 +169,30 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     kl_engine_auth(l->engine, &r->auth);
 }
 
-static void take_token(struct kl_net__request *r, struct kl_slice token) {
+/* A token that is refused may be one of a user whom this server does not know yet. */
+static void take_token(struct kl_net__request *r) {
     struct kl_net__identity who = {0};
     struct kl_err *err = &r->exec.err;
-    enum kl_rc rc = token.ptr ? kl_net__check_token(r->loop, token, r->local, &r->arena, &who, err)
-                              : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
-    if (rc != KL_OK && kl_net__may_forward(r)) { /* the leader may know it already */
-        kl_net__forward(r);
-    } else if (rc != KL_OK) {
-        kl_net__respond_failure(r, rc, err);
-    } else {
+    enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, err)
+                                 : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    if (rc == KL_OK) {
         accept_session(r, &who);
+    } else if (kl_net__may_forward(r)) {
+        kl_net__forward(r);
+    } else if (!kl_net__is_fresh(r)) {
+        kl_net__when_fresh(r, take_token);
+    } else {
+        kl_net__respond_failure(r, rc, err);
     }
+}
+
+enum kl_rc kl_net__check_caller(struct kl_exec *x) {
+    struct kl_net__request *r = x->ctx;
+    struct kl_net__identity who;
+    if (!r->req) { /* and with it the token */
+        return kl_fail(&x->err, KL_E_CANCELLED, "The request was given up");
+    }
+    return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, &x->err) : KL_OK;
 }
 
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
@@ -199,7 +211,8 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
         basic(r, credentials);
         return;
     }
-    take_token(r, kl_auth_scheme(header, "Bearer"));
+    r->token = kl_auth_scheme(header, "Bearer");
+    take_token(r);
 }
 
 void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
@@ -211,6 +224,7 @@ void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl
     r->authenticated = next;
     kl_net__anonymous(r);
     if (kl_net__serving(r)) {
-        take_token(r, cookie);
+        r->token = cookie;
+        take_token(r);
     }
 }

@@ -1,5 +1,5 @@
 /* Shared inside net/: the server, its loops, a request, a WebSocket. The functions stand by file, from the ground
- * up: a file calls only those above it. (ws.c, ws_messages.c and ws_timer.c call each other.)
+ * up: a file calls only those above it. (fresh.c, ws.c, ws_messages.c and ws_timer.c call each other.)
  *
  * Everything here belongs to one loop's thread unless a field says otherwise. */
 #ifndef KL_NET_INTERNAL_H
@@ -201,6 +201,7 @@ struct kl_net__request {
     bool stopped;                 /* it was cancelled since the server stops, not by its client */
     bool waited;                  /* for messages: how long it took says nothing of the server */
     bool passed_on;               /* another member of the cluster speaks for the client */
+    bool fresh;                   /* it has waited for what the cluster had committed */
     struct kl_ip ip;              /* of the client */
     char ip_text[KL_IP_TEXT_MAX];
     char id[65];
@@ -223,6 +224,9 @@ struct kl_net__request {
     struct kl_session session;
     int64_t session_expires_s;
     void (*authenticated)(struct kl_net__request *r); /* after Basic credentials were checked */
+    struct kl_task fresh_task;                        /* of kl_net__when_fresh, as the next */
+    void (*when_fresh)(struct kl_net__request *r);
+    struct kl_slice token; /* that says who asks; none for a password */
     struct kl_exec exec;
     struct kl_auth_op auth;
     struct kl_topic_request topic;
@@ -361,12 +365,21 @@ bool kl_net__admit(struct kl_net__request *r);
 /* One more authentication attempt from this address: false when there were too many. */
 bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt);
 
+/* ==== fresh.c: waiting until this server has what its cluster has committed ==== */
+bool kl_net__is_fresh(const struct kl_net__request *r);
+/* Calls `next` then, or answers that there is no leader. */
+void kl_net__when_fresh(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+/* kl_net__ws_message, now or then. limit: the size that a message may have. */
+void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
+void kl_net__ws_drop_queue(struct kl_net__ws *ws);
+
 /* ==== authenticate.c: who sends a request ==== */
 /* Fills r->session and calls `next`, now or (Basic) when the password was checked; or answers with the error. */
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 /* The same for what a page links to, which can send no header: the cookie of a login will do. For GET alone. The cookie
  * is SameSite=Strict, so no other site can use it; the answer must say that it is private. */
 void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+enum kl_rc kl_net__check_caller(struct kl_exec *x); /* of struct kl_exec */
 struct kl_net__identity {
     struct kl_slice user; /* from the arena */
     struct kl_grant grant;
@@ -494,11 +507,12 @@ bool kl_net__transport_end(struct kl_net__transport *w);
 /* ==== ws_send.c: what a WebSocket sends ==== */
 struct kl_net__ws {
     struct kl_net__transport transport;
-    struct kl_net__link link;      /* loop->wheel */
-    struct kl_live_client *client; /* NULL: not authenticated, or not any more */
-    struct kl_net__login *login;   /* NULL until authenticated */
-    struct kl_ws_parser *parser;   /* NULL: between two messages */
-    struct kl_net__ws_out *out;    /* NULL: nothing waits to be sent */
+    struct kl_net__link link;       /* loop->wheel */
+    struct kl_live_client *client;  /* NULL: not authenticated, or not any more */
+    struct kl_net__login *login;    /* NULL until authenticated */
+    struct kl_ws_parser *parser;    /* NULL: between two messages */
+    struct kl_net__ws_out *out;     /* NULL: nothing waits to be sent */
+    struct kl_net__ws_queue *queue; /* NULL: no message waits for the cluster */
     struct kl_ip ip;
     uint32_t since_s;           /* since when we wait: for authentication, or for the peer's close */
     uint32_t heard_s, pinged_s; /* all in seconds since the server started */

@@ -206,6 +206,8 @@ struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *r
     r->busy = false;
     r->auth_envelope = r->stopped = r->waited = r->passed_on = false;
     r->forward = NULL;
+    r->fresh = false;
+    r->token = KL_SLICE_NONE;
     r->on_cancel = NULL;
     r->kept = KL_SLICE_NONE;
     r->sql = (struct kl_msg_sql_request){0};

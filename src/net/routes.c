@@ -12,7 +12,7 @@ struct route {
 };
 /* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
  * in a cluster, the leader's to answer. At a server that is being filled, STORE: the same; STORE_HERE: refused, since
- * the answer is too long to be passed on. */
+ * the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was committed. */
 enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16 };
 
 static const struct route routes[] = {
@@ -77,17 +77,24 @@ static void unknown(struct kl_net__request *r) {
     kl_net__respond_error(r, 404, "not_found", text);
 }
 
+static void run_again(struct kl_net__request *r);
+
 static void run_route(const struct route *route, struct kl_net__request *r) {
     struct kl_err err = {0};
-    if (!(route->flags & (STORE | STORE_HERE)) || !kl_net__is_filling(r->loop->net)) {
-        (route->flags & LEADER && kl_net__may_forward(r) ? kl_net__forward : route->run)(r);
-    } else if (route->flags & STORE && !r->passed_on) {
-        kl_net__forward(r);
-    } else {
+    bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__is_filling(r->loop->net);
+    if (lacks_store && (route->flags & STORE_HERE || r->passed_on)) {
         kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "This server is being filled with the cluster's data: ask another one");
         kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
+    } else if (lacks_store || (route->flags & LEADER && kl_net__may_forward(r))) {
+        kl_net__forward(r);
+    } else if (route->flags & (LEADER | STORE_HERE) && !kl_net__is_fresh(r)) {
+        kl_net__when_fresh(r, run_again);
+    } else {
+        route->run(r);
     }
 }
+
+static void run_again(struct kl_net__request *r) { run_route(find_route(r->path), r); }
 
 int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
     (void)handler;

@@ -153,6 +153,7 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     x->charge = &r->charge;
     x->sink = &r->sink;
     x->arena = &r->arena;
+    x->check_caller = kl_net__check_caller;
     x->done = kl_net__sql_done;
     x->ctx = r;
     return KL_OK;

@@ -14,7 +14,7 @@
 
 #include <stdlib.h>
 
-_Static_assert(sizeof(struct kl_net__ws) <= 120, "there are many, and most of them are idle");
+_Static_assert(sizeof(struct kl_net__ws) <= 128, "there are many, and most of them are idle");
 
 #define ANONYMOUS_BYTES ((size_t)16 << 10) /* of a message */
 
@@ -54,6 +54,7 @@ static void destroy(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
     kl_net__ws_drop_client(ws);
     kl_net__ws_drop_output(ws);
+    kl_net__ws_drop_queue(ws);
     drop_parser(ws);
     kl_net__list_del(&ws->link);
     l->n_websockets--;
@@ -90,11 +91,17 @@ void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason) 
 
 /* ---- reading ---- */
 
+/* A client that has not logged in yet has little to say. */
+static size_t message_limit(const struct kl_net__ws *ws) {
+    size_t most = ws->transport.loop->net->o.ws_max_message_bytes;
+    return ws->login ? most : KL_MIN(most, ANONYMOUS_BYTES);
+}
+
 static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, enum kl_ws_event event) {
     struct kl_slice payload = kl_ws_payload(parser, event);
     switch (event) {
     case KL_WS_ON_TEXT:
-        kl_net__ws_message(ws, payload);
+        kl_net__ws_take(ws, payload, message_limit(ws));
         break;
     case KL_WS_ON_BINARY:
         kl_net__ws_error(ws, KL_S("protocol"), "UNSUPPORTED_DATA", "Binary messages are not supported; send JSON text");
@@ -146,12 +153,6 @@ static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
     if (ws->parser && ws->login) {
         charge_message(ws);
     }
-}
-
-/* Whoever has not logged in yet has little to say. */
-static size_t message_limit(const struct kl_net__ws *ws) {
-    size_t most = ws->transport.loop->net->o.ws_max_message_bytes;
-    return ws->login ? most : KL_MIN(most, ANONYMOUS_BYTES);
 }
 
 static void consume(struct kl_net__ws *ws, struct kl_slice in) {

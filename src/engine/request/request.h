@@ -69,7 +69,7 @@ struct kl_exec {
 };
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x);
 /* The error of a request for which kl_cluster_when_read has failed. */
-enum kl_rc kl_engine_not_fresh(bool passed_on, struct kl_err *err);
+enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err);
 #define KL_TRANSACTION_LOST "The transaction is lost with the server that had it: begin it again"
 /* False: nothing in it ends an open transaction by keeping what it did. */
 bool kl_engine_may_commit(struct kl_slice sql);
