@@ -82,3 +82,17 @@ export function recover({ dir, dataDir }: Server): { status: number | null; text
   const { status, stdout, stderr } = spawnSync(serverBinary, args, { env: cleanEnv(dir), encoding: 'utf8' });
   return { status, text: stdout + stderr };
 }
+
+/** All take part, and know that of each other. */
+export async function untilWhole(nodes: Server[]): Promise<void> {
+  for (const node of nodes) {
+    await eventually(async () => {
+      const active = await node.root().value("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'");
+      const ready = await fetch(`${node.url}/health/ready`);
+      const said = await ready.text();
+      if (Number(active) !== nodes.length || !ready.ok) {
+        throw new Error(`${node.url} has ${active} active servers, and says ${said}`);
+      }
+    }, 120_000);
+  }
+}

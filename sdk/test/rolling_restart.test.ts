@@ -1,0 +1,178 @@
+// The three servers of a cluster are restarted one after the other, and nobody notices: neither programs with live
+// queries, nor those that write, nor the tabs of a browser with their queue, nor a worker, nor `kalam import`.
+//
+// Each server has 30 connections with a live query; with KL_CLUSTER_FULL=1, 3,000.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { promisify } from 'node:util';
+import { Auth, core } from '@kalamdb/client';
+import { createConsumerClient, runConsumer } from '@kalamdb/consumer';
+import type { Browser } from 'playwright-core';
+import { findLeader, startCluster, untilWhole } from '../../tests/it/lib/cluster.js';
+import { eventually, sleep } from '../../tests/it/lib/random.js';
+import { cleanEnv, cliBinary, type Server } from '../../tests/it/lib/server.js';
+import { connect, working, type Witness } from '../../tests/it/lib/witnesses.js';
+import { bundle, openBrowser, Site } from './lib/browser.js';
+
+const CONNECTIONS = process.env.KL_CLUSTER_FULL ? 3000 : 30;
+const IMPORTED = 20_000; // rows of a file
+
+interface Scene {
+  nodes: Server[];
+  token: string;
+}
+const urls = ({ nodes }: Scene) => nodes.map(({ url }) => url);
+const count = async (scene: Scene, from: string) =>
+  Number((await connect(scene, 0).queryOne(`SELECT count(*) AS n FROM ${from}`))!.n);
+
+/** Each hears all the news, once, and never that its connection is lost. */
+async function listeners(scene: Scene): Promise<Witness> {
+  const complaints: unknown[] = [];
+  const heard = Array.from({ length: 3 * CONNECTIONS }, () => 0);
+  const listen = (i: number) => connect(scene, i % 3, {
+    onDisconnect: (reason) => complaints.push(reason), onError: (error) => complaints.push(error),
+  })[core].live.subscribe({ sql: 'SELECT n FROM app.news' }, (event) => {
+    const isWrong = 'rows' in event ? event.rows.some(({ n }) => n !== ++heard[i]!) : event.type !== 'subscription_ack';
+    complaints.push(...(isWrong ? [event] : []));
+  }).ready;
+  for (let i = 0; i < heard.length; i += 90) {
+    await Promise.all(Array.from({ length: 90 }, (_, k) => listen(i + k)));
+  }
+  const writer = connect(scene, 0);
+  let news = 0;
+  return {
+    steps: [async () => {
+      await writer.insert('app.news', { n: ++news });
+      await sleep(CONNECTIONS / 3); // this one process has to read all that they hear
+    }],
+    async testify() {
+      await eventually(() => assert.equal(heard.filter((n) => n !== news).length, 0, 'not current'), 60_000);
+      assert.deepEqual(complaints.slice(0, 5), []);
+      return `${heard.length} connections have heard ${news} news`;
+    },
+  };
+}
+
+/** Programs ask without an idempotency key, and a worker answers. */
+function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
+  const complaints: unknown[] = [];
+  const worker = createConsumerClient({ url: urls(scene), auth: Auth.jwt(scene.token) });
+  const work = runConsumer<{ n: number }>({
+    client: worker, name: 'answers', topic: 'app.asked', groupId: 'answers', start: 'earliest', concurrency: 8, stopSignal,
+    onChange: (context, { data }) => context.once((tx) => tx.sql`INSERT INTO app.answers (n) VALUES (${data.n})`),
+    onError: ({ error }) => complaints.push(error),
+    onConnectionRetry: () => undefined,
+  }).catch((error) => complaints.push(error)).finally(() => worker.disconnect());
+  let asked = 0;
+  return {
+    steps: scene.nodes.map((_, first) => connect(scene, first)).map((client) => async () => {
+      const n = ++asked;
+      await (n % 2 ? client.insert('app.questions', { n }) : client.transaction((tx) => tx.insert('app.questions', { n })));
+      assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
+      await sleep(50); // the worker keeps up
+    }),
+    async testify() {
+      await Promise.race([work, eventually(async () =>
+        assert.equal(await count(scene, '(SELECT DISTINCT n FROM app.answers) AS once'), asked), 120_000)]);
+      assert.deepEqual([complaints, await count(scene, 'app.answers')], [[], asked]);
+      return `${asked} questions, each answered once`;
+    },
+  };
+}
+
+function imports(scene: Scene): Witness {
+  const { dir } = scene.nodes[0]!;
+  const file = join(dir, 'rows.csv');
+  writeFileSync(file, 'n\n' + Array.from({ length: IMPORTED }, (_, n) => `${n}\n`).join(''));
+  let done = 0;
+  return {
+    steps: [async () => {
+      await promisify(execFile)(cliBinary, ['--url', urls(scene).join(), 'import', file, 'app.imported'],
+        { cwd: dir, env: cleanEnv(dir, { KALAMDB_TOKEN: scene.token }) });
+      done++;
+    }],
+    async testify() {
+      assert.equal(await count(scene, 'app.imported'), done * IMPORTED);
+      return `${done} imports`;
+    },
+  };
+}
+
+/** Two tabs with one connection write by their queue, and watch each other's rows. */
+async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness> {
+  const hash = `#${[scene.token, ...urls(scene)].join()}`;
+  const first = await site.open(browser, hash);
+  const pages = [first, await first.context().newPage()];
+  await pages[1]!.goto(first.url());
+  await Promise.all(pages.map((page) => page.waitForFunction(() => document.title === '0')));
+  let written = 0;
+  return {
+    steps: pages.map((page) => async () => {
+      await page.evaluate(`write(${++written})`);
+      await sleep(100); // a person types
+    }),
+    async testify() {
+      for (const page of pages) {
+        await page.waitForFunction((n) => document.title === String(n), written);
+        assert.deepEqual(await page.evaluate('complaints'), []);
+      }
+      assert.equal(await count(scene, 'app.notes'), written);
+      return `${written} notes from two tabs`;
+    },
+  };
+}
+
+const PAGE = `
+  import { Auth, createClient } from '@kalamdb/client';
+  import { createQueue } from '@kalamdb/client/offline';
+  import { tabs } from '@kalamdb/client/tabs';
+  const [token, ...url] = location.hash.slice(1).split(',') as string[];
+  const client = createClient({ url, auth: Auth.jwt(token), queue: createQueue(), share: tabs, logLevel: 5 });
+  const notes = client.watch('app.notes');
+  const complaints: string[] = [];
+  notes.subscribe(({ rows, status }) => {
+    if (status === 'live') {
+      document.title = String(rows.length);
+    } else if (document.title) {
+      complaints.push(status);
+    }
+  });
+  Object.assign(window, { complaints, write: (n: number) => notes.insert({ n }).then(() => undefined) });`;
+
+test('no error reaches an application while all servers are restarted', { timeout: 900_000 }, async () => {
+  const nodes = await startCluster({ config: { 'rate_limit.max_subscriptions_per_user': 0 } });
+  const leader = await findLeader(nodes);
+  await leader.root().all([
+    'CREATE NAMESPACE app',
+    ...['news', 'questions', 'answers', 'notes', 'imported'].map((name) =>
+      `CREATE TABLE app.${name} (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT) WITH (TYPE = 'SHARED')`),
+    'CREATE TOPIC app.asked',
+    'ALTER TOPIC app.asked ADD SOURCE app.questions ON INSERT',
+  ].join(';'));
+  const scene = { nodes, token: (await leader.createUser('app', 'dba')).token };
+  const stop = new AbortController();
+  const browser = await openBrowser();
+  const site = await Site.start({
+    'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
+    'page.js': await bundle(PAGE),
+  }, `${urls(scene).join(' ')} ws://127.0.0.1:*`);
+  try {
+    const witnesses = [
+      await listeners(scene), await tabs(scene, browser, site), conversation(scene, stop.signal), imports(scene),
+    ];
+    await working(witnesses, async () => {
+      for (const node of [leader, ...nodes.filter((n) => n !== leader)]) {
+        await node.restart();
+        await untilWhole(nodes);
+      }
+    });
+  } finally {
+    stop.abort();
+    site.stop();
+    await browser.close();
+  }
+  await Promise.all(nodes.map((node) => node.kill())); // their clients have nowhere to go
+});

@@ -1,0 +1,104 @@
+// Three servers under load, whose leader is killed, stopped, cut off, or has its disk filled, again and again. Whatever
+// a client was told stays true (lib/witnesses.ts), and in the end all servers have the same data.
+//
+// Each trouble happens once; with KL_CLUSTER_FULL=1 there are a hundred.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { assertSameData, findLeader, startCluster, untilWhole } from './lib/cluster.js';
+import { movedClock } from './lib/clock.js';
+import { startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
+import { isLinearizable } from './lib/linearizable.js';
+import { Links } from './lib/links.js';
+import { eventually, seeded, sleep } from './lib/random.js';
+import type { Server } from './lib/server.js';
+import { ledger, registers, transfers, working } from './lib/witnesses.js';
+
+const isFull = Boolean(process.env.KL_CLUSTER_FULL);
+const random = seeded('troubles');
+
+/** Begins it, and gives what ends it. */
+type Trouble = (leader: Server) => Promise<() => unknown>;
+
+/** Three servers, on small disks where these can be had. */
+async function start(options: Parameters<typeof startCluster>[0] = {}) {
+  const links = new Links();
+  const { nodes, disks } = withoutSmallDisks() ? { nodes: await startCluster(options, undefined, links), disks: [] }
+    : await startOnSmallDisks(isFull ? 1024 : 256, options, undefined, links);
+  return { nodes, troubles: troublesOf(nodes, links, disks) };
+}
+
+function troublesOf(nodes: Server[], links: Links, disks: SmallDisk[]): Record<string, Trouble> {
+  const filled: Trouble = async (leader) => {
+    const disk = disks[nodes.indexOf(leader)];
+    await disk.fill();
+    return () => disk.makeRoom();
+  };
+  return {
+    ...(disks.length > 0 && { filled }),
+    async killed(leader) {
+      await leader.kill();
+      return () => leader.start();
+    },
+    async stopped(leader) {
+      process.kill(leader.pid, 'SIGSTOP');
+      return () => process.kill(leader.pid, 'SIGCONT');
+    },
+    async 'cut off'(leader) {
+      links.isolate(nodes.indexOf(leader) + 1, random.pick([{}, {}, { hears: true }, { speaks: true }]));
+      return () => links.heal();
+    },
+  };
+}
+
+async function endure(nodes: Server[], troubles: Record<string, Trouble>, rounds: number,
+  mayLead = nodes): Promise<void> {
+  const scene = { nodes, random, token: (await (await findLeader(nodes)).createUser('witness', 'dba')).token };
+  await nodes[0].root().ok("CREATE TABLE default.probes (id BIGINT DEFAULT SNOWFLAKE_ID()) WITH (TYPE = 'SHARED')");
+  const witnesses = [await registers(scene), await ledger(scene), await transfers(scene)];
+  const written = (at: Server[]) =>
+    eventually(() => random.pick(at).root().ok('INSERT INTO default.probes DEFAULT VALUES'), 60_000);
+  await working(witnesses, async (isOver) => {
+    const names = Object.keys(troubles);
+    for (let round = 0; round < rounds && !isOver(); round++) {
+      await sleep(random.int(500)); // any moment
+      const leader = await findLeader(nodes);
+      assert.ok(mayLead.includes(leader), `node ${nodes.indexOf(leader) + 1} leads`);
+      const end = await troubles[names[round % names.length]](leader);
+      try {
+        // Mostly until the others go on; else it ends in the middle of the election.
+        await (random.chance(0.8) && written(nodes.filter((node) => node !== leader)));
+        await sleep(random.int(700)); // any moment
+      } finally {
+        await end();
+      }
+      await untilWhole(nodes);
+    }
+  });
+  await assertSameData(nodes);
+  await Promise.all(nodes.map((node) => node.kill())); // their clients have nowhere to go
+}
+
+test('the search for an order finds stale reads and lost writes', () => {
+  const write = { start: 0, end: 1, wrote: 1 };
+  assert.ok(isLinearizable([{ ...write, end: 9 }, { start: 2, end: 3, found: 0 }, { start: 4, end: 5, found: 1 }], 0));
+  assert.ok(isLinearizable([{ ...write, end: Infinity }, { start: 2, end: 3, missed: 1 }], 0));
+  assert.ok(!isLinearizable([write, { start: 2, end: 3, found: 0 }], 0));
+  assert.ok(!isLinearizable([write, { start: 2, end: 3, missed: 1 }], 0));
+  assert.ok(!isLinearizable([{ ...write, end: 9 }, { start: 2, end: 3, found: 1 }, { start: 4, end: 5, found: 0 }], 0));
+  assert.ok(!isLinearizable([{ ...write, found: 0 }, { ...write, found: 0, wrote: 2 }], 0));
+});
+
+test('what clients were told stays true, whatever happens to the leader', { timeout: 3_600_000 }, async () => {
+  const { nodes, troubles } = await start();
+  await endure(nodes, troubles, isFull ? 100 : Object.keys(troubles).length);
+});
+
+for (const [ahead, hours] of [['ten seconds', 10 / 3600], ['a day', 24]] as const) {
+  const skip = isFull ? false : 'only with KL_CLUSTER_FULL=1';
+  test(`also with a clock that is ${ahead} ahead`, { skip, timeout: 3_600_000 }, async () => {
+    const clock = movedClock();
+    clock.set(hours);
+    const { nodes, troubles } = await start({ each: (id) => (id === 3 ? { env: clock.env } : {}) });
+    await endure(nodes, troubles, 100, nodes.slice(0, 2));
+  });
+}
