@@ -150,3 +150,10 @@ void kl__checkpoints_sweep(struct kl__checkpoints *g) {
     }
     pthread_mutex_unlock(&g->lock);
 }
+
+void kl__checkpoints_clear(struct kl__checkpoints *g) {
+    pthread_mutex_lock(&g->lock);
+    atomic_store(&g->stale_ms, INT64_MAX);
+    (void)kl_dir_remove(g->folder);
+    pthread_mutex_unlock(&g->lock);
+}

@@ -67,7 +67,7 @@ struct kl_cluster_options {
     struct kl_slice previous_secret;   /* also accepted, so that members can change theirs one by one; or empty */
     int64_t heartbeat_ms, election_ms; /* election_ms: the least time without a leader until one is elected */
     int64_t commit_timeout_ms;
-    bool no_lease; /* each read waits for a round of heartbeats, so that none depends on a clock */
+    bool no_lease;           /* each read waits for a round of heartbeats, so that none depends on a clock */
     int64_t replace_ms;      /* a member that comes back without its data takes its own place after so long; 0: never */
     uint64_t log_keep_bytes; /* of the log, for members that are away */
     bool has_data;           /* the store is a single server's: it has applied no entry, and is not empty */
@@ -117,6 +117,12 @@ bool kl_cluster_falls_behind(const struct kl_cluster *c);
 
 #define KL_CLUSTER_CLOCK_WARN_MS 250   /* that a clock is away from the majority's */
 #define KL_CLUSTER_CLOCK_WRONG_MS 5000 /* beyond it the member takes the majority's time, and lets others lead */
+
+/* For an erasure: no file in the folder keeps a byte of the entries up to `index`, which this member has applied, or of a
+ * checkpoint. The first call returns at once. The second blocks, and succeeds when an entry that was committed after the
+ * first is durable here and has reached all members. KL_E_TIMEOUT. */
+void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index);
+enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err);
 
 /* What each member tells the others of itself. -1: not known. A new figure is a word at the end of this list, and its
  * value in engine/report.c: members of different versions talk to each other, and skip what they don't know. */

@@ -51,16 +51,19 @@ struct kl__raft_log {
     bool vote_waits, lacks_reserve;
     struct kl_buf out;
     uint64_t last, term, vote, synced_to;
+    uint32_t sealed_segment; /* the first that has no byte of the entries up to sealed_index */
+    uint64_t sealed_index;
     bool keeps_all;    /* its beginning could not be cut off the last time */
     struct kl_err err; /* nothing is written any more when it has a code */
 
     _Atomic enum kl_room room;
+    _Atomic uint64_t scrubbed;
     pthread_mutex_t lock;
     pthread_cond_t voted;
     struct kl__extents extents; /* guarded by lock */
 };
 
-enum job_kind { JOB_APPEND, JOB_VOTE, JOB_FORGET };
+enum job_kind { JOB_APPEND, JOB_VOTE, JOB_FORGET, JOB_SEAL };
 struct job {
     struct kl_task task;
     enum job_kind kind;
@@ -68,7 +71,7 @@ struct job {
     uint64_t term, vote;           /* JOB_VOTE */
     int *answer;                   /* under the lock: 0 becomes 1 when it is on disk, -1 when it won't be */
     struct kl__raft_log_base base; /* JOB_FORGET */
-    uint64_t first;
+    uint64_t first;                /* JOB_SEAL: the index */
     unsigned n;
     struct kl__entry *entries[];
 };
@@ -161,7 +164,7 @@ static void use_again(struct kl__raft_log *l, uint32_t segment) {
     kl_autofree char *old = kl__segment_path(l->folder, segment), *path = next_path(l);
     struct stat st;
     if (l->next_bytes >= l->segment_bytes || stat(old, &st) != 0 || (size_t)st.st_size < l->segment_bytes ||
-        !has_spare_room(l)) {
+        !has_spare_room(l) || segment < l->sealed_segment) {
         unlink(old);
         return;
     }
@@ -294,6 +297,25 @@ static void forget(struct kl__raft_log *l, struct job *j) {
     for (; l->first_segment < first; l->first_segment++) {
         use_again(l, l->first_segment);
     }
+    if (l->first_segment >= l->sealed_segment && l->scrubbed < l->sealed_index && fsync(l->folder_fd) == 0) {
+        l->scrubbed = l->sealed_index;
+    }
+}
+
+/* The file that was to come next may be an old segment. Without room for a new one nothing happens. */
+static void seal(struct kl__raft_log *l, uint64_t index) {
+    uint32_t before = l->segment;
+    if (index <= l->sealed_index || l->err.rc != KL_OK) {
+        return;
+    }
+    drop_next(l);
+    if (allocate_next(l, 0)) {
+        begin_segment(l);
+    }
+    if (l->segment > before) {
+        l->sealed_segment = l->segment;
+        l->sealed_index = index;
+    }
 }
 
 static size_t bytes_of_append(const struct job *j) {
@@ -336,6 +358,8 @@ static void take_job(struct kl__raft_log *l, struct job *j, struct kl_task **don
         l->term = j->term;
         l->vote = j->vote;
         l->vote_waits = true;
+    } else if (j->kind == JOB_SEAL) {
+        seal(l, j->first);
     } else {
         forget(l, j);
     }
@@ -445,6 +469,12 @@ uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes) {
     pthread_mutex_unlock(&l->lock);
     return index;
 }
+
+void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index) {
+    post(l, (struct job){.kind = JOB_SEAL, .first = index}, NULL);
+}
+
+uint64_t kl__raft_log_scrubbed(const struct kl__raft_log *l) { return l->scrubbed; }
 
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n) {
     struct kl__extent x;

@@ -48,5 +48,9 @@ uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes); /* see kl_
 /* Notes the base and takes its members, then removes or uses again the files that have only entries before `first`,
  * which is at most base->at.index + 1. Returns at once. */
 void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first);
+/* Any thread; returns at once. The log goes on in a new file, once for each index: that of an entry that it has. Older
+ * files are removed when they are forgotten, not used again. */
+void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index);
+uint64_t kl__raft_log_scrubbed(const struct kl__raft_log *l); /* the last such index whose files are gone. Any thread */
 
 #endif

@@ -1,0 +1,39 @@
+/* Entries that have to be gone from the disk, not only from the log: those of a user who is erased.
+ *
+ * The log goes on in a new file, and keep.c lets the older ones go as soon as no member needs them. They are removed
+ * then, not used again. Checkpoints hold the same bytes: those for other members go here, and fill.c removes this
+ * member's own once entries come.
+ *
+ * Threads: any that may wait. */
+#include "cluster/fill.h"
+
+#include <stdlib.h>
+#include <unistd.h>
+
+#define POLL_MS 20
+
+void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index) { kl__raft_log_seal(c->log, index); }
+
+static bool has_checkpoint(const struct kl_cluster *c) {
+    static const char *const folders[] = {"in", "out", "old"};
+    bool has = false;
+    for (size_t i = 0; i < KL_LEN(folders); i++) {
+        kl_autofree char *path = kl_xprintf("%s/%s", c->folder, folders[i]);
+        has = has || kl_path_exists(path);
+    }
+    return has;
+}
+
+enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err) {
+    kl_cluster_scrub_begin(c, index); /* the server may have started again since */
+    kl__checkpoints_clear(c->checkpoints);
+    while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
+        enum kl_rc rc = kl_until_over(until);
+        if (rc != KL_OK) {
+            return kl_fail(err, rc, "the %s in %s cannot go yet",
+                has_checkpoint(c) ? "checkpoints" : "old files of the log", c->folder);
+        }
+        usleep(POLL_MS * 1000);
+    }
+    return KL_OK;
+}
