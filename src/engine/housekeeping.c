@@ -23,6 +23,7 @@
 #define GIVE_UP_MS (5 * 1000)
 #define SCHEDULES_MS 1000
 #define OPEN_TXNS_MS 1000
+#define MEMBERS_MS 1000
 #define DISK_MS 1000
 #define DURABLE_MS 1000
 #define DIGESTS_MS (10 * 1000)
@@ -58,6 +59,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
+    kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);
     kl__timer_add(e, kl__storages_mark, STORAGES_MS, STORAGES_MS, false);

@@ -435,6 +435,7 @@ struct kl__repair *kl__repair_start(struct kl_engine *e) {
     kl__peers_serve(e);
     kl__replicas_serve(e);
     kl__exports_serve(e);
+    kl__erasures_serve(e);
     KL_ASSERT(kl_thread_start(&r->thread, run_repair, r) == 0);
     return r;
 }

@@ -287,7 +287,9 @@ static enum kl_rc answer_readers(
     int64_t patience_ms = KL_MAX((int64_t)KL_MIN(asked_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
     int64_t deadline_ns = kl__deadline_in(patience_ms);
     KL_TRY(r.failed ? kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read") : KL_OK);
-    KL_TRY(kl__wait_stored(e, index, patience_ms, err));
+    if (!kl_cluster_falls_behind(e->cluster)) { /* with a full disk it begins no reads, and needs the room */
+        KL_TRY(kl__wait_stored(e, index, patience_ms, err));
+    }
     for (uint64_t moment = kl_store_moment(e->o.store); kl_store_seen_from(e->o.store) < moment;) {
         if (!kl__poll_again(e, deadline_ns)) {
             return kl_fail(err, KL_E_TIMEOUT, "an older moment is still being read");

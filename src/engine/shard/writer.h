@@ -244,9 +244,8 @@ struct kl_engine {
     struct kl__vectors *vectors;             /* see index/vector.h */
     struct kl__text_indexing *text_indexing; /* see index/text.c */
     struct kl__cold *cold;
-    struct kl__repair *repair;      /* see repair.h; NULL: it is alone */
-    _Atomic int64_t files_missing;  /* as that knows; -1: it has not looked yet */
-    _Atomic uint64_t erasures_wait; /* see users/erasure_members.c */
+    struct kl__repair *repair;     /* see repair.h; NULL: it is alone */
+    _Atomic int64_t files_missing; /* as that knows; -1: it has not looked yet */
     struct kl__jobs *jobs;
     struct kl__erased *erased;
     struct kl__running_list *txns;

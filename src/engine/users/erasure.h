@@ -6,7 +6,8 @@
  *                         Nobody can write as this user any more
  *   counted               the record says what there is to remove: a crash later does not change the receipt
  *   left                  all is gone but files in storages that could not be reached; the record names them, if any,
- *                         and they are tried again
+ *                         and they are tried again. In a cluster it names the members that have not erased their
+ *                         own disk, too
  *   done                  in one commit: the user's record is gone, the erasure's is the receipt. The id is free
  *
  * A job of kind user_cleanup takes it from asked to done (erasure_job.c), and is queued again after a failure; the
@@ -32,9 +33,12 @@ struct kl__erasure {
     int64_t done_us; /* 0: not yet */
     uint64_t rows, files, bytes;
     uint8_t digest[KL__DIGEST_BYTES]; /* of the list of what is removed */
-    struct kl_slice outstanding; /* storages with files that are not removed yet: ids, with ", " between them. Of one
-                                    that was dropped since they never will */
+    /* Ids of storages with files that are not removed yet; of one that was dropped since they never will. Then members
+     * of a cluster that have not done their part: "server 2". */
+    struct kl_slice outstanding;
 };
+#define KL__ERASURE_SEPARATOR ", "
+struct kl_slice kl__erasure_next_item(struct kl_slice *rest); /* the first of such a list, which is left without it */
 
 /* ---- users (erasure_record.c) ---- */
 /* Takes up what an earlier start left; on a server that follows another one, its users alone. */
@@ -59,6 +63,24 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
 enum kl_rc kl__erasure_follow(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 /* All that a user had is gone from the store, and now from memory. */
 void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user);
+
+/* ---- the members of a cluster (erasure_members.c) ---- */
+struct kl__erasure_step {
+    enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind; /* between members */
+    struct kl_slice user;
+    uint64_t index; /* the last entry of the log that may have anything of the user */
+    const _Atomic bool *stop;
+};
+/* Has every member take the step, this one too, and adds those that have not to the list `missing`. Blocks.
+ * KL_E_CLUSTER_UNAVAILABLE: one is away. KL_E_TIMEOUT: one needs more time, or a further entry in the log. */
+enum kl_rc kl__erasure_ask_members(
+    struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err);
+void kl__erasures_serve(struct kl_engine *e); /* the other end of that; once */
+bool kl__erasure_is_server(struct kl_slice item);
+bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x); /* for members that are away, and no more */
+enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err);
+/* Queues the jobs that have failed so, once all members are back. On the background thread. */
+void kl__erasures_look(struct kl_engine *e);
 
 /* ---- the job (erasure_job.c) ---- */
 extern const struct kl__job_kind kl__erasure_kind;

@@ -11,6 +11,7 @@
  *   6  files           of FILE columns, of segments, their copies in the cache, whatever else lies in the user's
  *                      folders. A storage that fails holds up no other: the record names it, and later runs of the job
  *                      do only this step. Then the store once more, for the names of files
+ *   7  members         in a cluster each does 4 to 6 on its own disk, and cuts its log (erasure_members.c)
  *
  * The digest is SHA-256 over one line for each thing, in the order of keys: "row <table id> <_seq>", "file <storage>
  * <path> <bytes> <XXH3>", "export <name> <bytes>". */
@@ -18,6 +19,7 @@
 #include "engine/index/vector.h"
 #include "engine/jobs/running.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/peers.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
@@ -32,7 +34,7 @@
 #define READERS_MS 60000                 /* that files may still be read for */
 #define POLL_MS 20
 #define RECORD_BYTES ((size_t)1 << 20)
-#define SEPARATOR ", " /* in a record's list of storages */
+#define LOG_TRIES 4
 
 struct erase {
     struct kl_engine *engine;
@@ -41,6 +43,7 @@ struct erase {
     struct kl_scope scope;
     EVP_MD_CTX *digest;
     struct kl_arena arena; /* texts of the record */
+    bool garbage_stays;    /* for a member of the cluster, and with it the names of files */
 };
 struct step {
     struct kl__awaited awaited;
@@ -135,17 +138,9 @@ static enum kl_rc count_row(struct erase *x, struct kl_slice key, struct kl_slic
     return KL_OK;
 }
 
-/* The first id of a record's list, which is left without it. */
-static struct kl_slice first_storage(struct kl_slice *rest) {
-    const char *end = memmem(rest->ptr, rest->len, SEPARATOR, strlen(SEPARATOR));
-    struct kl_slice id = kl_slice(rest->ptr, end != NULL ? (size_t)(end - rest->ptr) : rest->len);
-    *rest = kl_slice_from(*rest, end != NULL ? id.len + strlen(SEPARATOR) : rest->len);
-    return id;
-}
-
 static bool list_has(struct kl_slice list, struct kl_slice id) {
     while (list.len > 0) {
-        if (kl_slice_eq(first_storage(&list), id)) {
+        if (kl_slice_eq(kl__erasure_next_item(&list), id)) {
             return true;
         }
     }
@@ -174,7 +169,8 @@ static enum kl_rc note_storage(struct erase *x, const char *id, struct kl_err *e
     if (list_has(known, kl_slice_str(id))) {
         return KL_OK;
     }
-    const char *list = kl_arena_printf(&x->arena, "%.*s%s%s", KL_FMT(known), known.len > 0 ? SEPARATOR : "", id);
+    const char *list =
+        kl_arena_printf(&x->arena, "%.*s%s%s", KL_FMT(known), known.len > 0 ? KL__ERASURE_SEPARATOR : "", id);
     x->record.outstanding = kl_slice_str(list != NULL ? list : "");
     return list != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
@@ -360,13 +356,14 @@ static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, str
     enum kl_rc rc = kl__garbage_clear(x->engine, s->id, READERS_MS, err);
     if (rc != KL_OK) { /* what is here goes all the same */
         kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
-        return rc;
     }
+    x->garbage_stays = x->garbage_stays || rc == KL_E_CLUSTER_UNAVAILABLE;
+    KL_TRY(rc == KL_E_CLUSTER_UNAVAILABLE ? KL_OK : rc);
     return kl__archive_remove_user(x->engine, s, &x->scope, &until, err);
 }
 
 static void name_storage(struct kl_buf *list, struct kl_slice id) {
-    kl_buf_puts(list, list->len > 0 ? SEPARATOR : "");
+    kl_buf_puts(list, list->len > 0 ? KL__ERASURE_SEPARATOR : "");
     kl_buf_slice(list, id);
 }
 
@@ -375,8 +372,8 @@ static void name_dropped(const struct erase *x, struct kl_buf *list) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_slice rest = x->record.outstanding;
     while (rest.len > 0) {
-        struct kl_slice id = first_storage(&rest);
-        if (kl_cat_storage(cat, id) == NULL && !list_has(kl_buf_view(list), id)) {
+        struct kl_slice id = kl__erasure_next_item(&rest);
+        if (!kl__erasure_is_server(id) && kl_cat_storage(cat, id) == NULL && !list_has(kl_buf_view(list), id)) {
             name_storage(list, id);
         }
     }
@@ -404,21 +401,47 @@ static enum kl_rc empty_storages(struct erase *x, const struct kl_cat *cat, stru
     return rc;
 }
 
+static enum kl_rc note_left(struct erase *x, const struct kl_buf *left, struct kl_err *err) {
+    x->record.state = KL__ERASURE_LEFT;
+    x->record.outstanding = kl_buf_view(left);
+    enum kl_rc rc = run_step(x, KL_SHARD_META, apply_record, NULL, err);
+    x->record.outstanding = KL_SLICE_NONE;
+    return rc;
+}
+
+/* ---- 7: members ---- */
+
+/* Adds those that are not done to `left`. A log keeps its last entry: the record is one that has nothing of the user. */
+static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_err *err) {
+    struct kl__erasure_step q = {KL__ERASE_STORE, x->scope.user, kl__stored_index(x->engine), kl__job_stop(x->job)};
+    size_t storages = left->len;
+    KL_TRY(kl__erasure_ask_members(x->engine, &q, left, err));
+    enum kl_rc rc = KL_E_TIMEOUT;
+    q.kind = KL__ERASE_LOG;
+    for (int i = 0; rc == KL_E_TIMEOUT && i < LOG_TRIES; i++) {
+        KL_TRY(note_left(x, left, err));
+        left->len = storages;
+        rc = kl__erasure_ask_members(x->engine, &q, left, err);
+    }
+    return rc == KL_OK && x->garbage_stays ? kl_fail(err, KL_E_IO, "a server was away while files were removed") : rc;
+}
+
 static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_buf left = {0};
-    struct kl_err ignored;
+    struct kl_err later;
     enum kl_rc rc = empty_storages(x, cat, &left, err);
     kl_cat_release(cat);
     name_dropped(x, &left);
-    bool changed = !kl_slice_eq(kl_buf_view(&left), x->record.outstanding);
+    bool changed = x->engine->cluster != NULL || !kl_slice_eq(kl_buf_view(&left), x->record.outstanding);
+    if (x->engine->cluster != NULL) {
+        enum kl_rc members = erase_members(x, &left, rc == KL_OK ? err : &later);
+        rc = rc == KL_OK ? members : rc;
+    }
     if (changed && !*kl__job_stop(x->job)) {
-        x->record.state = KL__ERASURE_LEFT;
-        x->record.outstanding = kl_buf_view(&left);
-        enum kl_rc noted = run_step(x, KL_SHARD_META, apply_record, NULL, rc == KL_OK ? err : &ignored);
+        enum kl_rc noted = note_left(x, &left, rc == KL_OK ? err : &later);
         rc = rc == KL_OK ? noted : rc;
     }
-    x->record.outstanding = KL_SLICE_NONE;
     kl_buf_deinit(&left);
     return rc;
 }
@@ -448,11 +471,14 @@ static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
 }
 
 static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
+    if (kl__erasure_waits(x->engine, &x->record)) {
+        return kl__erasure_fail_waiting(x->record.outstanding, err);
+    }
     if (x->record.state != KL__ERASURE_LEFT) {
         KL_TRY(erase_here(x, err));
     }
     KL_TRY(remove_files(x, err));
-    if (x->record.files == 0) {
+    if (x->record.files == 0 || x->engine->cluster != NULL) {
         return KL_OK;
     }
     /* The path of an upload has its name, and stood in the list of garbage until now. */

@@ -29,6 +29,14 @@ bool kl__is_dropped(struct kl_engine *e, struct kl_slice user) {
 
 /* ---- records ---- */
 
+struct kl_slice kl__erasure_next_item(struct kl_slice *rest) {
+    const struct kl_slice separator = KL_S(KL__ERASURE_SEPARATOR);
+    const char *end = memmem(rest->ptr, rest->len, separator.ptr, separator.len);
+    struct kl_slice item = kl_slice(rest->ptr, end != NULL ? (size_t)(end - rest->ptr) : rest->len);
+    *rest = kl_slice_from(*rest, end != NULL ? item.len + separator.len : rest->len);
+    return item;
+}
+
 static void put_user(struct kl_slice user, struct kl_buf *out) {
     kl_buf_u8(out, KL_META_ERASURE);
     kl_buf_slice(out, user);

@@ -1,0 +1,193 @@
+/* An erasure at every member of a cluster. The log brings the deletions; the leader's job then has each member, and
+ * itself, take two steps that each may be taken again:
+ *
+ *   store   the user's requests end; caches, graphs of vector indexes, exports and the user's folders go; the store
+ *           writes anew what held the rows
+ *   log     the store is written out, so that the files of the cluster's log that held the rows can go, and checkpoints
+ *
+ * The second step waits until all have taken the first: a log that is cut while a member is away would cost that member
+ * a checkpoint of the whole store, and the rows are on its disk anyway.
+ *
+ *   question "erasure/"   step u8 | last entry that held anything u64 le | entry to wait for u64 le | user */
+#include "engine/jobs/running.h"
+#include "engine/scan/storages.h"
+#include "engine/shard/peers.h"
+#include "engine/txn/open.h"
+#include "engine/users/erasure.h"
+#include "engine/users/export_files.h"
+
+#include <stdio.h>
+
+#define STORED_MS 10000
+#define LOG_MS 3000
+#define SERVER "server "
+#define WAITS "The erasure waits for "
+
+/* ---- at each member ---- */
+
+/* The question of a deposed leader may be about a name that is another user's by now. */
+static enum kl_rc check_under_way(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+    return kl__is_erased(e, q->user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is under way");
+}
+
+static void drop_copy(void *ctx, const char *storage_id, const char *path) {
+    kl__archive_drop_copy(ctx, storage_id, path);
+}
+
+/* Remote storages are the leader's to empty. */
+static enum kl_rc empty_folders(
+    struct kl_engine *e, const struct kl_scope *user, const _Atomic bool *stop, struct kl_err *err) {
+    const struct kl_until until = {.cancelled = stop};
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        struct kl_err later;
+        enum kl_rc one = strcmp(s->type, "filesystem") == 0
+                             ? kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later)
+                             : KL_OK;
+        rc = rc == KL_OK ? one : rc;
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* The folders come last: one whose disk is away keeps nothing else waiting. */
+static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+    const struct kl_scope user = {kl_shard_of_user(q->user, e->user_shards), KL_SCOPE_USER, q->user};
+    struct kl_key prefix;
+    kl_key_scope(&prefix, &user);
+    kl__query_kill_user(e->queries, q->user);
+    kl__open_end_user(e, q->user, true);
+    KL_TRY(kl__exports_remove(e, q->user, err));
+    KL_TRY(kl_store_scrub(e->o.store, kl_key_view(&prefix), q->stop, err));
+    kl__erasure_drop_caches(e, q->user); /* nobody is left who could fill them again */
+    KL_TRY(kl__garbage_each(e, drop_copy, e, err));
+    kl_cluster_scrub_begin(e->cluster, q->index);
+    KL_TRY(check_under_way(e, q, err));
+    return empty_folders(e, &user, q->stop, err);
+}
+
+static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+    const struct kl_until until = {kl__deadline_in(LOG_MS), q->stop};
+    struct kl_position durable;
+    KL_TRY(kl_store_write_out(e->o.store, KL_CF_META, err));
+    KL_TRY(kl_commit_log_durable(e->o.store, &durable, err));
+    kl_cluster_durable(e->cluster, durable);
+    return kl_cluster_scrub(e->cluster, q->index, &until, err);
+}
+
+static enum kl_rc take_step(
+    struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {
+    KL_TRY(kl__wait_stored(e, stored, STORED_MS, err));
+    KL_TRY(check_under_way(e, q, err));
+    return q->kind == KL__ERASE_STORE ? erase_store(e, q, err) : erase_log(e, q, err);
+}
+
+static enum kl_rc answer_step(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl__erasure_step q = {.stop = &e->stopping};
+    struct kl_reader r;
+    (void)from, (void)rest, (void)answer;
+    kl_reader_init(&r, question);
+    q.kind = kl_read_u8(&r);
+    q.index = kl_read_le64(&r);
+    uint64_t stored = kl_read_le64(&r);
+    q.user = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+    if (r.failed || (q.kind != KL__ERASE_STORE && q.kind != KL__ERASE_LOG) || q.index > stored) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
+    }
+    KL_TRY(kl_user_id_check(q.user, err));
+    kl_pool_wait_begin();
+    enum kl_rc rc = take_step(e, &q, stored, err);
+    kl_pool_wait_end();
+    return rc;
+}
+
+void kl__erasures_serve(struct kl_engine *e) {
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "erasure", .answer = answer_step, .ctx = e});
+}
+
+/* ---- at the leader ---- */
+
+static void name_server(struct kl_buf *list, unsigned node) {
+    kl_buf_printf(list, "%s" SERVER "%u", list->len > 0 ? KL__ERASURE_SEPARATOR : "", node);
+}
+
+bool kl__erasure_is_server(struct kl_slice item) { return kl_slice_starts_with(item, KL_S(SERVER)); }
+
+enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err) {
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
+        WAITS "%.*s, and goes on when that is back or removed from the cluster", KL_FMT(outstanding));
+}
+
+enum kl_rc kl__erasure_ask_members(
+    struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err) {
+    struct kl_buf question = {0};
+    struct kl__peers p;
+    uint64_t stored = kl__stored_index(e);
+    enum kl_rc rc = KL_OK;
+    kl_buf_u8(&question, (uint8_t)q->kind);
+    kl_buf_le64(&question, q->index);
+    kl_buf_le64(&question, stored);
+    kl_buf_slice(&question, q->user);
+    kl__peers_look(e, &p);
+    for (size_t i = 0; i <= p.n; i++) {
+        unsigned node = i < p.n ? p.list[i].node : e->o.facts.node_id;
+        struct kl_err why;
+        kl_err_clear(&why);
+        bool away = i < p.n && !p.list[i].present;
+        enum kl_rc one = away      ? KL_E_CLUSTER_UNAVAILABLE
+                         : i < p.n ? kl__peer_ask(e, (uint16_t)node, "erasure/", kl_buf_view(&question), q->stop, &why)
+                                   : take_step(e, q, stored, &why);
+        if (one != KL_OK) {
+            name_server(missing, node);
+        }
+        if (one != KL_OK && !away && rc == KL_OK) {
+            rc = kl_fail(
+                err, one == KL_E_TIMEOUT || one == KL_E_CANCELLED ? one : KL_E_IO, "server %u: %s", node, why.msg);
+        }
+    }
+    kl_buf_deinit(&question);
+    return p.all_present || rc == KL_E_CANCELLED ? rc : kl__erasure_fail_waiting(kl_buf_view(missing), err);
+}
+
+bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x) {
+    struct kl_slice rest = x->outstanding;
+    struct kl__peers p;
+    bool waits = e->cluster != NULL && x->state == KL__ERASURE_LEFT && rest.len > 0;
+    if (waits) {
+        kl__peers_look(e, &p);
+    }
+    while (waits && rest.len > 0) {
+        struct kl_slice item = kl__erasure_next_item(&rest);
+        waits = false;
+        for (size_t i = 0; i < p.n; i++) {
+            char name[32];
+            snprintf(name, sizeof(name), SERVER "%u", p.list[i].node);
+            waits = waits || (!p.list[i].present && kl_slice_eq_str(item, name));
+        }
+    }
+    return waits;
+}
+
+/* ---- members that are back ---- */
+
+static enum kl_rc find_waiting(void *ctx, const struct kl__job_view *job) {
+    (void)ctx;
+    return job->status == KL__JOB_FAILED && strncmp(job->error, WAITS, strlen(WAITS)) == 0 ? KL_E_END : KL_OK;
+}
+
+/* While some are still away, the sweep of every ten minutes serves those that are back. */
+void kl__erasures_look(struct kl_engine *e) {
+    struct kl__peers p;
+    struct kl_err ignored;
+    if (e->cluster == NULL || kl__jobs_each(e->jobs, find_waiting, NULL) != KL_E_END) {
+        return;
+    }
+    kl__peers_look(e, &p);
+    if (p.all_present) {
+        (void)kl__erasures_start(e, &ignored);
+    }
+}

@@ -1,0 +1,145 @@
+// Erasure in a cluster: when the receipt is done, no file of any server's data directory holds a byte of what the user
+// stored.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { ended, flush } from './lib/cold.js';
+import { filesBelow, uploaded } from './lib/files.js';
+import { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import { makeTempDir, type Server } from './lib/server.js';
+
+const patience = 60_000;
+let nodes: Server[];
+
+const at = (node: Server, user: Client) => new Client(() => node.url, () => user.token, 'user');
+const nameOf = (node: Server) => `server ${nodes.indexOf(node) + 1}`;
+
+/** What a user has stored: bytes that nothing compresses, and a word for places that keep texts as they are. */
+class Canary {
+  readonly bytes = randomBytes(96);
+  readonly word = `canary${randomBytes(12).toString('hex')}`;
+  constructor(readonly id: string, readonly user: Client) {}
+
+  /** The files of a data directory that have it, in their content or their name, or are in a folder of the user. */
+  foundAt(node: Server): string[] {
+    return filesBelow(node.dataDir).filter((path) => {
+      try {
+        const content = readFileSync(join(node.dataDir, path));
+        return path.includes(this.word) || path.includes(`/${this.id}/`) || content.includes(this.word) ||
+          content.includes(this.bytes.subarray(16, 48));
+      } catch {
+        return false; // gone meanwhile
+      }
+    });
+  }
+}
+
+/** Hot, archived and replaced rows, keys, messages, an upload, an export, and copies in every server's cache. */
+async function plant(id: string): Promise<Canary> {
+  const leader = await findLeader(nodes);
+  const c = new Canary(id, await leader.createUser(id));
+  const user = at(leader, c.user), values = `'${c.word}', X'${c.bytes.toString('hex')}'`;
+  await user.all(`INSERT INTO e.notes VALUES ('cold', ${values}), ('changed', ${values});
+    INSERT INTO e.far VALUES ('cold', ${values})`);
+  await flush(leader.root(), 'e.notes');
+  await flush(leader.root(), 'e.far');
+  await user.all(`UPDATE e.notes SET word = 'x', raw = X'00' WHERE id = 'changed';
+    INSERT INTO e.notes VALUES ('${c.word}', ${values})`);
+  await uploaded(user, 'INSERT INTO e.docs VALUES (1, FILE("doc"))', { doc: new File([c.bytes], `${c.word}.bin`) });
+  await ended(leader.root(), /UE-\w+/.exec(await user.message('EXPORT USER DATA'))![0]);
+  for (const node of nodes) {
+    assert.deepEqual(await at(node, c.user).rows('SELECT word FROM e.far'), [[c.word]]);
+    await eventually(() => assert.deepEqual(
+      ['cache', 'exports', 'raft', 'storage'].filter((f) => !c.foundAt(node).some((path) => path.startsWith(f))), []));
+  }
+  return c;
+}
+
+const receipt = async (node: Server, c: Canary) =>
+  (await node.root().rows(`SELECT done_at IS NOT NULL, outstanding FROM system.erasures WHERE user_id = '${c.id}'`))[0];
+
+async function assertErased(c: Canary): Promise<void> {
+  for (const node of nodes) {
+    await eventually(async () => assert.deepEqual(await receipt(node, c), [true, null], JSON.stringify(
+      await node.root().rows("SELECT status, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"))),
+    patience);
+  }
+  assert.deepEqual(nodes.map((n) => c.foundAt(n)), [[], [], []]);
+}
+
+describe('an erasure in a cluster', { concurrency: false }, () => {
+  let stays: Canary;
+  before(async () => {
+    nodes = await startCluster({ config: { 'jobs.retry_backoff_ms': 100, 'cluster.replace_after_ms': 1000 } });
+    await (await findLeader(nodes)).root().all(`CREATE NAMESPACE e;
+      CREATE STORAGE far TYPE filesystem BASE_DIRECTORY '${makeTempDir()}';
+      CREATE TABLE e.notes (id TEXT PRIMARY KEY, word TEXT, raw BYTES) WITH (TYPE = 'USER');
+      CREATE INDEX notes_word ON e.notes (word);
+      CREATE TABLE e.far (id TEXT PRIMARY KEY, word TEXT, raw BYTES) WITH (TYPE = 'USER', STORAGE_ID = 'far');
+      CREATE TABLE e.docs (id INT PRIMARY KEY, doc FILE) WITH (TYPE = 'USER');
+      CREATE TABLE e.points (id INT PRIMARY KEY, e EMBEDDING(2)) WITH (TYPE = 'USER');
+      CREATE INDEX near ON e.points USING hnsw (e vector_l2_ops) WITH (m = 4, ef_construction = 16);
+      CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.notes ON INSERT WITH (payload = 'full')`);
+    stays = await plant('stays');
+  });
+  after(async () => {
+    await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('reaches every byte of every server, while others write', async () => {
+    const ann = await plant('ann');
+    const graphs = (node: Server) => filesBelow(join(node.dataDir, 'vectors'));
+    await at(nodes[0], ann.user).ok(
+      `INSERT INTO e.points VALUES ${Array.from({ length: 4100 }, (_, i) => `(${i}, '[${i},${i % 7}]')`).join()}`);
+    await Promise.all(nodes.map((node) => eventually(async () => {
+      await at(node, ann.user).ok("SELECT id FROM e.points ORDER BY e <-> '[1,1]' LIMIT 1");
+      assert.equal(graphs(node).length, 1);
+    }, patience)));
+    let done = false;
+    const writes = (async () => {
+      for (let i = 0; !done; i++) {
+        await at(nodes[1], stays.user).sql(`INSERT INTO e.notes VALUES ('${i}', 'other', NULL)`);
+      }
+    })();
+    await nodes[2].root().ok("DROP USER 'ann' IMMEDIATELY");
+    await assertErased(ann).finally(() => (done = true));
+    await writes;
+    assert.deepEqual(nodes.map(graphs), [[], [], []]);
+  });
+
+  test('names a server that is away, and ends when it is back, under another leader', async () => {
+    const bob = await plant('bob');
+    const leader = await findLeader(nodes);
+    const [other, away] = nodes.filter((n) => n !== leader);
+    await away.kill();
+    await leader.root().ok("DROP USER 'bob' IMMEDIATELY");
+    await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(away)]), patience);
+    for (const node of [leader, other]) { // the log waits for the third, and the list of files to remove has their names
+      assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
+    }
+    await leader.restart();
+    await away.start();
+    await assertErased(bob);
+  });
+
+  test('leaves a cluster that can fill an empty server, and all that others have', async () => {
+    const lost = nodes[0];
+    await lost.kill();
+    rmSync(lost.dataDir, { recursive: true });
+    await lost.start();
+    for (const folder of ['storage', 'exports']) {
+      const files = (node: Server) => filesBelow(join(node.dataDir, folder));
+      await eventually(() => assert.deepEqual(files(lost), files(nodes[1])), patience);
+    }
+    for (const node of nodes) {
+      await eventually(async () => assert.deepEqual(
+        await at(node, stays.user).rows("SELECT word FROM e.notes WHERE id = 'cold'"), [[stays.word]]), patience);
+    }
+    await nodes[1].root().ok("DROP USER 'stays' IMMEDIATELY");
+    await assertErased(stays);
+  });
+});
