@@ -43,7 +43,7 @@ struct kl_cluster_ops {
      * the member takes no part any more. Close the store, and start again with kl_cluster_install. */
     void (*filled)(void *ctx);
     /* Unlike the others on a thread that may wait. Makes the folder `path`: files that are the store as of the entry
-     * *ret, which is at least the last one that was applied before the call. Files *.sst never change. */
+     * *ret, which is at least applied_index of kl_cluster_state. Files *.sst never change. */
     enum kl_rc (*checkpoint)(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err);
 };
 

@@ -282,6 +282,7 @@ void kl__fill_begin(struct kl__fill *f, uint16_t leader) {
     if (!f->wanted) {
         kl_log_warn(
             "cluster", "the log of node %u no longer has all that this server lacks: it fetches a checkpoint", leader);
+        f->cluster->reported_ms = 0; /* the others hear of it at once */
         f->wanted = true;
         f->in_is_stale = false;
         f->again_ms = 0;

@@ -50,7 +50,7 @@ static void tell_all(struct kl_cluster *c) {
     struct kl_buf b = kl_buf_on(room, sizeof room);
     c->needed = first_needed(c);
     kl_buf_le64(&b, c->needed);
-    kl_buf_le64(&b, c->told_term);
+    kl_buf_le64(&b, kl__core_leads(c->core));
     for (size_t i = 0; i < c->n_peers; i++) {
         kl__links_frame(c->links, c->seen[i].id, KL__FRAME_KEEP, kl_buf_view(&b));
     }
@@ -84,7 +84,7 @@ void kl__node_forget(struct kl_cluster *c, int64_t now_ms) {
         return;
     }
     c->kept_ms = now_ms;
-    if (c->told_term) {
+    if (kl__core_leads(c->core)) {
         tell_all(c);
     }
     uint64_t durable = atomic_load(&c->durable), first = KL_MIN(durable, c->needed);

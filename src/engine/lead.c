@@ -258,13 +258,21 @@ static void note_applied(struct kl_shard_call *call) {
     kl__wait_done(&n->wait);
 }
 
+/* The writer is left alone where that can be: it may be waiting for the very member that wants the checkpoint. */
 static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct noting n = {.call = {.shard = KL_SHARD_META, .run = note_applied}, .engine = e, .err = err};
-    kl__wait_init(&n.wait);
-    kl_engine_call_always(e, &n.call);
-    kl__wait_for(&n.wait);
-    kl__wait_deinit(&n.wait);
+    struct kl_cluster_state s = {0};
+    struct kl_position stored;
+    if (e->cluster != NULL) {
+        kl_cluster_state(e->cluster, &s);
+    }
+    if (kl_commit_log_applied(e->o.store, &stored, err) != KL_OK || stored.index < s.applied_index) {
+        kl__wait_init(&n.wait);
+        kl_engine_call_always(e, &n.call);
+        kl__wait_for(&n.wait);
+        kl__wait_deinit(&n.wait);
+    }
     KL_TRY(n.rc);
     return kl_commit_log_checkpoint(e->o.store, path, ret, err);
 }

@@ -5,6 +5,8 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#define LAG_MS 5000
+
 /* A server by itself leads, and has everything. */
 static struct kl_cluster_state state_of(const struct kl_net__request *r) {
     struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
@@ -52,7 +54,8 @@ void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
     no = no ? no : c && kl_cluster_falls_behind(c) ? "disk_full" : NULL;
     int percent = s.n_members > 0 ? kl_cluster_progress(&s, &s.members[0]) : -1;
-    no = no ? no : s.leader == 0 ? "no_leader" : percent >= 0 ? "filling" : NULL;
+    bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS; /* also until it first has all */
+    no = no ? no : s.leader == 0 ? "no_leader" : percent >= 0 || lags ? "filling" : NULL;
     respond_probe(r, no, "ready", KL_MAX(percent, 0));
 }
 

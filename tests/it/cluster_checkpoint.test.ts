@@ -170,6 +170,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     await eventually(() => late.root().ok('CREATE TABLE IF NOT EXISTS c.meanwhile (id INT PRIMARY KEY)'), patience);
     assert.equal(await eventually(() => late.root().value('SELECT COUNT(*) FROM c.meanwhile'), patience), '0');
     assert.equal((await probe(late, '/v1/files/c/large/f/1')).http, 503);
+    assert.equal((await probe(late, '/v1/api/auth/status')).http, 200);
     const graph = join(late.dataDir, 'vectors', 'of-the-old-store');
     mkdirSync(join(graph, '..'), { recursive: true });
     writeFileSync(graph, '');

@@ -225,6 +225,8 @@ static enum kl_rc put_members(struct kl__sys *r, const struct asking *each, stru
         a->is_self = i == 0;
         if (!s.members[i].reachable) {
             a->rc = kl_fail(&a->err, KL_E_IO, "it does not answer");
+        } else if (s.members[i].report.fill_percent >= 0) {
+            a->rc = kl_fail(&a->err, KL_E_AGAIN, "it is being filled");
         } else if (a->is_self || !(a->has_thread = kl_thread_start(&a->thread, ask_hash, a) == 0)) {
             ask_hash(a);
         }
