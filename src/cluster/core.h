@@ -140,6 +140,10 @@ size_t kl__core_committed_members(const struct kl__core *c, struct kl__member re
 enum kl__role { KL__OUT, KL__STANDBY, KL__VOTER, KL__REMOVED };
 enum kl_rc kl__core_set_role(
     struct kl__core *c, int64_t now_ms, uint64_t member, enum kl__role role, struct kl_err *err);
+/* The next step on the way of `member` to its vote, in the place of `old` (0: of nobody), which goes first. False: it
+ * votes. */
+bool kl__core_next_step(
+    const struct kl__core *c, uint64_t member, uint64_t old, uint64_t *ret_member, enum kl__role *ret_role);
 
 /* ---- a log that forgets its beginning ---- */
 

@@ -103,6 +103,26 @@ enum kl_rc kl__core_set_role(
     return ok ? KL_OK : kl_fail(err, KL_E_OVERLOADED, "too much is under way");
 }
 
+static enum kl__role find_role(const struct kl__core *c, uint64_t id) {
+    struct kl__member members[KL__MAX_MEMBERS];
+    for (size_t i = kl__core_members(c, members); i-- > 0;) {
+        if (members[i].id == id) {
+            return role_of(&members[i]);
+        }
+    }
+    return KL__OUT;
+}
+
+/* Rule: a member that is replaced goes before the new one comes. Four voters of whom one is dead bear no other loss. */
+bool kl__core_next_step(
+    const struct kl__core *c, uint64_t member, uint64_t old, uint64_t *ret_member, enum kl__role *ret_role) {
+    enum kl__role has = find_role(c, member), old_has = find_role(c, old);
+    bool old_goes = old_has != KL__OUT && (has == KL__VOTER || !kl_fault("core.four_voters"));
+    *ret_member = old_goes ? old : member;
+    *ret_role = old_goes ? old_has - 1 : has + 1;
+    return old_goes || has != KL__VOTER;
+}
+
 bool kl__core_has(const struct kl__core *c, struct kl_position at) {
     return at.index <= c->raft.commit_index || kl__core_term_of(c, at.index) == at.term;
 }

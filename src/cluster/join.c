@@ -19,18 +19,6 @@ static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl_
     } /* else the next call tries again */
 }
 
-/* The member with the id, or else one with the same node. */
-static const struct kl__member *find(const struct kl__member *list, size_t n, uint64_t id) {
-    const struct kl__member *same_node = NULL;
-    for (size_t i = 0; i < n; i++) {
-        if (list[i].id == id) {
-            return &list[i];
-        }
-        same_node = ((list[i].id ^ id) & KL__NODE_MAX) == 0 ? &list[i] : same_node;
-    }
-    return same_node;
-}
-
 /* Up to three voters each one helps. One more than that needs all the others. */
 static bool may_have_one_more_voter(const struct kl_cluster *c) {
     struct kl__voter voters[KL__MAX_MEMBERS];
@@ -42,27 +30,22 @@ static bool may_have_one_more_voter(const struct kl_cluster *c) {
 }
 
 static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
-    struct kl__member list[KL__MAX_MEMBERS];
     struct kl__link_state s;
-    size_t n = kl__core_members(c->core, list);
+    uint64_t id, member = kl__peers_member(c, c->peers[i].node);
+    enum kl__role role;
     kl__links_state(c->links, c->peers[i].node, &s);
-    const struct kl__member *m = find(list, n, s.id);
     if (!s.connected || !kl__peers_may_join(c, c->peers[i].node)) {
         return;
     }
-    if (!m) {
-        set_role(c, now_ms, s.id, KL__STANDBY);
-    } else if (m->id != s.id) {
-        if (c->replace_ms > 0 && now_ms - c->present_ms[i] >= c->replace_ms) {
-            set_role(c, now_ms, m->id, m->votes ? KL__STANDBY : KL__OUT);
-        }
-    } else {
+    if (member == s.id) {
         c->present_ms[i] = now_ms;
-        if (c->seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
-            kl__node_send_founded(c, s.id);
-        } else if (!m->votes && may_have_one_more_voter(c)) {
-            set_role(c, now_ms, s.id, KL__VOTER);
-        }
+    }
+    if (member == s.id && c->seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
+        kl__node_send_founded(c, s.id);
+    } else if (kl__core_next_step(c->core, s.id, member == s.id ? 0 : member, &id, &role) &&
+               (id == s.id ? role != KL__VOTER || may_have_one_more_voter(c)
+                           : c->replace_ms > 0 && now_ms - c->present_ms[i] >= c->replace_ms)) {
+        set_role(c, now_ms, id, role);
     }
 }
 

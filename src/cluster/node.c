@@ -442,7 +442,7 @@ static void ask_all(void *ctx) {
     kl__core_ask_all(c->core, kl__now_ms());
 }
 
-static const struct kl__reads_ops reads_ops = {ask_how_far, answer_so_far, ask_all};
+static const struct kl__reads_ops reads_ops = {ask_how_far, answer_so_far, ask_all, kl_loop_post};
 
 /* ---- the beginning of a cluster, and of a member ---- */
 

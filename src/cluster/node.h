@@ -29,7 +29,8 @@ void kl__node_retire(struct kl_cluster *c, const struct kl_err *why); /* and dro
 struct kl__reads_ops {                                        /* called by kl__reads_advance */
     void (*ask)(void *ctx, uint64_t leader, uint64_t ticket); /* how far? */
     void (*answer)(void *ctx, uint64_t to, uint64_t ticket, uint64_t index);
-    void (*ask_all)(void *ctx); /* a round of heartbeats */
+    void (*ask_all)(void *ctx);                               /* a round of heartbeats */
+    void (*post)(struct kl_loop *loop, struct kl_task *then); /* a read has ended */
 };
 
 /* What is known at this moment. */

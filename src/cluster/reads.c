@@ -60,9 +60,12 @@ void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int
 }
 
 void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index) {
+    if (ticket > r->ticket) { /* of a question from before the machine's start */
+        return;
+    }
     r->answered = KL_MAX(r->answered, ticket);
     for (struct kl__read *read = r->first; read; read = read->next) {
-        if (!read->from && read->ticket && read->ticket <= ticket) {
+        if (!read->from && read->ticket && (read->ticket <= ticket || kl_fault("reads.later_question"))) {
             read->index = KL_MAX(read->index, index);
         }
     }
@@ -85,7 +88,7 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
     if ((ok || late) && read->then) {
         kl_histogram_ns(&r->took_ns, kl_clock_mono_ns() - read->came_ns);
         *read->ret_ok = ok;
-        kl_loop_post(read->loop, read->then);
+        r->ops->post(read->loop, read->then);
     }
     return ok || late;
 }
@@ -110,7 +113,7 @@ static void ask(struct kl__reads *r, const struct kl__reads_view *v) {
     if (under_way || v->leader == 0) {
         return;
     }
-    r->ticket++;
+    r->ticket = KL_MAX(r->ticket + 1, (uint64_t)v->now_ms << 16); /* above those from before a restart */
     r->leader = v->leader;
     r->asked_ms = v->now_ms;
     for (struct kl__read *read = r->first; read; read = read->next) {
@@ -149,19 +152,9 @@ void kl__reads_end(struct kl__reads *r) {
         r->first = read->next;
         if (read->then) {
             *read->ret_ok = false;
-            kl_loop_post(read->loop, read->then);
+            r->ops->post(read->loop, read->then);
         }
         free(read);
     }
     r->end = &r->first;
 }
-
-/* ---- for other threads ---- */
-
-int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
-    int64_t fresh_ms = c->reads.fresh_ms;
-    return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* both are rounded down */
-}
-
-void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number) { c->told_beside = number; }
-uint64_t kl_cluster_heard_beside(const struct kl_cluster *c) { return c->heard_beside; }

@@ -211,3 +211,13 @@ int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s) {
     }
     return least;
 }
+
+/* ---- how current this member is; any thread ---- */
+
+int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
+    int64_t fresh_ms = c->reads.fresh_ms;
+    return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* both are rounded down */
+}
+
+void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number) { c->told_beside = number; }
+uint64_t kl_cluster_heard_beside(const struct kl_cluster *c) { return c->heard_beside; }

@@ -187,6 +187,53 @@ static void answer_late(struct sim *s) {
     sim_run(s, 1500 * MS, NULL);
 }
 
+/* Step by step, as the leader of a real cluster does. */
+static void admit(struct sim *s, unsigned node, uint64_t old) {
+    uint64_t id;
+    enum kl__role role;
+    for (unsigned i = 0; i < 20; i++) {
+        unsigned leader = sim_leader(s);
+        if (s->nodes[leader].core && kl__core_next_step(s->nodes[leader].core, SIM_FIRST_ID + node, old, &id, &role)) {
+            sim_set_role(s, leader, (unsigned)(id - SIM_FIRST_ID), role);
+        }
+        sim_run(s, 100 * MS, NULL);
+    }
+}
+
+static void lose_for_good(struct sim *s, unsigned node) {
+    s->nodes[node].gone = true;
+    sim_crash(s, node);
+}
+
+/* A new member takes the place of a dead one. Then the cluster bears the next loss. */
+static void replace_dead(struct sim *s) {
+    unsigned dead = sim_leader(s);
+    s->most_voters = 3;
+    lose_for_good(s, dead);
+    sim_run(s, 2000 * MS, NULL);
+    admit(s, 3, SIM_FIRST_ID + dead);
+    lose_for_good(s, (dead + 1) % 3);
+}
+
+/* Two are lost with entries that the third lacks. It is recovered, two new ones join, and the old ones come back. */
+static void recover_alone(struct sim *s) {
+    unsigned leader = sim_leader(s), left = (leader + 1) % 3;
+    connect_only(s, 7 & ~(1u << left));
+    sim_run(s, 200 * MS, NULL);
+    sim_crash(s, leader);
+    sim_crash(s, (leader + 2) % 3);
+    connect_only(s, ~0u);
+    sim_run(s, 200 * MS, NULL);
+    sim_recover(s, left);
+    s->nodes[3].incarnation = s->nodes[4].incarnation = 1;
+    sim_run(s, 1000 * MS, NULL);
+    admit(s, 3, 0);
+    admit(s, 4, 0);
+    sim_start(s, leader);
+    sim_start(s, (leader + 2) % 3);
+    sim_run(s, 3000 * MS, NULL);
+}
+
 static const struct {
     const char *rule;
     unsigned founders, nodes;
@@ -202,6 +249,8 @@ static const struct {
     {"core.late_refusal", 5, 5, refuse_late},
     {"core.old_leader", 3, 3, answer_late},
     {"core.members_apart", 5, 5, take_back_change},
+    {"core.four_voters", 3, 4, replace_dead},
+    {"sim.incarnation", 3, 5, recover_alone},
 };
 
 static unsigned count_faults(size_t i) {

@@ -15,14 +15,33 @@ void sim_found(struct sim *s, const char *fault, const char *fmt, ...) {
     va_end(args);
 }
 
+int64_t sim_applied_seq(const struct sim *s, const struct sim_node *n) {
+    return n->applied ? s->truth[n->applied - 1].seq : 0;
+}
+
+static void check_voters(struct sim *s, const struct kl__entry *e) {
+    struct kl__member members[KL__MAX_MEMBERS];
+    size_t n, voters = 0;
+    KL_ASSERT(kl__members_decode(e->bytes, members, &n));
+    while (n > 0) {
+        voters += members[--n].votes;
+    }
+    if (s->most_voters && voters > s->most_voters) {
+        sim_found(s, "voters", "entry %" PRIu64 " has %zu voters", e->shown.at.index, voters);
+    }
+}
+
 /* All members get the same entries, in one order and without a gap. An entry is acknowledged when the member that made
  * it gets it back. */
 void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e) {
     struct sim_node *n = &s->nodes[node];
     struct kl_position at = e->shown.at;
-    struct sim_truth t = {at.term, 0};
+    struct sim_truth t = {at.term, 0, sim_applied_seq(s, n)};
     if (e->type == KL__ENTRY_COMMAND) {
         memcpy(&t.value, e->shown.bytes.ptr, sizeof(t.value));
+        memcpy(&t.seq, e->shown.bytes.ptr + sizeof(t.value), sizeof(t.seq));
+    } else if (e->type == KL__ENTRY_MEMBERS) {
+        check_voters(s, e);
     }
     if (at.index != n->applied + 1) {
         sim_found(s, "order", "member %u gets %" PRIu64 " after %" PRIu64, node, at.index, n->applied);
@@ -34,6 +53,9 @@ void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e) {
         KL_ASSERT(at.index == s->n_truth + 1);
         KL_GROW(s->truth, s->truth_cap, at.index);
         s->truth[s->n_truth++] = t;
+        if (t.value && t.seq <= s->cursor) {
+            sim_found(s, "cursor", "entry %" PRIu64 " lies below a cursor that was taken before it", at.index);
+        }
     } else if (s->truth[at.index - 1].term != t.term || s->truth[at.index - 1].value != t.value) {
         sim_found(s, "difference",
             "member %u has value %" PRIu64 " of term %" PRIu64 " at %" PRIu64 ", another %" PRIu64 " of term %" PRIu64,

@@ -62,22 +62,23 @@ static int show(const struct sim *s) {
 static int run_for(int64_t seconds) {
     int64_t end_ms = cpu_ms() + seconds * 1000, simulated_us = 0;
     struct sim s;
-    uint64_t runs = 0, entries = 0;
+    uint64_t runs = 0, entries = 0, reads = 0;
     for (; cpu_ms() < end_ms; runs++) {
         if (run(kl_random_u64() >> 1, &s, false)) {
             return show(&s);
         }
         simulated_us += s.now_us;
         entries += s.n_truth;
+        reads += s.reads;
     }
-    printf("%" PRIu64 " clusters ran for %.1f hours, and committed %" PRIu64 " entries\n", runs,
-        (double)simulated_us / 3.6e9, entries);
+    printf("%" PRIu64 " clusters ran for %.1f hours, committed %" PRIu64 " entries and answered %" PRIu64 " reads\n",
+        runs, (double)simulated_us / 3.6e9, entries, reads);
     return 0;
 }
 
 /* By the names of their fault points. */
 static const char *const rules[] = {"core.barrier", "core.members_committed", "core.old_entries", "core.prevote_term",
-    "sim.version", "sim.vote_synced"};
+    "reads.later_question", "sim.cursor_from_log", "sim.version", "sim.vote_synced"};
 
 static bool has_leader(struct sim *s) {
     bool leads = false;

@@ -62,11 +62,7 @@ static struct sim_event take(struct sim *s) {
 
 /* ---- links ---- */
 
-struct place { /* the core's ctx */
-    struct sim *sim;
-    unsigned node;
-};
-static struct place places[MOST_NODES];
+static struct sim_place places[MOST_NODES];
 
 static struct kl__message *copy_message(const struct kl__message *m, uint64_t from) {
     struct kl__message *copy = kl_xmalloc(sizeof(*copy));
@@ -91,7 +87,7 @@ static void free_message(struct kl__message *m) {
 }
 
 static void send(void *ctx, const struct kl__message *m) {
-    const struct place *p = ctx;
+    const struct sim_place *p = ctx;
     struct sim *s = p->sim;
     unsigned to = (unsigned)(m->raft.server_id - SIM_FIRST_ID);
     KL_ASSERT(to < s->n_nodes && to != p->node);
@@ -106,6 +102,14 @@ static void send(void *ctx, const struct kl__message *m) {
         int64_t late_us = copy_no ? (int64_t)sim_below(s, 3000000) : 0;
         post(
             s, delay_us(s, s->link_us) + late_us, (struct sim_event){.kind = SIM_MESSAGE, .node = to, .message = copy});
+    }
+}
+
+void sim_tell(struct sim *s, unsigned from, uint64_t to, struct sim_event e) {
+    e.from = from;
+    e.node = (unsigned)(to - SIM_FIRST_ID);
+    if (!s->cut[from][e.node] && !chance(s, s->lost)) {
+        post(s, delay_us(s, s->link_us), e);
     }
 }
 
@@ -133,7 +137,7 @@ static void sync_disk(struct sim *s, unsigned node) {
 }
 
 static void append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
-    const struct place *p = ctx;
+    const struct sim_place *p = ctx;
     struct sim_disk *d = &p->sim->nodes[p->node].disk;
     if (entries[0]->shown.at.index <= d->last) {
         put_record(d, (struct sim_record){.cut = entries[0]->shown.at.index});
@@ -145,7 +149,7 @@ static void append(void *ctx, uint64_t number, struct kl__entry *const *entries,
 }
 
 static void vote(void *ctx, uint64_t term, uint64_t member) {
-    const struct place *p = ctx;
+    const struct sim_place *p = ctx;
     struct sim_disk *d = &p->sim->nodes[p->node].disk;
     put_record(d, (struct sim_record){.term = term, .vote = member});
     if (!kl_fault("sim.vote_synced")) {
@@ -154,7 +158,7 @@ static void vote(void *ctx, uint64_t term, uint64_t member) {
 }
 
 static unsigned read_log(void *ctx, uint64_t index, struct kl__entry **ret, unsigned n) {
-    const struct place *p = ctx;
+    const struct sim_place *p = ctx;
     const struct sim_disk *d = &p->sim->nodes[p->node].disk;
     KL_ASSERT(index >= d->first && index + n - 1 <= d->last);
     for (unsigned i = 0; i < n; i++) {
@@ -164,7 +168,7 @@ static unsigned read_log(void *ctx, uint64_t index, struct kl__entry **ret, unsi
 }
 
 static void behind(void *ctx, uint64_t leader) {
-    const struct place *p = ctx;
+    const struct sim_place *p = ctx;
     struct sim *s = p->sim;
     struct sim_node *n = &s->nodes[p->node];
     if (!n->fetches) {
@@ -188,6 +192,7 @@ static void look_after(struct sim *s, unsigned node) {
         kl__entry_unref(e);
     }
     sim_check_leader(s, node);
+    sim_readers_advance(s, node);
     int64_t deadline_us = (kl__core_deadline_ms(n->core) * 1000 - n->clock_offset_us) * 1000 / n->clock_per_mille + 1;
     deadline_us = KL_MAX(deadline_us, s->now_us + 500);
     if (n->timer_us <= s->now_us || deadline_us < n->timer_us) {
@@ -196,8 +201,21 @@ static void look_after(struct sim *s, unsigned node) {
     }
 }
 
+/* Members say hello before anything else: one that meets a later incarnation takes no part any more. */
+static bool is_outdated(const struct sim *s, unsigned node) {
+    bool is = false;
+    for (unsigned i = 0; i < s->n_nodes; i++) {
+        is |= s->nodes[i].core && !s->cut[i][node] && s->nodes[i].incarnation > s->nodes[node].incarnation;
+    }
+    return is && !kl_fault("sim.incarnation");
+}
+
 void sim_start(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
+    if (is_outdated(s, node)) {
+        return;
+    }
+    sim_readers_start(&places[node]);
     struct kl__core_options o = {.id = SIM_FIRST_ID + node,
         .heartbeat_ms = HEARTBEAT_MS,
         .election_ms = ELECTION_MS,
@@ -237,8 +255,10 @@ void sim_crash(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct sim_disk *d = &n->disk;
     size_t left = d->synced + sim_below(s, d->n - d->synced + 1), had = d->n;
+    kl__reads_end(&n->reads);
     kl__core_free(n->core);
     n->core = NULL;
+    n->seq = 0;
     n->life++;
     n->durable += sim_below(s, n->applied - n->durable + 1);
     n->applied = n->durable;
@@ -258,6 +278,27 @@ void sim_crash(struct sim *s, unsigned node) {
         }
     }
     d->synced = left;
+}
+
+void sim_recover(struct sim *s, unsigned node) {
+    struct sim_node *n = &s->nodes[node];
+    struct sim_disk *d = &n->disk;
+    struct kl__core_state state;
+    struct kl_buf alone = {0};
+    kl__core_state(n->core, &state);
+    sim_crash(s, node);
+    while (s->n_truth > d->last || s->truth[s->n_truth - 1].term != d->log[s->n_truth]->shown.at.term) {
+        s->n_truth--;
+    }
+    s->acknowledged = s->cursor = 0;
+    memset(s->leaders, 0, s->leaders_cap * sizeof(*s->leaders));
+    kl__members_encode(&(struct kl__member){.id = SIM_FIRST_ID + node, .votes = true}, 1, &alone);
+    put_record(d, (struct sim_record){.term = state.term + 1, .vote = SIM_FIRST_ID + node});
+    put_record(d, (struct sim_record){.entry = kl__entry_new(KL__ENTRY_MEMBERS,
+                                          (struct kl_position){d->last + 1, state.term + 1}, &alone)});
+    d->synced = d->n;
+    n->incarnation++;
+    sim_start(s, node);
 }
 
 static void synced(struct sim *s, const struct sim_event *e) {
@@ -329,7 +370,9 @@ static void install(struct sim *s, const struct sim_event *e) {
 void sim_submit(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct kl_buf bytes = {0};
+    n->seq = KL_MAX(sim_clock_ms(s, n), KL_MAX(n->seq, sim_applied_seq(s, n)) + 1);
     kl_buf_le64(&bytes, ++s->values);
+    kl_buf_le64(&bytes, (uint64_t)n->seq);
     struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, &bytes);
     if (kl__core_submit(n->core, sim_clock_ms(s, n), e)) {
         n->waits_for = e->shown.at.index;
@@ -370,6 +413,10 @@ static void be_client(struct sim *s) {
     struct sim_node *n = &s->nodes[node];
     struct kl__core_state state;
     post(s, 200 + (int64_t)sim_below(s, 8000), (struct sim_event){.kind = SIM_CLIENT});
+    if (n->core && s->readers) {
+        sim_read(&places[node]);
+        look_after(s, node);
+    }
     if (s->idle || !n->core || !kl__core_leads(n->core)) {
         return;
     }
@@ -507,6 +554,14 @@ static void happen(struct sim *s, const struct sim_event *e) {
             return;
         }
         break;
+    case SIM_HOW_FAR:
+    case SIM_SO_FAR:
+        if (!n->core) {
+            return;
+        }
+        e->kind == SIM_HOW_FAR ? kl__reads_question(&n->reads, SIM_FIRST_ID + e->from, e->ticket, sim_clock_ms(s, n))
+                               : kl__reads_answer(&n->reads, e->ticket, e->index);
+        break;
     case SIM_TIMER:
         if (e->life != n->life || e->at_us != n->timer_us) {
             return;
@@ -550,6 +605,7 @@ static void choose(struct sim *s) {
     s->disk_us = 100 + (int64_t)sim_below(s, chance(s, 700) ? 1000 : 20000);
     s->writers_wait = chance(s, 800);
     s->asks = chance(s, 500);
+    s->readers = chance(s, 500);
 }
 
 void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) {
@@ -573,7 +629,7 @@ void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) 
     struct kl__entry *first = kl__entry_new(KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, &bytes);
     for (unsigned i = 0; i < s->n_nodes; i++) {
         struct sim_node *n = &s->nodes[i];
-        places[i] = (struct place){s, i};
+        places[i] = (struct sim_place){s, i};
         n->clock_offset_us = 1000000 + (int64_t)sim_below(s, 1000000000);
         n->clock_per_mille = 981 + (int64_t)sim_below(s, 39);
         n->disk.first = 1;
@@ -595,6 +651,7 @@ void sim_end(struct sim *s) {
     }
     for (unsigned i = 0; i < s->n_nodes; i++) {
         struct sim_node *n = &s->nodes[i];
+        kl__reads_end(&n->reads);
         kl__core_free(n->core);
         while (n->disk.n) {
             kl__entry_unref(n->disk.records[--n->disk.n].entry);

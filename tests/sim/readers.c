@@ -1,0 +1,64 @@
+/* Readers at every member, by the server's reads.c. Each sees all that was acknowledged when it came, and the cursor
+ * that it takes along lies below the number of every entry that follows. */
+#include "sim.h"
+
+#include <inttypes.h>
+
+#define PATIENCE_MS 5000
+
+static void ask(void *ctx, uint64_t leader, uint64_t ticket) {
+    const struct sim_place *p = ctx;
+    sim_tell(p->sim, p->node, leader, (struct sim_event){.kind = SIM_HOW_FAR, .ticket = ticket});
+}
+
+static void answer(void *ctx, uint64_t to, uint64_t ticket, uint64_t index) {
+    const struct sim_place *p = ctx;
+    sim_tell(p->sim, p->node, to, (struct sim_event){.kind = SIM_SO_FAR, .ticket = ticket, .index = index});
+}
+
+static void ask_all(void *ctx) {
+    const struct sim_place *p = ctx;
+    const struct sim_node *n = &p->sim->nodes[p->node];
+    kl__core_ask_all(n->core, sim_clock_ms(p->sim, n));
+}
+
+static void end_read(struct kl_loop *loop, struct kl_task *t) {
+    struct sim_reader *r = KL_CONTAINER_OF(t, struct sim_reader, task);
+    struct sim *s = r->at->sim;
+    const struct sim_node *n = &s->nodes[r->at->node];
+    if (r->ok && n->applied < r->must_see) {
+        sim_found(s, "read", "member %u answers a read as of %" PRIu64 ", and %" PRIu64 " was acknowledged before",
+            r->at->node, n->applied, r->must_see);
+    } else if (r->ok) {
+        s->cursor = KL_MAX(s->cursor, kl_fault("sim.cursor_from_log") ? sim_clock_ms(s, n) : sim_applied_seq(s, n));
+        s->reads++;
+    }
+    r->at = NULL;
+}
+
+void sim_readers_start(struct sim_place *p) {
+    static const struct kl__reads_ops ops = {ask, answer, ask_all, end_read};
+    kl__reads_init(&p->sim->nodes[p->node].reads, PATIENCE_MS, &ops, p);
+}
+
+void sim_read(struct sim_place *p) {
+    struct sim_node *n = &p->sim->nodes[p->node];
+    struct sim_reader *r = &n->readers[sim_below(p->sim, KL_LEN(n->readers))];
+    if (!r->at) {
+        *r = (struct sim_reader){.at = p, .must_see = p->sim->acknowledged};
+        kl__reads_add(&n->reads, NULL, &r->task, false, &r->ok, sim_clock_ms(p->sim, n));
+    }
+}
+
+void sim_readers_advance(struct sim *s, unsigned node) {
+    struct sim_node *n = &s->nodes[node];
+    struct kl__core_state state;
+    kl__core_state(n->core, &state);
+    kl__reads_advance(&n->reads, &(struct kl__reads_view){.now_ms = sim_clock_ms(s, n),
+                                     .leads = kl__core_leads(n->core) != 0,
+                                     .leader = state.leader == SIM_FIRST_ID + node ? 0 : state.leader,
+                                     .lease_ms = kl__core_lease_ms(n->core),
+                                     .heard_ms = kl__core_heard_ms(n->core),
+                                     .commit_index = state.commit_index,
+                                     .applied = n->applied});
+}
