@@ -19,6 +19,7 @@ struct change {
     enum kl_rc (*step)(struct change *x, int64_t now_ms); /* KL_E_AGAIN: not yet, and `err` says why */
     uint16_t node;
     const struct kl_cluster_peer *peer; /* that joins */
+    uint64_t index;
     int64_t since_ms;
     bool begun; /* something was set going: the loss of the lead does not mean that nothing has happened */
     enum kl_rc rc;
@@ -267,5 +268,24 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
 enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
     KL_TRY(run(&(struct change){.c = c, .step = step_remove, .node = node, .err = err}));
     kl_log_info("cluster", "node %u was removed", node);
+    return KL_OK;
+}
+
+/* ---- a shorter log ---- */
+
+static enum kl_rc step_purge(struct change *x, int64_t now_ms) {
+    struct kl_cluster *c = x->c;
+    KL_TRY(need_lead(x));
+    c->given_up = KL_MAX(c->given_up, KL_MIN(x->index, c->given));
+    c->kept_ms = 0;
+    kl__node_forget(c, now_ms);
+    x->index = KL_MIN(x->index, KL_MAX(c->log_first, 1u) - 1);
+    return KL_OK;
+}
+
+enum kl_rc kl_cluster_purge(struct kl_cluster *c, uint64_t upto, uint64_t *ret, struct kl_err *err) {
+    struct change x = {.c = c, .step = step_purge, .index = upto, .err = err};
+    KL_TRY(run(&x));
+    *ret = x.index;
     return KL_OK;
 }

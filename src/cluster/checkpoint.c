@@ -4,10 +4,12 @@
  * Threads: the pool of calls, unless it says otherwise. */
 #include "cluster/bulk.h"
 #include "cluster/fill.h"
+#include "cluster/members.h"
 
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fts.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -156,4 +158,42 @@ void kl__checkpoints_clear(struct kl__checkpoints *g) {
     atomic_store(&g->stale_ms, INT64_MAX);
     (void)kl_dir_remove(g->folder);
     pthread_mutex_unlock(&g->lock);
+}
+
+/* ---- CLUSTER CLEAR ---- */
+
+const char *kl_cluster_checkpoints_folder(const struct kl_cluster *c) { return c->checkpoints->folder; }
+
+static void measure(char *folder, uint64_t *ret_count, uint64_t *ret_bytes) {
+    FTS *walk = fts_open((char *[]){folder, NULL}, FTS_PHYSICAL | FTS_NOCHDIR, NULL);
+    *ret_count = *ret_bytes = 0;
+    for (FTSENT *f; walk && (f = fts_read(walk));) {
+        *ret_count += f->fts_info == FTS_D && f->fts_level == 2; /* NODE/NUMBER */
+        *ret_bytes += f->fts_info == FTS_F ? (uint64_t)f->fts_statp->st_size : 0;
+    }
+    if (walk) {
+        fts_close(walk);
+    }
+}
+
+enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct kl_err *err) {
+    struct kl__checkpoints *g = c->checkpoints;
+    struct kl_cluster_state s;
+    uint16_t filled = 0;
+    uint64_t left, left_bytes;
+    kl_cluster_state(c, &s);
+    for (size_t i = 1; i < s.n_members; i++) {
+        filled = s.members[i].reachable && s.members[i].report.fill_percent >= 0 ? s.members[i].node : filled;
+    }
+    pthread_mutex_lock(&g->lock);
+    ret->has_folder = kl_path_exists(g->folder);
+    measure(g->folder, &ret->found, &ret->found_bytes);
+    enum kl_rc rc = filled && ret->found ? kl_fail(err, KL_E_EXEC, "node %u is being filled, and may need them", filled)
+                    : kl_dir_remove(g->folder) != KL_OK ? kl_fail(err, KL_E_IO, "cannot remove %s", g->folder)
+                                                        : KL_OK;
+    measure(g->folder, &left, &left_bytes);
+    pthread_mutex_unlock(&g->lock);
+    ret->cleared = ret->found - KL_MIN(left, ret->found);
+    ret->cleared_bytes = ret->found_bytes - KL_MIN(left_bytes, ret->found_bytes);
+    return rc;
 }

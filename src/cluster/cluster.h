@@ -139,7 +139,8 @@ enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct k
     F(fill_percent)                                                                                                    \
     F(files_missing)                                                                                                   \
     F(room)                                                                                                            \
-    F(clock_error_ms)
+    F(clock_error_ms)                                                                                                  \
+    F(durable_index)
 #define KL_CLUSTER_FIGURE(name) int64_t name;
 struct kl_cluster_report {
     KL_CLUSTER_FIGURES(KL_CLUSTER_FIGURE)
@@ -167,6 +168,7 @@ struct kl_cluster_state {
     enum kl_cluster_role role;
     uint64_t term;
     uint16_t leader;      /* node id; 0: none is known */
+    uint16_t vote;        /* the node that this member has voted for in that term; 0: none */
     uint64_t first_index; /* entries before it may be gone from this member's log */
     uint64_t last_index, commit_index, applied_index;
     size_t n_members;
@@ -191,9 +193,11 @@ void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_clust
 /* Since a majority was heard, this member among it; -1: never. */
 int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s);
 
-struct kl_cluster_stats {                       /* since the start; any thread */
-    uint64_t elections;                         /* leaders that this member has seen come */
-    uint64_t unknown_commits;                   /* that ended with KL_E_COMMIT_UNKNOWN */
+struct kl_cluster_stats {     /* since the start; any thread */
+    uint64_t elections;       /* leaders that this member has seen come */
+    uint64_t unknown_commits; /* that ended with KL_E_COMMIT_UNKNOWN */
+    uint64_t log_bytes;       /* of the entries that the log has now */
+    struct kl_histogram_sum log_sync_ns;
     struct kl_histogram_sum commit_ns, read_ns; /* kl_cluster_commit; kl_cluster_when_read */
 };
 void kl_cluster_stats(struct kl_cluster *c, struct kl_cluster_stats *ret);

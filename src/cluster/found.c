@@ -237,6 +237,7 @@ void kl__node_describe(struct kl_cluster *c) {
         s.term = c->keeper.term;
         s.leader = c->keeper.node;
     }
+    s.vote = core.vote & KL__NODE_MAX;
     s.first_index = c->log_first;
     s.last_index = core.last_index;
     s.commit_index = KL_MAX(core.commit_index, c->heard_commit); /* also what this member still lacks */

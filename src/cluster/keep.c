@@ -38,7 +38,9 @@ static uint64_t first_needed(struct kl_cluster *c) {
     uint64_t more = PRESENT_BYTES + kl__checkpoints_bytes(c->checkpoints), first = c->given;
     for (size_t i = kl__core_members(c->core, list); i-- > 0;) {
         if (list[i].id != c->identity.id) {
-            uint64_t limit = kl__raft_log_before(c->log, c->log_keep_bytes + (is_present(c, list[i].id) ? more : 0));
+            uint64_t limit = is_present(c, list[i].id) ? kl__raft_log_before(c->log, c->log_keep_bytes + more)
+                                                       : KL_MAX(kl__raft_log_before(c->log, c->log_keep_bytes),
+                                                             c->given_up + (c->given_up > 0));
             first = KL_MIN(first, KL_MAX(kl__core_match(c->core, list[i].id), limit));
         }
     }

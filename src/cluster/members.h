@@ -1,4 +1,4 @@
-/* Changes that an administrator asks for: another leader, a server more, a server less.
+/* Changes that an administrator asks for: another leader, a server more, a server less, a shorter log.
  *
  * All calls block for some seconds at most: for pools, not for loops, the writer or the cluster's thread.
  * KL_E_NOT_LEADER: this member does not lead, and nothing has happened. KL_E_EXEC: refused, and `err` says what to do.
@@ -15,6 +15,18 @@ enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *pe
 /* Returns when the server is no member any more, and joins no more by itself. May be repeated. KL_E_DECLINED, without a
  * text: it could go, but it is this one, the leader: hand over, and ask the next. */
 enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err);
+
+/* Members that are away hold no entries up to `upto` in the log any more, and need a checkpoint. *ret: up to where this
+ * member's log is gone now, at most `upto`; what its store has not written out stays. */
+enum kl_rc kl_cluster_purge(struct kl_cluster *c, uint64_t upto, uint64_t *ret, struct kl_err *err);
+
+/* At any member: removes the checkpoints that it has made for others, unless one of them is being filled. */
+struct kl_cleared {
+    bool has_folder;
+    uint64_t found, found_bytes, cleared, cleared_bytes;
+};
+enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct kl_err *err);
+const char *kl_cluster_checkpoints_folder(const struct kl_cluster *c);
 
 /* ---- a majority that is lost for good ---- */
 

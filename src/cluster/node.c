@@ -413,6 +413,7 @@ const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state 
 
 void kl_cluster_stats(struct kl_cluster *c, struct kl_cluster_stats *ret) {
     *ret = (struct kl_cluster_stats){.elections = c->elections, .unknown_commits = c->unknown_commits};
+    kl__raft_log_stats(c->log, ret);
     kl_histogram_add(&c->commit_ns, &ret->commit_ns);
     kl_histogram_add(&c->reads.took_ns, &ret->read_ns);
 }

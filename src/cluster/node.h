@@ -118,6 +118,7 @@ struct kl_cluster {
     char no_majority[448]; /* a sentence, or empty; written under lock */
 
     /* keep.c */
+    uint64_t given_up;  /* CLUSTER PURGE: entries up to here are not kept for members that are away */
     uint64_t needed;    /* the first entry that another member may need, as the leader sees it */
     uint64_t log_first; /* those before may be gone from the log */
     struct {

@@ -58,6 +58,7 @@ struct kl__raft_log {
 
     _Atomic enum kl_room room;
     _Atomic uint64_t scrubbed;
+    struct kl_histogram sync_ns;
     pthread_mutex_t lock;
     pthread_cond_t voted;
     struct kl__extents extents; /* guarded by lock */
@@ -109,10 +110,12 @@ static void write_out(struct kl__raft_log *l) {
 }
 
 static void sync_segment(struct kl__raft_log *l) {
+    int64_t since_ns = kl_clock_mono_ns();
     write_out(l);
     if (l->err.rc == KL_OK && (kl_fault("raft_log.sync") ? (errno = EIO, true) : fdatasync(l->fd) != 0)) {
         broken(l, "sync the log in", l->folder);
     }
+    kl_histogram_ns(&l->sync_ns, kl_clock_mono_ns() - since_ns);
     l->synced_to = kl__position(l->segment, l->at);
 }
 
@@ -461,6 +464,15 @@ void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base,
     KL_ASSERT(first <= base->at.index + 1);
     post(l, (struct job){.kind = JOB_FORGET, .base = *base, .first = first}, NULL);
     kl_buf_init(&base->members, 0);
+}
+
+void kl__raft_log_stats(struct kl__raft_log *l, struct kl_cluster_stats *ret) {
+    kl_histogram_add(&l->sync_ns, &ret->log_sync_ns);
+    pthread_mutex_lock(&l->lock);
+    for (size_t i = 0; i < l->extents.n; i++) {
+        ret->log_bytes += l->extents.items[i].to - l->extents.items[i].from;
+    }
+    pthread_mutex_unlock(&l->lock);
 }
 
 uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes) {

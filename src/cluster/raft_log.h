@@ -44,7 +44,8 @@ bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote);
 enum kl_room kl__raft_log_room(const struct kl__raft_log *l);
 /* See `read` in core.h. Any thread. Gives about 64 KB at once, but at least one entry. */
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n);
-uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes); /* see kl__extents_before. Any thread */
+uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes);          /* see kl__extents_before. Any thread */
+void kl__raft_log_stats(struct kl__raft_log *l, struct kl_cluster_stats *ret); /* adds its own. Any thread */
 /* Notes the base and takes its members, then removes or uses again the files that have only entries before `first`,
  * which is at most base->at.index + 1. Returns at once. */
 void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first);

@@ -102,6 +102,7 @@ struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t comm
     pthread_mutex_unlock(&c->lock);
     r.fill_percent = KL_MAX(kl__fill_percent(c->fill), kl__node_waits_outside(c) ? 0 : -1);
     r.applied_index = (int64_t)atomic_load(&c->applied);
+    r.durable_index = (int64_t)atomic_load(&c->durable);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
     r.room = c->room;
     r.clock_error_ms = c->clock_error_ms;

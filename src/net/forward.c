@@ -177,6 +177,7 @@ static bool end(struct kl_net__forward *f) {
 
 static void refuse(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__request *r = f->r;
+    kl_count(&r->loop->counts.forward_failures, 1);
     if (end(f)) {
         kl_net__respond_failure(r, rc, err);
     }
@@ -289,6 +290,7 @@ static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
 /* Headers that every answer has are this server's. */
 static void relay(struct kl_net__forward *f, const struct kl_http *answer) {
     struct kl_net__request *r = f->r;
+    kl_count(&r->loop->counts.forwarded, 1);
     if (!end(f)) {
         return;
     }

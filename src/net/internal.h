@@ -71,6 +71,7 @@ struct kl_net__conn {
 struct kl_net__counts {
     _Atomic uint64_t accepted, refused; /* connections */
     _Atomic uint64_t requests, ended;   /* ended: answered, or their client has gone */
+    _Atomic uint64_t forwarded, forward_failures, moved;
     _Atomic uint64_t responses[KL_NET_CLASSES];
     _Atomic uint64_t errors[KL_E_COUNT_];
     struct kl_histogram duration_ns;

@@ -32,7 +32,7 @@ struct figures {
     bool clustered; /* else there is nothing in the next two */
     struct kl_cluster_state cluster;
     struct kl_cluster_stats cluster_stats;
-    uint64_t leads;
+    uint64_t leads, files_missing;
 };
 
 enum kind { GAUGE, COUNTER, DURATIONS, SIZES };
@@ -193,6 +193,11 @@ static bool clock_offset(const struct figures *f, const struct kl_cluster_member
     return m->reachable && snprintf(out, size, "%.6f", (double)m->clock_offset_us / 1e6) > 0;
 }
 
+static void put_forwarded(struct kl_buf *b, const char *name, const struct figures *f) {
+    put_value(b, name, "{result=\"answered\"}", f->net.forwarded);
+    put_value(b, name, "{result=\"failed\"}", f->net.forward_failures);
+}
+
 static void put_clock_offsets(struct kl_buf *b, const char *name, const struct figures *f) {
     put_peers(b, name, f, clock_offset);
 }
@@ -289,6 +294,12 @@ static const struct metric metrics[] = {
     {"cluster_commit_seconds", DURATIONS, "Time until a majority had an entry on disk.", AT(cluster_stats.commit_ns)},
     {"cluster_read_wait_seconds", DURATIONS, "Time that reads waited until they saw all that was committed.",
         AT(cluster_stats.read_ns)},
+    {"cluster_log_sync_seconds", DURATIONS, "Time until entries were on this server's disk.",
+        AT(cluster_stats.log_sync_ns)},
+    {"cluster_log_bytes", GAUGE, "Entries that this server's log has.", AT(cluster_stats.log_bytes)},
+    {"cluster_forwarded_total", COUNTER, "Requests that were passed on to the leader.", BY(put_forwarded)},
+    {"cluster_moved_clients_total", COUNTER, "Times that a client was asked to go to another server.", AT(net.moved)},
+    {"cluster_files_missing", GAUGE, "Files that this server has yet to get from the others.", AT(files_missing)},
     {"cluster_commit_unknown_total", COUNTER, "Writes of which it was not known whether they happened.",
         AT(cluster_stats.unknown_commits)},
 
@@ -374,6 +385,7 @@ static void ask(struct kl_net *n, struct figures *ret) {
         ret->clustered = true;
         kl_cluster_state(c, &ret->cluster);
         kl_cluster_stats(c, &ret->cluster_stats);
+        ret->files_missing = (uint64_t)KL_MAX(ret->cluster.members[0].report.files_missing, 0);
         ret->leads = ret->cluster.role == KL_ROLE_LEADER;
     }
     kl_net_stats(n, &ret->net);

@@ -71,6 +71,8 @@ struct kl_net_stats {
     uint64_t connections_peak, websockets_peak; /* the most at a time since the start */
     uint64_t accepted, refused;                 /* connections; refused: for want of room */
     uint64_t requests, in_progress, overloads;
+    uint64_t forwarded, forward_failures; /* requests that the leader has answered; has not */
+    uint64_t moved;                       /* times that a client was asked to go to another server */
     uint64_t responses[KL_NET_CLASSES];
     uint64_t errors[KL_E_COUNT_];        /* answered over HTTP */
     struct kl_histogram_sum duration_ns; /* of requests that were answered, but for waits for messages */

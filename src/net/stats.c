@@ -16,6 +16,9 @@ static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
     ret->requests += requests;
     ret->in_progress += requests - KL_MIN(ended, requests); /* it counts on meanwhile */
     ret->accepted += atomic_load(&c->accepted);
+    ret->forwarded += atomic_load(&c->forwarded);
+    ret->forward_failures += atomic_load(&c->forward_failures);
+    ret->moved += atomic_load(&c->moved);
     ret->refused += atomic_load(&c->refused);
     for (size_t i = 0; i < KL_NET_CLASSES; i++) {
         ret->responses[i] += atomic_load(&c->responses[i]);

@@ -208,6 +208,7 @@ const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready};
 void kl_net__ws_ask_to_move(struct kl_net__ws *ws) {
     if (ws->moves && !ws->closing) {
         struct kl_buf b = {0};
+        kl_count(&ws->transport.loop->counts.moved, 1);
         kl_msg_put_moving(&b, &(struct kl_msg_moving){.within_ms = ws->transport.loop->move_within_ms});
         kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
         kl_buf_deinit(&b);

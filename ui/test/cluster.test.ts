@@ -27,10 +27,36 @@ test('a server that dies is seen within two seconds, with what to do', async () 
   assert.ok(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // the browser may be slow
   await server(leader).getByText('Start it again').waitFor();
   await summary.filter({ hasText: `Server ${idOf(leader)} does not answer` }).waitFor();
-  await server(home).getByText(`no: server ${idOf(leader)} does not answer`).waitFor();
+  await server(home).getByText(`server ${idOf(leader)} does not answer: without this one too`).waitFor();
   await assertAccessible(page);
 
   await leader.start();
   await summary.filter({ hasText: 'All 3 servers are well' }).waitFor();
   check();
+});
+
+test('another server is made the leader', async () => {
+  const { page, check } = await enter(home, 'cluster');
+  const old = await findLeader(nodes);
+  const next = nodes.find((node) => node !== old)!;
+  const server = (node: typeof home) => page.getByRole('listitem', { name: `Server ${idOf(node)}` });
+  await server(next).getByRole('button', { name: 'Make leader' }).click();
+  await page.getByRole('dialog').getByText(`CLUSTER TRANSFER LEADER ${idOf(next)}`).waitFor();
+  await assertAccessible(page);
+  await page.getByRole('dialog').getByRole('button', { name: 'Make leader' }).click();
+  await server(next).getByText('leads', { exact: true }).waitFor();
+  await server(old).getByRole('button', { name: 'Make leader' }).waitFor();
+  assert.equal(await findLeader(nodes), next);
+  check();
+});
+
+test('without a majority the page says how to go on', async () => {
+  const { page } = await enter(home, 'cluster');
+  await page.getByText('All 3 servers are well').waitFor();
+  await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));
+  await page.getByText('do not answer: nobody can read or write').waitFor();
+  await page.getByText('kalamdb-server --cluster-recover').waitFor();
+  await page.getByText('not known without a leader').waitFor();
+  assert.equal(await page.getByRole('button', { name: 'Make leader' }).count(), 0);
+  await assertAccessible(page);
 });

@@ -7,23 +7,28 @@
 #include "engine/ddl/upgrade.h"
 #include "engine/users/audit.h"
 
+#include <stdio.h>
+
+#define SERVERS_MAX KL_LEN(((struct kl_cluster_state *)0)->members)
 #define ASK_NS ((int64_t)60 * 1000000000)
 #define GROUP "meta" /* there is one Raft group; clients know it by this name */
 
 /* ---- answers ---- */
 
 struct outcome {
-    uint16_t node; /* that leads now, or that has done it */
-    int64_t index; /* of SNAPSHOT; -1: none */
-    int64_t upto;  /* of PURGE; -1: none */
-    const char *error, *folder;
+    uint16_t node;        /* that leads now, or that has done it */
+    uint64_t index, upto; /* of SNAPSHOT, of PURGE; 0: none */
+    struct kl_cleared cleared;
+    char folder[512];  /* of its checkpoints, or empty */
+    struct kl_err err; /* of this server alone */
 };
 
 static struct kl_val optional_text(const char *text) {
-    return text != NULL ? kl_val_text(kl_slice_str(text)) : kl_val_null(KL_T_TEXT);
+    return text[0] != '\0' ? kl_val_text(kl_slice_str(text)) : kl_val_null(KL_T_TEXT);
 }
 
-static struct kl_val optional_number(int64_t n) { return n >= 0 ? kl_val_i64(n) : kl_val_null(KL_T_BIGINT); }
+static struct kl_val number(uint64_t n) { return kl_val_i64((int64_t)n); }
+static struct kl_val optional_number(uint64_t n) { return n > 0 ? number(n) : kl_val_null(KL_T_BIGINT); }
 
 static enum kl_rc answer_outcomes(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
     const struct kl_sink_col cols[] = {{KL_S("action"), KL_TYPE(TEXT), 0}, {KL_S("group_id"), KL_TYPE(TEXT), 0},
@@ -34,7 +39,7 @@ static enum kl_rc answer_outcomes(struct kl__ddl *d, const struct outcome *list,
     KL_TRY(sink->begin(sink, cols, KL_LEN(cols), err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_text(KL_S(GROUP)),
-            kl_val_bool(o->error == NULL), optional_text(o->error), optional_number(o->index), kl_val_i64(o->node),
+            kl_val_bool(o->err.rc == KL_OK), optional_text(o->err.msg), optional_number(o->index), kl_val_i64(o->node),
             optional_number(o->upto), optional_text(o->folder)};
         KL_TRY(sink->row(sink, vals, err));
     }
@@ -42,23 +47,125 @@ static enum kl_rc answer_outcomes(struct kl__ddl *d, const struct outcome *list,
     return KL_OK;
 }
 
-/* ---- what one server asks of another: cluster/ACTION, with a number u64 ---- */
+static enum kl_rc answer_cleared(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
+    const struct kl_sink_col cols[] = {{KL_S("action"), KL_TYPE(TEXT), 0}, {KL_S("snapshots_dir"), KL_TYPE(TEXT), 0},
+        {KL_S("snapshots_dir_exists"), KL_TYPE(BOOLEAN), 0}, {KL_S("total_snapshots_found"), KL_TYPE(BIGINT), 0},
+        {KL_S("total_size_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("snapshots_cleared"), KL_TYPE(BIGINT), 0},
+        {KL_S("cleared_size_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("error_count"), KL_TYPE(BIGINT), 0},
+        {KL_S("error"), KL_TYPE(TEXT), 0}, {KL_S("node_id"), KL_TYPE(BIGINT), 0}};
+    struct kl_sink *sink = d->run->x->sink;
+    KL_TRY(sink->begin(sink, cols, KL_LEN(cols), err));
+    for (const struct outcome *o = list; o < list + n; o++) {
+        const struct kl_cleared *c = &o->cleared;
+        const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), optional_text(o->folder),
+            kl_val_bool(c->has_folder), number(c->found), number(c->found_bytes), number(c->cleared),
+            number(c->cleared_bytes), number(o->err.rc != KL_OK), optional_text(o->err.msg), number(o->node)};
+        KL_TRY(sink->row(sink, vals, err));
+    }
+    sink->end(sink, n);
+    return KL_OK;
+}
 
-static enum kl_rc ask(struct kl_engine *e, uint16_t node, const char *action, uint64_t number, struct kl_buf *answer,
-    struct kl_err *err) {
-    char room[16];
+/* ---- what each server does for itself ---- */
+
+static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->o.facts.node_id, 1); }
+
+/* A server by itself has RocksDB's own log, and no index. */
+static enum kl_rc write_out(struct kl_engine *e, uint64_t *ret_index, struct kl_err *err) {
+    struct kl_position at;
+    if (e->cluster == NULL) {
+        for (int cf = 0; cf < KL_CF_COUNT; cf++) {
+            KL_TRY(kl_store_write_out(e->o.store, (enum kl_cf)cf, err));
+        }
+        return KL_OK;
+    }
+    KL_TRY(kl_store_write_out(e->o.store, KL_CF_META, err)); /* all families at once */
+    KL_TRY(kl_commit_log_durable(e->o.store, &at, err));
+    kl_cluster_durable(e->cluster, at);
+    *ret_index = at.index;
+    return KL_OK;
+}
+
+/* A server by itself has no clients to share out, and no checkpoints. */
+static enum kl_rc do_here(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
+    struct kl_cluster *c = e->cluster;
+    snprintf(o->folder, sizeof(o->folder), "%s", c != NULL ? kl_cluster_checkpoints_folder(c) : "");
+    if (strcmp(action, "snapshot") == 0) {
+        return write_out(e, &o->index, err);
+    }
+    if (strcmp(action, "clear") == 0) {
+        return c != NULL ? kl_cluster_clear(c, &o->cleared, err) : KL_OK;
+    }
+    if (strcmp(action, "rebalance") != 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "cluster/%s is a question of a newer KalamDB", action);
+    }
+    if (c != NULL) {
+        kl_cluster_rebalance(c);
+    }
+    return KL_OK;
+}
+
+/* ---- what one server asks of another ----
+ *
+ *     cluster/remove   the one who asks is to be removed
+ *     cluster/ACTION   answer: index u64 | s folder | it exists u8 | found, their bytes, cleared, their bytes: u64 */
+
+static enum kl_rc ask(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
     kl_autofree char *name = kl_xprintf("cluster/%s", action);
-    struct kl_buf text = kl_buf_on(room, sizeof(room));
     const struct kl_until until = {.deadline_ns = kl_clock_mono_ns() + ASK_NS};
-    kl_buf_le64(&text, number);
-    return kl_peer_ask(e->cluster, &(struct kl_peer_question){node, name, kl_buf_view(&text), &until}, answer, err);
+    struct kl_buf answer = {0};
+    struct kl_reader r;
+    enum kl_rc rc = kl_peer_ask(
+        e->cluster, &(struct kl_peer_question){.node = o->node, .name = name, .until = &until}, &answer, err);
+    kl_reader_init(&r, kl_buf_view(&answer)); /* what is not there reads as 0 */
+    o->index = kl_read_le64(&r);
+    struct kl_slice folder = kl_read_lstr(&r);
+    snprintf(o->folder, sizeof(o->folder), "%.*s", KL_FMT(folder));
+    o->cleared.has_folder = kl_read_u8(&r);
+    o->cleared.found = kl_read_le64(&r);
+    o->cleared.found_bytes = kl_read_le64(&r);
+    o->cleared.cleared = kl_read_le64(&r);
+    o->cleared.cleared_bytes = kl_read_le64(&r);
+    kl_buf_deinit(&answer);
+    return rc;
 }
 
 static enum kl_rc answer_peer(
     void *ctx, uint16_t from, const char *action, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
-    return strcmp(action, "remove") == 0 ? kl_cluster_remove(e->cluster, from, err)
-                                         : kl_fail(err, KL_E_UNSUPPORTED, "it does not know CLUSTER %s", action);
+    struct outcome o = {0};
+    if (strcmp(action, "remove") == 0) {
+        return kl_cluster_remove(e->cluster, from, err);
+    }
+    KL_TRY(do_here(e, action, &o, err));
+    kl_buf_le64(answer, o.index);
+    kl_buf_lstr(answer, kl_slice_str(o.folder));
+    kl_buf_u8(answer, o.cleared.has_folder);
+    kl_buf_le64(answer, o.cleared.found);
+    kl_buf_le64(answer, o.cleared.found_bytes);
+    kl_buf_le64(answer, o.cleared.cleared);
+    kl_buf_le64(answer, o.cleared.cleared_bytes);
+    return KL_OK;
+}
+
+/* An outcome for each server, this one first. */
+static size_t do_everywhere(struct kl_engine *e, const char *action, struct outcome ret[SERVERS_MAX]) {
+    struct kl_cluster_state s = {.n_members = 1, .members[0].node = own_node(e)};
+    if (e->cluster != NULL) {
+        kl_cluster_state(e->cluster, &s);
+    }
+    for (size_t i = 0; i < s.n_members; i++) {
+        struct outcome *o = &ret[i];
+        *o = (struct outcome){.node = s.members[i].node};
+        enum kl_rc rc = i == 0 ? do_here(e, action, o, &o->err)
+                        : strcmp(kl_cluster_status(&s, &s.members[i]), "offline") == 0
+                            ? kl_fail(&o->err, KL_E_IO, "node %u does not answer", o->node)
+                            : ask(e, action, o, &o->err);
+        if (rc == KL_OK) {
+            kl_err_clear(&o->err);
+        }
+    }
+    return s.n_members;
 }
 
 void kl__ddl_cluster_serve(struct kl_engine *e) {
@@ -66,8 +173,6 @@ void kl__ddl_cluster_serve(struct kl_engine *e) {
 }
 
 /* ---- the statements ---- */
-
-static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->o.facts.node_id, 1); }
 
 static enum kl_rc fail_alone(struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "This server runs by itself: there is no cluster");
@@ -78,7 +183,7 @@ static enum kl_rc fail_alone(struct kl_err *err) {
 /* node 0: to any other one. */
 static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
-    struct outcome o = {.node = node, .index = -1, .upto = -1};
+    struct outcome o = {.node = node};
     if (e->cluster == NULL && node != own_node(e)) {
         return fail_alone(err);
     }
@@ -106,19 +211,32 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
 
 /* A leader hands over, and asks the next one to remove it. */
 static enum kl_rc remove_self(struct kl_engine *e, struct kl_err *err) {
-    struct kl_buf answer = {0};
-    uint16_t next;
-    KL_TRY(kl_cluster_hand_over(e->cluster, 0, &next, err));
-    enum kl_rc rc = ask(e, next, "remove", own_node(e), &answer, err);
-    kl_buf_deinit(&answer);
-    return rc;
+    struct outcome next = {0};
+    KL_TRY(kl_cluster_hand_over(e->cluster, 0, &next.node, err));
+    return ask(e, "remove", &next, err);
 }
 
 static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     enum kl_rc rc = e->cluster != NULL ? kl_cluster_remove(e->cluster, node, err) : fail_alone(err);
     KL_TRY(rc == KL_E_DECLINED ? remove_self(e, err) : rc);
-    return answer_outcomes(d, &(struct outcome){.node = node, .index = -1, .upto = -1}, 1, err);
+    return answer_outcomes(d, &(struct outcome){.node = node}, 1, err);
+}
+
+/* The log forgets only what the store has on its disk. A server by itself has no log to keep for others. */
+static enum kl_rc purge(struct kl__ddl *d, uint64_t upto, struct kl_err *err) {
+    struct kl_engine *e = d->run->e;
+    struct outcome list[SERVERS_MAX];
+    do_everywhere(e, "snapshot", list);
+    KL_TRY(e->cluster != NULL ? kl_cluster_purge(e->cluster, upto, &list[0].upto, err) : KL_OK);
+    return answer_outcomes(d, list, 1, err);
+}
+
+static enum kl_rc run_everywhere(struct kl__ddl *d, const struct kl_plan *p, struct kl_err *err) {
+    struct outcome list[SERVERS_MAX];
+    kl_autofree char *action = kl_xprintf("%.*s", KL_FMT(p->name));
+    size_t n = do_everywhere(d->run->e, action, list);
+    return (p->cluster->action == KL_CLUSTER_CLEAR ? answer_cleared : answer_outcomes)(d, list, n, err);
 }
 
 static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p, struct kl_err *err) {
@@ -133,10 +251,14 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
         return remove_node(d, p->node, err);
     case KL_CLUSTER_UPGRADE:
         return d->run->e->cluster != NULL ? kl__format_upgrade(d, err) : fail_alone(err);
-    default:
-        return kl_fail(
-            err, KL_E_UNSUPPORTED, "CLUSTER %.*s is not available in this version", KL_FMT(d->stmt->bound.plan->name));
+    case KL_CLUSTER_PURGE:
+        return purge(d, p->upto, err);
+    case KL_CLUSTER_SNAPSHOT:
+    case KL_CLUSTER_REBALANCE:
+    case KL_CLUSTER_CLEAR:
+        return run_everywhere(d, d->stmt->bound.plan, err);
     }
+    KL_UNREACHABLE();
 }
 
 /* A full disk must not keep a server from being replaced: the statement goes on without its record. */

@@ -60,6 +60,7 @@ static void look(struct kl_engine *e, struct kl_cluster_state *ret) {
     if (e->cluster != NULL) {
         kl_cluster_state(e->cluster, ret);
         own.applied_index = ret->members[0].report.applied_index;
+        own.durable_index = ret->members[0].report.durable_index;
         own.lag_entries = ret->members[0].report.lag_entries;
         own.fill_percent = ret->members[0].report.fill_percent;
     }
@@ -127,8 +128,8 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     kl__sys_i32(r, r->engine->n_shards);
     put_known(r, clustered, (int64_t)s->term);
     put_known(r, clustered, m->report.applied_index);
-    put_known(r, clustered, (int64_t)s->last_index);
-    kl__sys_null(r, KL_T_BIGINT);
+    put_known(r, clustered, (int64_t)KL_MAX(s->last_index, s->commit_index));
+    put_known(r, m->report.durable_index > 0, m->report.durable_index);
     if (progress >= 0) {
         kl__sys_i16(r, progress);
     } else {
@@ -177,16 +178,18 @@ void kl__sys_cluster_groups(struct kl__sys *r) {
     if (clustered) {
         kl_cluster_state(r->engine->cluster, &s);
     }
+    char vote[64];
+    snprintf(vote, sizeof(vote), "{\"term\":%llu,\"node_id\":%u}", (unsigned long long)s.term, s.vote);
     for (unsigned i = 0; i < r->engine->n_shards; i++) {
         kl__sys_i64(r, group_id(i));
         kl__sys_text(r, cluster_id(r->engine));
         kl__sys_i64(r, node_id(r->engine));
         kl__sys_text(r, i == KL_SHARD_META ? "meta" : i == KL_SHARD_SHARED ? "shared_data" : "user_data");
         put_known(r, clustered, (int64_t)s.term);
-        kl__sys_null(r, KL_T_JSON);
+        kl__sys_optional(r, KL_T_JSON, s.vote != 0 ? kl_slice_str(vote) : KL_SLICE_NONE);
         put_known(r, clustered, (int64_t)s.last_index);
         put_known(r, clustered, (int64_t)s.applied_index);
-        kl__sys_null(r, KL_T_BIGINT);
+        put_known(r, s.members[0].report.durable_index > 0, s.members[0].report.durable_index);
         put_known(r, clustered && s.first_index > 1, (int64_t)s.first_index - 1);
         put_known(r, clustered, (int64_t)s.commit_index);
         kl__sys_text(r, roles[s.role]);

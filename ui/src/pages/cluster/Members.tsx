@@ -7,7 +7,7 @@ import { Icon } from '../../parts/Icon.js';
 import { Progress } from '../../parts/Progress.js';
 import { Facts } from '../../parts/Table.js';
 import { Since } from '../../parts/Time.js';
-import { pace, summary, type Group, type Member } from './members.js';
+import { doing, lacksMajority, pace, summary, type Group, type Member } from './members.js';
 
 const MIB = 1024 * 1024;
 const LOW_SHARE = 0.1;
@@ -20,11 +20,12 @@ function Gone({ member: { last_heard_at: heard }, leads }: { member: Member; lea
       <p class="bad">
         <Icon name="warning" /> <strong>Does not answer{heard && <> for <Since at={heard} /></>}</strong>
       </p>
-      <p class="quiet">
-        {leads ? 'The others go on without it. ' : 'Without it nobody can write. '}
-        Start it again: it catches up by itself. If its disk is lost, start it with an empty data directory and the
-        same <code>node_id</code>.
-      </p>
+      {leads ? (
+        <p class="quiet">
+          The others go on without it. Start it again: it catches up by itself. If its disk is lost, start it with an
+          empty data directory and the same <code>node_id</code>.
+        </p>
+      ) : <p class="quiet">Start it again, with its data.</p>}
     </>
   );
 }
@@ -37,12 +38,13 @@ function Room({ free, total }: { free: number; total: number }) {
   );
 }
 
-function Figures({ member }: { member: Member }) {
+function Figures({ member, leads }: { member: Member; leads: boolean }) {
   const offset = Number(member.clock_offset_ms);
   return (
     <Facts
       of={{
-        Data: member.catchup_progress_pct === null ? pace(member) : <Progress percent={member.catchup_progress_pct} />,
+        Data: !leads ? 'not known without a leader'
+          : member.catchup_progress_pct === null ? pace(member) : <Progress percent={member.catchup_progress_pct} />,
         Disk: member.disk_free_mb && <Room free={Number(member.disk_free_mb)} total={Number(member.disk_total_mb)} />,
         Memory: member.memory_usage_mb && bytes(Number(member.memory_usage_mb) * MIB),
         Processor: member.cpu_usage_percent !== null && `${Math.round(member.cpu_usage_percent)} % of a core`,
@@ -51,7 +53,7 @@ function Figures({ member }: { member: Member }) {
         Up: duration(Number(member.uptime_seconds) * 1000),
         Version: member.version,
         Settings: member.settings_differ && <span class="bad">differ: {member.settings_differ}</span>,
-        'Can be stopped': member.keep_running ? <>no: {member.keep_running}</> : 'yes',
+        'Can be stopped': member.keep_running ? <>no<div class="quiet">{member.keep_running}</div></> : 'yes',
       }}
     />
   );
@@ -78,7 +80,7 @@ function One({ member, leads }: { member: Member; leads: boolean }) {
     <li aria-label={`Server ${id}`}>
       <header>
         <h3>Server {id}</h3>
-        <span class={isLeader ? 'role leads' : 'role'}>{away ? 'away' : isLeader ? 'leads' : 'follows'}</span>
+        <span class={isLeader && !away ? 'role leads' : 'role'}>{doing(member, leads)}</span>
         {leads && status === 'active' && !isLeader && <MakeLeader id={id} />}
       </header>
       <p class="quiet">
@@ -86,7 +88,7 @@ function One({ member, leads }: { member: Member; leads: boolean }) {
         {isSelf || away ? <code>{address}</code> : <a href={`${address}/ui/#/cluster`}><code>{address}</code></a>}
         {isSelf && ' · this one answers'}
       </p>
-      {away ? <Gone member={member} leads={leads} /> : <Figures member={member} />}
+      {away ? <Gone member={member} leads={leads} /> : <Figures member={member} leads={leads} />}
     </li>
   );
 }
@@ -118,6 +120,12 @@ export function Members({ of: members, groups }: { of: readonly Member[]; groups
   return (
     <>
       <div role="status"><h2 class="summary" data-well={isWell}>{summary(members)}</h2></div>
+      {lacksMajority(members) && (
+        <p class="advice">
+          If they are lost for good, stop all servers and run <code>kalamdb-server --cluster-recover</code> at the one
+          that is the furthest: each says in its log how far it is. What only the others had is lost then.
+        </p>
+      )}
       <ul class="members" aria-label="Servers">
         {[...members].sort((a, b) => Number(a.node_id) - Number(b.node_id)).map((member) =>
           <One key={member.node_id} member={member} leads={leads} />)}

@@ -38,13 +38,23 @@ export interface Group {
 
 export const nameOf = ({ hostname, node_id: id }: Member): string => hostname ?? `Server ${id}`;
 
+export function lacksMajority(members: readonly Member[]): boolean {
+  const voters = members.filter(({ role }) => role !== 'learner');
+  return voters.length > 0 && voters.filter(({ status }) => status === 'offline').length * 2 >= voters.length;
+}
+
+/** One word for a server's part; `leads`: any server does. */
+export const doing = ({ status, role }: Member, leads: boolean): string =>
+  status === 'offline' ? 'away' : role === 'leader' ? 'leads' : !leads ? 'waits' : role === 'learner' ? 'joins' : 'follows';
+
 /** One sentence: whether all is well, or what is not. */
 export function summary(members: readonly Member[]): string {
   const away = members.filter(({ status }) => status === 'offline').map(({ node_id: id }) => id);
   const leader = members.find((one) => one.is_leader);
   const names = away.length > 1 ? `Servers ${away.join(' and ')} do not answer` : `Server ${away[0]} does not answer`;
-  return !leader ? away.length > 0 ? `${names}: nobody can write` : 'A leader is being elected'
+  return lacksMajority(members) ? `${names}: nobody can read or write`
     : away.length > 0 ? names
+    : !leader ? 'A leader is being elected'
     : members.some(({ status }) => status !== 'active') ? 'A server is catching up'
     : `All ${members.length} servers are well`;
 }
