@@ -227,6 +227,7 @@ static bool end_statement(struct kl__run *r) {
         r->message = KL_SLICE_NONE;
     }
     r->i++;
+    r->n_final = r->open == NULL ? r->i : r->n_final;
     r->retries = 0;
     return true;
 }

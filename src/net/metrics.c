@@ -365,9 +365,12 @@ static void put_histogram(struct kl_buf *b, const struct metric *m, const struct
 static void put_metric(struct kl_buf *b, const struct metric *m, const struct figures *f) {
     static const char *const types[] = {"gauge", "counter", "histogram", "histogram"};
     const void *at = (const char *)f + m->at;
+    size_t before = b->len;
     kl_buf_printf(b, "# HELP kalamdb_%s %s\n# TYPE kalamdb_%s %s\n", m->name, m->help, m->name, types[m->kind]);
     if (m->put) {
+        size_t head = b->len;
         m->put(b, m->name, f);
+        b->len = b->len > head ? b->len : before; /* no series at this server: no heading */
     } else if (m->kind == DURATIONS || m->kind == SIZES) {
         put_histogram(b, m, at);
     } else {

@@ -87,7 +87,8 @@ describe('three servers', { concurrency: false }, () => {
     const reply = await nodes.find((n) => n !== leader)!.root().sql(
       'INSERT INTO s.twice (n) VALUES (1); CLUSTER STEPDOWN; INSERT INTO s.twice (n) VALUES (2)');
     assert.deepEqual(await eventually(() => leader.root().rows('SELECT n FROM s.twice')), [[1]]);
-    assert.notEqual(reply.error?.code, 'NOT_LEADER', 'which says that nothing has happened');
+    assert.equal(reply.error?.code, 'COMMIT_UNKNOWN');
+    assert.match(reply.error.message, /^Statement 3 failed: .* before this one were done/);
   });
 
   test('write their stores out, and show that in system.cluster_groups', async () => {

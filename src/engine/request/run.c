@@ -83,12 +83,32 @@ void kl__run_keep_failed(struct kl__run *r, const struct kl__stmt *s) {
     }
 }
 
+/* A COMMIT may end a transaction that earlier requests have written in. */
+static bool has_changed_something(const struct kl__run *r) {
+    bool has_begun = false;
+    for (size_t i = 0; i < r->n_final; i++) {
+        const struct kl__stmt *s = &r->stmts[i];
+        enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
+        has_begun = has_begun || kind == KL_PLAN_BEGIN;
+        if (s->is_bound && s->bound.explain != KL_EXPLAIN_PLAN &&
+            (kl_plan_is_write(s->bound.plan) || kind == KL_PLAN_CLUSTER || kind == KL_PLAN_RESTORE ||
+                kind == KL_PLAN_RESTORE_TABLE || (kind == KL_PLAN_COMMIT && !has_begun))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     const struct kl__stmt *s = &r->stmts[r->i];
     if (rc == KL_E_CANCELLED) { /* one message, whichever part noticed it */
         kl_until_fail(rc, r->err);
     }
     rc = name_refusal(r, rc);
+    if (rc == KL_E_NOT_LEADER && has_changed_something(r)) { /* that code has the whole request sent again */
+        rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
+            "The cluster's leader changed: the statements before this one were done, this one and the rest were not");
+    }
     if (rc == KL_E_STALE_PLAN) {
         rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing, try again");
     }

@@ -49,6 +49,7 @@ struct kl__run {
     void (*go_on)(struct kl__run *r); /* a step is done, and rc is set: on to the next one. On the loop */
     struct kl__stmt *stmts;
     size_t n, cap, i;
+    size_t n_final;                  /* the first statements, which no later error takes back */
     struct kl__open_txn *open;       /* in which its statements run; NULL: in none that outlives a request */
     struct kl_catalog_state defined; /* COMMIT under way of definitions; else zero */
     struct kl__once *once;           /* the request happens once (once.h); NULL: it does not matter */
