@@ -29,7 +29,8 @@ function parseLabels(text: string, line: string): Record<string, string> {
 function parseSample(line: string): Sample {
   const found = /^([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{(.*)\})? (\S+)$/.exec(line);
   assert.ok(found, `neither comment nor sample: ${line}`);
-  assert.match(found[3]!, /^(\d+(\.\d+)?(e[+-]?\d+)?)$/, `a finite number that is not negative: ${line}`);
+  const size = line.includes('_offset_') ? found[3]!.replace(/^-/, '') : found[3]!; // a clock may be behind
+  assert.match(size, /^(\d+(\.\d+)?(e[+-]?\d+)?)$/, `a finite number that is not negative: ${line}`);
   return { name: found[1]!, labels: parseLabels(found[2] ?? '', line), value: Number(found[3]) };
 }
 
