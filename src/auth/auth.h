@@ -173,6 +173,9 @@ struct kl_login {
 enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl_login *now, struct kl_err *err);
 /* A request came with the session's token. Any thread; once a minute is enough. */
 void kl_login_used(struct kl_tokens *t, const struct kl_grant *g);
+/* At a server that does not sweep: appends the sessions that were used since the last call, and forgets old ones. */
+void kl_logins_put_used(struct kl_tokens *t, struct kl_buf *out);
+void kl_logins_take_used(struct kl_tokens *t, struct kl_slice used); /* of that, at the one that does */
 /* Of a user, or (empty) of all; texts are borrowed for the call. Stops at the first code that is not KL_OK. */
 enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     enum kl_rc (*visit)(void *ctx, const struct kl_login *l), void *ctx, struct kl_err *err);

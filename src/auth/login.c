@@ -14,7 +14,8 @@
 
 #define FORMAT 1
 #define SESSION_BYTES 16
-#define AT_ONCE 1000 /* changes in a batch: others wait for the writer */
+#define KEEP_USED_S 3600 /* by then the sweep of another server has written it down */
+#define AT_ONCE 1000     /* changes in a batch: others wait for the writer */
 
 struct key {
     char data[1 + KL_USER_ID_MAX + 1 + SESSION_BYTES];
@@ -116,6 +117,29 @@ void kl_login_used(struct kl_tokens *t, const struct kl_grant *g) {
     pthread_mutex_lock(&t->lock);
     kl_map_put(&t->in_use, session, (void *)(intptr_t)now_s);
     pthread_mutex_unlock(&t->lock);
+}
+
+void kl_logins_put_used(struct kl_tokens *t, struct kl_buf *out) {
+    int64_t now_s = kl_clock_wall_us() / 1000000;
+    struct kl_map_entry *e;
+    pthread_mutex_lock(&t->lock);
+    for (size_t it = 0; (e = kl_map_next(&t->in_use, &it)) != NULL;) {
+        int64_t used_s = (int64_t)(intptr_t)e->value;
+        if (used_s >= t->told_used_s) {
+            kl_buf_append(out, e->key, SESSION_BYTES);
+        } else if (now_s - used_s > KEEP_USED_S) {
+            kl_map_del(&t->in_use, kl_slice(e->key, e->key_len));
+        }
+    }
+    t->told_used_s = now_s;
+    pthread_mutex_unlock(&t->lock);
+}
+
+void kl_logins_take_used(struct kl_tokens *t, struct kl_slice used) {
+    for (struct kl_grant g; used.len >= SESSION_BYTES; used = kl_slice_from(used, SESSION_BYTES)) {
+        memcpy(g.session, used.ptr, SESSION_BYTES);
+        kl_login_used(t, &g);
+    }
 }
 
 static int64_t used_us(const struct kl_map *in_use, const struct kl_login *l) {

@@ -9,6 +9,7 @@
 #include "engine/index/vector.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/ask.h"
 #include "engine/shard/relay.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
@@ -145,6 +146,7 @@ void kl_engine_stop(struct kl_engine *e) {
     kl_pool_stop(e->pool);
     kl__hashing_stop(e->hashing);
     if (e->cluster != NULL) {
+        kl__asking_stop(e->asking);
         kl__relay_in_stop(e->relay_in);
         kl__relay_drain(e);
         kl__log_readers_end(e); /* while it reaches the others; what comes later is the next leader's */
@@ -163,6 +165,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__writers_free(e);
     kl_cluster_free(e->cluster);
     kl__repair_free(e->repair);
+    kl__asking_free(e->asking);
     kl__relay_in_free(e->relay_in);
     kl__relay_out_free(e->relay_out);
     kl__open_list_free(e->open_txns);

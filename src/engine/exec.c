@@ -6,8 +6,8 @@
 #include "engine/backup/backup.h"
 #include "engine/ddl/ddl.h"
 #include "engine/request/copy.h"
+#include "engine/request/elsewhere.h"
 #include "engine/request/once.h"
-#include "engine/shard/relay.h"
 
 /* ---- in the query pool ---- */
 
@@ -62,23 +62,6 @@ static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
     return KL_OK;
 }
 
-static enum kl_rc kill_live(struct kl__run *r, struct kl_slice id) {
-    const struct kl_engine_listener *l = &r->e->o.listener;
-    if (l->live_kill == NULL) {
-        return kl_fail(r->err, KL_E_NOT_FOUND, "Live query '%.*s' not found", KL_FMT(id));
-    }
-    KL_TRY(l->live_kill(l->ctx, id, r->err));
-    kl__run_message(r, 0, "Live query killed: %.*s", KL_FMT(id));
-    return KL_OK;
-}
-
-static enum kl_rc kill_query(struct kl__run *r, const struct kl__stmt *s) {
-    struct kl_slice id = s->bound.plan->name;
-    KL_TRY(kl__query_kill(r->e->queries, id, &s->session, r->err));
-    kl__run_message(r, 0, "Query killed: %.*s", KL_FMT(id));
-    return KL_OK;
-}
-
 /* False: it is none of them. */
 static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
@@ -110,12 +93,6 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
         return true;
     case KL_PLAN_SET:
         r->rc = change_setting(r, p);
-        return true;
-    case KL_PLAN_KILL_LIVE:
-        r->rc = kill_live(r, p->name);
-        return true;
-    case KL_PLAN_KILL_QUERY:
-        r->rc = kill_query(r, s);
         return true;
     default:
         return false;
@@ -161,6 +138,9 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     }
     if (s->bound.plan->kind == KL_PLAN_SELECT || s->bound.plan->kind == KL_PLAN_DUCK) {
         return start_read(r, &s->bound);
+    }
+    if (s->bound.plan->kind == KL_PLAN_KILL_LIVE || s->bound.plan->kind == KL_PLAN_KILL_QUERY) {
+        return kl__kill_start(r);
     }
     if (answer_at_once(r, s)) {
         return true;
@@ -339,35 +319,10 @@ static void run_bound(struct kl__run *r) {
     run_statements(r);
 }
 
-static bool reads_stream(struct kl__run *r) {
-    struct kl_partition read[KL_QUERY_PARTITIONS_MAX];
-    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
-        const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
-        for (size_t n = p != NULL ? kl_engine_query_reads(r->e, p, s->session.user, read) : 0; n-- > 0;) {
-            if (read[n].table->type == KL_TABLE_STREAM) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
-static void wait_for_relay(struct kl__run *r) {
-    r->rc = kl__relay_wait(r->e, r->err);
-    kl__run_to_loop(r, run_bound);
-}
-
-/* All are bound, or none will run. Rows of STREAM tables come beside the log, and may be later than it. */
+/* All are bound, or none will run. */
 static void begin_statements(struct kl__run *r) {
     r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
-    if (r->rc == KL_OK && r->e->follows && r->x->max_staleness_ms >= 0 && !kl__relay_is_current(r->e) &&
-        reads_stream(r)) {
-        if (!start_in_pool(r, wait_for_relay)) {
-            return;
-        }
-        kl_fail(r->err, r->rc, "the server is overloaded, try again");
-    }
-    run_bound(r);
+    kl__run_with_others(r, run_bound);
 }
 
 static void prepare_in_pool(struct kl__run *r) {
@@ -420,7 +375,8 @@ static void begin_fresh(struct kl__run *r) {
 /* What a server says of itself, and of the others as it sees them. */
 static bool is_own(uint32_t relation) {
     static const uint32_t own[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
-        KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_LIVE, KL_SYS_SETTINGS};
+        KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
+        KL_SYS_SETTINGS};
     for (size_t i = 0; i < KL_LEN(own); i++) {
         if (own[i] == relation) {
             return true;

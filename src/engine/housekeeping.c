@@ -17,6 +17,7 @@
 #include "engine/users/users.h"
 
 #define SWEEP_MS (600 * 1000)
+#define LOGINS_MS 2000
 #define TOPICS_MS (60 * 1000)   /* they grow fast */
 #define STORAGES_MS (60 * 1000) /* whose disk is mounted later */
 #define INDEXES_MS (30 * 1000)
@@ -75,6 +76,9 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__topics_give_up, GIVE_UP_MS, GIVE_UP_MS, false);
     kl__timer_add(e, kl__index_look, INDEXES_MS, INDEXES_MS, false);
     kl__timer_add(e, kl__open_sweep, OPEN_TXNS_MS, OPEN_TXNS_MS, true);
+    if (e->o.follows) {
+        kl__timer_add(e, kl__logins_tell, LOGINS_MS, LOGINS_MS, true);
+    }
     if (e->o.dba_stats) {
         kl__timer_add(e, kl__dba_sample, FIRST_SAMPLE_MS + 1, SAMPLE_MS, false); /* writes the sample before */
     }

@@ -13,10 +13,14 @@
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
+#include "engine/index/text.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/relay.h"
+#include "engine/system/others.h"
+#include "engine/topics/remote.h"
 #include "engine/txn/open.h"
+#include "engine/users/audit.h"
 #include "engine/users/erasure.h"
 
 #include <signal.h>
@@ -288,6 +292,14 @@ struct joining {
     struct kl_err *err;
 };
 
+static void serve_questions(struct kl_engine *e) {
+    const struct kl_peer_source kinds[] = {kl__consumer_questions, kl__list_questions, kl__kill_questions,
+        kl__audit_notes, kl__login_notes, kl__text_notes};
+    for (size_t i = 0; i < KL_LEN(kinds); i++) {
+        kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = kinds[i].kind, .answer = kinds[i].answer, .ctx = e});
+    }
+}
+
 /* On the writer, which hears of nothing before it has the cluster. */
 static void run_join(struct kl_shard_call *call) {
     static const struct kl_cluster_ops ops = {.committed = on_committed,
@@ -314,6 +326,8 @@ static void run_join(struct kl_shard_call *call) {
         kl__digests_serve(e);
         kl__ddl_cluster_serve(e);
         e->repair = kl__repair_start(e);
+        e->asking = kl__asking_new(j->options.commit_timeout_ms);
+        serve_questions(e);
         e->relay_out = kl__relay_out_new(e, c);
         e->relay_in = kl__relay_in_start(e, c);
     }

@@ -20,7 +20,6 @@ enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscr
         return KL_OK;
     }
     *ret_sql = inner;
-    KL_TRY(kl_engine_may_record(c->hub->live->engine, err));
     return kl_engine_act_as(c->hub->live->engine, ret, *ret_as, arena, err);
 }
 

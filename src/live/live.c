@@ -40,6 +40,8 @@ struct kl_engine_listener kl_live_listener(struct kl_live *l) {
 void kl_live_attach(struct kl_live *l, struct kl_engine *e) {
     l->engine = e;
     l->store = kl_engine_store(e);
+    /* The servers of a cluster number their connections apart, so that a live_id means one subscription. */
+    l->next_client = (KL_MAX(kl_engine_ids(e)->node >> 12, (uint64_t)1) - 1) * UINT64_C(1000000000000);
     l->n_registries = kl_engine_writers(e);
     struct kl_live__registry *r = kl_xcalloc(l->n_registries, sizeof(*r));
     for (unsigned i = 0; i < l->n_registries; i++) {

@@ -7,6 +7,10 @@
  * A request goes to the next leader when nothing of it can have run: there was no connection, or the server that was
  * asked did not lead any more. With an Idempotency-Key it does so whatever has happened.
  *
+ * So do the requests of consumers, which may arrive twice.
+ *
+ * X-Kalam-Node names the server that is to answer. What that one cannot run goes on to the leader.
+ *
  * A machine that is gone answers nothing, and its connections last for long. So nobody waits for a server that leads no
  * more and has fallen silent. */
 #include "cluster/members.h"
@@ -29,6 +33,8 @@ struct kl_net__forward {
     struct kl_delayed again; /* once there may be another leader, or when nobody waits any more */
     int64_t until_ms;
     uint16_t asked; /* node id; 0: none */
+    uint16_t named; /* by X-Kalam-Node; 0: the leader is meant */
+    bool failed;    /* a server has not answered it */
     bool begun;     /* the client has sent a part of the body, which is gone */
     bool cancelled;
 };
@@ -233,11 +239,27 @@ static void refuse_without_leader(struct kl_net__forward *f, const struct kl_clu
     refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
 
+static const struct kl_cluster_member *find_member(const struct kl_cluster_state *s, uint64_t node) {
+    for (size_t i = 0; i < s->n_members; i++) {
+        if (s->members[i].node == node) {
+            return &s->members[i];
+        }
+    }
+    return NULL;
+}
+
 static void ask_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
     kl_cluster_state(cluster_of(f->r), &s);
-    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
+    const struct kl_cluster_member *leader = f->named ? find_member(&s, f->named) : kl_cluster_leader(&s);
+    if (f->named && (!leader || !leader->reachable)) {
+        enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
+        kl_fail(&err, rc, "X-Kalam-Node: node %u %s", f->named,
+            leader ? "does not answer" : "is not in this cluster; system.cluster has those that are");
+        refuse(f, rc, &err);
+        return;
+    }
     if (!leader) {
         if (kl_clock_mono_ms() >= f->until_ms) {
             refuse_without_leader(f, &s);
@@ -318,12 +340,23 @@ static bool did_nothing(const struct kl_net__request *r) {
     return body->transaction_id.len > 0 && !may_commit;
 }
 
+static bool is_of_consumer(const struct kl_net__request *r) {
+    return kl_slice_starts_with(r->path, KL_S("/v1/api/topics/")) &&
+           !kl_slice_eq_str(r->path, "/v1/api/topics/publish");
+}
+
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
-    bool refused = rc == KL_OK && says(c->answer, "\"NOT_LEADER\"");
+    bool consumer = is_of_consumer(f->r);
+    bool refused = rc == KL_OK && (says(c->answer, "\"NOT_LEADER\"") || (consumer && c->answer->status == 503));
     bool unknown = rc == KL_OK ? says(c->answer, "\"COMMIT_UNKNOWN\"") : c->sent;
-    bool again = (refused || unknown || rc != KL_OK) && !f->begun &&
-                 (!unknown || f->r->headers.idempotency_key.len > 0) && kl_clock_mono_ms() < f->until_ms;
+    if (consumer && !f->failed) { /* it may have waited for messages until now */
+        f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
+    }
+    bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
+                 (!unknown || consumer || f->r->headers.idempotency_key.len > 0) && kl_clock_mono_ms() < f->until_ms;
+    f->failed = true;
+    f->named = 0;
     struct kl_err err = {0};
     f->asked = 0;
     kl_net__body_stop(f->r);
@@ -355,13 +388,10 @@ static void on_again(struct kl_task *t) {
     }
 }
 
+/* It may be this server itself, which has come to lead. */
 static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
-    for (size_t i = 1; i < s->n_members; i++) {
-        if (s->members[i].node == node) {
-            return !s->members[i].leads && s->members[i].silent_ms >= SILENT_MS;
-        }
-    }
-    return true;
+    const struct kl_cluster_member *m = find_member(s, node);
+    return !m || (!m->leads && m->silent_ms >= SILENT_MS);
 }
 
 /* Calls f->again, since `held` is being gone through. */
@@ -415,7 +445,7 @@ static void on_cancel(struct kl_net__request *r) {
     }
 }
 
-void kl_net__forward(struct kl_net__request *r) {
+static void forward_to(struct kl_net__request *r, uint16_t named) {
     struct kl_net__forward *f = KL_ARENA_NEW(&r->arena, struct kl_net__forward);
     struct kl_err err = {0};
     if (!f) {
@@ -424,6 +454,7 @@ void kl_net__forward(struct kl_net__request *r) {
         return;
     }
     *f = (struct kl_net__forward){.r = r,
+        .named = named,
         .again.task.run = on_again,
         .until_ms = kl_clock_mono_ms() + r->loop->net->o.leader_timeout_ms,
         .call = {.loop = r->loop,
@@ -435,4 +466,31 @@ void kl_net__forward(struct kl_net__request *r) {
     r->waited = kl_slice_eq_str(r->path, "/v1/api/topics/consume");
     kl_net__request_hold(r);
     ask_leader(f);
+}
+
+void kl_net__forward(struct kl_net__request *r) { forward_to(r, 0); }
+
+/* 0: the request names none; UINT16_MAX: what it names is no node id. */
+static uint16_t named_node(const struct kl_net__request *r) {
+    struct kl_slice text = cluster_of(r) ? kl_net__header(r, "x-kalam-node") : KL_SLICE_NONE;
+    uint64_t node;
+    return !text.ptr ? 0 : kl_parse_u64(text, &node) && node > 0 && node < UINT16_MAX ? (uint16_t)node : UINT16_MAX;
+}
+
+static uint16_t own_node(const struct kl_net__request *r) {
+    return (uint16_t)(kl_engine_ids(r->loop->net->o.engine)->node >> 12);
+}
+
+bool kl_net__is_for_leader(const struct kl_net__request *r) { return r->passed_on && named_node(r) != own_node(r); }
+
+bool kl_net__forward_if_named(struct kl_net__request *r) {
+    uint16_t node = r->passed_on ? 0 : named_node(r);
+    struct kl_err err = {0};
+    if (node == UINT16_MAX) {
+        kl_fail(&err, KL_E_INVALID_INPUT, "X-Kalam-Node must be a node_id of system.cluster");
+        kl_net__respond_failure(r, KL_E_INVALID_INPUT, &err);
+    } else if (node != 0 && node != own_node(r)) {
+        forward_to(r, node);
+    }
+    return node != 0 && node != own_node(r);
 }

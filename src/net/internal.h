@@ -459,6 +459,9 @@ bool kl_net__may_forward(struct kl_net__request *r);
 bool kl_net__still_follows(const struct kl_net__request *r);
 /* Answers with what the leader answers. The body must be there, or not have been touched. */
 void kl_net__forward(struct kl_net__request *r);
+bool kl_net__forward_if_named(struct kl_net__request *r); /* the same by X-Kalam-Node. False: it is for this server */
+bool kl_net__is_for_leader(
+    const struct kl_net__request *r);               /* a member has passed it on, taking this server for that */
 void kl_net__forward_watch(struct kl_net__loop *l); /* now and then, while requests are held */
 /* X-Kalam-Forwarded says whose request it is. False: it is not a member's. */
 bool kl_net__take_claim(struct kl_net__request *r);

@@ -12,17 +12,18 @@ struct route {
 };
 /* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
  * in a cluster, the leader's to answer. At a server that is being filled, STORE: the same; STORE_HERE: refused, since
- * the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was committed. */
-enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16 };
+ * the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was committed.
+ * OF_NODE: X-Kalam-Node may say whose it is. */
+enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32 };
 
 static const struct route routes[] = {
     {"/", GET, kl_net__welcome, 0},
     {"/openapi.json", GET, kl_net__openapi, 0},
     {"/ui", GET, kl_net__ui, 0},
     {"/ui/", GET, kl_net__ui, 0},
-    {"/v1/api/sql", POST, kl_net__sql, 0},
-    {"/api/sql", POST, kl_net__sql, 0},
-    {"/api/v1/query", POST, kl_net__sql, 0},
+    {"/v1/api/sql", POST, kl_net__sql, OF_NODE},
+    {"/api/sql", POST, kl_net__sql, OF_NODE},
+    {"/api/v1/query", POST, kl_net__sql, OF_NODE},
     {"/v1/api/copy", POST, kl_net__copy, LEADER},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
@@ -34,7 +35,7 @@ static const struct route routes[] = {
     {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER},
     {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER},
     {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER},
-    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE},
+    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | OF_NODE},
     {"/health", GET, kl_net__health, UNLIMITED},
     {"/health/live", GET, kl_net__health_live, UNLIMITED},
     {"/health/ready", GET, kl_net__health_ready, UNLIMITED},
@@ -125,7 +126,9 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
         kl_net__respond_error(r, 405, "method_not_allowed", "This path does not take this method");
     } else if (!kl_net__refuse_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;
-        run_route(route, r);
+        if (!(route->flags & OF_NODE && kl_net__forward_if_named(r))) {
+            run_route(route, r);
+        }
     }
     return 0;
 }

@@ -121,10 +121,14 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     x->transaction = body->transaction;
     x->keep_transaction = body->keep_transaction;
     x->transaction_id = body->transaction_id;
-    x->max_staleness_ms = body->max_staleness_ms;
-    return x->max_staleness_ms >= -1 ? KL_OK
-                                     : kl_fail(err, KL_E_INVALID_INPUT,
-                                           "max_staleness_ms must be a number of milliseconds, or -1 for any age");
+    return KL_OK;
+}
+
+static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice given, struct kl_err *err) {
+    return given.len == 0 || (kl_parse_i64(given, &x->max_staleness_ms) && x->max_staleness_ms >= -1)
+               ? KL_OK
+               : kl_fail(err, KL_E_INVALID_INPUT,
+                     "max_staleness_ms must be a whole number of milliseconds, or -1 for any age");
 }
 
 /* An empty key is a mistake: the client would think that it had one. */
@@ -145,11 +149,12 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {
     struct kl_exec *x = &r->exec;
     KL_TRY(set_statements(r, body, err));
+    KL_TRY(set_staleness(x, body->max_staleness_ms, err));
     KL_TRY(set_key(r, err));
     kl_net__sink_init(r);
     kl_net__charge(r);
     x->session = r->session;
-    x->passed_on = r->passed_on;
+    x->passed_on = kl_net__is_for_leader(r);
     x->charge = &r->charge;
     x->sink = &r->sink;
     x->arena = &r->arena;

@@ -163,6 +163,8 @@ static void on_messages(struct kl_topic_request *x) {
     }
     if (c->ws != NULL && x->rc == KL_OK) {
         send_messages(c);
+    } else if (x->rc == KL_E_NOT_LEADER || x->rc == KL_E_COMMIT_UNKNOWN || x->rc == KL_E_CLUSTER_UNAVAILABLE) {
+        kl_buf_deinit(&c->out); /* nothing was handed out: the next request is for the next leader */
     } else if (c->ws != NULL) {
         kl_live_client_error(ws->client, c->id, error_code(x->rc), kl_slice_str(x->err.msg));
         end_consumer(c);

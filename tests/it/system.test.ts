@@ -83,9 +83,9 @@ const expected: Record<string, string> = {
     'user_id T!, user_agent T, expires_at TS!',
   'system.transactions':
     'transaction_id T!, owner_id T!, origin T!, state T!, age_ms B!, idle_ms B!, write_count B!, ' +
-    'write_bytes B!, touched_tables_count B!, snapshot_commit_seq B!',
+    'write_bytes B!, touched_tables_count B!, snapshot_commit_seq B!, node_id B!',
   'system.queries': 'query_id T!, user_id T!, sql T!, started_at TS!, age_ms B!, state T!, rows B!, ' +
-    'progress S',
+    'progress S, node_id B!',
   'system.requests': 'request_id T!, ended_at TS!, user_id T, path T!, sql T, status S!, duration_ms D!, ' +
     'error_code T, error T, client_addr T',
   'system.problems': 'severity T!, problem T!, subject T, message T!, since TS, what_to_do T!, look_at T!, page T!',

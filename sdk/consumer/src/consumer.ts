@@ -47,13 +47,17 @@ export interface ConsumerHandle<T = Record<string, unknown>> {
 /** A consumer's name in its group: messages are held for it alone. */
 export const consumerName = () => `${Date.now().toString(36)}-${Math.random().toString(36).slice(2)}`;
 
+/** A request that may arrive twice: where there are several servers, it goes on to the next one. */
+const ask = <T>(client: Client, what: string, body: object, signal?: AbortSignal) =>
+  client[core].request<T>(`/v1/api/topics/${what}`, body, { signal, repeatable: client[core].servers.others > 0 });
+
 export async function consumeBatch<T>(client: Client, consumer: string, request: ConsumeRequest, signal?: AbortSignal):
   Promise<ConsumeResponse<T>> {
   const { topic, group_id, start, batch_size = 10, partition_id, timeout_seconds = 0 } = request;
-  const { messages, next_offset, has_more } = await client[core].request<Answer>('/v1/api/topics/consume', {
+  const { messages, next_offset, has_more } = await ask<Answer>(client, 'consume', {
     topic_id: topic, group_id, consumer_id: consumer, start: startOnWire(start), limit: batch_size, partition_id,
     timeout_seconds,
-  }, { signal });
+  }, signal);
   return { messages: messages.map((message) => readMessage<T>(group_id, message)), next_offset, has_more };
 }
 
@@ -91,7 +95,7 @@ interface Holder {
 
 function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message: ConsumeMessage<T>): ConsumeContext<T> {
   const { topic, group_id, partition_id, offset, user } = message;
-  const tell = (what: 'ack' | 'nack', which: object) => client[core].request(`/v1/api/topics/${what}`,
+  const tell = (what: 'ack' | 'nack', which: object) => ask(client, what,
     { topic_id: topic, group_id, consumer_id: consumer, partition_id, ...which });
   const context: ConsumeContext<T> = {
     user,
@@ -164,7 +168,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     async function renew(): Promise<void> {
       const messages = [...held].map(({ message: { partition_id, offset } }) => ({ partition_id, offset }));
       const { topic: topic_id, group_id } = request;
-      const answer = messages.length > 0 && await client[core].request<TopicRenewResponse>('/v1/api/topics/renew',
+      const answer = messages.length > 0 && await ask<TopicRenewResponse>(client, 'renew',
         { topic_id, group_id, consumer_id: consumer, messages }).catch(() => undefined);
       if (answer) {
         renewMs = answer.visibility_timeout_seconds * 1000 / 3;

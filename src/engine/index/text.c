@@ -19,7 +19,7 @@
  * were added are gone, the index is built anew. */
 #include "engine/index/text.h"
 #include "engine/scan/tiers.h"
-#include "engine/shard/writer.h"
+#include "engine/shard/ask.h"
 
 #include <stdlib.h>
 
@@ -36,6 +36,7 @@
 #define PUTS_MAX 512      /* of one command */
 #define PUTS_BYTES ((size_t)256 << 10)
 #define AT_ONCE 4                    /* partitions that are extended */
+#define NOTE_MS 100                  /* between two wishes to the leader: the next search has it again */
 #define LOOP_BLOCKS 16               /* that a search may read on a loop */
 #define SORT_IDS ((size_t)256 << 10) /* rows that a beginning finds, before those are looked for that stand twice */
 
@@ -208,6 +209,7 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
 struct kl__text_indexing {
     pthread_mutex_t lock;
     const struct extension *under_way[AT_ONCE]; /* guarded by lock */
+    _Atomic int64_t noted_ms;                   /* when the leader was last asked to extend one */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -600,6 +602,42 @@ static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scop
     }
 }
 
+/* ---- in a cluster the leader does it: table u32 | index u32 | s user ---- */
+
+static void ask_to_extend(struct kl_engine *e, const struct kl_table *t, struct kl_slice user, uint32_t index) {
+    char room[KL_USER_ID_MAX + 16];
+    struct kl_buf b = kl_buf_on(room, sizeof(room));
+    int64_t now_ms = kl_clock_mono_ms();
+    if (now_ms - e->text_indexing->noted_ms >= NOTE_MS) {
+        e->text_indexing->noted_ms = now_ms;
+        kl_buf_le32(&b, t->id);
+        kl_buf_le32(&b, index);
+        kl_buf_lstr(&b, user);
+        kl__note_leader(e, &kl__text_notes, kl_buf_view(&b), NULL);
+    }
+}
+
+static enum kl_rc take_note(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader r;
+    kl_reader_init(&r, question);
+    uint32_t table = kl_read_le32(&r), index = kl_read_le32(&r);
+    struct kl_slice user = kl_read_lstr(&r);
+    r.failed = r.failed || user.len > KL_USER_ID_MAX;
+    KL_TRY(kl__check_read(&r, err));
+    struct kl_table *t = e->follows ? NULL : kl_catalog_table(e->o.catalog, table);
+    const struct kl_index *ix = t ? kl_table_index(t, index) : NULL;
+    if (ix && ix->method == KL_INDEX_TEXT && (t->type == KL_TABLE_SHARED) == (user.len == 0)) {
+        const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
+        extend(e, t, &scope, index);
+    }
+    kl_table_unref(t);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__text_notes = {.kind = "text", .answer = take_note};
+
 /* ---- searching ---- */
 
 static enum kl_rc candidates(struct lookup *l, const struct kl_access_search *search, struct kl_eval *ev,
@@ -633,7 +671,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     KL_TRY(candidates(&l, search, ev, &set, &any, err));
     const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.scope, .snap = l.snap};
     if (kl__is_tail_long(&p, l.upto, TAIL_ROWS)) {
-        extend(e, scan->table, &l.scope, l.index);
+        e->follows ? ask_to_extend(e, scan->table, l.scope.user, l.index) : extend(e, scan->table, &l.scope, l.index);
     }
     *ret = (struct kl__found){.seqs = set.ids, .n = set.n, .upto = l.upto};
     return any ? KL_E_NOT_FOUND : KL_OK;

@@ -8,6 +8,7 @@
 struct kl__text_indexing; /* of an engine: the partitions whose indexes are being extended */
 struct kl__text_indexing *kl__text_indexing_new(void);
 void kl__text_indexing_free(struct kl__text_indexing *x); /* accepts NULL; the pool has stopped */
+extern const struct kl_peer_source kl__text_notes; /* a search at a server that does not lead has met many new rows */
 
 /* Rows of scan->table that may answer a search, by its index: those that it names, rising, and all that it does not
  * know yet. scan->snap is needed. When there are many of the latter, the index is extended in the pool.

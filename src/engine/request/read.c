@@ -93,7 +93,8 @@ static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct 
     scan->table = t;
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
-        return kl__system_scan(r->e, kl__run_catalog(r), r->ctx.session, scan, ret, err);
+        return kl__system_scan(
+            &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->others}, scan, ret, err);
     }
     scan->user = r->ctx.session->user;
     scan->view = kl_table_is_stored(t) ? r->view : NULL;

@@ -180,7 +180,7 @@ void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     }
 }
 
-/* Only the server that runs a query can kill it, whoever leads: its log has the entry then. */
+/* A query must be killed without a leader too: its entry follows when there is one. */
 enum kl_rc kl__run_check_audit(struct kl__run *r) {
     for (size_t i = 0; i < r->n; i++) {
         const struct kl__stmt *s = &r->stmts[i];

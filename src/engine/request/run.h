@@ -63,7 +63,9 @@ struct kl__run {
     struct kl_slice message; /* what it answers, set with rc; else empty */
     enum kl_rc rc;           /* with *err */
     /* what it reads from */
-    bool is_fresh;                /* in a cluster: this server had all that was committed when the request came */
+    bool is_fresh;                 /* in a cluster: this server had all that was committed when the request came */
+    struct kl__other_rows *others; /* in a cluster: see elsewhere.h */
+    void (*with_others)(struct kl__run *r);
     bool here;                    /* on the loop: nothing there may wait */
     struct kl__row_cache *rows;   /* of the loop, while it reads there; else NULL */
     struct kl__scanned *scanned;  /* EXPLAIN ANALYZE, else NULL */

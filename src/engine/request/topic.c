@@ -275,6 +275,8 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
 
 static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
     struct kl_slice acts_for;
+    bool only_looks = plan->kind == KL_PLAN_CONSUME && plan->topic->group.len == 0;
+    KL_TRY(r->e->follows && !only_looks ? kl__fail_not_leader(r->e, r->err) : KL_OK);
     KL_TRY(check_group(r, plan, &acts_for, r->err));
     return plan->kind == KL_PLAN_CONSUME                                ? kl__run_to_pool(r, consume_in_pool)
            : plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_PUBLISH ? post_commit(r, plan)

@@ -273,7 +273,7 @@ struct kl_engine {
     _Atomic int64_t stream_seq;      /* in a cluster: the highest _seq of their changes; set by the writer */
     struct kl__relay_out *relay_out; /* see relay.h; these three are NULL outside of a cluster */
     struct kl__relay_in *relay_in;
-    struct kl__peers *peers;     /* see peers.h */
+    struct kl__asking *asking;   /* see ask.h */
     struct kl_pool *building;    /* indexes, one after the other; started at first use */
     _Atomic unsigned n_building; /* that it has still to do */
     _Atomic bool has_unfilled;   /* an index that could not be filled, and is tried again; see ddl/index_build.c */

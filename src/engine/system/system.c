@@ -15,16 +15,19 @@ static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_
     return kl_fail(err, KL_E_UNSUPPORTED, "this relation is not available in this version");
 }
 
-enum kl_rc kl__system_scan(struct kl_engine *e, struct kl_catalog *catalog, const struct kl_session *session,
-    const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+enum kl_rc kl__system_scan(
+    const struct kl__system_reader *by, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     const struct kl_table *t = scan->table;
-    struct kl__sys r = {.engine = e,
-        .session = session,
-        .cat = kl_catalog_acquire(catalog),
+    struct kl__sys r = {.engine = by->engine,
+        .session = by->session,
+        .cat = kl_catalog_acquire(by->catalog),
         .until = scan->until,
         .arena = scan->arena,
         .width = t->n_cols};
     enum kl_rc rc = fill_relation(&r, t->id, err);
+    if (rc == KL_OK) {
+        kl__sys_others(&r, t, by->others);
+    }
     kl_cat_release(r.cat);
     if (r.failed || rc == KL_E_TOO_LARGE) {
         return kl_fail(err, KL_E_TOO_LARGE, "%s is larger than the memory of one query", t->qualified.ptr);

@@ -93,8 +93,14 @@ void kl__digests_serve(struct kl_engine *e);                    /* once it has a
 void kl__digests_sweep(struct kl_engine *e);                    /* now and then */
 void kl__digest_mark(struct kl_engine *e, struct kl_slice key); /* on the writer, at the entry with this record */
 
-/* The rows of scan->table; catalog: whose definitions they show. */
-enum kl_rc kl__system_scan(struct kl_engine *e, struct kl_catalog *catalog, const struct kl_session *session,
-    const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
+/* The rows of scan->table. */
+struct kl__system_reader {
+    struct kl_engine *engine;
+    struct kl_catalog *catalog; /* whose definitions they show */
+    const struct kl_session *session;
+    const struct kl__other_rows *others; /* see others.h; NULL: those of this server alone */
+};
+enum kl_rc kl__system_scan(
+    const struct kl__system_reader *by, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
 
 #endif

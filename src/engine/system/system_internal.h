@@ -55,6 +55,7 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
 enum kl_rc kl__sys_information(struct kl__sys *r, uint32_t relation, struct kl_err *err);
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err);
 enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *err);
+void kl__sys_others(struct kl__sys *r, const struct kl_table *t, const struct kl__other_rows *list); /* adds theirs */
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err);
 /* Of these, what is cheap enough to ask for every few seconds: all but what the catalog has. */
 enum kl_rc kl__sys_figures(struct kl__sys *r);

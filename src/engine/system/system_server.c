@@ -150,6 +150,7 @@ static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
     kl__sys_i64(r, (int64_t)atomic_load(&e->bytes));
     kl__sys_i64(r, (int64_t)atomic_load(&e->tables));
     kl__sys_i64(r, atomic_load(&e->seq));
+    kl__sys_i64(r, node_id(r->engine));
     return kl__sys_rc(r);
 }
 
@@ -173,6 +174,7 @@ static enum kl_rc query_row(void *ctx, struct kl__running *running) {
     kl__sys_text(r, atomic_load(&q->killed) ? "killed" : atomic_load(&q->waits) ? "waiting" : "running");
     kl__sys_i64(r, (int64_t)atomic_load(q->rows));
     put_progress(r, q->percent != NULL ? atomic_load(q->percent) : -1);
+    kl__sys_i64(r, node_id(r->engine));
     kl_buf_deinit(&sql);
     return kl__sys_rc(r);
 }

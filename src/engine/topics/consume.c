@@ -3,12 +3,13 @@
 #include "engine/topics/topics.h"
 
 #include <stdlib.h>
+#include <xxhash.h>
 
 #define TAKES_MAX 100 /* in a row that brought nothing but messages of erased users, or dead letters */
 
+/* The same at every server of a cluster, which kl_slice_hash is not. */
 uint64_t kl__consumer_id(struct kl_slice name, const struct kl_session *s) {
-    const uint64_t both[] = {kl_slice_hash(s->actor), kl_slice_hash(name)};
-    return kl_slice_hash(kl_slice((const char *)both, sizeof(both))) | 1;
+    return XXH3_64bits_withSeed(name.ptr, name.len, XXH3_64bits(s->actor.ptr, s->actor.len)) | 1;
 }
 
 uint32_t kl__topic_partition(int given, bool upto) {
@@ -126,6 +127,10 @@ static void tell_leases(void *ctx, const struct kl_buf *record) {
     if (e->relay_out != NULL) {
         kl__relay_tell(e, KL__RELAY_LEASES, KL_SHARD_META, record);
     }
+}
+
+enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *op, struct kl_err *err) {
+    return commit_ops(e, op, 1, err);
 }
 
 void kl__topics_open(struct kl_engine *e) {

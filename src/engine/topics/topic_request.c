@@ -3,7 +3,10 @@
  * CONSUME that finds nothing waits: a commit with messages wakes it, or a lease that ends.
  *
  *     TAKING   in the query pool; the waiter is registered first, so that no commit is missed
- *     ASLEEP   until the waiter's task or the timer, both on the loop */
+ *     ASLEEP   until the waiter's task or the timer, both on the loop
+ *
+ * In a cluster whatever concerns a group is done at the leader: remote.c. */
+#include "engine/topics/remote.h"
 #include "engine/topics/topic_request.h"
 #include "engine/topics/topics.h"
 
@@ -12,17 +15,19 @@
 struct topic_run {
     struct kl_task task;
     struct kl_topic_request *x;
-    struct kl_engine_loop *l;
-    struct kl_topic *topic; /* counted */
+    struct kl_engine *e;
+    struct kl_engine_loop *l; /* NULL: for another server */
+    bool is_fresh;            /* this server has what was committed when the request came */
+    struct kl_topic *topic;   /* counted */
     struct kl__topic_commit commit;
     struct kl_topic_op op, told;
     /* waiting */
     struct kl_topic_waiter waiter;
     struct kl_task woken;
     _Atomic bool woken_posted;
-    bool asleep, missed; /* loop; missed: woken before it was asleep */
-    bool full;           /* it waits for credit, and no commit wakes it */
-    int64_t deadline_ns, look_again_ns;
+    bool asleep, missed;        /* loop; missed: woken before it was asleep */
+    struct kl__topic_wait wait; /* full: for credit, and no commit wakes it */
+    int64_t deadline_ns;
     struct kl_delayed timer; /* loop */
     int64_t timer_ns;        /* when it is due; 0: it does not run */
 };
@@ -48,6 +53,10 @@ static void post_end(struct topic_run *r) {
     kl_loop_post(r->l->loop, &r->task);
 }
 
+static bool is_for_leader(const struct topic_run *r) {
+    return r->e->follows && r->e->asking != NULL && r->x->group.len > 0 && r->x->what != KL_TOPIC_DO_PUBLISH;
+}
+
 /* ---- CONSUME ---- */
 
 static void take_in_pool(struct kl_task *t);
@@ -55,10 +64,10 @@ static void take_in_pool(struct kl_task *t);
 static void take(struct topic_run *r) {
     r->asleep = r->missed = false;
     r->task.run = take_in_pool;
-    enum kl_rc rc = kl_pool_post(r->l->engine->pool, &r->task);
+    enum kl_rc rc = kl_pool_post(is_for_leader(r) ? r->e->asking->topics : r->e->pool, &r->task);
     if (rc != KL_OK) {
         r->x->rc = kl_fail(&r->x->err, rc, "the server is overloaded, try again");
-        kl_topic_unwait(r->l->engine->topics, &r->waiter);
+        kl_topic_unwait(r->e->topics, &r->waiter);
         post_end(r);
     }
 }
@@ -81,7 +90,7 @@ void kl_engine_topic_cancelled(struct kl_topic_request *x) {
 
 void kl_engine_topic_credit(struct kl_topic_request *x) {
     struct topic_run *r = x->run;
-    if (r != NULL && (!r->asleep || r->full)) {
+    if (r != NULL && (!r->asleep || r->wait.full)) {
         look_again(r);
     }
 }
@@ -115,7 +124,7 @@ static void sleep_on_loop(struct kl_task *t) {
     }
     r->asleep = r->x->waited = true;
     /* A timer that is due earlier stays: it looks again for nothing, once. */
-    int64_t due_ns = KL_MIN(r->deadline_ns, r->look_again_ns);
+    int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.look_again_ns);
     if (r->timer_ns != 0 && r->timer_ns <= due_ns) {
         return;
     }
@@ -130,7 +139,7 @@ static void sleep_on_loop(struct kl_task *t) {
 
 /* Takes up the newest definition: the topic may have been altered, or dropped (false), while the consumer waited. */
 static bool refresh_topic(struct topic_run *r) {
-    struct kl_cat *cat = kl_catalog_acquire(r->l->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
     struct kl_topic *newest = kl_cat_topic_by_id(cat, r->topic->id);
     if (newest != NULL) {
         kl_topic_ref(newest);
@@ -144,16 +153,18 @@ static bool refresh_topic(struct topic_run *r) {
 /* The role may have been taken from whoever waits. */
 static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user now;
-    enum kl_rc rc = kl_user_get(r->l->engine->o.store, r->x->session->user, arena, &now, err);
+    enum kl_rc rc = kl_user_get(r->e->o.store, r->x->session->user, arena, &now, err);
     return kl_auth_may(rc == KL_OK && now.deleted_us == 0 ? now.role : KL_ROLE_USER, KL_MAY_CONSUME, err);
 }
+
+static bool is_cancelled(const struct kl_topic_request *x) { return x->cancelled != NULL && *x->cancelled; }
 
 static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     struct kl_topic_request *x = r->x;
     struct kl_slice acts_for;
     KL_TRY(check_role(r, arena, &x->err));
-    KL_TRY(kl__topic_may_consume(r->l->engine, x->session, x->group, arena, &acts_for, &x->err));
-    if (x->cancelled != NULL && *x->cancelled) { /* who has gone must not hold messages */
+    KL_TRY(kl__topic_may_consume(r->e, x->session, x->group, arena, &acts_for, &x->err));
+    if (is_cancelled(x)) { /* who has gone must not hold messages */
         return kl_fail(&x->err, KL_E_CANCELLED, "the client has gone");
     }
     if (!refresh_topic(r)) {
@@ -168,7 +179,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         .limit = x->limit,
         .max_held = x->max_held,
         .max_bytes = x->max_bytes};
-    KL_TRY(kl__consume(r->l->engine, &c, acts_for, x->visit, x->ctx, &x->err));
+    KL_TRY(kl__consume(r->e, &c, acts_for, x->visit, x->ctx, &x->err));
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;
@@ -176,23 +187,24 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         x->start = KL_START_OFFSET;
         x->offset = c.next_offset;
     }
-    r->look_again_ns = c.look_again_ns;
-    r->full = c.full;
+    r->wait.look_again_ns = c.look_again_ns;
+    r->wait.full = c.full;
     return KL_OK;
 }
 
 static void take_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    struct kl_topics *topics = r->l->engine->topics;
+    struct kl_topics *topics = r->e->topics;
     struct kl_arena arena;
     kl_topic_unwait(topics, &r->waiter);
     r->waiter = (struct kl_topic_waiter){.wake = wake, .partition = r->x->partition};
     kl_topic_wait(topics, r->topic, &r->waiter);
     kl_arena_init(&arena, 0);
-    r->x->rc = take_messages(r, &arena);
+    r->x->rc =
+        is_for_leader(r) && !is_cancelled(r->x) ? kl__topic_run_there(r->e, r->x, &r->wait) : take_messages(r, &arena);
     kl_arena_deinit(&arena);
-    bool ends = r->x->rc != KL_OK || r->x->count > 0 || kl_clock_mono_ns() >= r->deadline_ns || r->l->engine->stopping;
-    if (ends || r->full) {
+    bool ends = r->x->rc != KL_OK || r->x->count > 0 || kl_clock_mono_ns() >= r->deadline_ns || r->e->stopping;
+    if (ends || r->wait.full) {
         kl_topic_unwait(topics, &r->waiter);
     }
     if (ends) {
@@ -213,7 +225,7 @@ static enum kl_rc find_acknowledged(struct topic_run *r) {
     for (uint32_t i = 0; i < (all ? r->topic->options.partitions : 1); i++) {
         struct kl_topic_position at = {0};
         uint32_t partition = all ? i : r->op.partition;
-        enum kl_rc rc = kl_topic_position(r->l->engine->topics, r->topic, partition, x->group, &at, &x->err);
+        enum kl_rc rc = kl_topic_position(r->e->topics, r->topic, partition, x->group, &at, &x->err);
         if (rc != KL_OK && !(all && rc == KL_E_NOT_FOUND)) {
             return rc;
         }
@@ -226,10 +238,24 @@ static enum kl_rc find_acknowledged(struct topic_run *r) {
     return KL_OK;
 }
 
+static void ask_in_pool(struct kl_task *t) {
+    struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
+    r->x->rc = kl__topic_run_there(r->e, r->x, &r->wait);
+    post_end(r);
+}
+
+static enum kl_rc ask_leader(struct topic_run *r) {
+    r->task.run = ask_in_pool;
+    return kl_pool_post(r->e->asking->topics, &r->task);
+}
+
 static void on_commit(struct kl_task *t) {
     struct kl__cmd *cmd = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct topic_run *r = KL_CONTAINER_OF(cmd, struct topic_run, commit.cmd);
     struct kl_topic_request *x = r->x;
+    if ((cmd->rc == KL_E_NOT_LEADER || cmd->rc == KL_E_COMMIT_UNKNOWN) && is_for_leader(r) && ask_leader(r) == KL_OK) {
+        return; /* to acknowledge twice does no harm */
+    }
     x->rc = cmd->rc;
     if (x->rc != KL_OK) {
         x->err = cmd->err;
@@ -242,19 +268,21 @@ static void on_commit(struct kl_task *t) {
     finish(r);
 }
 
-static void renew_in_pool(struct kl_task *t) {
-    struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
+/* RENEW, NACK, and ACK for another server. Blocks. */
+static enum kl_rc run_op(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
-    x->lease_s = r->topic->options.visibility_seconds;
-    x->rc = kl_topic_renew(
-        r->l->engine->topics, r->topic, x->group, r->op.consumer, x->held, x->n_held, &x->count, &x->err);
-    post_end(r);
+    if (x->what == KL_TOPIC_DO_RENEW) {
+        x->lease_s = r->topic->options.visibility_seconds;
+        return kl_topic_renew(r->e->topics, r->topic, x->group, r->op.consumer, x->held, x->n_held, &x->count, &x->err);
+    }
+    KL_TRY(x->what == KL_TOPIC_DO_NACK ? kl_topic_nack(r->e->topics, &r->op, x->delay_ms * 1000000, &x->err)
+                                       : kl__topic_commit_wait(r->e, &r->op, &x->err));
+    return find_acknowledged(r);
 }
 
-static void nack_in_pool(struct kl_task *t) {
+static void op_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    r->x->rc = kl_topic_nack(r->l->engine->topics, &r->op, r->x->delay_ms * 1000000, &r->x->err);
-    r->x->rc = r->x->rc == KL_OK ? find_acknowledged(r) : r->x->rc;
+    r->x->rc = run_op(r);
     post_end(r);
 }
 
@@ -262,14 +290,14 @@ static enum kl_rc check_group(struct topic_run *r) {
     struct kl_arena arena;
     struct kl_slice acts_for;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = r->x->what == KL_TOPIC_DO_PUBLISH ? KL_OK
-                                                      : kl__topic_may_consume(r->l->engine, r->x->session, r->x->group,
-                                                            &arena, &acts_for, &r->x->err);
+    enum kl_rc rc = r->x->what == KL_TOPIC_DO_PUBLISH
+                        ? KL_OK
+                        : kl__topic_may_consume(r->e, r->x->session, r->x->group, &arena, &acts_for, &r->x->err);
     kl_arena_deinit(&arena);
     return rc;
 }
 
-static enum kl_rc start_op(struct topic_run *r) {
+static void make_op(struct topic_run *r) {
     const struct kl_topic_request *x = r->x;
     r->op = (struct kl_topic_op){.kind = x->what == KL_TOPIC_DO_PUBLISH ? KL_TOPIC_PUBLISH
                                          : x->upto                      ? KL_TOPIC_ACK_UPTO
@@ -282,9 +310,17 @@ static enum kl_rc start_op(struct topic_run *r) {
         .partition = kl__topic_partition(x->partition, x->upto),
         .offset = x->offset,
         .told = &r->told};
+}
+
+static enum kl_rc start_op(struct topic_run *r) {
+    const struct kl_topic_request *x = r->x;
+    if (is_for_leader(r)) {
+        return ask_leader(r);
+    }
+    make_op(r);
     if (x->what == KL_TOPIC_DO_NACK || x->what == KL_TOPIC_DO_RENEW) {
-        r->task.run = x->what == KL_TOPIC_DO_NACK ? nack_in_pool : renew_in_pool;
-        return kl_pool_post(r->l->engine->pool, &r->task);
+        r->task.run = op_in_pool;
+        return kl_pool_post(r->e->pool, &r->task);
     }
     kl__topic_commit_init(&r->commit, r->l, &r->op, 1, on_commit);
     return kl__cmd_post(&r->commit.cmd);
@@ -304,7 +340,7 @@ static enum kl_rc find_by_name(struct kl_engine *e, struct kl_slice name, struct
 
 static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
     KL_TRY(kl_auth_may(x->session->role, KL_MAY_CONSUME, &x->err));
-    KL_TRY(find_by_name(r->l->engine, x->topic, &r->topic, &x->err));
+    KL_TRY(find_by_name(r->e, x->topic, &r->topic, &x->err));
     if (x->what == KL_TOPIC_DO_CONSUME) {
         r->deadline_ns = kl_clock_mono_ns() + KL_MIN(x->wait_ms, KL_CONSUME_WAIT_MS) * 1000000ll;
         take(r);
@@ -315,16 +351,36 @@ static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
     return rc == KL_OK ? KL_OK : kl_fail(&x->err, rc, "the server is overloaded, try again");
 }
 
+static void start(struct kl_task *t) {
+    struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
+    kl_err_clear(&r->x->err);
+    enum kl_rc rc = start_run(r, r->x);
+    if (rc != KL_OK) { /* else another thread may have it */
+        r->x->rc = rc;
+        post_end(r);
+    }
+}
+
+/* A topic may have been made a moment ago, through another server. */
+static bool may_be_new(struct kl_engine *e, struct kl_slice name) {
+    struct kl_topic *t = NULL;
+    struct kl_err err;
+    bool unknown = e->follows && e->cluster != NULL && find_by_name(e, name, &t, &err) != KL_OK;
+    kl_topic_unref(t);
+    return unknown;
+}
+
 void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x) {
     struct topic_run *r = kl_xcalloc(1, sizeof(*r));
     x->run = r;
     r->x = x;
+    r->e = l->engine;
     r->l = l;
-    kl_err_clear(&x->err);
-    enum kl_rc rc = start_run(r, x);
-    if (rc != KL_OK) { /* else another thread may have it */
-        x->rc = rc;
-        post_end(r);
+    r->task.run = start;
+    if (may_be_new(r->e, x->topic)) {
+        kl_cluster_when_read(r->e->cluster, l->loop, &r->task, false, &r->is_fresh);
+    } else {
+        start(&r->task);
     }
 }
 
@@ -339,10 +395,43 @@ void kl_engine_topic_return(
 }
 
 void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_request *x) {
+    (l->engine->follows ? kl__topic_release_there : kl__topic_release_here)(l->engine, x);
+}
+
+/* ---- for another server ---- */
+
+void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *x) {
     struct kl_topic *t;
     struct kl_err err;
-    if (find_by_name(l->engine, x->topic, &t, &err) == KL_OK) { /* else everything is gone */
-        kl_topic_release(l->engine->topics, t, x->group, kl__consumer_id(x->consumer, x->session));
+    if (x->group.len <= KL_GROUP_NAME_MAX && find_by_name(e, x->topic, &t, &err) == KL_OK) { /* else nothing is held */
+        kl_topic_release(e->topics, t, x->group, kl__consumer_id(x->consumer, x->session));
         kl_topic_unref(t);
     }
+}
+
+static enum kl_rc nothing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) { return KL_OK; }
+
+/* The other server may have been woken by a commit that this one is still storing. */
+static enum kl_rc take_for_other(struct topic_run *r) {
+    struct kl__awaited commit;
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = take_messages(r, &arena);
+    if (rc == KL_OK && r->x->count == 0 && !r->wait.full) {
+        kl__awaited_init(&commit, r->e, KL_SHARD_META, nothing);
+        rc = kl__awaited_end(&commit, kl__cmd_post(&commit.cmd), &r->x->err);
+        rc = rc == KL_OK ? take_messages(r, &arena) : rc;
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+enum kl_rc kl__topic_run_here(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
+    struct topic_run r = {.x = x, .e = e};
+    KL_TRY(find_by_name(e, x->topic, &r.topic, &x->err));
+    make_op(&r);
+    enum kl_rc rc = x->what == KL_TOPIC_DO_CONSUME ? take_for_other(&r) : run_op(&r);
+    *ret = r.wait;
+    kl_topic_unref(r.topic);
+    return rc;
 }

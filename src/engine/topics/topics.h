@@ -33,6 +33,8 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl_slic
 
 /* Puts an operation into the commit under way, after checking it. On a writer, or in a transaction of its own. */
 enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *op, struct kl_err *err);
+/* The same as a commit of its own. Blocks. */
+enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *op, struct kl_err *err);
 /* Lets a group go on elsewhere, in one partition or (-1) in all. It begins there when it is new.
  * KL_FROM_SKIP: one message of one partition counts as acknowledged, whoever holds it. Blocks. */
 struct kl__seek {

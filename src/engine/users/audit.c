@@ -13,7 +13,7 @@
  * next one after that minute says how many there were.
  *
  * Kept: 90 days and at most 100,000 entries. A sweep removes what is beyond, as a range of keys. */
-#include "engine/shard/writer.h"
+#include "engine/shard/ask.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 
@@ -130,13 +130,41 @@ static void free_posted(struct posted *p) {
     free(p);
 }
 
+/* ---- from a server that does not lead: s actor | s action | s target | s details | s ip | s subject ---- */
+
+static void note_leader(struct kl_engine *engine, const struct kl__audit_entry *e) {
+    const struct kl_slice texts[] = {e->actor, e->action, e->target, e->details, e->ip, e->subject};
+    struct kl_buf b = {0};
+    kl_autofree char *lost = kl_xprintf("%.*s of %.*s by %.*s is recorded here alone, not in system.audit_log",
+        KL_FMT(e->action), KL_FMT(e->target), KL_FMT(e->actor));
+    for (size_t i = 0; i < KL_LEN(texts); i++) {
+        kl_buf_lstr(&b, texts[i]);
+    }
+    kl__note_leader(engine, &kl__audit_notes, kl_buf_view(&b), lost);
+    kl_buf_deinit(&b);
+}
+
+static enum kl_rc take_note(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl__audit_entry e = {0};
+    struct kl_slice *texts[] = {&e.actor, &e.action, &e.target, &e.details, &e.ip, &e.subject};
+    struct kl_reader r;
+    kl_reader_init(&r, question);
+    for (size_t i = 0; i < KL_LEN(texts); i++) {
+        *texts[i] = kl_read_lstr(&r);
+    }
+    KL_TRY(kl__check_read(&r, err));
+    return kl__audit_now(ctx, &e, err);
+}
+
+const struct kl_peer_source kl__audit_notes = {.kind = TARGET, .answer = take_note};
+
 static void finish_posted(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct posted *p = KL_CONTAINER_OF(c, struct posted, cmd);
     const struct kl__audit_entry *e = &p->entry;
-    if (c->rc == KL_E_NOT_LEADER) {
-        kl_log_warn(TARGET, "%.*s of %.*s by %.*s is recorded here alone: another server writes system.audit_log",
-            KL_FMT(e->action), KL_FMT(e->target), KL_FMT(e->actor));
+    if (c->rc == KL_E_NOT_LEADER || c->rc == KL_E_COMMIT_UNKNOWN) {
+        note_leader(c->engine, e);
     } else if (c->rc != KL_OK) {
         kl_log_error(TARGET, "%.*s was not recorded: %s", KL_FMT(e->action), c->err.msg);
     }

@@ -2,6 +2,7 @@
 #ifndef KL_ENGINE_USERS_AUDIT_H
 #define KL_ENGINE_USERS_AUDIT_H
 
+#include "cluster/bulk.h"
 #include "engine/shard/shard.h"
 
 /* Empty: none. Texts are cut at KL__AUDIT_TEXT_MAX bytes. Never a password, a token or a credential. */
@@ -24,6 +25,7 @@ void kl__audit(struct kl_batch *b, const struct kl__audit_entry *e);
 /* A record of its own, soon: nothing waits for it. What repeats within a minute is counted, not recorded. Copies. Any
  * thread. */
 void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry);
+extern const struct kl_peer_source kl__audit_notes; /* such records of servers that do not lead */
 /* The same, committed when it returns. Waits for the metadata writer. */
 enum kl_rc kl__audit_now(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err);
 /* Entries in order of time, out of one snapshot. Texts are borrowed for the call. Stops at the first code that is not

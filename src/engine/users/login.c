@@ -3,6 +3,7 @@
  * Passwords are hashed on their own threads (hashing.c), changes of a user's record go through the metadata writer, and
  * tokens are issued on the loop at the end. An unknown user costs the same bcrypt and gets the same answer as a wrong
  * password. Wrong passwords delay the next attempts from the same address. */
+#include "engine/shard/ask.h"
 #include "engine/shard/writer.h"
 #include "engine/users/audit.h"
 #include "engine/users/hashing.h"
@@ -401,6 +402,27 @@ void kl__logins_sweep(struct kl_engine *e) {
     if (kl_logins_sweep(e->o.tokens, commit_swept, &x, &err) != KL_OK) {
         kl_log_warn("auth", "sessions that have ended stay in the list for now: %s", err.msg);
     }
+}
+
+static enum kl_rc take_used(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    kl_logins_take_used(e->o.tokens, question);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__login_notes = {.kind = "logins", .answer = take_used};
+
+void kl__logins_tell(struct kl_engine *e) {
+    struct kl_buf used = {0};
+    if (e->follows) {
+        kl_logins_put_used(e->o.tokens, &used);
+    }
+    if (used.len > 0) {
+        kl__note_leader(e, &kl__login_notes, kl_buf_view(&used), NULL);
+    }
+    kl_buf_deinit(&used);
 }
 
 /* ---- root ---- */

@@ -46,6 +46,9 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
 
 /* Of system.sessions: removes what has ended. On the background thread. */
 void kl__logins_sweep(struct kl_engine *e);
+/* Tells the leader of a cluster which sessions were used here. On the background thread. */
+void kl__logins_tell(struct kl_engine *e);
+extern const struct kl_peer_source kl__login_notes;
 
 /* EXECUTE AS USER: makes s the session of `target`, whose text it borrows, if s may act as that user. A refusal is
  * recorded in the audit log. Any thread. */

@@ -1,0 +1,111 @@
+/* See elsewhere.h. The waiting is done outside of the query pool, which may be full of what is to be listed or killed.
+ */
+#include "engine/request/elsewhere.h"
+#include "engine/shard/relay.h"
+#include "engine/system/others.h"
+
+static void run_step(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    r->step(r);
+}
+
+/* False: there is no room, as r->rc says. */
+static bool ask_others(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    enum kl_rc rc = kl_pool_post(r->e->asking->lists, &r->task);
+    if (rc != KL_OK) {
+        r->rc = kl_fail(r->err, rc, "too many requests wait for the other servers, try again");
+    }
+    return rc == KL_OK;
+}
+
+/* ---- what statements read ---- */
+
+/* The ith table that a statement reads; NULL: there are fewer. */
+static const struct kl_table *table_read(const struct kl__stmt *s, size_t i) {
+    const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
+    p = p != NULL && p->kind == KL_PLAN_COPY_TO ? NULL : p; /* the leader runs it */
+    if (p != NULL && p->kind == KL_PLAN_DUCK) {
+        return i < p->duck->n_scans ? p->duck->scans[i].table : NULL;
+    }
+    return p != NULL && i == 0 && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_SHOW_STATS) ? p->table : NULL;
+}
+
+static bool is_stream(const struct kl_table *t) { return t->type == KL_TABLE_STREAM; }
+static bool is_of_all(const struct kl_table *t) { return t->type == KL_TABLE_SYSTEM && kl__system_is_of_all(t->id); }
+
+static bool reads(const struct kl__run *r, bool (*is)(const struct kl_table *t)) {
+    const struct kl_table *t;
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
+        for (size_t i = 0; (t = table_read(s, i)) != NULL; i++) {
+            if (is(t)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static void gather_rows(struct kl__run *r) {
+    const struct kl_table *t;
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
+        for (size_t i = 0; r->rc == KL_OK && (t = table_read(s, i)) != NULL; i++) {
+            r->rc = is_of_all(t) ? kl__system_gather(r->e, &s->session, t->id, r->x->arena, &r->others, r->err) : KL_OK;
+        }
+    }
+    kl__run_to_loop(r, r->with_others);
+}
+
+static void with_streams(struct kl__run *r) {
+    if (r->rc != KL_OK || !reads(r, is_of_all) || !ask_others(r, gather_rows)) {
+        r->with_others(r);
+    }
+}
+
+static void wait_for_relay(struct kl__run *r) {
+    r->rc = kl__relay_wait(r->e, r->err);
+    kl__run_to_loop(r, with_streams);
+}
+
+void kl__run_with_others(struct kl__run *r, void (*next)(struct kl__run *r)) {
+    r->with_others = next;
+    if (r->rc != KL_OK || r->e->asking == NULL) {
+        next(r);
+    } else if (r->x->max_staleness_ms < 0 || kl__relay_is_current(r->e) || !reads(r, is_stream)) {
+        with_streams(r);
+    } else {
+        enum kl_rc rc = kl__run_to_pool(r, wait_for_relay);
+        if (rc != KL_OK) {
+            r->rc = kl_fail(r->err, rc, "the server is overloaded, try again");
+            next(r);
+        }
+    }
+}
+
+/* ---- KILL ---- */
+
+static bool is_live(const struct kl__stmt *s) { return s->bound.plan->kind == KL_PLAN_KILL_LIVE; }
+
+static void say_killed(struct kl__run *r, const struct kl__stmt *s) {
+    r->rc = KL_OK;
+    kl_err_clear(r->err);
+    kl__run_message(r, 0, "%s killed: %.*s", is_live(s) ? "Live query" : "Query", KL_FMT(s->bound.plan->name));
+}
+
+static void kill_elsewhere(struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    if (kl__kill_elsewhere(r->e, is_live(s), s->bound.plan->name, &s->session)) {
+        say_killed(r, s);
+    }
+    kl__run_resume(r);
+}
+
+bool kl__kill_start(struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    r->rc = kl__kill_here(r->e, is_live(s), s->bound.plan->name, &s->session, r->err);
+    if (r->rc == KL_OK) {
+        say_killed(r, s);
+    }
+    return r->rc != KL_E_NOT_FOUND || r->e->asking == NULL || !ask_others(r, kill_elsewhere);
+}

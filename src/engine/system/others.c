@@ -1,0 +1,170 @@
+/* See others.h.
+ *
+ *     list   relation u32 | session                 answer: columns varint | values, row after row
+ *     kill   live u8 | session | s id               answer: empty, or an error
+ *
+ *     value  type u8 | null u8 | unless it is NULL: s text, or i64
+ *
+ * These relations have only texts and whole numbers. Rows of a server whose version has other columns are left out. */
+#include "engine/jobs/running.h"
+#include "engine/system/others.h"
+#include "engine/system/system_internal.h"
+
+#define ROWS_BYTES ((size_t)256 << 20)
+
+struct kl__other_rows {
+    struct kl__other_rows *next;
+    uint32_t relation;
+    struct kl_slice user, rows; /* for whom; an answer */
+};
+
+bool kl__system_is_of_all(uint32_t relation) {
+    return relation == KL_SYS_QUERIES || relation == KL_SYS_TRANSACTIONS || relation == KL_SYS_LIVE;
+}
+
+static bool is_text(uint8_t type) { return type == KL_T_TEXT || type == KL_T_JSON; }
+
+/* ---- lists ---- */
+
+static void put_rows(const struct kl__sys *r, struct kl_buf *out) {
+    kl_buf_varint(out, r->width);
+    for (const struct kl_val *v = r->vals; r->n > 0 && v < r->vals + r->n * r->width; v++) {
+        kl_buf_u8(out, v->type);
+        kl_buf_u8(out, v->null);
+        if (!v->null) {
+            is_text(v->type) ? kl_buf_lstr(out, kl_val_slice(v)) : kl_buf_le64(out, (uint64_t)v->i);
+        }
+    }
+}
+
+static enum kl_rc answer_list(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    struct kl_arena arena;
+    kl_reader_init(&in, question);
+    uint32_t relation = kl_read_le32(&in);
+    const struct kl_session session = kl__read_session(&in);
+    in.failed = in.failed || !kl__system_is_of_all(relation);
+    KL_TRY(kl__check_read(&in, err));
+    kl_arena_init(&arena, ROWS_BYTES);
+    struct kl__sys r = {.engine = e, .session = &session, .cat = kl_catalog_acquire(e->o.catalog), .arena = &arena};
+    r.width = kl_cat_table_by_id(r.cat, relation)->n_cols;
+    enum kl_rc rc = kl__sys_server(&r, relation, err);
+    if (rc == KL_OK) {
+        put_rows(&r, answer);
+    }
+    kl_cat_release(r.cat);
+    kl_arena_deinit(&arena);
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "the list is too long");
+}
+
+const struct kl_peer_source kl__list_questions = {.kind = "list", .answer = answer_list};
+
+struct gathering {
+    struct kl__other_rows one, **list;
+    struct kl_arena *arena;
+    bool failed;
+};
+
+static bool take_rows(void *ctx, struct kl_slice answer) {
+    struct gathering *g = ctx;
+    struct kl__other_rows *x = KL_ARENA_NEW(g->arena, struct kl__other_rows);
+    g->one.next = *g->list;
+    g->one.rows = kl_arena_dup(g->arena, answer);
+    g->failed = x == NULL || g->one.rows.ptr == NULL;
+    if (!g->failed) {
+        *x = g->one;
+        *g->list = x;
+    }
+    return !g->failed;
+}
+
+static bool is_for(const struct kl__other_rows *x, uint32_t relation, const struct kl_session *s) {
+    return x->relation == relation && kl_slice_eq(x->user, s->user);
+}
+
+enum kl_rc kl__system_gather(struct kl_engine *e, const struct kl_session *s, uint32_t relation, struct kl_arena *arena,
+    struct kl__other_rows **list, struct kl_err *err) {
+    struct gathering g = {.one = {.relation = relation, .user = s->user}, .list = list, .arena = arena};
+    struct kl_buf text = {0};
+    for (const struct kl__other_rows *x = *list; x != NULL; x = x->next) {
+        if (is_for(x, relation, s)) { /* for an earlier statement */
+            return KL_OK;
+        }
+    }
+    kl_buf_le32(&text, relation);
+    kl__put_session(&text, s);
+    kl__ask_others(e, &kl__list_questions, kl_buf_view(&text), take_rows, &g);
+    kl_buf_deinit(&text);
+    return g.failed ? kl_fail(err, KL_E_TOO_LARGE, "the rows of all servers are more than the memory of one request")
+                    : KL_OK;
+}
+
+static struct kl_val read_value(struct kl_reader *in, const struct kl_column *c) {
+    uint8_t type = kl_read_u8(in);
+    if (kl_read_u8(in)) {
+        return kl_val_null(c->type.id);
+    }
+    in->failed = in->failed || type != c->type.id;
+    return is_text(c->type.id) ? kl_val_str(c->type.id, kl_read_lstr(in))
+                               : kl_val_int(c->type.id, (int64_t)kl_read_le64(in));
+}
+
+static void add_rows(struct kl__sys *r, const struct kl_table *t, struct kl_slice rows) {
+    struct kl_reader in;
+    size_t before = r->n;
+    kl_reader_init(&in, rows);
+    in.failed = kl_read_varint(&in) != t->n_cols;
+    while (in.ptr < in.end && !in.failed) {
+        for (size_t i = 0; i < t->n_cols; i++) {
+            kl__sys_put(r, read_value(&in, &t->cols[i]));
+        }
+    }
+    r->n = in.failed ? before : r->n;
+}
+
+void kl__sys_others(struct kl__sys *r, const struct kl_table *t, const struct kl__other_rows *list) {
+    for (; list != NULL; list = list->next) {
+        if (is_for(list, t->id, r->session)) {
+            add_rows(r, t, list->rows);
+        }
+    }
+}
+
+/* ---- KILL ---- */
+
+enum kl_rc kl__kill_here(
+    struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s, struct kl_err *err) {
+    const struct kl_engine_listener *l = &e->o.listener;
+    return !live                  ? kl__query_kill(e->queries, id, s, err)
+           : l->live_kill != NULL ? l->live_kill(l->ctx, id, err)
+                                  : kl_fail(err, KL_E_NOT_FOUND, "Live query '%.*s' not found", KL_FMT(id));
+}
+
+static enum kl_rc answer_kill(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_reader in;
+    kl_reader_init(&in, question);
+    bool live = kl_read_u8(&in);
+    const struct kl_session session = kl__read_session(&in);
+    struct kl_slice id = kl_read_lstr(&in);
+    KL_TRY(kl__check_read(&in, err));
+    return kl__kill_here(ctx, live, id, &session, err);
+}
+
+const struct kl_peer_source kl__kill_questions = {.kind = "kill", .answer = answer_kill};
+
+/* Clients choose the ids of requests: several may have the same. */
+static bool note_found(void *ctx, struct kl_slice answer) { return *(bool *)ctx = true; }
+
+bool kl__kill_elsewhere(struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s) {
+    struct kl_buf text = {0};
+    bool found = false;
+    kl_buf_u8(&text, live);
+    kl__put_session(&text, s);
+    kl_buf_lstr(&text, id);
+    kl__ask_others(e, &kl__kill_questions, kl_buf_view(&text), note_found, &found);
+    kl_buf_deinit(&text);
+    return found;
+}

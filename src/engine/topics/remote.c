@@ -1,0 +1,190 @@
+/* Requests of consumers at a server that does not lead: those on a WebSocket, and those that waited while the lead
+ * moved. Only the leader hands out messages, so it is asked; the waiting is done here, where messages arrive by the log.
+ *
+ *     question   what u8 (RELEASE: the consumer has ended) | session | s topic | s group | s consumer | s value |
+ *                partition i32 | start u8 | upto u8 | offset, limit, max_held, max_bytes, delay_ms: varints | places
+ *     answer     any number of: 1 | message
+ *                0 | full u8 | ns until it is worth to look again, ret_partition, ret_offset, count, lease_s: varints |
+ *                places
+ *
+ *     places     n varint | n times: partition varint | offset varint
+ *     message    partition, deliveries, offset, time: varints | s op | s user | has key u8 | s key | s payload | s types
+ */
+#include "engine/topics/remote.h"
+#include "engine/topics/topics.h"
+
+#define RELEASE 255
+#define LOOK_AGAIN_NS 2000000000 /* at the latest: a wake-up may get lost with a leader */
+
+static void put_places(struct kl_buf *b, const struct kl_delivery *places, size_t n) {
+    kl_buf_varint(b, n);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_varint(b, places[i].partition);
+        kl_buf_varint(b, places[i].offset);
+    }
+}
+
+static size_t read_places(struct kl_reader *r, struct kl_delivery *places, size_t max) {
+    uint64_t n = kl_read_varint(r);
+    r->failed = r->failed || n > max;
+    for (size_t i = 0; i < n && !r->failed; i++) {
+        places[i].partition = (uint32_t)kl_read_varint(r);
+        places[i].offset = kl_read_varint(r);
+    }
+    return r->failed ? 0 : n;
+}
+
+/* ---- at the leader ---- */
+
+static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, struct kl_session *session) {
+    uint8_t what = kl_read_u8(r);
+    x->what = (enum kl_topic_what)what;
+    *session = kl__read_session(r);
+    x->session = session;
+    x->topic = kl_read_lstr(r);
+    x->group = kl_read_lstr(r);
+    x->consumer = kl_read_lstr(r);
+    x->value = kl_read_lstr(r);
+    x->partition = (int)kl_read_le32(r);
+    x->start = (enum kl_topic_start)kl_read_u8(r);
+    x->upto = kl_read_u8(r);
+    x->offset = kl_read_varint(r);
+    x->limit = kl_read_varint(r);
+    x->max_held = kl_read_varint(r);
+    x->max_bytes = kl_read_varint(r);
+    x->delay_ms = (int64_t)(uint32_t)kl_read_varint(r);
+    x->n_held = read_places(r, x->held, KL_CONSUME_MAX);
+    r->failed = r->failed || (what > KL_TOPIC_DO_RENEW && what != RELEASE) || x->partition < -1 ||
+                (what == KL_TOPIC_DO_CONSUME && (x->limit == 0 || x->limit > KL_CONSUME_MAX));
+    return what;
+}
+
+static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
+    struct kl_buf *b = ctx;
+    kl_buf_u8(b, 1);
+    kl_buf_varint(b, m->partition);
+    kl_buf_varint(b, m->deliveries);
+    kl_buf_varint(b, m->offset);
+    kl_buf_varint(b, (uint64_t)m->timestamp_ms);
+    kl_buf_lstr(b, kl_slice_str(m->op));
+    kl_buf_lstr(b, m->user);
+    kl_buf_u8(b, m->key.ptr != NULL);
+    kl_buf_lstr(b, m->key);
+    kl_buf_lstr(b, m->payload);
+    kl_buf_lstr(b, m->types);
+    return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the messages are too large for one answer") : KL_OK;
+}
+
+static void put_outcome(struct kl_buf *b, const struct kl_topic_request *x, const struct kl__topic_wait *wait) {
+    int64_t now_ns = kl_clock_mono_ns();
+    kl_buf_u8(b, 0);
+    kl_buf_u8(b, wait->full);
+    kl_buf_varint(b, (uint64_t)(KL_MAX(wait->look_again_ns, now_ns) - now_ns));
+    kl_buf_varint(b, x->ret_partition);
+    kl_buf_varint(b, x->ret_offset);
+    kl_buf_varint(b, x->count);
+    kl_buf_varint(b, x->lease_s);
+    put_places(b, x->held, x->what == KL_TOPIC_DO_RENEW ? x->count : 0);
+}
+
+static enum kl_rc answer_consumer(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_delivery held[KL_CONSUME_MAX];
+    struct kl_topic_request x = {.held = held, .visit = put_message, .ctx = answer};
+    struct kl__topic_wait wait = {0};
+    struct kl_session session;
+    struct kl_reader r;
+    kl_reader_init(&r, question);
+    uint8_t what = read_request(&r, &x, &session);
+    KL_TRY(kl__check_read(&r, err));
+    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    if (what == RELEASE) {
+        kl__topic_release_here(e, &x);
+        return KL_OK;
+    }
+    kl_pool_wait_begin();
+    enum kl_rc rc = kl__topic_run_here(e, &x, &wait);
+    kl_pool_wait_end();
+    put_outcome(answer, &x, &wait);
+    *err = x.err;
+    return rc;
+}
+
+const struct kl_peer_source kl__consumer_questions = {.kind = "consumer", .answer = answer_consumer};
+
+/* ---- at the others ---- */
+
+static void put_request(struct kl_buf *b, uint8_t what, const struct kl_topic_request *x) {
+    const uint64_t numbers[] = {x->offset, x->limit, x->max_held, x->max_bytes, (uint64_t)x->delay_ms};
+    kl_buf_u8(b, what);
+    kl__put_session(b, x->session);
+    kl_buf_lstr(b, x->topic);
+    kl_buf_lstr(b, x->group);
+    kl_buf_lstr(b, x->consumer);
+    kl_buf_lstr(b, x->value);
+    kl_buf_le32(b, (uint32_t)x->partition);
+    kl_buf_u8(b, (uint8_t)x->start);
+    kl_buf_u8(b, x->upto);
+    for (size_t i = 0; i < KL_LEN(numbers); i++) {
+        kl_buf_varint(b, numbers[i]);
+    }
+    put_places(b, x->held, x->n_held);
+}
+
+static enum kl_rc show_message(struct kl_reader *r, struct kl_topic_request *x) {
+    char op[16];
+    struct kl_buf name = kl_buf_on(op, sizeof(op));
+    struct kl_message m = {.op = op};
+    m.partition = (uint32_t)kl_read_varint(r);
+    m.deliveries = (uint32_t)kl_read_varint(r);
+    m.offset = kl_read_varint(r);
+    m.timestamp_ms = (int64_t)kl_read_varint(r);
+    kl_buf_slice(&name, kl_read_lstr(r));
+    op[name.len] = 0;
+    m.user = kl_read_lstr(r);
+    bool has_key = kl_read_u8(r);
+    m.key = kl_read_lstr(r);
+    m.key = has_key ? m.key : KL_SLICE_NONE;
+    m.payload = kl_read_lstr(r);
+    m.types = kl_read_lstr(r);
+    r->failed = r->failed || name.failed || name.len == 0;
+    KL_TRY(kl__check_read(r, &x->err));
+    return x->visit(x->ctx, &m, &x->err);
+}
+
+static enum kl_rc read_answer(struct kl_slice answer, struct kl_topic_request *x, struct kl__topic_wait *ret) {
+    struct kl_reader r;
+    kl_reader_init(&r, answer);
+    for (size_t n = 0; kl_read_u8(&r) == 1; n++) {
+        r.failed = r.failed || x->what != KL_TOPIC_DO_CONSUME || n == x->limit;
+        KL_TRY(show_message(&r, x));
+    }
+    ret->full = kl_read_u8(&r);
+    uint64_t look_again_ns = kl_read_varint(&r);
+    ret->look_again_ns = kl_clock_mono_ns() + (int64_t)KL_MIN(look_again_ns, (uint64_t)LOOK_AGAIN_NS);
+    x->ret_partition = (uint32_t)kl_read_varint(&r);
+    x->ret_offset = kl_read_varint(&r);
+    x->count = kl_read_varint(&r);
+    x->lease_s = (uint32_t)kl_read_varint(&r);
+    size_t lost = read_places(&r, x->held, x->n_held);
+    x->count = x->what == KL_TOPIC_DO_RENEW ? lost : x->count;
+    return kl__check_read(&r, &x->err);
+}
+
+enum kl_rc kl__topic_run_there(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
+    struct kl_buf text = {0}, answer = {0};
+    put_request(&text, (uint8_t)x->what, x);
+    enum kl_rc rc = kl__ask_leader(e, &kl__consumer_questions, kl_buf_view(&text), &answer, &x->err);
+    rc = rc == KL_OK ? read_answer(kl_buf_view(&answer), x, ret) : rc;
+    kl_buf_deinit(&text);
+    kl_buf_deinit(&answer);
+    return rc;
+}
+
+void kl__topic_release_there(struct kl_engine *e, const struct kl_topic_request *x) {
+    struct kl_buf text = {0};
+    put_request(&text, RELEASE, x);
+    kl__note_leader(e, &kl__consumer_questions, kl_buf_view(&text), NULL); /* else its leases end by themselves */
+    kl_buf_deinit(&text);
+}
