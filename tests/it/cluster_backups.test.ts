@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { assertSameData, makeLeader, startCluster } from './lib/cluster.js';
 import { ended, flush, jobOf } from './lib/cold.js';
 import { download, filesBelow, storedName, uploaded, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
@@ -165,9 +165,24 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
+  test('WITH LOG keep the entries that they lack, but no erasure waiting', async () => {
+    const from = await newest('logged'), bob = await nodes[0].createUser('bob');
+    await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
+    await change();
+    const [moment, was] = [String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()];
+    await root().ok("DROP USER 'bob' IMMEDIATELY"); // the cluster's log has to go
+    await eventually(async () =>
+      assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true), 120_000);
+    await lead(2);
+    await change();
+    await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${moment}'`);
+    assert.equal(await state(), was);
+    assert.deepEqual(await root().rows("SELECT user_id FROM system.users WHERE user_id = 'bob'"), []);
+  });
+
   test('WITH LOG begin anew when the server with the newest one stays away', { skip: !full }, async () => {
-    const last = await another('logged', await newest('logged'));
-    const holder = await findLeader(nodes);
+    await lead(3);
+    const last = await another('logged', await newest('logged')), holder = nodes[2];
     assert.deepEqual(holders(last), [3]);
     await holder.kill();
     assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]); // after a minute

@@ -1,10 +1,10 @@
 // From one program to the next and back while clients write, until CLUSTER UPGRADE. The next program is
 // tests/next/next_format.c: after the upgrade it writes entries, frames and records that this one cannot read.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, startCluster } from './lib/cluster.js';
+import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { ended, jobOf } from './lib/cold.js';
 import { eventually, sleep } from './lib/random.js';
 import { build, serverBinary, type Server } from './lib/server.js';
@@ -59,7 +59,7 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
     .some((name) => readFileSync(join(node.dataDir, 'raft', name)).includes(Buffer.from('\xffnext', 'latin1')));
 
   before(async () => {
-    nodes = await startCluster();
+    nodes = await startCluster({ config: { 'cluster.replace_after_ms': 1000 } });
     await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS u; ' +
       'CREATE SHARED TABLE IF NOT EXISTS u.t (id BIGINT PRIMARY KEY)'), 60_000);
     writers = [write(), write()];
@@ -98,19 +98,20 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
   });
 
   test('refuses the old program then, with its data or without', async () => {
-    const node = nodes[2], kept = join(node.dir, 'kept');
+    const node = nodes[2];
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
     node.binary = oldProgram;
     await assert.rejects(node.start(), /upgraded to format 2, and this program knows formats up to 1: install/);
-    renameSync(node.dataDir, kept);
+    rmSync(node.dataDir, { recursive: true });
     await node.start();
     await eventually(() =>
       assert.match(node.log(), /upgraded to format 2, and the program of node 3 knows formats up to 1/), 30_000);
-    await node.kill();
-    rmSync(node.dataDir, { recursive: true });
-    renameSync(kept, node.dataDir);
-    await restart(node, newProgram);
+  });
+
+  test('fills a server that has the new program and no data', async () => {
+    await restart(nodes[2], newProgram);
+    await assertSameData(nodes);
   });
 
   test('has lost no write on the way', async () => {

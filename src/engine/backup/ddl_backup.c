@@ -202,6 +202,10 @@ static enum kl_rc await_moment(struct kl__ddl *d, const char *id, struct kl_err 
         if (b.yes) {
             return KL_OK;
         }
+        if (d->run->e->follows) {
+            return kl_fail(err, KL_E_COMMIT_UNKNOWN,
+                "The cluster's leader changed before the backup began: the next one makes it, as job %s", id);
+        }
         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
     }
     kl__job_cancel(d->run->e, kl_slice_str(id), &ignored);

@@ -40,6 +40,7 @@ struct reader {
     int64_t since_ns;
     int64_t failing_ns;  /* since when; 0: it works */
     int64_t given_up_us; /* the moment of the last backup that a new one was asked for in place of */
+    bool is_due;         /* the file ends without waiting for its time */
     bool seen;
 };
 struct kl__log_readers {
@@ -125,6 +126,11 @@ static bool ends_log(const struct kl_op *op) {
            kl_slice_eq(op->value, KL__RESTORED_FILES);
 }
 
+/* An erasure waits until a cluster's log has lost the user's rows, and so for the file that has them. */
+static bool is_erasure(const struct kl_op *op) {
+    return op->cf == KL_CF_META && op->key.len > 0 && op->key.ptr[0] == KL_META_ERASURE;
+}
+
 static enum kl_rc open_folder(struct look *l, const struct reader *r, struct kl_err *err) {
     const struct kl__log_place place = {l->rules, r->location, r->node};
     return l->folder != NULL ? KL_OK : kl__log_folder_open(l->engine, &place, l->until, &l->folder, err);
@@ -152,6 +158,7 @@ static enum kl_rc keep_entry(
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         r->read_us = KL_MAX(r->read_us, e.time_us);
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
+            r->is_due |= l->engine->cluster != NULL && is_erasure(&op);
             KL_TRY(ends_log(&op) ? kl_fail(err, KL_E_NOT_FOUND, "a backup was restored") : keep_file(l, r, &op, err));
         }
         KL_TRY(rc == KL_E_END ? KL_OK : rc);
@@ -208,6 +215,7 @@ static enum kl_rc put_file(struct look *l, struct reader *r, int64_t until_us, s
     KL_TRY(kl__log_put(l->folder, &file, kl_buf_view(&r->records), err));
     kl_buf_clear(&r->records);
     r->first = file.next;
+    r->is_due = false;
     r->since_ns = kl_clock_mono_ns();
     return KL_OK;
 }
@@ -221,7 +229,7 @@ static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) 
         if (l->engine->cluster != NULL) {
             now_us = r->read_us = has_all && rc == KL_E_END ? KL_MAX(r->read_us, now_us) : r->read_us;
         }
-        bool full = rc == KL_OK, old = kl_clock_mono_ns() - r->since_ns >= FILE_NS;
+        bool full = rc == KL_OK, old = r->is_due || kl_clock_mono_ns() - r->since_ns >= FILE_NS;
         if (rc != KL_OK && rc != KL_E_END) { /* the commit under way is not in the file: it is read again */
             r->location[0] = '\0';
             reader_stop(r);
@@ -287,6 +295,16 @@ static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backu
     return KL_OK;
 }
 
+/* UINT64_MAX: none. A cluster holds nothing for backups that keep failing: erasures wait for its log to go. */
+static uint64_t first_needed(const struct look *l, const struct reader *r, const struct kl_backup_schedule *s) {
+    bool in_vain = l->engine->cluster != NULL && s->failures > 0 && r->given_up_us == s->success_us;
+    if (s->run_us == 0 && in_vain) {
+        return UINT64_MAX;
+    }
+    bool waits = s->run_us != 0 || s->success_us == 0 || (r->failing_ns != 0 && !has_log(r));
+    return waits ? 0 : has_log(r) ? r->first : UINT64_MAX;
+}
+
 static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct look *l = ctx;
     struct kl_err why;
@@ -301,12 +319,12 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
     if (rc != KL_OK && r->failing_ns == 0 && kl_until_over(&l->until) == KL_OK) { /* once: it is tried every second */
         kl_log_warn(TARGET, "backup schedule %s: its log waits: %s", r->schedule, why.msg);
     }
-    r->failing_ns = rc == KL_OK ? 0 : r->failing_ns != 0 ? r->failing_ns : kl_clock_mono_ns();
-    if (rc != KL_OK && l->engine->cluster != NULL && s->run_us == 0 && kl_clock_mono_ns() - r->failing_ns > AWAY_NS) {
+    bool goes_on = r->failing_ns != 0 && s->run_us == 0; /* the next backup's log gets as much time */
+    r->failing_ns = rc == KL_OK ? 0 : goes_on ? r->failing_ns : kl_clock_mono_ns();
+    if (rc != KL_OK && l->engine->cluster != NULL && kl_clock_mono_ns() - r->failing_ns > AWAY_NS) {
         (void)begin_anew(l, r, s, &why); /* else the next look tries again */
     }
-    bool waits = s->run_us != 0 || s->success_us == 0 || (rc != KL_OK && !has_log(r));
-    l->kept = waits ? 0 : has_log(r) ? KL_MIN(l->kept, r->first) : l->kept;
+    l->kept = KL_MIN(l->kept, first_needed(l, r, s));
     return KL_OK;
 }
 
