@@ -34,6 +34,10 @@ groups:
         expr: kalamdb_cluster_peer_lag_entries > 10000
         for: 1m
         annotations: { summary: "Server {{ $labels.peer }} falls behind: its disk or its network is slow." }
+      - alert: KalamDBFilesMissing
+        expr: kalamdb_cluster_files_missing > 0
+        for: 1h
+        annotations: { summary: "{{ $labels.instance }} lacks files and does not get them. Its log says why." }
       - alert: KalamDBElections
         expr: increase(kalamdb_cluster_elections_total[10m]) >= 3
         annotations: { summary: "The leader changes again and again. Look at the processor, disk and network." }

@@ -181,6 +181,12 @@ static bool lag(const struct figures *f, const struct kl_cluster_member *m, char
 
 static void put_peer_lags(struct kl_buf *b, const char *name, const struct figures *f) { put_peers(b, name, f, lag); }
 
+static void put_files_missing(struct kl_buf *b, const char *name, const struct figures *f) {
+    if (f->cluster.n_members > 0 && f->cluster.members[0].report.files_missing >= 0) {
+        kl_buf_printf(b, "kalamdb_%s %" PRId64 "\n", name, f->cluster.members[0].report.files_missing);
+    }
+}
+
 static bool round_trip(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size) {
     return m->reachable && snprintf(out, size, "%.6f", (double)m->round_trip_us / 1e6) > 0;
 }
@@ -286,6 +292,7 @@ static const struct metric metrics[] = {
     {"cluster_elections_total", COUNTER, "New leaders that this server has seen.", AT(cluster_stats.elections)},
     {"cluster_commit_index", GAUGE, "Entries of the log that a majority has.", AT(cluster.commit_index)},
     {"cluster_applied_index", GAUGE, "Those that can be read here.", AT(cluster.applied_index)},
+    {"cluster_files_missing", GAUGE, "Files that this server has still to fetch.", BY(put_files_missing)},
     {"cluster_peer_up", GAUGE, "1 while there is a connection to the other server.", BY(put_peers_up)},
     {"cluster_peer_lag_entries", GAUGE, "Entries that the other server does not have yet. At the leader.",
         BY(put_peer_lags)},

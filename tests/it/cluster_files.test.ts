@@ -9,13 +9,13 @@ import { compact, ended, flush, jobOf, objectsIn } from './lib/cold.js';
 import { download, filesBelow, reference, storedName, upload, uploaded } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
-import { eventually } from './lib/random.js';
+import { eventually, sleep } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
 import { TroubledStore } from './lib/trouble.js';
 import { unzip } from './lib/zip.js';
 
 const patience = 30_000;
-const uploadBytes = process.env.KL_CLUSTER_FULL ? 20 << 20 : 1_500_000;
+const [uploadBytes, users, rounds] = process.env.KL_CLUSTER_FULL ? [20 << 20, 300, 6] : [1_500_000, 8, 2];
 let nodes: Server[];
 let ann: Client;
 
@@ -106,6 +106,8 @@ describe('files in a cluster', { concurrency: false }, () => {
       });
     }
     assert.equal((await settled()).length, 4);
+    await eventually(async () =>
+      assert.match(await (await fetch(`${follower.url}/metrics`)).text(), /^kalamdb_cluster_files_missing 0$/m));
   });
 
   test('a file that is lost is fetched when it is needed, and never from a damaged replica', async () => {
@@ -201,6 +203,52 @@ describe('files in a cluster', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had + 3)), patience);
     await leader.root().ok('DROP TABLE f.docs_again');
     await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had)), patience);
+  });
+
+  test('no query fails, and no file is left, while files are replaced and leaders are killed', async () => {
+    const [leader] = await roles();
+    const had = await settled();
+    await leader.root().ok("CREATE TABLE f.many (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
+    const owners = ['ann', ...Array.from({ length: users }, (_, i) => `u${i}`)];
+    for (const id of owners.slice(1)) {
+      await leader.root().ok(`CREATE USER '${id}' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'`);
+    }
+    const failures: unknown[] = [];
+    let done = false, least = 0;
+    const readers = nodes.map(async (node) => {
+      while (!done) {
+        const expected = least, reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // it is dead
+        if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
+          failures.push(reply.error ?? 'too few rows');
+        }
+      }
+    });
+    const patiently = (work: (root: Client) => Promise<unknown>) =>
+      eventually(async () => await work((await findLeader(nodes)).root()), 10 * patience);
+    try {
+      for (let round = 0; round < rounds; round++) {
+        for (const id of owners) {
+          await patiently((root) =>
+            root.ok(`EXECUTE AS USER '${id}' (INSERT INTO f.many VALUES (${round}, 'v') ON CONFLICT DO NOTHING)`));
+        }
+        least++;
+        const gone = await findLeader(nodes);
+        await gone.root().sql('STORAGE FLUSH TABLE f.many');
+        await eventually(() => assert.ok(stored(gone).some((path) => path.includes('/many/'))), patience);
+        await gone.kill();
+        await gone.start();
+        await patiently((root) => flush(root, 'f.many'));
+        await patiently((root) => compact(root, 'f.many'));
+      }
+    } finally {
+      done = true;
+      await Promise.all(readers);
+    }
+    assert.deepEqual(failures, []);
+    const count = (node: Server) => parquetOf(node).filter((path) => path.includes('/many/')).length;
+    await eventually(() => assert.deepEqual(nodes.map(count), nodes.map(() => owners.length)), 4 * patience);
+    await patiently((root) => root.ok('DROP TABLE IF EXISTS f.many'));
+    await eventually(() => assert.deepEqual(nodes.map(stored), [had, had, had]), 4 * patience);
   });
 
   test('a folder that all servers mount has each file once', async () => {
