@@ -24,6 +24,7 @@
 #define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* of a request or answer, without its bytes */
 #define PATIENCE_MS 10000
 #define LOST_MS 10000 /* until a file whose source cannot be reached is given up */
+#define GONE_MS 1000  /* the same while there is no link to it either: another member may have the file */
 #define AGAIN_MS 200
 #define REST_MAX_MS 2000
 #define SOURCES_MAX 32
@@ -294,16 +295,20 @@ struct asked {
     uint16_t node;
 };
 
-static bool is_heard(void *ctx) {
-    const struct asked *a = ctx;
+static bool is_linked(struct kl_cluster *c, uint16_t node) {
     struct kl_cluster_state s;
-    bool heard = false;
-    kl_cluster_state(a->cluster, &s);
+    bool linked = false;
+    kl_cluster_state(c, &s);
     for (size_t i = 1; i < s.n_members; i++) {
         const struct kl_cluster_member *m = &s.members[i];
-        heard = heard || (m->node == a->node && m->silent_ms >= 0 && m->silent_ms < PATIENCE_MS);
+        linked = linked || (m->node == node && m->reachable && m->silent_ms < PATIENCE_MS);
     }
-    return heard;
+    return linked;
+}
+
+static bool is_heard(void *ctx) {
+    const struct asked *a = ctx;
+    return is_linked(a->cluster, a->node);
 }
 
 /* One on which something can be read was closed by the other member. */
@@ -455,7 +460,8 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
     while ((rc = fetch_pieces(x, err)) != KL_OK && !(x->begun && x->at == x->size)) {
         moved_ms = x->at > had ? kl__now_ms() : moved_ms;
         had = x->at;
-        if (!may_pass(x, rc) || kl__now_ms() - moved_ms > LOST_MS) {
+        int64_t lost_ms = is_linked(x->bulk->cluster, x->f->node) ? LOST_MS : GONE_MS;
+        if (!may_pass(x, rc) || kl__now_ms() - moved_ms > lost_ms) {
             return name_node(rc, x->said, x->f->node, err);
         }
         KL_TRY(rest(x, AGAIN_MS, err));

@@ -28,7 +28,7 @@ struct kl_peer_source {
 void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s);
 
 /* A file from another member. KL_E_NOT_FOUND: it has none of that name. KL_E_IO: it is not reachable, or was lost for
- * longer than some seconds. KL_E_DISK_FULL: here. Or what its source said. */
+ * longer than a second. KL_E_DISK_FULL: here. Or what its source said. */
 struct kl_peer_fetch {
     uint16_t node; /* who has it */
     const char *name;
