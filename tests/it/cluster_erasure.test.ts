@@ -84,6 +84,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
       CREATE TABLE e.points (id INT PRIMARY KEY, e EMBEDDING(2)) WITH (TYPE = 'USER');
       CREATE INDEX near ON e.points USING hnsw (e vector_l2_ops) WITH (m = 4, ef_construction = 16);
       CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.notes ON INSERT WITH (payload = 'full')`);
+    await nodes[0].root().ok(`CREATE BACKUP SCHEDULE s TO '${makeTempDir()}' EVERY '30 days' WITH LOG`);
     stays = await plant('stays');
   });
   after(async () => {
@@ -118,7 +119,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await away.kill();
     await leader.root().ok("DROP USER 'bob' IMMEDIATELY");
     await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(away)]), patience);
-    for (const node of [leader, other]) { // the log waits for the third, and the list of files to remove has their names
+    for (const node of [leader, other]) { // logs wait for the third, and stores have names of files for it
       assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
     }
     await leader.restart();

@@ -15,7 +15,7 @@ import { TroubledStore } from './lib/trouble.js';
 import { unzip } from './lib/zip.js';
 
 const patience = 30_000;
-const [uploadBytes, users, rounds] = process.env.KL_CLUSTER_FULL ? [20 << 20, 300, 6] : [1_500_000, 8, 2];
+const [uploadBytes, users, rounds] = process.env.KL_CLUSTER_FULL ? [20 << 20, 300, 6] : [1_500_000, 8, 1];
 let nodes: Server[];
 let ann: Client;
 
