@@ -5,14 +5,12 @@
  * of the storage's files is found in it, or none is known. That is done once: a record says which storages have a
  * mark.
  *
- * In a cluster each member may have a folder of its own, empty at first. It marks that when it first opens the storage,
- * and notes so in its data directory: an empty file, marks/<id>-<when the storage was made>.
+ * In a cluster each member marks its own folder too, when it opens the storage (storages.c).
  *
  * Key: KL_META_MARK u8 | "storage " | id.  Value: version u8 (1). */
 #include "engine/scan/storages.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 
 #define TARGET "storage"
 #define KEY_BYTES 80
@@ -103,19 +101,6 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
     KL_TRY(rc);
     kl__awaited_init(&r.awaited, e, KL_SHARD_META, apply_record);
     return kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
-}
-
-bool kl__storage_mark_here(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
-    struct kl_err ignored;
-    if (e->o.data_dir == NULL || e->writers == NULL) {
-        return false;
-    }
-    int64_t made_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us; /* a new member's own, until it starts again */
-    kl_autofree char *folder = kl_xprintf("%s/marks", e->o.data_dir);
-    kl_autofree char *note = kl_xprintf("%s/%s-%lld", folder, s->id, (long long)made_us);
-    return kl_path_exists(note) ||
-           (kl_blob_mark(blob, s->id, &ignored) == KL_OK && kl_dir_make(folder, 0700, &ignored) == KL_OK &&
-               kl_file_write_atomic(note, KL_S(""), 0600, &ignored) == KL_OK);
 }
 
 static bool was_marked(struct kl_engine *e, const char *id) {

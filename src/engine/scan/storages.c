@@ -64,6 +64,21 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
     return rc;
 }
 
+/* A member of a cluster may have a folder of its own, empty at first. It marks that once, and notes so in its data
+ * directory: an empty file, marks/<id>-<when the storage was made>. False: it could not. */
+static bool mark_own_folder(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
+    struct kl_err ignored;
+    if (e->o.data_dir == NULL || e->writers == NULL) {
+        return false;
+    }
+    int64_t made_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us; /* a new member's own, until it starts again */
+    kl_autofree char *folder = kl_xprintf("%s/marks", e->o.data_dir);
+    kl_autofree char *note = kl_xprintf("%s/%s-%lld", folder, s->id, (long long)made_us);
+    return kl_path_exists(note) ||
+           (kl_blob_mark(blob, s->id, &ignored) == KL_OK && kl_dir_make(folder, 0700, &ignored) == KL_OK &&
+               kl_file_write_atomic(note, KL_S(""), 0600, &ignored) == KL_OK);
+}
+
 /* With the lock. */
 static void release_storage(struct kl__archive *a, struct kl__open_storage *s) {
     if (--s->refs > 0) {
@@ -113,7 +128,7 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
         }
     }
     if (rc == KL_OK && o->is_folder && !o->marked && e->o.follows) {
-        o->marked = kl__storage_mark_here(e, s, o->blob);
+        o->marked = mark_own_folder(e, s, o->blob);
     }
     pthread_mutex_unlock(&a->lock);
     kl_cat_release(cat);

@@ -21,8 +21,6 @@ void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s); /* acce
 /* Marks the folders of storages that never were, as far as they are known to be the right ones. Waits for a commit:
  * neither on a loop nor on a writer. */
 void kl__storages_mark(struct kl_engine *e);
-/* A member of a cluster marks its own folder, unless it has done so before. False: it could not. */
-bool kl__storage_mark_here(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob);
 /* The storage's folder has its mark from now on, or the storage is gone. In the change that says so. */
 void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is);
 

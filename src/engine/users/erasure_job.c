@@ -411,7 +411,7 @@ static enum kl_rc note_left(struct erase *x, const struct kl_buf *left, struct k
 
 /* ---- 7: members ---- */
 
-/* Adds those that are not done to `left`. A log keeps its last entry: the record is one that has nothing of the user. */
+/* Adds those that are not done to `left`. A log keeps its last entry: the record makes a harmless one. */
 static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_err *err) {
     struct kl__erasure_step q = {KL__ERASE_STORE, x->scope.user, kl__stored_index(x->engine), kl__job_stop(x->job)};
     size_t storages = left->len;
