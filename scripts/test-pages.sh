@@ -70,7 +70,11 @@ END
     ' "$1"
 }
 
-[ $# -gt 0 ] || set -- docs/operating/*.md
+if [ $# -eq 0 ]; then
+    for page in docs/operating/*.md; do # cluster.md needs three servers: tests/it/cluster_docs.test.ts runs it
+        [ "$page" = docs/operating/cluster.md ] || set -- "$@" "$page"
+    done
+fi
 failed=0
 for page in "$@"; do
     start_machine

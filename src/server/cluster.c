@@ -204,18 +204,12 @@ void kl_server_hand_over(struct kl_server *s) {
 
 /* ---- kalamdb-server --cluster-recover ---- */
 
-/* Each entry ends with a fresh `_seq`, which has the time. */
 static void put_write_time(struct kl_slice entry, struct kl_buf *out) {
     struct kl_entry e;
     struct kl_err err;
-    int64_t last_seq = 0;
-    for (bool more = entry.len > 0 && kl_entry_open(entry, &e, &err) == KL_OK; more;) {
-        more = kl_entry_section(&e, &err) == KL_OK;
-        last_seq = more ? KL_MAX(last_seq, e.last_seq) : last_seq;
-    }
-    if (last_seq > 0) {
+    if (entry.len > 0 && kl_entry_open(entry, &e, &err) == KL_OK && kl_entry_section(&e, &err) == KL_OK) {
         kl_buf_puts(out, ", and its last write is of ");
-        kl_rfc3339(out, kl_snowflake_ms(last_seq) * 1000);
+        kl_rfc3339(out, e.time_us);
     }
 }
 

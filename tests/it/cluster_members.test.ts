@@ -4,10 +4,9 @@ import { spawnSync } from 'node:child_process';
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, makeLeader, SECRET, startCluster } from './lib/cluster.js';
-import { freePort } from './lib/ports.js';
+import { findLeader, makeLeader, startAnother, startCluster } from './lib/cluster.js';
 import { eventually } from './lib/random.js';
-import { cleanEnv, cliBinary, makeTempDir, Server } from './lib/server.js';
+import { cleanEnv, cliBinary, makeTempDir, type Server } from './lib/server.js';
 
 const config = { 'cluster.election_timeout_ms': 1000 };
 let nodes: Server[];
@@ -28,17 +27,6 @@ function kalam(at: Server, ...args: string[]): { status: number | null; text: st
   const { status, stdout, stderr } =
     spawnSync(cliBinary, ['-p', String(at.port), ...args], { env: cleanEnv(at.dir), encoding: 'utf8' });
   return { status, text: stdout + stderr };
-}
-
-/** A server that no other one's configuration names, and whose own names `knows` alone. */
-async function startAnother(id: number, knows: Server, dir?: string): Promise<{ node: Server; rpc: string }> {
-  const [port, rpc] = [await freePort(), `127.0.0.1:${await freePort()}`];
-  const peer = await knows.root().value(
-    "SELECT node_id || '@' || rpc_addr || '@' || api_addr FROM system.cluster WHERE is_self") as string;
-  const node = await Server.start({ port, dir, config: {
-    ...config, 'auth.jwt_secret': SECRET, 'cluster.node_id': id, 'cluster.rpc_addr': rpc, 'cluster.peers': [peer],
-  } });
-  return { node, rpc };
 }
 
 const rpcOf = async (node: Server) =>
@@ -104,7 +92,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     await nodes[2].start();
     await allActive([1, 2, 3]);
     for (const dir of [undefined, copy]) {
-      const { node, rpc } = await startAnother(3, nodes[0], dir);
+      const { node, rpc } = await startAnother(3, nodes[0], { config, dir });
       const said = new RegExp(`two members have the node id 3: the ones at ${await rpcOf(nodes[2])} and at ${rpc}`);
       for (const each of [node, nodes[2], nodes[0]]) {
         await eventually(() => assert.match(each.log(), said), 30_000);
@@ -119,7 +107,7 @@ describe('the servers of a cluster', { concurrency: false }, () => {
       'INSERT INTO m.t VALUES (1)');
     await nodes[1].kill();
     await eventually(async () => assert.deepEqual(await statuses(nodes[0]), ['1 active', '2 offline', '3 active']));
-    const { node, rpc } = await startAnother(4, nodes[0]);
+    const { node, rpc } = await startAnother(4, nodes[0], { config });
     nodes.push(node);
     await eventually(() => nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined,
       /Node 2 has been silent for \d+s: start it, or CLUSTER REMOVE 2 first/));

@@ -78,12 +78,16 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
   });
 
   test('takes them again when they are emptied', async () => {
+    await eventually(() => survivor.root().ok('CLUSTER PURGE 1000')); // so that they need a checkpoint
     for (const old of lost) {
       rmSync(old.dataDir, { recursive: true });
       await old.start();
     }
     await eventually(async () => assert.deepEqual(
       (await survivor.root().rows('SELECT status FROM system.cluster')).flat(), ['active', 'active', 'active']), 60_000);
+    const digests = await eventually(() => survivor.root().rows('SELECT DISTINCT digest, error FROM system.digests'));
+    assert.deepEqual(digests, [[digests[0][0], null]]);
+    assert.match(lost[0].log(), /it fetches a checkpoint/);
     await survivor.kill();
     await insert(await findLeader(nodes), 4);
     for (const node of lost) {

@@ -1,6 +1,6 @@
 // Every ```sql block of README.md, docs/ and docs/operating/ runs as written, in order, on a fresh server for each
 // document, and so does every ```json block that is a request. The client of docs/wire.md works. Metrics that they name
-// exist.
+// exist. The blocks of docs/operating/cluster.md need three servers: cluster_docs.test.ts.
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -42,7 +42,7 @@ async function request(server: Server, body: object): Promise<{ status: string; 
 
 describe('examples of the documents', { concurrency: false }, () => {
   let found = 0;
-  for (const path of documents) {
+  for (const path of documents.filter((name) => name !== 'docs/operating/cluster.md')) {
     const texts = blocks(path);
     found += texts.length;
     if (texts.length > 0) {

@@ -96,3 +96,13 @@ export async function untilWhole(nodes: Server[]): Promise<void> {
     }, 120_000);
   }
 }
+
+/** A server that no other one's configuration names, and whose own names `knows` alone. */
+export async function startAnother(
+  id: number, knows: Server, options: StartOptions = {}): Promise<{ node: Server; rpc: string }> {
+  const [port, rpc] = [await freePort(), `127.0.0.1:${await freePort()}`];
+  const peer = await knows.root().value(
+    "SELECT node_id || '@' || rpc_addr || '@' || api_addr FROM system.cluster WHERE is_self") as string;
+  const own = { 'auth.jwt_secret': SECRET, 'cluster.node_id': id, 'cluster.rpc_addr': rpc, 'cluster.peers': [peer] };
+  return { node: await Server.start({ ...options, port, config: { ...own, ...options.config } }), rpc };
+}

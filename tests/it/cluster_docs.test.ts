@@ -1,0 +1,92 @@
+// docs/operating/cluster.md against three real servers. Each ```sql block runs in kalam and each ```sh block in a shell,
+// as scripts/test-pages.sh does with the other pages: it must succeed, and print what a ```text block behind it says.
+// A new section needs nothing here, unless it begins with servers that are lost or new: then it has a scene below.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { startAnother, startCluster } from './lib/cluster.js';
+import { eventually } from './lib/random.js';
+import { build, cleanEnv, type Server } from './lib/server.js';
+
+interface Block {
+  kind: string;
+  text: string;
+  prints?: string;
+}
+
+function blocksOf(section: string): Block[] {
+  const block = /^(<!-- not tried.*\n)?```(sql|sh)\n([^]*?)^```\n(?:\n?```text\n([^]*?)^```)?/gm;
+  return [...section.matchAll(block)].filter(([, notTried]) => !notTried)
+    .map(([, , kind, text, prints]) => ({ kind, text, prints }));
+}
+
+const page = readFileSync(fileURLToPath(new URL('../../docs/operating/cluster.md', import.meta.url)), 'utf8');
+const sections = page.split(/^## /m).map((text) => ({ heading: text.split('\n')[0], blocks: blocksOf(text) }));
+
+let nodes: Server[];
+/** Texts of the page, and what stands for them here. */
+const places = new Map<string, string>();
+
+/** What a section begins with, when it is not three servers that are well. They run last, in this order. */
+const scenes: Record<string, () => Promise<void>> = {
+  async 'How do I add a server, or take one out?'() {
+    await nodes[1].kill();
+    const { node, rpc } = await startAnother(4, nodes[0]);
+    nodes.push(node);
+    places.set('10.0.0.4:9188', rpc).set('http://10.0.0.4:8080', node.url);
+  },
+  async 'What if two of three are lost?'() {
+    await Promise.all(nodes.map((node) => node.alive() && node.kill()));
+  },
+};
+
+async function allAreWell(): Promise<void> {
+  for (const node of nodes.filter((n) => n.alive())) {
+    await eventually(async () => assert.deepEqual(
+      await node.root().rows('SELECT status, keep_running FROM system.cluster'), Array(3).fill(['active', null])), 60_000);
+  }
+}
+
+function run({ kind, text, prints }: Block): void {
+  const [home] = nodes;
+  const input = [...places].reduce((said, [theirs, ours]) => said.replaceAll(theirs, ours), text);
+  const env = cleanEnv(home.dir, { PATH: `${build}:${process.env.PATH}`, KALAMDB_URL: home.url });
+  const [command, ...args] = kind === 'sql' ? ['kalam'] : ['bash', '-eo', 'pipefail'];
+  const { status, stdout, stderr } = spawnSync(command, args, { input, env, cwd: home.dir, encoding: 'utf8' });
+  assert.equal(status, 0, `${input}${stdout}${stderr}`);
+  if (prints) {
+    const pattern = prints.trim().replace(/[\\^$.*+?()[\]{}|]/g, '\\$&').replaceAll('…', '[^]*');
+    assert.match(stdout.trim(), new RegExp(`^${pattern}$`));
+  }
+}
+
+describe('docs/operating/cluster.md', { concurrency: false }, () => {
+  before(async () => {
+    nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1500 } });
+    places.set('/etc/kalamdb/server.toml', join(nodes[0].dir, 'server.toml'));
+  });
+  after(async () => {
+    await Promise.all(nodes.map((node) => node.alive() && node.stop()));
+  });
+
+  const place = (heading: string) => Object.keys(scenes).indexOf(heading);
+  const tried = sections.filter(({ blocks }) => blocks.length > 0).sort((a, b) => place(a.heading) - place(b.heading));
+  for (const { heading, blocks } of tried) {
+    test(`${heading} (${blocks.length})`, async () => {
+      await allAreWell();
+      await scenes[heading]?.();
+      // A block runs only once, so there must be a leader by then.
+      await eventually(async () => nodes[0].alive() && await nodes[0].root().ok('CLUSTER REBALANCE'), 30_000);
+      blocks.forEach(run);
+    });
+  }
+
+  test('has all its blocks and scenes found', () => {
+    const written = page.match(/^```(sql|sh)$/gm)!.length - (page.match(/^<!-- not tried/gm)?.length ?? 0);
+    assert.equal(tried.flatMap(({ blocks }) => blocks).length, written);
+    assert.deepEqual(tried.slice(-Object.keys(scenes).length).map(({ heading }) => heading), Object.keys(scenes));
+  });
+});
