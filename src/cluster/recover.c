@@ -111,7 +111,8 @@ static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err
         .id = r->identity.id,
         .incarnation = r->identity.incarnation,
         .rpc_addr = kl_slice_str(o->self.rpc_addr),
-        .api_addr = kl_slice_str(o->self.api_addr)};
+        .api_addr = kl_slice_str(o->self.api_addr),
+        .newest_format = (uint16_t)kl_format_newest()};
     const _Atomic bool stopped = false;
     struct kl__keys keys;
     SSL_CTX *tls = kl__tls_new();

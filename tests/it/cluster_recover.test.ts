@@ -78,7 +78,8 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
   });
 
   test('takes them again when they are emptied', async () => {
-    await eventually(() => survivor.root().ok('CLUSTER PURGE 1000')); // so that they need a checkpoint
+    await eventually(async () => // so that they need a checkpoint
+      assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1), 30_000);
     for (const old of lost) {
       rmSync(old.dataDir, { recursive: true });
       await old.start();
