@@ -8,7 +8,9 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { flushAll } from './lib/cold.js';
 import { Gate } from './lib/gate.js';
+import { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { build, Server, type Config } from './lib/server.js';
 
@@ -230,12 +232,15 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     test(`when ${what}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
       await makeLeader(nodes[1]);
+      const { token } = await nodes[1].createUser(`user${index}`);
+      const user = new Client(() => lost.url, () => token, 'user'); // of whom an empty store knows nothing
       const others = nodes.filter((n) => n !== lost).map((node) => ({ node, seen: logOf(node).length }));
       await load.kill(lost);
       rmSync(lost.dataDir, { recursive: true });
       await load.start(lost);
       await until(async () => (await probe(lost, '/health/ready')).status === 'filling');
       assert.notEqual(await eventually(() => lost.root().value('SELECT COUNT(*) FROM c.large'), patience), '0');
+      assert.match(String((await eventually(() => user.sql('SELECT COUNT(*) FROM c.large'))).http), /^(200|50[23])$/);
       await until(() => timesFilled(lost) > filled);
       await load.assertWhole();
       // Never four voters: the old one is out before the new one comes in. A step is made again when the lead moves.
@@ -276,6 +281,8 @@ describe('a single server', { timeout: 300_000 }, () => {
   test('becomes a cluster of three by its configuration', async (t) => {
     const single = await startSingle();
     await writeLarge(single, 2 * MB);
+    await flushAll(single.root(), ['c.large']); // these rows are in a file beside the store
+    await writeLarge(single, MB);
     const users = await Promise.all(['ann', 'bob', 'eve', 'joe'].map((name) => single.createUser(name)));
     await Promise.all(users.map((user) => user.ok(`INSERT INTO c.large VALUES ('own', '${user.user}')`)));
     await single.kill(); // its rows are in the store's own log
@@ -284,8 +291,10 @@ describe('a single server', { timeout: 300_000 }, () => {
     t.after(() => load.stop());
     await load.assertWhole();
     assert.deepEqual(nodes.map(timesFilled), [1, 0, 1]);
+    await until(async () => await nodes[1].root().value('SELECT COUNT(*) FROM system.cluster WHERE files_missing = 0') === '3');
     await load.kill(nodes[1]);
     await eventually(async () => {
+      assert.equal(await nodes[2].root().value('SELECT SUM(LENGTH(v)) FROM c.large'), String(3 * MB));
       const ann = await nodes[0].login('ann');
       await ann.ok("UPDATE c.large SET v = 'Ann' WHERE id = 'own' AND v = 'ann'");
       assert.deepEqual(await ann.rows('SELECT id, v FROM c.large'), [['own', 'Ann']]);
