@@ -124,8 +124,8 @@ static struct kl__answer *find_answer(struct kl__core *c, uint64_t member) {
     return NULL;
 }
 
-/* A member whose disk is full, or that needs a checkpoint, gets heartbeats in place of entries, and no more than it needs: libraft would send the
- * entries again after each answer. False: nothing is sent. */
+/* A member whose disk is full, or that needs a checkpoint, gets heartbeats in place of entries, and no more than it
+ * needs: libraft would send the entries again after each answer. False: nothing is sent. */
 static bool spare_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
     struct kl__answer *to = find_answer(c, member);
     if (!to || !(to->is_full || to->is_behind) || a->n_entries == 0) {

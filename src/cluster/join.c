@@ -3,7 +3,7 @@
  * The leader takes one step at a time, each a change of the members that has to be committed:
  *
  *     a member with the same node id is away    it loses its vote, then its place, when it was away for replace_ms
- *     nobody has the node id                    the new one becomes a member without a vote, and gets the log or a checkpoint
+ *     nobody has the node id                    the new one becomes a member without a vote, and gets all data
  *     the new one has caught up                 it votes
  *
  * So there is never a vote that nobody can give: four voters of whom one is gone would not bear another loss.

@@ -1,5 +1,5 @@
-/* What may go from the log: entries that the store has on its disk, and that no member needs. A member that is away holds
- * log_keep_bytes at most, and needs a checkpoint after that. One that is there holds more, since it is on its way.
+/* What may go from the log: entries that the store has on its disk, and that no member needs. A member that is away
+ * holds log_keep_bytes at most, and needs a checkpoint after that. One that is there holds more: it is on its way.
  * The log of a backup holds log_keep_bytes at most, too (history.h).
  *
  * The leader knows how far all are, and tells all that are connected now and then: so the next leader has the same

@@ -163,7 +163,8 @@ describe('a cluster of three', { concurrency: false }, () => {
     const first = await leader(), [stopped, other] = nodes.filter((n) => n !== first);
     await stopped.stop();
     assert.match(check(stopped.dataDir), new RegExp(`^digest ${after} at log index \\d+$`, 'm'));
-    const rows = await eventually(() => other.root().rows('SELECT digest, error IS NULL FROM system.digests ORDER BY 1'));
+    const digests = 'SELECT digest, error IS NULL FROM system.digests ORDER BY 1';
+    const rows = await eventually(() => other.root().rows(digests));
     assert.deepEqual(rows, [[after, true], [after, true], [null, false]]);
     await stopped.start();
     await assertSameData(nodes);

@@ -66,7 +66,7 @@ class Load {
 
   // A connection that is taken in the last moment before a restart may be closed; none is ever refused.
   private async supervise(node: Server): Promise<void> {
-    for (; !this.done; await sleep(10)) {
+    for (; !this.done; await sleep(10)) { // far more often than a real one, to meet the restart
       const wasUp = !this.down.has(node);
       const answer = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
       if (answer !== 200 && answer !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
@@ -120,7 +120,8 @@ async function makeTables(node: Server): Promise<void> {
 async function writeLarge(node: Server, bytes: number): Promise<void> {
   const row = () => `('${randomBytes(8).toString('hex')}', '${randomBytes(12_288).toString('base64')}')`;
   for (let written = 0; written < bytes; written += MB / 2) {
-    await eventually(() => node.root().ok(`INSERT INTO c.large VALUES ${Array.from({ length: 32 }, row).join()}`), 60_000);
+    const rows = () => Array.from({ length: 32 }, row).join(); // others after a failure, which may have written them
+    await eventually(() => node.root().ok(`INSERT INTO c.large VALUES ${rows()}`), 60_000);
   }
 }
 
@@ -228,7 +229,8 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     await load.assertWhole();
   });
 
-  for (const [index, what] of ['node 1 has an empty disk, and founds no second cluster', 'it replaces a dead leader'].entries()) {
+  const losses = ['node 1 has an empty disk, and founds no second cluster', 'it replaces a dead leader'];
+  for (const [index, what] of losses.entries()) {
     test(`when ${what}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
       await makeLeader(nodes[1]);
@@ -244,15 +246,17 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
       await until(() => timesFilled(lost) > filled);
       await load.assertWhole();
       // Never four voters: the old one is out before the new one comes in. A step is made again when the lead moves.
+      const said = new RegExp(`node ${index + 1} (is a member without a vote|is no member|votes)`);
       const steps = others.flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n')).sort()
-        .flatMap((line) => new RegExp(`node ${index + 1} (is a member without a vote|is no member|votes)`).exec(line)?.[1] ?? []);
+        .flatMap((line) => said.exec(line)?.[1] ?? []);
       assert.deepEqual(steps.filter((step, i) => step !== steps[i - 1]),
         ['is a member without a vote', 'is no member', 'is a member without a vote', 'votes']);
     });
   }
 });
 
-test('much is written while a server is away', { skip: !awayBytes && 'set KL_CLUSTER_FULL', timeout: 4 * patience }, async (t) => {
+const large = { skip: !awayBytes && 'set KL_CLUSTER_FULL', timeout: 4 * patience };
+test('much is written while a server is away', large, async (t) => {
   const keep = Math.min(awayBytes / 8, 1024 * MB);
   const nodes = await startCluster(
     { config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' } });
@@ -291,7 +295,8 @@ describe('a single server', { timeout: 300_000 }, () => {
     t.after(() => load.stop());
     await load.assertWhole();
     assert.deepEqual(nodes.map(timesFilled), [1, 0, 1]);
-    await until(async () => await nodes[1].root().value('SELECT COUNT(*) FROM system.cluster WHERE files_missing = 0') === '3');
+    const haveFiles = 'SELECT COUNT(*) FROM system.cluster WHERE files_missing = 0';
+    await until(async () => await nodes[1].root().value(haveFiles) === '3');
     await load.kill(nodes[1]);
     await eventually(async () => {
       assert.equal(await nodes[2].root().value('SELECT SUM(LENGTH(v)) FROM c.large'), String(3 * MB));
@@ -308,7 +313,8 @@ describe('a single server', { timeout: 300_000 }, () => {
     const [one, other] = [await startSingle(), await startSingle()];
     const digest = await other.root().value('SELECT digest FROM system.digests');
     await Promise.all([one.stop(), other.stop()]);
-    const nodes = await startCluster({ config: small, each: (id) => ({ dir: [one.dir, undefined, other.dir][id - 1] }) });
+    const dirs = [one.dir, undefined, other.dir];
+    const nodes = await startCluster({ config: small, each: (id) => ({ dir: dirs[id - 1] }) });
     t.after(() => Promise.all(nodes.map((node) => node.stop())));
     for (const node of [nodes[0], nodes[2]]) {
       await until(() => /nodes 1 and 3 both have the data of a single server/.test(logOf(node)));
@@ -323,7 +329,7 @@ describe('a single server', { timeout: 300_000 }, () => {
     rmSync(nodes[2].dataDir, { recursive: true });
     renameSync(aside, nodes[2].dataDir);
     await nodes[2].start();
-    await until(() => /node 3 has the data of a single server, and node \d is in a cluster already/.test(logOf(nodes[2])));
+    await until(() => /node 3 has the data of a single server, and node \d is in a cluster/.test(logOf(nodes[2])));
     await nodes[2].stop();
     await other.start(); // as it was
     assert.equal(await other.root().value('SELECT digest FROM system.digests'), digest);

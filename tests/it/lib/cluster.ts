@@ -61,8 +61,8 @@ export async function makeLeader(node: Server, witness = node): Promise<void> {
   }, 30_000);
 }
 
-/** The servers have the same data at one entry of the log; writes may go on. Waits for those that are behind, and leaves
- *  out members that are not in `nodes`. Returns the digest. */
+/** The servers have the same data at one entry of the log; writes may go on. Waits for those that are behind, and
+ *  leaves out members that are not in `nodes`. Returns the digest. */
 export async function assertSameData(nodes: Server[], ms = 60_000): Promise<string> {
   const rows = await eventually(async () => {
     const ids = await Promise.all(nodes.map(async (node) =>

@@ -603,7 +603,9 @@ static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void 
     for (int i = 0; i < 20; i++) {
         assert_int_equal(write_at(l, next_number++, 100 << 10), KL_OK);
     }
-    WAIT_FOR((write_some(1), say_durable(), usleep(20000), first_index(l) > had + 1));
+    WAIT_FOR(is_even());
+    say_durable();
+    WAIT_FOR(first_index(l) > had + 1);
     assert_true(first_index(l) <= had + 13);
     start(away);
     WAIT_FOR(away->filled);
