@@ -405,10 +405,16 @@ static bool asks_how_things_are(struct kl__run *r) {
 }
 
 /* Whether this server has all that the request has to see. */
-static bool is_fresh_enough(const struct kl_cluster *c, const struct kl_exec *x) {
-    return c == NULL || kl_cluster_may_read(c) ||
-           (x->max_staleness_ms != 0 && !x->passed_on &&
-               (x->max_staleness_ms < 0 || kl_cluster_staleness_ms(c) <= x->max_staleness_ms));
+static bool is_fresh_enough(struct kl_cluster *c, const struct kl_exec *x) {
+    struct kl_cluster_state s;
+    if (c == NULL || kl_cluster_may_read(c)) {
+        return true;
+    }
+    if (x->max_staleness_ms >= 0 || x->passed_on) {
+        return !x->passed_on && kl_cluster_staleness_ms(c) <= x->max_staleness_ms;
+    }
+    kl_cluster_state(c, &s);
+    return !kl_cluster_is_filling(&s); /* then its store may be one that it has made to throw away */
 }
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {

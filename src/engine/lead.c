@@ -193,6 +193,9 @@ static void run_role(struct kl_task *t) {
     kl__writer_flush(&e->writers[0]);
     kl__writer_refresh(&e->writers[0]);
     if (x->leads != e->leads && !e->broken) {
+        if (x->leads) {
+            kl__relay_finish(e);
+        }
         e->leads = x->leads;
         kl_log_info(TARGET, "this server %s", x->leads ? "leads" : "follows");
         kl__relay_lead(e, x->leads ? x->term : 0);
@@ -343,6 +346,15 @@ enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *
     kl__wait_deinit(&j.wait);
     return j.rc;
 }
+
+bool kl_engine_has_streams(const struct kl_engine *e) { return kl__relay_is_current(e); }
+
+void kl_engine_wait_for_streams(struct kl_engine *e) {
+    struct kl_err err;
+    (void)kl__relay_wait(e, &err);
+}
+
+void kl_engine_share_streams(struct kl_engine *e) { kl__relay_await_copies(e); }
 
 bool kl_engine_is_out(const struct kl_engine *e) { return e->out_of_cluster; }
 

@@ -23,7 +23,9 @@ struct question {
 struct kl_live__sync {
     struct kl_live__sync *next;
     struct kl_live_client *client; /* loop; NULL: it has gone */
-    struct kl_loop *loop;          /* constant */
+    struct kl_loop *loop;          /* constant, as the next two */
+    struct kl_live *live;
+    unsigned n_questions;
     int64_t id, seq;
     bool answered;          /* by every writer */
     _Atomic unsigned asked; /* writers that have not answered, and who asks them */
@@ -91,16 +93,39 @@ static void run_question(struct kl_shard_call *call) {
     count_answer(KL_CONTAINER_OF(call, struct question, call)->sync);
 }
 
-static void ask_writers(struct kl_live__sync *y, struct kl_live *l, unsigned n) {
-    for (unsigned i = 0; i < n; i++) {
+static void ask_writers(struct kl_live__sync *y) {
+    y->reply.run = run_reply;
+    for (unsigned i = 0; i < y->n_questions; i++) {
         struct question *q = &y->questions[i];
         q->sync = y;
         q->call.shard = (uint16_t)i;
         q->call.run = run_question;
-        if (!kl_live__post(l, &q->call)) {
+        if (!kl_live__post(y->live, &q->call)) {
             count_answer(y);
         }
     }
+    count_answer(y);
+}
+
+static bool reads_stream(const struct kl_live_client *c) {
+    struct kl_partition read[KL_QUERY_PARTITIONS_MAX];
+    for (struct kl_live__map_link *s = NULL; (s = kl_live__map_next(&c->subs, s)) != NULL;) {
+        const struct kl_plan *p = kl_live__sub_of(s)->group->query->plan;
+        p = p->live != NULL ? p : p->query;
+        for (size_t n = kl_engine_query_reads(c->hub->live->engine, p, kl_live__client_user(c), read); n-- > 0;) {
+            if (read[n].table->type == KL_TABLE_STREAM) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* In the query pool of a server that does not lead. */
+static void wait_for_streams(struct kl_task *t) {
+    struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
+    kl_engine_wait_for_streams(y->live->engine);
+    ask_writers(y);
 }
 
 void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
@@ -120,8 +145,11 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
     y->loop = c->hub->loop;
     y->id = id;
     y->seq = kl_engine_cursor(l->engine, KL_TABLE_USER);
-    y->reply.run = run_reply;
+    y->live = l;
+    y->n_questions = n;
     y->asked = n + 1;
-    ask_writers(y, l, n);
-    count_answer(y);
+    y->reply.run = wait_for_streams;
+    if (kl_engine_has_streams(l->engine) || !reads_stream(c) || kl_engine_pool_post(l->engine, &y->reply) != KL_OK) {
+        ask_writers(y);
+    }
 }

@@ -197,6 +197,7 @@ void kl_server_hand_over(struct kl_server *s) {
     struct kl_cluster *c = kl_engine_cluster(s->engine);
     struct kl_err err = {0};
     uint16_t leader;
+    kl_engine_share_streams(s->engine);
     if (c != NULL && kl_cluster_hand_over(c, 0, &leader, &err) == KL_E_TIMEOUT) {
         kl_log_warn("cluster", "this server stops while it leads: %s", err.msg);
     }

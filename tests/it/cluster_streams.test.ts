@@ -151,6 +151,44 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await allHave(n + 2);
   });
 
+  test('no row is lost when the lead is handed over under load', { timeout: 120_000 }, async () => {
+    await create('handed');
+    const taken: number[] = [], text = 'z'.repeat(FULL ? 20_000 : 2000);
+    let next = 0, done = false;
+    const writers = range(0, 6).map(async (i) => {
+      while (!done && next < 9000) { // the buffer has room for them
+        const id = next++;
+        if ((await at(nodes[i % 3]).sql('INSERT INTO s.handed VALUES ($1, $2)', [id, text])).http === 200) {
+          taken.push(id);
+        }
+      }
+    });
+    for (let i = 0; i < (FULL ? 30 : 6); i++) {
+      const before = taken.length;
+      await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${i % 3 + 1}`), 30_000);
+      await eventually(() => assert.ok(taken.length > before + 20 || next >= 9000), 30_000);
+    }
+    done = true;
+    await Promise.all(writers);
+    for (const node of nodes) {
+      const found = new Set(await ids(at(node), 'handed'));
+      assert.deepEqual(taken.filter((id) => !found.has(id)), []);
+    }
+  });
+
+  test('synced comes after the rows that were written before', async () => {
+    await create('synced');
+    const leader = await findLeader(nodes), copy = await Copy.open(at(nodes.find((x) => x !== leader)!), 'synced');
+    const text = 'w'.repeat(500_000); // so that they are later than the leader's word on the log
+    for (let id = 0; id < 10; id++) {
+      await at(leader).ok('INSERT INTO s.synced VALUES ($1, $2)', [id, text]);
+      copy.socket.send({ type: 'sync', id });
+      await copy.socket.find((m) => m.type === 'synced' && m.id === id);
+      assert.equal(copy.rows.size, id + 1);
+    }
+    await copy.socket.close();
+  });
+
   test('live queries end with what the next leader has, also at the one that was cut off', async () => {
     await create('moved');
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'moved')));

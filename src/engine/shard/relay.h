@@ -4,9 +4,9 @@
  *
  * Each follower asks the leader for what is new, again and again, over a connection of its own (cluster/bulk.h). A
  * series of such questions is a session: it begins with a copy of all there is, and goes on with every change, in
- * order. After any failure the follower begins another one.
+ * order, until the leader has lost the lead. After any failure the follower begins another one.
  *
- *     question   session u64 | first u8 | the highest _seq of a STREAM change that the follower knows, i64
+ *     question   session u64 | kl__relay_stage u8 | the highest _seq of a STREAM change that the follower knows, i64
  *     answer     the leader's monotonic clock in ns, i64 | more bytes of the session's records
  *     record     length of the body u64 | kind u8 | number u64 | log index u64 | body
  *
@@ -22,6 +22,7 @@
 #define KL__RELAY_BACKLOG ((size_t)64 << 20) /* that may wait for a follower, beside a copy of all rows */
 #define KL__RELAY_POLL_MS 500                /* how long the leader keeps a question when nothing is new */
 
+enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING }; /* of a session, at its follower */
 enum kl__relay_kind {
     KL__RELAY_ROWS = 1, /* these four: stream_relay.c */
     KL__RELAY_GONE,
@@ -37,6 +38,10 @@ struct kl__relay_record {
     int64_t clock_ns; /* to be added to a deadline of the leader */
 };
 
+/* A condition that kl__relay_wait_ms can be used with: by the monotonic clock. */
+void kl__relay_cond_init(pthread_cond_t *cond);
+void kl__relay_wait_ms(pthread_cond_t *cond, pthread_mutex_t *lock, int64_t ms);
+
 /* ---- relay_out.c: at the leader ---- */
 
 struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *c);
@@ -44,7 +49,9 @@ void kl__relay_out_free(struct kl__relay_out *o);        /* after the cluster ha
 void kl__relay_lead(struct kl_engine *e, uint64_t term); /* 0: this server follows. On the writer */
 /* Gives a change to the followers. Of a shard's rows: on the writer; else (KL_SHARD_META) on any thread. */
 void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body);
-/* Before the lead is handed over: waits a moment until the followers have applied all that was told. */
+/* Before the lead is handed over: waits some seconds at most until each server that may get it has a whole copy. */
+void kl__relay_await_copies(struct kl_engine *e);
+/* Before the cluster is stopped: waits a moment until the followers have applied all that was told. */
 void kl__relay_drain(struct kl_engine *e);
 
 /* ---- relay_in.c: at the others ---- */
@@ -54,6 +61,9 @@ void kl__relay_in_stop(struct kl__relay_in *in); /* while the writer runs; both 
 void kl__relay_in_free(struct kl__relay_in *in);
 /* Begins a new session: what is still on its way is older than something that the log has brought. On the writer. */
 void kl__relay_again(struct kl_engine *e);
+/* Before this server begins to lead: applies what the last leader has still to tell, if that one is heard. On the
+ * writer, for half a second at most. */
+void kl__relay_finish(struct kl_engine *e);
 /* Whether this server has all that the leader had told when it last said how far the log is. Any thread. */
 bool kl__relay_is_current(const struct kl_engine *e);
 /* Waits for that, a second at most: then KL_E_NOT_LEADER, since the leader can answer. In a pool. */

@@ -4,7 +4,6 @@
 #include "engine/shard/relay.h"
 
 #include <stdlib.h>
-#include <time.h>
 #include <unistd.h>
 
 #define TARGET "cluster"
@@ -12,7 +11,9 @@
 #define AGAIN_MS 20                          /* between two sessions */
 #define IDLE_MS 50                           /* between two looks for a leader to follow */
 #define LOG_MS 5000                          /* how long a record waits for the log */
-#define READ_MS 1000                         /* how long a read waits for records */
+#define FINISH_MS 500
+#define HEARD_MS 300 /* a leader that was lost has been silent for longer */
+#define READ_MS 1000 /* how long a read waits for records */
 
 struct kl__relay_in {
     struct kl_task task;
@@ -22,12 +23,15 @@ struct kl__relay_in {
     _Atomic bool stopped;
     _Atomic uint64_t restarts; /* a session holds while it stays the same */
     _Atomic uint64_t number;   /* all changes up to it are applied; 0: there was no whole copy yet */
-    pthread_mutex_t lock;      /* for `applied` alone */
-    pthread_cond_t applied;
+    struct kl_shard_call call;
+    pthread_mutex_t lock; /* guards what follows; a leaf */
+    pthread_cond_t changed;
+    struct session *waiting; /* for the writer, with records */
+    bool call_posted;
+    uint16_t source; /* the leader of a session whose copy is whole; 0: there is none */
 };
 
 struct session {
-    struct kl_shard_call call;
     struct kl__relay_in *in;
     uint64_t id, restarts;
     uint16_t leader;
@@ -67,8 +71,7 @@ static enum kl_rc apply_record(struct session *s, const struct kl__relay_record 
     return kl__streams_follow(kl__writer_current(), r, &s->err);
 }
 
-static void run_apply(struct kl_shard_call *call) {
-    struct session *s = KL_CONTAINER_OF(call, struct session, call);
+static void apply_bytes(struct session *s) {
     struct kl_engine *e = s->in->engine;
     struct kl_slice left = kl_buf_view(&s->bytes), behind = left;
     struct kl__relay_record r = {.clock_ns = s->clock_ns};
@@ -93,6 +96,46 @@ static void run_apply(struct kl_shard_call *call) {
     kl__wait_done(&s->wait);
 }
 
+/* With the lock, which is left meanwhile. */
+static void apply_waiting(struct kl__relay_in *in) {
+    struct session *s = in->waiting;
+    in->waiting = NULL;
+    if (s != NULL) {
+        pthread_mutex_unlock(&in->lock);
+        apply_bytes(s);
+        pthread_mutex_lock(&in->lock);
+    }
+}
+
+static void run_call(struct kl_shard_call *call) {
+    struct kl__relay_in *in = KL_CONTAINER_OF(call, struct kl__relay_in, call);
+    pthread_mutex_lock(&in->lock);
+    in->call_posted = false;
+    apply_waiting(in);
+    pthread_mutex_unlock(&in->lock);
+}
+
+static bool is_heard(const struct kl_cluster_state *s, uint16_t node) {
+    for (const struct kl_cluster_member *m = s->members + 1; m < s->members + s->n_members; m++) {
+        if (m->node == node) {
+            return m->reachable && m->silent_ms < HEARD_MS;
+        }
+    }
+    return false;
+}
+
+void kl__relay_finish(struct kl_engine *e) {
+    struct kl__relay_in *in = e->relay_in;
+    struct kl_cluster_state state;
+    int64_t end_ms = kl_clock_mono_ms() + FINISH_MS;
+    kl_cluster_state(in->cluster, &state);
+    pthread_mutex_lock(&in->lock);
+    for (int64_t left; is_heard(&state, in->source) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+        in->waiting != NULL ? apply_waiting(in) : kl__relay_wait_ms(&in->changed, &in->lock, left);
+    }
+    pthread_mutex_unlock(&in->lock);
+}
+
 void kl__relay_again(struct kl_engine *e) {
     if (e->relay_in != NULL) {
         e->relay_in->restarts++;
@@ -101,15 +144,34 @@ void kl__relay_again(struct kl_engine *e) {
 
 /* ---- the thread ---- */
 
+static void set_source(struct kl__relay_in *in, uint16_t source) {
+    pthread_mutex_lock(&in->lock);
+    in->source = source;
+    pthread_cond_broadcast(&in->changed); /* also for reads */
+    pthread_mutex_unlock(&in->lock);
+}
+
+/* A writer that is about to lead takes them before it comes to the call. */
+static void wait_for_writer(struct session *s) {
+    struct kl__relay_in *in = s->in;
+    pthread_mutex_lock(&in->lock);
+    bool was_posted = in->call_posted;
+    in->call_posted = true;
+    in->waiting = s;
+    pthread_cond_broadcast(&in->changed);
+    pthread_mutex_unlock(&in->lock);
+    if (!was_posted) {
+        kl_engine_call_always(in->engine, &in->call);
+    }
+    kl__wait_for(&s->wait);
+}
+
 static enum kl_rc apply_records(struct session *s) {
     struct kl__relay_in *in = s->in;
     int64_t end_ms = kl_clock_mono_ms() + LOG_MS;
     for (useconds_t pause_us = 250;; pause_us = KL_MIN(2 * pause_us, 20000u)) {
-        kl_engine_call_always(in->engine, &s->call);
-        kl__wait_for(&s->wait);
-        pthread_mutex_lock(&in->lock);
-        pthread_cond_broadcast(&in->applied);
-        pthread_mutex_unlock(&in->lock);
+        wait_for_writer(s);
+        set_source(in, s->whole ? s->leader : 0);
         if (s->rc != KL_OK || !s->lacks_log) {
             return s->rc;
         }
@@ -125,7 +187,7 @@ static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
     struct kl_buf text = kl_buf_on(room, sizeof(room));
     struct kl_reader r;
     kl_buf_le64(&text, s->id);
-    kl_buf_u8(&text, !s->begun);
+    kl_buf_u8(&text, !s->begun ? KL__RELAY_FIRST : s->whole ? KL__RELAY_FOLLOWING : KL__RELAY_COPYING);
     kl_buf_le64(&text, (uint64_t)s->in->engine->stream_seq);
     const struct kl_until until = {kl_clock_mono_ns() + ANSWER_MS * INT64_C(1000000), &s->in->stopped};
     const struct kl_peer_question q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
@@ -145,23 +207,20 @@ static uint16_t other_leader(struct kl__relay_in *in) {
 }
 
 static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct kl_err *err) {
-    struct session s = {.call = {.shard = KL_SHARD_META, .run = run_apply},
-        .in = in,
-        .id = kl_random_u64() | 1,
-        .restarts = in->restarts,
-        .leader = leader};
+    struct session s = {.in = in, .id = kl_random_u64() | 1, .restarts = in->restarts, .leader = leader};
     size_t rows_max = in->engine->o.stream_max_bytes;
     struct kl_buf answer = {0};
     enum kl_rc rc = KL_OK;
     kl_buf_init(&s.bytes, rows_max > 0 ? KL__RELAY_BACKLOG + 2 * rows_max : SIZE_MAX / 2);
     kl__wait_init(&s.wait);
-    while (rc == KL_OK && !in->stopped && other_leader(in) == leader) {
+    while (rc == KL_OK && !in->stopped) {
         rc = ask_leader(&s, &answer);
         rc = rc == KL_OK ? apply_records(&s) : rc;
         if (s.bytes.len == 0 && s.bytes.cap > KL_PEER_TEXT_MAX) {
             kl_buf_fit(&s.bytes);
         }
     }
+    set_source(in, 0);
     *err = s.err;
     kl__wait_deinit(&s.wait);
     kl_buf_deinit(&s.bytes);
@@ -186,15 +245,12 @@ static void run_sessions(struct kl_task *t) {
 
 struct kl__relay_in *kl__relay_in_start(struct kl_engine *e, struct kl_cluster *c) {
     struct kl__relay_in *in = kl_xcalloc(1, sizeof(*in));
-    pthread_condattr_t monotonic;
     in->task.run = run_sessions;
     in->engine = e;
     in->cluster = c;
     pthread_mutex_init(&in->lock, NULL);
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&in->applied, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    kl__relay_cond_init(&in->changed);
+    in->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_call};
     in->thread = kl_pool_new(&(struct kl_pool_options){.name = "relay", .threads = 1, .capacity = 1});
     kl_pool_post_always(in->thread, &in->task);
     return in;
@@ -210,7 +266,7 @@ void kl__relay_in_stop(struct kl__relay_in *in) {
 void kl__relay_in_free(struct kl__relay_in *in) {
     if (in != NULL) {
         kl_pool_free(in->thread);
-        pthread_cond_destroy(&in->applied);
+        pthread_cond_destroy(&in->changed);
         pthread_mutex_destroy(&in->lock);
         free(in);
     }
@@ -229,12 +285,11 @@ bool kl__relay_is_current(const struct kl_engine *e) {
 enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err) {
     struct kl__relay_in *in = e->relay_in;
     uint64_t number = kl_cluster_heard_beside(e->cluster);
-    struct timespec end;
-    clock_gettime(CLOCK_MONOTONIC, &end);
-    end.tv_sec += READ_MS / 1000;
+    int64_t end_ms = kl_clock_mono_ms() + READ_MS;
     kl_pool_wait_begin();
     pthread_mutex_lock(&in->lock);
-    while (!has(e, number) && pthread_cond_timedwait(&in->applied, &in->lock, &end) == 0) {
+    for (int64_t left; !has(e, number) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+        kl__relay_wait_ms(&in->changed, &in->lock, left);
     }
     pthread_mutex_unlock(&in->lock);
     kl_pool_wait_end();

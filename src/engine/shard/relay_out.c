@@ -2,7 +2,7 @@
  *
  * The copy is made shard by shard, as the follower takes it: the writer is held up for moments, and memory has little
  * of it. Changes of a shard are queued once it is copied. A follower that is too slow, or stops asking, loses its
- * session.
+ * session. What is queued when the lead is lost is still sent: so a handover loses nothing.
  *
  * Threads: the writer and consumers add records, threads of the cluster take them. The lock is a leaf. */
 #include "cluster/bulk.h"
@@ -11,9 +11,11 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define SESSIONS 9                    /* members of a cluster, at most */
-#define PIECE_BYTES ((size_t)1 << 20) /* of an answer */
-#define SILENT_MS 10000               /* of a follower, until its session ends */
+#define SESSIONS 9                      /* members of a cluster, at most */
+#define PIECE_BYTES ((size_t)1 << 20)   /* of an answer */
+#define SILENT_MS 10000                 /* of a follower, until its session ends */
+#define ASKS_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up has asked within it */
+#define COPIES_MS 3000
 #define DRAIN_MS 500
 #define TERM_SHIFT 40 /* a number is the term, and a count within it */
 
@@ -23,6 +25,7 @@ struct session {
     unsigned copied;   /* shards */
     int64_t known_seq; /* as in its first question */
     int64_t asked_ms;
+    bool whole; /* it has applied the copy */
     bool waits; /* it has applied all that it was sent, and a question is open */
     struct kl_buf queue;
     size_t sent; /* bytes at the beginning of the queue */
@@ -45,12 +48,20 @@ static void end_session(struct session *s) {
     *s = (struct session){0};
 }
 
-static void wait_ms(struct kl__relay_out *o, int64_t ms) {
+void kl__relay_cond_init(pthread_cond_t *cond) {
+    pthread_condattr_t monotonic;
+    pthread_condattr_init(&monotonic);
+    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    pthread_cond_init(cond, &monotonic);
+    pthread_condattr_destroy(&monotonic);
+}
+
+void kl__relay_wait_ms(pthread_cond_t *cond, pthread_mutex_t *lock, int64_t ms) {
     struct timespec t;
     clock_gettime(CLOCK_MONOTONIC, &t);
     int64_t ns = t.tv_nsec + ms * 1000000;
     t = (struct timespec){.tv_sec = t.tv_sec + ns / 1000000000, .tv_nsec = ns % 1000000000};
-    pthread_cond_timedwait(&o->changed, &o->lock, &t);
+    pthread_cond_timedwait(cond, lock, &t);
 }
 
 /* ---- adding ---- */
@@ -79,7 +90,7 @@ void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
         kl_cluster_tell_beside(o->cluster, o->number += of_rows); /* no read waits for leases */
     }
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
-        if (s->id != 0 && (!of_rows || shard < s->copied)) {
+        if (o->leads && s->id != 0 && (!of_rows || shard < s->copied)) {
             add_record(o, s, kind, of_rows ? e->applied.index : 0, body);
         }
     }
@@ -178,9 +189,9 @@ static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_
     if (s->copied < o->engine->n_shards && queued(s) < PIECE_BYTES) {
         copy_more(o, s);
     }
-    for (int64_t left; s->id == id && queued(s) == 0 && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+    for (int64_t left; o->leads && s->id == id && queued(s) == 0 && (left = end_ms - kl_clock_mono_ms()) > 0;) {
         s->waits = true;
-        wait_ms(o, left);
+        kl__relay_wait_ms(&o->changed, &o->lock, left);
     }
     s->waits = s->waits && s->id != id;
 }
@@ -191,7 +202,7 @@ static enum kl_rc answer_follower(
     struct kl_reader r;
     kl_reader_init(&r, question);
     uint64_t id = kl_read_le64(&r);
-    bool first = kl_read_u8(&r);
+    uint8_t stage = kl_read_u8(&r);
     int64_t known_seq = (int64_t)kl_read_le64(&r);
     if (r.failed || id == 0 || known_seq < 0 || known_seq >= KL_OWN_SEQ) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the question cannot be read");
@@ -199,7 +210,7 @@ static enum kl_rc answer_follower(
     kl_pool_wait_begin();
     pthread_mutex_lock(&o->lock);
     struct session *s = place_of(o, from);
-    if (first && o->leads) {
+    if (stage == KL__RELAY_FIRST && o->leads) {
         end_session(s);
         *s = (struct session){.id = id, .node = from, .known_seq = known_seq, .asked_ms = kl_clock_mono_ms()};
         pthread_mutex_unlock(&o->lock);
@@ -207,7 +218,11 @@ static enum kl_rc answer_follower(
         pthread_mutex_lock(&o->lock);
     }
     if (s->id == id) {
+        s->whole = stage == KL__RELAY_FOLLOWING;
         wait_for_records(o, s, id);
+    }
+    if (s->id == id && !o->leads && queued(s) == 0) {
+        end_session(s);
     }
     bool goes_on = s->id == id;
     if (goes_on) {
@@ -226,18 +241,49 @@ void kl__relay_lead(struct kl_engine *e, uint64_t term) {
     o->leads = term != 0;
     o->number = KL_MAX(o->number + 1, term << TERM_SHIFT);
     kl_cluster_tell_beside(o->cluster, o->leads ? o->number : 0);
-    for (size_t i = 0; i < SESSIONS; i++) {
-        end_session(&o->sessions[i]);
+    for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
+        if (o->leads || s->copied < e->n_shards || kl_clock_mono_ms() - s->asked_ms > ASKS_MS) {
+            end_session(s);
+        }
     }
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
     kl__relay_again(e);
 }
 
+/* With the lock. */
+static bool lacks_copy(struct kl__relay_out *o, const struct kl_cluster_state *state) {
+    for (const struct kl_cluster_member *m = state->members + 1; m < state->members + state->n_members; m++) {
+        const struct session *s = place_of(o, m->node);
+        bool may_lead = m->votes && m->reachable && m->silent_ms < ASKS_MS && kl_cluster_progress(state, m) < 0;
+        if (may_lead && !(s->node == m->node && s->whole)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl__relay_await_copies(struct kl_engine *e) {
+    struct kl__relay_out *o = e->relay_out;
+    struct kl_cluster_state state;
+    int64_t end_ms = kl_clock_mono_ms() + COPIES_MS;
+    if (o == NULL) {
+        return;
+    }
+    kl_cluster_state(o->cluster, &state);
+    kl_pool_wait_begin();
+    pthread_mutex_lock(&o->lock);
+    while (o->leads && lacks_copy(o, &state) && kl_clock_mono_ms() < end_ms) {
+        kl__relay_wait_ms(&o->changed, &o->lock, 5);
+    }
+    pthread_mutex_unlock(&o->lock);
+    kl_pool_wait_end();
+}
+
 static bool is_drained(const struct kl__relay_out *o) {
     int64_t now_ms = kl_clock_mono_ms();
     for (const struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
-        if (s->id != 0 && (queued(s) > 0 || !s->waits) && now_ms - s->asked_ms < 2 * KL__RELAY_POLL_MS) {
+        if (s->id != 0 && (queued(s) > 0 || !s->waits) && now_ms - s->asked_ms < ASKS_MS) {
             return false;
         }
     }
@@ -249,7 +295,7 @@ void kl__relay_drain(struct kl_engine *e) {
     int64_t end_ms = kl_clock_mono_ms() + DRAIN_MS;
     pthread_mutex_lock(&o->lock);
     while (!is_drained(o) && kl_clock_mono_ms() < end_ms) {
-        wait_ms(o, 1);
+        kl__relay_wait_ms(&o->changed, &o->lock, 1);
     }
     o->leads = false;
     for (size_t i = 0; i < SESSIONS; i++) { /* open questions would hold up the end */
@@ -261,14 +307,10 @@ void kl__relay_drain(struct kl_engine *e) {
 
 struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *c) {
     struct kl__relay_out *o = kl_xcalloc(1, sizeof(*o));
-    pthread_condattr_t monotonic;
     o->engine = e;
     o->cluster = c;
     pthread_mutex_init(&o->lock, NULL);
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&o->changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    kl__relay_cond_init(&o->changed);
     kl_peer_serve(c, &(struct kl_peer_source){.kind = KL__RELAY_NAME, .answer = answer_follower, .ctx = o});
     return o;
 }

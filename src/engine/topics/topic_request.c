@@ -17,7 +17,6 @@ struct topic_run {
     struct kl_topic_request *x;
     struct kl_engine *e;
     struct kl_engine_loop *l; /* NULL: for another server */
-    bool is_fresh;            /* this server has what was committed when the request came */
     struct kl_topic *topic;   /* counted */
     struct kl__topic_commit commit;
     struct kl_topic_op op, told;
@@ -351,36 +350,17 @@ static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
     return rc == KL_OK ? KL_OK : kl_fail(&x->err, rc, "the server is overloaded, try again");
 }
 
-static void start(struct kl_task *t) {
-    struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    kl_err_clear(&r->x->err);
-    enum kl_rc rc = start_run(r, r->x);
-    if (rc != KL_OK) { /* else another thread may have it */
-        r->x->rc = rc;
-        post_end(r);
-    }
-}
-
-/* A topic may have been made a moment ago, through another server. */
-static bool may_be_new(struct kl_engine *e, struct kl_slice name) {
-    struct kl_topic *t = NULL;
-    struct kl_err err;
-    bool unknown = e->follows && e->cluster != NULL && find_by_name(e, name, &t, &err) != KL_OK;
-    kl_topic_unref(t);
-    return unknown;
-}
-
 void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x) {
     struct topic_run *r = kl_xcalloc(1, sizeof(*r));
     x->run = r;
     r->x = x;
     r->e = l->engine;
     r->l = l;
-    r->task.run = start;
-    if (may_be_new(r->e, x->topic)) {
-        kl_cluster_when_read(r->e->cluster, l->loop, &r->task, false, &r->is_fresh);
-    } else {
-        start(&r->task);
+    kl_err_clear(&x->err);
+    enum kl_rc rc = start_run(r, x);
+    if (rc != KL_OK) { /* else another thread may have it */
+        x->rc = rc;
+        post_end(r);
     }
 }
 
