@@ -189,3 +189,16 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await bringBack(holder);
   });
 });
+
+test('a schedule WITH LOG makes a new backup when its server has become a cluster', async () => {
+  const single = await Server.start();
+  const newest = async (at: Server) => await at.root().value('SELECT last_backup FROM system.backup_schedules');
+  await single.root().ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
+  await eventually(async () => assert.ok(await newest(single)), 60_000);
+  const alone = await newest(single);
+  await single.stop();
+  const nodes = await startCluster({ each: (id) => id === 1 ? { dir: single.dir } : {} });
+  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000); // positions begin anew
+  assert.match(nodes.map((n) => n.log()).join(), /a new backup begins: the cluster was founded or recovered/);
+  await Promise.all(nodes.map((n) => n.stop()));
+});

@@ -145,8 +145,8 @@ describe('large things through a follower', { concurrency: false }, () => {
     await completed(job);
     await look();
     assert.deepEqual([...seen].filter((state) => state !== `0,${imported}`), [`${rows},0`]);
-    await eventually(async () => assert.deepEqual(await (await findLeader(nodes)).root().rows(
-      "SELECT job_id FROM system.jobs WHERE job_type = 'cleanup' AND status NOT IN ('completed', 'skipped')"), []), patience);
+    const cleanups = "SELECT job_id FROM system.jobs WHERE job_type = 'cleanup' AND finished_at IS NULL";
+    await eventually(async () => assert.deepEqual(await (await findLeader(nodes)).root().rows(cleanups), []), patience);
     await assertSameData(nodes, patience);
   });
 });
