@@ -1,5 +1,5 @@
-// docs/operating/cluster.md against three real servers. Each ```sql block runs in kalam and each ```sh block in a shell,
-// as scripts/test-pages.sh does with the other pages: it must succeed, and print what a ```text block behind it says.
+// docs/operating/cluster.md against three real servers. Each ```sql block runs in kalam and each ```sh block in a
+// shell, as scripts/test-pages.sh does with other pages: it must succeed, and print what a ```text block behind it has.
 // A new section needs nothing here, unless it begins with servers that are lost or new: then it has a scene below.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
@@ -45,8 +45,8 @@ const scenes: Record<string, () => Promise<void>> = {
 
 async function allAreWell(): Promise<void> {
   for (const node of nodes.filter((n) => n.alive())) {
-    await eventually(async () => assert.deepEqual(
-      await node.root().rows('SELECT status, keep_running FROM system.cluster'), Array(3).fill(['active', null])), 60_000);
+    const servers = () => node.root().rows('SELECT status, keep_running FROM system.cluster');
+    await eventually(async () => assert.deepEqual(await servers(), Array(3).fill(['active', null])), 60_000);
   }
 }
 

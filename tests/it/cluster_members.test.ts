@@ -19,7 +19,8 @@ async function statuses(at: Server): Promise<unknown[]> {
 
 async function allActive(ids: number[]): Promise<void> {
   for (const id of ids) {
-    await eventually(async () => assert.deepEqual(await statuses(nodes[id - 1]), ids.map((i) => `${i} active`)), 60_000);
+    const expected = ids.map((i) => `${i} active`);
+    await eventually(async () => assert.deepEqual(await statuses(nodes[id - 1]), expected), 60_000);
   }
 }
 

@@ -39,7 +39,8 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
   test('says which servers are away, how far it is, and what to do', async () => {
     await survivor.start();
     const said = new RegExp('The cluster has no majority: node 1 has been silent for at least \\d+s, node 2 has ' +
-      'been silent for at least \\d+s\\. Start them again\\. .* --cluster-recover .*: node 3 has term \\d+, index \\d+');
+      'been silent for at least \\d+s\\. Start them again\\. .* --cluster-recover .*: ' +
+      'node 3 has term \\d+, index \\d+');
     await eventually(() => assert.match(survivor.log(), said), 30_000);
     const root = survivor.root();
     assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string, said);
@@ -63,7 +64,8 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
   test('refuses those that come back with old data, for ever', async () => {
     await Promise.all(lost.map((n) => n.start().catch(() => undefined))); // they may end before they listen
     for (const [i, old] of lost.entries()) {
-      const why = new RegExp(`node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`);
+      const why =
+        new RegExp(`node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`);
       await eventually(() => assert.ok(!old.alive()), 30_000);
       assert.equal((await old.wait()).code, 1);
       assert.match(old.log(), why);
@@ -84,8 +86,8 @@ describe('a cluster that has lost its majority', { concurrency: false }, () => {
       rmSync(old.dataDir, { recursive: true });
       await old.start();
     }
-    await eventually(async () => assert.deepEqual(
-      (await survivor.root().rows('SELECT status FROM system.cluster')).flat(), ['active', 'active', 'active']), 60_000);
+    const statuses = async () => (await survivor.root().rows('SELECT status FROM system.cluster')).flat();
+    await eventually(async () => assert.deepEqual(await statuses(), ['active', 'active', 'active']), 60_000);
     const digests = await eventually(() => survivor.root().rows('SELECT DISTINCT digest, error FROM system.digests'));
     assert.deepEqual(digests, [[digests[0][0], null]]);
     assert.match(lost[0].log(), /it fetches a checkpoint/);

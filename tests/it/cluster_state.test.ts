@@ -135,7 +135,7 @@ describe('three servers', { concurrency: false }, () => {
   test('name the cluster and its servers to a client that logs in', async () => {
     const said = await Promise.all(nodes.map(async (node) => {
       const socket = await Socket.open(node.root());
-      const { cluster } = await socket.find((m) => m.type === 'auth_success') as
+      const { cluster } = await socket.find((m) => m.type === 'auth_success') as unknown as
         { cluster: { id: string; incarnation: number; nodes: { node_id: number; url: string }[] } };
       await socket.close();
       return { ...cluster, nodes: byNode(cluster.nodes, 'node_id') };
@@ -155,13 +155,14 @@ describe('three servers', { concurrency: false }, () => {
       const has = Number(await root.value('SELECT committed FROM system.cluster_groups LIMIT 1'));
       await eventually(() => root.all([10, 11, 12].map((id) => `INSERT INTO s.t VALUES (${id}) ON CONFLICT DO NOTHING`)
         .join(';')));
-      await eventually(async () => assert.equal((await root.objects(`CLUSTER PURGE ${has + 2}`))[0].upto, String(has + 2)));
+      await eventually(async () =>
+        assert.equal((await root.objects(`CLUSTER PURGE ${has + 2}`))[0].upto, String(has + 2)));
       const away = byNode(await root.objects('CLUSTER REBALANCE'), 'target_node_id');
       assert.deepEqual(away.map((r) => r.error), [null, null, 'node 3 does not answer']);
       await nodes[2].start();
       await eventually(() => assert.match(nodes[2].log(), /it fetches a checkpoint/), 30_000);
-      const websockets = async () =>
-        Number(await nodes[2].root().value("SELECT metric_value FROM system.stats WHERE metric_name = 'websocket_sessions'"));
+      const websockets = async () => Number(await nodes[2].root().value(
+        "SELECT metric_value FROM system.stats WHERE metric_name = 'websocket_sessions'"));
       await eventually(async () => assert.ok(await websockets() >= 3), 60_000);
       assert.ok((await metric(nodes[0], 'moved_clients_total'))[0] >= 3);
       assert.equal(await nodes[2].root().value('SELECT count(*) FROM s.t WHERE id >= 10'), '3');

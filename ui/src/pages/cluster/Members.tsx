@@ -66,7 +66,7 @@ function MakeLeader({ id }: { id: string }) {
       <Button onClick={() => ask(true)}>Make leader</Button>
       {asks && (
         <Act title="Make leader" sql={`CLUSTER TRANSFER LEADER ${id}`} close={() => ask(false)}>
-          <p>Server {id} takes the writes from then on. Open transactions end, and are begun again by their programs.</p>
+          <p>Server {id} takes the writes from then on. Open transactions end, and have to begin again.</p>
         </Act>
       )}
     </>

@@ -45,7 +45,10 @@ export function lacksMajority(members: readonly Member[]): boolean {
 
 /** One word for a server's part; `leads`: any server does. */
 export const doing = ({ status, role }: Member, leads: boolean): string =>
-  status === 'offline' ? 'away' : role === 'leader' ? 'leads' : !leads ? 'waits' : role === 'learner' ? 'joins' : 'follows';
+  status === 'offline' ? 'away'
+  : role === 'leader' ? 'leads'
+  : !leads ? 'waits'
+  : role === 'learner' ? 'joins' : 'follows';
 
 /** One sentence: whether all is well, or what is not. */
 export function summary(members: readonly Member[]): string {
