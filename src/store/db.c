@@ -165,6 +165,15 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
     return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
 }
 
+/* A full disk takes no new rows, so no compaction comes by itself. */
+void kl_store__reclaim_ranges(struct kl_store *s) {
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        if (s->ranges_gone[cf] >= RECLAIM_MIN_BYTES && kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
+            s->ranges_gone[cf] = 0;
+        }
+    }
+}
+
 uint64_t kl_store_moment(struct kl_store *s) { return rocksdb_get_latest_sequence_number(s->db); }
 
 uint64_t kl_store_seen_from(struct kl_store *s) {

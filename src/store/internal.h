@@ -19,16 +19,17 @@ struct kl_store {
     rocksdb_readoptions_t *read_latest;
     rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges; /* the last one is synced too */
     char *path;
-    size_t bulk_ops;                    /* from which on a batch is large */
-    bool no_log;                        /* so what is on disk has to be of one moment */
-    uint64_t kept_bytes;                /* of free disk space; see room.c */
-    atomic_bool has_reserve;            /* or cannot have one */
-    atomic_bool is_low;                 /* as far as is known, there is less than twice as much */
-    atomic_bool waits;                  /* RocksDB refused a write, as a table file had found no room */
-    atomic_bool failed;                 /* set by any thread, never cleared */
-    _Atomic uint64_t gone[KL_CF_COUNT]; /* bytes that were deleted and may still be on disk */
-    _Atomic uint64_t bulks;             /* numbers given out; see bulk.c */
-    atomic_bool log_is_read;            /* as far as is known */
+    size_t bulk_ops;                           /* from which on a batch is large */
+    bool no_log;                               /* so what is on disk has to be of one moment */
+    uint64_t kept_bytes;                       /* of free disk space; see room.c */
+    atomic_bool has_reserve;                   /* or cannot have one */
+    atomic_bool is_low;                        /* as far as is known, there is less than twice as much */
+    atomic_bool waits;                         /* RocksDB refused a write, as a table file had found no room */
+    atomic_bool failed;                        /* set by any thread, never cleared */
+    _Atomic uint64_t gone[KL_CF_COUNT];        /* bytes that were deleted and may still be on disk */
+    _Atomic uint64_t ranges_gone[KL_CF_COUNT]; /* the same, of ranges that a store without a log has removed */
+    _Atomic uint64_t bulks;                    /* numbers given out; see bulk.c */
+    atomic_bool log_is_read;                   /* as far as is known */
     pthread_mutex_t kept_lock;
     struct kl_store__kept { /* files of operations that belong to the log; in their order */
         uint64_t number, position;
@@ -75,9 +76,11 @@ static inline void kl_store__no_counters(void) {
 char *kl_store__write_out_moment(struct kl_store *s); /* returns RocksDB's error */
 enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err); /* for whatever writes */
 
+void kl_store__reclaim_ranges(struct kl_store *s); /* frees the disk that ranges_gone take, whatever it costs */
+
 /* ---- reserve.c; path: of the database, kept: kept_bytes ---- */
-/* Gives the reserve back to a full disk. Before the database is opened. */
-void kl_store__use_reserve(const char *path, uint64_t kept);
+/* Gives the reserve back to a full disk. Before the database is opened. KL_E_DISK_FULL: there is none. */
+enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err);
 /* Makes it where there is room. True: there is one, or there cannot be. */
 bool kl_store__keep_reserve(const char *path, uint64_t kept);
 

@@ -23,7 +23,7 @@ static enum kl_rc open_families(struct kl_store *s, const struct kl_store_option
     size_t write_buffer = options->write_buffer_bytes ? options->write_buffer_bytes : KL_STORE__WRITE_BUFFER_BYTES;
     write_buffer = KL_MAX(write_buffer, KL_STORE__WRITE_BUFFER_MIN);
     s->kept_bytes = write_buffer;
-    kl_store__use_reserve(s->path, s->kept_bytes);
+    KL_TRY(kl_store__use_reserve(s, err));
     rocksdb_options_t *db = kl_store__db_options(options, write_buffer);
     rocksdb_options_t *per_family[KL_CF_COUNT + 1];
     const char *names[KL_CF_COUNT + 1];

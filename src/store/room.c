@@ -78,6 +78,9 @@ void kl_store_try_again(struct kl_store *s) {
     if (!s->has_reserve) {
         s->has_reserve = kl_store__keep_reserve(s->path, s->kept_bytes);
     }
+    if (s->no_log && !kl_store_is_writable(s) && !kl_store_is_full(s)) {
+        kl_store__reclaim_ranges(s);
+    }
     if (!atomic_load(&s->waits) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
         return;
     }

@@ -281,7 +281,8 @@ enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err
 bool kl_store_is_full(struct kl_store *s); /* not even a deletion has room */
 /* Gives the room that was set aside to a full disk, but for what a start without a log needs. False: it is gone. */
 bool kl_store_spend_reserve(struct kl_store *s);
-/* Once a second or so, by one thread: notices that a full disk has room again, and sets some aside (reserve.c). */
+/* Once a second or so, by one thread: notices that a full disk has room again, and sets some aside (reserve.c). A
+ * store without a log that is low frees what removed ranges take, and waits as kl_store_reclaim does. */
 void kl_store_try_again(struct kl_store *s);
 /* Writes out what a family has in memory, so that it is read from sorted files: after much was put in another order
  * than that of the keys. */

@@ -75,6 +75,19 @@ static enum kl_rc write_merged(struct kl_store *s, struct kl_batch *const *batch
     return rc;
 }
 
+/* For kl_store__reclaim_ranges. */
+static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
+    struct kl_op op;
+    for (size_t i = 0; i < n; i++) {
+        for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
+            kl_batch_op(batches[i], k, &op);
+            if (op.kind == KL_OP_RANGE) {
+                s->ranges_gone[op.cf] += kl_store_range_bytes(s, op.cf, op.key, op.value);
+            }
+        }
+    }
+}
+
 static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
     size_t dirty = 0, bytes = 0;
     bool ranges = false;
@@ -96,6 +109,9 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     }
     const rocksdb_writeoptions_t *how = !sync ? s->write_unsynced : ranges ? s->write_ranges : s->write_synced;
     KL_TRY(dirty == 1 ? kl_store__write(s, kl_batch__rep(last), how, err) : write_merged(s, batches, n, how, err));
+    if (ranges && s->no_log) {
+        count_ranges(s, batches, n);
+    }
     return kl_fault("store.committed") ? kl_fail(err, KL_E_IO, "nobody knows whether it is committed: fault point")
                                        : KL_OK;
 }
