@@ -187,7 +187,7 @@ static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, 
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
         v.lease_ms = c->no_lease ? 0 : kl__core_lease_ms(c->core);
         v.heard_ms = kl__core_heard_ms(c->core);
-        v.falls_behind = c->falls_behind && !v.leads;
+        v.is_full = c->room == KL_ROOM_NONE && !v.leads;
     }
     return kl__reads_wait(&c->reads) && kl__reads_advance(&c->reads, &v);
 }

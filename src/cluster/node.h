@@ -40,7 +40,7 @@ struct kl__reads_view {
     uint64_t leader;            /* else: who does, or 0 */
     int64_t lease_ms, heard_ms; /* of the core */
     uint64_t commit_index, applied;
-    bool falls_behind; /* no more entries come: a read that needs some fails at once */
+    bool is_full; /* entries may never be applied: a read that lacks some fails at once */
 };
 
 struct kl__read;

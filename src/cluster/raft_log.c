@@ -196,26 +196,39 @@ static void put(struct kl__raft_log *l, struct kl__record r) {
     }
 }
 
-/* The file gets room for `bytes` and the reserve, in steps of a quarter of that; its size stays. The disk is looked at
- * first, since an allocation that fails keeps what it got. */
-static void allocate(struct kl__raft_log *l, int fd, size_t *allocated, size_t bytes) {
-    size_t reserve = l->segment_bytes / RESERVE_PART, end = bytes + reserve + reserve / 4;
-    l->lacks_reserve =
-        *allocated < bytes + reserve &&
-        (kl_fault("raft_log.room") || free_bytes(l) < end - *allocated ||
-            (fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)*allocated, (off_t)(end - *allocated)) != 0 && is_disk_full()));
-    *allocated = *allocated < bytes + reserve && !l->lacks_reserve ? end : *allocated;
+/* The file gets room up to `end`; its size stays. The disk is looked at first, since an allocation that fails keeps what
+ * it got. */
+static bool allocate(const struct kl__raft_log *l, int fd, size_t *allocated, size_t end) {
+    if (*allocated >= end) {
+        return true;
+    }
+    if (kl_fault("raft_log.room") || free_bytes(l) < end - *allocated ||
+        (fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)*allocated, (off_t)(end - *allocated)) != 0 && is_disk_full())) {
+        return false;
+    }
+    *allocated = end;
+    return true;
 }
 
+/* Room for `bytes` and the reserve, in steps of a quarter of that. */
+static void keep_reserve(struct kl__raft_log *l, int fd, size_t *allocated, size_t bytes) {
+    size_t reserve = l->segment_bytes / RESERVE_PART;
+    l->lacks_reserve = *allocated < bytes + reserve && !allocate(l, fd, allocated, bytes + reserve + reserve / 4);
+}
+
+/* Whether the next segment can begin. The first one after a start does so with an eighth of the reserve too. */
 static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
     l->lacks_reserve = true;
     l->next_allocated = KL_MAX(l->next_allocated, l->next_bytes);
-    if (open_next(l)) {
-        allocate(l, l->next_fd, &l->next_allocated, 2 * KL__RECORD_BYTES + bytes);
-    } else if (!is_disk_full()) {
-        broken(l, "make a file in", l->folder);
+    if (!open_next(l)) {
+        if (!is_disk_full()) {
+            broken(l, "make a file in", l->folder);
+        }
+        return false;
     }
-    return !l->lacks_reserve;
+    keep_reserve(l, l->next_fd, &l->next_allocated, 2 * KL__RECORD_BYTES + bytes);
+    size_t least = 2 * KL__RECORD_BYTES + l->segment_bytes / RESERVE_PART / 8;
+    return !l->lacks_reserve || (l->fd < 0 && allocate(l, l->next_fd, &l->next_allocated, least));
 }
 
 static void begin_segment(struct kl__raft_log *l) {
@@ -249,7 +262,7 @@ static void begin_segment(struct kl__raft_log *l) {
 /* Whether records of `bytes` can be put, and leave `spare`. Without room for the next segment this one goes on. */
 static bool make_room(struct kl__raft_log *l, size_t bytes, size_t spare) {
     if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= KL__RECORD_BYTES)) {
-        allocate(l, l->fd, &l->allocated, l->at + bytes);
+        keep_reserve(l, l->fd, &l->allocated, l->at + bytes);
     } else if (l->err.rc == KL_OK && allocate_next(l, bytes)) {
         begin_segment(l);
     }

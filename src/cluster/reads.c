@@ -81,7 +81,7 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
         return read->index || late;
     }
     bool ok = read->index && read->index <= v->applied;
-    late = late || (read->index && v->falls_behind);
+    late = late || (read->index && v->is_full);
     if (ok && read->came_ms > r->fresh_ms) {
         r->fresh_ms = read->came_ms;
     }

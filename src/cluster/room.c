@@ -10,7 +10,7 @@
  * Thread: the cluster's, unless cluster.h says otherwise. */
 #include "cluster/node.h"
 
-/* Members that are away don't count: a missing majority is not a matter of disks. */
+/* Members that are away have no room; but a missing majority is not a matter of disks. */
 static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
     size_t voters = 0, heard = 0, with[KL_ROOM_NONE] = {0}; /* with[r]: heard ones that have at least r */
     for (size_t i = 0; i < s->n_members; i++) {
@@ -21,8 +21,10 @@ static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
         with[KL_ROOM_AMPLE] += counts && m->report.room <= KL_ROOM_AMPLE;
         with[KL_ROOM_LOW] += counts && m->report.room <= KL_ROOM_LOW;
     }
-    size_t needed = KL_MIN(voters / 2 + 1, heard);
-    return with[KL_ROOM_AMPLE] >= needed ? KL_ROOM_AMPLE : with[KL_ROOM_LOW] >= needed ? KL_ROOM_LOW : KL_ROOM_NONE;
+    size_t needed = voters / 2 + 1;
+    return heard < needed || with[KL_ROOM_AMPLE] >= needed ? KL_ROOM_AMPLE
+           : with[KL_ROOM_LOW] >= needed                   ? KL_ROOM_LOW
+                                                           : KL_ROOM_NONE;
 }
 
 static void note_own_room(struct kl_cluster *c, enum kl_room room) {

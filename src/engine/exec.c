@@ -352,7 +352,7 @@ enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_er
     struct kl_cluster_state s;
     KL_TRY(passed_on ? KL_OK : kl_cluster_check_majority(e->cluster, err));
     kl_cluster_state(e->cluster, &s);
-    if (passed_on || kl_cluster_falls_behind(e->cluster)) {
+    if (passed_on) {
         return kl_fail(err, KL_E_NOT_LEADER, "This server does not lead the cluster");
     }
     return s.leader != 0 && s.role != KL_ROLE_LEADER

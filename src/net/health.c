@@ -52,8 +52,9 @@ void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster_state s = state_of(r);
     const char *no = why_not_serving(r);
     const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
-    no = no ? no : c && kl_cluster_falls_behind(c) ? "disk_full" : NULL;
-    int percent = s.n_members > 0 ? kl_cluster_progress(&s, &s.members[0]) : -1;
+    bool is_full = c && kl_cluster_falls_behind(c);
+    no = no ? no : is_full ? "disk_full" : NULL;
+    int percent = s.n_members > 0 && !is_full ? kl_cluster_progress(&s, &s.members[0]) : -1;
     bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS; /* also until it first has all */
     no = no ? no : s.leader == 0 ? "no_leader" : percent >= 0 || lags ? "filling" : NULL;
     respond_probe(r, no, "ready", KL_MAX(percent, 0));

@@ -79,9 +79,12 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     assert.match(String(await leader.root().value('SELECT keep_running FROM system.cluster WHERE is_self')),
       new RegExp(`server ${idOf(full)} has a full disk`));
 
-    await full.kill();
-    await diskOf(full).fill();
-    await full.start();
+    for (const end of [() => full.stop(), () => full.kill()]) {
+      await diskOf(full).fill();
+      await end();
+      await diskOf(full).fill();
+      await full.start();
+    }
     await diskOf(full).fill();
     const rows = await soon(() => count(leader));
     assert.equal(await soon(() => count(full)), rows);
@@ -150,7 +153,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await inserts.check();
   });
 
-  test.skip('its own rows fill the disks, and DROP TABLE makes room', async () => {
+  test('its own rows fill the disks, and DROP TABLE makes room', async () => {
     inserts = new Inserts(nodes, 'default.big', 500_000);
     await eventually(() => assert.ok(inserts!.refused.size > 10), 60_000);
     await inserts.check();

@@ -325,6 +325,40 @@ static void test_failing_disk(void **state) {
     assert_in_range(replayed.last, 2, 4);
     assert_same(1, replayed.last);
 }
+
+/* The reserve takes some appends, the rest waits; votes pass them. */
+static void test_full_disk(void **state) {
+    segment_bytes = 1 << 20; /* 64 KB of reserve */
+    reopen();
+    assert_true(kl__raft_log_vote(log_, 1, 6));
+    kl_fault_set("raft_log.room:1+");
+    append(1, 1, 1, 40000);
+    sync_log();
+    assert_int_equal(kl__raft_log_room(log_), KL_ROOM_LOW);
+    append(2, 1, 1, 60000);
+    append(3, 1, 1, 10);
+    assert_true(kl__raft_log_vote(log_, 2, 7));
+    assert_int_equal(kl__raft_log_room(log_), KL_ROOM_NONE);
+    assert_int_equal(synced, 1);
+    kl_fault_set(NULL);
+    sync_log();
+    assert_int_equal(kl__raft_log_room(log_), KL_ROOM_AMPLE);
+
+    /* After a start it has no reserve, and a vote waits too. What waits at the end was never confirmed. */
+    kl_fault_set("raft_log.room:1+");
+    reopen();
+    assert_int_equal(found.term, 2);
+    assert_same(1, 3);
+    assert_false(kl__raft_log_vote(log_, 3, 8));
+    kl_fault_set(NULL);
+    WAIT_FOR(kl__raft_log_room(log_) == KL_ROOM_AMPLE);
+    kl_fault_set("raft_log.room:1+");
+    append(4, 1, 3, 200000);
+    reopen();
+    kl_fault_set(NULL);
+    assert_int_equal(found.vote, 8);
+    assert_same(1, 3);
+}
 #endif
 
 int main(void) {
@@ -336,6 +370,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(test_forgets, setup, teardown),
 #ifdef KL_FAULTS
         cmocka_unit_test_setup_teardown(test_failing_disk, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_full_disk, setup, teardown),
 #endif
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
