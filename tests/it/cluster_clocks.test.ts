@@ -49,7 +49,8 @@ test('a founder that is a day ahead says so, and serves by the time of the other
   await says(/^1: The clock of server 1 is 86400\.\d s away from the majority's: it goes by theirs/);
   assert.match(nodes[0].log(), /the clock of this machine is 86\d{3}\.\d s ahead of the majority's/);
   await soon(() => annAt(nodes[0]).ok("INSERT INTO default.t VALUES (0, 'passed on') ON CONFLICT DO NOTHING"));
-  const [[id, now]] = await soon(() => annAt(nodes[0]).rows('SELECT SNOWFLAKE_ID(), extract(epoch FROM now())::BIGINT'));
+  const [[id, now]] =
+    await soon(() => annAt(nodes[0]).rows('SELECT SNOWFLAKE_ID(), extract(epoch FROM now())::BIGINT'));
   assert.ok(Math.abs(msOf(id) - Date.now()) < 60_000 && Math.abs(Number(now) * 1000 - Date.now()) < 60_000);
   await assertNoRowIsAhead();
 });

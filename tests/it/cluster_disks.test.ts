@@ -1,10 +1,11 @@
 // Disks of a cluster that fill: nobody ends, what can go on does, and the rest by itself when there is room.
 import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { findLeader } from './lib/cluster.js';
 import { low, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
+import { filesBelow } from './lib/files.js';
 import { Inserts } from './lib/inserts.js';
 import { eventually, seeded } from './lib/random.js';
 import type { Server } from './lib/server.js';
@@ -140,7 +141,8 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
 
   test('disks that fill and empty at random, while the stores write their files', async () => {
     const random = seeded('cluster disks');
-    await soon(() => nodes[0].root().ok("CREATE TABLE default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
+    await soon(() => nodes[0].root().ok(
+      "CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
     inserts = new Inserts(nodes, 'default.big', process.env.KL_CLUSTER_FULL ? 20_000 : 100_000);
     for (let round = 0; round < (process.env.KL_CLUSTER_FULL ? 20 : 3); round++) {
       await inserts.goOn(random.range(1, 20));
@@ -154,11 +156,14 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
   });
 
   test('its own rows fill the disks, and DROP TABLE makes room', async () => {
+    const stored = (node: Server) => filesBelow(join(node.dataDir, 'rocksdb'))
+      .reduce((sum, file) => sum + statSync(resolve(node.dataDir, 'rocksdb', file)).size, 0);
+    await Promise.all(disks.map((disk) => disk.fill(80 * mib)));
     inserts = new Inserts(nodes, 'default.big', 500_000);
-    await eventually(() => assert.ok(inserts!.refused.size > 10), 60_000);
+    await eventually(() => assert.ok(inserts!.refused.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
     await inserts.check();
-    const before = disks.map((disk) => disk.free());
+    await Promise.all(disks.map((disk) => disk.fill(low))); // what the logs have given back meanwhile
     await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
-    await eventually(() => assert.ok(disks.every((disk, i) => disk.free() > before[i] + 16 * mib)), 60_000);
+    await eventually(() => assert.deepEqual(nodes.map(stored).filter((bytes) => bytes > 8 * mib), []), 120_000);
   });
 });
