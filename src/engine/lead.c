@@ -21,6 +21,7 @@
 #include "engine/topics/remote.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
+#include "engine/shard/stream.h"
 #include "engine/users/erasure.h"
 
 #include <signal.h>
@@ -225,8 +226,11 @@ static void run_clock(struct kl_task *t) {
     struct kl_engine *e = x->engine;
     if (e->follows) {
         atomic_store(&e->o.ids->state, 0);
-        kl_snowflake_observe(e->o.ids, e->last_seq);
+        kl_snowflake_observe(e->o.ids, KL_MAX((int64_t)e->last_seq, (int64_t)e->stream_seq));
         e->first_id = kl_snowflake_next(e->o.ids);
+        for (unsigned i = 0; i < e->n_shards; i++) {
+            kl__streams_limit_horizon(e->shards[i].streams, e->first_id);
+        }
     }
     free(x);
 }

@@ -386,6 +386,12 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
     pthread_rwlock_unlock(&s->lock);
 }
 
+void kl__streams_limit_horizon(struct kl__streams *s, int64_t seq) {
+    pthread_rwlock_wrlock(&s->lock);
+    s->gc_horizon = KL_MIN(s->gc_horizon, seq);
+    pthread_rwlock_unlock(&s->lock);
+}
+
 int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_slice user) {
     pthread_rwlock_rdlock(&s->lock);
     struct kl__ring *p = kl__ring_find(s, table, user);

@@ -57,4 +57,7 @@ void kl__stream_relay_rows(
 void kl__stream_relay_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
 void kl__stream_relay_user(struct kl__streams *s, struct kl_slice user);
 
+/* The horizon of the start was taken from a clock that was ahead. seq: above all rows so far. */
+void kl__streams_limit_horizon(struct kl__streams *s, int64_t seq);
+
 #endif
