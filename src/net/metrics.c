@@ -32,7 +32,7 @@ struct figures {
     bool clustered; /* else there is nothing in the next two */
     struct kl_cluster_state cluster;
     struct kl_cluster_stats cluster_stats;
-    uint64_t leads, files_missing;
+    uint64_t leads;
 };
 
 enum kind { GAUGE, COUNTER, DURATIONS, SIZES };
@@ -306,7 +306,6 @@ static const struct metric metrics[] = {
     {"cluster_log_bytes", GAUGE, "Entries that this server's log has.", AT(cluster_stats.log_bytes)},
     {"cluster_forwarded_total", COUNTER, "Requests that were passed on to the leader.", BY(put_forwarded)},
     {"cluster_moved_clients_total", COUNTER, "Times that a client was asked to go to another server.", AT(net.moved)},
-    {"cluster_files_missing", GAUGE, "Files that this server has yet to get from the others.", AT(files_missing)},
     {"cluster_commit_unknown_total", COUNTER, "Writes of which it was not known whether they happened.",
         AT(cluster_stats.unknown_commits)},
 
@@ -395,7 +394,6 @@ static void ask(struct kl_net *n, struct figures *ret) {
         ret->clustered = true;
         kl_cluster_state(c, &ret->cluster);
         kl_cluster_stats(c, &ret->cluster_stats);
-        ret->files_missing = (uint64_t)KL_MAX(ret->cluster.members[0].report.files_missing, 0);
         ret->leads = ret->cluster.role == KL_ROLE_LEADER;
     }
     kl_net_stats(n, &ret->net);

@@ -127,7 +127,7 @@ describe('three servers', { concurrency: false }, () => {
     }
     for (const [name, series] of Object.entries({ peer_lag_entries: 2, peer_rtt_seconds: 2, clock_offset_seconds: 2,
       read_wait_seconds_count: 1, commit_unknown_total: 1, moved_clients_total: 1, files_missing: 1 })) {
-      assert.equal((await metric(nodes[0], name)).length, series, name);
+      await eventually(async () => assert.equal((await metric(nodes[0], name)).length, series, name));
     }
     assert.ok((await metric(nodes[1], 'forwarded_total'))[0] > 0);
   });
