@@ -226,7 +226,7 @@ async function round(random: Random, ms: number): Promise<string[]> {
 
   const faults: string[] = [];
   if (server.alive()) {
-    await server.stop().catch((e: Error) => faults.push(e.message));
+    await server.stop(20_000 * slow).catch((e: Error) => faults.push(e.message));
     if (typeof longest !== 'number') {
       faults.push(`an INSERT of the neighbour failed: ${longest.message}`);
     } else if (longest > (3000 + 20 * quiet) * slow) {

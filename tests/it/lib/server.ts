@@ -208,11 +208,11 @@ export class Server {
     return await this.exited;
   }
 
-  // SIGTERM; a server that is not gone in 20 s, or that ends with anything but 0, is an error.
-  async stop(): Promise<void> {
+  // SIGTERM; a server that is not gone in time, or that ends with anything but 0, is an error.
+  async stop(ms = 20_000): Promise<void> {
     if (this.alive()) {
       this.child.kill('SIGTERM');
-      const timer = setTimeout(() => this.child.kill('SIGKILL'), 20_000);
+      const timer = setTimeout(() => this.child.kill('SIGKILL'), ms);
       const end = await this.exited;
       clearTimeout(timer);
       if (end.code !== 0) {
