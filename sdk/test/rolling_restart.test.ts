@@ -49,7 +49,7 @@ async function listeners(scene: Scene): Promise<Witness> {
       await sleep(CONNECTIONS / 3); // this one process has to read all that they hear
     }],
     async testify() {
-      await eventually(() => assert.equal(heard.filter((n) => n !== news).length, 0, 'not current'), 60_000);
+      await eventually(() => assert.ok(complaints.length > 0 || heard.every((n) => n === news), 'not current'), 60_000);
       assert.deepEqual(complaints.slice(0, 5), []);
       return `${heard.length} connections have heard ${news} news`;
     },

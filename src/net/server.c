@@ -21,7 +21,7 @@
 #define FINISH_POLL_MS 20
 #define MOVE_MS 5000 /* the longest that clients take to go elsewhere; few are quicker */
 #define MOVE_EACH_MS 5
-#define MOVE_LATE_MS 1000
+#define MOVE_LATE_MS 5000 /* for slow ones; the wait ends when all have gone */
 #define SCRAPES_MAX 16 /* of /metrics that wait */
 
 #ifdef __SANITIZE_ADDRESS__
