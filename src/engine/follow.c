@@ -19,6 +19,7 @@
 #include "engine/index/vector.h"
 #include "engine/repair.h"
 #include "engine/scan/tiers.h"
+#include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
 
 #include <stdlib.h>
@@ -332,6 +333,11 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     struct kl_engine *e = f->engine;
     kl_catalog_publish(e->o.catalog);
     f->drafting = false;
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
+        if (d.was != NULL && d.is != NULL && d.is->type == KL_TABLE_STREAM) { /* rows on their way may not fit it */
+            kl__relay_again(e);
+        }
+    }
     kl__tables_changed(e, f->writer->cat, f->cat, seq);
     kl__writer_refresh(f->writer);
 }

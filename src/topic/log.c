@@ -216,7 +216,9 @@ void kl_topics_close(struct kl_topics *ts) {
         return;
     }
     struct kl_map_entry *e;
-    kl_topics_forget_leases(ts);
+    for (size_t it = 0; (e = kl_map_next(&ts->leases, &it));) {
+        free(e->value);
+    }
     kl_map_deinit(&ts->leases);
     for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
         kl_topic__state_unref(e->value);

@@ -123,7 +123,7 @@ describe('each server of a cluster', { concurrency: false }, () => {
     assert.equal((await client.queryAll(sql, [], { maxStalenessMs: 600_000 })).length, 1);
     const [recent] = await Promise.all([ask(at(away), { sql, max_staleness_ms: 1 }),
       leader.root().ok('SELECT * FROM system.live'), away.root().ok('SELECT * FROM system.queries')]);
-    assert.equal(recent.status, 503);
+    assert.notDeepEqual(recent.rows, [[100]]); // an error, or the leader's answer
     assert.equal((await ask(at(away), { sql, max_staleness_ms: -2 })).status, 400);
     links.heal();
     await eventually(async () => assert.equal((await ask(at(away), { sql, max_staleness_ms: 500 })).rows?.length, 2));

@@ -71,6 +71,7 @@ enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err);
 
 /* ---- stream_relay.c, on the writer ---- */
 
+void kl__streams_lead(struct kl_engine *e, bool leads); /* while it does, their changes are told */
 /* The body of a KL__RELAY_SHARD. known_seq: the highest that the follower has. */
 void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out);
 /* Its changes borrow the record until kl__writer_end_batch. After an error a new session has to begin. */

@@ -248,6 +248,7 @@ void kl__relay_lead(struct kl_engine *e, uint64_t term) {
     }
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
+    kl__streams_lead(e, term != 0);
     kl__relay_again(e);
 }
 

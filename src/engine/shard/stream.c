@@ -189,7 +189,9 @@ static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct kl__ri
         .user = kl_arena_dup(&w->drain, kl_slice(p->user, p->user_len)),
         .seq = kl_snowflake_next(s->engine->o.ids)};
     tell_deleted(w, c, r);
-    kl__stream_relay_gone(s, p, r->seq, c.seq);
+    if (s->listener != NULL) {
+        s->listener->gone(s, p, r->seq, c.seq);
+    }
 }
 
 static struct kl_slice key_of(const struct kl__ring_row *r) { return kl_slice(r->bytes + r->len, r->key_len); }
@@ -322,7 +324,9 @@ enum kl_rc kl__stream_append(struct kl__streams *s, struct kl__writer *w, struct
     KL_TRY(check_bounds(s, t, user, n, bytes, err));
     const struct kl_change of = {.table = t, .shard = kl_shard_of_user(user, e->user_shards), .user = user};
     KL_TRY(tell_rows(s, w, of, rows, n, err));
-    kl__stream_relay_rows(s, &of, rows, n);
+    if (s->listener != NULL && n > 0) {
+        s->listener->rows(s, &of, rows, n);
+    }
     pthread_rwlock_wrlock(&s->lock);
     struct kl__ring *p = part_make(s, t, user);
     for (size_t i = 0; i < n; i++) { /* before room is made, so that nobody hears of them twice */
@@ -373,8 +377,8 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
     pthread_rwlock_wrlock(&s->lock);
     struct kl__ring *p = kl__ring_find(s, table, user);
     struct kl__ring_row *r = p != NULL ? find_row(p, seq) : NULL;
-    if (r != NULL && s->engine->leads) {
-        kl__stream_relay_gone(s, p, seq, kl_snowflake_more(s->engine->o.ids));
+    if (r != NULL && s->listener != NULL) {
+        s->listener->gone(s, p, seq, kl_snowflake_more(s->engine->o.ids));
     }
     if (r != NULL) {
         drop_row(s, p, r);
@@ -447,7 +451,9 @@ void kl__streams_drop_table(struct kl__streams *s, uint32_t table) { drop_parts(
 
 void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user) {
     drop_parts(s, 0, user);
-    kl__stream_relay_user(s, user);
+    if (s->listener != NULL) {
+        s->listener->user(s, user);
+    }
 }
 
 bool kl__streams_any(struct kl__streams *s, uint32_t table) {

@@ -23,9 +23,17 @@ struct kl__ring {
     size_t heap_at;                /* place in the heap */
 };
 
+/* Hears of each change that this server makes, on the writer. */
+struct kl__stream_listener {
+    void (*rows)(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
+    void (*gone)(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
+    void (*user)(struct kl__streams *s, struct kl_slice user); /* all of whose rows are gone */
+};
+
 struct kl__streams {
     struct kl_engine *engine;
     uint16_t shard;
+    const struct kl__stream_listener *listener; /* writer; NULL unless this server leads a cluster */
     pthread_rwlock_t lock;
     struct kl_map parts;    /* table id u32 | user -> kl__ring; guarded by lock */
     struct kl__ring **heap; /* writer */
@@ -49,13 +57,6 @@ enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const st
 void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of);
 /* These rows in place of all that the partition has. Tells nobody. */
 void kl__stream_replace(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
-
-/* ---- stream_relay.c: changes of this server; nothing happens unless it leads a cluster ---- */
-
-void kl__stream_relay_rows(
-    struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
-void kl__stream_relay_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
-void kl__stream_relay_user(struct kl__streams *s, struct kl_slice user);
 
 /* The horizon of the start was taken from a clock that was ahead. seq: above all rows so far. */
 void kl__streams_limit_horizon(struct kl__streams *s, int64_t seq);

@@ -39,12 +39,8 @@ static void tell(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf 
     kl_buf_deinit(body);
 }
 
-void kl__stream_relay_rows(
-    struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
+static void tell_rows(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
     struct kl_buf b = {.limit = SIZE_MAX / 2}; /* rows have their own limit */
-    if (!s->engine->leads || n == 0) {
-        return;
-    }
     put_partition(&b, of->table->id, of->user);
     kl_buf_varint(&b, n);
     for (size_t i = 0; i < n; i++) {
@@ -53,21 +49,24 @@ void kl__stream_relay_rows(
     tell(s, KL__RELAY_ROWS, &b, rows[n - 1].seq);
 }
 
-void kl__stream_relay_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq) {
+static void tell_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq) {
     struct kl_buf b = {0};
-    if (s->engine->leads) {
-        put_partition(&b, p->table_id, kl_slice(p->user, p->user_len));
-        kl_buf_le64(&b, (uint64_t)row_seq);
-        kl_buf_le64(&b, (uint64_t)seq);
-        tell(s, KL__RELAY_GONE, &b, seq);
-    }
+    put_partition(&b, p->table_id, kl_slice(p->user, p->user_len));
+    kl_buf_le64(&b, (uint64_t)row_seq);
+    kl_buf_le64(&b, (uint64_t)seq);
+    tell(s, KL__RELAY_GONE, &b, seq);
 }
 
-void kl__stream_relay_user(struct kl__streams *s, struct kl_slice user) {
+static void tell_user(struct kl__streams *s, struct kl_slice user) {
     struct kl_buf b = {0};
-    if (s->engine->leads) {
-        kl_buf_lstr(&b, user);
-        tell(s, KL__RELAY_USER, &b, 0);
+    kl_buf_lstr(&b, user);
+    tell(s, KL__RELAY_USER, &b, 0);
+}
+
+void kl__streams_lead(struct kl_engine *e, bool leads) {
+    static const struct kl__stream_listener relay = {tell_rows, tell_gone, tell_user};
+    for (unsigned i = 0; i < e->n_shards; i++) {
+        e->shards[i].streams->listener = leads ? &relay : NULL;
     }
 }
 

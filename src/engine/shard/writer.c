@@ -14,7 +14,6 @@
  * change of the schema and the first row written under it are ordered for everybody, and a check such as "the table is
  * empty" holds while it is acted upon. */
 #include "engine/shard/writer.h"
-#include "engine/shard/relay.h"
 
 #include <stdio.h>
 
@@ -540,9 +539,6 @@ static void pass_on_table_changes(struct kl__writer *w) {
             for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
                 kl__streams_drop_table(e->shards[i].streams, c.table_id);
             }
-        }
-        if (c.table != NULL && c.table->type == KL_TABLE_STREAM) { /* rows on their way may not fit it any more */
-            kl__relay_again(e);
         }
         if (e->o.listener.table_changed != NULL) {
             e->o.listener.table_changed(e->o.listener.ctx, w->index, c.table_id, c.table, c.seq);
