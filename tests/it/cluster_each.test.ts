@@ -114,7 +114,8 @@ describe('each server of a cluster', { concurrency: false }, () => {
 
   test('answers while it is cut off only those who take old data, and is left out of lists', async () => {
     const { leader, others: [away] } = await roles();
-    const sql = 'SELECT id FROM e.t WHERE id >= 100', client = createClient({ url: away.url, auth: Auth.jwt(ann.token) });
+    const sql = 'SELECT id FROM e.t WHERE id >= 100';
+    const client = createClient({ url: away.url, auth: Auth.jwt(ann.token) });
     await at(leader).ok('INSERT INTO e.t VALUES (100)');
     assert.deepEqual(await at(away).rows(sql), [[100]]);
     links.isolate(idOf(away));

@@ -145,7 +145,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       const leader = await findLeader(nodes), other = nodes.find((x) => x !== leader)!;
       await leader[end]();
       await eventually(() => at(other).ok(`INSERT INTO s.kept VALUES (${n + i}, 'later')`), 30_000);
-      assert.deepEqual(await at(other).rows('SELECT id FROM s.kept ORDER BY _seq'), range(0, n + i + 1).map((x) => [x]));
+      assert.deepEqual((await at(other).rows('SELECT id FROM s.kept ORDER BY _seq')).flat(), range(0, n + i + 1));
       await leader.start();
     }
     await allHave(n + 2);

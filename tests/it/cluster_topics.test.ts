@@ -56,7 +56,8 @@ describe('topics in a cluster', { concurrency: false }, () => {
     }
     const offsets = [];
     for (const node of nodes) {
-      offsets.push(...(await at(node).objects("CONSUME FROM q.sql GROUP 'g' FROM EARLIEST LIMIT 1")).map((m) => m.offset));
+      const messages = await at(node).objects("CONSUME FROM q.sql GROUP 'g' FROM EARLIEST LIMIT 1");
+      offsets.push(...messages.map((m) => m.offset));
     }
     assert.deepEqual(offsets.map(Number), [0, 1, 2]);
     await inFlight('q.sql', 3);
@@ -89,7 +90,8 @@ describe('topics in a cluster', { concurrency: false }, () => {
     const socket = await Socket.open(at(home));
     socket.onMessage = (m) => void got.push(...(m.type === 'topic_messages' ? m.messages as Got[] : []));
     await leader.root().ok(`CREATE TOPIC ${topic_id}`);
-    socket.send({ type: 'consume', consume: { id: 'w', topic_id, group_id: 'g', start: 'Earliest', max_in_flight: 2 } });
+    const consume = { id: 'w', topic_id, group_id: 'g', start: 'Earliest', max_in_flight: 2 };
+    socket.send({ type: 'consume', consume });
     let sent = 0;
     const publish = (through: Server) => call(through, 'publish', { topic_id, key: 'k', value: `m${sent++}` });
     const acknowledge = async () => {

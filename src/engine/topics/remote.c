@@ -1,5 +1,5 @@
 /* Requests of consumers at a server that does not lead: those on a WebSocket, and those that waited while the lead
- * moved. Only the leader hands out messages, so it is asked; the waiting is done here, where messages arrive by the log.
+ * moved. Only the leader hands out messages, so it is asked; the waiting is done here, where the log brings them.
  *
  *     question   what u8 (RELEASE: the consumer has ended) | session | s topic | s group | s consumer | s value |
  *                partition i32 | start u8 | upto u8 | offset, limit, max_held, max_bytes, delay_ms: varints | places
@@ -8,8 +8,8 @@
  *                places
  *
  *     places     n varint | n times: partition varint | offset varint
- *     message    partition, deliveries, offset, time: varints | s op | s user | has key u8 | s key | s payload | s types
- */
+ *     message    partition, deliveries, offset, time: varints | s op | s user | has key u8 | s key |
+ *                s payload | s types */
 #include "engine/topics/remote.h"
 #include "engine/topics/topics.h"
 
