@@ -1,5 +1,5 @@
-/* The time of day of a member. Order, leases and cursors don't depend on it; NOW(), the expiry of tokens and the time in
- * ids do, and one id from tomorrow would make all later ones count on from there.
+/* The time of day of a member. Order, leases and cursors don't depend on it; NOW(), the expiry of tokens and the time
+ * in ids do, and one id from tomorrow would make all later ones count on from there.
  *
  * So the process does not read the machine's time of day. It counts from the boot, and adds the time at which that was.
  * This base is looked at twenty times a second: it is the machine's own while that is within 5 s of the majority's, and

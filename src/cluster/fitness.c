@@ -1,7 +1,7 @@
 /* A member with a full disk or a wrong clock lets a fitter one lead.
  *
- * While it hears such a one it holds back in elections. It is elected all the same when nobody else has its entries; then
- * it hands over as soon as the other has them, and its engine never begins to lead. Where that fails, or nobody is
+ * While it hears such a one it holds back in elections. It is elected all the same when nobody else has its entries;
+ * then it hands over as soon as the other has them, and its engine never begins to lead. Where that fails, or nobody is
  * fitter, it leads: that is better than no leader.
  *
  * Thread: the cluster's. */

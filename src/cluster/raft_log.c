@@ -1,17 +1,10 @@
 /* The log's thread, its files, and reading them.
  *
- * A record that is not whole ends the log if it was never synced: the power failed as it was written. If it was, the
- * disk has lost what this member has confirmed, and others may have counted on it. Later records tell the two apart,
- * which say how far the log was synced when they were written; a segment is begun after the one before is synced to its
- * end. Each start begins a new segment, so that nothing behind a torn end can ever be taken for new.
- *
  * A full disk. Records are written only into room that was allocated before, and a reserve of a sixteenth of a segment
- * is allocated beyond them. An append that does not fit waits in memory, with all later ones, until there is room. Votes
- * pass it: the last sixteenth of the reserve is theirs. */
-#include "cluster/raft_log.h"
-#include "cluster/segment.h"
+ * is allocated beyond them. An append that does not fit waits in memory, with all later ones, until there is room.
+ * Votes pass it: the last sixteenth of the reserve is theirs. */
+#include "cluster/raft_log_internal.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -22,47 +15,9 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-#define SEGMENT_BYTES ((size_t)64 << 20)
-#define WRITE_BYTES ((size_t)1 << 20)
-#define LARGEST_SEGMENT ((size_t)UINT32_MAX) /* with a single large entry */
-#define JOBS 1024
 #define RESERVE_PART 16
 #define SPARE_SEGMENTS 8 /* free on the disk, or no file is kept ahead of its use */
 #define FULL_DISK_MS 200 /* between two attempts */
-
-struct kl__raft_log {
-    char *folder;
-    size_t segment_bytes;
-    void (*synced)(void *ctx, uint64_t number);
-    void (*failed)(void *ctx, const struct kl_err *err);
-    void *ctx;
-    struct kl_mailbox jobs;
-    pthread_t thread;
-    bool runs;
-
-    /* the thread's, and the owner's until it runs */
-    uint32_t first_segment, segment;        /* segment 0: none yet */
-    int fd, folder_fd;                      /* fd: the segment's, or -1 */
-    int next_fd;                            /* the file that becomes the next segment, or -1 */
-    size_t next_bytes;                      /* of it that are on disk */
-    size_t at;                              /* the segment's end, with what is still in `out` */
-    size_t allocated, next_allocated;       /* of both files: so much can be written whatever becomes of the disk */
-    struct kl_task *appends, **appends_end; /* that wait for room */
-    bool vote_waits, lacks_reserve;
-    struct kl_buf out;
-    uint64_t last, term, vote, synced_to;
-    uint32_t sealed_segment; /* the first that has no byte of the entries up to sealed_index */
-    uint64_t sealed_index;
-    bool keeps_all;    /* its beginning could not be cut off the last time */
-    struct kl_err err; /* nothing is written any more when it has a code */
-
-    _Atomic enum kl_room room;
-    _Atomic uint64_t scrubbed;
-    struct kl_histogram sync_ns;
-    pthread_mutex_t lock;
-    pthread_cond_t voted;
-    struct kl__extents extents; /* guarded by lock */
-};
 
 enum job_kind { JOB_APPEND, JOB_VOTE, JOB_FORGET, JOB_SEAL };
 struct job {
@@ -196,8 +151,8 @@ static void put(struct kl__raft_log *l, struct kl__record r) {
     }
 }
 
-/* The file gets room up to `end`; its size stays. The disk is looked at first, since an allocation that fails keeps what
- * it got. */
+/* The file gets room up to `end`; its size stays. The disk is looked at first, since an allocation that fails keeps
+ * what it got. */
 static bool allocate(const struct kl__raft_log *l, int fd, size_t *allocated, size_t end) {
     if (*allocated >= end) {
         return true;
@@ -428,7 +383,7 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     }
 }
 
-static void *run(void *arg) {
+void *kl__raft_log_run(void *arg) {
     struct kl__raft_log *l = arg;
     kl_thread_name("raft-log");
     do_jobs(l, NULL);
@@ -530,202 +485,6 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
         close(fd);
     }
     return got;
-}
-
-/* ---- at a start ---- */
-
-static enum kl_rc damaged(const struct kl__raft_log *l, uint64_t position, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is damaged at byte %u, which was on disk before", l->folder,
-        (uint32_t)(position >> 32), (uint32_t)position);
-}
-
-static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record *r, uint64_t from, uint64_t to,
-    kl__raft_log_each *each, void *ctx) {
-    switch (r->kind) {
-    case KL__RECORD_VOTE:
-        l->term = r->term;
-        l->vote = r->index;
-        break;
-    case KL__RECORD_CUT:
-        kl__extents_cut(&l->extents, r->index);
-        l->last = KL_MIN(l->last, r->index - 1);
-        each(ctx, 0, (struct kl_position){r->index, 0}, KL_SLICE_NONE);
-        break;
-    case KL__RECORD_ENTRY:
-        if (l->extents.n && r->index != l->last + 1) {
-            return KL_E_CORRUPT;
-        }
-        kl__extents_add(&l->extents, r->index, from, to);
-        l->last = r->index;
-        each(ctx, r->type, (struct kl_position){r->index, r->term}, r->bytes);
-        break;
-    }
-    return KL_OK;
-}
-
-/* Whether a whole record behind `at` says that the log was synced further than that. */
-static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
-    struct kl__record r;
-    for (size_t i = at + 1; i + KL__RECORD_BYTES <= bytes.len; i++) {
-        /* Most bytes are zeros: those of a length are looked at first. */
-        if ((bytes.ptr[i] || bytes.ptr[i + 1] || bytes.ptr[i + 2] || bytes.ptr[i + 3]) &&
-            kl__record_get(kl_slice_from(bytes, i), segment, &r) && r.synced > kl__position(segment, at)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struct kl_slice bytes,
-    kl__raft_log_each *each, void *ctx, struct kl_err *err) {
-    struct kl__record r;
-    size_t length;
-    for (l->at = 0; (length = kl__record_get(kl_slice_from(bytes, l->at), segment, &r)); l->at += length) {
-        uint64_t from = kl__position(segment, l->at);
-        if (l->at == 0 && segment > l->first_segment && r.synced != l->synced_to) {
-            return damaged(l, l->synced_to, err);
-        }
-        if (replay_record(l, &r, from, from + length, each, ctx) != KL_OK) {
-            return damaged(l, from, err);
-        }
-    }
-    uint64_t end = kl__position(segment, l->at);
-    if (was_synced(bytes, segment, l->at)) {
-        return damaged(l, end, err);
-    }
-    l->synced_to = l->at > 0 || segment < l->segment ? end : l->synced_to;
-    return KL_OK;
-}
-
-/* What was read counts as synced from now on. A torn end goes. */
-static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
-    kl_autofree char *path = kl__segment_path(l->folder, l->segment);
-    int fd = open(path, O_WRONLY | O_CLOEXEC);
-    bool ok = fd >= 0 && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
-    if (l->at == 0) { /* it is begun anew */
-        l->segment--;
-    }
-    if (!ok) {
-        kl_fail(err, KL_E_IO, "cannot cut the end of %s: %s", path, strerror(errno));
-    }
-    if (fd >= 0) {
-        close(fd);
-    }
-    return ok ? KL_OK : KL_E_IO;
-}
-
-static enum kl_rc read_segment(struct kl__raft_log *l, uint32_t segment, struct kl_buf *ret, struct kl_err *err) {
-    kl_autofree char *path = kl__segment_path(l->folder, segment);
-    kl_buf_clear(ret);
-    enum kl_rc rc = kl_file_read(path, LARGEST_SEGMENT, ret, err);
-    return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT, "%s is missing", path) : rc;
-}
-
-enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, void *ctx, struct kl_err *err) {
-    struct kl_buf file;
-    enum kl_rc rc = KL_OK;
-    kl_buf_init(&file, LARGEST_SEGMENT);
-    for (uint32_t i = l->first_segment; rc == KL_OK && l->segment && i <= l->segment; i++) {
-        rc = read_segment(l, i, &file, err);
-        rc = rc == KL_OK ? replay_segment(l, i, kl_buf_view(&file), each, ctx, err) : rc;
-    }
-    kl_buf_deinit(&file);
-    if (rc == KL_OK && l->segment) {
-        rc = end_last_segment(l, err);
-    }
-    if (rc == KL_OK) {
-        KL_ASSERT(kl_thread_start(&l->thread, run, l) == 0);
-        l->runs = true;
-    }
-    return rc;
-}
-
-/* Each segment begins with a vote, so the last one that has anything has the last vote. */
-static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *found, struct kl_err *err) {
-    struct kl_buf file;
-    struct kl__record r;
-    enum kl_rc rc = KL_OK;
-    kl_buf_init(&file, LARGEST_SEGMENT);
-    for (uint32_t i = l->segment; rc == KL_OK && found->term == 0 && i >= l->first_segment && i > 0; i--) {
-        rc = read_segment(l, i, &file, err);
-        struct kl_slice left = kl_buf_view(&file);
-        for (size_t length; rc == KL_OK && (length = kl__record_get(left, i, &r)); left = kl_slice_from(left, length)) {
-            if (r.kind == KL__RECORD_VOTE) {
-                found->term = r.term;
-                found->vote = r.index;
-            }
-        }
-    }
-    kl_buf_deinit(&file);
-    return rc;
-}
-
-static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_base *base, struct kl_err *err) {
-    kl_autofree char *path = kl_xprintf("%s/base", l->folder);
-    struct kl_buf file = {0};
-    struct kl_reader r;
-    enum kl_rc rc = kl_path_exists(path) ? kl_file_read(path, WRITE_BYTES, &file, err) : KL_E_END;
-    if (rc == KL_OK) {
-        kl_reader_init(&r, kl_buf_view(&file));
-        base->at.index = kl_read_le64(&r);
-        base->at.term = kl_read_le64(&r);
-        base->members_index = kl_read_le64(&r);
-        kl_buf_slice(&base->members, kl_read_bytes(&r, file.len < 32 ? SIZE_MAX : file.len - 32));
-        if (kl_read_le64(&r) != XXH3_64bits(file.data, file.len - 8) || r.failed) {
-            rc = kl_fail(err, KL_E_CORRUPT, "%s is damaged", path);
-        }
-    }
-    kl_buf_deinit(&file);
-    return rc == KL_E_END ? KL_OK : rc;
-}
-
-static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
-    DIR *dir = opendir(l->folder);
-    if (!dir) {
-        return kl_fail(err, KL_E_IO, "cannot read %s: %s", l->folder, strerror(errno));
-    }
-    for (struct dirent *d; (d = readdir(dir));) {
-        char *end = d->d_name;
-        unsigned long number = strncmp(d->d_name, "log-", 4) == 0 ? strtoul(d->d_name + 4, &end, 16) : 0;
-        if (number > 0 && number < UINT32_MAX && *end == '\0') {
-            l->first_segment = l->segment ? KL_MIN(l->first_segment, (uint32_t)number) : (uint32_t)number;
-            l->segment = KL_MAX(l->segment, (uint32_t)number);
-        }
-    }
-    closedir(dir);
-    return KL_OK;
-}
-
-enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_found *ret_found,
-    struct kl__raft_log **ret, struct kl_err *err) {
-    KL_TRY(kl_dir_make(o->folder, 0700, err));
-    struct kl__raft_log *l = kl_xcalloc(1, sizeof(*l));
-    struct kl__raft_log_found found = {0};
-    l->folder = kl_xstrdup(o->folder);
-    l->segment_bytes = o->segment_bytes ? o->segment_bytes : SEGMENT_BYTES;
-    l->synced = o->synced;
-    l->failed = o->failed;
-    l->ctx = o->ctx;
-    l->first_segment = 1;
-    l->fd = l->next_fd = -1;
-    l->appends_end = &l->appends;
-    l->folder_fd = open(o->folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    kl_mailbox_init(&l->jobs, JOBS);
-    pthread_mutex_init(&l->lock, NULL);
-    pthread_cond_init(&l->voted, NULL);
-    kl_buf_init(&l->out, LARGEST_SEGMENT);
-    enum kl_rc rc = l->folder_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open %s: %s", o->folder, strerror(errno)) : KL_OK;
-    rc = rc == KL_OK ? find_segments(l, err) : rc;
-    rc = rc == KL_OK ? find_base(l, &found.base, err) : rc;
-    rc = rc == KL_OK ? find_vote(l, &found, err) : rc;
-    if (rc != KL_OK) {
-        kl_buf_deinit(&found.base.members);
-        kl__raft_log_close(l);
-        return rc;
-    }
-    *ret_found = found;
-    *ret = l;
-    return KL_OK;
 }
 
 void kl__raft_log_close(struct kl__raft_log *l) {

@@ -1,6 +1,6 @@
 /* The log of one member on disk, in a folder of its own: entries, the term and its vote. One thread writes: everything
  * that waits goes out together, with one sync. After a crash the log ends where the last sync or a later write ended;
- * raft_log.c has the format and the reason why a torn end is told from damage.
+ * segment.h has the format, raft_log_start.c says how a torn end is told from damage.
  *
  * Functions are for the owner's thread, unless they say otherwise. */
 #ifndef KL_CLUSTER_RAFT_LOG_H

@@ -4,7 +4,7 @@
  *     low           ample          it lets another one lead (fitness.c)
  *     none          ample or low   it takes no entries, hears and votes, and catches up later
  *     any           low            the engine refuses what adds data
- *     any           none           the engine refuses all commands; members take entries into the reserve of their logs,
+ *     any           none           the engine refuses all commands; members take entries into their logs' reserve,
  *                                  so that a new leader gets its barrier and reading goes on
  *
  * Thread: the cluster's, unless cluster.h says otherwise. */

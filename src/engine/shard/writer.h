@@ -153,7 +153,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err);
 /* Lets deletions go on when this disk and the majority's are full. Now and then; any thread. */
 void kl__spend_reserve(struct kl_engine *e);
-/* After kl__replicate: into the store. KL_E_COMMIT_UNKNOWN: the cluster has it, and this server, which ends, does not. */
+/* Then into the store. KL_E_COMMIT_UNKNOWN: the cluster has it, and this server, which ends, does not. */
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
 /* Whoever writes asks first whether e->follows: KL_E_NOT_LEADER, with the leader's address. */
 enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err);

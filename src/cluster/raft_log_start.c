@@ -1,0 +1,209 @@
+/* The log at a start: what its files have, and where it ends. Thread: the owner's.
+ *
+ * A record that is not whole ends the log if it was never synced: the power failed as it was written. If it was, the
+ * disk has lost what this member has confirmed, and others may have counted on it. Later records tell the two apart,
+ * which say how far the log was synced when they were written; a segment is begun after the one before is synced to its
+ * end. Each start begins a new segment, so that nothing behind a torn end can ever be taken for new. */
+#include "cluster/raft_log_internal.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include <xxhash.h>
+
+static enum kl_rc damaged(const struct kl__raft_log *l, uint64_t position, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is damaged at byte %u, which was on disk before", l->folder,
+        (uint32_t)(position >> 32), (uint32_t)position);
+}
+
+static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record *r, uint64_t from, uint64_t to,
+    kl__raft_log_each *each, void *ctx) {
+    switch (r->kind) {
+    case KL__RECORD_VOTE:
+        l->term = r->term;
+        l->vote = r->index;
+        break;
+    case KL__RECORD_CUT:
+        kl__extents_cut(&l->extents, r->index);
+        l->last = KL_MIN(l->last, r->index - 1);
+        each(ctx, 0, (struct kl_position){r->index, 0}, KL_SLICE_NONE);
+        break;
+    case KL__RECORD_ENTRY:
+        if (l->extents.n && r->index != l->last + 1) {
+            return KL_E_CORRUPT;
+        }
+        kl__extents_add(&l->extents, r->index, from, to);
+        l->last = r->index;
+        each(ctx, r->type, (struct kl_position){r->index, r->term}, r->bytes);
+        break;
+    }
+    return KL_OK;
+}
+
+/* Whether a whole record behind `at` says that the log was synced further than that. */
+static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
+    struct kl__record r;
+    for (size_t i = at + 1; i + KL__RECORD_BYTES <= bytes.len; i++) {
+        /* Most bytes are zeros: those of a length are looked at first. */
+        if ((bytes.ptr[i] || bytes.ptr[i + 1] || bytes.ptr[i + 2] || bytes.ptr[i + 3]) &&
+            kl__record_get(kl_slice_from(bytes, i), segment, &r) && r.synced > kl__position(segment, at)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struct kl_slice bytes,
+    kl__raft_log_each *each, void *ctx, struct kl_err *err) {
+    struct kl__record r;
+    size_t length;
+    for (l->at = 0; (length = kl__record_get(kl_slice_from(bytes, l->at), segment, &r)); l->at += length) {
+        uint64_t from = kl__position(segment, l->at);
+        if (l->at == 0 && segment > l->first_segment && r.synced != l->synced_to) {
+            return damaged(l, l->synced_to, err);
+        }
+        if (replay_record(l, &r, from, from + length, each, ctx) != KL_OK) {
+            return damaged(l, from, err);
+        }
+    }
+    uint64_t end = kl__position(segment, l->at);
+    if (was_synced(bytes, segment, l->at)) {
+        return damaged(l, end, err);
+    }
+    l->synced_to = l->at > 0 || segment < l->segment ? end : l->synced_to;
+    return KL_OK;
+}
+
+/* What was read counts as synced from now on. A torn end goes. */
+static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
+    kl_autofree char *path = kl__segment_path(l->folder, l->segment);
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+    bool ok = fd >= 0 && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
+    if (l->at == 0) { /* it is begun anew */
+        l->segment--;
+    }
+    if (!ok) {
+        kl_fail(err, KL_E_IO, "cannot cut the end of %s: %s", path, strerror(errno));
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+    return ok ? KL_OK : KL_E_IO;
+}
+
+static enum kl_rc read_segment(struct kl__raft_log *l, uint32_t segment, struct kl_buf *ret, struct kl_err *err) {
+    kl_autofree char *path = kl__segment_path(l->folder, segment);
+    kl_buf_clear(ret);
+    enum kl_rc rc = kl_file_read(path, LARGEST_SEGMENT, ret, err);
+    return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT, "%s is missing", path) : rc;
+}
+
+enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, void *ctx, struct kl_err *err) {
+    struct kl_buf file;
+    enum kl_rc rc = KL_OK;
+    kl_buf_init(&file, LARGEST_SEGMENT);
+    for (uint32_t i = l->first_segment; rc == KL_OK && l->segment && i <= l->segment; i++) {
+        rc = read_segment(l, i, &file, err);
+        rc = rc == KL_OK ? replay_segment(l, i, kl_buf_view(&file), each, ctx, err) : rc;
+    }
+    kl_buf_deinit(&file);
+    if (rc == KL_OK && l->segment) {
+        rc = end_last_segment(l, err);
+    }
+    if (rc == KL_OK) {
+        KL_ASSERT(kl_thread_start(&l->thread, kl__raft_log_run, l) == 0);
+        l->runs = true;
+    }
+    return rc;
+}
+
+/* Each segment begins with a vote, so the last one that has anything has the last vote. */
+static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *found, struct kl_err *err) {
+    struct kl_buf file;
+    struct kl__record r;
+    enum kl_rc rc = KL_OK;
+    kl_buf_init(&file, LARGEST_SEGMENT);
+    for (uint32_t i = l->segment; rc == KL_OK && found->term == 0 && i >= l->first_segment && i > 0; i--) {
+        rc = read_segment(l, i, &file, err);
+        struct kl_slice left = kl_buf_view(&file);
+        for (size_t length; rc == KL_OK && (length = kl__record_get(left, i, &r)); left = kl_slice_from(left, length)) {
+            if (r.kind == KL__RECORD_VOTE) {
+                found->term = r.term;
+                found->vote = r.index;
+            }
+        }
+    }
+    kl_buf_deinit(&file);
+    return rc;
+}
+
+static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_base *base, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/base", l->folder);
+    struct kl_buf file = {0};
+    struct kl_reader r;
+    enum kl_rc rc = kl_path_exists(path) ? kl_file_read(path, WRITE_BYTES, &file, err) : KL_E_END;
+    if (rc == KL_OK) {
+        kl_reader_init(&r, kl_buf_view(&file));
+        base->at.index = kl_read_le64(&r);
+        base->at.term = kl_read_le64(&r);
+        base->members_index = kl_read_le64(&r);
+        kl_buf_slice(&base->members, kl_read_bytes(&r, file.len < 32 ? SIZE_MAX : file.len - 32));
+        if (kl_read_le64(&r) != XXH3_64bits(file.data, file.len - 8) || r.failed) {
+            rc = kl_fail(err, KL_E_CORRUPT, "%s is damaged", path);
+        }
+    }
+    kl_buf_deinit(&file);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
+    DIR *dir = opendir(l->folder);
+    if (!dir) {
+        return kl_fail(err, KL_E_IO, "cannot read %s: %s", l->folder, strerror(errno));
+    }
+    for (struct dirent *d; (d = readdir(dir));) {
+        char *end = d->d_name;
+        unsigned long number = strncmp(d->d_name, "log-", 4) == 0 ? strtoul(d->d_name + 4, &end, 16) : 0;
+        if (number > 0 && number < UINT32_MAX && *end == '\0') {
+            l->first_segment = l->segment ? KL_MIN(l->first_segment, (uint32_t)number) : (uint32_t)number;
+            l->segment = KL_MAX(l->segment, (uint32_t)number);
+        }
+    }
+    closedir(dir);
+    return KL_OK;
+}
+
+enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_found *ret_found,
+    struct kl__raft_log **ret, struct kl_err *err) {
+    KL_TRY(kl_dir_make(o->folder, 0700, err));
+    struct kl__raft_log *l = kl_xcalloc(1, sizeof(*l));
+    struct kl__raft_log_found found = {0};
+    l->folder = kl_xstrdup(o->folder);
+    l->segment_bytes = o->segment_bytes ? o->segment_bytes : SEGMENT_BYTES;
+    l->synced = o->synced;
+    l->failed = o->failed;
+    l->ctx = o->ctx;
+    l->first_segment = 1;
+    l->fd = l->next_fd = -1;
+    l->appends_end = &l->appends;
+    l->folder_fd = open(o->folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    kl_mailbox_init(&l->jobs, JOBS);
+    pthread_mutex_init(&l->lock, NULL);
+    pthread_cond_init(&l->voted, NULL);
+    kl_buf_init(&l->out, LARGEST_SEGMENT);
+    enum kl_rc rc = l->folder_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open %s: %s", o->folder, strerror(errno)) : KL_OK;
+    rc = rc == KL_OK ? find_segments(l, err) : rc;
+    rc = rc == KL_OK ? find_base(l, &found.base, err) : rc;
+    rc = rc == KL_OK ? find_vote(l, &found, err) : rc;
+    if (rc != KL_OK) {
+        kl_buf_deinit(&found.base.members);
+        kl__raft_log_close(l);
+        return rc;
+    }
+    *ret_found = found;
+    *ret = l;
+    return KL_OK;
+}
