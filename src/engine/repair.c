@@ -2,7 +2,8 @@
  *
  * The thread has a list of records that name a file: of segments, and of files of FILE columns. Entries of the log add
  * to it as they are applied. A survey of the whole store adds what the log did not bring: after a start, since the
- * store may be a checkpoint's, and every hour. A record leaves the list when its file is here, or when it is gone itself.
+ * store may be a checkpoint's, and every hour. A record leaves the list when its file is here, or when it is gone
+ * itself.
  *
  * A record is read at a snapshot that is held until its file is in place. The leader removes no file that a snapshot
  * may read, so nothing comes back that was removed.
