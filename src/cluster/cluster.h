@@ -118,9 +118,9 @@ bool kl_cluster_falls_behind(const struct kl_cluster *c);
 #define KL_CLUSTER_CLOCK_WARN_MS 250   /* that a clock is away from the majority's */
 #define KL_CLUSTER_CLOCK_WRONG_MS 5000 /* beyond it the member takes the majority's time, and lets others lead */
 
-/* For an erasure: no file in the folder keeps a byte of the entries up to `index`, which this member has applied, or of a
- * checkpoint. The first call returns at once. The second blocks, and succeeds when an entry that was committed after the
- * first is durable here and has reached all members. KL_E_TIMEOUT. */
+/* For an erasure: no file in the folder keeps a byte of the entries up to `index`, which this member has applied, or of
+ * a checkpoint. The first call returns at once. The second blocks, and succeeds when an entry that was committed after
+ * the first is durable here and has reached all members. KL_E_TIMEOUT. */
 void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index);
 enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err);
 

@@ -8,49 +8,15 @@
  * MB of those are given to it before it has applied them. When the verdict takes longer than commit_timeout_ms the
  * engine loses the lead, until it is known what became of the entry.
  *
- * found.c has how a member gets its core. */
+ * open.c starts the thread; found.c has how a member gets its core. */
 #include "cluster/fill.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/resource.h>
 
-#define TICK_MS 50
 #define GIVE_AT_ONCE 64
 #define UNAPPLIED_MAX (64u << 20)
-
-/* ---- how it ends ---- */
-
-static void decide(struct kl_cluster *c, enum kl_rc verdict) {
-    if (c->proposed) {
-        kl_histogram_ns(&c->commit_ns, kl_clock_mono_ns() - c->proposed_ns);
-        kl_count(&c->unknown_commits, verdict == KL_E_COMMIT_UNKNOWN);
-        c->proposed = NULL;
-        c->verdict = verdict;
-        sem_post(&c->decided);
-    }
-}
-
-/* The engine hears that it follows before the writer has its answer: no command comes between. */
-static void end_lead(struct kl_cluster *c) {
-    atomic_store(&c->lease_ms, 0);
-    if (c->told_term) {
-        c->ops->role(c->ctx, false, c->told_term);
-        c->told_term = 0;
-    }
-    decide(c, KL_E_COMMIT_UNKNOWN);
-}
-
-/* The others go on without it: what it might still say could be wrong. */
-void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err) {
-    if (!c->out) {
-        c->out = true;
-        kl_log_error("cluster", "this member takes no part any more: %s", err->msg);
-        end_lead(c);
-        c->ops->failed(c->ctx, err);
-    }
-}
 
 static void drop_out_by_log(struct kl_cluster *c) {
     pthread_mutex_lock(&c->lock);
@@ -135,7 +101,7 @@ static void give_committed(struct kl_cluster *c, uint64_t applied) {
     while (c->unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
         c->given = e->shown.at.index;
         if (is_proposed(c, e)) {
-            decide(c, KL_OK);
+            kl__node_decide(c, KL_OK);
             kl__entry_unref(e);
             continue;
         }
@@ -167,7 +133,7 @@ static void tell_role(struct kl_cluster *c) {
     }
     term = c->unknown.index ? 0 : term;
     if (c->told_term != term) {
-        end_lead(c);
+        kl__node_end_lead(c);
     }
     if (term && !c->told_term && kl__node_may_begin_lead(c, kl__now_ms())) {
         c->told_term = term;
@@ -330,25 +296,6 @@ static void on_propose(struct kl_task *t) {
     kl__node_settle(c);
 }
 
-bool kl__node_post(struct kl_cluster *c, struct kl_task *t) {
-    pthread_mutex_lock(&c->lock);
-    bool open = !c->closed;
-    if (open) {
-        kl_loop_post(c->loop, t);
-    }
-    pthread_mutex_unlock(&c->lock);
-    return open;
-}
-
-enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
-    struct kl_cluster_state s;
-    kl_cluster_state(c, &s);
-    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
-    return leader && leader != s.members
-               ? kl_fail(err, KL_E_NOT_LEADER, "This node does not lead the cluster. Leader: %s", leader->api_addr)
-               : kl_fail(err, KL_E_NOT_LEADER, "The cluster has no leader at the moment");
-}
-
 enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
     struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, entry);
     enum kl_rc rc = KL_E_NOT_LEADER;
@@ -364,8 +311,6 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
            : rc == KL_OK         ? KL_OK
                          : kl_fail(err, rc, "The write may or may not have happened: the cluster's leader changed");
 }
-
-bool kl_cluster_may_read(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }
 
 struct read_call {
     struct kl_task task;
@@ -394,28 +339,6 @@ void kl_cluster_when_read(
         *ret_ok = false;
         kl_loop_post(loop, t);
     }
-}
-
-void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret) {
-    pthread_mutex_lock(&c->lock);
-    *ret = c->state;
-    pthread_mutex_unlock(&c->lock);
-}
-
-const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s) {
-    for (size_t i = 0; i < s->n_members; i++) {
-        if (s->members[i].leads) {
-            return &s->members[i];
-        }
-    }
-    return NULL;
-}
-
-void kl_cluster_stats(struct kl_cluster *c, struct kl_cluster_stats *ret) {
-    *ret = (struct kl_cluster_stats){.elections = c->elections, .unknown_commits = c->unknown_commits};
-    kl__raft_log_stats(c->log, ret);
-    kl_histogram_add(&c->commit_ns, &ret->commit_ns);
-    kl_histogram_add(&c->reads.took_ns, &ret->read_ns);
 }
 
 /* ---- reads: questions between members ---- */
@@ -489,120 +412,7 @@ enum kl_rc kl__node_begin(
     return kl__core_start(c->core, kl__now_ms(), err);
 }
 
-/* ---- what the connections bring ---- */
-
-static void on_message(void *ctx, const struct kl__message *m) {
-    struct kl_cluster *c = ctx;
-    struct kl_err err;
-    if (!c->core || c->out) {
-        return;
-    }
-    if (m->raft.type == RAFT_APPEND_ENTRIES) {
-        c->heard_commit = KL_MAX(c->heard_commit, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
-    }
-    enum kl_rc rc = kl__core_receive(c->core, kl__now_ms(), m, &err);
-    if (rc == KL_E_INVALID_INPUT) {
-        kl_log_warn(
-            "cluster", "node %u sent what no member sends: %s", (unsigned)(m->raft.server_id & KL__NODE_MAX), err.msg);
-    } else if (rc != KL_OK) {
-        kl__node_drop_out(c, &err);
-    }
-    kl__node_settle(c);
-}
-
-static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
-    struct kl_cluster *c = ctx;
-    struct kl_reader r;
-    kl_reader_init(&r, f->body);
-    if (f->type == KL__FRAME_FOUNDED) {
-        kl__node_founded(c, f->body);
-        return;
-    }
-    if (f->type == KL__FRAME_REPORT) {
-        kl__node_take_report(c, from, f->body);
-        return;
-    }
-    if (f->type == KL__FRAME_PEERS || f->type == KL__FRAME_REMOVED) {
-        (f->type == KL__FRAME_PEERS ? kl__peers_take_list(c, f->body) : kl__peers_take_removed(c, from));
-        return;
-    }
-    uint64_t ticket = kl_read_le64(&r);
-    if (f->type == KL__FRAME_HOW_FAR) {
-        kl__reads_question(&c->reads, from, ticket, kl__now_ms());
-    } else if (f->type == KL__FRAME_SO_FAR) {
-        kl__reads_answer(&c->reads, ticket, kl_read_le64(&r));
-        c->heard_beside = kl_read_le64(&r);
-    } else if (f->type == KL__FRAME_KEEP) {
-        kl__node_take_keep(c, from, f->body);
-    }
-    kl__node_settle(c);
-}
-
-static const struct kl__links_ops links_ops = {kl__node_hello, kl__node_connected, on_message, on_frame, kl__bulk_take};
-
-/* ---- start and stop ---- */
-
-static void end_here(struct kl_cluster *c) {
-    end_lead(c);
-    c->out = true;
-    kl__reads_end(&c->reads);
-    kl_loop_take_back(c->loop, &c->timer);
-    kl__links_stop(c->links);
-    kl_loop_stop(c->loop);
-}
-
-/* Another member shall lead first, so that nobody waits for an election. */
-static void on_stop(struct kl_task *t) {
-    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, stop);
-    int64_t now_ms = kl__now_ms();
-    c->stop_ms = now_ms;
-    if (c->core && !c->out && kl__core_hand_over(c->core, now_ms, kl__node_fittest_other(c))) {
-        c->stop_ms += c->election_ms;
-        kl__node_settle(c);
-    }
-}
-
-static void on_tick(struct kl_task *t) {
-    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, tick.task);
-    kl__reads_refresh(&c->reads, kl__now_ms());
-    kl__node_settle(c);
-    kl__node_describe(c);
-    kl__peers_tick(c, kl__now_ms());
-    kl__node_look_at_room(c);
-    kl__node_look_at_clocks(c);
-    kl__node_look_at_fitness(c, kl__now_ms());
-    kl__node_report(c, kl__now_ms());
-    kl__node_forget(c, kl__now_ms());
-    kl__node_join(c, kl__now_ms());
-    kl__fill_tick(c->fill, kl__now_ms());
-    if (c->stop_ms && (c->state.role != KL_ROLE_LEADER || kl__now_ms() >= c->stop_ms)) {
-        end_here(c);
-    } else {
-        kl_loop_post_later(c->loop, &c->tick, TICK_MS);
-    }
-}
-
-static void on_start(struct kl_task *t) {
-    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, start);
-    kl_thread_name("cluster");
-    setpriority(PRIO_PROCESS, 0, -5); /* this thread's, where that is allowed: a late heartbeat costs an election */
-    kl__links_start(c->links);
-    if (!c->core) {
-        kl__node_found(c); /* without peers it is now */
-    }
-    on_tick(&c->tick.task);
-}
-
-static struct kl_cluster_peer copy_peer(const struct kl_cluster_peer *p) {
-    return (struct kl_cluster_peer){p->node, kl_xstrdup(p->rpc_addr), kl_xstrdup(p->api_addr)};
-}
-
-static void free_peer(struct kl_cluster_peer *p) {
-    free((char *)p->rpc_addr);
-    free((char *)p->api_addr);
-}
-
-static enum kl_rc open_log(struct kl_cluster *c, struct kl_err *err) {
+enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
     struct kl__raft_log_options o = {.folder = c->folder, .synced = log_synced, .failed = log_failed, .ctx = c};
     struct kl__raft_log_found found = {0};
     KL_TRY(kl__raft_log_open(&o, &found, &c->log, err));
@@ -618,135 +428,10 @@ static enum kl_rc open_log(struct kl_cluster *c, struct kl_err *err) {
     return c->core ? kl__core_start(c->core, kl__now_ms(), err) : KL_OK;
 }
 
-static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_options *o, struct kl_err *err) {
-    struct kl__link_peer peers[KL__PEERS_MAX];
-    if (o->secret.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a cluster needs a secret: set auth.jwt_secret, the same on all nodes");
-    }
-    kl__keys_init(&c->keys, o->cluster_id, o->secret, o->previous_secret);
-    c->hello = (struct kl__hello){.node = c->self.node,
-        .id = c->identity.id,
-        .incarnation = c->identity.incarnation,
-        .rpc_addr = kl_slice_str(c->self.rpc_addr),
-        .api_addr = kl_slice_str(c->self.api_addr),
-        .has_data = c->has_data && !c->identity.incarnation.number,
-        .newest_format = (uint16_t)kl_format_newest()};
-    for (size_t i = 0; i < c->n_peers; i++) {
-        peers[i] = (struct kl__link_peer){c->peers[i].node, c->peers[i].rpc_addr};
-    }
-    struct kl__links_options lo = {.loop = c->loop,
-        .keys = &c->keys,
-        .self = &c->hello,
-        .peers = peers,
-        .n_peers = c->n_peers,
-        .ops = &links_ops,
-        .ctx = c};
-    return kl__links_new(&lo, &c->links, err);
-}
-
-static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
-    struct kl_cluster *c = kl_xcalloc(1, sizeof *c);
-    c->folder = kl_xstrdup(o->folder);
-    c->cluster_id = kl_xstrdup(o->cluster_id);
-    c->self = copy_peer(&o->self);
-    for (; c->n_peers < o->n_peers; c->n_peers++) {
-        c->peers[c->n_peers] = copy_peer(&o->peers[c->n_peers]);
-        c->reports[c->n_peers] = kl_cluster_no_report;
-    }
-    c->started_ms = kl__now_ms();
-    c->n_configured = c->n_peers;
-    c->own = kl_cluster_no_report;
-    c->ops = o->ops;
-    c->ctx = o->ctx;
-    c->heartbeat_ms = o->heartbeat_ms;
-    c->election_ms = o->election_ms;
-    c->commit_timeout_ms = o->commit_timeout_ms;
-    c->no_lease = o->no_lease;
-    c->replace_ms = o->replace_ms;
-    c->log_keep_bytes = o->log_keep_bytes;
-    for (; c->n_settings < KL_MIN(o->n_settings, KL_LEN(c->settings)); c->n_settings++) {
-        c->settings[c->n_settings] = o->settings[c->n_settings];
-    }
-    kl__node_start_clock(c);
+void kl__node_init(struct kl_cluster *c) {
     c->timer_ms = INT64_MAX;
-    c->first_wanted = UINT64_MAX;
-    c->applied = o->applied.index;
-    c->has_data = o->has_data;
-    c->bulk = kl__bulk_new(c);
-    c->checkpoints = kl__checkpoints_new(c);
-    c->fill = kl__fill_new(c);
-    c->start.run = on_start;
-    c->stop.run = on_stop;
     c->news.run = on_news;
     c->propose.run = on_propose;
     c->timer.task.run = on_timer;
-    c->tick.task.run = on_tick;
-    kl__reads_init(&c->reads, o->commit_timeout_ms, &reads_ops, c);
-    sem_init(&c->decided, 0, 0);
-    pthread_mutex_init(&c->lock, NULL);
-    return c;
-}
-
-enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster **ret, struct kl_err *err) {
-    if (o->n_peers > KL__PEERS_MAX) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers: at most %d are possible", KL__PEERS_MAX);
-    }
-    struct kl_cluster *c = new_cluster(o);
-    c->loop = kl_loop_new(0);
-    enum kl_rc rc = c->loop ? kl_dir_make(c->folder, 0700, err) : kl_fail(err, KL_E_IO, "no file descriptors are left");
-    if (rc == KL_OK) {
-        rc = kl__identity_load(c->folder, c->cluster_id, c->self.node, &c->identity, err);
-    }
-    rc = rc == KL_OK ? kl__identity_check_retired(c->folder, err) : rc;
-    rc = rc == KL_OK ? open_links(c, o, err) : rc;
-    rc = rc == KL_OK ? open_log(c, err) : rc;
-    if (rc == KL_OK) {
-        kl_loop_post(c->loop, &c->start);
-        rc = kl_loop_start(c->loop) == KL_OK ? KL_OK
-                                             : kl_fail(err, KL_E_NOMEM, "the cluster's thread cannot be started");
-    }
-    if (rc != KL_OK) {
-        c->closed = true;
-        kl_cluster_free(c);
-        return rc;
-    }
-    *ret = c;
-    return KL_OK;
-}
-
-void kl_cluster_stop(struct kl_cluster *c) {
-    pthread_mutex_lock(&c->lock);
-    bool closed = c->closed;
-    c->closed = true;
-    pthread_mutex_unlock(&c->lock);
-    if (!closed) {
-        kl__bulk_stop(c->bulk);
-        kl__fill_stop(c->fill);
-        kl_loop_post(c->loop, &c->stop);
-        kl_loop_join(c->loop);
-    }
-}
-
-void kl_cluster_free(struct kl_cluster *c) {
-    if (!c) {
-        return;
-    }
-    kl_cluster_stop(c);
-    kl__raft_log_close(c->log);
-    kl__core_free(c->core);
-    kl_loop_free(c->loop);
-    kl__links_free(c->links);
-    kl__bulk_free(c->bulk);
-    kl__fill_free(c->fill);
-    kl__checkpoints_free(c->checkpoints);
-    kl__keys_deinit(&c->keys);
-    free_peer(&c->self);
-    for (size_t i = 0; i < c->n_peers; i++) {
-        free_peer(&c->peers[i]);
-    }
-    sem_destroy(&c->decided);
-    pthread_mutex_destroy(&c->lock);
-    free(c->folder);
-    free(c->cluster_id);
-    free(c);
+    kl__reads_init(&c->reads, c->commit_timeout_ms, &reads_ops, c);
 }

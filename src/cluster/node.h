@@ -1,4 +1,4 @@
-/* What node.c shares with its helpers: the member file, founding, reads. Thread: the cluster's. */
+/* A member's state, and the functions that the files around it share. Thread: the cluster's. */
 #ifndef KL_CLUSTER_NODE_H
 #define KL_CLUSTER_NODE_H
 
@@ -65,7 +65,7 @@ bool kl__reads_advance(struct kl__reads *r, const struct kl__reads_view *v);
 bool kl__reads_wait(const struct kl__reads *r); /* there are any */
 void kl__reads_end(struct kl__reads *r);        /* all fail */
 
-/* ---- node.c ---- */
+/* ---- a member ---- */
 
 enum { KL__FRAME_FOUNDED = KL__FRAME_NODE, KL__FRAME_HOW_FAR, KL__FRAME_SO_FAR, KL__FRAME_KEEP, KL__FRAME_REPORT };
 enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* peers.c */
@@ -196,10 +196,22 @@ struct kl_cluster {
     struct kl_cluster_report own;  /* guarded by lock */
 };
 
-void kl__node_settle(struct kl_cluster *c);                  /* after each event */
-bool kl__node_post(struct kl_cluster *c, struct kl_task *t); /* any thread. False: the thread takes nothing more */
-enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err); /* any thread; names the leader */
+/* ---- state.c: any thread ---- */
+
+bool kl__node_post(struct kl_cluster *c, struct kl_task *t);              /* false: the thread takes nothing more */
+enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err); /* names the leader */
+
+/* ---- verdict.c: how things end ---- */
+
+void kl__node_decide(struct kl_cluster *c, enum kl_rc verdict); /* wakes the writer, if its entry waits */
+void kl__node_end_lead(struct kl_cluster *c);
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err);
+
+/* ---- node.c: between core, log and writer ---- */
+
+void kl__node_init(struct kl_cluster *c);                               /* before its thread runs */
+enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err); /* the same; a member gets its core */
+void kl__node_settle(struct kl_cluster *c);                             /* after each event */
 /* Makes the core over a log that was just begun. members: its entry 1, or empty. */
 enum kl_rc kl__node_begin(
     struct kl_cluster *c, const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err);

@@ -1,0 +1,251 @@
+/* A member is opened and closed here, and its thread hands each frame and each tick to the file that it is for.
+ *
+ * Threads: the owner's opens and closes; all else runs on the cluster's. */
+#include "cluster/fill.h"
+
+#include <stdlib.h>
+#include <sys/resource.h>
+
+#define TICK_MS 50
+
+/* ---- what the connections bring ---- */
+
+static void on_message(void *ctx, const struct kl__message *m) {
+    struct kl_cluster *c = ctx;
+    struct kl_err err;
+    if (!c->core || c->out) {
+        return;
+    }
+    if (m->raft.type == RAFT_APPEND_ENTRIES) {
+        c->heard_commit = KL_MAX(c->heard_commit, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
+    }
+    enum kl_rc rc = kl__core_receive(c->core, kl__now_ms(), m, &err);
+    if (rc == KL_E_INVALID_INPUT) {
+        kl_log_warn(
+            "cluster", "node %u sent what no member sends: %s", (unsigned)(m->raft.server_id & KL__NODE_MAX), err.msg);
+    } else if (rc != KL_OK) {
+        kl__node_drop_out(c, &err);
+    }
+    kl__node_settle(c);
+}
+
+static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
+    struct kl_cluster *c = ctx;
+    struct kl_reader r;
+    kl_reader_init(&r, f->body);
+    if (f->type == KL__FRAME_FOUNDED) {
+        kl__node_founded(c, f->body);
+        return;
+    }
+    if (f->type == KL__FRAME_REPORT) {
+        kl__node_take_report(c, from, f->body);
+        return;
+    }
+    if (f->type == KL__FRAME_PEERS || f->type == KL__FRAME_REMOVED) {
+        (f->type == KL__FRAME_PEERS ? kl__peers_take_list(c, f->body) : kl__peers_take_removed(c, from));
+        return;
+    }
+    uint64_t ticket = kl_read_le64(&r);
+    if (f->type == KL__FRAME_HOW_FAR) {
+        kl__reads_question(&c->reads, from, ticket, kl__now_ms());
+    } else if (f->type == KL__FRAME_SO_FAR) {
+        kl__reads_answer(&c->reads, ticket, kl_read_le64(&r));
+        c->heard_beside = kl_read_le64(&r);
+    } else if (f->type == KL__FRAME_KEEP) {
+        kl__node_take_keep(c, from, f->body);
+    }
+    kl__node_settle(c);
+}
+
+static const struct kl__links_ops links_ops = {kl__node_hello, kl__node_connected, on_message, on_frame, kl__bulk_take};
+
+/* ---- start and stop ---- */
+
+static void end_here(struct kl_cluster *c) {
+    kl__node_end_lead(c);
+    c->out = true;
+    kl__reads_end(&c->reads);
+    kl_loop_take_back(c->loop, &c->timer);
+    kl__links_stop(c->links);
+    kl_loop_stop(c->loop);
+}
+
+/* Another member shall lead first, so that nobody waits for an election. */
+static void on_stop(struct kl_task *t) {
+    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, stop);
+    int64_t now_ms = kl__now_ms();
+    c->stop_ms = now_ms;
+    if (c->core && !c->out && kl__core_hand_over(c->core, now_ms, kl__node_fittest_other(c))) {
+        c->stop_ms += c->election_ms;
+        kl__node_settle(c);
+    }
+}
+
+static void on_tick(struct kl_task *t) {
+    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, tick.task);
+    kl__reads_refresh(&c->reads, kl__now_ms());
+    kl__node_settle(c);
+    kl__node_describe(c);
+    kl__peers_tick(c, kl__now_ms());
+    kl__node_look_at_room(c);
+    kl__node_look_at_clocks(c);
+    kl__node_look_at_fitness(c, kl__now_ms());
+    kl__node_report(c, kl__now_ms());
+    kl__node_forget(c, kl__now_ms());
+    kl__node_join(c, kl__now_ms());
+    kl__fill_tick(c->fill, kl__now_ms());
+    if (c->stop_ms && (c->state.role != KL_ROLE_LEADER || kl__now_ms() >= c->stop_ms)) {
+        end_here(c);
+    } else {
+        kl_loop_post_later(c->loop, &c->tick, TICK_MS);
+    }
+}
+
+static void on_start(struct kl_task *t) {
+    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, start);
+    kl_thread_name("cluster");
+    setpriority(PRIO_PROCESS, 0, -5); /* this thread's, where that is allowed: a late heartbeat costs an election */
+    kl__links_start(c->links);
+    if (!c->core) {
+        kl__node_found(c); /* without peers it is now */
+    }
+    on_tick(&c->tick.task);
+}
+
+static struct kl_cluster_peer copy_peer(const struct kl_cluster_peer *p) {
+    return (struct kl_cluster_peer){p->node, kl_xstrdup(p->rpc_addr), kl_xstrdup(p->api_addr)};
+}
+
+static void free_peer(struct kl_cluster_peer *p) {
+    free((char *)p->rpc_addr);
+    free((char *)p->api_addr);
+}
+
+static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_options *o, struct kl_err *err) {
+    struct kl__link_peer peers[KL__PEERS_MAX];
+    if (o->secret.len == 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "a cluster needs a secret: set auth.jwt_secret, the same on all nodes");
+    }
+    kl__keys_init(&c->keys, o->cluster_id, o->secret, o->previous_secret);
+    c->hello = (struct kl__hello){.node = c->self.node,
+        .id = c->identity.id,
+        .incarnation = c->identity.incarnation,
+        .rpc_addr = kl_slice_str(c->self.rpc_addr),
+        .api_addr = kl_slice_str(c->self.api_addr),
+        .has_data = c->has_data && !c->identity.incarnation.number,
+        .newest_format = (uint16_t)kl_format_newest()};
+    for (size_t i = 0; i < c->n_peers; i++) {
+        peers[i] = (struct kl__link_peer){c->peers[i].node, c->peers[i].rpc_addr};
+    }
+    struct kl__links_options lo = {.loop = c->loop,
+        .keys = &c->keys,
+        .self = &c->hello,
+        .peers = peers,
+        .n_peers = c->n_peers,
+        .ops = &links_ops,
+        .ctx = c};
+    return kl__links_new(&lo, &c->links, err);
+}
+
+static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
+    struct kl_cluster *c = kl_xcalloc(1, sizeof *c);
+    c->folder = kl_xstrdup(o->folder);
+    c->cluster_id = kl_xstrdup(o->cluster_id);
+    c->self = copy_peer(&o->self);
+    for (; c->n_peers < o->n_peers; c->n_peers++) {
+        c->peers[c->n_peers] = copy_peer(&o->peers[c->n_peers]);
+        c->reports[c->n_peers] = kl_cluster_no_report;
+    }
+    c->started_ms = kl__now_ms();
+    c->n_configured = c->n_peers;
+    c->own = kl_cluster_no_report;
+    c->ops = o->ops;
+    c->ctx = o->ctx;
+    c->heartbeat_ms = o->heartbeat_ms;
+    c->election_ms = o->election_ms;
+    c->commit_timeout_ms = o->commit_timeout_ms;
+    c->no_lease = o->no_lease;
+    c->replace_ms = o->replace_ms;
+    c->log_keep_bytes = o->log_keep_bytes;
+    for (; c->n_settings < KL_MIN(o->n_settings, KL_LEN(c->settings)); c->n_settings++) {
+        c->settings[c->n_settings] = o->settings[c->n_settings];
+    }
+    kl__node_start_clock(c);
+    c->first_wanted = UINT64_MAX;
+    c->applied = o->applied.index;
+    c->has_data = o->has_data;
+    c->bulk = kl__bulk_new(c);
+    c->checkpoints = kl__checkpoints_new(c);
+    c->fill = kl__fill_new(c);
+    c->start.run = on_start;
+    c->stop.run = on_stop;
+    c->tick.task.run = on_tick;
+    kl__node_init(c);
+    sem_init(&c->decided, 0, 0);
+    pthread_mutex_init(&c->lock, NULL);
+    return c;
+}
+
+enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster **ret, struct kl_err *err) {
+    if (o->n_peers > KL__PEERS_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers: at most %d are possible", KL__PEERS_MAX);
+    }
+    struct kl_cluster *c = new_cluster(o);
+    c->loop = kl_loop_new(0);
+    enum kl_rc rc = c->loop ? kl_dir_make(c->folder, 0700, err) : kl_fail(err, KL_E_IO, "no file descriptors are left");
+    if (rc == KL_OK) {
+        rc = kl__identity_load(c->folder, c->cluster_id, c->self.node, &c->identity, err);
+    }
+    rc = rc == KL_OK ? kl__identity_check_retired(c->folder, err) : rc;
+    rc = rc == KL_OK ? open_links(c, o, err) : rc;
+    rc = rc == KL_OK ? kl__node_open_log(c, err) : rc;
+    if (rc == KL_OK) {
+        kl_loop_post(c->loop, &c->start);
+        rc = kl_loop_start(c->loop) == KL_OK ? KL_OK
+                                             : kl_fail(err, KL_E_NOMEM, "the cluster's thread cannot be started");
+    }
+    if (rc != KL_OK) {
+        c->closed = true;
+        kl_cluster_free(c);
+        return rc;
+    }
+    *ret = c;
+    return KL_OK;
+}
+
+void kl_cluster_stop(struct kl_cluster *c) {
+    pthread_mutex_lock(&c->lock);
+    bool closed = c->closed;
+    c->closed = true;
+    pthread_mutex_unlock(&c->lock);
+    if (!closed) {
+        kl__bulk_stop(c->bulk);
+        kl__fill_stop(c->fill);
+        kl_loop_post(c->loop, &c->stop);
+        kl_loop_join(c->loop);
+    }
+}
+
+void kl_cluster_free(struct kl_cluster *c) {
+    if (!c) {
+        return;
+    }
+    kl_cluster_stop(c);
+    kl__raft_log_close(c->log);
+    kl__core_free(c->core);
+    kl_loop_free(c->loop);
+    kl__links_free(c->links);
+    kl__bulk_free(c->bulk);
+    kl__fill_free(c->fill);
+    kl__checkpoints_free(c->checkpoints);
+    kl__keys_deinit(&c->keys);
+    free_peer(&c->self);
+    for (size_t i = 0; i < c->n_peers; i++) {
+        free_peer(&c->peers[i]);
+    }
+    sem_destroy(&c->decided);
+    pthread_mutex_destroy(&c->lock);
+    free(c->folder);
+    free(c->cluster_id);
+    free(c);
+}

@@ -1,0 +1,45 @@
+/* A member as other threads see it, and their way to its thread. Threads: any. */
+#include "cluster/node.h"
+
+void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret) {
+    pthread_mutex_lock(&c->lock);
+    *ret = c->state;
+    pthread_mutex_unlock(&c->lock);
+}
+
+const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s) {
+    for (size_t i = 0; i < s->n_members; i++) {
+        if (s->members[i].leads) {
+            return &s->members[i];
+        }
+    }
+    return NULL;
+}
+
+void kl_cluster_stats(struct kl_cluster *c, struct kl_cluster_stats *ret) {
+    *ret = (struct kl_cluster_stats){.elections = c->elections, .unknown_commits = c->unknown_commits};
+    kl__raft_log_stats(c->log, ret);
+    kl_histogram_add(&c->commit_ns, &ret->commit_ns);
+    kl_histogram_add(&c->reads.took_ns, &ret->read_ns);
+}
+
+bool kl__node_post(struct kl_cluster *c, struct kl_task *t) {
+    pthread_mutex_lock(&c->lock);
+    bool open = !c->closed;
+    if (open) {
+        kl_loop_post(c->loop, t);
+    }
+    pthread_mutex_unlock(&c->lock);
+    return open;
+}
+
+enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
+    struct kl_cluster_state s;
+    kl_cluster_state(c, &s);
+    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
+    return leader && leader != s.members
+               ? kl_fail(err, KL_E_NOT_LEADER, "This node does not lead the cluster. Leader: %s", leader->api_addr)
+               : kl_fail(err, KL_E_NOT_LEADER, "The cluster has no leader at the moment");
+}
+
+bool kl_cluster_may_read(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }
