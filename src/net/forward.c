@@ -22,6 +22,7 @@
 #include <stdio.h>
 
 #define AGAIN_MS 50
+#define WATCH_MS 250
 #define SILENT_MS 1500 /* members say something each second, also when there is nothing to say */
 #define CLOCK_SKEW_S 60
 #define CHUNK_HEAD 10 /* "0003ffff\r\n" */
@@ -248,6 +249,43 @@ static const struct kl_cluster_member *find_member(const struct kl_cluster_state
     return NULL;
 }
 
+/* It may be this server itself, which has come to lead. */
+static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
+    const struct kl_cluster_member *m = find_member(s, node);
+    return !m || (!m->leads && m->silent_ms >= SILENT_MS);
+}
+
+/* Runs while servers are being asked. A request ends by f->again, since `held` is being gone through. */
+static void watch(struct kl_task *t) {
+    struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, forward_watch.task, t);
+    struct kl_cluster_state s;
+    kl_cluster_state(kl_engine_cluster(l->net->o.engine), &s);
+    l->watches_forwards = false;
+    for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
+        struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at)->forward;
+        if (!f || !f->asked || f->cancelled) {
+            continue;
+        }
+        l->watches_forwards = true;
+        if (is_gone(&s, f->asked)) {
+            kl_net__call_cancel(&f->call);
+            kl_loop_take_back(l->loop, &f->again);
+            kl_loop_post_later(l->loop, &f->again, 0);
+        }
+    }
+    if (l->watches_forwards) {
+        kl_loop_post_later(l->loop, &l->forward_watch, WATCH_MS);
+    }
+}
+
+static void start_watch(struct kl_net__loop *l) {
+    if (!l->watches_forwards) {
+        l->watches_forwards = true;
+        l->forward_watch.task.run = watch;
+        kl_loop_post_later(l->loop, &l->forward_watch, WATCH_MS);
+    }
+}
+
 static void ask_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
@@ -291,6 +329,7 @@ static void ask_leader(struct kl_net__forward *f) {
     put_head(f);
     f->call.head = kl_buf_view(&f->head);
     f->asked = leader->node;
+    start_watch(f->r->loop);
     kl_net__call(&f->call);
 }
 
@@ -385,30 +424,6 @@ static void on_again(struct kl_task *t) {
         on_done(&f->call, kl_fail(&err, KL_E_IO, "node %u says nothing any more", f->asked), &err);
     } else {
         ask_leader(f);
-    }
-}
-
-/* It may be this server itself, which has come to lead. */
-static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
-    const struct kl_cluster_member *m = find_member(s, node);
-    return !m || (!m->leads && m->silent_ms >= SILENT_MS);
-}
-
-/* Calls f->again, since `held` is being gone through. */
-void kl_net__forward_watch(struct kl_net__loop *l) {
-    struct kl_cluster *c = kl_engine_cluster(l->net->o.engine);
-    struct kl_cluster_state s;
-    if (!c) {
-        return;
-    }
-    kl_cluster_state(c, &s);
-    for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
-        struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at)->forward;
-        if (f && f->asked && !f->cancelled && is_gone(&s, f->asked)) {
-            kl_net__call_cancel(&f->call);
-            kl_loop_take_back(l->loop, &f->again);
-            kl_loop_post_later(l->loop, &f->again, 0);
-        }
     }
 }
 

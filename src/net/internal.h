@@ -1,5 +1,5 @@
 /* Shared inside net/: the server, its loops, a request, a WebSocket. The functions stand by file, from the ground
- * up: a file calls only those above it. (fresh.c, ws.c, ws_messages.c and ws_timer.c call each other.)
+ * up: a file calls only those above it. (ws.c, ws_messages.c and ws_timer.c call each other.)
  *
  * Everything here belongs to one loop's thread unless a field says otherwise. */
 #ifndef KL_NET_INTERNAL_H
@@ -79,6 +79,12 @@ struct kl_net__counts {
 
 enum kl_net__phase { KL_NET_SERVING, KL_NET_STOPPING, KL_NET_FINISHING, KL_NET_ENDED };
 
+/* Clients that are asked to go on at another server. */
+struct kl_net__move {
+    int64_t stride; /* one in so many; 0: none */
+    int64_t within_ms;
+};
+
 struct kl_net__loop {
     struct kl_net *net;
     struct kl_loop *loop;
@@ -115,9 +121,11 @@ struct kl_net__loop {
     bool finish_ready;
     int64_t finish_at_ms;
     struct kl_task stop_task, finish_task, move_task;
-    int64_t move_within_ms;                         /* what clients are told that are asked to move */
-    int64_t move_again_ms;                          /* move.c: the next time that they are asked */
-    int64_t share_again_ms, move_stride, move_skip; /* move.c: while clients are shared out */
+    struct kl_net__move move;              /* ws.c: while clients are asked to move */
+    int64_t move_skip;                     /* the same: so many stay before the next one is asked */
+    int64_t move_again_ms, share_again_ms; /* move.c: the next time that all are asked, or some */
+    struct kl_delayed forward_watch;       /* forward.c */
+    bool watches_forwards;
     struct kl_net__counts counts;
 };
 
@@ -367,12 +375,10 @@ bool kl_net__admit(struct kl_net__request *r);
 bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt);
 
 /* ==== fresh.c: waiting until this server has what its cluster has committed ==== */
+bool kl_net__loop_is_fresh(const struct kl_net__loop *l);
 bool kl_net__is_fresh(const struct kl_net__request *r);
 /* Calls `next` then, or answers that there is no leader. */
 void kl_net__when_fresh(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-/* kl_net__ws_message, now or then. limit: the size that a message may have. */
-void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
-void kl_net__ws_drop_queue(struct kl_net__ws *ws);
 
 /* ==== authenticate.c: who sends a request ==== */
 /* Fills r->session and calls `next`, now or (Basic) when the password was checked; or answers with the error. */
@@ -461,14 +467,13 @@ bool kl_net__still_follows(const struct kl_net__request *r);
 void kl_net__forward(struct kl_net__request *r);
 bool kl_net__forward_if_named(struct kl_net__request *r); /* the same by X-Kalam-Node. False: it is for this server */
 bool kl_net__is_for_leader(
-    const struct kl_net__request *r);               /* a member has passed it on, taking this server for that */
-void kl_net__forward_watch(struct kl_net__loop *l); /* now and then, while requests are held */
+    const struct kl_net__request *r); /* a member has passed it on, taking this server for that */
 /* X-Kalam-Forwarded says whose request it is. False: it is not a member's. */
 bool kl_net__take_claim(struct kl_net__request *r);
 
 /* ==== move.c: clients that go on at another server ==== */
-bool kl_net__is_filling(const struct kl_net *n);  /* its store is empty or old, and nothing is answered from it */
-void kl_net__move_if_due(struct kl_net__loop *l); /* now and then, while there are WebSockets */
+bool kl_net__is_filling(const struct kl_net *n); /* its store is empty or old, and nothing is answered from it */
+struct kl_net__move kl_net__due_move(struct kl_net__loop *l); /* now and then, while there are WebSockets */
 
 /* ==== incarnation.c: what clients are told of the cluster ==== */
 struct kl_net__cluster {
@@ -569,7 +574,9 @@ void kl_net__ws_schedule(struct kl_net__ws *ws);
 void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws));
 
 /* ==== ws_messages.c: what its messages mean ==== */
-void kl_net__ws_message(struct kl_net__ws *ws, struct kl_slice text);
+/* Carries it out, now or when this server is fresh. limit: the size that a message may have. */
+void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
+void kl_net__ws_drop_queue(struct kl_net__ws *ws);
 void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message);
 /* Answers auth_error and closes, with this reason. */
 void kl_net__ws_refuse(struct kl_net__ws *ws, struct kl_slice message, const char *reason);
@@ -586,8 +593,7 @@ uint32_t kl_net__now_s(const struct kl_net__loop *l);
 /* Queues a close frame and stops everything else. */
 void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
 /* Asks the clients that know other servers to go there within that time. */
-void kl_net__ws_ask_to_move(struct kl_net__ws *ws); /* within its loop's move_within_ms */
-void kl_net__ws_move_all(struct kl_net__loop *l, int64_t within_ms);
+void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move);
 void kl_net__ws_stop_all(struct kl_net__loop *l);
 void kl_net__ws_hang_up(struct kl_net__loop *l); /* those that have nothing more to send */
 void kl_net__ws_free_all(struct kl_net__loop *l);

@@ -40,7 +40,7 @@ bool kl_net__is_filling(const struct kl_net *n) {
 
 /* ---- a server that has more than its share ---- */
 
-/* Of the WebSockets that this server has, every how-manyth is to move now; 0: none. */
+/* One in so many of this server's WebSockets is to move now; 0: none. */
 static int64_t stride_of(const struct kl_cluster_state *s) {
     int64_t own = s->members[0].report.websockets, all = 0, servers = 0;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
@@ -53,37 +53,22 @@ static int64_t stride_of(const struct kl_cluster_state *s) {
     return own > mean + mean / 10 + FEW ? KL_MIN(own, STRIDE_MAX) : 0;
 }
 
-static void ask_some(struct kl_net__ws *ws) {
-    struct kl_net__loop *l = ws->transport.loop;
-    if (ws->moves && l->move_skip-- == 0) {
-        l->move_skip = l->move_stride - 1;
-        kl_net__ws_ask_to_move(ws);
-    }
-}
-
-/* Only for some minutes after a change: clients that do not know the emptier server would wander for ever. */
-static void share_out(struct kl_net__loop *l, struct kl_cluster *c) {
-    struct kl_cluster_state s;
-    kl_cluster_state(c, &s);
-    l->move_stride = stride_of(&s);
-    if (l->move_stride > 0) {
-        l->move_skip = (int64_t)kl_random_below((uint64_t)l->move_stride);
-        l->move_within_ms = SHARE_MS;
-        kl_net__ws_each(l, ask_some);
-    }
-}
-
-void kl_net__move_if_due(struct kl_net__loop *l) {
+struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
     struct kl_cluster *c = kl_engine_cluster(l->net->o.engine);
+    struct kl_cluster_state s;
     int64_t now_ms = kl_clock_mono_ms();
     if (!c || now_ms < l->move_again_ms || atomic_load(&l->net->n_moving) == 0) {
-        return;
+        return (struct kl_net__move){0};
     }
     if (is_cut_off(l->net)) {
         l->move_again_ms = now_ms + AGAIN_MS;
-        kl_net__ws_move_all(l, WITHIN_MS);
-    } else if (now_ms >= l->share_again_ms && kl_cluster_is_balancing(c)) {
-        l->share_again_ms = now_ms + SHARE_MS;
-        share_out(l, c);
+        return (struct kl_net__move){.stride = 1, .within_ms = WITHIN_MS};
     }
+    /* Only for some minutes after a change: clients that do not know the emptier server would wander for ever. */
+    if (now_ms < l->share_again_ms || !kl_cluster_is_balancing(c)) {
+        return (struct kl_net__move){0};
+    }
+    l->share_again_ms = now_ms + SHARE_MS;
+    kl_cluster_state(c, &s);
+    return (struct kl_net__move){.stride = stride_of(&s), .within_ms = SHARE_MS};
 }

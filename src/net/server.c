@@ -22,7 +22,7 @@
 #define MOVE_MS 5000 /* the longest that clients take to go elsewhere; few are quicker */
 #define MOVE_EACH_MS 5
 #define MOVE_LATE_MS 5000 /* for slow ones; the wait ends when all have gone */
-#define SCRAPES_MAX 16 /* of /metrics that wait */
+#define SCRAPES_MAX 16    /* of /metrics that wait */
 
 #ifdef __SANITIZE_ADDRESS__
 /* h2o keeps buffers to use again in lists of their thread, and has no call that gives them back. DuckDB forgets a
@@ -393,7 +393,7 @@ static void on_stop(struct kl_task *t) {
 
 static void on_move(struct kl_task *t) {
     struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, move_task, t);
-    kl_net__ws_move_all(l, l->net->move_ms);
+    kl_net__ws_move(l, (struct kl_net__move){.stride = 1, .within_ms = l->net->move_ms});
 }
 
 static bool others_go_on(const struct kl_net *n) {

@@ -93,7 +93,6 @@ static void on_watch(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     int64_t now = kl_clock_mono_ns();
     watch_held(l, now);
-    kl_net__forward_watch(l);
     cut_stalled(l, now);
     if (l->held.next == &l->held && l->sending.next == &l->sending) {
         uv_timer_stop(timer);

@@ -205,20 +205,25 @@ const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready};
 
 /* ---- the end of the server ---- */
 
-void kl_net__ws_ask_to_move(struct kl_net__ws *ws) {
-    if (ws->moves && !ws->closing) {
+static void ask_to_move(struct kl_net__ws *ws) {
+    struct kl_net__loop *l = ws->transport.loop;
+    if (ws->moves && !ws->closing && l->move_skip-- == 0) {
         struct kl_buf b = {0};
-        kl_count(&ws->transport.loop->counts.moved, 1);
-        kl_msg_put_moving(&b, &(struct kl_msg_moving){.within_ms = ws->transport.loop->move_within_ms});
+        l->move_skip = l->move.stride - 1;
+        kl_count(&l->counts.moved, 1);
+        kl_msg_put_moving(&b, &(struct kl_msg_moving){.within_ms = l->move.within_ms});
         kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
         kl_buf_deinit(&b);
         kl_net__ws_settle(ws);
     }
 }
 
-void kl_net__ws_move_all(struct kl_net__loop *l, int64_t within_ms) {
-    l->move_within_ms = within_ms;
-    kl_net__ws_each(l, kl_net__ws_ask_to_move);
+void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move) {
+    if (move.stride > 0) {
+        l->move = move;
+        l->move_skip = (int64_t)kl_random_below((uint64_t)move.stride);
+        kl_net__ws_each(l, ask_to_move);
+    }
 }
 
 static void say_goodbye(struct kl_net__ws *ws) {

@@ -8,7 +8,10 @@
  * waits for a new token of the same user. */
 #include "net/internal.h"
 
+#include <stdlib.h>
+
 #define ID_MAX 512
+#define QUEUED_MESSAGES 4             /* of the largest size, for one connection */
 #define READ_BYTES ((size_t)16 << 20) /* memory for what is read from one message */
 
 /* A message and the memory for what it says. */
@@ -401,7 +404,7 @@ static bool over_rate(struct kl_net__ws *ws) {
     return limit && ++ws->rate_n > limit;
 }
 
-void kl_net__ws_message(struct kl_net__ws *ws, struct kl_slice text) {
+static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
     if (over_rate(ws)) {
         kl_net__ws_error(
             ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "Too many messages per second. Please slow down.");
@@ -415,4 +418,80 @@ void kl_net__ws_message(struct kl_net__ws *ws, struct kl_slice text) {
     kl_arena_init(&arena, READ_BYTES + 2 * text.len);
     dispatch(ws, &(struct incoming){text, &arena});
     kl_arena_deinit(&arena);
+}
+
+/* ---- in a cluster: messages wait until this server has what was committed when they came ----
+ *
+ * They keep their order: while one waits, the next ones queue behind it. Those need a question of their own, which is
+ * asked when the first one is answered. Without a leader they wait until there is one. */
+
+struct kl_net__ws_queue {
+    struct kl_task answer;
+    struct kl_net__ws *ws; /* NULL: it has gone */
+    bool fresh;
+    struct kl_buf texts; /* each behind its length */
+    size_t asked;        /* bytes of those that had come before the question */
+};
+
+static void take_answer(struct kl_task *t);
+
+static void ask(struct kl_net__ws_queue *q) {
+    struct kl_net__loop *l = q->ws->transport.loop;
+    q->asked = q->texts.len;
+    q->answer.run = take_answer;
+    kl_cluster_when_read(kl_engine_cluster(l->net->o.engine), l->loop, &q->answer, false, &q->fresh);
+}
+
+static void take_asked(struct kl_net__ws_queue *q) {
+    struct kl_reader r;
+    kl_reader_init(&r, kl_slice(q->texts.data, q->asked));
+    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead) {
+        take_message(q->ws, kl_read_lstr(&r));
+    }
+    q->texts.len -= q->asked;
+    memmove(q->texts.data, q->texts.data + q->asked, q->texts.len);
+}
+
+static void take_answer(struct kl_task *t) {
+    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, answer, t);
+    struct kl_net__ws *ws = q->ws;
+    if (ws && q->fresh && !ws->closing) {
+        take_asked(q);
+    }
+    if (ws && q->texts.len > 0 && !ws->closing) {
+        ask(q);
+    } else {
+        kl_buf_deinit(&q->texts);
+        free(q);
+        q = NULL;
+    }
+    if (ws) {
+        ws->queue = q;
+        kl_net__ws_settle(ws);
+    }
+}
+
+void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
+    struct kl_net__ws_queue *q = ws->queue;
+    if (!q && kl_net__loop_is_fresh(ws->transport.loop)) {
+        take_message(ws, text);
+    } else if (!q) {
+        q = ws->queue = kl_xcalloc(1, sizeof *q);
+        q->ws = ws;
+        kl_buf_lstr(&q->texts, text);
+        ask(q);
+    } else if (q->texts.len + text.len <= QUEUED_MESSAGES * limit) {
+        kl_buf_lstr(&q->texts, text);
+    } else {
+        kl_net__ws_close(ws, 1013, "Too many messages wait for the cluster's leader");
+    }
+    if (q && q->texts.failed) {
+        kl_net__ws_close(ws, 1011, "Out of memory");
+    }
+}
+
+void kl_net__ws_drop_queue(struct kl_net__ws *ws) {
+    if (ws->queue) {
+        ws->queue->ws = NULL;
+    }
 }

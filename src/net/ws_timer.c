@@ -144,7 +144,7 @@ static void on_tick(uv_timer_t *timer) {
     for (size_t i = 0; i < size / TICKS_PER_S && w->unswept; i++) {
         each_of(&w->at[--w->unswept], look_at);
     }
-    kl_net__move_if_due(l);
+    kl_net__ws_move(l, kl_net__due_move(l));
     l->ticking = l->n_websockets > 0;
     if (l->ticking) {
         uv_timer_start(timer, on_tick, w->tick <= now || w->unswept ? BUSY_MS : REST_MS, 0);
