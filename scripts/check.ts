@@ -96,7 +96,8 @@ function checkLines(): Result {
 // An option that is parsed and then forgotten is worse than none.
 function checkConfig(): Result {
     const keys = [...read("api/config.def").matchAll(/^KL_CONFIG_\w+\("([^"]+)", ([a-z0-9_]+),/gm)];
-    const readers = these(/^src\/.*\.[ch]$/).filter((f) => !basename(f).startsWith("config")).map(read).join("\n");
+    const parses = (f: string) => basename(f).startsWith("config") && basename(f) !== "config_shared.c";
+    const readers = these(/^src\/.*\.[ch]$/).filter((f) => !parses(f)).map(read).join("\n");
     const words = new Set(readers.match(/\w+/g));
     const faults = keys.filter((k) => !words.has(k[2]!)).map((k) => `api/config.def: nothing reads ${k[1]}`);
     return { said: `${keys.length} keys, all read`, faults };

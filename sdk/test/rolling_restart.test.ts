@@ -61,7 +61,8 @@ function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
   const complaints: unknown[] = [];
   const worker = createConsumerClient({ url: urls(scene), auth: Auth.jwt(scene.token) });
   const work = runConsumer<{ n: number }>({
-    client: worker, name: 'answers', topic: 'app.asked', groupId: 'answers', start: 'earliest', concurrency: 8, stopSignal,
+    client: worker, name: 'answers', topic: 'app.asked', groupId: 'answers', start: 'earliest', concurrency: 8,
+    stopSignal,
     onChange: (context, { data }) => context.once((tx) => tx.sql`INSERT INTO app.answers (n) VALUES (${data.n})`),
     onError: ({ error }) => complaints.push(error),
     onConnectionRetry: () => undefined,
@@ -70,7 +71,8 @@ function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
   return {
     steps: scene.nodes.map((_, first) => connect(scene, first)).map((client) => async () => {
       const n = ++asked;
-      await (n % 2 ? client.insert('app.questions', { n }) : client.transaction((tx) => tx.insert('app.questions', { n })));
+      await (n % 2 ? client.insert('app.questions', { n })
+        : client.transaction((tx) => tx.insert('app.questions', { n })));
       assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
       await sleep(50); // the worker keeps up
     }),

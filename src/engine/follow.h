@@ -16,7 +16,5 @@ enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err);
 void kl__retry_lead(struct kl_engine *e);
 /* Tells the cluster how much of its log it can forget, as far as this server goes. On the background thread. */
 void kl__tell_durable(struct kl_engine *e);
-/* Tells the other servers of this one: its memory, its disk. On the background thread. */
-void kl__tell_cluster(struct kl_engine *e);
 
 #endif

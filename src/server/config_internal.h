@@ -64,7 +64,7 @@ void kl_config__origin_text(const struct kl_config_origin *origin, char *out, si
 
 void kl_config__warn(struct kl_config_loader *l, const char *fmt, ...) KL_PRINTF(2, 3);
 
-/* shared_config.c: what servers of a cluster have in common: a file with their secret, and the list of them all. */
+/* config_shared.c: what servers of a cluster have in common: a file with their secret, and the list of them all. */
 enum kl_rc kl_config__read_secret(struct kl_config_loader *l);
 enum kl_rc kl_config__find_self(struct kl_config_loader *l);
 

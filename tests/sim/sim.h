@@ -1,5 +1,6 @@
 /* Whole clusters in one thread on virtual time: the members' cores are the server's, disks, links and clocks are models
- * that fail. world.c has the models, check.c what must hold, readers.c who reads, main.c the runs. Everything follows from the seed. */
+ * that fail. world.c has the models, check.c what must hold, readers.c who reads, main.c the runs.
+ * Everything follows from the seed. */
 #ifndef KL_SIM_H
 #define KL_SIM_H
 

@@ -834,7 +834,7 @@ export interface Synced {
   id: number;
 }
 
-/** The server is about to stop, is cut off or has too many clients, and others go on: connect to one of them, then close this connection. */
+/** The server stops, is cut off or has too many clients: connect to another one, then close this connection. */
 export interface Moving {
   type: "moving";
   /** Do it at any moment of this time, so that not all come at once. */

@@ -31,7 +31,7 @@ bool kl_engine_may_commit(struct kl_slice sql) {
     return false;
 }
 
-/* A transaction is in the memory of one server. Its COMMIT may have been done there, unless a key shows that it was not. */
+/* A transaction is in the memory of one server. Its COMMIT may have been done there, unless a key shows otherwise. */
 static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
     bool may_be_done = false;

@@ -86,6 +86,9 @@ struct kl__partition_size {
 enum kl_rc kl__partition_measure(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl__partition_size *ret, struct kl_err *err);
 
+/* Tells the other servers of this one: its memory, its disk. On the background thread. */
+void kl__tell_cluster(struct kl_engine *e);
+
 /* Snapshots for system.digests (digests.c). */
 struct kl__digests *kl__digests_new(void);
 void kl__digests_free(struct kl_engine *e);

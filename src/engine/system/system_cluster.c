@@ -1,6 +1,5 @@
 /* system.cluster and system.cluster_groups, and what this server tells the others of itself (cluster/report.c). A
  * server by itself is shown like the only member of a cluster. */
-#include "engine/follow.h"
 #include "engine/system/system_internal.h"
 
 #include <stdio.h>

@@ -149,7 +149,7 @@ export async function ledger(scene: Scene): Promise<Witness> {
     while (!outcomes.has(id)) {
       await sdk.insert('default.ledger', { id }, { idempotencyKey: `row ${id}` }).then(
         () => outcomes.set(id, 'written'),
-        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error)));
+        (error: KalamError) => (error.retryable ? sleep(20) : Promise.reject(error))); // a client's pause
     }
   }
 
