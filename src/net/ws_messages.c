@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #define ID_MAX 512
+#define ASK_AGAIN_MS 200
 #define QUEUED_MESSAGES 4             /* of the largest size, for one connection */
 #define READ_BYTES ((size_t)16 << 20) /* memory for what is read from one message */
 
@@ -427,8 +428,10 @@ static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
 
 struct kl_net__ws_queue {
     struct kl_task answer;
+    struct kl_delayed again;
     struct kl_net__ws *ws; /* NULL: it has gone */
     bool fresh;
+    bool rests;          /* `again` is posted, and no question is under way */
     struct kl_buf texts; /* each behind its length */
     size_t asked;        /* bytes of those that had come before the question */
 };
@@ -440,6 +443,24 @@ static void ask(struct kl_net__ws_queue *q) {
     q->asked = q->texts.len;
     q->answer.run = take_answer;
     kl_cluster_when_read(kl_engine_cluster(l->net->o.engine), l->loop, &q->answer, false, &q->fresh);
+}
+
+static void ask_again(struct kl_task *t) {
+    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, again.task, t);
+    q->rests = false;
+    ask(q);
+}
+
+/* A server that is being filled, or has a full disk, refuses a question at once. */
+static void rest(struct kl_net__ws_queue *q) {
+    q->rests = true;
+    q->again.task.run = ask_again;
+    kl_loop_post_later(q->ws->transport.loop->loop, &q->again, ASK_AGAIN_MS);
+}
+
+static void free_queue(struct kl_net__ws_queue *q) {
+    kl_buf_deinit(&q->texts);
+    free(q);
 }
 
 static void take_asked(struct kl_net__ws_queue *q) {
@@ -458,12 +479,13 @@ static void take_answer(struct kl_task *t) {
     if (ws && q->fresh && !ws->closing) {
         take_asked(q);
     }
-    if (ws && q->texts.len > 0 && !ws->closing) {
+    if (!ws || q->texts.len == 0 || ws->closing) {
+        free_queue(q);
+        q = NULL;
+    } else if (q->fresh) {
         ask(q);
     } else {
-        kl_buf_deinit(&q->texts);
-        free(q);
-        q = NULL;
+        rest(q);
     }
     if (ws) {
         ws->queue = q;
@@ -491,7 +513,11 @@ void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) 
 }
 
 void kl_net__ws_drop_queue(struct kl_net__ws *ws) {
-    if (ws->queue) {
-        ws->queue->ws = NULL;
+    struct kl_net__ws_queue *q = ws->queue;
+    if (q && q->rests) {
+        kl_loop_take_back(ws->transport.loop->loop, &q->again);
+        free_queue(q);
+    } else if (q) {
+        q->ws = NULL; /* the answer frees it */
     }
 }
