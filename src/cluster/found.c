@@ -92,9 +92,6 @@ void kl__node_found(struct kl_cluster *c) {
     kl_random_bytes(&incarnation.random, sizeof incarnation.random);
     kl_log_info("cluster", "the cluster \"%s\" begins, with %zu members%s", c->cluster_id, c->n_peers + 1,
         c->has_data ? " and the data of this one" : "");
-    if (c->n_peers == 1) {
-        kl_log_warn("cluster", "a cluster of two servers stops when either of them does: give it a third");
-    }
     begin(c, incarnation, kl_buf_view(&members));
     for (size_t i = 0; i < c->n_peers && !c->out; i++) {
         kl__node_send_founded(c, c->seen[i].id);

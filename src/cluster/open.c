@@ -29,30 +29,42 @@ static void on_message(void *ctx, const struct kl__message *m) {
     kl__node_settle(c);
 }
 
+/* A short answer would read as index 0, and let reads pass that have to wait. */
+static void take_so_far(struct kl_cluster *c, struct kl_slice body) {
+    struct kl_reader r;
+    kl_reader_init(&r, body);
+    uint64_t ticket = kl_read_le64(&r), index = kl_read_le64(&r), beside = kl_read_le64(&r);
+    if (!r.failed) {
+        kl__reads_answer(&c->reads, ticket, index);
+        c->heard_beside = beside;
+    }
+}
+
+static void take_how_far(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
+    struct kl_reader r;
+    kl_reader_init(&r, body);
+    uint64_t ticket = kl_read_le64(&r);
+    if (!r.failed) {
+        kl__reads_question(&c->reads, from, ticket, kl__now_ms());
+    }
+}
+
 static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
     struct kl_cluster *c = ctx;
-    struct kl_reader r;
-    kl_reader_init(&r, f->body);
     if (f->type == KL__FRAME_FOUNDED) {
         kl__node_founded(c, f->body);
-        return;
-    }
-    if (f->type == KL__FRAME_REPORT) {
+    } else if (f->type == KL__FRAME_REPORT) {
         kl__node_take_report(c, from, f->body);
-        return;
-    }
-    if (f->type == KL__FRAME_PEERS || f->type == KL__FRAME_REMOVED) {
-        (f->type == KL__FRAME_PEERS ? kl__peers_take_list(c, f->body) : kl__peers_take_removed(c, from));
-        return;
-    }
-    uint64_t ticket = kl_read_le64(&r);
-    if (f->type == KL__FRAME_HOW_FAR) {
-        kl__reads_question(&c->reads, from, ticket, kl__now_ms());
-    } else if (f->type == KL__FRAME_SO_FAR) {
-        kl__reads_answer(&c->reads, ticket, kl_read_le64(&r));
-        c->heard_beside = kl_read_le64(&r);
     } else if (f->type == KL__FRAME_KEEP) {
         kl__node_take_keep(c, from, f->body);
+    } else if (f->type == KL__FRAME_PEERS) {
+        kl__peers_take_list(c, f->body);
+    } else if (f->type == KL__FRAME_REMOVED) {
+        kl__peers_take_removed(c, from);
+    } else if (f->type == KL__FRAME_HOW_FAR) {
+        take_how_far(c, from, f->body);
+    } else if (f->type == KL__FRAME_SO_FAR) {
+        take_so_far(c, f->body);
     }
     kl__node_settle(c);
 }

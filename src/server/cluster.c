@@ -2,8 +2,6 @@
 #include "cluster/members.h"
 #include "server/server.h"
 
-#include "cluster/members.h"
-
 #include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
