@@ -151,7 +151,8 @@ static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_ba
         base->at.term = kl_read_le64(&r);
         base->members_index = kl_read_le64(&r);
         kl_buf_slice(&base->members, kl_read_bytes(&r, file.len < 32 ? SIZE_MAX : file.len - 32));
-        if (kl_read_le64(&r) != XXH3_64bits(file.data, file.len - 8) || r.failed) {
+        uint64_t sum = kl_read_le64(&r);
+        if (r.failed || sum != XXH3_64bits(file.data, file.len - 8)) {
             rc = kl_fail(err, KL_E_CORRUPT, "%s is damaged", path);
         }
     }

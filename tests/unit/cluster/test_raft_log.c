@@ -302,6 +302,14 @@ static void test_forgets(void **state) {
     assert_int_equal(found.term, 2);
     assert_same(179, 200);
     assert_readable(179, 200);
+
+    struct kl_err err;
+    kl__raft_log_close(log_);
+    log_ = NULL;
+    for (off_t bytes = 38; bytes >= 0; bytes--) { /* a base that is cut short */
+        assert_int_equal(truncate(FOLDER "/base", bytes), 0);
+        assert_int_equal(open_log(&err), KL_E_CORRUPT);
+    }
 }
 
 #ifdef KL_FAULTS
