@@ -4,12 +4,13 @@
  *     answer    s code, empty: it worked; else its text follows | file: its size u64, then bytes from the offset on;
  *               question: the answer
  *
- * The one who wants a file asks for one piece after the other, and rests after each for as long as it took to come: so
- * half of the link, whatever it can carry, is left to others. TLS checks that the bytes are those that were sent.
+ * A member that wants a file asks for one piece after the other, and rests after each for as long as it took to come:
+ * so half of the link, whatever it can carry, is left to others. TLS checks that the bytes are those that were sent.
  *
  * Threads: any for the calls; those of a pool for the requests of others. */
 #include "cluster/bulk.h"
 #include "cluster/channel.h"
+#include "cluster/members.h"
 #include "cluster/node.h"
 
 #include <errno.h>
@@ -297,13 +298,9 @@ struct asked {
 
 static bool is_linked(struct kl_cluster *c, uint16_t node) {
     struct kl_cluster_state s;
-    bool linked = false;
     kl_cluster_state(c, &s);
-    for (size_t i = 1; i < s.n_members; i++) {
-        const struct kl_cluster_member *m = &s.members[i];
-        linked = linked || (m->node == node && m->reachable && m->silent_ms < PATIENCE_MS);
-    }
-    return linked;
+    const struct kl_cluster_member *m = kl_cluster_find(&s, node);
+    return m && m != s.members && m->reachable && m->silent_ms < PATIENCE_MS;
 }
 
 static bool is_heard(void *ctx) {

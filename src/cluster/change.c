@@ -57,15 +57,6 @@ static enum kl_rc run(struct change *x) {
     return x->err->rc = x->rc == KL_E_AGAIN ? KL_E_TIMEOUT : x->rc;
 }
 
-static const struct kl_cluster_member *find_node(const struct kl_cluster_state *s, uint16_t node) {
-    for (size_t i = 0; i < s->n_members; i++) {
-        if (s->members[i].node == node) {
-            return &s->members[i];
-        }
-    }
-    return NULL;
-}
-
 /* One that was just elected leads once it has all that was committed before. */
 static enum kl_rc need_lead(struct change *x) {
     return x->c->told_term                      ? KL_OK
@@ -79,16 +70,12 @@ static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
     return KL_E_NOT_FOUND;
 }
 
-static bool is_offline(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return strcmp(kl_cluster_status(s, m), "offline") == 0;
-}
-
 /* ---- another leader ---- */
 
 /* node 0: the active one that is the fittest, and then the furthest. */
 static enum kl_rc choose_leader(
     const struct kl_cluster_state *s, uint16_t node, const struct kl_cluster_member **ret, struct kl_err *err) {
-    const struct kl_cluster_member *m = find_node(s, node);
+    const struct kl_cluster_member *m = kl_cluster_find(s, node);
     for (size_t i = 1; node == 0 && i < s->n_members; i++) {
         const struct kl_cluster_member *x = &s->members[i];
         int fitter = m ? kl__unfitness(m) - kl__unfitness(x) : 1;
@@ -143,7 +130,7 @@ static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_
         if (m->silent_ms >= 0) {
             kl_duration_text(m->silent_ms / 1000, since, sizeof since);
         }
-        if (is_offline(&c->state, m)) {
+        if (!kl_cluster_is_heard(m)) {
             return kl_fail(err, KL_E_EXEC,
                 "Node %u has been silent for %s: start it, or CLUSTER REMOVE %u first. With a vote that nobody gives, "
                 "a larger cluster would stop at the next failure",
@@ -179,12 +166,12 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
 
 static enum kl_rc step_add(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
-    const struct kl_cluster_member *m = find_node(&c->state, x->node);
+    const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
     KL_TRY(need_lead(x));
     if (!m || !kl__peers_committed(c, x->node, false)) {
         return invite(x, now_ms);
     }
-    if (strcmp(m->rpc_addr, x->peer->rpc_addr) == 0 && !is_offline(&c->state, m)) {
+    if (strcmp(m->rpc_addr, x->peer->rpc_addr) == 0 && kl_cluster_is_heard(m)) {
         return KL_OK;
     }
     kl_fail(
@@ -231,8 +218,9 @@ static enum kl_rc check_majority_stays(const struct kl_cluster *c, uint16_t goes
 
 static enum kl_rc check_files_stay(
     const struct kl_cluster_state *s, const struct kl_cluster_member *goes, struct kl_err *err) {
-    for (const struct kl_cluster_member *m = s->members; !is_offline(s, goes) && m < s->members + s->n_members; m++) {
-        if (m != goes && m->report.files_missing > 0 && !is_offline(s, m)) {
+    for (const struct kl_cluster_member *m = s->members; kl_cluster_is_heard(goes) && m < s->members + s->n_members;
+         m++) {
+        if (m != goes && m->report.files_missing > 0 && kl_cluster_is_heard(m)) {
             return kl_fail(err, KL_E_EXEC,
                 "Node %u still lacks %lld files, which node %u alone may have: wait for them", m->node,
                 (long long)m->report.files_missing, goes->node);
@@ -243,7 +231,7 @@ static enum kl_rc check_files_stay(
 
 static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
-    const struct kl_cluster_member *m = find_node(&c->state, x->node);
+    const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
     uint64_t id = kl__peers_member(c, x->node);
     if (!id && kl__peers_committed(c, x->node, true)) {
         return KL_OK;

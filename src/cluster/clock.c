@@ -50,8 +50,8 @@ static int by_value(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* By how much it is ahead of this machine's. False: no majority was measured. Without a time so far that of a member
- * counts who has one; and without that the earlier clock, which cannot harm ids. */
+/* By how much it is ahead of this machine's. False: no majority was measured. Until this member has a time, that of
+ * another one decides between two middle clocks; without any, the earlier counts, which cannot harm ids. */
 static bool find_majority(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
     const struct kl_cluster_state *s = &c->state;
     int64_t offsets[KL_LEN(s->members)], so_far_us = INT64_MIN;

@@ -24,7 +24,7 @@ uint64_t kl__checkpoints_bytes(const struct kl__checkpoints *g); /* of the last 
 /* Whether some lie around that nobody has asked for in a long time, or that are from before the start. Any thread. */
 bool kl__checkpoints_are_stale(const struct kl__checkpoints *g);
 void kl__checkpoints_sweep(struct kl__checkpoints *g); /* removes them; blocks */
-void kl__checkpoints_clear(struct kl__checkpoints *g); /* all: whoever is fetching one asks for another; blocks */
+void kl__checkpoints_clear(struct kl__checkpoints *g); /* all: a member that fetches one asks again; blocks */
 
 /* ---- fill.c; on the cluster's thread, but for new, stop and free ---- */
 

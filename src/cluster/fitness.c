@@ -5,6 +5,7 @@
  * fitter, it leads: that is better than no leader.
  *
  * Thread: the cluster's. */
+#include "cluster/members.h"
 #include "cluster/node.h"
 
 #define AGAIN_ELECTIONS 10 /* timeouts between two handovers: one that fails holds writes up for a timeout */
@@ -17,7 +18,7 @@ int kl__unfitness(const struct kl_cluster_member *m) {
 }
 
 static bool is_candidate(const struct kl_cluster_member *m) {
-    return m->votes && kl__is_heard(m) && m->report.clock_error_ms >= 0;
+    return m->votes && kl_cluster_is_heard(m) && m->report.clock_error_ms >= 0;
 }
 
 static bool hears_fitter(const struct kl_cluster_state *s) {

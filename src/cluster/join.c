@@ -54,7 +54,7 @@ void kl__node_join(struct kl_cluster *c, int64_t now_ms) {
         if (c->told_term && !c->out) {
             join_peer(c, i, now_ms);
         } else {
-            c->present_ms[i] = now_ms; /* who leads next begins to count then */
+            c->present_ms[i] = now_ms; /* the next leader counts from its election */
         }
     }
 }

@@ -8,10 +8,10 @@
  *     keep   first entry that is needed u64 | term u64
  *
  * Thread: the cluster's, unless it says otherwise. */
+#include "cluster/members.h"
 #include "cluster/fill.h"
 
 #define TELL_MS 500
-#define SILENT_MS 1500
 #define STARTING_MS (120 * 1000)          /* that a member may be silent while it starts from its checkpoint */
 #define PRESENT_BYTES ((uint64_t)1 << 30) /* more for a member that is there, and as much as a checkpoint has */
 
@@ -77,7 +77,7 @@ bool kl__node_waits_outside(const struct kl_cluster *c) {
     if (c->core && !c->out) {
         kl__core_state(c->core, &s);
     }
-    return s.last_index == 0 && c->keeper.node && kl__now_ms() - c->keeper.at_ms < SILENT_MS;
+    return s.last_index == 0 && c->keeper.node && kl__now_ms() - c->keeper.at_ms < KL_CLUSTER_SILENT_MS;
 }
 
 void kl__node_forget(struct kl_cluster *c, int64_t now_ms) {

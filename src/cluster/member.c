@@ -3,8 +3,8 @@
  *
  *     "KLMB" | version u8, 1 | Raft id u64 | incarnation: number u32, random u64 | s cluster id
  *
- * A Raft id is the node's id in the last 10 bits and 50 random ones before it. Who lost the disk is therefore another
- * member, and cannot vote as the one that has forgotten its votes.
+ * A Raft id is the node's id in the last 10 bits and 50 random ones before it. A server that lost its disk is therefore
+ * another member, and cannot vote as the one that has forgotten its votes.
  *
  * The file `retired` beside it is a sentence: why this member must never take part again. */
 #include "cluster/members.h"

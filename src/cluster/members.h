@@ -44,6 +44,9 @@ enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_reco
 /* KL_E_CLUSTER_UNAVAILABLE: most voters have been silent for seconds. `err` names them, and says what to do. */
 enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err);
 
+#define KL_CLUSTER_SILENT_MS 1500 /* then a member counts as away: each says something every second */
+const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node); /* or NULL */
+bool kl_cluster_is_heard(const struct kl_cluster_member *m); /* it is connected, and not silent */
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* of its status */
 struct kl_incarnation {
     uint32_t cluster; /* made when it was founded; a recovery keeps it */

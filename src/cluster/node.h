@@ -229,8 +229,6 @@ struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t comm
 void kl__node_report(struct kl_cluster *c, int64_t now_ms);                           /* now and then */
 void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body); /* KL__FRAME_REPORT */
 
-bool kl__is_heard(const struct kl_cluster_member *m);
-
 /* ---- room.c, clock.c, fitness.c: full disks, wrong clocks, and who should lead; by `state` ---- */
 
 void kl__node_look_at_room(struct kl_cluster *c);                    /* now and then */

@@ -138,12 +138,12 @@ void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice b
 
 /* ---- what people make of it ---- */
 
-#define SILENT_MS 1500
-
-bool kl__is_heard(const struct kl_cluster_member *m) { return m->reachable && m->silent_ms < SILENT_MS; }
+bool kl_cluster_is_heard(const struct kl_cluster_member *m) {
+    return m->reachable && m->silent_ms < KL_CLUSTER_SILENT_MS;
+}
 
 int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    if (kl__is_heard(m) && m->report.lag_entries >= 0) {
+    if (kl_cluster_is_heard(m) && m->report.lag_entries >= 0) {
         return m->report.lag_entries; /* its own index and the leader's at one moment */
     }
     int64_t has = KL_MAX(m->report.applied_index, (int64_t)m->last_index);
@@ -159,20 +159,20 @@ int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluste
 }
 
 const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return !kl__is_heard(m)                 ? "offline"
+    return !kl_cluster_is_heard(m)          ? "offline"
            : kl_cluster_progress(s, m) >= 0 ? "catching_up"
            : !m->votes                      ? "joining"
                                             : "active";
 }
 
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return kl__is_heard(m) && kl_cluster_progress(s, m) < 0 && m->votes;
+    return kl_cluster_is_heard(m) && kl_cluster_progress(s, m) < 0 && m->votes;
 }
 
 void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why) {
     size_t voters = 0, others = 0;
     const struct kl_cluster_member *missing = NULL;
-    if (!kl__is_heard(m) || !m->votes) {
+    if (!kl_cluster_is_heard(m) || !m->votes) {
         return;
     }
     if (s->leader == 0) {
@@ -181,14 +181,14 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
     }
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *x = &s->members[i];
-        bool is_current = kl__is_heard(x) && kl_cluster_progress(s, x) < 0 && x->report.room <= KL_ROOM_AMPLE;
+        bool is_current = kl_cluster_is_heard(x) && kl_cluster_progress(s, x) < 0 && x->report.room <= KL_ROOM_AMPLE;
         voters += x->votes;
         others += x->votes && x != m && is_current;
         missing = x != m && (!is_current || x->report.files_missing > 0) ? x : missing;
     }
     if (others <= voters / 2 && missing != NULL) {
         kl_buf_printf(why, "server %u %s: without this one too, nobody can write", missing->node,
-            !kl__is_heard(missing)                 ? "does not answer"
+            !kl_cluster_is_heard(missing)          ? "does not answer"
             : missing->report.room > KL_ROOM_AMPLE ? "has a full disk"
                                                    : "is still catching up");
     } else if (others <= voters / 2) {

@@ -8,6 +8,7 @@
  *                                  so that a new leader gets its barrier and reading goes on
  *
  * Thread: the cluster's, unless cluster.h says otherwise. */
+#include "cluster/members.h"
 #include "cluster/node.h"
 
 /* Members that are away have no room; but a missing majority is not a matter of disks. */
@@ -15,7 +16,7 @@ static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
     size_t voters = 0, heard = 0, with[KL_ROOM_NONE] = {0}; /* with[r]: heard ones that have at least r */
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];
-        bool counts = m->votes && kl__is_heard(m);
+        bool counts = m->votes && kl_cluster_is_heard(m);
         voters += m->votes;
         heard += counts;
         with[KL_ROOM_AMPLE] += counts && m->report.room <= KL_ROOM_AMPLE;

@@ -1,10 +1,20 @@
 /* A member as other threads see it, and their way to its thread. Threads: any. */
+#include "cluster/members.h"
 #include "cluster/node.h"
 
 void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret) {
     pthread_mutex_lock(&c->lock);
     *ret = c->state;
     pthread_mutex_unlock(&c->lock);
+}
+
+const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node) {
+    for (size_t i = 0; i < s->n_members; i++) {
+        if (s->members[i].node == node) {
+            return &s->members[i];
+        }
+    }
+    return NULL;
 }
 
 const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s) {

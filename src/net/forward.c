@@ -23,7 +23,6 @@
 
 #define AGAIN_MS 50
 #define WATCH_MS 250
-#define SILENT_MS 1500 /* members say something each second, also when there is nothing to say */
 #define CLOCK_SKEW_S 60
 #define CHUNK_HEAD 10 /* "0003ffff\r\n" */
 
@@ -240,19 +239,10 @@ static void refuse_without_leader(struct kl_net__forward *f, const struct kl_clu
     refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
 
-static const struct kl_cluster_member *find_member(const struct kl_cluster_state *s, uint64_t node) {
-    for (size_t i = 0; i < s->n_members; i++) {
-        if (s->members[i].node == node) {
-            return &s->members[i];
-        }
-    }
-    return NULL;
-}
-
 /* It may be this server itself, which has come to lead. */
 static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
-    const struct kl_cluster_member *m = find_member(s, node);
-    return !m || (!m->leads && m->silent_ms >= SILENT_MS);
+    const struct kl_cluster_member *m = kl_cluster_find(s, node);
+    return !m || (!m->leads && m->silent_ms >= KL_CLUSTER_SILENT_MS);
 }
 
 /* Runs while servers are being asked. A request ends by f->again, since `held` is being gone through. */
@@ -290,7 +280,7 @@ static void ask_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
     kl_cluster_state(cluster_of(f->r), &s);
-    const struct kl_cluster_member *leader = f->named ? find_member(&s, f->named) : kl_cluster_leader(&s);
+    const struct kl_cluster_member *leader = f->named ? kl_cluster_find(&s, f->named) : kl_cluster_leader(&s);
     if (f->named && (!leader || !leader->reachable)) {
         enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
         kl_fail(&err, rc, "X-Kalam-Node: node %u %s", f->named,
@@ -456,7 +446,7 @@ static void on_cancel(struct kl_net__request *r) {
         f->cancelled = true;
         kl_net__call_cancel(&f->call);
         kl_loop_take_back(r->loop->loop, &f->again);
-        kl_loop_post_later(r->loop->loop, &f->again, 0); /* who calls this is going through all requests */
+        kl_loop_post_later(r->loop->loop, &f->again, 0); /* the caller is going through all requests */
     }
 }
 

@@ -7,7 +7,6 @@
 #include "cluster/members.h"
 #include "net/internal.h"
 
-#define SILENT_MS 1500 /* members say something each second, also when there is nothing to say */
 #define WITHIN_MS 1000
 #define AGAIN_MS 5000
 #define SHARE_MS 1000
@@ -23,7 +22,7 @@ static bool is_cut_off(const struct kl_net *n) {
     size_t voters = 0, heard = 0; /* itself among them */
     for (const struct kl_cluster_member *m = s.members; m < s.members + s.n_members; m++) {
         voters += m->votes;
-        heard += m->votes && m->silent_ms >= 0 && m->silent_ms < SILENT_MS;
+        heard += m->votes && m->silent_ms >= 0 && m->silent_ms < KL_CLUSTER_SILENT_MS;
     }
     return heard * 2 <= voters || kl_cluster_is_filling(&s) || (c && kl_cluster_falls_behind(c));
 }

@@ -1,4 +1,5 @@
 /* See ask.h. */
+#include "cluster/members.h"
 #include "engine/shard/ask.h"
 
 #include <stdio.h>
@@ -9,7 +10,6 @@
 #define LEADER_MS 3000 /* for one answer: a leader that was frozen says nothing */
 #define OTHER_MS 1000
 #define AGAIN_MS 50
-#define SILENT_MS 1500 /* members say something each second */
 #define STOP_MS 1000
 
 struct kl__asking *kl__asking_new(int64_t leader_ms) {
@@ -145,7 +145,7 @@ void kl__ask_others(struct kl_engine *e, const struct kl_peer_source *kind, stru
     kl_cluster_state(e->cluster, &s);
     for (const struct kl_cluster_member *m = s.members + 1; more && m < s.members + s.n_members; m++) {
         kl_buf_clear(&answer);
-        if (m->reachable && m->silent_ms < SILENT_MS &&
+        if (kl_cluster_is_heard(m) &&
             ask(e, kind, (struct kl_peer_question){.node = m->node, .text = text}, OTHER_MS, &answer, &err) == KL_OK) {
             more = take(ctx, kl_buf_view(&answer));
         }
