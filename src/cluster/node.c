@@ -39,17 +39,25 @@ static struct kl__told *find_told(struct kl_cluster *c, uint64_t member) {
     return &c->told[i];
 }
 
+/* Followers hear of a commit only when the leader's writer has applied it. Else a read there could see a row that a
+ * later read by the leader's lease does not. */
+static uint64_t commit_to_tell(const struct kl_cluster *c, uint64_t commit_index) {
+    return c->told_term ? KL_MIN(commit_index, atomic_load(&c->applied)) : commit_index;
+}
+
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_cluster *c = ctx;
-    const struct raft_append_entries *a = &m->raft.append_entries;
+    struct kl__message sent = *m;
+    struct raft_append_entries *a = &sent.raft.append_entries;
     if (c->out || c->vote_waits) {
         return;
     }
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
         struct kl__told *told = find_told(c, m->raft.server_id);
+        a->leader_commit = commit_to_tell(c, a->leader_commit);
         told->commit = KL_MAX(told->commit, KL_MIN(a->leader_commit, a->prev_log_index + a->n_entries));
     }
-    kl__links_send(c->links, m);
+    kl__links_send(c->links, &sent);
 }
 
 static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
@@ -184,10 +192,11 @@ static bool spread_commit(struct kl_cluster *c, uint64_t commit_index, int64_t n
     if (!c->told_term || now_ms <= c->commit_ms) {
         return c->told_term != 0;
     }
-    if (take_untold(c, commit_index)) {
+    uint64_t tellable = commit_to_tell(c, commit_index);
+    if (take_untold(c, tellable)) {
         kl__core_ask_all(c->core, now_ms);
     }
-    return false;
+    return tellable < commit_index;
 }
 
 static void arm_timer(struct kl_cluster *c, int64_t due_ms, int64_t now_ms) {
