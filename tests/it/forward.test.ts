@@ -131,7 +131,9 @@ describe('a follower', { concurrency: false }, () => {
       "WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia' ORDER BY details"), [['insert'], ['select']]));
     const socket = await Socket.open(root);
     socket.subscribe('s', "EXECUTE AS USER 'mia' (SELECT id FROM f.own)");
-    assert.match(JSON.stringify(await socket.find((m) => m.type === 'error')), /Another server of the cluster/);
+    await socket.find((m) => m.type === 'subscription_ack');
+    await eventually(async () => assert.equal(await root.value(
+      "SELECT count(*) FROM system.audit_log WHERE action = 'EXECUTE_AS_USER' AND subject_user_id = 'mia'"), '3'));
     await socket.close();
     assert.doesNotMatch(follower.log(), /not recorded|recorded here/);
   });
