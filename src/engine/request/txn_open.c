@@ -133,6 +133,9 @@ void kl__open_committed(struct kl__run *r) {
     r->rc = explain_lost(r->rc, r->err);
     if (r->rc == KL_E_OVERLOADED) { /* COMMIT alone cannot be tried again: the transaction is gone */
         r->rc = kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; begin it again");
+    } else if (r->rc == KL_E_NOT_LEADER || (r->once != NULL && kl_rc_retryable(r->rc))) { /* the same */
+        kl_err_prefix(r->err, "the transaction was not committed, begin it again");
+        r->rc = r->err->rc = KL_E_CONFLICT;
     }
     r->txn->ws = NULL;
     kl__run_end_open(r);
