@@ -103,7 +103,11 @@ describe('examples of the documents', { concurrency: false }, () => {
   test('metrics', async () => {
     const nodes = await startCluster({}); // what a single server has, and more
     try {
-      const { families } = await scrape((await findLeader(nodes)).url);
+      const { url } = await findLeader(nodes);
+      // This metric has no sample until the server has counted its files once.
+      const counted = /^kalamdb_cluster_files_missing /m;
+      await eventually(async () => assert.match(await (await fetch(`${url}/metrics`)).text(), counted));
+      const { families } = await scrape(url);
       const names = new Set(families.flatMap((f) => [f.name, ...f.samples.map((s) => s.name)]));
       const helps = new Set(families.map((f) => `# HELP ${f.name} ${f.help}`));
       const files = [...documents, 'docs/grafana.json', 'docs/operating/alerts.yml'];
