@@ -173,7 +173,8 @@ struct kl_net {
     pthread_cond_t stopped;
     unsigned n_stopped; /* guarded by lock: loops that stopped and have answered what they accepted */
     _Atomic uint64_t connections, n_websockets;
-    _Atomic uint64_t n_moving; /* WebSockets whose clients know other servers */
+    _Atomic int64_t moved_by_ms; /* when clients should have left this server, which stops; 0: it goes on */
+    _Atomic uint64_t n_moving;   /* WebSockets whose clients know other servers */
     _Atomic uint64_t connections_peak, websockets_peak;
     _Atomic uint32_t
         by_address[KL_NET__ADDRESS_SLOTS]; /* HTTP connections by their peer's address, hashed with basic_key */

@@ -412,12 +412,12 @@ static bool others_go_on(const struct kl_net *n) {
 void kl_net_move(struct kl_net *n) {
     const uint64_t count = others_go_on(n) ? atomic_load(&n->n_moving) : 0;
     n->move_ms = (int64_t)KL_MIN(count * MOVE_EACH_MS, (uint64_t)MOVE_MS);
+    n->moved_by_ms = count > 0 ? kl_clock_mono_ms() + n->move_ms : 0;
     for (unsigned i = 0; i < n->n_loops && count > 0; i++) {
         n->loops[i].move_task.run = on_move;
         kl_loop_post(n->loops[i].loop, &n->loops[i].move_task);
     }
-    for (int64_t end = kl_clock_mono_ms() + n->move_ms + MOVE_LATE_MS;
-         count > 0 && atomic_load(&n->n_moving) > 0 && kl_clock_mono_ms() < end;) {
+    while (count > 0 && atomic_load(&n->n_moving) > 0 && kl_clock_mono_ms() < n->moved_by_ms + MOVE_LATE_MS) {
         usleep(FINISH_POLL_MS * 1000);
     }
 }

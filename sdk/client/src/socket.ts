@@ -161,7 +161,13 @@ export function createSocket(
         }
         receive(text);
       },
-      closed: (message, code) => void (made === wire ? leave(message, code) : servers.leave(to)),
+      closed(message, code) {
+        if (made === wire) {
+          return leave(message, code);
+        }
+        next = undefined;
+        servers.leave(to);
+      },
     });
     return made;
   }
@@ -170,7 +176,7 @@ export function createSocket(
   function move(withinMs: number): void {
     const mine = current;
     setTimeout(() => {
-      if (mine === current && others) {
+      if (mine === current && others && !next) {
         servers.leave(url);
         next = dial(servers.url);
       }
