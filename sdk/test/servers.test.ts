@@ -130,6 +130,18 @@ test('writes and transactions whose answers are lost happen once', async () => {
   assert.equal(String(text).length, 100_000, 'also with an answer that cannot be kept');
 });
 
+test('a transaction that meets a conflict begins again at once: its COMMIT is not repeated', async () => {
+  const client = create();
+  const { fetch } = globalThis;
+  let [attempts, commits] = [0, 0];
+  globalThis.fetch = (url, init) => (commits += Number(/COMMIT/.test(String(init?.body))), fetch(url, init));
+  await client.transaction(async (tx) => {
+    await tx.query('UPDATE sdk.t SET n = n + 1 WHERE id = -3');
+    await (++attempts === 1 && client.query('UPDATE sdk.t SET n = 20 WHERE id = -3'));
+  }).finally(() => (globalThis.fetch = fetch));
+  assert.deepEqual([attempts, commits], [2, 2]);
+});
+
 test('a server that falls silent is left', async () => {
   const client = create({ pingIntervalMs: 50 });
   await client.connect();

@@ -124,11 +124,12 @@ export async function post<T>(
       const error = cause as KalamError;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
       const hasNext = isAway(error) && repeat < others;
+      const isLost = error.sqlstate === '40001' && (body as SqlRequest).transaction_id; // has to begin again
       const may = options.repeatable ?? (options.idempotencyKey || (hasNext && isUnsent(error)));
       if (isAway(error)) {
         servers.leave(url);
       }
-      if (!retryable || !may || repeat === REPEATS + others || (!hasNext && retryAfterMs > PATIENCE_MS)) {
+      if (!retryable || !may || isLost || repeat === REPEATS + others || (!hasNext && retryAfterMs > PATIENCE_MS)) {
         throw error;
       }
       await pause(hasNext ? 0 : retryAfterMs, options.signal);

@@ -133,7 +133,7 @@ void kl__open_committed(struct kl__run *r) {
     r->rc = explain_lost(r->rc, r->err);
     if (r->rc == KL_E_OVERLOADED) { /* COMMIT alone cannot be tried again: the transaction is gone */
         r->rc = kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; begin it again");
-    } else if (r->rc == KL_E_NOT_LEADER || (r->once != NULL && kl_rc_retryable(r->rc))) { /* the same */
+    } else if (r->rc == KL_E_NOT_LEADER || (r->once != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
         kl_err_prefix(r->err, "the transaction was not committed, begin it again");
         r->rc = r->err->rc = KL_E_CONFLICT;
     }
