@@ -140,12 +140,25 @@ static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_
     return KL_OK;
 }
 
+/* A member that is dialled gives up its connection for the new one, which is then refused. */
+static enum kl_rc refuse_if_address_is_taken(const struct change *x) {
+    const struct kl_cluster_state *s = &x->c->state;
+    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+        if (m->node != x->node && m->reachable && strcmp(m->rpc_addr, x->peer->rpc_addr) == 0) {
+            return kl_fail(
+                x->err, KL_E_EXISTS, "%s is the address of node %u: name that of the new server", m->rpc_addr, m->node);
+        }
+    }
+    return KL_OK;
+}
+
 /* The peer is dialled and its hello accepted for as long as steps come; join.c makes it a member. */
 static enum kl_rc invite(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     struct kl__link_state link;
     struct kl_err busy;
     KL_TRY(refuse_if_voter_is_away(c, x->err));
+    KL_TRY(refuse_if_address_is_taken(x));
     KL_TRY(kl__peers_add(c, x->node, x->err));
     kl__peers_set_addresses(c, x->node, kl_slice_str(x->peer->rpc_addr), kl_slice_str(x->peer->api_addr));
     c->invited = x->node;

@@ -269,6 +269,11 @@ static enum kl_rc end_statement(struct kl__ddl *d, enum kl_rc rc) {
     kl__rows_free(c->rows);
     c->rows = NULL;
     d->end = NULL;
+    if (c->dropping && rc != KL_OK && c->rc == KL_E_NOT_LEADER) { /* that code has the request sent again */
+        return kl_fail(d->run->err, KL_E_COMMIT_UNKNOWN,
+            "The cluster's leader changed: table %.*s.%.*s was made, but not filled. Drop it, and try again",
+            KL_FMT(d->def.ns), KL_FMT(d->def.name));
+    }
     if (c->dropping) { /* what went wrong first counts */
         *d->run->err = c->err;
         return c->rc;

@@ -297,6 +297,10 @@ static void run_end(struct kl_shard_call *call) {
         b->rc = rc;
         b->err = err;
     }
+    if (b->ddl != NULL && rc != KL_OK && b->rc == KL_E_NOT_LEADER) { /* that code has the request sent again */
+        b->rc = kl_fail(&b->err, KL_E_COMMIT_UNKNOWN,
+            "The cluster's leader changed while the index was being built: the next one goes on with it");
+    }
     kl__wait_done(&b->writer);
 }
 

@@ -349,9 +349,19 @@ void kl__jobs_free(struct kl__jobs *j) {
     free(j);
 }
 
-/* From how the last start left it to how it goes on. */
-static void take_up(struct kl__job *job) {
-    job->crashes += job->status == KL__JOB_RUNNING;
+/* The process that began the job still runs: it has lost the lead, which is no crash. */
+static bool was_survived(const struct kl__job *job, const struct kl_cluster_state *s) {
+    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+        if (m->node == job->node) {
+            return m->reachable && m->report.uptime_s > KL_MAX(kl_clock_wall_us() - job->started_us, 0) / KL_US_PER_SEC;
+        }
+    }
+    return false;
+}
+
+/* From how the last start, or the last leader, left it to how it goes on. */
+static void take_up(struct kl__job *job, const struct kl_cluster_state *s) {
+    job->crashes += job->status == KL__JOB_RUNNING && !was_survived(job, s);
     if (job->status < KL__JOB_COMPLETED) {
         job->status = KL__JOB_QUEUED;
     } else if (job->finished_us == 0) { /* cancelled, and its thread did not come to notice */
@@ -359,7 +369,7 @@ static void take_up(struct kl__job *job) {
     }
 }
 
-static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, struct kl_err *err) {
+static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_cluster_state *s, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(j->engine->o.store, KL_META_JOB, NULL);
     uint64_t index = kl__stored_index(j->engine);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -373,7 +383,7 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, struct kl_err *err) {
             continue;
         }
         if (runs) {
-            take_up(job);
+            take_up(job, s);
         }
         job->index = index;
         add_job(j, job);
@@ -398,9 +408,13 @@ static void drop_jobs(struct kl__jobs *j, bool runs) {
 }
 
 enum kl_rc kl__jobs_start(struct kl__jobs *j, bool runs, struct kl_err *err) {
+    struct kl_cluster_state s = {0};
+    if (j->engine->cluster != NULL) {
+        kl_cluster_state(j->engine->cluster, &s);
+    }
     pthread_mutex_lock(&j->lock);
     drop_jobs(j, runs);
-    enum kl_rc rc = load_jobs(j, runs, err);
+    enum kl_rc rc = load_jobs(j, runs, &s, err);
     j->known = rc == KL_OK;
     j->started = j->known && runs;
     if (j->started && count_unended(j) > 0) {
