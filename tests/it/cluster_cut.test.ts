@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, LogLevel } from '@kalamdb/client';
-import { findLeader, startCluster } from './lib/cluster.js';
+import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Links } from './lib/links.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
@@ -45,6 +45,18 @@ test('nor for one that is stopped', { timeout: 40_000 }, async () => {
     process.kill(leader.pid, 'SIGCONT');
   }
   assert.deepEqual(await eventually(() => ids(leader), 30_000), [0, 1, 10, 11]);
+});
+
+test('an erasure that a cut-off leader could not commit can be asked of it again', { timeout: 90_000 }, async () => {
+  const leader = await findLeader(nodes);
+  const drop = "DROP USER 'bob' IMMEDIATELY";
+  await leader.createUser('bob');
+  links.isolate(nodes.indexOf(leader) + 1);
+  const [failed] = await Promise.all([leader.root().sql(drop), insert(nodes.find((n) => n !== leader)!, 15)]);
+  links.heal();
+  assert.equal(failed.http, 503);
+  await makeLeader(leader);
+  assert.match(await eventually(() => leader.root().message(drop), 30_000), /is being erased. Job ID/);
 });
 
 test('clients of a server that is cut off go on at another one', { timeout: 40_000 }, async () => {

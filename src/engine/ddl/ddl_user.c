@@ -260,6 +260,9 @@ static void user_done(struct kl_task *t) {
     r->rc = c->rc;
     if (c->rc != KL_OK) {
         *r->err = c->err;
+        if (u->erasure.user.len > 0) {
+            kl__erasure_reread(r->e, u->erasure.user);
+        }
     } else {
         kl_tokens_touch(r->e->o.tokens);
         if (u->erasure.user.len > 0) {

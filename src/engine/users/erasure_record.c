@@ -178,6 +178,37 @@ void kl__erasure_ask(struct kl_engine *e, struct kl_batch *batch, struct kl_slic
     kl__erased_set(e, user, true);
 }
 
+struct reread {
+    struct kl_shard_call call;
+    struct kl_engine *engine;
+    size_t len;
+    char user[];
+};
+
+static enum kl_rc find_under_way(void *ctx, const struct kl__erasure *x) {
+    const struct reread *r = ctx;
+    return x->state != KL__ERASURE_DONE && kl_slice_eq(x->user, kl_slice(r->user, r->len)) ? KL_E_END : KL_OK;
+}
+
+/* On the writer: a commit that turns out to be done comes before this, or marks the user again. */
+static void run_reread(struct kl_shard_call *call) {
+    struct reread *r = KL_CONTAINER_OF(call, struct reread, call);
+    struct kl_err ignored;
+    if (kl__erasures_each(r->engine, find_under_way, r, &ignored) == KL_OK) {
+        kl__erased_set(r->engine, kl_slice(r->user, r->len), false);
+    }
+    free(r);
+}
+
+void kl__erasure_reread(struct kl_engine *e, struct kl_slice user) {
+    struct reread *r = kl_xmalloc(sizeof(*r) + user.len);
+    *r = (struct reread){.call = {.shard = KL_SHARD_META, .run = run_reread}, .engine = e, .len = user.len};
+    memcpy(r->user, user.ptr, user.len);
+    if (kl_engine_call(e, &r->call) != KL_OK) {
+        free(r);
+    }
+}
+
 void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x) {
     char id[KL__JOB_ID_BYTES], subject[SUBJECT_BYTES], key[16 + KL_USER_ID_MAX];
     struct kl_buf parameters = {0};
@@ -258,6 +289,9 @@ void kl__erasures_sweep(struct kl_engine *e) {
     if (rc == KL_OK && d.n > 0) {
         kl__awaited_init(&d.awaited, e, KL_SHARD_META, apply_due);
         rc = kl__awaited_end(&d.awaited, kl__cmd_post(&d.awaited.cmd), &err);
+        for (size_t i = 0; rc != KL_OK && i < d.n; i++) {
+            kl__erasure_reread(e, d.users[i]);
+        }
     }
     if (rc == KL_OK) {
         rc = kl__erasures_each(e, go_on, e, &err);
