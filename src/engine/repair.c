@@ -275,6 +275,28 @@ static enum kl_rc survey_segments(struct survey *s, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
+static bool is_table(struct kl_engine *e, uint32_t id) {
+    struct kl_table *t = kl_catalog_table(e->o.catalog, id);
+    bool is = t != NULL;
+    kl_table_unref(t);
+    return is;
+}
+
+/* files: the beginning of their keys. Entries of an index may look like them, and are left at the first one. */
+static enum kl_rc survey_files(
+    struct survey *s, struct kl_iter *it, uint32_t id, struct kl_slice files, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek(it, files); kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), files); kl_iter_next(it)) {
+        if (kl_iter_key(it).len != files.len + sizeof(int64_t) || !survey_record(s, KL_CF_IDX, it)) {
+            if (!is_table(s->repair->engine, id)) {
+                break;
+            }
+            rc = kl_fail(err, KL_E_CORRUPT, "the record of a file is damaged"); /* its file is no stray */
+        }
+    }
+    return rc;
+}
+
 /* From one table or index of a scope to the next. */
 static enum kl_rc survey_uploads(struct survey *s, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
@@ -291,11 +313,7 @@ static enum kl_rc survey_uploads(struct survey *s, struct kl_err *err) {
         }
         kl_file_key(&files, &scope, id, -1);
         kl_key_partition(&next, &scope, id + 1);
-        kl_iter_seek(it, kl_key_view(&files));
-        while (kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_key_view(&files)) &&
-               kl_iter_key(it).len == files.len + sizeof(int64_t) && survey_record(s, KL_CF_IDX, it)) {
-            kl_iter_next(it);
-        }
+        rc = survey_files(s, it, id, kl_key_view(&files), err) == KL_OK ? rc : KL_E_CORRUPT;
         if (kl_iter_valid(it)) { /* else a seek would forget an error */
             kl_iter_seek(it, kl_key_view(&next));
         }

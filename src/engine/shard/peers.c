@@ -99,5 +99,6 @@ enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err) {
     uint64_t index = kl_read_le64(&r);
     kl_buf_deinit(&answer);
     KL_TRY(rc == KL_OK && r.failed ? kl_fail(err, KL_E_IO, "the leader's answer cannot be read") : rc);
-    return kl__wait_stored(e, index, CURRENT_MS, err);
+    /* 0: the leader has a single server's data and no entry yet, and an empty store is not as far as that. */
+    return kl__wait_stored(e, KL_MAX(index, (uint64_t)1), CURRENT_MS, err);
 }
