@@ -128,6 +128,7 @@ test('writes and transactions whose answers are lost happen once', async () => {
   assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
   const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
   assert.equal(String(text).length, 100_000, 'also with an answer that cannot be kept');
+  await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users'); // in no transaction, so without a key
 });
 
 test('a transaction that meets a conflict begins again at once: its COMMIT is not repeated', async () => {

@@ -100,13 +100,11 @@ export function createCore(options: CoreOptions): Core {
       return await send(keyless.has(statements.sql) ? undefined : ownKey ? newKey() : more?.idempotencyKey);
     } catch (cause) {
       const error = cause as KalamError;
-      if (ownKey && error.sqlstate === '54000' && error.message.includes('Idempotency-Key')) {
-        return send(); // its answer is too long to be kept
+      if (isKeyless(error)) {
+        keyless.add(statements.sql);
+      } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {
+        throw error; // else the key was in the way: the answer is too long to be kept, or a system table is read
       }
-      if (!isKeyless(error)) {
-        throw error;
-      }
-      keyless.add(statements.sql);
       return send();
     }
   }
