@@ -238,6 +238,10 @@ static enum kl_rc check_files_stay(
                 "Node %u still lacks %lld files, which node %u alone may have: wait for them", m->node,
                 (long long)m->report.files_missing, goes->node);
         }
+        if (m != goes && m->report.files_missing < 0 && m->report.uptime_s >= 0 && kl_cluster_is_active(s, m)) {
+            return kl_fail(
+                err, KL_E_AGAIN, "Node %u has just started, and does not know yet which files it lacks", m->node);
+        }
     }
     return KL_OK;
 }
