@@ -48,8 +48,8 @@ bool kl__is_dropped(struct kl_engine *e, struct kl_slice user);
 /* Puts the record into the metadata shard's batch; ret is what kl__erasure_go needs after the commit. On the metadata
  * writer. */
 void kl__erasure_ask(struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, struct kl__erasure *ret);
-/* That commit has failed, or may have: soon the user counts as being erased only if the store says so. Any thread; never
- * waits. */
+/* That commit has failed, or may have: soon the user counts as being erased only if the store says so. Any thread;
+ * never waits. */
 void kl__erasure_reread(struct kl_engine *e, struct kl_slice user);
 /* Queues the job, again if it has failed. Any thread; never waits. */
 void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x);
