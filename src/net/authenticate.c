@@ -155,6 +155,10 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         }
         return;
     }
+    if (kl_net__may_forward(r)) { /* the leader counts wrong passwords */
+        kl_net__forward(r);
+        return;
+    }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .user = user,
         .password = password,

@@ -401,7 +401,11 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
             problem->msg);
         refuse(f, KL_E_FORWARD_FAILED, &err);
     } else {
-        refuse(f, KL_E_CLUSTER_UNAVAILABLE, problem);
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE,
+            "The request cannot be passed on to another server: %s. If that server runs, compare its server.host and "
+            "its address with cluster.peers here",
+            problem->msg);
+        refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
     }
 }
 
@@ -428,16 +432,6 @@ bool kl_net__may_forward(struct kl_net__request *r) {
     kl_cluster_state(c, &s);
     r->term = s.role != KL_ROLE_LEADER ? s.term : 0;
     return r->term > 0;
-}
-
-/* In one term one server leads; in none one that is being filled. */
-bool kl_net__still_follows(const struct kl_net__request *r) {
-    struct kl_cluster_state s;
-    if (r->term == 0) {
-        return false;
-    }
-    kl_cluster_state(cluster_of(r), &s);
-    return s.role != KL_ROLE_LEADER && s.leader != 0 && (s.term == r->term || kl_cluster_is_filling(&s));
 }
 
 static void on_cancel(struct kl_net__request *r) {

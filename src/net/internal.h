@@ -462,8 +462,6 @@ void kl_net__upstreams_close(struct kl_net__loop *l); /* the idle ones; from the
 void kl_net__forward_init(struct kl_net *n);
 /* Another server leads, and no member has passed the request on. Notes when that was. */
 bool kl_net__may_forward(struct kl_net__request *r);
-/* It does so without a break since then: nothing was written here for the request. */
-bool kl_net__still_follows(const struct kl_net__request *r);
 /* Answers with what the leader answers. The body must be there, or not have been touched. */
 void kl_net__forward(struct kl_net__request *r);
 bool kl_net__forward_if_named(struct kl_net__request *r); /* the same by X-Kalam-Node. False: it is for this server */

@@ -20,6 +20,11 @@ static void respond_too_large(struct kl_net__request *r) {
 /* Messages that the answer hands out. */
 static void give_back(struct kl_net__request *r) { kl_engine_exec_unread(r->loop->engine, &r->exec); }
 
+/* Its body is still as it came: reading changes a long one, of which only a follower keeps a copy. */
+static bool can_be_passed_on(const struct kl_net__request *r) {
+    return !r->passed_on && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->kept.ptr || !r->whole.data);
+}
+
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     int64_t now_ns = kl_clock_mono_ns();
@@ -29,7 +34,7 @@ void kl_net__sql_done(struct kl_exec *x) {
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (x->rc == KL_E_NOT_LEADER && kl_net__still_follows(r)) {
+    if (x->rc == KL_E_NOT_LEADER && can_be_passed_on(r)) {
         kl_net__forward(r);
         return;
     }

@@ -37,6 +37,17 @@ describe('handovers in the middle of work', { concurrency: false }, () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
+  test('short writes without a key notice nothing', async () => {
+    let [id, moves] = [ROWS, 0];
+    await Promise.all([...nodes, ...nodes].map(async (node) => {
+      while (moves < 6) {
+        const { error } = await node.root().sql(`INSERT INTO h.t VALUES (${++id}, 'short')`);
+        assert.notEqual(error?.code, 'NOT_LEADER');
+      }
+    }).concat(eventually(async () => assert.ok(await stepDown() && ++moves === 6), patience)));
+    await nodes[0].root().ok(`DELETE FROM h.t WHERE id > ${ROWS}`);
+  });
+
   test('CREATE INDEX does not run into its own index', async () => {
     const reply = await interrupted('CREATE INDEX by_v ON h.t (v)',
       "SELECT 1 FROM system.indexes WHERE index_name = 'by_v'");

@@ -84,6 +84,12 @@ describe('a follower', { concurrency: false }, () => {
     await assert.rejects(follower.login('ann', 'Wrong-Password-1'), /401/);
   });
 
+  test('takes a password with the request, from this machine', async () => {
+    await first.createUser('bea');
+    const authorization = `Basic ${btoa('bea:Long-Enough-7!')}`;
+    assert.equal((await root.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization })).status, 200);
+  });
+
   test('passes on rows for COPY while they come, and messages of topics', async () => {
     const rows = Array.from({ length: 100_000 }, (_, i) => `${1000 + i}\tcopied\n`).join('');
     const copy = await root.post('/v1/api/copy?sql=COPY%20f.t%20FROM%20STDIN', rows, { 'content-type': 'text/plain' });
