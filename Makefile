@@ -6,10 +6,10 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test sdk bench-build bench bench-live bench-cold bench-topics bench-search fuzz soak asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test sdk bench-build bench bench-live bench-cold bench-topics bench-search fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
-	@sed -nE 's/^([a-z-]+):.*## (.*)/\1            \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{12}) */  make \1 /'
+	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
 
 setup: ## install what building needs and is missing
 	@scripts/setup.sh
@@ -73,6 +73,11 @@ soak: build ## random statements for SOAK_SECONDS (3600), simulated clusters, a 
 	@scripts/build.sh release sim
 	@build/release/tests/sim/sim --seconds $$(($(SOAK_SECONDS) / 20))
 	@KL_SOAK_SECONDS=$(SOAK_SECONDS) node_modules/.bin/tsx --test tests/it/soak.test.ts sdk/test/chat_restarts.test.ts
+
+soak-cluster: ## the tests of a cluster at full size: an hour or two, and 50 GB of disk; as root, for small disks
+	@scripts/setup.sh test
+	@scripts/build.sh release
+	@KL_CLUSTER_FULL=1 SUITE_SECONDS=7200 IT=cluster_ scripts/test.sh it sdk
 
 asan: ## all tests under the address and undefined-behaviour sanitizers
 	@scripts/setup.sh test
