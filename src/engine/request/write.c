@@ -165,6 +165,7 @@ void kl__write_start(struct kl__run *r) {
         .shard = scope.shard,
         .is_closed = is_closed,
         .apply = kl__dml_apply,
+        .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
     if (asks && b->plan->table->type != KL_TABLE_STREAM) {
         start_beside(r);

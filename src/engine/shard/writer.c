@@ -329,12 +329,22 @@ static bool tells_itself(enum kl_rc rc) {
     return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE;
 }
 
+/* A command that changed nothing fails too if it came behind a write: "no such row" or "the key exists" may have been
+ * true of this batch alone. */
 static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_err *cause) {
+    bool behind_write = false;
     for (struct kl__cmd *c = w->first; c != NULL; c = c->next) {
-        if (c->rc == KL_OK && c->durable && tells_itself(rc)) {
+        bool wrote = c->rc == KL_OK && c->durable;
+        behind_write = behind_write || wrote;
+        if (!wrote && !(behind_write && c->reads_batch)) {
+            continue;
+        }
+        if (!wrote && rc == KL_E_COMMIT_UNKNOWN) {
+            c->rc = kl__fail_not_leader(w->engine, &c->err);
+        } else if (tells_itself(rc)) {
             c->rc = rc;
             c->err = *cause;
-        } else if (c->rc == KL_OK && c->durable) {
+        } else {
             c->rc = kl_fail(&c->err, KL_E_IO, "the write could not be made durable: %s", cause->msg);
         }
     }

@@ -47,6 +47,7 @@ struct kl__cmd {
     void (*committed)(struct kl__cmd *c, struct kl__writer *w, bool committed);
     enum kl_rc rc;
     struct kl_err err;
+    bool reads_batch;     /* its result rests on stored rows, and so on the commands before it in the batch */
     bool durable;         /* it put something into the batch */
     struct kl__cmd *next; /* writer: commands of the batch being built */
 };

@@ -112,6 +112,7 @@ enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
     c->cmd.shard = first;
     c->cmd.is_closed = cmd_is_closed;
     c->cmd.apply = apply_command;
+    c->cmd.reads_batch = true;
     c->cmd.durable = false;
     if (!c->several && !c->alone && !c->no_messages) {
         return kl__cmd_post(&c->cmd);
