@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { ended } from './lib/cold.js';
+import { ended, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
@@ -85,7 +85,7 @@ describe('backup schedules', { concurrency: false }, () => {
 
   test('another server gets it back paused', async () => {
     await root.message("CREATE BACKUP SCHEDULE nightly TO 'n' EVERY '1 day' AT '03:00' KEEP 7");
-    assert.match(await root.message("BACKUP DATABASE TO 'whole'"), /started/);
+    assert.equal((await ended(root, jobOf(await root.message("BACKUP DATABASE TO 'whole'"))!)).status, 'completed');
     const fresh = await Server.start();
     try {
       await restore(fresh.root(), join(server.dir, 'whole'));
