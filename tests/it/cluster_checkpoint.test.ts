@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, afterEach, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { flushAll } from './lib/cold.js';
@@ -149,6 +149,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     await writeLarge(nodes[0], 4 * MB);
     load = new Load(nodes);
   });
+  afterEach(() => gate.release());
   after(() => load.stop());
 
   /** A follower comes back too late, and has got a part of its checkpoint. */
@@ -156,7 +157,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
     await load.kill(late);
     await outrunLog(nodes);
-    gate.hold(nodes.indexOf(late) + 1, 1.5 * MB); // more than one piece
+    gate.hold(nodes.indexOf(late) + 1, join(late.dataDir, 'raft', 'in'), 1.5 * MB); // more than one piece
     await load.start(late);
     await until(() => gate.holds);
     return late;
@@ -190,7 +191,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
       const late = await fillHalf(), folder = join(late.dataDir, 'raft', 'in');
       while (existsSync(folder) && !readdirSync(folder).some((name) => name.endsWith('.sst'))) {
         gate.release();
-        gate.hold(nodes.indexOf(late) + 1, MB / 2);
+        gate.hold(nodes.indexOf(late) + 1, folder, MB / 2);
         await until(() => gate.holds || !existsSync(folder));
       }
       await load.kill(late);
