@@ -234,6 +234,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
   for (const [index, what] of losses.entries()) {
     test(`when ${what}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
+      await outrunLog(nodes); // a server that was started again has found all entries that its files still had
       await makeLeader(nodes[1]);
       const { token } = await nodes[1].createUser(`user${index}`);
       const user = new Client(() => lost.url, () => token, 'user'); // of whom an empty store knows nothing
