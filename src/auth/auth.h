@@ -25,6 +25,7 @@ struct kl_session {
     enum kl_role actor_role;
     struct kl_slice ns; /* default namespace of unqualified names */
     struct kl_slice request_id, client_ip;
+    struct kl_slice claims; /* of `user`, as a JSON object: what auth.jwt() gives. Empty: none are known */
 };
 
 /* ---- users ---- */
