@@ -29,7 +29,8 @@ struct kl_session {
 };
 
 /* ---- users ---- */
-enum kl_auth_type { KL_AUTH_PASSWORD = 1, KL_AUTH_OAUTH = 2, KL_AUTH_INTERNAL = 3 };
+#define KL_EMAIL_MAX 254 /* bytes */
+enum kl_auth_type { KL_AUTH_PASSWORD = 1, KL_AUTH_OAUTH = 2, KL_AUTH_INTERNAL = 3, KL_AUTH_ANONYMOUS = 4 };
 struct kl_user {
     struct kl_slice id;
     enum kl_role role;
@@ -57,6 +58,13 @@ void kl_user_remove(struct kl_batch *b, struct kl_slice id); /* the record; a dr
 /* In id order; stops at the first code that is not KL_OK, which is returned. */
 enum kl_rc kl_user_each(
     struct kl_store *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err);
+
+/* ---- claims ---- (claims.c) */
+#define KL_CLAIMS_MAX 8192 /* bytes of kl_session.claims */
+/* Those of a session of this user that has no token of another issuer; from the arena. */
+enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+/* Whether two differ at most in what is new in every token: exp, iat, nbf and jti. */
+bool kl_claims_same(struct kl_slice a, struct kl_slice b);
 
 /* ---- passwords ---- (slow by design: never on a loop) */
 struct kl_password_policy {

@@ -90,7 +90,7 @@ struct kl_duck_query {
     struct kl_charge *charge;
     /* What the functions kl_current_user(), kl_current_role(), kl_now() and the id functions
      * answer: plans are shared between callers, so none of it may stand in the text. */
-    struct kl_slice user, role;
+    struct kl_slice user, role, claims;
     int64_t now_us;           /* microseconds since 1970 UTC */
     struct kl_snowflake *ids; /* NULL: kl_snowflake_id() fails */
     /* Flags of the result's columns (enum kl_col_flag); not looked at when their number differs. */

@@ -10,7 +10,7 @@
 enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_arena *arena,
     struct kl_session *ret, struct kl_slice *ret_as, struct kl_slice *ret_sql, struct kl_err *err) {
     struct kl_slice inner;
-    *ret = kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role);
+    *ret = kl_live__client_session(c);
     ret->client_ip = req->client_ip;
     *ret_sql = req->sql;
     *ret_as = KL_SLICE_NONE;
@@ -50,13 +50,15 @@ static void check_client(struct kl_live_client *c, struct kl_slice user) {
     }
     struct kl_arena arena;
     struct kl_err err;
-    struct kl_session session = kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role);
+    struct kl_session session = kl_live__client_session(c);
     kl_arena_init(&arena, CHECK_BYTES);
     kl_err_clear(&err);
     if (kl_engine_act_as(c->hub->live->engine, &session, user, &arena, &err) != KL_OK) {
         for (; s != NULL; s = find_acting(c, user)) {
             kl_live__sub_end(s, "UNAUTHORIZED", kl_slice_str(err.msg));
         }
+    } else {
+        kl_live__follow_claims(c, user, session.claims);
     }
     kl_arena_deinit(&arena);
 }

@@ -123,17 +123,29 @@ static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     return same;
 }
 
+/* Binds with the session that the subscription would get now. */
+static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
+    struct kl_live__hub *h = s->client->hub;
+    struct kl_session session = kl_live__client_session(s->client);
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc =
+        s->as_len > 0 ? kl_engine_act_as(h->live->engine, &session, kl_live__sub_as(s), &arena, err) : KL_OK;
+    rc = rc != KL_OK ? rc : kl_live__query_bind_again(h, s->group->query, &session, ret, err);
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
 /* The same text for the altered table. False: that is not possible, and the subscription has ended. */
 static bool rebind_query(struct kl_live__sub *s) {
     struct kl_live_client *c = s->client;
     const struct kl_live__query *old = s->group->query;
     struct kl_table *table = old->plan->table;
-    struct kl_slice user = s->as_len > 0 ? kl_live__sub_as(s) : kl_live__client_user(c);
     struct kl_live__query *q = NULL;
     struct kl_err err;
     char dropped[160];
     kl_err_clear(&err);
-    enum kl_rc rc = kl_live__query_bind_again(c->hub, old, user, &q, &err);
+    enum kl_rc rc = bind_again(s, &q, &err);
     if (is_dropped(c->hub->live, table, q)) {
         snprintf(dropped, sizeof(dropped), "Table %.*s was dropped", KL_FMT(table->qualified));
         kl_live__sub_end(s, "NOT_FOUND", kl_slice_str(dropped));
@@ -167,6 +179,35 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
     }
     kl_live__sub_move(s, KL_LIVE__JOINING);
     kl_live__sub_continue(s);
+}
+
+/* ---- changed claims ---- */
+
+void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims) {
+    struct kl_live__sub **stale = NULL; /* collected first: one that ends changes the map */
+    size_t n = 0, cap = 0;
+    for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&c->subs, at)) != NULL;) {
+        struct kl_live__sub *s = kl_live__sub_of(at);
+        const struct kl_live__query *q = s->group->query;
+        if (kl_live__query_uses_session(q) && kl_slice_eq(kl_live__sub_as(s), as) &&
+            !kl_claims_same(kl_live__query_session(q).claims, claims)) {
+            KL_GROW(stale, cap, n + 1);
+            stale[n++] = s;
+        }
+    }
+    for (size_t i = 0; i < n; i++) {
+        struct kl_live__sub *s = stale[i];
+        if (!(s->flags & KL_LIVE__SUB_MEMBER)) { /* the writer is about to put it into a group with the old ones */
+            kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
+                KL_S("Subscription registration failed: the user's claims changed meanwhile, try again"));
+            continue;
+        }
+        if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(s->group->query)) {
+            s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
+        }
+        kl_live__sub_table_altered(s, s->cursor);
+    }
+    free(stale);
 }
 
 /* ---- after a load ---- */

@@ -25,10 +25,13 @@ struct kl_live_client *kl_live_client_new(
     return c;
 }
 
-void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[16]) {
+void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[16], struct kl_slice claims) {
     pthread_mutex_lock(&c->hub->lock);
     memcpy(c->session, session, sizeof(c->session));
     pthread_mutex_unlock(&c->hub->lock);
+    free(c->claims);
+    c->claims = kl_xprintf("%.*s", KL_FMT(claims));
+    kl_live__follow_claims(c, KL_SLICE_NONE, claims);
 }
 
 void kl_live_client_close(struct kl_live_client *c) {
@@ -46,6 +49,7 @@ void kl_live_client_close(struct kl_live_client *c) {
     kl_count(&h->n_clients, (uint64_t)-1);
     kl_count(&h->n_stalled, (uint64_t) - (int)c->stalled);
     kl_live__output_clear(c);
+    free(c->claims);
     if (!c->to_wake) { /* else the hub frees it when its turn comes */
         free(c);
     }

@@ -23,8 +23,9 @@
  *
  *     live
  *     client, subscribe, deliver
- *     catch_up, system_live, sync
- *     rerun, act_as, flush_events              match_changes, table_changed
+ *     act_as, system_live, sync
+ *     catch_up
+ *     rerun, flush_events                      match_changes, table_changed
  *     subscription, sync_point                 change_batch
  *     load, load_rows                          registry
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
@@ -73,9 +74,9 @@ void kl_live__map_deinit(struct kl_live__map *m); /* entries are not touched */
 /* ---- queries (query.c): a bound SELECT, constant once made; any thread ---- */
 struct kl_live__query {
     struct kl_plan *plan; /* counted; queries that differ only in literals share it */
-    uint16_t n_vals, user_len;
+    uint16_t n_vals, user_len, claims_len;
     uint8_t role;
-    struct kl_val vals[]; /* then the texts that they borrow, then the user */
+    struct kl_val vals[]; /* then the texts that they borrow, then the user, then the claims */
 };
 /* A query that runs again as a whole; else changes are matched against it one by one. */
 static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { return q->plan->live == NULL; }
@@ -83,10 +84,11 @@ static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { ret
 enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *session, struct kl_slice sql,
     const struct kl_params *params, struct kl_live__query **ret, struct kl_live_subscribe *options, struct kl_err *err);
 /* Binds the text of q to the newest catalog. */
-enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q, struct kl_slice user,
-    struct kl_live__query **ret, struct kl_err *err);
+enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
+    const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
 void kl_live__query_free(struct kl_live__query *q); /* accepts NULL */
-struct kl_session kl_live__session_of(struct kl_slice user, enum kl_role role);
+struct kl_session kl_live__session_of(struct kl_slice user, enum kl_role role, struct kl_slice claims);
+bool kl_live__query_uses_session(const struct kl_live__query *q);         /* only then it has the claims */
 struct kl_session kl_live__query_session(const struct kl_live__query *q); /* borrows from q */
 struct kl_slice kl_live__query_user(const struct kl_live__query *q);  /* who asks; empty when the result does not depend
                                                                          on it */
@@ -194,6 +196,7 @@ struct kl_live_client {
     _Atomic uint64_t bytes;      /* queued, and taken but not sent; written by the loop */
     uint32_t answers;            /* of these, answers to requests */
     _Atomic uint32_t active_cs;  /* when the client last read or asked */
+    char *claims;                /* of its login; owned; NULL: none */
     uint8_t session[16];         /* of its login; changed under hub->lock; zeros: none */
     uint16_t user_len;
     uint8_t role;
@@ -205,6 +208,10 @@ struct kl_live_client {
 };
 static inline struct kl_slice kl_live__client_user(const struct kl_live_client *c) {
     return kl_slice(c->user, c->user_len);
+}
+static inline struct kl_session kl_live__client_session(const struct kl_live_client *c) {
+    struct kl_slice claims = c->claims != NULL ? kl_slice_str(c->claims) : KL_SLICE_NONE;
+    return kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role, claims);
 }
 /* Takes a reference to the frame. NULL: there was no memory for it, and the client is cut off. answer: to a request of
  * the client; these may exceed the bound, up to a limit at which the client is cut off. */
@@ -296,6 +303,9 @@ void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t se
 void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);
 /* Its table was altered: binds the query again and goes on after `seq`, or ends. */
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq);
+/* The claims of the client's own user (`as` is empty), or of one whom it acts as, are these now. Subscriptions that
+ * were bound with others begin again. */
+void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims);
 
 /* ---- has a client everything that was committed? (sync.c) ---- */
 void kl_live__syncs_answer(struct kl_live_client *c); /* live->answer_syncs */

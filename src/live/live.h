@@ -65,8 +65,9 @@ struct kl_live_client_ops {
  * client are made on its connection's loop. */
 struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops);
-/* For system.live: the session of its newest login (struct kl_grant). */
-void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[16]);
+/* Of its newest login: the session (struct kl_grant), for system.live, and the claims, which are copied. When they say
+ * something else than before, the subscriptions that may read them get all their rows again. */
+void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[16], struct kl_slice claims);
 /* Ends all its subscriptions. The client must not be used afterwards. */
 void kl_live_client_close(struct kl_live_client *c);
 /* The next frame, or NULL. The caller owns one reference. */

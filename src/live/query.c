@@ -1,8 +1,8 @@
 /* Queries: a plan, which queries that differ only in literals share, and the values of this one.
  *
  * The loop of the subscription binds a query. It is constant from then on, so the writer and the query pool read it
- * without a lock. One allocation holds the values, the texts that they borrow, and the user if the result depends on
- * who asks. */
+ * without a lock. One allocation holds the values, the texts that they borrow, and the user and the claims if the result
+ * depends on them. */
 #include "live/internal.h"
 
 #include <stdlib.h>
@@ -13,6 +13,10 @@
 /* ---- life ---- */
 
 static size_t align_bytes(size_t n) { return (n + 7) & ~(size_t)7; }
+
+static bool uses_session(const struct kl_plan *p) {
+    return p->live != NULL ? p->live->uses_session : p->uses & KL_USES_SESSION;
+}
 
 /* Whether the result depends on who asks: a partition with an owner, or CURRENT_USER() in the query. */
 static bool needs_user(const struct kl_plan *p) {
@@ -29,11 +33,13 @@ static bool needs_user(const struct kl_plan *p) {
 
 static struct kl_live__query *make_query(const struct kl_bound *b, const struct kl_session *session) {
     struct kl_slice user = needs_user(b->plan) ? session->user : KL_SLICE_NONE;
+    struct kl_slice claims = uses_session(b->plan) ? session->claims : KL_SLICE_NONE;
     size_t bytes = 0;
     for (size_t i = 0; i < b->n_vals; i++) {
         bytes += align_bytes(kl_val_borrowed(&b->vals[i]));
     }
-    struct kl_live__query *q = kl_xcalloc(1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len);
+    struct kl_live__query *q =
+        kl_xcalloc(1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len + claims.len);
     char *at = (char *)(q->vals + b->n_vals);
     for (size_t i = 0; i < b->n_vals; i++) {
         size_t len = kl_val_borrowed(&b->vals[i]);
@@ -46,7 +52,11 @@ static struct kl_live__query *make_query(const struct kl_bound *b, const struct 
     if (user.len > 0) {
         memcpy(at, user.ptr, user.len);
     }
+    if (claims.len > 0) {
+        memcpy(at + user.len, claims.ptr, claims.len);
+    }
     q->user_len = (uint16_t)user.len;
+    q->claims_len = (uint16_t)claims.len;
     q->plan = b->plan;
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
@@ -88,13 +98,12 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     return rc;
 }
 
-enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q, struct kl_slice user,
-    struct kl_live__query **ret, struct kl_err *err) {
+enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
+    const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_buf text;
     kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
-    struct kl_session session = kl_live__session_of(user, (enum kl_role)q->role);
     kl_live__query_text(q, &text);
-    enum kl_rc rc = kl_live__query_bind(h, &session, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
+    enum kl_rc rc = kl_live__query_bind(h, session, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
     kl_buf_deinit(&text);
     return rc;
 }
@@ -111,6 +120,13 @@ struct kl_slice kl_live__query_user(const struct kl_live__query *q) {
     }
     return kl_slice(at, q->user_len);
 }
+
+static struct kl_slice query_claims(const struct kl_live__query *q) {
+    struct kl_slice user = kl_live__query_user(q);
+    return q->claims_len > 0 ? kl_slice(user.ptr + user.len, q->claims_len) : KL_SLICE_NONE;
+}
+
+bool kl_live__query_uses_session(const struct kl_live__query *q) { return uses_session(q->plan); }
 
 struct kl_slice kl_live__query_owner(const struct kl_live__query *q) {
     return q->plan->table->type == KL_TABLE_SHARED ? KL_SLICE_NONE : kl_live__query_user(q);
@@ -134,7 +150,8 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
 }
 
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
-    if (a->plan != b->plan || a->n_vals != b->n_vals || !kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b))) {
+    if (a->plan != b->plan || a->n_vals != b->n_vals || !kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
+        !kl_claims_same(query_claims(a), query_claims(b))) {
         return false;
     }
     for (size_t i = 0; i < a->n_vals; i++) {
@@ -148,12 +165,13 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 
 /* ---- evaluating ---- */
 
-struct kl_session kl_live__session_of(struct kl_slice user, enum kl_role role) {
-    return (struct kl_session){.user = user, .role = role, .actor = user, .actor_role = role, .ns = KL_S("default")};
+struct kl_session kl_live__session_of(struct kl_slice user, enum kl_role role, struct kl_slice claims) {
+    return (struct kl_session){
+        .user = user, .role = role, .actor = user, .actor_role = role, .ns = KL_S("default"), .claims = claims};
 }
 
 struct kl_session kl_live__query_session(const struct kl_live__query *q) {
-    return kl_live__session_of(kl_live__query_user(q), (enum kl_role)q->role);
+    return kl_live__session_of(kl_live__query_user(q), (enum kl_role)q->role, query_claims(q));
 }
 
 /* What an evaluation borrows. The writer tests every change, so the filter has a small budget of steps. */

@@ -280,7 +280,8 @@ static void rebind_query(struct kl_live__rerun *r) {
     struct kl_live__query *q;
     struct kl_err err;
     kl_err_clear(&err);
-    enum kl_rc rc = kl_live__query_bind_again(g->hub, g->query, kl_live__query_user(g->query), &q, &err);
+    const struct kl_session session = kl_live__query_session(g->query);
+    enum kl_rc rc = kl_live__query_bind_again(g->hub, g->query, &session, &q, &err);
     if (rc != KL_OK) {
         kl_err_prefix(&err, "a table was altered or dropped");
         end_subscribers(r,
@@ -290,7 +291,9 @@ static void rebind_query(struct kl_live__rerun *r) {
             err.msg);
         return;
     }
-    if (!kl_live__query_is_rerun(q) || !reads_watched(r, q)) {
+    /* A group that did not read the session may have subscribers with different ones. */
+    if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
+        !reads_watched(r, q)) {
         kl_live__query_free(q);
         r->over = true;
         while (g->n_subs > 0) {

@@ -17,11 +17,11 @@ static int64_t now_s(void) { return kl_clock_wall_us() / KL_US_PER_SEC; }
 
 static enum kl_rc from_cached(
     const struct kl_cached_session *s, struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
-    struct kl_slice user = kl_arena_dup(arena, s->user);
-    if (!user.ptr) {
+    struct kl_slice user = kl_arena_dup(arena, s->user), claims = kl_arena_dup(arena, s->claims);
+    if (!user.ptr || !claims.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    *ret = (struct kl_net__identity){.user = user, .grant = s->grant, .expires_s = s->expires_s};
+    *ret = (struct kl_net__identity){.user = user, .claims = claims, .grant = s->grant, .expires_s = s->expires_s};
     return KL_OK;
 }
 
@@ -31,10 +31,14 @@ static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, ui
     struct kl_user user;
     KL_TRY(kl_auth_token(l->net->o.tokens, l->net->o.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
+    KL_TRY(kl_user_claims(&user, arena, &ret->claims, err));
     kl_login_used(l->net->o.tokens, &ret->grant);
     kl_session_cache_put(l->sessions, token,
-        &(struct kl_cached_session){
-            .user = user.id, .grant = ret->grant, .expires_s = claims.expires_s, .generation = generation});
+        &(struct kl_cached_session){.user = user.id,
+            .claims = ret->claims,
+            .grant = ret->grant,
+            .expires_s = claims.expires_s,
+            .generation = generation});
     return KL_OK;
 }
 
@@ -47,7 +51,7 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
         }
         *ret =
             (struct kl_net__identity){.user = KL_S("root"), .grant = {.role = KL_ROLE_SYSTEM}, .expires_s = INT64_MAX};
-        return KL_OK;
+        return kl_user_claims(&(struct kl_user){.id = ret->user, .role = KL_ROLE_SYSTEM}, arena, &ret->claims, err);
     }
     uint64_t generation = kl_tokens_generation(l->net->o.tokens); /* before what it covers is read */
     if (kl_session_cache_get(l->sessions, token, generation, now_s(), &cached)) {
@@ -72,7 +76,8 @@ static void accept_session(struct kl_net__request *r, const struct kl_net__ident
         .actor_role = (enum kl_role)who->grant.role,
         .ns = KL_S("default"),
         .request_id = kl_slice_str(r->id),
-        .client_ip = kl_slice_str(r->ip_text)};
+        .client_ip = kl_slice_str(r->ip_text),
+        .claims = who->claims};
     r->session_expires_s = who->expires_s;
     kl_net__body_begin(r);
 }
@@ -95,11 +100,17 @@ static void on_login(struct kl_auth_op *op) {
     struct basic *b = op->ctx;
     struct kl_net__request *r = b->r;
     struct kl_net__loop *l = r->loop;
+    struct kl_net__identity who = {
+        .user = op->record.id, .grant = {.role = (uint8_t)op->record.role}, .expires_s = now_s() + BASIC_CACHE_S};
+    if (op->rc == KL_OK) {
+        op->rc = kl_user_claims(&op->record, &r->arena, &who.claims, &op->err);
+    }
     if (op->rc == KL_OK && b->generation == kl_tokens_generation(l->net->o.tokens)) {
         kl_session_cache_put(l->sessions, kl_slice(b->digest, sizeof b->digest),
-            &(struct kl_cached_session){.user = op->record.id,
-                .grant = {.role = (uint8_t)op->record.role},
-                .expires_s = now_s() + BASIC_CACHE_S,
+            &(struct kl_cached_session){.user = who.user,
+                .claims = who.claims,
+                .grant = who.grant,
+                .expires_s = who.expires_s,
                 .generation = b->generation});
     }
     if (!kl_net__request_release(r)) {
@@ -110,9 +121,7 @@ static void on_login(struct kl_auth_op *op) {
         kl_net__respond_failure(r, op->rc, &op->err);
         return;
     }
-    accept_session(r,
-        &(struct kl_net__identity){
-            .user = op->record.id, .grant = {.role = (uint8_t)op->record.role}, .expires_s = now_s() + BASIC_CACHE_S});
+    accept_session(r, &who);
 }
 
 /* user:password from the arena; false when it is none. */

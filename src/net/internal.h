@@ -389,7 +389,7 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
 void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 enum kl_rc kl_net__check_caller(struct kl_exec *x); /* of struct kl_exec */
 struct kl_net__identity {
-    struct kl_slice user; /* from the arena */
+    struct kl_slice user, claims; /* from the arena; claims: at most KL_CLAIMS_MAX bytes */
     struct kl_grant grant;
     int64_t expires_s; /* INT64_MAX: never */
 };
@@ -401,13 +401,15 @@ struct kl_net__login {
     int64_t expires_s;   /* INT64_MAX: never; the local root token */
     uint64_t generation; /* of the tokens when it was found to hold */
     struct kl_grant grant;
+    uint16_t claims_len;
     uint8_t user_len;
-    char user[];
+    char user[]; /* then the claims */
 };
 /* Checks a token. free() it. */
 enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err);
 struct kl_slice kl_net__login_user(const struct kl_net__login *login);
+struct kl_slice kl_net__login_claims(const struct kl_net__login *login);
 /* Costs nothing while no user and no revocation has changed. Not its expiry. */
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login);
 

@@ -1,7 +1,7 @@
 /* The user of a connection that stays open.
  *
- * A connection shows its token once. The login keeps the user's id and a grant, not the token. It is checked again when
- * users or revocations have changed, that is, when the tokens' generation has.
+ * A connection shows its token once. The login keeps the user's id, the claims and a grant, not the token. It is
+ * checked again when users or revocations have changed, that is, when the tokens' generation has.
  *
  *     token --new--> HOLDS --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
@@ -26,12 +26,14 @@ enum kl_rc kl_net__login_new(
         rc = kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired");
     }
     if (rc == KL_OK) {
-        struct kl_net__login *login = kl_xmalloc(sizeof *login + who.user.len);
+        struct kl_net__login *login = kl_xmalloc(sizeof *login + who.user.len + who.claims.len);
         *login = (struct kl_net__login){.generation = generation,
             .expires_s = who.expires_s,
             .grant = who.grant,
+            .claims_len = (uint16_t)who.claims.len,
             .user_len = (uint8_t)who.user.len};
         memcpy(login->user, who.user.ptr, who.user.len);
+        memcpy(login->user + who.user.len, who.claims.ptr, who.claims.len);
         *ret = login;
     }
     kl_arena_deinit(&arena);
@@ -40,6 +42,10 @@ enum kl_rc kl_net__login_new(
 
 struct kl_slice kl_net__login_user(const struct kl_net__login *login) {
     return kl_slice(login->user, login->user_len);
+}
+
+struct kl_slice kl_net__login_claims(const struct kl_net__login *login) {
+    return kl_slice(login->user + login->user_len, login->claims_len);
 }
 
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login) {

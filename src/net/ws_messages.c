@@ -91,7 +91,7 @@ static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     if (!ws->client) {
         ws->client = client_new(ws);
     }
-    kl_live_client_set_session(ws->client, login->grant.session);
+    kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
     kl_net__ws_schedule(ws); /* when it expires */
     welcome(ws);
 }

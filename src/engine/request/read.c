@@ -371,6 +371,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .until = r->ctx.until,
         .charge = r->ctx.charge,
         .user = r->ctx.session->user,
+        .claims = r->ctx.session->claims,
         .role = kl_slice_str(kl_role_name(r->ctx.session->role)),
         .now_us = kl_clock_wall_us(),
         .ids = r->e->o.ids,

@@ -10,8 +10,10 @@
 /* ---- users ---- */
 
 static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
-    static const char *const types[] = {
-        [KL_AUTH_PASSWORD] = "password", [KL_AUTH_OAUTH] = "oauth", [KL_AUTH_INTERNAL] = "internal"};
+    static const char *const types[] = {[KL_AUTH_PASSWORD] = "password",
+        [KL_AUTH_OAUTH] = "oauth",
+        [KL_AUTH_INTERNAL] = "internal",
+        [KL_AUTH_ANONYMOUS] = "anonymous"};
     struct kl__sys *r = ctx;
     kl__sys_copy(r, KL_T_TEXT, u->id);
     kl__sys_text(r, u->password_hash.len > 0 ? "***" : "");

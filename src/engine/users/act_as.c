@@ -29,7 +29,9 @@ enum kl_rc kl_engine_act_as(
         return kl_fail(err, KL_E_NOT_FOUND, "EXECUTE AS USER: user '%.*s' %s", KL_FMT(target),
             dropped ? "was dropped" : "does not exist");
     }
+    u.role = KL_ROLE_USER;
+    KL_TRY(kl_user_claims(&u, arena, &s->claims, err));
     s->user = target;
-    s->role = KL_ROLE_USER;
+    s->role = u.role;
     return KL_OK;
 }

@@ -50,8 +50,8 @@ void kl__logins_sweep(struct kl_engine *e);
 void kl__logins_tell(struct kl_engine *e);
 extern const struct kl_peer_source kl__login_notes;
 
-/* EXECUTE AS USER: makes s the session of `target`, whose text it borrows, if s may act as that user. A refusal is
- * recorded in the audit log. Any thread. */
+/* EXECUTE AS USER: makes s the session of `target`, whose text it borrows, if s may act as that user. Its claims are
+ * those of the target's record, from the arena. A refusal is recorded in the audit log. Any thread. */
 enum kl_rc kl_engine_act_as(
     struct kl_engine *e, struct kl_session *s, struct kl_slice target, struct kl_arena *arena, struct kl_err *err);
 /* What the audit log has to have is done where it is written. KL_E_NOT_LEADER: another server of the cluster does. */

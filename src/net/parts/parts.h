@@ -144,7 +144,7 @@ void kl_schema_cache_write(struct kl_schema_cache *c, struct kl_buf *out, const 
  * Belongs to one loop ==== */
 struct kl_session_cache;
 struct kl_cached_session {
-    struct kl_slice user;
+    struct kl_slice user, claims;
     struct kl_grant grant; /* Basic credentials: of the role alone */
     int64_t expires_s;     /* seconds since 1970; not used from then on */
     uint64_t generation;   /* of the tokens when it was checked: another one makes it stale */

@@ -14,8 +14,8 @@ struct entry {
     uint64_t hash, generation;
     int64_t expires_s, minute_s; /* minute_s: when the minute began */
     struct kl_grant grant;
-    uint32_t key_len, user_len;
-    char bytes[]; /* key, user */
+    uint32_t key_len, user_len, claims_len;
+    char bytes[]; /* key, user, claims */
 };
 
 struct kl_session_cache {
@@ -67,6 +67,7 @@ bool kl_session_cache_get(struct kl_session_cache *c, struct kl_slice key, uint6
         return false;
     }
     *ret = (struct kl_cached_session){.user = kl_slice(e->bytes + e->key_len, e->user_len),
+        .claims = kl_slice(e->bytes + e->key_len + e->user_len, e->claims_len),
         .grant = e->grant,
         .expires_s = e->expires_s,
         .generation = e->generation,
@@ -80,15 +81,19 @@ void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const
         return;
     }
     uint64_t hash = kl_slice_hash(key);
-    struct entry *e = kl_xmalloc(sizeof *e + key.len + s->user.len);
+    struct entry *e = kl_xmalloc(sizeof *e + key.len + s->user.len + s->claims.len);
     *e = (struct entry){.hash = hash,
         .generation = s->generation,
         .expires_s = s->expires_s,
         .grant = s->grant,
         .key_len = (uint32_t)key.len,
-        .user_len = (uint32_t)s->user.len};
+        .user_len = (uint32_t)s->user.len,
+        .claims_len = (uint32_t)s->claims.len};
     memcpy(e->bytes, key.ptr, key.len);
     memcpy(e->bytes + key.len, s->user.ptr, s->user.len);
+    if (s->claims.len > 0) {
+        memcpy(e->bytes + key.len + s->user.len, s->claims.ptr, s->claims.len);
+    }
     drop(c->places[hash % PLACES]);
     c->places[hash % PLACES] = e;
 }

@@ -93,7 +93,8 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
     const struct kl_expr *self = f->self;
     struct kl_expr call = *self;
     struct kl_steps steps = query ? kl_steps_until(query->until) : kl_steps_brief(); /* while a statement is prepared */
-    const struct kl_session session = {.user = query ? query->user : KL_SLICE_NONE};
+    const struct kl_session session = {
+        .user = query ? query->user : KL_SLICE_NONE, .claims = query ? query->claims : KL_SLICE_NONE};
     struct kl_eval ev = {.arena = arena, .session = &session, .now_us = query ? query->now_us : 0, .steps = &steps};
     call.n_args = (uint32_t)n;
     return call.func->fn(&call, &ev, args, ret, err);
