@@ -42,6 +42,7 @@ struct kl_user {
     struct kl_slice acts_for;      /* as whom a service account may act: a name, % is any text; empty: as every user */
     int64_t last_login_us, created_us, updated_us, deleted_us; /* 0: never */
     uint32_t token_epoch;                                      /* raised when every token of the user must die */
+    bool create_role; /* CREATEROLE: a service account may create and drop those in acts_for that have the role user */
 };
 
 enum kl_rc kl_user_id_check(
@@ -51,6 +52,7 @@ enum kl_rc kl_user_get(
     struct kl_store *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
 enum kl_rc kl_user_get_in_batch(
     struct kl_batch *b, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
+/* The record alone. What may change the address, the type or whether it is dropped calls kl_user_change. */
 void kl_user_put(struct kl_batch *b, const struct kl_user *u);
 /* A record of the meta family; what comes back borrows from both. KL_E_CORRUPT. */
 enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice record, struct kl_user *ret, struct kl_err *err);
@@ -58,6 +60,46 @@ void kl_user_remove(struct kl_batch *b, struct kl_slice id); /* the record; a dr
 /* In id order; stops at the first code that is not KL_OK, which is returned. */
 enum kl_rc kl_user_each(
     struct kl_store *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err);
+
+/* ---- e-mail addresses ---- (email.c) Where a function takes a store and a batch, it reads through the batch, or from
+ * the store when that is NULL. */
+/* Whether mail can be sent there: name@domain in ASCII, without anything that means something in a header. */
+enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err);
+struct kl_slice kl_email_lower(struct kl_slice email, struct kl_arena *arena); /* ptr NULL: the arena is full */
+/* Whatever its case. Finds neither dropped users nor those of other issuers. KL_E_NOT_FOUND. */
+enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+    struct kl_user *ret, struct kl_err *err);
+enum kl_email_conflict { /* when another account has the address */
+    KL_EMAIL_REFUSE,     /* KL_E_EXISTS, and nothing is put */
+    KL_EMAIL_TAKE_OVER,  /* the other one is not found by it any more */
+};
+/* kl_user_put, and the index of addresses with it. */
+enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_email_conflict conflict,
+    struct kl_arena *arena, struct kl_err *err);
+/* Makes the index where the store has none. ret_n: entries that were put. */
+enum kl_rc kl_emails_fill(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
+
+/* ---- tokens that are sent by mail ---- (mail_token.c) */
+#define KL_MAIL_PAUSE_S 60                                       /* between two for one address and purpose */
+enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2 }; /* on disk */
+struct kl_mail_token {
+    enum kl_mail_purpose purpose;
+    struct kl_slice email;
+    struct kl_slice user;          /* empty: no mail was sent, and the token opens nothing */
+    struct kl_slice password_hash; /* CONFIRM: of the sign-up */
+    bool user_exists;              /* CONFIRM: an anonymous one; else it is made then */
+    uint32_t token_epoch;          /* RESET: of the user */
+    int64_t sent_us, expires_us;
+};
+/* Replaces that of the same address and purpose, and appends the token's text. KL_E_RATE_LIMIT: too soon after it. */
+enum kl_rc kl_mail_token_put(
+    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
+/* Fills t, whose purpose is given. KL_E_NOT_FOUND, without a text: the token is wrong, used or expired. */
+enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
+    struct kl_mail_token *t, struct kl_err *err);
+void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t);
+/* Removes those that have expired, and those of `user` unless that is empty. */
+enum kl_rc kl_mail_tokens_sweep(struct kl_store *s, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 
 /* ---- claims ---- (claims.c) */
 #define KL_CLAIMS_MAX 8192 /* bytes of kl_session.claims */

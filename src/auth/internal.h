@@ -44,6 +44,14 @@ bool kl_auth__role_exact(struct kl_slice s, enum kl_role *ret);
 enum kl_rc kl_auth__secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err);
 enum kl_rc kl_auth__secret_decode(struct kl_slice record, struct kl_buf *ret, struct kl_err *err);
 
+/* ---- email.c ---- */
+#define KL_AUTH_EMAIL_DIGEST 16 /* bytes */
+/* Stands for the address in keys, whatever its case. email: at most KL_EMAIL_MAX bytes. */
+void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]);
+/* A record of the meta family into an empty buffer: through the batch, or (b NULL) from the store. KL_E_NOT_FOUND. */
+enum kl_rc kl_auth__get(
+    struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err);
+
 /* ---- login.c ---- */
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]);
 

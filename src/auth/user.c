@@ -3,11 +3,14 @@
  *
  * user, key 05 id
  *   u8 format 1 | u8 role | u8 auth type | s password hash | s email | s auth data
- *   u32, i64 not used any more | i64 last login | i64 created | i64 updated | i64
- *     deleted | u32 token epoch | s storage | s acts for: the last two only up to the last one that is not empty
+ *   u32 flags: bit 31 CREATEROLE, the others ignored | i64 not used any more
+ *   | i64 last login | i64 created | i64 updated | i64 deleted
+ *   | u32 token epoch | s storage | s acts for: the last two only up to the last one that is not empty
  *
  * Times are microseconds since 1970, 0 for never. */
 #include "auth/internal.h"
+
+#define CREATE_ROLE (UINT32_C(1) << 31)
 
 static bool is_bad_byte(unsigned char c) { return c < 0x20 || c == 0x7f || c == '/' || c == '\\'; }
 
@@ -46,7 +49,7 @@ static void encode(struct kl_buf *out, const struct kl_user *u) {
     kl_buf_lstr(out, u->password_hash);
     kl_buf_lstr(out, u->email);
     kl_buf_lstr(out, u->auth_data);
-    kl_buf_le32(out, 0);
+    kl_buf_le32(out, u->create_role ? CREATE_ROLE : 0);
     kl_buf_le64(out, 0);
     kl_buf_le64(out, (uint64_t)u->last_login_us);
     kl_buf_le64(out, (uint64_t)u->created_us);
@@ -69,7 +72,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
     u.password_hash = kl_read_lstr(&r);
     u.email = kl_read_lstr(&r);
     u.auth_data = kl_read_lstr(&r);
-    kl_read_le32(&r);
+    u.create_role = (kl_read_le32(&r) & CREATE_ROLE) != 0;
     kl_read_le64(&r);
     u.last_login_us = (int64_t)kl_read_le64(&r);
     u.created_us = (int64_t)kl_read_le64(&r);
@@ -83,7 +86,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
         complete = last[i]->len > 0;
     }
     if (r.failed || r.ptr != r.end || !complete || format != KL_AUTH_RECORD_FORMAT || role > KL_ROLE_SYSTEM ||
-        auth_type < KL_AUTH_PASSWORD || auth_type > KL_AUTH_INTERNAL || kl_user_id_check(id, NULL) != KL_OK) {
+        auth_type < KL_AUTH_PASSWORD || auth_type > KL_AUTH_ANONYMOUS || kl_user_id_check(id, NULL) != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "A user record is damaged");
     }
     *ret = u;

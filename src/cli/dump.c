@@ -53,7 +53,7 @@ static void put_users(struct dump *d) {
         if (strcmp(name, "root") == 0) {
             continue;
         }
-        const char *acts_for = text_of(&d->users, row, "acts_for");
+        const char *acts_for = text_of(&d->users, row, "acts_for"), *email = text_of(&d->users, row, "email");
         bool oauth = strcmp(text_of(&d->users, row, "auth_type"), "oauth") == 0;
         kl_buf_puts(&d->out, "CREATE USER IF NOT EXISTS ");
         kl_text_to_sql(kl_slice_str(name), &d->out);
@@ -62,6 +62,12 @@ static void put_users(struct dump *d) {
             kl_text_to_sql(kl_slice_str(data[0] != '\0' ? data : "{}"), &d->out);
         }
         kl_buf_printf(&d->out, " ROLE '%s'", text_of(&d->users, row, "role"));
+        if (email[0] != '\0') {
+            kl_buf_puts(&d->out, " EMAIL ");
+            kl_text_to_sql(kl_slice_str(email), &d->out);
+        }
+        kl_buf_puts(
+            &d->out, json_is_true(kl_cli__cell_of(result_of(&d->users), row, "create_role")) ? " CREATEROLE" : "");
         if (acts_for[0] != '\0') {
             kl_buf_puts(&d->out, " FOR ");
             kl_text_to_sql(kl_slice_str(acts_for), &d->out);
@@ -230,7 +236,9 @@ static void put_topic(struct dump *d, const json_t *row) {
         {"max_deliveries", "max_deliveries"}};
     const json_t *result = result_of(&d->topics);
     const char *comma = "";
-    kl_buf_printf(&d->out, "\nCREATE TOPIC %s PARTITIONS %lld WITH (", text_of(&d->topics, row, "topic_id"),
+    const char *name = text_of(&d->topics, row, "topic_id");
+    bool built_in = strcmp(name, "auth.mails") == 0; /* a server at which people sign up has it from its start */
+    kl_buf_printf(&d->out, "\nCREATE TOPIC %s%s PARTITIONS %lld WITH (", built_in ? "IF NOT EXISTS " : "", name,
         (long long)json_integer_value(kl_cli__cell_of(result, row, "partitions")));
     for (size_t i = 0; i < KL_LEN(options); i++) {
         const json_t *cell = kl_cli__cell_of(result, row, options[i][0]);

@@ -36,6 +36,7 @@ struct follow {
     unsigned format;       /* that the entry gives the cluster; 0: it stays */
     bool drafting;         /* the catalog has a change under way */
     bool keys_gone;        /* some that a cache may have, nobody knows which */
+    bool claims_changed;   /* of a user whose sessions go on */
     struct kl_map catalog; /* keys of its records */
     struct kl_map users;   /* whose sessions have ended */
     struct kl_map erased;  /* users of whom nothing is left */
@@ -71,6 +72,8 @@ static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct k
     KL_TRY(op->value.ptr != NULL ? kl_user_decode(id, op->value, &now, err) : KL_OK);
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
         kl_map_put(&f->users, id, f);
+    } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email))) {
+        f->claims_changed = true;
     }
     return KL_OK;
 }
@@ -365,8 +368,10 @@ static void drop_places(struct follow *f) {
 static void end_sessions(struct follow *f) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     const struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&f->users, &it)) != NULL;) {
+    if (f->claims_changed || f->users.count > 0) {
         kl_tokens_touch(f->engine->o.tokens);
+    }
+    for (size_t it = 0; (en = kl_map_next(&f->users, &it)) != NULL;) {
         if (l->user_changed != NULL) {
             l->user_changed(l->ctx, kl_slice(en->key, en->key_len));
         }

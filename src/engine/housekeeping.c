@@ -13,6 +13,7 @@
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
+#include "engine/users/signup.h"
 #include "engine/users/export_files.h"
 #include "engine/users/users.h"
 
@@ -55,7 +56,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__job_register(e->jobs, kinds[i]);
     }
     void (*const sweeps[])(struct kl_engine *) = {kl__retention_sweep, kl__audit_sweep, kl__jobs_sweep,
-        kl__garbage_look, kl__erasures_sweep, kl__once_sweep, kl__logins_sweep};
+        kl__garbage_look, kl__erasures_sweep, kl__once_sweep, kl__logins_sweep, kl__mail_tokens_sweep};
     for (size_t i = 0; i < KL_LEN(sweeps); i++) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }

@@ -9,6 +9,7 @@
 #include "cluster/history.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/peer.h"
+#include "engine/ddl/ddl.h"
 #include "engine/ddl/upgrade.h"
 #include "engine/engine.h"
 #include "engine/follow.h"
@@ -45,6 +46,7 @@ enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(rc);
     KL_TRY(kl__erasures_start(e, err));
     KL_TRY(kl__dba_tables(e, err));
+    kl__prepare_accounts(e);
     kl__index_resume(e);
     return KL_OK;
 }

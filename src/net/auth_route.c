@@ -8,34 +8,33 @@
 
 #define BODY_MAX 16384
 
-static int status_of(const struct kl_auth_op *op) {
+static int status_of(enum kl_rc rc, const char *code) {
     static const struct {
         const char *code;
         int status;
     } table[] = {{"unauthorized", 401}, {"forbidden", 403}, {"setup_required", 428}, {"rate_limited", 429},
         {"already_configured", 409}, {"weak_password", 400}, {"invalid_user", 400}, {"user_exists", 409},
         {"invalid_input", 400}};
-    for (size_t i = 0; op->code && i < sizeof table / sizeof table[0]; i++) {
-        if (strcmp(op->code, table[i].code) == 0) {
+    for (size_t i = 0; code && i < sizeof table / sizeof table[0]; i++) {
+        if (strcmp(code, table[i].code) == 0) {
             return table[i].status;
         }
     }
-    return kl_rc_http_status(op->rc);
+    return kl_rc_http_status(rc);
 }
 
-static void respond_op_error(struct kl_net__request *r, struct kl_auth_op *op) {
-    op->rc = kl_net__told(r, op->rc, &op->err);
-    int status = status_of(op);
-    r->retry_s = op->retry_s;
-    if (!op->code || status >= 500) {
-        kl_net__respond_failure(r, op->rc, &op->err);
+void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err) {
+    rc = kl_net__told(r, rc, err);
+    int status = status_of(rc, code);
+    if (!code || status >= 500) {
+        kl_net__respond_failure(r, rc, err);
         return;
     }
     if (status == 429) {
         kl_net__add_retry(r);
     }
-    kl_net__count_error(r, op->rc);
-    kl_net__respond_error(r, status, op->code, op->err.msg);
+    kl_net__count_error(r, rc);
+    kl_net__respond_error(r, status, code, err->msg);
 }
 
 /* ---- answers ---- */
@@ -44,6 +43,7 @@ static struct kl_msg_user user_of(const struct kl_user *u) {
     return (struct kl_msg_user){.id = u->id,
         .role = kl_role_name(u->role),
         .email = u->email,
+        .is_anonymous = u->auth_type == KL_AUTH_ANONYMOUS,
         .created_at = u->created_us,
         .updated_at = u->updated_us};
 }
@@ -63,17 +63,24 @@ static void set_cookie(struct kl_net__request *r, const char *name, struct kl_sl
     kl_buf_deinit(&b);
 }
 
-static void respond_tokens(struct kl_net__request *r, const struct kl_auth_op *op) {
-    const struct kl_msg_user user = user_of(&op->record);
+struct kl_msg_login_response kl_net__login_response(
+    struct kl_net__request *r, const struct kl_auth_op *op, struct kl_msg_user *ret_user) {
+    *ret_user = user_of(&op->record);
     set_cookie(r, "kalamdb_auth", op->access, op->access_expires_us);
     set_cookie(r, "kalamdb_refresh", op->refresh, op->refresh_expires_us);
     kl_net__add_header(r, "cache-control", KL_S("no-store"));
-    kl_msg_put_login_response(&r->out, &(struct kl_msg_login_response){.user = &user,
-                                           .admin_ui_access = kl_role_is_admin(op->record.role),
-                                           .expires_at = op->access_expires_us,
-                                           .access_token = op->access,
-                                           .refresh_token = op->refresh,
-                                           .refresh_expires_at = op->refresh_expires_us});
+    return (struct kl_msg_login_response){.user = ret_user,
+        .admin_ui_access = kl_role_is_admin(op->record.role),
+        .expires_at = op->access_expires_us,
+        .access_token = op->access,
+        .refresh_token = op->refresh,
+        .refresh_expires_at = op->refresh_expires_us};
+}
+
+static void respond_tokens(struct kl_net__request *r, const struct kl_auth_op *op) {
+    struct kl_msg_user user;
+    const struct kl_msg_login_response tokens = kl_net__login_response(r, op, &user);
+    kl_msg_put_login_response(&r->out, &tokens);
     kl_net__respond_json(r, 200);
 }
 
@@ -89,7 +96,8 @@ static void on_done(struct kl_auth_op *op) {
         return;
     }
     if (op->rc != KL_OK) {
-        respond_op_error(r, op);
+        r->retry_s = op->retry_s;
+        kl_net__respond_auth_error(r, op->rc, op->code, &op->err);
         return;
     }
     switch (op->kind) {
@@ -113,20 +121,20 @@ static void on_done(struct kl_auth_op *op) {
     kl_net__respond_json(r, 200);
 }
 
-static void submit(struct kl_net__request *r) {
+void kl_net__submit_auth(struct kl_net__request *r) {
     r->auth.loopback = r->local;
     r->auth.client_ip = kl_slice_str(r->ip_text);
     r->auth.agent = kl_arena_dup(&r->arena, kl_net__header(r, "user-agent"));
     r->auth.address = kl_ip_site(&r->ip);
     r->auth.cancelled = &r->exec.cancelled;
     r->auth.arena = &r->arena;
-    r->auth.done = on_done;
+    r->auth.done = r->auth.done != NULL ? r->auth.done : on_done;
     r->auth.ctx = r;
     kl_net__request_hold(r);
     kl_engine_auth(r->loop->engine, &r->auth);
 }
 
-static bool admit(struct kl_net__request *r) {
+bool kl_net__admit_login(struct kl_net__request *r) {
     kl_net__anonymous(r);
     if (!kl_net__serving(r)) {
         return false;
@@ -143,7 +151,7 @@ static bool admit(struct kl_net__request *r) {
 /* ---- endpoints ---- */
 
 static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_request *m) {
-    if (m->user.ptr || m->password.ptr) {
+    if (m->user.ptr || m->email.ptr || m->password.ptr) {
         kl_net__respond_error(r, 400, "invalid_input", "\"code\" stands in place of \"user\" and \"password\"");
         return;
     }
@@ -154,13 +162,13 @@ static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_
         return;
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = KL_S("root"), .proven = true};
-    submit(r);
+    kl_net__submit_auth(r);
 }
 
 void kl_net__auth_login(struct kl_net__request *r) {
     struct kl_msg_login_request m;
     struct kl_err err = {0};
-    if (!admit(r)) {
+    if (!kl_net__admit_login(r)) {
         return;
     }
     enum kl_rc rc = kl_net__read_json(r, BODY_MAX, kl_msg_shape_login_request(), &m, &err);
@@ -172,13 +180,14 @@ void kl_net__auth_login(struct kl_net__request *r) {
         log_in_by_code(r, &m);
         return;
     }
-    if (!m.user.ptr) {
-        kl_fail(&err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"user\" is missing");
+    if (!m.user.ptr == !m.email.ptr) {
+        kl_fail(&err, KL_E_INVALID_INPUT, "Invalid JSON payload: %s",
+            m.user.ptr ? "\"email\" stands in place of \"user\"" : "\"user\" is missing");
         kl_net__respond_failure(r, KL_E_INVALID_INPUT, &err);
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .password = m.password};
-    submit(r);
+    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .email = m.email, .password = m.password};
+    kl_net__submit_auth(r);
 }
 
 static struct kl_slice cookie(const struct kl_net__request *r, const char *name) {
@@ -191,7 +200,7 @@ static struct kl_slice bearer(const struct kl_net__request *r) {
 
 void kl_net__auth_code(struct kl_net__request *r) {
     char code[KL_LOGIN_CODE_BYTES + 1];
-    if (!admit(r)) {
+    if (!kl_net__admit_login(r)) {
         return;
     }
     if (!r->local || !kl_net__is_root_token(r->loop->net, bearer(r))) {
@@ -207,12 +216,20 @@ void kl_net__auth_code(struct kl_net__request *r) {
     kl_net__respond_json(r, 200);
 }
 
+static bool is_refresh_token(struct kl_net__request *r, struct kl_slice token) {
+    struct kl_token_claims claims;
+    return kl_tokens_verify(r->loop->net->o.tokens, token, &r->arena, &claims, NULL) == KL_OK &&
+           claims.kind == KL_TOKEN_REFRESH;
+}
+
+/* The cookie is that of the browser's last login at this server, which may be another page's: a refresh token that the
+ * request names goes first. */
 void kl_net__auth_refresh(struct kl_net__request *r) {
-    if (!admit(r)) {
+    if (!kl_net__admit_login(r)) {
         return;
     }
     struct kl_slice token = cookie(r, "kalamdb_refresh");
-    if (!token.len) {
+    if (!token.len || is_refresh_token(r, bearer(r))) {
         token = bearer(r);
     }
     if (!token.len) {
@@ -220,7 +237,7 @@ void kl_net__auth_refresh(struct kl_net__request *r) {
         return;
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_REFRESH, .token = kl_arena_dup(&r->arena, token)};
-    submit(r);
+    kl_net__submit_auth(r);
 }
 
 void kl_net__auth_logout(struct kl_net__request *r) {
@@ -236,7 +253,7 @@ void kl_net__auth_logout(struct kl_net__request *r) {
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGOUT,
         .token = token.len ? kl_arena_dup(&r->arena, token) : KL_SLICE_NONE,
         .token2 = refresh.len ? kl_arena_dup(&r->arena, refresh) : KL_SLICE_NONE};
-    submit(r);
+    kl_net__submit_auth(r);
 }
 
 void kl_net__auth_me(struct kl_net__request *r) {
@@ -288,7 +305,7 @@ static bool asks_own_page(const struct kl_net__request *r) {
 void kl_net__auth_setup(struct kl_net__request *r) {
     struct kl_msg_setup_request m;
     struct kl_err err = {0};
-    if (!admit(r)) {
+    if (!kl_net__admit_login(r)) {
         return;
     }
     if (!r->local && !r->loop->net->o.allow_remote_setup) {
@@ -309,7 +326,7 @@ void kl_net__auth_setup(struct kl_net__request *r) {
         .password = m.password,
         .root_password = m.root_password,
         .email = m.email};
-    submit(r);
+    kl_net__submit_auth(r);
 }
 
 /* ---- one's own password: the statement that changes it, then a login with the new one ---- */
@@ -326,7 +343,7 @@ static void log_in_again(struct kl_exec *x) {
     }
     kl_buf_clear(&r->out);
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = r->session.user, .password = r->auth.password};
-    submit(r);
+    kl_net__submit_auth(r);
 }
 
 static enum kl_rc write_change(
@@ -381,7 +398,7 @@ static void change_password(struct kl_net__request *r) {
 }
 
 void kl_net__auth_password(struct kl_net__request *r) {
-    if (admit(r)) {
+    if (kl_net__admit_login(r)) {
         kl_net__authenticate(r, change_password);
     }
 }

@@ -158,8 +158,8 @@ struct kl_net {
     struct kl_net__loop *loops;
     unsigned n_loops;
     int port;
-    struct kl_limiter *requests, *auths, *queries; /* any thread */
-    char root_token[128];                          /* constant once the loops run */
+    struct kl_limiter *requests, *auths, *signups, *queries; /* any thread */
+    char root_token[128];                                    /* constant once the loops run */
     size_t root_token_len;
     struct kl_login_codes *codes;
     struct kl_budget *staging;  /* bytes of files that are being uploaded; any thread */
@@ -623,6 +623,22 @@ void kl_net__auth_password(struct kl_net__request *r);
 void kl_net__auth_me(struct kl_net__request *r);
 void kl_net__auth_setup(struct kl_net__request *r);
 void kl_net__auth_status(struct kl_net__request *r);
+/* Begins a request that counts as an attempt to log in. False: it has answered. */
+bool kl_net__admit_login(struct kl_net__request *r);
+/* Gives r->auth to the engine. Without a `done` of its own it is answered as its kind is. */
+void kl_net__submit_auth(struct kl_net__request *r);
+/* Sets the cookies of a login that has succeeded. The answer borrows from op and ret_user. */
+struct kl_msg_login_response kl_net__login_response(
+    struct kl_net__request *r, const struct kl_auth_op *op, struct kl_msg_user *ret_user);
+/* code: as in struct kl_auth_op. */
+void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err);
+
+/* ==== signup_route.c ==== */
+void kl_net__auth_signup(struct kl_net__request *r);
+void kl_net__auth_anonymous(struct kl_net__request *r);
+void kl_net__auth_confirm(struct kl_net__request *r);
+void kl_net__auth_recover(struct kl_net__request *r);
+void kl_net__auth_reset(struct kl_net__request *r);
 void kl_net__health(struct kl_net__request *r); /* health.c */
 void kl_net__health_live(struct kl_net__request *r);
 void kl_net__health_ready(struct kl_net__request *r);

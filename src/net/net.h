@@ -32,6 +32,7 @@ struct kl_net_options {
     size_t max_body_bytes;    /* 413 BODY_TOO_LARGE past it */
     size_t max_result_bytes;
     uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec; /* 0: no limit */
+    uint32_t max_signups_per_ip_per_hour;                                               /* the same */
     uint32_t ws_messages_per_sec;
     size_t ws_max_message_bytes;
     uint32_t ws_auth_timeout_s, ws_client_timeout_s, ws_heartbeat_s;

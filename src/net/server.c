@@ -332,6 +332,7 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     n->staging = staging_budget(kl_engine_file_rules(o->engine));
     n->requests = limiter(o->max_requests_per_ip_per_sec);
     n->auths = limiter(o->max_auth_per_ip_per_sec);
+    n->signups = limiter(o->max_signups_per_ip_per_hour);
     n->queries = limiter(o->max_queries_per_sec);
     n->scraper = kl_pool_new(&(struct kl_pool_options){.name = "metrics", .threads = 1, .capacity = SCRAPES_MAX});
     kl_net_set_root_token(n, o->root_token);
@@ -514,6 +515,7 @@ void kl_net_free(struct kl_net *n) {
     kl_budget_free(n->staging);
     kl_limiter_free(n->requests);
     kl_limiter_free(n->auths);
+    kl_limiter_free(n->signups);
     kl_limiter_free(n->queries);
     pthread_mutex_destroy(&n->lock);
     pthread_cond_destroy(&n->stopped);

@@ -158,10 +158,12 @@ export interface ErrorResponse {
   max_bytes?: number;
 }
 
-/** Who logs in: `user` and `password`, or a `code` alone. */
+/** Who logs in: `user` or `email`, and `password`; or a `code` alone. */
 export interface LoginRequest {
   /** The user's id. */
   user?: string;
+  /** The user's e-mail address, in any case. */
+  email?: string;
   /** The password. */
   password?: string;
   /** From `/v1/api/auth/code`: logs root in, once, on the server's own machine. */
@@ -200,10 +202,48 @@ export interface User {
   role: "user" | "service" | "dba" | "system";
   /** The user's e-mail address. */
   email: string | null;
+  /** The user has yet to sign up. */
+  is_anonymous?: boolean;
   /** When the user was created. */
   created_at: string;
   /** When the user was changed last. */
   updated_at: string;
+}
+
+/** A new account. */
+export interface SignupRequest {
+  /** The address to log in with. */
+  email: string;
+  /** The password. */
+  password: string;
+}
+
+/** What became of a sign-up. */
+export interface SignupResponse {
+  /** Null when the address has to be confirmed first. */
+  session: LoginResponse | null;
+  /** A sentence for people. */
+  message: string;
+}
+
+/** The answer to a mail of the type `confirm`. */
+export interface ConfirmRequest {
+  /** From the mail. */
+  token: string;
+}
+
+/** A forgotten password. */
+export interface RecoverRequest {
+  /** The address of the account. */
+  email: string;
+}
+
+/** The answer to a mail of the type `reset` or `exists`. */
+export interface ResetRequest {
+  /** From the mail. */
+  token: string;
+  /** The password from now on. */
+  password: string;
 }
 
 /** Asks for messages. */
@@ -874,6 +914,16 @@ export interface Endpoints {
   'POST /v1/api/auth/logout': { request: undefined; answer: MessageResponse; error: ErrorResponse };
   /** Changes one's own password and ends all earlier tokens. */
   'POST /v1/api/auth/password': { request: PasswordRequest; answer: LoginResponse; error: ErrorResponse };
+  /** Makes an account. With the token of an anonymous user, that one gets the address and the password. */
+  'POST /v1/api/auth/signup': { request: SignupRequest; answer: SignupResponse; error: ErrorResponse };
+  /** Makes an anonymous user and logs it in. */
+  'POST /v1/api/auth/anonymous': { request: undefined; answer: LoginResponse; error: ErrorResponse };
+  /** Completes a sign-up with the token of its mail. */
+  'POST /v1/api/auth/confirm': { request: ConfirmRequest; answer: MessageResponse; error: ErrorResponse };
+  /** Asks for the mail with which a forgotten password is reset. */
+  'POST /v1/api/auth/recover': { request: RecoverRequest; answer: MessageResponse; error: ErrorResponse };
+  /** Sets a password with the token of that mail, ends all earlier tokens, and logs in. */
+  'POST /v1/api/auth/reset': { request: ResetRequest; answer: LoginResponse; error: ErrorResponse };
   /** Says who the caller is. */
   'GET /v1/api/auth/me': { request: undefined; answer: MeResponse; error: ErrorResponse };
   /** Sets the first passwords of a new server. */

@@ -101,7 +101,7 @@ static bool same_rights(const struct kl_user *a, const struct kl_user *b) {
 }
 
 /* A user whose rights change has to log in again. root keeps its password if the backup has none: without one, the next
- * client could set it. */
+ * client could set it. An e-mail address leads to the account that has it in the backup. */
 static enum kl_rc put_user(
     struct job *j, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u, old;
@@ -120,8 +120,11 @@ static enum kl_rc put_user(
             KL_TRY(kl__restore_keep(&j->run, &j->changed, x->name, KL_S(""), err));
         }
     }
-    kl_user_put(batch, &u);
-    return KL_OK;
+    struct kl_arena scratch;
+    kl_arena_init(&scratch, 0);
+    rc = kl_user_change(batch, &u, KL_EMAIL_TAKE_OVER, &scratch, err);
+    kl_arena_deinit(&scratch);
+    return rc;
 }
 
 /* Those that are missing, paused: the server that the backup is from may still write to the same place. */

@@ -37,6 +37,9 @@ struct kl__ddl_change {
  * stand still. Afterwards every writer sees the new snapshot before its next batch. */
 enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err);
 
+/* Makes what accounts need in the store, and logs when it cannot. Waits for the metadata writer. */
+void kl__prepare_accounts(struct kl_engine *e);
+
 /* ---- a statement ----
  *
  *   loop -> [query pool: prepare] -> metadata writer: the change

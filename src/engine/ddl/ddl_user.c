@@ -25,6 +25,33 @@ struct user_stmt {
 
 static bool is_root(struct kl_slice id) { return kl_slice_eq_str(id, "root"); }
 
+/* A service account needs CREATEROLE, and keeps to the users that it acts for. That is checked before the statement's
+ * user is looked for, so that it learns nothing of others. */
+static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
+    const struct kl_plan *plan = u->stmt->bound.plan;
+    const struct kl_plan_user *p = plan->user;
+    const struct kl_session *s = &u->stmt->session;
+    struct kl_user service;
+    if (s->role != KL_ROLE_SERVICE || plan->kind == KL_PLAN_ALTER_USER) { /* which is of its own password */
+        return KL_OK;
+    }
+    KL_TRY(kl_user_get(u->run->e->o.store, s->user, u->run->x->arena, &service, err));
+    if (!service.create_role) {
+        enum kl_rc rc = kl_auth_may(s->role, KL_MAY_USER_DDL, err);
+        kl_err_hint(err, "with ALTER USER .. CREATEROLE an administrator lets a service account create and drop users");
+        return rc;
+    }
+    if (!kl_acts_for_user(service.acts_for, p->id)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "'%.*s' acts for '%.*s' only, not for '%.*s'", KL_FMT(s->user),
+            KL_FMT(service.acts_for), KL_FMT(p->id));
+    }
+    if (plan->kind == KL_PLAN_CREATE_USER && (p->role != KL_ROLE_USER || p->auth_type != KL_AUTH_PASSWORD)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "A service account creates users of the role user only, and none WITH OAUTH or INTERNAL");
+    }
+    return KL_OK;
+}
+
 /* ---- on the metadata writer ---- */
 
 static enum kl_rc check_role(struct user_stmt *u, const struct kl_user *target, struct kl_err *err) {
@@ -38,14 +65,22 @@ static enum kl_rc check_role(struct user_stmt *u, const struct kl_user *target, 
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "Only a System user may change user '%.*s', which has the System role", KL_FMT(target->id));
     }
+    if (actor == KL_ROLE_SERVICE && u->stmt->bound.plan->kind == KL_PLAN_DROP_USER && target->role > KL_ROLE_USER) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "A service account drops users of the role user only: '%.*s' has another", KL_FMT(target->id));
+    }
     return KL_OK;
 }
 
-static enum kl_rc check_acts_for(const struct kl_plan_user *p, enum kl_role role, struct kl_err *err) {
-    return !p->set_acts_for || role == KL_ROLE_SERVICE
+static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_role role, struct kl_err *err) {
+    return !(p->set_acts_for || p->create_role) || role == KL_ROLE_SERVICE
                ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "FOR is for service accounts: '%.*s' has the role %s", KL_FMT(p->id),
-                     kl_role_name(role));
+               : kl_fail(err, KL_E_INVALID_INPUT, "%s is for service accounts: '%.*s' has the role %s",
+                     p->set_acts_for ? "FOR" : "CREATEROLE", KL_FMT(p->id), kl_role_name(role));
+}
+
+static enum kl_rc save_user(struct kl__shard *s, const struct kl_user *user, struct kl_err *err) {
+    return kl_user_change(s->batch, user, KL_EMAIL_REFUSE, &kl__writer_current()->scratch, err);
 }
 
 /* Since hash_password looked. */
@@ -88,7 +123,7 @@ static enum kl_rc create_user(
         return changed_meanwhile(p, err);
     }
     KL_TRY(check_role(u, NULL, err));
-    KL_TRY(check_acts_for(p, p->role, err));
+    KL_TRY(check_service_options(p, p->role, err));
     struct kl_user n = {
         .id = p->id,
         .role = p->role,
@@ -97,13 +132,14 @@ static enum kl_rc create_user(
         .email = p->email,
         .auth_data = p->auth_data,
         .acts_for = p->acts_for,
+        .create_role = p->create_role,
         .created_us = u->now_us,
         .updated_us = u->now_us,
     };
     if (kl__was_erased(u->run->e, p->id)) { /* tokens of that user stay dead */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
-    kl_user_put(s->batch, &n);
+    KL_TRY(save_user(s, &n, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' created", KL_FMT(p->id));
     return KL_OK;
 }
@@ -111,7 +147,7 @@ static enum kl_rc create_user(
 static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     KL_TRY(check_role(u, old, err));
-    KL_TRY(check_acts_for(p, p->set_role ? p->role : old->role, err));
+    KL_TRY(check_service_options(p, p->set_role ? p->role : old->role, err));
     if (p->storage_id.len > 0 && kl_cat_storage(kl__writer_current()->cat, p->storage_id) == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%.*s' does not exist", KL_FMT(p->storage_id));
     }
@@ -143,8 +179,9 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     if (p->set_storage) {
         old->storage_id = p->storage_id;
     }
+    old->create_role = (p->set_create_role ? p->create_role : old->create_role) && old->role == KL_ROLE_SERVICE;
     old->updated_us = u->now_us;
-    kl_user_put(s->batch, old);
+    KL_TRY(save_user(s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' updated", KL_FMT(p->id));
     return KL_OK;
 }
@@ -167,7 +204,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     old->updated_us = u->now_us;
     old->token_epoch++;
     u->ends_sessions = true;
-    kl_user_put(s->batch, old);
+    KL_TRY(save_user(s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->e->o.deletion_grace_days == 0) {
         ask_erasure(u, s);
@@ -183,8 +220,15 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
     old->deleted_us = 0;
     old->updated_us = u->now_us;
     old->token_epoch++;
-    kl_user_put(s->batch, old);
-    snprintf(u->message, sizeof(u->message), "User '%.*s' restored", KL_FMT(old->id));
+    enum kl_rc rc = save_user(s, old, err);
+    bool taken = rc == KL_E_EXISTS;
+    if (taken) {
+        old->email = KL_SLICE_NONE;
+        rc = save_user(s, old, err);
+    }
+    KL_TRY(rc);
+    snprintf(u->message, sizeof(u->message), "User '%.*s' restored%s", KL_FMT(old->id),
+        taken ? " without its e-mail address, which another account has now" : "");
     return KL_OK;
 }
 
@@ -234,6 +278,7 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     if (p->set_acts_for) {
         kl_buf_printf(&text, ", for %.*s", KL_FMT(p->acts_for));
     }
+    kl_buf_puts(&text, !p->set_create_role ? "" : p->create_role ? ", createrole" : ", nocreaterole");
     struct kl_slice words = text.len > 0 ? kl_arena_dup(arena, kl_slice_from(kl_buf_view(&text), 2)) : KL_SLICE_NONE;
     kl_buf_deinit(&text);
     return words;
@@ -358,6 +403,10 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     u->stmt = s;
     u->now_us = kl_clock_wall_us();
     KL_TRY(kl_user_id_check(p->id, r->err));
+    KL_TRY(check_service(u, r->err));
+    if (p->email.len > KL_EMAIL_MAX) {
+        return kl_fail(r->err, KL_E_INVALID_INPUT, "An e-mail address has at most %d bytes", KL_EMAIL_MAX);
+    }
     if (!p->set_password) {
         return to_writer(u);
     }

@@ -2,11 +2,12 @@
 #include "engine/request/run.h"
 #include "engine/topics/topics.h"
 
-/* A statement with a group needs the right to consume in it. */
+/* A statement needs the right to use its topic, and one with a group the right to consume in that. */
 static enum kl_rc check_group(
     struct kl__run *r, const struct kl_plan *plan, struct kl_slice *ret_acts_for, struct kl_err *err) {
     bool named = plan->kind == KL_PLAN_CONSUME || plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_NACK;
     *ret_acts_for = KL_SLICE_NONE;
+    KL_TRY(kl__topic_may_use(r->e, r->ctx.session, plan->topic->ns, plan->topic->name, err));
     return named ? kl__topic_may_consume(r->e, r->ctx.session, plan->topic->group, r->x->arena, ret_acts_for, err)
                  : KL_OK;
 }

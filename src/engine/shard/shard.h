@@ -81,6 +81,11 @@ struct kl_engine_facts {
 
 enum kl_log_requests { KL_LOG_REQUESTS_NONE, KL_LOG_REQUESTS_FAILED, KL_LOG_REQUESTS_ALL };
 
+struct kl_signup_options {
+    bool allow_signup, allow_anonymous;
+    bool confirm_email;          /* a sign-up counts once its mail is answered */
+    uint32_t mail_token_minutes; /* how long the token of a mail is good */
+};
 struct kl_engine_options {
     struct kl_store *store;
     struct kl_catalog *catalog;
@@ -120,6 +125,7 @@ struct kl_engine_options {
     uint32_t max_params;
     size_t max_param_bytes;
     struct kl_password_policy passwords;
+    struct kl_signup_options signup;
     struct kl_slice root_password; /* his first one, unless he has one; empty: he gets none. Outlives the engine */
     struct kl_file_rules files;    /* its texts outlive the engine */
     uint32_t stream_max_rows;      /* of one STREAM partition without MAX_BUFFER */

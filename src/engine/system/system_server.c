@@ -31,6 +31,7 @@ static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
     kl__sys_time(r, u->last_login_us);
     kl__sys_time(r, u->deleted_us);
     kl__sys_optional(r, KL_T_TEXT, u->acts_for);
+    kl__sys_bool(r, u->create_role);
     return kl__sys_rc(r);
 }
 

@@ -28,6 +28,24 @@ enum kl_rc kl__topic_find(
                         : kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(ns), KL_FMT(name));
 }
 
+enum kl_rc kl__topic_may_use(
+    struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+    struct kl_arena arena;
+    struct kl_slice acts_for;
+    if (!kl_slice_eq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_eq_str(name, KL__MAILS_TOPIC)) {
+        return KL_OK;
+    }
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
+    if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED,
+            "'%.*s' acts for '%.*s' only, and auth.mails is about all users: use a service account without FOR",
+            KL_FMT(s->user), KL_FMT(acts_for));
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
 /* A user's name has no '/', so a group belongs to one account. */
 static bool is_own_group(struct kl_slice group, struct kl_slice user) {
     return kl_slice_starts_with(group, user) && (group.len == user.len || group.ptr[user.len] == '/');

@@ -158,10 +158,15 @@ static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, 
 
 static bool is_cancelled(const struct kl_topic_request *x) { return x->cancelled != NULL && *x->cancelled; }
 
+static enum kl_rc check_topic(const struct topic_run *r) {
+    return kl__topic_may_use(r->e, r->x->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->x->err);
+}
+
 static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
     struct kl_topic_request *x = r->x;
     struct kl_slice acts_for;
     KL_TRY(check_role(r, arena, &x->err));
+    KL_TRY(check_topic(r));
     KL_TRY(kl__topic_may_consume(r->e, x->session, x->group, arena, &acts_for, &x->err));
     if (is_cancelled(x)) { /* who has gone must not hold messages */
         return kl_fail(&x->err, KL_E_CANCELLED, "the client has gone");
@@ -345,6 +350,7 @@ static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
         take(r);
         return KL_OK;
     }
+    KL_TRY(check_topic(r));
     KL_TRY(check_group(r));
     enum kl_rc rc = start_op(r);
     return rc == KL_OK ? KL_OK : kl_fail(&x->err, rc, "the server is overloaded, try again");

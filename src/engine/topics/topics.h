@@ -21,6 +21,12 @@ uint32_t kl__topic_partition(int given, bool upto);
 enum kl_rc kl__topic_find(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_topic **ret, struct kl_err *err);
 
+/* The topic of the mails that accounts need. Its tokens open the accounts of all users. */
+#define KL__MAILS_NAMESPACE "auth"
+#define KL__MAILS_TOPIC "mails"
+/* Whether the caller may use the topic at all: that of mails is closed to a service account for some users. */
+enum kl_rc kl__topic_may_use(
+    struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
 /* Whether the caller may consume as that group. A service account for some users has groups of its own, since messages
  * that are not for it count as handled there. *ret_acts_for: for kl__consume, from the arena. */
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,

@@ -157,8 +157,8 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
         .created_us = r->now_us,
         .updated_us = r->now_us,
     };
-    kl_user_put(s->batch, &op->record);
-    return KL_OK;
+    rc = kl_user_change(s->batch, &op->record, KL_EMAIL_REFUSE, arena, &r->cmd.err);
+    return rc == KL_E_EXISTS ? refuse_login(op, rc, "user_exists", "%s", r->cmd.err.msg) : rc;
 }
 
 /* A refusal may come with a change: the end of the session. So the command succeeds. */
@@ -296,8 +296,21 @@ static void on_turn(struct kl__hash_job *j) {
     }
 }
 
+/* An address without an account goes on as a name, so that it costs and counts like any other unknown user. */
+static enum kl_rc find_by_email(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    enum kl_rc rc = kl_user_by_email(r->e->o.store, NULL, op->email, op->arena, &op->record, &op->err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return internal_error(op, rc);
+    }
+    kl_err_clear(&op->err);
+    op->user = rc == KL_OK ? op->record.id : kl_email_lower(op->email, op->arena);
+    return op->user.ptr != NULL ? KL_OK : internal_error(op, KL_E_NOMEM);
+}
+
 static enum kl_rc wait_for_turn(struct op_run *r) {
     struct kl_auth_op *op = r->op;
+    KL_TRY(op->kind == KL_AUTH_LOGIN && op->email.ptr != NULL ? find_by_email(r) : KL_OK);
     r->job = (struct kl__hash_job){.run = on_turn,
         .cancelled = op->cancelled,
         .asker = kl_guesses_address(r->e->guesses, op->address),

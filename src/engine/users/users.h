@@ -9,7 +9,7 @@ enum kl_auth_op_kind { KL_AUTH_LOGIN, KL_AUTH_REFRESH, KL_AUTH_LOGOUT, KL_AUTH_S
 struct kl_auth_op {
     enum kl_auth_op_kind kind;
     struct kl_slice user, password;       /* LOGIN, SETUP (new dba) */
-    struct kl_slice root_password, email; /* SETUP */
+    struct kl_slice root_password, email; /* SETUP; email also LOGIN, in place of `user` */
     struct kl_slice token, token2;        /* REFRESH: refresh token; LOGOUT: what was presented (either may be empty) */
     bool proven;                          /* LOGIN: it is certain that this is the user; there is no password */
     bool bare;                            /* LOGIN: only the password is checked, there are no tokens and no session */

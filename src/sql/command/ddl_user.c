@@ -1,5 +1,5 @@
 /* CREATE, ALTER, DROP, RESTORE USER: for administrators, but for one's own password; nobody gives away more than a dba
- * may. And EXPORT USER DATA, which is everybody's. */
+ * may. A service account with CREATEROLE creates and drops users: the engine looks at its record. And EXPORT USER DATA, which is everybody's. */
 #include "sql/command/parse.h"
 
 static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
@@ -11,6 +11,21 @@ static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
 static enum kl_rc start(struct kl_parser *p, enum kl_plan_kind kind) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_USER_DDL, p->err));
     return start_plan(p, kind);
+}
+
+static enum kl_rc start_for_service(struct kl_parser *p, enum kl_plan_kind kind) {
+    return p->ctx->session->role == KL_ROLE_SERVICE ? start_plan(p, kind) : start(p, kind);
+}
+
+/* CREATEROLE or NOCREATEROLE, once. */
+static bool take_create_role(struct kl_parser *p) {
+    struct kl_plan_user *u = p->plan->user;
+    if (u->set_create_role) {
+        return false;
+    }
+    u->create_role = kl_sql__take(p, "createrole");
+    u->set_create_role = u->create_role || kl_sql__take(p, "nocreaterole");
+    return u->set_create_role;
 }
 
 /* A user's name is data: login, token and folder have it as it is written here, quoted or not. */
@@ -78,7 +93,7 @@ static enum kl_rc acts_for(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
-    KL_TRY(start(p, KL_PLAN_CREATE_USER));
+    KL_TRY(start_for_service(p, KL_PLAN_CREATE_USER));
     struct kl_plan_user *u = p->plan->user;
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(user_name(p));
@@ -91,7 +106,7 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
         KL_TRY(oauth(p));
     } else if (kl_sql__take(p, "internal")) {
         u->auth_type = KL_AUTH_INTERNAL;
-    } else if (with) {
+    } else if (with && !take_create_role(p)) {
         return kl_sql__syntax_error(p);
     }
     u->role = KL_ROLE_USER;
@@ -103,7 +118,7 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
             KL_TRY(kl_sql__take_string(p, &u->email));
         } else if (!u->set_acts_for && kl_sql__take(p, "for")) {
             KL_TRY(acts_for(p));
-        } else {
+        } else if (!take_create_role(p)) {
             return kl_sql__syntax_error(p);
         }
     }
@@ -137,6 +152,9 @@ static enum kl_rc change(struct kl_parser *p) {
     if (!u->set_acts_for && kl_sql__take(p, "for")) {
         return acts_for(p);
     }
+    if (take_create_role(p)) {
+        return KL_OK;
+    }
     return !u->set_storage && kl_sql__take(p, "storage") ? storage(p) : kl_sql__syntax_error(p);
 }
 
@@ -145,7 +163,7 @@ static enum kl_rc may_alter(struct kl_parser *p) {
     const struct kl_session *s = p->ctx->session;
     const struct kl_plan_user *u = p->plan->user;
     bool own_password = s->role > KL_ROLE_ANONYMOUS && kl_slice_eq(u->id, s->user) && u->set_password &&
-                        !(u->set_role || u->set_email || u->set_storage || u->set_acts_for);
+                        !(u->set_role || u->set_email || u->set_storage || u->set_acts_for || u->set_create_role);
     if (!own_password || kl_role_is_admin(s->role)) {
         return kl_auth_may(s->role, KL_MAY_USER_DDL, p->err);
     }
@@ -215,7 +233,7 @@ enum kl_rc kl_sql__parse_update_user(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_drop_user(struct kl_parser *p) {
-    KL_TRY(start(p, KL_PLAN_DROP_USER));
+    KL_TRY(start_for_service(p, KL_PLAN_DROP_USER));
     p->plan->if_exists = p->plan->user->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(user_name(p));
     p->plan->user->immediately = kl_sql__take(p, "immediately");

@@ -259,6 +259,7 @@ struct kl_plan_user {
     enum kl_auth_type auth_type;
     enum kl_role role;
     bool set_password, set_role, set_email, set_storage, set_acts_for, if_exists, immediately;
+    bool set_create_role, create_role;
 };
 
 /* Functions in a SELECT or DUCK plan whose value is not made of their arguments alone, and those that return rows. */

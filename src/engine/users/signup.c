@@ -1,0 +1,342 @@
+/* See signup.h.
+ *
+ *     loop: settings and input -> [hashing.c: the new password] -> metadata writer: one commit -> loop: done
+ *
+ * The commit has the account or the mail's token, and the message of the topic auth.mails that asks for the mail.
+ *
+ * While an address has to be confirmed, a sign-up makes no account: its token keeps the password's hash until the mail
+ * is answered. So nobody can occupy another's address, and the address in the claims is one that its user reads.
+ * Whether an address has an account shows neither in the answer nor in the work: each request hashes the same and
+ * commits a token. */
+#include "engine/users/signup.h"
+#include "engine/topics/topics.h"
+#include "engine/txn/open.h"
+#include "engine/users/audit.h"
+#include "engine/users/hashing.h"
+
+struct signup {
+    struct kl__cmd cmd;
+    struct kl__hash_job job;
+    struct kl_signup_op *op;
+    char hash[64];        /* of the new password */
+    char new_id[37];      /* for the user that it may make */
+    struct kl_slice user; /* whose account it has changed or made */
+    bool changes_user;    /* that user was there before */
+    int64_t now_us;
+};
+
+static enum kl_rc refuse_signup(struct signup *x, enum kl_rc rc, const char *code, const char *message) {
+    x->op->code = code;
+    return kl_fail(&x->cmd.err, rc, "%s", message);
+}
+
+static enum kl_rc refuse_token(struct signup *x) {
+    return refuse_signup(x, KL_E_INVALID_INPUT, "invalid_token",
+        "The token was used, has expired, or a newer mail has replaced it: ask for another one");
+}
+
+/* ---- mails: on the metadata writer ---- */
+
+static void describe_mail(const char *type, const struct kl_mail_token *t, struct kl_slice token, struct kl_buf *out) {
+    kl_buf_printf(out, "{\"type\":\"%s\",\"email\":", type);
+    kl_json_str(out, t->email);
+    kl_buf_puts(out, ",\"user_id\":");
+    kl_json_str(out, t->user);
+    kl_buf_printf(out, ",\"token\":\"%.*s\",\"expires_at\":\"", KL_FMT(token));
+    kl_rfc3339(out, t->expires_us);
+    kl_buf_puts(out, "\"}");
+}
+
+/* Keeps the token and publishes its mail; without a user no mail is sent. Too soon after the last one, nothing happens,
+ * and the caller is not told. */
+static enum kl_rc send_mail(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, struct kl_mail_token *t) {
+    struct kl_topic *topic = kl_cat_topic(w->cat, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC));
+    struct kl_buf token = {0}, mail = {0};
+    if (topic == NULL) {
+        return refuse_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
+            "This server sends no mails: an administrator has to CREATE TOPIC auth.mails");
+    }
+    t->sent_us = x->now_us;
+    t->expires_us = x->now_us + (int64_t)w->engine->o.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
+    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->cmd.err);
+    if (rc == KL_OK && t->user.len > 0) {
+        describe_mail(type, t, kl_buf_view(&token), &mail);
+        const struct kl_topic_op op = {
+            .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = kl_buf_view(&mail), .user = t->user};
+        rc = token.failed || mail.failed ? kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory")
+                                         : kl__topic_add(w, &op, &x->cmd.err);
+    }
+    kl_buf_deinit(&token);
+    kl_buf_deinit(&mail);
+    return rc == KL_E_RATE_LIMIT ? KL_OK : rc;
+}
+
+/* Whoever reads auth.mails can use every token in it, so a mail opens no account that has more rights than a user. */
+static bool may_reset(const struct kl_user *u) { return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD; }
+
+/* holder: the account of the address, or NULL. */
+static enum kl_rc send_reset(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, const struct kl_user *holder) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_RESET, .email = x->op->email};
+    if (holder != NULL && may_reset(holder)) {
+        t.user = holder->id;
+        t.token_epoch = holder->token_epoch;
+    }
+    return send_mail(x, w, s, type, &t);
+}
+
+/* ---- accounts: on the metadata writer ---- */
+
+static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
+    return (struct kl_user){.id = id,
+        .role = KL_ROLE_USER,
+        .auth_type = KL_AUTH_ANONYMOUS,
+        .created_us = x->now_us,
+        .updated_us = x->now_us};
+}
+
+/* The account that a sign-up is for: an anonymous one, or a new one. KL_E_NOT_FOUND: it is neither any more. */
+static enum kl_rc find_anonymous(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *ret) {
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, ret, &x->cmd.err);
+    if (rc == KL_E_NOT_FOUND && !t->user_exists) {
+        *ret = new_user(x, t->user);
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    return t->user_exists && ret->auth_type == KL_AUTH_ANONYMOUS && ret->deleted_us == 0 ? KL_OK : KL_E_NOT_FOUND;
+}
+
+static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
+    u->updated_us = x->now_us;
+    x->user = kl_arena_dup(x->op->arena, u->id);
+    KL_TRY(x->user.ptr != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
+    enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REFUSE, &w->scratch, &x->cmd.err);
+    return rc == KL_E_EXISTS ? refuse_signup(x, rc, "user_exists", "This e-mail address has an account: log in") : rc;
+}
+
+/* The tokens of an anonymous user stay good: the address may be confirmed on another device. */
+static enum kl_rc complete_user(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *u) {
+    u->auth_type = KL_AUTH_PASSWORD;
+    u->email = t->email;
+    u->password_hash = t->password_hash;
+    x->changes_user = t->user_exists;
+    return save_user(x, w, s, u);
+}
+
+static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl_signup_op *op = x->op;
+    struct kl_user u, holder;
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM,
+        .email = op->email,
+        .user = op->user.len > 0 ? op->user : kl_slice_str(x->new_id),
+        .user_exists = op->user.len > 0,
+        .password_hash = kl_slice_str(x->hash)};
+    enum kl_rc rc = find_anonymous(x, w, s, &t, &u);
+    if (rc == KL_E_NOT_FOUND) {
+        return refuse_signup(x, KL_E_EXISTS, "user_exists",
+            "The token is of an account that has signed up already: for another account, send none");
+    }
+    KL_TRY(rc);
+    if (!w->engine->o.signup.confirm_email) {
+        return complete_user(x, w, s, &t, &u);
+    }
+    rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->cmd.err);
+    return rc == KL_OK            ? send_reset(x, w, s, "exists", &holder)
+           : rc == KL_E_NOT_FOUND ? send_mail(x, w, s, "confirm", &t)
+                                  : rc;
+}
+
+static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
+    struct kl_user u;
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+    rc = rc == KL_OK ? find_anonymous(x, w, s, &t, &u) : rc;
+    KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+    kl_mail_token_remove(s->batch, &t);
+    return complete_user(x, w, s, &t, &u);
+}
+
+static enum kl_rc apply_recover(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_user holder;
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->cmd.err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    return send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
+}
+
+/* The token also ends with a change of the account's address, password or role. */
+static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
+    struct kl_user u;
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+    rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->cmd.err) : rc;
+    KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+    if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
+        return refuse_token(x);
+    }
+    const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u.id));
+    KL_TRY(target != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
+    kl__audit(s->batch, &(struct kl__audit_entry){.actor = u.id,
+                            .action = KL_S("RESET_PASSWORD"),
+                            .target = kl_slice_str(target),
+                            .ip = x->op->client_ip,
+                            .subject = u.id});
+    kl_mail_token_remove(s->batch, &t);
+    u.password_hash = kl_slice_str(x->hash);
+    u.token_epoch++;
+    x->changes_user = true;
+    return save_user(x, w, s, &u);
+}
+
+static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct signup *x = KL_CONTAINER_OF(c, struct signup, cmd);
+    struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
+    switch (x->op->kind) {
+    case KL_SIGNUP_ANONYMOUS:
+        return save_user(x, w, s, &anonymous);
+    case KL_SIGNUP_EMAIL:
+        return apply_email(x, w, s);
+    case KL_SIGNUP_CONFIRM:
+        return apply_confirm(x, w, s);
+    case KL_SIGNUP_RECOVER:
+        return apply_recover(x, w, s);
+    case KL_SIGNUP_RESET:
+        return apply_reset(x, w, s);
+    }
+    return KL_OK;
+}
+
+/* ---- the end: on the loop ---- */
+
+static void finish_signup(struct kl_task *task) {
+    struct signup *x = KL_CONTAINER_OF(task, struct signup, cmd.task);
+    struct kl_engine *e = x->cmd.engine;
+    struct kl_signup_op *op = x->op;
+    op->rc = x->cmd.rc;
+    op->err = x->cmd.err;
+    if (op->rc == KL_OK && x->changes_user) {
+        kl_tokens_touch(e->o.tokens);
+    }
+    if (op->rc == KL_OK && op->kind == KL_SIGNUP_RESET) {
+        kl__open_end_user(e, x->user, false);
+        if (e->o.listener.user_changed != NULL) {
+            e->o.listener.user_changed(e->o.listener.ctx, x->user);
+        }
+    }
+    /* A stranger may have asked for the mail, with a password of his own. Its reader must not end up in that account. */
+    op->user = op->kind == KL_SIGNUP_CONFIRM ? KL_SLICE_NONE : x->user;
+    op->done(op);
+}
+
+static void fail_signup(struct signup *x, enum kl_rc rc) {
+    if (x->cmd.err.msg[0] == '\0') {
+        kl_fail(&x->cmd.err, rc, "the server is overloaded, try again");
+    }
+    x->cmd.rc = rc;
+    x->cmd.task.run = finish_signup;
+    kl_loop_post(x->cmd.loop, &x->cmd.task);
+}
+
+/* ---- before the commit ---- */
+
+static void hash_new_password(struct kl__hash_job *j) {
+    struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
+    int cost = x->cmd.engine->o.passwords.bcrypt_cost;
+    enum kl_rc rc = j->rc == KL_OK ? kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err) : j->rc;
+    rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
+    if (rc != KL_OK) {
+        fail_signup(x, rc);
+    }
+}
+
+static enum kl_rc check_signup(struct signup *x) {
+    const struct kl_engine_options *o = &x->cmd.engine->o;
+    struct kl_signup_op *op = x->op;
+    struct kl_err err;
+    if (op->kind == KL_SIGNUP_ANONYMOUS && !o->signup.allow_anonymous) {
+        return refuse_signup(
+            x, KL_E_PERMISSION_DENIED, "forbidden", "This server has no anonymous users: auth.allow_anonymous is off");
+    }
+    if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM) && !o->signup.allow_signup) {
+        return refuse_signup(
+            x, KL_E_PERMISSION_DENIED, "forbidden", "Nobody can sign up at this server: auth.allow_signup is off");
+    }
+    if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER) {
+        if (kl_email_check(op->email, &err) != KL_OK) {
+            return refuse_signup(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
+        }
+        op->email = kl_email_lower(op->email, op->arena);
+        KL_TRY(op->email.ptr != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
+    }
+    if (op->kind == KL_SIGNUP_RESET) { /* a wrong token costs no hash */
+        struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
+        enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
+        KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc start_signup(struct signup *x) {
+    struct kl_engine *e = x->cmd.engine;
+    const struct kl_signup_op *op = x->op;
+    struct kl_err err;
+    KL_TRY(check_signup(x));
+    if (op->kind != KL_SIGNUP_EMAIL && op->kind != KL_SIGNUP_RESET) {
+        return kl__cmd_post(&x->cmd);
+    }
+    if (kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
+        return refuse_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
+    }
+    x->job = (struct kl__hash_job){
+        .run = hash_new_password, .cancelled = op->cancelled, .asker = kl_guesses_address(e->guesses, op->address)};
+    return kl__hashing_post(e->hashing, &x->job);
+}
+
+/* Version 4: an id tells nothing, and none can be guessed from another. */
+static void make_user_id(char ret[37]) {
+    uint8_t uuid[16];
+    kl_random_bytes(uuid, sizeof(uuid));
+    uuid[6] = 0x40 | (uuid[6] & 0x0f);
+    uuid[8] = 0x80 | (uuid[8] & 0x3f);
+    kl_uuid_format(uuid, ret);
+}
+
+void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
+    struct signup *x = KL_ARENA_NEW(op->arena, struct signup);
+    op->code = NULL;
+    if (x == NULL) {
+        op->rc = kl_fail(&op->err, KL_E_NOMEM, "out of memory");
+        op->done(op);
+        return;
+    }
+    x->op = op;
+    x->now_us = kl_clock_wall_us();
+    x->cmd = (struct kl__cmd){.engine = l->engine,
+        .loop = l->loop,
+        .shard = KL_SHARD_META,
+        .apply = apply_signup,
+        .finish = finish_signup,
+        .reads_batch = true};
+    make_user_id(x->new_id);
+    enum kl_rc rc = start_signup(x); /* KL_OK: it belongs to another thread now */
+    if (rc != KL_OK) {
+        fail_signup(x, rc);
+    }
+}
+
+/* ---- tokens that have expired ---- */
+
+static enum kl_rc apply_sweep(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    return kl_mail_tokens_sweep(w->engine->o.store, s->batch, KL_SLICE_NONE, &c->err);
+}
+
+void kl__mail_tokens_sweep(struct kl_engine *e) {
+    struct kl__awaited sweep;
+    struct kl_err err = {0};
+    kl__awaited_init(&sweep, e, KL_SHARD_META, apply_sweep);
+    if (kl__awaited_end(&sweep, kl__cmd_post(&sweep.cmd), &err) != KL_OK && !e->stopping) {
+        kl_log_warn("auth", "tokens of mails that have expired stay for now: %s", err.msg);
+    }
+}

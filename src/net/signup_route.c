@@ -1,0 +1,157 @@
+/* The endpoints under /v1/api/auth with which people get an account, or get back into it: signup, anonymous, confirm,
+ * recover, reset.
+ *
+ * kl_engine_signup changes the account. Where the caller is its user from then on, a login follows. */
+#include "engine/users/signup.h"
+#include "net/internal.h"
+
+#include <openssl/crypto.h>
+
+#define BODY_MAX 4096
+
+/* ---- answers ---- */
+
+static void respond_session(struct kl_auth_op *login) {
+    struct kl_net__request *r = login->ctx;
+    struct kl_msg_user user;
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (login->rc != KL_OK) {
+        kl_net__respond_auth_error(r, login->rc, login->code, &login->err);
+        return;
+    }
+    const struct kl_msg_login_response session = kl_net__login_response(r, login, &user);
+    kl_msg_put_signup_response(
+        &r->out, &(struct kl_msg_signup_response){.session = &session, .message = KL_S("You have signed up.")});
+    kl_net__respond_json(r, 200);
+}
+
+static void on_signup_done(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (op->password.len) {
+        OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (op->rc != KL_OK) {
+        kl_net__respond_auth_error(r, op->rc, op->code, &op->err);
+        return;
+    }
+    if (op->user.len > 0) {
+        r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+            .user = op->user,
+            .proven = true,
+            .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
+        if (kl_net__serving(r)) {
+            kl_net__submit_auth(r);
+        }
+        return;
+    }
+    if (op->kind == KL_SIGNUP_EMAIL) {
+        kl_msg_put_signup_response(&r->out,
+            &(struct kl_msg_signup_response){.message = KL_S("A mail is on its way. Open its link, then log in.")});
+    } else {
+        const char *message = op->kind == KL_SIGNUP_CONFIRM ? "The address is confirmed. Log in to go on."
+                                                            : "If this address has an account, a mail is on its way.";
+        kl_msg_put_message_response(&r->out, &(struct kl_msg_message_response){.message = kl_slice_str(message)});
+    }
+    kl_net__respond_json(r, 200);
+}
+
+/* ---- requests ---- */
+
+/* What makes an account or a mail has a limit for the hour, beside that of logins. The limiter counts in seconds, so
+ * its clock runs 3,600 times slower. */
+static bool admit_hourly(struct kl_net__request *r) {
+    const struct kl_net *n = r->loop->net;
+    if (r->local || kl_limiter_take(n->signups, kl_ip_site(&r->ip), r->start_ns / 3600)) {
+        return true;
+    }
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_RATE_LIMIT, "Too many accounts and mails were asked for from this address. Try again later.");
+    r->retry_s = 3600 / n->o.max_signups_per_ip_per_hour + 1;
+    kl_net__respond_auth_error(r, KL_E_RATE_LIMIT, "rate_limited", &err);
+    return false;
+}
+
+static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *given) {
+    if (given->token.ptr == NULL && !admit_hourly(r)) {
+        return;
+    }
+    struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
+    if (op == NULL) {
+        kl_net__respond_failure(r, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"), &r->exec.err);
+        return;
+    }
+    *op = *given;
+    op->address = kl_ip_site(&r->ip);
+    op->client_ip = kl_slice_str(r->ip_text);
+    op->cancelled = &r->exec.cancelled;
+    op->arena = &r->arena;
+    op->done = on_signup_done;
+    op->ctx = r;
+    kl_net__request_hold(r);
+    kl_engine_signup(r->loop->engine, op);
+}
+
+/* False: it has answered. */
+static bool read_request(struct kl_net__request *r, const struct kl_msg_shape *shape, void *ret) {
+    struct kl_err err = {0};
+    if (!kl_net__admit_login(r)) {
+        return false;
+    }
+    enum kl_rc rc = kl_net__read_json(r, BODY_MAX, shape, ret, &err);
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &err);
+    }
+    return rc == KL_OK;
+}
+
+/* A token that is refused fails the request: with a new account its user would lose the rows of the old one. */
+void kl_net__auth_signup(struct kl_net__request *r) {
+    struct kl_msg_signup_request m;
+    struct kl_net__identity who = {0};
+    if (!read_request(r, kl_msg_shape_signup_request(), &m)) {
+        return;
+    }
+    if (r->headers.authorization.len > 0) {
+        struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
+        enum kl_rc rc = token.len > 0 ? kl_net__check_token(r->loop, token, r->local, &r->arena, &who, &r->exec.err)
+                                      : kl_fail(&r->exec.err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+        if (rc != KL_OK) {
+            kl_net__respond_failure(r, rc, &r->exec.err);
+            return;
+        }
+    }
+    submit_signup(
+        r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .user = who.user});
+}
+
+void kl_net__auth_anonymous(struct kl_net__request *r) {
+    if (kl_net__admit_login(r)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_ANONYMOUS});
+    }
+}
+
+void kl_net__auth_confirm(struct kl_net__request *r) {
+    struct kl_msg_confirm_request m;
+    if (read_request(r, kl_msg_shape_confirm_request(), &m)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token});
+    }
+}
+
+void kl_net__auth_recover(struct kl_net__request *r) {
+    struct kl_msg_recover_request m;
+    if (read_request(r, kl_msg_shape_recover_request(), &m)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RECOVER, .email = m.email});
+    }
+}
+
+void kl_net__auth_reset(struct kl_net__request *r) {
+    struct kl_msg_reset_request m;
+    if (read_request(r, kl_msg_shape_reset_request(), &m)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RESET, .token = m.token, .password = m.password});
+    }
+}

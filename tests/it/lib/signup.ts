@@ -1,0 +1,56 @@
+// The routes under /v1/api/auth as a stranger calls them, and the mails that they ask for.
+import assert from 'node:assert/strict';
+import { assertAnswerDescribed } from './described.js';
+import { Client } from './http.js';
+import type { Server } from './server.js';
+
+export interface Session {
+  user: { id: string; role: string; email: string | null; is_anonymous?: boolean };
+  access_token: string;
+  refresh_token: string;
+}
+export interface Answer extends Session {
+  http: number;
+  session: Session | null;
+  error?: string;
+  message?: string;
+}
+export interface Mail {
+  type: string;
+  email: string;
+  user_id: string;
+  token: string;
+  expires_at: string;
+}
+
+export async function ask(server: Server, route: string, body?: object, headers: object = {}): Promise<Answer> {
+  const path = `/v1/api/auth/${route}`;
+  const reply = await fetch(server.url + path,
+    { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
+  const json = (await reply.json()) as Answer;
+  assertAnswerDescribed('POST', path, reply.status, json);
+  return { ...json, http: reply.status };
+}
+
+/** What must succeed. */
+export async function granted(...call: Parameters<typeof ask>): Promise<Answer> {
+  const answer = await ask(...call);
+  assert.equal(answer.http, 200, JSON.stringify(answer));
+  return answer;
+}
+
+export async function refused(asked: Promise<Answer>, http: number, error: string): Promise<void> {
+  const answer = await asked;
+  assert.deepEqual([answer.http, answer.error], [http, error], answer.message);
+}
+
+export const bearer = (token: string) => ({ authorization: `Bearer ${token}` });
+export const clientOf = (server: Server, { user, access_token }: Session) =>
+  new Client(() => server.url, () => access_token, user.id);
+
+/** All that were sent to one address, the oldest first. */
+export async function mailsTo(server: Server, email: string): Promise<Mail[]> {
+  const messages = await server.root().objects('CONSUME FROM auth.mails FROM EARLIEST LIMIT 1000');
+  return messages.map(({ payload }) => JSON.parse(String(payload)) as Mail).filter((mail) => mail.email === email);
+}
+export const lastToken = async (server: Server, email: string) => (await mailsTo(server, email)).at(-1)!.token;

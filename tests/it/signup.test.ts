@@ -1,0 +1,359 @@
+// Accounts that people make for themselves, and those that a service account makes for them.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { movedClock } from './lib/clock.js';
+import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
+import { ended, jobOf } from './lib/cold.js';
+import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import { Server } from './lib/server.js';
+import { ask, bearer, clientOf, granted, lastToken, mailsTo, refused, type Session } from './lib/signup.js';
+import { Socket } from './lib/ws.js';
+
+const [password, another] = ['Long-Enough-7!', 'Another-One-8!'];
+const open = { 'auth.allow_signup': true, 'auth.allow_anonymous': true };
+const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;
+const NOTES = "CREATE TABLE default.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')";
+
+async function runJob(root: Client, sql: string): Promise<void> {
+  const job = await ended(root, jobOf(await root.message(sql))!);
+  assert.equal(job.status, 'completed', JSON.stringify(job));
+}
+
+test('without the settings nobody signs up, and a login by e-mail address works', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const email = 'ann@example.org';
+  await server.root().ok(`CREATE USER ann WITH PASSWORD '${password}' EMAIL 'Ann@Example.org'`);
+  await refused(ask(server, 'signup', { email: 'new@example.org', password }), 403, 'forbidden');
+  await refused(ask(server, 'anonymous'), 403, 'forbidden');
+  await refused(ask(server, 'recover', { email }), 403, 'forbidden');
+  assert.deepEqual(await server.root().rows('SELECT user_id FROM system.users ORDER BY 1'), [['ann'], ['root']]);
+  assert.equal((await granted(server, 'login', { email: 'ANN@example.org', password })).user.id, 'ann');
+  await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
+  await refused(ask(server, 'login', { email: 'nobody@example.org', password }), 401, 'unauthorized');
+  assert.equal((await ask(server, 'login', { email, user: 'ann', password })).http, 400);
+
+  // With the topic, those who were invited set their own passwords.
+  await server.root().all(`CREATE NAMESPACE auth; CREATE TOPIC auth.mails; CREATE USER bob EMAIL 'bob@example.org'`);
+  await granted(server, 'recover', { email: 'bob@example.org' });
+  await granted(server, 'reset', { token: await lastToken(server, 'bob@example.org'), password });
+  await server.login('bob');
+});
+
+describe('where addresses are confirmed', () => {
+  const clock = movedClock();
+  let server: Server;
+  let root: Client;
+  let hours = 0;
+  const later = (minutes: number) => clock.set(hours += minutes / 60);
+  before(async () => {
+    server = await Server.start({ config: open, env: clock.env });
+    root = server.root();
+    await root.ok(NOTES);
+  });
+  after(() => server.stop());
+
+  async function signUp(email: string): Promise<Session> {
+    await granted(server, 'signup', { email, password });
+    await granted(server, 'confirm', { token: await lastToken(server, email) });
+    return await granted(server, 'login', { email, password });
+  }
+  async function resetToken(email: string): Promise<string> {
+    await granted(server, 'recover', { email });
+    return await lastToken(server, email);
+  }
+
+  test('an account is there once its mail is answered, also after a crash', async () => {
+    const email = 'ann@example.org';
+    assert.equal((await granted(server, 'signup', { email: 'Ann@Example.ORG', password })).session, null);
+    await refused(ask(server, 'login', { email, password }), 401, 'unauthorized');
+    await server.kill();
+    await server.start();
+    const [mail, ...more] = await mailsTo(server, email);
+    assert.deepEqual([mail.type, more], ['confirm', []]);
+    assert.match(mail.user_id, UUID);
+    const forged = mail.token.slice(0, -1) + (mail.token.endsWith('0') ? '1' : '0');
+    for (const token of [forged, mail.token.slice(0, 32), 'x'.repeat(64), '']) {
+      await refused(ask(server, 'confirm', { token }), 400, 'invalid_token');
+    }
+    await refused(ask(server, 'reset', { token: mail.token, password }), 400, 'invalid_token');
+    const answers = await Promise.all([1, 2, 3, 4].map(() => ask(server, 'confirm', { token: mail.token })));
+    assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 400, 400, 400]);
+    const { user } = await granted(server, 'login', { email, password });
+    assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
+  });
+
+  test('what is no address, a weak password and a role are refused', async () => {
+    const wrong = ['', 'ann', '@example.org', 'ann@', 'a@b@c', 'a b@c.org', 'a@b.org\r\nBcc: c@d.org', '<a@b.org>',
+      'a,b@c.org', 'a..b@c.org', 'ä@b.org', `${'a'.repeat(65)}@b.org`];
+    for (const email of wrong) {
+      await refused(ask(server, 'signup', { email, password }), 400, 'invalid_email');
+    }
+    const email = 'weak@example.org';
+    await refused(ask(server, 'signup', { email, password: 'demo123' }), 400, 'weak_password');
+    for (const more of [{ role: 'dba' }, { user: 'admin' }, { id: 'admin' }]) {
+      assert.equal((await ask(server, 'signup', { email, password, ...more })).http, 400);
+    }
+    assert.deepEqual(await mailsTo(server, email), []);
+  });
+
+  test('no answer tells whether an address has an account', async () => {
+    const email = 'bob@example.org';
+    await signUp(email);
+    assert.deepEqual(await ask(server, 'signup', { email, password: another }),
+      await ask(server, 'signup', { email: 'not-bob@example.org', password: another }));
+    assert.deepEqual((await mailsTo(server, email)).map(({ type }) => type), ['confirm', 'exists']);
+    await refused(ask(server, 'confirm', { token: await lastToken(server, email) }), 400, 'invalid_token');
+    await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
+    assert.deepEqual(
+      await ask(server, 'recover', { email }), await ask(server, 'recover', { email: 'nobody@example.org' }));
+    assert.deepEqual(await mailsTo(server, 'nobody@example.org'), []);
+  });
+
+  test('a reset works once, and ends all sessions', async () => {
+    const email = 'cem@example.org';
+    const before = await signUp(email);
+    const socket = await Socket.open(clientOf(server, before));
+    const token = await resetToken(email);
+    await refused(ask(server, 'reset', { token, password: 'short' }), 400, 'weak_password');
+    const now = await granted(server, 'reset', { token, password: another });
+    assert.equal(await clientOf(server, now).value('SELECT CURRENT_USER()'), before.user.id);
+    await refused(ask(server, 'reset', { token, password }), 400, 'invalid_token');
+    assert.equal((await clientOf(server, before).sql('SELECT 1')).http, 401);
+    await refused(ask(server, 'refresh', undefined, bearer(before.refresh_token)), 401, 'unauthorized');
+    await socket.find((m) => m.code === 'AUTH_REQUIRED');
+    socket.drop();
+    await refused(ask(server, 'login', { email, password }), 401, 'unauthorized');
+    await granted(server, 'login', { email, password: another });
+    assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE action = 'RESET_PASSWORD'"), '1');
+  });
+
+  test('an address gets one mail a minute; a token ends with the next one, or after an hour', async () => {
+    const email = 'dora@example.org';
+    await signUp(email);
+    const first = await resetToken(email);
+    assert.equal(await resetToken(email), first);
+    later(2);
+    const second = await resetToken(email);
+    await refused(ask(server, 'reset', { token: first, password }), 400, 'invalid_token');
+    await granted(server, 'signup', { email: 'late@example.org', password });
+    later(61);
+    await refused(ask(server, 'reset', { token: second, password }), 400, 'invalid_token');
+    await refused(ask(server, 'confirm', { token: await lastToken(server, 'late@example.org') }), 400, 'invalid_token');
+    const third = await resetToken(email);
+    later(59);
+    await granted(server, 'reset', { token: third, password });
+  });
+
+  test('a token ends when its account is changed', async () => {
+    const changes = [`ALTER USER $1 SET PASSWORD '${another}'`, "ALTER USER $1 SET EMAIL 'moved@example.org'",
+      'ALTER USER $1 SET ROLE dba', 'DROP USER $1'];
+    for (const [i, change] of changes.entries()) {
+      const { user } = await signUp(`eve${i}@example.org`);
+      const token = await resetToken(user.email!);
+      await root.ok(change, [user.id]);
+      await refused(ask(server, 'reset', { token, password }), 400, 'invalid_token');
+    }
+  });
+
+  test('no mail opens an administrator, a service or an account of another issuer', async () => {
+    await root.all(`CREATE USER boss WITH PASSWORD '${password}' ROLE dba EMAIL 'boss@example.org';
+      CREATE USER bot WITH PASSWORD '${password}' ROLE service EMAIL 'bot@example.org';
+      CREATE USER guest WITH OAUTH '{}' EMAIL 'guest@example.org'`);
+    for (const email of ['boss@example.org', 'bot@example.org', 'guest@example.org']) {
+      await granted(server, 'recover', { email });
+      assert.deepEqual(await mailsTo(server, email), []);
+    }
+    later(2);
+    await granted(server, 'signup', { email: 'boss@example.org', password: another });
+    assert.deepEqual(await mailsTo(server, 'boss@example.org'), []);
+    assert.match((await signUp('guest@example.org')).user.id, UUID); // an account of its own
+  });
+
+  test('an anonymous user keeps id, rows and session by signing up', async () => {
+    const email = 'finn@example.org';
+    const guest = await granted(server, 'anonymous');
+    const client = clientOf(server, guest);
+    assert.match(guest.user.id, UUID);
+    assert.deepEqual([guest.user.role, guest.user.email, guest.user.is_anonymous], ['user', null, true]);
+    await client.ok('INSERT INTO notes VALUES (7)');
+    await refused(ask(server, 'login', { user: guest.user.id, password: '' }), 401, 'unauthorized');
+    await client.fail(`ALTER USER CURRENT_USER SET PASSWORD '${password}' OLD PASSWORD ''`, 'PERMISSION_DENIED');
+    assert.equal((await ask(server, 'signup', { email, password }, bearer('no.such.token'))).http, 401);
+    await granted(server, 'signup', { email, password }, bearer(guest.access_token));
+    await granted(server, 'signup', { email: 'finn2@example.org', password }, bearer(guest.access_token));
+    await granted(server, 'confirm', { token: await lastToken(server, email) });
+    await refused(ask(server, 'confirm', { token: await lastToken(server, 'finn2@example.org') }), 400, 'invalid_token');
+    const finn = await granted(server, 'login', { email, password });
+    assert.deepEqual([finn.user.id, finn.user.is_anonymous], [guest.user.id, undefined]);
+    assert.deepEqual(await clientOf(server, finn).rows('SELECT id FROM notes'), [[7]]);
+    assert.equal((await granted(server, 'refresh', undefined, bearer(guest.refresh_token))).user.email, email);
+    await refused(
+      ask(server, 'signup', { email: 'finn3@example.org', password }, bearer(finn.access_token)), 409, 'user_exists');
+  });
+
+  test('auth.mails is closed to service accounts that are bound to names', async () => {
+    await root.ok(`CREATE USER acme WITH PASSWORD '${password}' ROLE service FOR 'acme-%'`);
+    const [acme, mailer] = [await server.login('acme'), await server.createUser('mailer', 'service')];
+    const statements = ["CONSUME FROM auth.mails GROUP 'acme' FROM EARLIEST", 'CONSUME FROM auth.mails FROM EARLIEST',
+      "PUBLISH TO auth.mails VALUE '{}'", "BEGIN; PUBLISH TO auth.mails VALUE '{}'; COMMIT"];
+    for (const sql of statements) {
+      await acme.fail(sql, 'PERMISSION_DENIED', /acts for 'acme-%' only/);
+    }
+    const topic_id = 'auth.mails';
+    assert.equal((await acme.post('/v1/api/topics/consume', { topic_id, group_id: 'acme' })).status, 403);
+    assert.equal((await acme.post('/v1/api/topics/publish', { topic_id, value: '{}' })).status, 403);
+    const socket = await Socket.open(acme);
+    socket.send({ type: 'consume', consume: { id: 'c', topic_id, group_id: 'acme', start: 'Earliest' } });
+    assert.match(String((await socket.find((m) => m.type === 'error')).message), /about all users/);
+    socket.drop();
+    assert.ok((await mailer.rows("CONSUME FROM auth.mails GROUP 'mailer' FROM EARLIEST")).length > 0);
+  });
+
+  test('erasure leaves nothing of an address', async () => {
+    const [email, pending] = ['canary-one@example.org', 'canary-two@example.org'];
+    const { user } = await signUp(email);
+    await resetToken(email);
+    const guest = await granted(server, 'anonymous');
+    await granted(server, 'signup', { email: pending, password }, bearer(guest.access_token));
+    const token = await lastToken(server, pending);
+    const holding = () => (readdirSync(server.dataDir, { recursive: true }) as string[])
+      .map((name) => join(server.dataDir, name))
+      .filter((path) => statSync(path).isFile() && readFileSync(path).includes('canary-'));
+    assert.notDeepEqual(holding(), []);
+    for (const { id } of [user, guest.user]) {
+      await runJob(root, `DROP USER '${id}' IMMEDIATELY`);
+    }
+    await eventually(() => assert.deepEqual(holding(), []));
+    await refused(ask(server, 'confirm', { token }), 400, 'invalid_token');
+    assert.notEqual((await signUp(email)).user.id, user.id);
+  });
+});
+
+describe('where addresses are not confirmed', () => {
+  let server: Server;
+  let root: Client;
+  const signUp = async (email: string, headers?: object) =>
+    (await granted(server, 'signup', { email, password }, headers)).session!;
+  const idOf = async (email: string) => (await ask(server, 'login', { email, password })).user?.id;
+  before(async () => {
+    server = await Server.start({
+      config: {
+        ...open, 'auth.confirm_email': false, 'rate_limit.max_signups_per_ip_per_hour': 3,
+        'security.trusted_proxy_ranges': ['127.0.0.1'],
+      },
+    });
+    root = server.root();
+  });
+  after(() => server.stop());
+
+  test('of many who sign up with one address, one gets it', async () => {
+    const emails = ['ann@example.org', 'Ann@example.org', 'ANN@example.org', 'ann@EXAMPLE.org'];
+    const answers = await Promise.all(emails.map((email) => ask(server, 'signup', { email, password })));
+    assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 409, 409, 409]);
+    const session = answers.find(({ http }) => http === 200)!.session!;
+    assert.equal(await clientOf(server, session).value('SELECT CURRENT_USER()'), await idOf(emails[0]));
+    await root.fail("CREATE USER other EMAIL 'ANN@example.org'", undefined, /Another account has this e-mail/);
+    await root.fail("ALTER USER root SET EMAIL 'ANN@example.org'", undefined, /Another account has this e-mail/);
+  });
+
+  test('an address follows ALTER, DROP and RESTORE USER', async () => {
+    const { id } = (await signUp('bob@example.org')).user;
+    await root.ok("ALTER USER $1 SET EMAIL 'rob@example.org'", [id]);
+    assert.deepEqual([await idOf('bob@example.org'), await idOf('rob@example.org')], [undefined, id]);
+    await root.all(`DROP USER '${id}'; RESTORE USER '${id}'`);
+    assert.equal(await idOf('rob@example.org'), id);
+    await root.ok('DROP USER $1', [id]);
+    const next = (await signUp('rob@example.org')).user.id;
+    assert.match(await root.message('RESTORE USER $1', [id]), /without its e-mail address/);
+    assert.equal(await idOf('rob@example.org'), next);
+  });
+
+  test('and a backup, here and on a new server', async (t) => {
+    const { id } = (await signUp('cem@example.org')).user;
+    const guest = await granted(server, 'anonymous');
+    await runJob(root, "BACKUP DATABASE TO 'backups/all'");
+    await root.ok("ALTER USER $1 SET EMAIL 'since@example.org'", [id]);
+    await signUp('cem@example.org');
+    await runJob(root, "RESTORE DATABASE FROM 'backups/all'");
+    assert.deepEqual([await idOf('cem@example.org'), await idOf('since@example.org')], [id, undefined]);
+    const fresh = await Server.start();
+    t.after(() => fresh.stop());
+    await runJob(fresh.root(), `RESTORE DATABASE FROM '${join(server.dir, 'backups/all')}'`);
+    assert.equal((await granted(fresh, 'login', { email: 'cem@example.org', password })).user.id, id);
+    assert.equal(
+      await fresh.root().value('SELECT auth_type FROM system.users WHERE user_id = $1', [guest.user.id]), 'anonymous');
+  });
+
+  test('one address of the network makes few accounts in an hour', async () => {
+    const from = (ip: string) => ({ 'x-forwarded-for': ip });
+    await granted(server, 'anonymous', undefined, from('203.0.113.1'));
+    await signUp('dora@example.org', from('203.0.113.1'));
+    await granted(server, 'recover', { email: 'dora@example.org' }, from('203.0.113.1'));
+    await refused(ask(server, 'anonymous', undefined, from('203.0.113.1')), 429, 'rate_limited');
+    await granted(server, 'anonymous', undefined, from('203.0.113.2'));
+    await granted(server, 'login', { email: 'dora@example.org', password }, from('203.0.113.1'));
+  });
+
+  test('a refresh token that is named goes before the cookie of another login', async () => {
+    const [mine, other] = [await granted(server, 'anonymous'), await granted(server, 'anonymous')];
+    const headers = { ...bearer(mine.refresh_token), cookie: `kalamdb_refresh=${other.refresh_token}` };
+    assert.equal((await granted(server, 'refresh', undefined, headers)).user.id, mine.user.id);
+  });
+
+  test('with CREATEROLE a service account makes and drops its users, and nothing more', async () => {
+    await root.all(`CREATE USER acme WITH PASSWORD '${password}' ROLE service FOR 'acme-%';
+      CREATE USER 'acme-bot' ROLE service; CREATE USER stranger`);
+    const acme = await server.login('acme');
+    assert.match((await acme.fail("CREATE USER 'acme-1'", 'PERMISSION_DENIED')).hint!, /CREATEROLE/);
+    await acme.fail(`ALTER USER acme CREATEROLE PASSWORD '${another}' OLD PASSWORD '${password}'`, 'PERMISSION_DENIED');
+    await root.fail('ALTER USER stranger CREATEROLE', undefined, /CREATEROLE is for service accounts/);
+    await root.ok('ALTER USER acme WITH CREATEROLE');
+    await acme.ok(`CREATE USER 'acme-1' WITH PASSWORD '${password}' EMAIL 'one@acme.example'`);
+    assert.equal(await idOf('one@acme.example'), 'acme-1');
+    const beyond = ['CREATE USER other', 'CREATE USER IF NOT EXISTS stranger', 'DROP USER stranger',
+      'DROP USER IF EXISTS nobody', "CREATE USER 'acme-2' ROLE service", "CREATE USER 'acme-2' ROLE dba",
+      "CREATE USER 'acme-2' WITH OAUTH '{}'", "DROP USER 'acme-bot'", "ALTER USER 'acme-1' SET ROLE dba",
+      `ALTER USER 'acme-1' SET PASSWORD '${another}'`, "RESTORE USER 'acme-1'"];
+    for (const sql of beyond) {
+      await acme.fail(sql, 'PERMISSION_DENIED');
+    }
+    await acme.fail("EXECUTE AS USER 'acme-1' (CREATE USER 'acme-2')");
+    await acme.ok("DROP USER 'acme-1' IMMEDIATELY");
+    assert.equal(await idOf('one@acme.example'), undefined);
+    await server.restart();
+    assert.deepEqual(await root.rows('SELECT user_id FROM system.users WHERE create_role'), [['acme']]);
+    await root.ok('ALTER USER acme NOCREATEROLE');
+    await acme.fail("CREATE USER 'acme-2'", 'PERMISSION_DENIED');
+  });
+});
+
+test('in a cluster every server takes every step, and a token outlives its leader', async (t) => {
+  const nodes = await startCluster({ config: open });
+  t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
+  const leader = await findLeader(nodes);
+  const [one, two] = nodes.filter((node) => node !== leader) as [Server, Server];
+  const email = 'ann@example.org';
+  await eventually(() => mailsTo(one, email)); // the first leader has made the topic
+  await leader.root().ok(NOTES);
+  const guest = await granted(one, 'anonymous');
+  await clientOf(two, guest).ok('INSERT INTO notes VALUES (7)');
+  await granted(two, 'signup', { email, password }, bearer(guest.access_token));
+  await granted(one, 'confirm', { token: await lastToken(two, email) });
+  await granted(two, 'recover', { email });
+  await assertSameData(nodes);
+
+  await leader.kill();
+  await findLeader([one, two]);
+  await eventually(() => granted(one, 'login', { email, password }), 30_000);
+  const token = await lastToken(one, email);
+  const ann = await granted(two, 'reset', { token, password: another });
+  await refused(ask(one, 'reset', { token, password }), 400, 'invalid_token');
+  for (const node of [one, two]) {
+    assert.deepEqual(await clientOf(node, ann).rows('SELECT id FROM notes'), [[7]]);
+    assert.equal((await clientOf(node, guest).sql('SELECT 1')).http, 401);
+  }
+});

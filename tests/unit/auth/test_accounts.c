@@ -1,0 +1,86 @@
+/* Claims, the index of e-mail addresses in a store that is older than it, and what becomes of the tokens of mails. */
+#include "helper.h"
+
+static void claims(void **state) {
+    struct kl_slice json;
+    struct kl_user u = {.id = KL_S("a\"b"), .role = KL_ROLE_USER, .auth_type = KL_AUTH_ANONYMOUS};
+    OK(kl_user_claims(&u, &world.arena, &json, &world.err));
+    assert_string_equal(json.ptr, "{\"sub\":\"a\\\"b\",\"role\":\"authenticated\",\"is_anonymous\":true}");
+    u = (struct kl_user){.id = KL_S("s"), .role = KL_ROLE_SERVICE, .email = KL_S("s@x.org")};
+    OK(kl_user_claims(&u, &world.arena, &json, &world.err));
+    assert_string_equal(
+        json.ptr, "{\"sub\":\"s\",\"role\":\"service_role\",\"email\":\"s@x.org\",\"is_anonymous\":false}");
+
+    struct kl_slice first = KL_S("{\"sub\":\"a\",\"exp\":1,\"org\":[1],\"iat\":0}");
+    assert_true(kl_claims_same(first, KL_S("{\"jti\":\"x\",\"sub\":\"a\",\"exp\":2,\"org\":[1]}")));
+    assert_false(kl_claims_same(first, KL_S("{\"sub\":\"a\",\"exp\":1,\"org\":[2],\"iat\":0}")));
+    assert_false(kl_claims_same(first, KL_S("{\"sub\":\"a\",\"exp\":1}")));
+    assert_false(kl_claims_same(first, KL_SLICE_NONE));
+}
+
+static enum kl_rc find(const char *email, struct kl_user *ret) {
+    return kl_user_by_email(world.store, NULL, kl_slice_str(email), &world.arena, ret, &world.err);
+}
+
+static void older_store(void **state) {
+    const struct kl_user users[] = {{.id = KL_S("ann"), .auth_type = KL_AUTH_PASSWORD, .email = KL_S("Ann@x.org")},
+        {.id = KL_S("gone"), .auth_type = KL_AUTH_PASSWORD, .email = KL_S("ann@x.org"), .deleted_us = 1},
+        {.id = KL_S("guest"), .auth_type = KL_AUTH_OAUTH, .email = KL_S("ann@x.org")}};
+    struct kl_user u;
+    size_t n;
+    for (size_t i = 0; i < KL_LEN(users); i++) {
+        kl_user_put(world.batch, &users[i]);
+    }
+    commit();
+    assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
+    OK(kl_emails_fill(world.store, world.batch, &n, &world.err));
+    assert_int_equal(n, 1);
+    commit();
+    OK(find("ANN@x.org", &u));
+    assert_string_equal(u.id.ptr, "ann");
+    OK(kl_emails_fill(world.store, world.batch, &n, &world.err));
+    assert_int_equal(n, 0);
+
+    u.auth_type = KL_AUTH_OAUTH; /* an entry counts only while the record agrees */
+    kl_user_put(world.batch, &u);
+    commit();
+    assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
+}
+
+static struct kl_slice put_token(const char *email, const char *user, int64_t lasts_s) {
+    struct kl_buf text = {0};
+    const struct kl_mail_token t = {.purpose = KL_MAIL_RESET,
+        .email = kl_slice_str(email),
+        .user = kl_slice_str(user),
+        .sent_us = world.now_us,
+        .expires_us = world.now_us + lasts_s * KL_US_PER_SEC};
+    OK(kl_mail_token_put(world.batch, &t, &world.arena, &text, &world.err));
+    struct kl_slice token = kl_arena_dup(&world.arena, kl_buf_view(&text));
+    kl_buf_deinit(&text);
+    return token;
+}
+
+static bool holds(struct kl_slice token) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
+    return kl_mail_token_check(world.store, NULL, token, &world.arena, &t, &world.err) == KL_OK;
+}
+
+static void sweep(void **state) {
+    struct kl_slice expired = put_token("a@x.org", "a", 100), erased = put_token("b@x.org", "b", 900);
+    struct kl_slice stays = put_token("c@x.org", "c", 900), nobodys = put_token("d@x.org", "", 900);
+    put_token("e@x.org", "e", 100);
+    commit();
+    assert_true(holds(expired) && holds(erased) && !holds(nobodys));
+    world.now_us += 200 * KL_US_PER_SEC;
+    struct kl_slice replaced = put_token("e@x.org", "e", 100); /* in the batch of the sweep */
+    OK(kl_mail_tokens_sweep(world.store, world.batch, KL_S("b"), &world.err));
+    commit();
+    world.now_us -= 200 * KL_US_PER_SEC; /* what is still there holds again */
+    assert_true(holds(stays) && holds(replaced));
+    assert_false(holds(expired) || holds(erased));
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {CASE(claims), CASE(older_store), CASE(sweep)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
