@@ -275,8 +275,13 @@ enum kl_rc kl_auth_may_create(enum kl_role role, enum kl_table_type type, enum k
 enum kl_rc kl_auth_may_use_namespace(enum kl_role role, struct kl_slice ns, struct kl_err *err);
 enum kl_rc kl_auth_may_alter(enum kl_role role, const struct kl_table *t, struct kl_err *err);
 enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct kl_err *err);
+/* Every row of the caller's partition, whatever policies say. */
 enum kl_rc kl_auth_may_read(enum kl_role role, const struct kl_table *t, struct kl_err *err);
 enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct kl_err *err);
+/* Row-level security (policy.c). A guarded caller may name the table, and has the rows that its policies give. */
+bool kl_auth_passes_policies(const struct kl_session *s);
+bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
+bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);
 /* kl_user.acts_for of the caller, from the arena; empty when it is no service account. */
 enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err);

@@ -96,12 +96,6 @@ enum kl_rc kl_auth_may(enum kl_role role, enum kl_action what, struct kl_err *er
     return kl_fail(err, KL_E_PERMISSION_DENIED, "%s", rules[what].text);
 }
 
-/* What administrators keep for themselves: SHARED tables of level DBA, and every table of the
- * namespace `dba`. */
-static bool is_dba_only(const struct kl_table *t) {
-    return (t->type == KL_TABLE_SHARED && t->options.access == KL_ACCESS_DBA) || strcmp(t->ns, "dba") == 0;
-}
-
 enum kl_rc kl_auth_may_create(enum kl_role role, enum kl_table_type type, enum kl_access access, struct kl_err *err) {
     bool dba_level = type == KL_TABLE_SHARED && access == KL_ACCESS_DBA;
     enum kl_role least = dba_level ? KL_ROLE_DBA : KL_ROLE_SERVICE;
@@ -120,7 +114,7 @@ enum kl_rc kl_auth_may_use_namespace(enum kl_role role, struct kl_slice ns, stru
 }
 
 enum kl_rc kl_auth_may_alter(enum kl_role role, const struct kl_table *t, struct kl_err *err) {
-    bool admins = is_dba_only(t) || t->type == KL_TABLE_VIEW;
+    bool admins = kl_table_is_for_admins(t) || t->type == KL_TABLE_VIEW;
     if (t->type != KL_TABLE_SYSTEM && role >= (admins ? KL_ROLE_DBA : KL_ROLE_SERVICE)) {
         return KL_OK;
     }
@@ -141,10 +135,12 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
             "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'. Shared table "
             "%s denied (access_level=%s)",
             title(role), t->ns, t->name, verb, kl_access_name(t->options.access));
-        if (!is_dba_only(t)) {
-            kl_err_hint(err, "In a table WITH (TYPE = 'USER') each user has rows of his own. A SHARED one is written "
-                             "by services alone, "
-                             "and read by users when its ACCESS_LEVEL is 'PUBLIC'.");
+        if (!kl_table_is_for_admins(t)) {
+            kl_err_hint(err,
+                t->options.row_security == KL_ROW_SECURITY_DISABLED
+                    ? "Its row-level security is disabled, which closes it: ALTER TABLE .. ENABLE ROW LEVEL SECURITY."
+                    : "A SHARED table is closed to users until CREATE POLICY opens some of its rows. In a table WITH "
+                      "(TYPE = 'USER') each user has rows of their own.");
         }
         return KL_E_PERMISSION_DENIED;
     }
@@ -159,7 +155,7 @@ static bool is_for_everyone(uint32_t relation) {
 }
 
 static enum kl_role least_to_read(const struct kl_table *t) {
-    if (is_dba_only(t)) {
+    if (kl_table_is_for_admins(t)) {
         return KL_ROLE_DBA;
     }
     switch (t->type) {
@@ -168,7 +164,9 @@ static enum kl_role least_to_read(const struct kl_table *t) {
     case KL_TABLE_VIEW:
         return KL_ROLE_USER;
     case KL_TABLE_SHARED:
-        return t->options.access == KL_ACCESS_PUBLIC ? KL_ROLE_ANONYMOUS : KL_ROLE_SERVICE;
+        return t->options.access == KL_ACCESS_PUBLIC && t->options.row_security == KL_ROW_SECURITY_UNSAID
+                   ? KL_ROLE_ANONYMOUS
+                   : KL_ROLE_SERVICE;
     case KL_TABLE_SYSTEM:
         if (strcmp(t->ns, "information_schema") == 0) {
             return KL_ROLE_ANONYMOUS;
@@ -204,7 +202,9 @@ enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct
     if (t->type == KL_TABLE_VIEW) {
         return kl_fail(err, KL_E_UNSUPPORTED, "View '%s.%s' cannot be written", t->ns, t->name);
     }
-    enum kl_role least = is_dba_only(t) ? KL_ROLE_DBA : t->type == KL_TABLE_SHARED ? KL_ROLE_SERVICE : KL_ROLE_USER;
+    enum kl_role least = kl_table_is_for_admins(t)    ? KL_ROLE_DBA
+                         : t->type == KL_TABLE_SHARED ? KL_ROLE_SERVICE
+                                                      : KL_ROLE_USER;
     return role >= least ? KL_OK : deny(role, t, "write", err);
 }
 

@@ -374,6 +374,13 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return drop_check(n, alter, err);
     case KL_ALTER_COMMENT:
         return set_comment(n, alter, err);
+    case KL_ALTER_POLICY:
+        n->changed = true;
+        return kl_catalog__change_policy(&n->spec, alter, n->arena, err);
+    case KL_ALTER_ROW_SECURITY:
+        n->changed = n->spec.options.row_security != alter->row_security;
+        n->spec.options.row_security = alter->row_security;
+        return KL_OK;
     }
     KL_UNREACHABLE();
 }

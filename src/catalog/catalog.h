@@ -123,9 +123,39 @@ struct kl_check {
     const char *expr; /* SQL of the condition, as written */
 };
 
+/* Row-level security, as PostgreSQL has it. All numbers are on disk. */
+enum kl_policy_command {
+    KL_POLICY_SELECT = 1,
+    KL_POLICY_INSERT = 2,
+    KL_POLICY_UPDATE = 4,
+    KL_POLICY_DELETE = 8,
+    KL_POLICY_ALL = 15
+};
+const char *kl_policy_command_name(unsigned commands); /* "SELECT", "ALL"; NULL: it is none of the five */
+enum kl_policy_role {
+    KL_POLICY_TO_ANONYMOUS = 1,
+    KL_POLICY_TO_USER = 2,
+    KL_POLICY_TO_SERVICE = 4, /* which passes by every policy */
+    KL_POLICY_TO_PUBLIC = 7
+};
+#define KL_POLICIES_MAX 64 /* of one table */
+struct kl_policy {
+    const char *name; /* unique in the table */
+    uint8_t commands; /* enum kl_policy_command */
+    uint8_t roles;    /* bits of enum kl_policy_role */
+    bool restrictive;
+    const char *using, *check; /* SQL of the conditions, as written; empty: it has none */
+};
+enum kl_row_security {
+    KL_ROW_SECURITY_UNSAID,   /* policies count if there are any; a PUBLIC table is read by all */
+    KL_ROW_SECURITY_ENABLED,  /* policies alone open the table to users */
+    KL_ROW_SECURITY_DISABLED, /* it is closed to users */
+};
+
 #define KL_RETENTION_HOURS_DEFAULT 168
 struct kl_table_options {
     enum kl_access access;                 /* SHARED */
+    enum kl_row_security row_security;     /* SHARED */
     uint32_t ttl_seconds;                  /* STREAM */
     uint32_t max_buffer;                   /* STREAM: rows of one partition, 0: the server's default */
     uint32_t flush_rows, flush_interval_s; /* 0: not given */
@@ -165,6 +195,8 @@ struct kl_table {
     size_t n_indexes;
     struct kl_check *checks;
     size_t n_checks;
+    const struct kl_policy *policies; /* in the order of their names */
+    size_t n_policies;
     /* VIEW: the SELECT as written, and the namespace in which its unqualified names are found. cols are its output
      * columns. */
     const char *view_sql, *view_ns;
@@ -186,6 +218,19 @@ enum kl_rc kl_table_of_rows(uint32_t id, struct kl_slice name, const struct kl_s
 static inline bool kl_table_is_stored(const struct kl_table *t) {
     return t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED;
 }
+/* It has one partition for everybody. */
+static inline bool kl_table_is_shared(const struct kl_table *t) { return t->type == KL_TABLE_SHARED; }
+/* Administrators keep it for themselves: a SHARED table of level DBA, and every table of the namespace `dba`. */
+static inline bool kl_table_is_for_admins(const struct kl_table *t) {
+    return (t->type == KL_TABLE_SHARED && t->options.access == KL_ACCESS_DBA) || strcmp(t->ns, "dba") == 0;
+}
+/* Its policies say what users may do with its rows. */
+static inline bool kl_table_has_row_security(const struct kl_table *t) {
+    enum kl_row_security said = t->options.row_security;
+    return (said == KL_ROW_SECURITY_UNSAID ? t->n_policies > 0 : said == KL_ROW_SECURITY_ENABLED) &&
+           !kl_table_is_for_admins(t);
+}
+const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name); /* NULL */
 /* How long deleted rows are kept, and files that no row names any more. */
 static inline int64_t kl_table_retention_ms(const struct kl_table *t) {
     uint32_t hours = t->options.deleted_retention_hours;
@@ -325,6 +370,8 @@ enum kl_alter_op {
     KL_ALTER_ADD_CHECK,  /* new_name (empty: one is made up), check: the caller has checked that no row violates it */
     KL_ALTER_DROP_CHECK, /* column: the constraint's name */
     KL_ALTER_COMMENT,    /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
+    KL_ALTER_POLICY,     /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
+    KL_ALTER_ROW_SECURITY, /* row_security */
 };
 struct kl_alter {
     enum kl_alter_op op;
@@ -342,6 +389,9 @@ struct kl_alter {
     struct kl_default def;   /* SET_DEFAULT */
     struct kl_slice check;   /* ADD_CHECK: SQL text */
     struct kl_slice comment; /* COMMENT */
+    const char *old_policy;
+    const struct kl_policy *policy;
+    enum kl_row_security row_security;
 };
 struct kl_index_def {
     struct kl_slice name; /* empty: one is made up as PostgreSQL does: table_col_idx, table_col_key */

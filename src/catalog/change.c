@@ -171,6 +171,8 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .n_indexes = t->n_indexes,
         .checks = t->checks,
         .n_checks = t->n_checks,
+        .policies = t->policies,
+        .n_policies = t->n_policies,
         .view_sql = t->view_sql,
         .view_ns = t->view_ns,
         .created_us = t->created_us,

@@ -16,6 +16,7 @@
 #define KL_CATALOG_STORAGES_MAX 1000
 #define KL_CATALOG_CHECKS_MAX 64         /* of one table */
 #define KL_CATALOG_CHECK_MAX (16u << 10) /* bytes of one condition */
+#define KL_CATALOG_POLICY_NAME_MAX 255
 #define KL_CATALOG_COMMENT_MAX (16u << 10)
 #define KL_CATALOG_VIEW_MAX (1u << 20) /* bytes of a view's query */
 
@@ -161,6 +162,11 @@ enum kl_rc kl_catalog__refuse_in_filter(
 bool kl_catalog__check_uses(const char *expr, struct kl_slice column);
 const char *kl_catalog__check_rename(
     const char *expr, struct kl_slice from, struct kl_slice to, struct kl_arena *arena);
+
+/* ---- policy.c ---- */
+/* KL_ALTER_POLICY; spec borrows from alter and arena afterwards. */
+enum kl_rc kl_catalog__change_policy(
+    struct kl_table *spec, const struct kl_alter *alter, struct kl_arena *arena, struct kl_err *err);
 
 /* ---- storage.c ---- */
 void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us);

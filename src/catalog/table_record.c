@@ -16,6 +16,8 @@
  *       | v columns, each: v column id | [u8 method | s its options]
  *   | v checks, each: s name | s condition
  *   | VIEW: s query | s namespace of its unqualified names
+ *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
+ *     left out while nothing was said of row security
  *
  * value, of the column's type: u8 0 for NULL, else u8 1 and kl_val_encode */
 #include "catalog/internal.h"
@@ -142,6 +144,20 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     }
 }
 
+static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
+    kl_buf_u8(out, (uint8_t)t->options.row_security);
+    kl_buf_varint(out, t->n_policies);
+    for (size_t i = 0; i < t->n_policies; i++) {
+        const struct kl_policy *p = &t->policies[i];
+        kl_buf_lstr(out, kl_slice_str(p->name));
+        kl_buf_u8(out, p->commands);
+        kl_buf_u8(out, p->roles);
+        kl_buf_u8(out, p->restrictive);
+        kl_buf_lstr(out, kl_slice_str(p->using));
+        kl_buf_lstr(out, kl_slice_str(p->check));
+    }
+}
+
 static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_varint(out, t->n_indexes);
     for (size_t i = 0; i < t->n_indexes; i++) {
@@ -155,6 +171,9 @@ static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
     if (t->type == KL_TABLE_VIEW) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
+    }
+    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID) {
+        encode_policies(out, t);
     }
 }
 
@@ -521,6 +540,28 @@ static bool decode_checks(struct decoder *d) {
     return true;
 }
 
+static bool decode_policies(struct decoder *d) {
+    d->t->options.row_security = (enum kl_row_security)decode_number(d, 0, KL_ROW_SECURITY_DISABLED);
+    size_t n = (size_t)decode_number(d, d->t->options.row_security == KL_ROW_SECURITY_UNSAID, KL_POLICIES_MAX);
+    struct kl_policy *list = KL_ARENA_ARRAY(d->arena, struct kl_policy, n + 1);
+    d->full = d->full || !list;
+    for (size_t i = 0; list && i < n; i++) {
+        struct kl_policy *p = &list[i];
+        p->name = decode_text(d, KL_CATALOG_POLICY_NAME_MAX);
+        p->commands = kl_read_u8(&d->r);
+        p->roles = (uint8_t)decode_number(d, 1, KL_POLICY_TO_PUBLIC);
+        p->restrictive = decode_number(d, 0, 1);
+        p->using = decode_text(d, KL_CATALOG_CHECK_MAX);
+        p->check = decode_text(d, KL_CATALOG_CHECK_MAX);
+        if (d->r.failed || d->full || !p->name[0] || !kl_policy_command_name(p->commands)) {
+            return false;
+        }
+    }
+    d->t->policies = list;
+    d->t->n_policies = n;
+    return !d->r.failed && !d->full && kl_table_is_shared(d->t);
+}
+
 /* What format 2 added. */
 static bool decode_rest(struct decoder *d) {
     if (d->format < FORMAT_INDEXES) {
@@ -533,7 +574,7 @@ static bool decode_rest(struct decoder *d) {
         d->t->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
         d->t->view_ns = decode_text(d, 64);
     }
-    return !d->r.failed && !d->full;
+    return !d->r.failed && !d->full && (d->r.ptr == d->r.end || decode_policies(d));
 }
 
 static bool decode_table(struct decoder *d) {

@@ -75,6 +75,7 @@ static enum kl_rc open_reader(struct kl_live__load *ld, struct reader *r, bool t
         add_column(r, added, t->pk[i]);
     }
     struct kl_scan scan = {.table = t,
+        .sees_all = true,
         .user = kl_live__query_user(q),
         .snap = ld->snap,
         .slots = r->cols,

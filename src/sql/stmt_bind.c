@@ -281,14 +281,14 @@ static enum kl_rc bind_wrapped(struct binding *b) {
     return KL_OK;
 }
 
-/* Acting for someone else is for rows that have an owner. */
+/* Acting for someone else is for rows that have an owner, or policies. */
 static enum kl_rc check_as(struct binding *b) {
     const struct kl_plan *p = b->ret->plan;
     const struct kl_session *s = b->ctx->session;
     bool dml =
         p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE || p->kind == KL_PLAN_COPY;
     bool as = b->ret->as_user.ptr || (s->actor.ptr && !kl_slice_eq(s->actor, s->user));
-    if (!dml || !as || p->table->type != KL_TABLE_SHARED) {
+    if (!dml || !as || p->table->type != KL_TABLE_SHARED || kl_table_has_row_security(p->table)) {
         return KL_OK;
     }
     return kl_fail(b->err, KL_E_EXEC,

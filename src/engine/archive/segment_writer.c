@@ -61,6 +61,7 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
         slots[SYSTEM_SLOTS + i] = (int16_t)i;
     }
     *ret = (struct kl_scan){.table = m->table,
+        .sees_all = true,
         .user = m->scope.user,
         .snap = snap,
         .slots = slots,

@@ -380,6 +380,19 @@ static void describe_change(const struct kl_table *t, const struct kl_alter *a, 
                                        : "TABLE",
             t->qualified.ptr);
         return;
+    case KL_ALTER_POLICY:
+        kl_buf_printf(out, "%s POLICY \"%s\"",
+            a->old_policy == NULL ? "CREATE"
+            : a->policy != NULL   ? "ALTER"
+                                  : "DROP",
+            a->old_policy != NULL ? a->old_policy : a->policy->name);
+        return;
+    case KL_ALTER_ROW_SECURITY:
+        kl_buf_printf(out, "%sROW LEVEL SECURITY",
+            a->row_security == t->options.row_security   ? ""
+            : a->row_security == KL_ROW_SECURITY_ENABLED ? "ENABLE "
+                                                         : "DISABLE ");
+        return;
     }
 }
 
@@ -441,8 +454,9 @@ static void say_unchanged(struct kl__ddl *d, const struct kl_table *t, const str
     struct kl_buf what;
     kl_buf_init(&what, 1024);
     describe_change(t, a, &what);
-    kl__ddl_say(d, "Table %s unchanged: %.*s (version %u - no changes needed)", t->qualified.ptr,
-        KL_FMT(kl_buf_view(&what)), t->version);
+    const char *notice = d->stmt->bound.plan->notice;
+    kl__ddl_say(d, "Table %s unchanged: %.*s (version %u - no changes needed)%s%s", t->qualified.ptr,
+        KL_FMT(kl_buf_view(&what)), t->version, notice != NULL ? ". Notice: " : "", notice != NULL ? notice : "");
     kl_buf_deinit(&what);
 }
 
@@ -458,11 +472,13 @@ static enum kl_rc change_table(
         say_unchanged(d, t, a);
         return KL_E_UNCHANGED;
     }
+    KL_TRY(a->op != KL_ALTER_POLICY && kl_table_is_shared(t) ? kl__ddl_check_policies(d, err) : KL_OK);
+    const char *notice = d->stmt->bound.plan->notice;
     struct kl_buf what;
     kl_buf_init(&what, 1024);
     describe_change(t, a, &what);
-    kl__ddl_say(
-        d, "Table %s altered successfully: %.*s (version %u)", t->qualified.ptr, KL_FMT(kl_buf_view(&what)), version);
+    kl__ddl_say(d, "Table %s altered successfully: %.*s (version %u)%s%s", t->qualified.ptr, KL_FMT(kl_buf_view(&what)),
+        version, notice != NULL ? ". Notice: " : "", notice != NULL ? notice : "");
     kl_buf_putc(&what, 0);
     enum kl_rc rc = kl__ddl_audit(d, what.failed ? "" : what.data);
     kl_buf_deinit(&what);
@@ -483,6 +499,9 @@ static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, con
             }
         }
         return p->if_exists && named_unique(t, a) == NULL;
+    case KL_ALTER_POLICY:
+        return p->if_exists ? kl_table_policy(t, a->old_policy) == NULL
+                            : p->if_not_exists && kl_table_policy(t, a->policy->name) != NULL;
     default:
         return false;
     }
@@ -496,6 +515,9 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(find_table(d, &t));
     struct kl_alter a = *d->stmt->bound.plan->alter;
+    if (a.op == KL_ALTER_POLICY && d->stmt->bound.plan->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
+        return KL_E_STALE_PLAN; /* its conditions were checked against other tables too */
+    }
     if (nothing_to_do(d->stmt->bound.plan, t, &a)) {
         say_unchanged(d, t, &a);
         return KL_E_UNCHANGED;

@@ -180,12 +180,13 @@ enum kl_rc kl__dml_open_row(
     return KL_OK;
 }
 
-enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_val *vals) {
-    struct kl_eval ev = d->ev;
-    if (d->cmd->bound->plan->write->n_checks == 0) {
+enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, const struct kl_val *vals) {
+    if (guard == NULL && d->cmd->bound->plan->write->n_checks == 0) {
         return KL_OK;
     }
+    struct kl_eval ev = d->ev;
     ev.row = vals;
+    KL_TRY(kl_guard_check(guard, false, &ev, d->err));
     return kl_sql_check_row(d->cmd->bound, &ev, d->err);
 }
 
@@ -238,7 +239,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     struct kl_key k;
     size_t seq_slot = d->t->n_cols;
     int64_t old_seq = old_vals[seq_slot].i;
-    KL_TRY(kl__dml_check_row(d, vals));
+    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_guard, vals));
     KL_TRY(kl__files_resolve(d, old_vals, vals));
     KL_TRY(kl__dml_remove_version(d, old_seq));
     KL_TRY(d->t->n_pk > 0 ? kl__dml_key(d, vals, &k) : KL_OK);
@@ -270,10 +271,48 @@ static bool conflict_target_is_there(const struct kl_plan *plan, const struct kl
     return c == NULL || c->index_id == 0 || kl_table_index(t, c->index_id) != NULL;
 }
 
+/* Subqueries of policies read through the batch, with the tables as the plan knows them. */
+static bool subqueries_hold(const struct kl_plan *plan, const struct kl_cat *cat) {
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        const struct kl_table *had = plan->subqueries[i]->table, *now = kl_cat_table_by_id(cat, had->id);
+        if (now == NULL || now->version != had->version) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static enum kl_rc write_rows(struct kl__dml *d) {
+    return d->cmd->bound->plan->kind == KL_PLAN_INSERT ? kl__dml_insert(d) : kl__dml_update_delete(d);
+}
+
+/* Policies see the tables as they were before the statement. Its new rows are passed over by their _seq; those that it
+ * replaces are gone from the batch, so a set over the same table is read before the first of several. */
+static enum kl_rc write_guarded(struct kl__dml *d) {
+    const struct kl_bound *b = d->cmd->bound;
+    const struct kl_plan *p = b->plan;
+    struct kl_guarding g;
+    kl_guarding_init(&g, d->w->engine, p, &d->ev);
+    g.writer = d->w;
+    g.moment =
+        (struct kl_scan){.batch = d->shard->batch, .is_asked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
+    g.subqueries.unseen_seq = d->first_seq;
+    g.subqueries.sets = kl_sets_ref(d->cmd->sets);
+    d->guarding = &g;
+    bool one = d->cmd->given != NULL       ? d->cmd->given->n <= 1
+               : p->kind == KL_PLAN_INSERT ? b->n_rows == 1
+                                           : p->access.pk != NULL;
+    enum kl_rc rc = p->write->update_guard != NULL && !one ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
+    rc = rc == KL_OK ? write_rows(d) : rc;
+    kl_guarding_deinit(&g);
+    return rc;
+}
+
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan *plan = x->bound->plan;
     struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
-    if (t == NULL || t->version != plan->table->version || !conflict_target_is_there(plan, t)) {
+    if (t == NULL || t->version != plan->table->version || !conflict_target_is_there(plan, t) ||
+        !subqueries_hold(plan, w->cat)) {
         return KL_E_STALE_PLAN;
     }
     if (kl_until_over(&x->ctx->until) == KL_E_CANCELLED) {
@@ -304,7 +343,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     };
     x->affected = 0;
     w->engine->writes++;
-    KL_TRY(plan->kind == KL_PLAN_INSERT ? kl__dml_insert(&d) : kl__dml_update_delete(&d));
+    bool guarded = plan->guard != NULL || plan->write->insert_guard != NULL;
+    KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));
+    KL_TRY(guarded ? write_guarded(&d) : write_rows(&d));
     return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
 }
 
@@ -315,5 +356,7 @@ enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__sha
 void kl__write_deinit(struct kl__write *x) {
     kl__rows_free(x->given);
     kl__rows_free(x->returning);
+    kl_sets_unref(x->sets);
     x->given = x->returning = NULL;
+    x->sets = NULL;
 }

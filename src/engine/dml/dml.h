@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_DML_DML_H
 #define KL_ENGINE_DML_DML_H
 
-#include "engine/scan/scan.h"
+#include "engine/scan/guard.h"
 #include "engine/shard/writer.h"
 
 /* For whom a statement runs, until when, and who pays. Its request has one; whoever works on the statement, on
@@ -38,7 +38,9 @@ struct kl__write {
     struct kl__rows *returning; /* what RETURNING answers, made when there is one; owned */
     int64_t unseen_seq; /* rows with this _seq or above were written by the same statement, which does not see them; 0:
                            none */
-    uint64_t affected;  /* out */
+    struct kl_sets
+        *sets;         /* of all subqueries of its guards, read in the query pool; NULL: the writer looks up; owned */
+    uint64_t affected; /* out */
     struct kl__refusals *refusals; /* out; NULL: a row that cannot go in fails the statement */
     /* Adds to the batch what has to be committed with the rows, or NULL. */
     enum kl_rc (*keep)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
@@ -58,9 +60,10 @@ struct kl__dml {
     struct kl_table *t; /* newest version; the plan's has the same */
     struct kl_scope scope;
     struct kl_eval ev;
-    int64_t first_seq;           /* rows at or above it were written by this statement */
-    struct kl__max_key *max_key; /* of the partition's keys, or NULL */
-    int64_t flush_watermark;     /* of the partition: kl__flush_watermark, once it is known */
+    struct kl_guarding *guarding; /* NULL: the plan has no guard */
+    int64_t first_seq;            /* rows at or above it were written by this statement */
+    struct kl__max_key *max_key;  /* of the partition's keys, or NULL */
+    int64_t flush_watermark;      /* of the partition: kl__flush_watermark, once it is known */
     bool flush_watermark_known;
     size_t bytes; /* of rows that were read and written */
     struct kl_err *err;
@@ -87,8 +90,8 @@ enum kl_rc kl__dml_open_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row);
 enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev, struct kl_slice new_row,
     struct kl_slice old_row);
-/* CHECK constraints over vals[n_cols + 1]. */
-enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_val *vals);
+/* Over vals[n_cols + 1] of a row that is written: the guard, which may be NULL, then CHECK constraints. */
+enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, const struct kl_val *vals);
 /* RETURNING over vals[n_cols + 1]; nothing without. */
 enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals);
 /* Appends the version of vals to the stored partition: row, key entry; not the indexes. vals[n_cols] becomes its _seq.

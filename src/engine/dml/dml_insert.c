@@ -63,7 +63,7 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
         rc = kl__dml_find_key(d, in->key, ret_seq);
     }
     *ret_seq = 0;
-    KL_TRY(kl__dml_check_row(d, in->vals));
+    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->insert_guard, in->vals));
     return rc;
 }
 
@@ -113,9 +113,12 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
     memcpy(in->vals, in->wide, (n + 1) * sizeof(*in->vals));
     struct kl_eval ev = d->ev;
     ev.row = in->wide;
+    KL_TRY(kl_guard_check(d->cmd->bound->plan->guard, true, &ev, d->err)); /* before WHERE and SET see the row */
     KL_TRY(kl_sql_conflict_row(d->cmd->bound, &ev, in->vals, &chosen, &changed, d->err));
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
+    } else if (chosen) {
+        KL_TRY(kl_guard_check(d->cmd->bound->plan->write->update_guard, false, &ev, d->err));
     }
     return chosen ? kl__dml_return(d, in->vals) : KL_OK;
 }
@@ -169,7 +172,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
 static enum kl_rc insert_row(struct inserting *in, size_t r) {
     in->row = r;
     in->vals[in->d->t->n_cols] = kl_val_null(KL_T_BIGINT);
-    KL_TRY(kl__dml_check_row(in->d, in->vals));
+    KL_TRY(kl__dml_check_row(in->d, in->d->cmd->bound->plan->write->insert_guard, in->vals));
     return in->stream != NULL ? insert_stream_row(in) : insert_stored_row(in);
 }
 

@@ -41,15 +41,21 @@ static enum kl_rc choose_row(
     return KL_OK;
 }
 
+/* For rows that come from no scan: the guard, then the filter. */
 static enum kl_rc consider_row(
-    struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row, struct matches *m) {
+    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *given, struct matches *m) {
+    struct kl_val *row = (struct kl_val *)d->ev.row;
     struct kl_row_view view;
     bool hit;
+    if (given != NULL && d->guarding == NULL) {
+        return choose_row(d, bytes, seq, given, m);
+    }
     struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
-    KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
+    KL_TRY(kl_guard_test(d->cmd->bound->plan->guard, &d->ev, &hit, d->err));
+    KL_TRY(hit ? kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err) : KL_OK);
     kl_arena_rewind(&d->w->scratch, mark);
-    return hit ? choose_row(d, bytes, seq, NULL, m) : KL_OK;
+    return hit ? choose_row(d, bytes, seq, given, m) : KL_OK;
 }
 
 /* ---- reaching rows ---- */
@@ -127,7 +133,7 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
         return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table %s points nowhere", d->t->qualified.ptr);
     }
     KL_TRY(rc);
-    return consider_row(d, bytes, seq, row, m);
+    return consider_row(d, bytes, seq, NULL, m);
 }
 
 /* By index or by a scan, as the plan says; then the rows' bytes, which no iterator holds any more. */
@@ -143,6 +149,9 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .n_slots = p->dml->n_slots,
         .arena = &d->w->scratch,
         .until = &d->cmd->ctx->until,
+        .guard = p->guard,
+        .sees_all = d->guarding == NULL,
+        .guarding = d->guarding,
     };
     KL_TRY(kl__open_path(d->w->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
     enum kl_rc rc = chosen_seqs(d, src, row, m);
@@ -165,13 +174,13 @@ static enum kl_rc stream_rows(struct kl__dml *d, struct kl__stream_row **ret, si
     return kl__stream_read(d->shard->streams, d->t->id, d->scope.user, 0, 0, &d->w->scratch, ret, ret_n, d->err);
 }
 
-static enum kl_rc collect_stream(struct kl__dml *d, struct kl_val *row, struct matches *m) {
+static enum kl_rc collect_stream(struct kl__dml *d, struct matches *m) {
     struct kl__stream_row *rows;
     size_t n;
     KL_TRY(stream_rows(d, &rows, &n));
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl__dml_check_stop(d, i));
-        KL_TRY(consider_row(d, rows[i].bytes, rows[i].seq, row, m));
+        KL_TRY(consider_row(d, rows[i].bytes, rows[i].seq, NULL, m));
     }
     return KL_OK;
 }
@@ -193,13 +202,13 @@ static enum kl_rc given_row(struct kl__dml *d, const struct kl_val *given, const
     struct kl_slice bytes;
     if (d->t->type == KL_TABLE_STREAM) {
         const struct kl__stream_row *r = bsearch(&given->i, stream, n_stream, sizeof(*stream), find_seq);
-        return r != NULL ? choose_row(d, r->bytes, r->seq, given, m) : KL_OK; /* expired meanwhile: gone either way */
+        return r != NULL ? consider_row(d, r->bytes, r->seq, given, m) : KL_OK; /* expired meanwhile: gone either way */
     }
     enum kl_rc rc = kl__dml_get_row(d, given->i, &bytes);
     if (rc == KL_E_NOT_FOUND) { /* changed twice by one statement: once is enough */
         return d->cmd->unseen_seq > 0 ? KL_OK : KL_E_CONFLICT;
     }
-    return rc == KL_OK ? choose_row(d, bytes, given->i, given, m) : rc;
+    return rc == KL_OK ? consider_row(d, bytes, given->i, given, m) : rc;
 }
 
 static enum kl_rc collect_given(struct kl__dml *d, struct matches *m) {
@@ -238,6 +247,8 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
                             : kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
     if (changed) {
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
+    } else {
+        KL_TRY(kl_guard_check(d->cmd->bound->plan->write->update_guard, false, &d->ev, d->err));
     }
     return kl__dml_return(d, vals);
 }
@@ -301,7 +312,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     if (d->cmd->given != NULL) {
         KL_TRY(collect_given(d, &m));
     } else if (d->t->type == KL_TABLE_STREAM) {
-        KL_TRY(collect_stream(d, row, &m));
+        KL_TRY(collect_stream(d, &m));
     } else if (plan->access.pk != NULL) {
         KL_TRY(collect_point(d, row, &m));
     } else {

@@ -324,6 +324,7 @@ static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     struct kl_val row[KL_LEN(slots)];
     struct kl_source *source;
     struct kl_scan scan = {.table = x->table,
+        .sees_all = true,
         .user = x->scope.user,
         .snap = x->snap,
         .slots = slots,

@@ -213,6 +213,7 @@ static enum kl_rc add_some(struct kl__vector_part *p, struct step *s, struct bui
     struct kl_snapshot *snap = kl_snapshot_take(p->engine->o.store);
     int64_t since_ns = kl_clock_mono_ns();
     struct kl_scan scan = {.table = s->table,
+        .sees_all = true,
         .user = p->scope.user,
         .snap = snap,
         .slots = slots,

@@ -61,6 +61,7 @@ struct judge {
     struct kl__finder *at_hand, *anywhere; /* the first does not wait for a file */
     struct kl_eval ev;
     struct kl_val *row;
+    bool is_selective; /* a filter or a guard turns rows away */
     int64_t until_ns;
     size_t found, dead;  /* since the graph is held */
     struct kl_map known; /* _seq of rows in files -> &passed or &failed */
@@ -83,7 +84,7 @@ static enum kl_rc judge_row(struct judge *j, struct kl__finder *finder, int64_t 
         rc = kl_expr_test_row(j->nearest->filter, &j->ev, ret, j->err);
     }
     kl_arena_rewind(j->ev.arena, mark);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return rc == KL_E_NOT_FOUND || rc == KL_E_DECLINED ? KL_OK : rc;
 }
 
 static bool wants(void *ctx, int64_t seq) {
@@ -93,7 +94,7 @@ static bool wants(void *ctx, int64_t seq) {
     if (known != NULL) {
         return known == &passed;
     }
-    if (j->rc == KL_OK && j->nearest->filter != NULL && kl_clock_mono_ns() > j->until_ns) {
+    if (j->rc == KL_OK && j->is_selective && kl_clock_mono_ns() > j->until_ns) {
         j->rc = KL_E_DECLINED;
     }
     if (j->rc != KL_OK) {
@@ -213,9 +214,8 @@ static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, con
 static enum kl_rc find_candidates(struct search *s, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
     struct kl_eval *ev, struct kl_err *err) {
     /* KL_E_DECLINED: the graph does not help with this one. */
-    struct judge j = {.nearest = nearest, .ev = *ev};
-    struct kl__graph_query q = {
-        .limit = limit_of(nearest, ev), .selective = nearest->filter != NULL, .wants = wants, .ctx = &j};
+    struct judge j = {.nearest = nearest, .ev = *ev, .is_selective = nearest->filter != NULL || scan->guard != NULL};
+    struct kl__graph_query q = {.limit = limit_of(nearest, ev), .selective = j.is_selective, .wants = wants, .ctx = &j};
     KL_TRY(kl_expr_eval(nearest->query, ev, &q.value, err));
     if (q.value.null || q.limit == 0 || q.limit > MOST ||
         !kl__vector_knows(s->engine, scan->table, s->index, scan->user)) {

@@ -24,6 +24,10 @@ bool kl__plan_holds(const struct kl_cat *cat, const struct kl_plan *p) {
     for (size_t i = 0; holds && p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
         holds = unchanged(cat, p->duck->scans[i].table, &p->duck->scans[i].access);
     }
+    for (size_t i = 0; holds && i < p->n_subqueries; i++) {
+        const struct kl_subquery *q = p->subqueries[i];
+        holds = unchanged(cat, q->table, &q->lookup) && unchanged(cat, q->table, &q->all);
+    }
     bool reads = p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
     return holds && (!reads || p->write->query == NULL || kl__plan_holds(cat, p->write->query));
 }

@@ -24,6 +24,9 @@ size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struc
     for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
         n = add_partition(e, p->duck->scans[i].table, user, ret, n);
     }
+    for (size_t i = 0; i < p->n_subqueries; i++) {
+        n = add_partition(e, p->subqueries[i]->table, user, ret, n);
+    }
     return n;
 }
 

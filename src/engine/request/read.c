@@ -78,7 +78,34 @@ static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_tab
     return r->writer->kind == KL__PRIVATE && kl_batch_count(s->batch) == 0 ? NULL : s->batch;
 }
 
-/* Opens the rows of one table for the statement's caller. */
+/* The moment at which the statement reads a table. */
+static void set_moment(const struct kl__run *r, const struct kl_table *t, struct kl_scan *scan) {
+    scan->until = &r->ctx.until;
+    scan->view = kl_table_is_stored(t) ? r->view : NULL;
+    scan->batch = own_changes(r, t, r->ctx.session->user);
+    scan->is_asked = r->snap != NULL;
+    scan->snap = scan->view != NULL ? scan->view->snap : kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
+    scan->here = r->here;
+}
+
+/* Once the moment is taken. ev gets the subqueries of the plan's guards. */
+static void begin_guarding(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_guarding *g) {
+    kl_guarding_init(g, r->e, p, ev);
+    g->writer = r->writer;
+    if (p->n_subqueries > 0) {
+        set_moment(r, p->subqueries[0]->table, &g->moment);
+    }
+    r->guarding = g;
+}
+
+static void end_guarding(struct kl__run *r) {
+    if (r->guarding != NULL) {
+        kl_guarding_deinit(r->guarding);
+        r->guarding = NULL;
+    }
+}
+
+/* Opens the rows of one table for the statement's caller. scan->guard is the plan's. */
 static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct kl_table *t,
     const struct kl_access_path *path, struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     struct kl_eval ev;
@@ -97,13 +124,12 @@ static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct 
             &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->others}, scan, ret, err);
     }
     scan->user = r->ctx.session->user;
-    scan->view = kl_table_is_stored(t) ? r->view : NULL;
-    scan->batch = own_changes(r, t, scan->user);
-    scan->is_asked = r->snap != NULL;
-    scan->snap = scan->view != NULL ? scan->view->snap : kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
-    scan->here = r->here;
-    scan->scanned = r->scanned;
+    set_moment(r, t, scan);
+    scan->scanned = scan->guard == NULL ? r->scanned : NULL; /* which files were read tells of hidden rows */
+    scan->sees_all = !kl_auth_is_guarded(r->ctx.session, t);
+    scan->guarding = r->guarding;
     kl__eval_init(r, b, scan->arena, &ev);
+    ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
     if (path->search != NULL && scan->snap != NULL && scan->batch == NULL) {
         enum kl_rc rc = kl__text_open(r->e, scan, path, &ev, ret, err);
         if (rc != KL_E_NOT_FOUND) {
@@ -130,19 +156,15 @@ static enum kl_rc open_table(struct kl__run *r, const struct kl_bound *b, struct
 
 /* ---- the moment that is read ---- */
 
-bool kl__scans_all(const struct kl_access_path *p) {
-    return p->pk == NULL && p->index_id == 0 && !p->by_key && p->search == NULL && p->after_seq == NULL &&
-           p->upto_seq == NULL;
-}
-
 /* Is it worth waiting for a commit under way, since the rows are in memory, or will be? */
 static bool wants_memory(struct kl__run *r, const struct kl_table *t, const struct kl_access_path *p, bool few) {
     if (!kl_table_is_stored(t) || p->pk != NULL) {
         return false;
     }
     few = few || (p->nearest != NULL && kl__vector_knows(r->e, t, p->nearest->index_id, r->ctx.session->user));
-    return kl__scans_all(p) && !few ? kl__cached_partition_want(r->e->partition_cache, t, r->ctx.session->user)
-                                    : kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user) > 0;
+    return kl_access_reads_all(p) && !few
+               ? kl__cached_partition_want(r->e->partition_cache, t, r->ctx.session->user)
+               : kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user) > 0;
 }
 
 /* Everything that the statement reads is read at one moment; transactions have their own. */
@@ -178,7 +200,7 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     return kl__plan_holds_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
 }
 
-static enum kl_rc select_rows(
+static enum kl_rc run_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl_source *src = NULL;
@@ -188,6 +210,7 @@ static enum kl_rc select_rows(
     struct kl_scan scan = {.slots = p->select->slots,
         .n_slots = p->select->n_slots,
         .tombstones = p->select->tombstones,
+        .guard = p->guard,
         .arena = scratch,
         .filter_ranges = &first};
     if (p->table == NULL) {
@@ -216,6 +239,19 @@ static enum kl_rc select_rows(
     return limit_reached(sink, to, rc);
 }
 
+static enum kl_rc select_rows(
+    struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
+    struct kl_guarding guarding;
+    struct kl_eval ev;
+    if (b->plan->guard != NULL) {
+        kl__eval_init(r, b, scratch, &ev);
+        begin_guarding(r, b->plan, &ev, &guarding);
+    }
+    enum kl_rc rc = run_select(r, b, to, scratch, err);
+    end_guarding(r);
+    return rc;
+}
+
 enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
@@ -223,7 +259,8 @@ enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_
     r->rows = r->l->rows;
     bool in_memory = p->table != NULL && p->access.pk == NULL && kl_table_is_stored(p->table) &&
                      kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) > 0;
-    if (in_memory || p->access.search != NULL) {
+    bool asks_others = p->n_subqueries > 0 && kl_table_is_stored(p->table); /* memberships, at the same moment */
+    if (in_memory || asks_others || p->access.search != NULL) {
         begin_view(r, false, &view);
     }
     enum kl_rc rc = select_rows(r, b, r->x->sink, &r->l->scratch, err);
@@ -292,6 +329,7 @@ static enum kl_rc duck_open(
         .n_slots = n_needed,
         .arena = d->arena,
         .after_seq = direct->watermark,
+        .guard = ps->guard,
     };
     enum kl_rc rc = open_table(d->r, d->b, ps->table, &ps->access, &scan, ret, err);
     if (rc == KL_E_STALE_PLAN) { /* its index has just gone; the query leaves out what it does not want in any case */
@@ -332,7 +370,8 @@ static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struc
     bool stored = !d->r->no_rows && p->n_files == 0 && !is_large(p) &&
                   (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
-        stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL;
+        stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL &&
+                 !kl_auth_is_guarded(d->r->ctx.session, p->scans[i].table); /* rows of files would pass no guard */
     }
     d->direct = (struct kl__direct){.n_scans = p->n_scans};
     return stored ? kl__direct(&in, &d->direct, err) : KL_OK;
@@ -398,7 +437,12 @@ static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct
     }
     begin_view(r, may_wait, &view);
     struct kl_sink *sink = limit_rows(r, to, p->limited, &limited);
+    struct kl_guarding guarding;
+    struct kl_eval ev;
+    kl__eval_init(r, d->b, d->arena, &ev);
+    begin_guarding(r, d->b->plan, &ev, &guarding);
     enum kl_rc rc = run_duck(d, w, sink, err);
+    end_guarding(r);
     kl__direct_done(r->e, &d->direct);
     end_view(r);
     return limit_reached(sink, to, rc);

@@ -4,6 +4,7 @@
 
 #include "duck/duck.h"
 #include "engine/shard/shard.h"
+#include "sql/plan/guard.h"
 
 /* ---- one request: 1..n statements ---- */
 /* A text with parameters of its own. */
@@ -98,7 +99,7 @@ struct kl_partition {
     struct kl_slice user;
     uint16_t shard;
 };
-#define KL_QUERY_PARTITIONS_MAX KL_DUCK_MAX_SCANS
+#define KL_QUERY_PARTITIONS_MAX (KL_DUCK_MAX_SCANS + KL_SUBQUERIES_MAX)
 size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struct kl_slice user,
     struct kl_partition ret[KL_QUERY_PARTITIONS_MAX]);
 

@@ -72,6 +72,7 @@ struct kl__run {
     struct kl__writer *writer;    /* that a transaction runs on, while it does; else NULL */
     struct kl_snapshot *snap;     /* that a transaction reads, else NULL */
     struct kl__read_view *view;   /* the moment that the statement under way reads, or NULL */
+    struct kl_guarding *guarding; /* of the query under way, if it has guards; else NULL */
     int64_t *turns_us;            /* for struct kl_eval, or NULL */
     bool no_rows;                 /* tables read as empty: only the columns of a query are wanted */
     struct kl__copy *copy;        /* a COPY .. FROM STDIN under way */
@@ -144,7 +145,6 @@ enum kl__reader {
 };
 /* scratch: NULL on the loop, where it answers KL__READ_HERE or not. */
 enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch);
-bool kl__scans_all(const struct kl_access_path *p); /* of its partition */
 /* On the loop. KL_E_COSTLY, KL_E_ARCHIVED: it is not short after all, and has sent nothing. */
 enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
 /* In the query pool, or on a writer (r->writer set), where rows are read through the batches of their shards. b: of the

@@ -3,6 +3,8 @@
 
 #include <stdlib.h>
 
+#define GUARD_STEPS 300 /* for each row, so that a scan over hidden ones looks at its deadline */
+
 enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v, const int16_t *slots, size_t n,
     struct kl_arena *arena, struct kl_val *row) {
     for (size_t i = 0; i < n; i++) {
@@ -47,7 +49,41 @@ static enum kl_rc fill_row(struct kl_source *source, size_t from, size_t to, str
     return rc == KL_E_CORRUPT ? kl__scan_corrupt(s->table, s->view.head.seq, err) : rc;
 }
 
+bool kl__scan_needs_row(const struct kl_scan *scan) {
+    for (size_t i = 0; i < scan->n_slots; i++) {
+        if (scan->slots[i] != KL_COL_SEQ && scan->slots[i] != KL_COL_DELETED) {
+            return true;
+        }
+    }
+    return scan->guard != NULL;
+}
+
+/* KL_E_DECLINED: the row in s->view does not pass. A deleted row of which only the key is left passes nowhere. */
+static enum kl_rc test_guard(struct kl__row_source *s, struct kl_err *err) {
+    struct kl_eval ev = s->guarding->ev;
+    struct kl_arena_mark mark = kl_arena_mark(ev.arena);
+    struct kl_val few[32],
+        *row = s->table->n_cols <= KL_LEN(few) ? few : kl_arena_alloc(ev.arena, s->table->n_cols * sizeof(*row));
+    bool passes = false;
+    KL_TRY(row != NULL ? kl_eval_charge(&ev, GUARD_STEPS, err) : kl__scan_no_memory(err));
+    for (const struct kl_guard *g = s->guard; g != NULL; g = g->next) {
+        for (size_t i = 0; i < g->n_cols; i++) {
+            if (kl_table_get(s->table, &s->view, (unsigned)g->cols[i], ev.arena, &row[g->cols[i]]) != KL_OK) {
+                return kl__scan_corrupt(s->table, s->view.head.seq, err);
+            }
+        }
+    }
+    ev.row = row;
+    KL_TRY(
+        !s->view.head.tombstone || s->view.head.origin_seq != 0 ? kl_guard_test(s->guard, &ev, &passes, err) : KL_OK);
+    kl_arena_rewind(ev.arena, mark);
+    return passes ? KL_OK : KL_E_DECLINED;
+}
+
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *room) {
+    KL_ASSERT(scan->guard != NULL || scan->sees_all || !kl_table_has_row_security(t));
+    s->guard = scan->guard;
+    s->guarding = scan->guarding;
     if (scan->n_slots > 0) {
         memcpy(room, scan->slots, scan->n_slots * sizeof(*room));
     }
@@ -66,14 +102,15 @@ enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, 
         return KL_E_COSTLY;
     }
     s->left -= bytes.len;
-    enum kl_rc rc =
-        s->n_slots > 0 ? kl_table_open_row(s->table, bytes, seq, &s->view) : kl_row_head(bytes, seq, &s->view.head);
+    enum kl_rc rc = s->n_slots > 0 || s->guard != NULL ? kl_table_open_row(s->table, bytes, seq, &s->view)
+                                                       : kl_row_head(bytes, seq, &s->view.head);
     if (rc != KL_OK) {
         return kl__scan_corrupt(s->table, seq, err);
     }
     if (s->view.head.tombstone && !tombstones) {
         return KL_E_NOT_FOUND;
     }
+    KL_TRY(s->guard != NULL ? test_guard(s, err) : KL_OK);
     s->bytes = bytes;
     return fill_row(&s->source, 0, s->source.n_first, row, err);
 }

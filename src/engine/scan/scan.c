@@ -21,12 +21,12 @@ struct stream_scan {
 
 static enum kl_rc stream_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct stream_scan *s = KL_CONTAINER_OF(source, struct stream_scan, base.source);
-    if (s->i >= s->n_rows) {
-        return KL_E_END;
+    enum kl_rc rc = KL_E_DECLINED;
+    for (; rc == KL_E_DECLINED && s->i < s->n_rows; s->i++) {
+        const struct kl__stream_row *r = &s->rows[s->newest_first ? s->n_rows - 1 - s->i : s->i];
+        rc = kl__row_source_take(&s->base, r->bytes, r->seq, true, row, err);
     }
-    const struct kl__stream_row *r = &s->rows[s->newest_first ? s->n_rows - 1 - s->i : s->i];
-    s->i++;
-    return kl__row_source_take(&s->base, r->bytes, r->seq, true, row, err);
+    return rc == KL_E_DECLINED ? KL_E_END : rc;
 }
 
 static void stream_close(struct kl_source *source) { free(KL_CONTAINER_OF(source, struct stream_scan, base.source)); }

@@ -32,6 +32,10 @@ struct kl_scan {
     bool tombstones;    /* deleted rows too: ask KL_COL_DELETED */
     const struct kl_range_values *filter_ranges; /* rows that do not meet them may be left out; NULL: none may */
     struct kl_arena *arena;                      /* for values that cannot borrow */
+    /* A table with row security needs one of the two: no scan can forget its policies. */
+    const struct kl_guard *guard; /* rows that do not pass it never come out */
+    bool sees_all;                /* it reads for the server itself, or for a caller who passes by policies */
+    struct kl_guarding *guarding; /* with a guard: see guard.h */
 };
 enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
 /* Tombstones at or below this _seq of the partition may be gone: a resume from before needs a full snapshot. STREAM:
@@ -94,7 +98,7 @@ struct kl__finder;
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);
 void kl__finder_free(struct kl__finder *f); /* accepts NULL */
 /* The first n_slots values of a row, which borrow until the next one. KL_E_NOT_FOUND: it does not live. KL_E_END: it
- * does not meet scan->filter_ranges. */
+ * does not meet scan->filter_ranges. KL_E_DECLINED: it does not pass scan->guard. */
 enum kl_rc kl__find_row(struct kl__finder *f, int64_t seq, size_t n_slots, struct kl_val *row, struct kl_err *err);
 
 /* ---- partitions (partitions.c) ---- */

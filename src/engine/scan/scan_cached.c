@@ -15,11 +15,15 @@ static enum kl_rc resident_next(struct kl_source *source, struct kl_val *row, st
     struct resident_scan *s = KL_CONTAINER_OF(source, struct resident_scan, base.source);
     struct kl_slice bytes;
     int64_t seq;
-    if (!kl__cached_partition_next(s->partition, &s->pos, &seq, &bytes) ||
-        (s->pos.backward ? seq <= s->after : s->upto > 0 && seq > s->upto)) {
-        return KL_E_END;
+    enum kl_rc rc = KL_E_DECLINED;
+    while (rc == KL_E_DECLINED) {
+        if (!kl__cached_partition_next(s->partition, &s->pos, &seq, &bytes) ||
+            (s->pos.backward ? seq <= s->after : s->upto > 0 && seq > s->upto)) {
+            return KL_E_END;
+        }
+        rc = kl__row_source_take(&s->base, bytes, seq, false, row, err);
     }
-    return kl__row_source_take(&s->base, bytes, seq, false, row, err);
+    return rc;
 }
 
 static void resident_close(struct kl_source *source) {

@@ -101,7 +101,7 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
             continue;
         }
         enum kl_rc rc = kl__row_source_take(&s->base, bytes, seq, s->tombstones, row, err);
-        if (rc != KL_E_NOT_FOUND) {
+        if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
             return rc;
         }
     }
@@ -276,6 +276,7 @@ enum kl_rc kl__each_row(
         .batch = at->batch,
         .slots = slots,
         .n_slots = 1,
+        .sees_all = true,
         .arena = &arena};
     kl_arena_init(&arena, RECORD_BYTES);
     enum kl_rc rc = kl__scan_tiers(e, &scan, &source, err);

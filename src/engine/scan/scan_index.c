@@ -9,6 +9,7 @@
  * Entries and rows are read at one snapshot (of the caller, or taken here), or through the writer's batch: an entry
  * without its row is damage. */
 #include "engine/scan/scan_internal.h"
+#include "sql/expr/node.h"
 
 #include <stdlib.h>
 
@@ -156,16 +157,17 @@ static int compare_ranges(const void *a, const void *b) {
     return kl_slice_cmp(((const struct range *)a)->from, ((const struct range *)b)->from);
 }
 
-/* One range per value of the list, in order, each once. */
-static enum kl_rc list_ranges(struct builder *b) {
+/* One range per value of the list, or per key of a set; in order, each once. */
+static enum kl_rc list_ranges(struct builder *b, const struct kl_range_values *keys) {
     const struct kl_access_path *p = b->path;
-    struct range *r = KL_ARENA_ARRAY(b->scan->arena, struct range, p->n_in);
+    size_t n_in = keys ? keys->n_in : p->n_in;
+    struct range *r = KL_ARENA_ARRAY(b->scan->arena, struct range, n_in + 1);
     size_t n = 0, kept = 0, len = b->cols.len;
     if (!r) {
         return kl__scan_no_memory(b->err);
     }
-    for (size_t i = 0; i < p->n_in; i++) {
-        enum kl_rc rc = encode_equal(b, p->in[i], p->n_eq);
+    for (size_t i = 0; i < n_in; i++) {
+        enum kl_rc rc = keys ? encode_value(b, &keys->in[i]) : encode_equal(b, p->in[i], p->n_eq);
         if (rc == KL_OK) {
             KL_TRY(make_key(b, false, &r[n].from));
             rc = make_key(b, true, &r[n].to);
@@ -187,6 +189,24 @@ static enum kl_rc list_ranges(struct builder *b) {
     return KL_OK;
 }
 
+/* A set that is too large to be kept narrows nothing: the guard looks each row up. */
+static enum kl_rc set_ranges(struct builder *b) {
+    const struct kl_set *set;
+    struct kl_range_values keys;
+    unsigned index = b->path->in_set->index;
+    enum kl_rc rc = kl_subquery_set(b->ev, index, &set, b->err);
+    if (rc == KL_E_TOO_LARGE) {
+        kl_err_clear(b->err);
+        return one_range(b);
+    }
+    KL_TRY(rc);
+    if (!kl_set_keys(
+            set, b->ev->subqueries->plan->subqueries[index], col_type(b, b->path->n_eq), b->scan->arena, &keys)) {
+        return kl__scan_no_memory(b->err);
+    }
+    return list_ranges(b, &keys);
+}
+
 /* ret_prefix: of every key of the ranges. KL_E_END: no row. */
 static enum kl_rc build_range(struct builder *b, struct kl_slice *ret_prefix) {
     const struct kl_access_path *p = b->path;
@@ -194,7 +214,7 @@ static enum kl_rc build_range(struct builder *b, struct kl_slice *ret_prefix) {
         KL_TRY(encode_equal(b, p->eq[i], i));
     }
     KL_TRY(make_key(b, false, ret_prefix));
-    return p->n_in > 0 ? list_ranges(b) : one_range(b);
+    return p->n_in > 0 ? list_ranges(b, NULL) : p->in_set ? set_ranges(b) : one_range(b);
 }
 
 /* ---- moving ---- */
@@ -286,17 +306,19 @@ static enum kl_rc next_newest(struct range_scan *s, int64_t *ret_seq, struct kl_
 static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     int64_t seq;
-    struct kl_slice bytes = KL_SLICE_NONE;
-    enum kl_rc rc = KL_OK;
-    while (rc == KL_OK && !bytes.ptr) {
+    enum kl_rc rc = KL_E_DECLINED;
+    while (rc == KL_E_DECLINED) {
+        struct kl_slice bytes = KL_SLICE_NONE;
         KL_TRY(s->ahead ? next_newest(s, &seq, &bytes, err) : next_entry(s, &seq, err));
         if (!s->needs_row) {
             s->base.view.head = (struct kl_row_head){.seq = seq};
             return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
         }
         rc = bytes.ptr ? KL_OK : kl__fetch_row(&s->fetch, seq, &bytes, err);
+        if (rc == KL_OK) {
+            rc = bytes.ptr ? kl__row_source_take(&s->base, bytes, seq, false, row, err) : KL_E_DECLINED;
+        }
     }
-    rc = rc == KL_OK ? kl__row_source_take(&s->base, bytes, seq, false, row, err) : rc;
     return rc == KL_E_NOT_FOUND ? fail_dangling(s, err) : rc;
 }
 
@@ -322,16 +344,6 @@ enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t i
     return ready ? KL_OK : KL_E_STALE_PLAN;
 }
 
-/* Columns by which something else than the entry has to be read. */
-static bool asks_for_row(const struct kl_scan *scan) {
-    for (size_t i = 0; i < scan->n_slots; i++) {
-        if (scan->slots[i] != KL_COL_SEQ && scan->slots[i] != KL_COL_DELETED) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static struct range_scan *new_scan(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path) {
     struct range_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
@@ -340,7 +352,7 @@ static struct range_scan *new_scan(struct kl_engine *e, const struct kl_scan *sc
     kl__fetch_init(&s->fetch, e, scan);
     s->by_key = !path->index_id;
     s->backward = path->backward;
-    s->needs_row = asks_for_row(scan);
+    s->needs_row = kl__scan_needs_row(scan);
     if (!s->needs_row) {
         s->base.source.fill = NULL;
     }

@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_SCAN_SCAN_INTERNAL_H
 #define KL_ENGINE_SCAN_SCAN_INTERNAL_H
 
-#include "engine/scan/scan.h"
+#include "engine/scan/guard.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/writer.h"
 
@@ -18,12 +18,17 @@ struct kl__row_source {
     struct kl_row_view view; /* of the row that next() gave; its bytes stay until the next one */
     struct kl_slice bytes;
     size_t left; /* bytes of rows that may still be read */
+    const struct kl_guard *guard;
+    struct kl_guarding *guarding;
 };
 /* slots are copied to `room`, which has n_slots of them. next and close are the caller's. */
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *room);
-/* Takes the row apart as far as next() has to. KL_E_NOT_FOUND for a tombstone that nobody wants; KL_E_COSTLY. */
+/* Takes the row apart as far as next() has to. KL_E_NOT_FOUND for a tombstone that nobody wants; KL_E_DECLINED
+ * for a row that does not pass the guard: on to the next one. KL_E_COSTLY. */
 enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
+/* Whether the scan needs more of a row than an entry of a key or index tells. */
+bool kl__scan_needs_row(const struct kl_scan *scan);
 enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
 enum kl_rc kl__scan_no_memory(struct kl_err *err);
 

@@ -10,6 +10,7 @@ struct point_scan {
     struct kl_block *block; /* of an archived one: row.value is in it */
     int64_t seq;
     bool found, pinned, cached, done; /* cached: row.value is the cache's, nothing is pinned */
+    bool needs_row;                   /* else its key entry tells all */
     int16_t slots[];
 };
 
@@ -19,9 +20,13 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
         return KL_E_END;
     }
     s->done = true;
+    if (!s->needs_row) {
+        s->base.view.head = (struct kl_row_head){.seq = s->seq};
+        return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
+    }
     struct kl_slice bytes = s->pinned || s->cached || s->block ? s->row.value : kl_buf_view(&s->bytes);
     enum kl_rc rc = kl__row_source_take(&s->base, bytes, s->seq, false, row, err);
-    return rc == KL_E_NOT_FOUND ? kl__scan_corrupt(s->base.table, s->seq, err) : rc;
+    return rc == KL_E_NOT_FOUND ? kl__scan_corrupt(s->base.table, s->seq, err) : rc == KL_E_DECLINED ? KL_E_END : rc;
 }
 
 static void point_close(struct kl_source *source) {
@@ -80,6 +85,10 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
         bool ok = kl__place_decode(partition.value, &s->seq);
         kl_pinned_release(&partition);
         KL_TRY(ok ? KL_OK : damaged_entry(scan->table, err));
+        if (!s->needs_row) {
+            s->found = true;
+            return KL_OK;
+        }
         struct kl_key k;
         kl_key_row(&k, scope, scan->table->id, s->seq);
         rc = kl_store_get(e->o.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
@@ -98,6 +107,10 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
     KL_TRY(kl_batch_get(scan->batch, KL_CF_PK, kl_key_view(pk), &s->bytes, err));
     if (!kl__place_decode(kl_buf_view(&s->bytes), &s->seq)) {
         return damaged_entry(scan->table, err);
+    }
+    if (!s->needs_row) {
+        s->found = true;
+        return KL_OK;
     }
     kl_key_row(&k, scope, scan->table->id, s->seq);
     enum kl_rc rc = kl_batch_get(scan->batch, KL_CF_ROW, kl_key_view(&k), &s->bytes, err);
@@ -145,6 +158,8 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = point_next;
     s->base.source.close = point_close;
+    s->needs_row = cache != NULL || kl__scan_needs_row(scan);
+    s->base.source.fill = s->needs_row ? s->base.source.fill : NULL;
     enum kl_rc rc = find_row(e, scan, key, cache, s, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         point_close(&s->base.source);

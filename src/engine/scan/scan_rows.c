@@ -91,7 +91,7 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
         struct kl_slice bytes = kl_iter_value(s->it);
         KL_TRY(s->tombstones ? complete_tombstone(s, seq, &bytes, err) : KL_OK);
         enum kl_rc rc = kl__row_source_take(&s->base, bytes, seq, s->tombstones, row, err);
-        if (rc != KL_E_NOT_FOUND) {
+        if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
             return rc;
         }
     }

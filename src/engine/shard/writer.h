@@ -72,6 +72,8 @@ struct kl__writer {
     bool reads_before;            /* KL__PRIVATE: queries see its changes up to kl__workspace_mark only */
     uint32_t n_seqs;              /* KL__PRIVATE: numbers that it has given out, from KL_OWN_SEQ on */
     struct kl__key_read *depends; /* KL__PRIVATE; in `drain` */
+    /* KL__PRIVATE: a policy has read the row of a SHARED table that has this primary key; key NULL: any of its rows. */
+    enum kl_rc (*rests_on)(struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err);
     unsigned index;
     pthread_t thread;
     struct kl_mailbox box;

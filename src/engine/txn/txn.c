@@ -6,6 +6,18 @@
 #define PARTITION_BYTES ((size_t)16 << 20)
 #define LARGE_BYTES ((size_t)1 << 20)
 
+/* Whoever loses a right before the commit writes nothing by it. */
+static enum kl_rc rests_on(struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
+    struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
+    KL_TRY(kl__workspace_open(ws, t, KL_SLICE_NONE, err));
+    if (key == NULL) {
+        kl__workspace_reads(ws, t, KL_SLICE_NONE);
+        return KL_OK;
+    }
+    enum kl_rc rc = kl__workspace_reads_key(ws, t, KL_SLICE_NONE, key, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
     struct kl__workspace *ws = kl_xcalloc(1, sizeof(*ws));
     ws->e = e;
@@ -13,6 +25,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->begun_ns = kl_clock_mono_ns();
     ws->writer.engine = e;
     ws->writer.kind = KL__PRIVATE;
+    ws->writer.rests_on = rests_on;
     ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);

@@ -12,6 +12,9 @@
  *     the order that ORDER BY asks for, when a LIMIT lets the scan stop early
  *     the partition
  *
+ * The conditions of a guard count as the filter's do. A membership, `column IN (subquery)`, is an IN list whose values
+ * are known when the scan opens.
+ *
  * The filter stays whole and is evaluated on what comes out, so a path may let in too much but must
  * never leave anything out. That is why a comparison counts only when the cast of its value to the column's
  * type keeps order and leaves the column's own values alone (usable). */
@@ -21,7 +24,7 @@
 #define MAX_IN 4096
 
 /* Ops beside KL_OP_EQ .. KL_OP_GE, which compare with one value. */
-enum { OP_IN = KL_OP_NONE, OP_IS_NULL = 256, OP_NOT_NULL };
+enum { OP_IN = KL_OP_NONE, OP_IS_NULL = 256, OP_NOT_NULL, OP_IN_SET /* values[0]: the subquery */ };
 
 struct cond {
     int col; /* of the table, or KL_COL_SEQ */
@@ -35,6 +38,7 @@ struct chooser {
     struct kl_err *err;
     struct cond conds[MAX_CONDS];
     size_t n;
+    bool in_guard; /* the condition at hand is a guard's: slots are columns */
 };
 
 /* ---- conditions ---- */
@@ -69,6 +73,9 @@ static struct kl_type col_type(const struct kl_table *t, int col) {
 /* The column that e is. KL_COL_NONE. */
 static int column(const struct chooser *c, const struct kl_expr *e) {
     const struct kl_expr *slot = as_slot(e);
+    if (slot && c->in_guard) {
+        return (int)slot->index;
+    }
     int col = slot && slot->index < c->in->n_slots ? c->in->slots[slot->index] : KL_COL_NONE;
     return col == KL_COL_SEQ || (col >= 0 && (size_t)col < c->in->table->n_cols) ? col : KL_COL_NONE;
 }
@@ -203,8 +210,24 @@ static enum kl_rc add_list(struct chooser *c, const struct kl_expr *e) {
     return KL_OK;
 }
 
+static enum kl_rc add_membership(struct chooser *c, const struct kl_expr *e) {
+    const struct kl_subquery *q = c->in->plan->subqueries[e->index];
+    bool keyed = q->kind == KL_SUBQUERY_EXISTS && q->key && q->key->kind == KL_EXPR_KIND_PARAM;
+    int col = keyed ? column(c, e->args[q->key->index]) : KL_COL_NONE;
+    if (col < 0 || !q->fixed) { /* the set of a whole table narrows nothing */
+        return KL_OK;
+    }
+    struct kl_expr **value = KL_ARENA_NEW(c->in->arena, struct kl_expr *);
+    KL_TRY(value ? KL_OK : kl_sql__no_room(c->err));
+    *value = (struct kl_expr *)e;
+    add_cond(c, col, OP_IN_SET, value, 1);
+    return KL_OK;
+}
+
 static enum kl_rc collect(struct chooser *c, const struct kl_expr *e) {
     switch (e->kind) {
+    case KL_EXPR_KIND_SUBQUERY:
+        return add_membership(c, e);
     case KL_EXPR_KIND_CMP:
         add_comparison(c, e);
         return KL_OK;
@@ -230,6 +253,17 @@ static enum kl_rc collect(struct chooser *c, const struct kl_expr *e) {
     default:
         return KL_OK;
     }
+}
+
+/* The caller's conditions come first: of two about one column the first is used. */
+static enum kl_rc collect_all(struct chooser *c) {
+    KL_TRY(c->in->filter ? collect(c, c->in->filter) : KL_OK);
+    c->in_guard = true;
+    for (const struct kl_guard *g = c->in->guard; g; g = g->next) {
+        KL_TRY(collect(c, g->test));
+    }
+    c->in_guard = false;
+    return KL_OK;
 }
 
 static const struct cond *find(const struct chooser *c, int col, unsigned op) {
@@ -330,6 +364,7 @@ enum {
     SCORE_PREFIX = 400, /* and 40 a column */
     SCORE_IN = 30,
     SCORE_RANGE = 20, /* closed on both sides */
+    SCORE_SET = 18,
     SCORE_HALF = 10,
     SCORE_FIRST = 200, /* IN or range of a first column */
     SCORE_SEQ = 5,     /* needs no second read */
@@ -367,13 +402,13 @@ static enum kl_rc try_point(struct chooser *c, struct candidate *best) {
     }
     for (size_t i = 0; i < t->n_pk; i++) {
         pk[i] = find_value(c, t->pk[i], KL_OP_EQ);
-        if (!pk[i]) {
+        if (!pk[i] || pk[i]->flags & KL_EXPR_SUBQUERY) { /* transactions work keys out by themselves */
             return KL_OK;
         }
     }
     struct candidate x = {.score = SCORE_POINT, .path = {.pk = pk, .ordered = true}};
     if (t->n_pk > 0) {
-        x.path.key_alone = sees_key_alone(c, c->in->filter);
+        x.path.key_alone = !c->in->guard && sees_key_alone(c, c->in->filter);
         consider(best, &x);
     }
     return KL_OK;
@@ -391,11 +426,16 @@ static void add_range(const struct chooser *c, int col, struct kl_access_path *p
     p->hi = below ? below : find_value(c, col, KL_OP_LE);
     p->lo_excl = above;
     p->hi_excl = below;
+    p->in_set = p->lo || p->hi ? NULL : find_value(c, col, OP_IN_SET);
 }
 
 static int score_of(const struct kl_access_path *p, const struct entries *e) {
     int score = p->n_eq > 0 ? SCORE_PREFIX + 40 * (int)p->n_eq : 0;
-    int more = p->n_in > 0 ? SCORE_IN : p->lo && p->hi ? SCORE_RANGE : p->lo || p->hi ? SCORE_HALF : 0;
+    int more = p->n_in > 0      ? SCORE_IN
+               : p->lo && p->hi ? SCORE_RANGE
+               : p->in_set      ? SCORE_SET
+               : p->lo || p->hi ? SCORE_HALF
+                                : 0;
     if (e->unique && p->n_eq == e->n && e->index_id) {
         return SCORE_UNIQUE;
     }
@@ -474,6 +514,7 @@ static struct kl_predicate_range range_of(const struct chooser *c, int col) {
     d.n_in = p.n_in;
     d.lo = p.lo;
     d.hi = p.hi;
+    d.in_set = p.in_set;
     d.lo_excl = p.lo_excl;
     d.hi_excl = p.hi_excl;
     bool compared = p.n_in > 0 || p.lo || p.hi; /* which no NULL stands */
@@ -510,9 +551,7 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     if (t->type == KL_TABLE_SYSTEM || t->type == KL_TABLE_VIEW) {
         return KL_OK;
     }
-    if (in->filter) {
-        KL_TRY(collect(&c, in->filter));
-    }
+    KL_TRY(collect_all(&c));
     try_seq(&c, &best);
     if (t->type != KL_TABLE_STREAM) {
         KL_TRY(try_point(&c, &best));
@@ -566,7 +605,7 @@ static int score_range(const struct kl_table *t, const struct kl_predicate_range
         bool flag = t->cols[d->col].type.id == KL_T_BOOLEAN;
         return flag ? DEMAND_FLAG : is_unique(t, d->col) ? DEMAND_KEY : DEMAND_EQ;
     }
-    return d->n_in > 0 ? DEMAND_IN : d->lo && d->hi ? DEMAND_RANGE : d->lo || d->hi ? DEMAND_HALF : 0;
+    return d->n_in > 0 || d->in_set ? DEMAND_IN : d->lo && d->hi ? DEMAND_RANGE : d->lo || d->hi ? DEMAND_HALF : 0;
 }
 
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err) {
@@ -575,9 +614,7 @@ enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_pred
     size_t n;
     int best = 0;
     *ret = (struct kl_predicate_range){.col = -1};
-    if (in->filter) {
-        KL_TRY(collect(&c, in->filter));
-    }
+    KL_TRY(collect_all(&c));
     KL_TRY(find_ranges(&c, &list, &n, err));
     for (size_t i = 0; i < n; i++) {
         int score = score_range(in->table, &list[i]);

@@ -30,15 +30,11 @@ static const struct kl_index *find_index(const struct kl_table *t, int col, enum
     return NULL;
 }
 
-static bool reads_all(const struct kl_access_path *p) {
-    return p->pk == NULL && p->index_id == 0 && !p->by_key && p->after_seq == NULL && p->upto_seq == NULL &&
-           p->search == NULL && !p->ordered;
-}
-
 enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct kl_access_search *search,
     struct kl_access_path *path, struct kl_err *err) {
     const struct kl_order_key *k = in->order;
-    enum kl_metric m = in->n_order > 0 && in->limit && reads_all(path) ? metric_of(k) : (enum kl_metric)0;
+    enum kl_metric m =
+        in->n_order > 0 && in->limit && kl_access_reads_all(path) && !path->ordered ? metric_of(k) : (enum kl_metric)0;
     for (int i = 0; m != 0 && i < 2; i++) {
         const struct kl_expr *slot = k->expr->args[i], *query = k->expr->args[!i];
         int col = slot->kind == KL_EXPR_KIND_SLOT && slot->index < in->n_slots ? in->slots[slot->index] : KL_COL_NONE;

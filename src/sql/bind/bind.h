@@ -37,6 +37,11 @@ enum kl_rc kl_sql_bind_check(
 enum kl_rc kl_sql__check_filter(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_err *err);
 
+/* Whether the conditions of a policy mean something for the table, and the caller may read what they name. ret_names:
+ * a hash of the tables and columns that their names stand for. */
+enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
+    uint64_t *ret_names, struct kl_err *err);
+
 /* ---- a statement that PostgreSQL's parser reads ---- */
 /* A statement that PostgreSQL's parser reads: plan kinds SELECT, DUCK, INSERT, UPDATE, DELETE. text
  * is NUL-terminated. types: of $1..; values are numbered from 1. plain: text is what the caller

@@ -74,6 +74,7 @@ static enum kl_rc bind_param(
 /* ---- columns ---- */
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_table *t = b->table;
+    b->reads_columns = true;
     if (col == KL_COL_DELETED && b->deleted_is_false) {
         return kl_expr_const(&b->eb, kl_val_bool(false), ret, err);
     }
@@ -168,6 +169,9 @@ static enum kl_rc bind_column_ref(
         struct kl_type t = b->column_type(b->column_ctx, ref);
         return t.id == KL_T_NULL ? unsupported(b, ref->location, err, "a column of unknown type")
                                  : kl_expr_slot(&b->eb, 0, t, true, ret, err);
+    }
+    if (b->bind_column) {
+        return b->bind_column(b, ref, ret, err);
     }
     bool excluded;
     KL_TRY(bind_excluded(b, ref, ret, &excluded, err));
@@ -642,6 +646,9 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return bind_named(b, greatest ? KL_S("greatest") : KL_S("least"), m->args, m->n_args, m->location, ret, err);
     }
     case PG_QUERY__NODE__NODE_SUB_LINK: {
+        if (b->bind_link) {
+            return b->bind_link(b, n->sub_link, ret, err);
+        }
         struct kl_type t = b->link_type ? b->link_type(b->column_ctx, n->sub_link) : KL_TYPE(NULL);
         return t.id == KL_T_NULL ? unsupported(b, n->sub_link->location, err, "a subquery")
                                  : kl_expr_slot(&b->eb, 0, t, true, ret, err);

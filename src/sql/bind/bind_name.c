@@ -133,8 +133,8 @@ enum kl_rc kl_sql__readable_table(
         return KL_OK;
     }
     KL_TRY(kl_sql__find_table(ctx, name, ret, err));
-    if ((*ret)->id >= KL_ROWS_TABLE_BASE) {
-        return KL_OK; /* the statement's own */
+    if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_is_guarded(ctx->session, *ret)) {
+        return KL_OK; /* the statement's own, or its policies decide row by row */
     }
     return ctx->live ? may_subscribe(ctx->session->role, *ret, err) : kl_auth_may_read(ctx->session->role, *ret, err);
 }

@@ -309,11 +309,13 @@ static enum kl_rc choose_access(struct kl_binder *b, struct kl_select *sel, stru
         .n_slots = b->n_slots,
         .filter = sel->filter,
         .n_filter_slots = sel->n_filter_slots,
+        .guard = b->plan->guard,
+        .plan = b->plan,
         .order = sel->order,
         .n_order = sel->n_order,
         .limit = sel->limit,
         .offset = sel->offset,
-        .counts = sel->n_aggs > 0 && b->n_slots == 0,
+        .counts = sel->n_aggs > 0 && b->n_slots == 0 && !b->plan->guard,
         .arena = b->eb.arena,
     };
     if (!b->tombstones) { /* entries name live rows only */
@@ -364,6 +366,7 @@ static enum kl_rc bind_body(
     }
     KL_TRY(bind_count(b, s->limit_count, "LIMIT", &sel->limit, err));
     KL_TRY(bind_count(b, s->limit_offset, "OFFSET", &sel->offset, err));
+    KL_TRY(b->table ? kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, &b->plan->guard, err) : KL_OK);
     return choose_access(b, sel, err);
 }
 
@@ -375,7 +378,7 @@ enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, stru
     KL_TRY(check_form(s, err));
     KL_TRY(bind_from(b, s, err));
     KL_TRY(bind_body(b, s, sel, err));
-    b->plan->uses = b->uses;
+    b->plan->uses = b->uses | (b->plan->guard ? b->plan->guard->uses : 0);
     sel->tombstones = b->tombstones;
     sel->slots = b->slots;
     sel->n_slots = b->n_slots;

@@ -20,9 +20,8 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
 }
 
 /* ret_uses: enum kl_plan_uses. */
-static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__ParseResult *tree, struct kl_arena *arena,
+static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, struct kl_arena *arena,
     struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
-    const PgQuery__Node *n = only_output(tree);
     struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
     if (!n) {
         return kl_fail(err, KL_E_INVALID_SQL, "a check constraint is one condition");
@@ -57,13 +56,21 @@ static enum kl_rc as_select(struct kl_slice expr, struct kl_arena *arena, char *
     return *ret ? KL_OK : kl_sql__no_room(err);
 }
 
+enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, PgQuery__ParseResult **ret_tree,
+    const PgQuery__Node **ret, struct kl_err *err) {
+    char *text;
+    KL_TRY(as_select(expr, arena, &text, err));
+    KL_TRY(kl_pg__parse(text, false, ret_tree, err));
+    *ret = only_output(*ret_tree);
+    return KL_OK;
+}
+
 static enum kl_rc bind_text(const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena,
     struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
-    char *text;
     PgQuery__ParseResult *tree;
-    KL_TRY(as_select(expr, arena, &text, err));
-    KL_TRY(kl_pg__parse(text, false, &tree, err));
-    enum kl_rc rc = bind_tree(t, tree, arena, ret, ret_uses, err);
+    const PgQuery__Node *n;
+    KL_TRY(kl_sql__parse_stored(expr, arena, &tree, &n, err));
+    enum kl_rc rc = bind_tree(t, n, arena, ret, ret_uses, err);
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
 }

@@ -5,6 +5,7 @@
 
 #include "sql/bind/bind.h"
 #include "sql/func/func.h"
+#include "sql/plan/guard.h"
 #include "sql/plan/shape.h"
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>
@@ -40,6 +41,12 @@ struct kl_binder {
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
     struct kl_type (*link_type)(const void *ctx, const PgQuery__SubLink *s); /* likewise of a scalar subquery */
     const void *column_ctx;
+    bool reads_columns; /* a column of the relation was named */
+    /* Set inside a policy, which has subqueries and names columns of outer tables (bind_subquery.c). */
+    enum kl_rc (*bind_column)(
+        struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
+    enum kl_rc (*bind_link)(
+        struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err);
 };
 
 static inline int kl_sql__at(const struct kl_binder *b, int location) {
@@ -120,11 +127,24 @@ void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, 
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err);
 
 /* ---- bind_stored.c: expressions that the catalog keeps as text ---- */
+/* *ret: the expression in *ret_tree, which the caller frees; NULL: the text is more than one. */
+enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, PgQuery__ParseResult **ret_tree,
+    const PgQuery__Node **ret, struct kl_err *err);
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
 enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
 /* select: "SELECT (expression)"; of the expression's own type. plain: errors have its positions. */
 enum kl_rc kl_sql__bind_default(
     const char *select, bool plain, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
+
+/* ---- bind_guard.c ---- */
+struct kl_guard_use {
+    unsigned command; /* enum kl_policy_command */
+    bool is_check;    /* of a row that is written: WITH CHECK */
+};
+#define KL_GUARD_READS ((struct kl_guard_use){KL_POLICY_SELECT, false})
+/* Puts the guard of t in front of *list, unless the caller is not guarded there. It belongs to the plan. */
+enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
+    struct kl_guard_use use, const struct kl_guard **list, struct kl_err *err);
 
 /* ---- bind_deleted.c ---- */
 /* SELECT .. FROM t WHERE _deleted = true */
@@ -169,6 +189,8 @@ struct kl_access_input {
     size_t n_slots;
     const struct kl_expr *filter; /* NULL: every row */
     size_t n_filter_slots;        /* that it sees */
+    const struct kl_guard *guard; /* that rows have to pass as well, or NULL */
+    const struct kl_plan *plan;   /* with the subqueries of guard and filter; NULL: they have none */
     const struct kl_order_key *order;
     size_t n_order;
     const struct kl_expr *limit, *offset; /* limit NULL: all rows are wanted, not only the first of that order */

@@ -281,7 +281,14 @@ struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f) {
         return KL_S("");
     }
     if (f->n_funcname > 1) {
+        static const char *const of_auth[] = {"auth.uid", "auth.role", "auth.jwt", "auth.email"};
         const PgQuery__Node *schema = f->funcname[f->n_funcname - 2];
+        bool is_auth = f->n_funcname == 2 && kl_pg__string(schema) && strcmp(schema->string->sval, "auth") == 0;
+        for (size_t i = 0; is_auth && i < KL_LEN(of_auth); i++) {
+            if (strcmp(of_auth[i] + strlen("auth."), last->string->sval) == 0) {
+                return kl_slice_str(of_auth[i]);
+            }
+        }
         if (f->n_funcname > 2 || schema->node_case != PG_QUERY__NODE__NODE_STRING ||
             strcmp(schema->string->sval, "pg_catalog") != 0) {
             return KL_S("");

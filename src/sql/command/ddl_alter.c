@@ -351,7 +351,8 @@ static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_a
         kl_sql__take(p, "create");
         return kl_sql__create_vector_index(p, t);
     }
-    return refused_operation(p);
+    enum kl_rc rc = kl_sql__take_row_security(p, t, a);
+    return rc == KL_E_DECLINED ? refused_operation(p) : rc;
 }
 
 static enum kl_rc nothing_more(struct kl_parser *p) {

@@ -180,6 +180,13 @@ void kl_sql__print_hnsw(const struct kl_index *x, struct kl_slice column, struct
 enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t);
 enum kl_rc kl_sql__drop_vector_index(struct kl_parser *p, struct kl_table *t);
 
+/* ---- ddl_policy.c ---- */
+enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p);
+enum kl_rc kl_sql__parse_alter_policy(struct kl_parser *p);
+enum kl_rc kl_sql__parse_drop_policy(struct kl_parser *p);
+/* ENABLE ROW LEVEL SECURITY and its like. KL_E_DECLINED: something else is next. */
+enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
+
 /* ---- show_create.c ---- */
 /* The statement that makes the table or view anew, and its indexes and comments. */
 void kl_sql__print_create(const struct kl_table *t, struct kl_buf *out);

@@ -18,9 +18,10 @@ struct kl_eval {
     const struct kl_session *session;
     int64_t now_us; /* NOW(): one instant a statement */
     struct kl_snowflake *ids;
-    struct kl_arena *arena;    /* results may borrow from it; the caller marks and rewinds per row */
-    struct kl_expr_set **sets; /* set by kl_select_run: sets that IN builds once a statement; may be NULL */
-    struct kl_steps *steps;    /* NULL: none is kept */
+    struct kl_arena *arena;           /* results may borrow from it; the caller marks and rewinds per row */
+    struct kl_expr_set **sets;        /* set by kl_select_run: sets that IN builds once a statement; may be NULL */
+    struct kl_steps *steps;           /* NULL: none is kept */
+    struct kl_subqueries *subqueries; /* of policies: exec/subquery.h; NULL: one that is met is KL_E_AGAIN */
     /* Lowered to the time, in microseconds, after which a comparison of a row's time with the clock comes out
      * differently. NULL: nobody asks. */
     int64_t *turns_us;

@@ -76,6 +76,14 @@ static enum kl_rc number_as_text(
     return kl_expr__coerce(b, *e, KL_TYPE(TEXT), position, e, err);
 }
 
+/* auth.uid() beside a UUID. An account whose id is no UUID is equal to none. */
+static enum kl_rc uid_as_uuid(
+    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *beside, int position, struct kl_err *err) {
+    bool is =
+        beside->type.id == KL_T_UUID && (*e)->kind == KL_EXPR_KIND_CALL && strcmp((*e)->func->name, "auth.uid") == 0;
+    return is ? kl_expr_try_cast(b, *e, KL_TYPE(UUID), position, e, err) : KL_OK;
+}
+
 enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr **l,
     struct kl_expr **r, int position, kl_expr_cmp_fn **ret, struct kl_err *err) {
     bool l_open = kl_expr__is_unknown(*l), r_open = kl_expr__is_unknown(*r);
@@ -88,6 +96,8 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
     }
     KL_TRY(number_as_text(b, l, *r, position, err));
     KL_TRY(number_as_text(b, r, *l, position, err));
+    KL_TRY(uid_as_uuid(b, l, *r, position, err));
+    KL_TRY(uid_as_uuid(b, r, *l, position, err));
     *ret = kl_expr__cmp_fn((*l)->type, (*r)->type);
     return *ret ? KL_OK : kl_expr__no_operator(op, *l, *r, position, err);
 }

@@ -132,6 +132,9 @@ static void print(const struct kl_expr *e, const struct names *s, struct kl_buf 
     case KL_EXPR_KIND_CALL:
         print_call(e, s, out);
         return;
+    case KL_EXPR_KIND_SUBQUERY:
+        kl_buf_puts(out, "(subquery)");
+        return;
     case KL_EXPR_KIND_CAST:
         print(e->args[0], s, out);
         kl_buf_puts(out, "::");

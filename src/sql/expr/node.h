@@ -34,6 +34,7 @@ enum kl_expr_kind {
     KL_EXPR_KIND_CASE,     /* args: [operand,] (condition, result)*, [else]; cmps[i] compares the
                           operand with condition i */
     KL_EXPR_KIND_CALL,     /* func */
+    KL_EXPR_KIND_SUBQUERY, /* of a policy: index among the plan's; args: the outer values that it names */
 };
 
 enum kl_expr_flag {
@@ -41,6 +42,7 @@ enum kl_expr_flag {
     KL_EXPR_VOLATILE = 2,  /* another value at each evaluation */
     KL_EXPR_ROW = 4,       /* reads the row */
     KL_EXPR_STATEMENT = 8, /* reads the statement: parameters, clock, session */
+    KL_EXPR_SUBQUERY = 16, /* has one */
 };
 
 enum kl_expr_opcode {
@@ -101,7 +103,7 @@ struct kl_expr {
     struct kl_expr_set *set; /* IN over constants: expr_in.c */
     union {
         struct kl_val value;        /* CONST */
-        unsigned index;             /* SLOT, PARAM (of the statement's values) */
+        unsigned index;             /* SLOT, PARAM (of the statement's values), SUBQUERY */
         kl_expr_cmp_fn *cmp;        /* CMP, DISTINCT */
         kl_expr_cmp_fn **cmps;      /* IN, BETWEEN, ROWS, CASE */
         const struct kl_func *func; /* CALL */

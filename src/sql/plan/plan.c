@@ -1,5 +1,5 @@
 /* Plans: made once, shared by many executions, counted. */
-#include "sql/plan/plan.h"
+#include "sql/plan/guard.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 
@@ -21,6 +21,9 @@ static void drop_content(struct kl_plan *p) {
         for (size_t i = 0; i < p->duck->n_scans; i++) {
             kl_table_unref(p->duck->scans[i].table);
         }
+    }
+    for (size_t i = 0; i < p->n_subqueries; i++) {
+        kl_table_unref(p->subqueries[i]->table);
     }
     if (p->write) {
         kl_plan_unref(p->write->query);

@@ -7,7 +7,9 @@
 #include "sql/expr/expr.h"
 #include "sql/lex/lex.h"
 
-struct kl_select; /* sql/exec/exec.h */
+struct kl_select;   /* sql/exec/exec.h */
+struct kl_guard;    /* sql/plan/guard.h */
+struct kl_subquery; /* likewise */
 
 enum kl_plan_kind {
     KL_PLAN_SELECT,    /* native: select, table, access */
@@ -85,6 +87,7 @@ struct kl_predicate_range {
     const struct kl_expr **in;
     const struct kl_expr *lo, *hi;
     bool lo_excl, hi_excl;
+    const struct kl_expr *in_set; /* of a subscription, instead: as in struct kl_access_path */
 };
 /* The same for one execution (ev->params, session, now_us, arena). */
 struct kl_range_values {
@@ -132,6 +135,7 @@ struct kl_access_path {
     bool by_key;   /* index_id 0: a range of the primary key; eq, in, lo and hi are about its columns */
     size_t n_in;   /* instead of bounds: the column after the equalities is one of these values */
     const struct kl_expr **in;
+    const struct kl_expr *in_set; /* instead of `in`: a subquery of a policy, whose set has the values as its keys */
     bool ordered;       /* rows come out in the order that ORDER BY asks for: nothing to sort, stop at the LIMIT */
     bool backward;      /* from the end of the range to its start */
     bool newest_likely; /* ORDER BY .. DESC LIMIT, not served by the path: what was written last is likely to be among
@@ -143,6 +147,11 @@ struct kl_access_path {
     const struct kl_predicate_range *filter_ranges; /* one a column that the filter names; independent of the path */
     size_t n_filter_ranges;
 };
+/* It is the scan of a whole partition. */
+static inline bool kl_access_reads_all(const struct kl_access_path *p) {
+    return p->pk == NULL && p->index_id == 0 && !p->by_key && p->search == NULL && p->after_seq == NULL &&
+           p->upto_seq == NULL;
+}
 
 /* What INSERT, UPDATE and DELETE share. Expressions see the slots of struct kl_plan_dml: every column in order, then
  * _seq; of the new row, for DELETE of the row that goes. */
@@ -159,6 +168,7 @@ struct kl_plan_write {
      * INSERT: one output column per target. UPDATE: _seq of a row of the target (BIGINT), then one per assigned column;
      * the first row for a _seq counts. DELETE: _seq. Its values: kl_sql_query_values. */
     struct kl_plan *query;
+    const struct kl_guard *insert_guard, *update_guard; /* that a new row, or a new version, has to pass; or NULL */
 };
 /* ON CONFLICT. */
 struct kl_plan_conflict {
@@ -213,6 +223,7 @@ struct kl_plan_scan {
     const int16_t *slots;   /* columns this statement can read of it; kl_sink_col i describes slot i */
     const struct kl_sink_col *cols;
     size_t n_slots;
+    const struct kl_guard *guard; /* NULL: the caller has every row */
     struct kl_access_path access; /* as far as the statement's conditions on this table tell */
 };
 /* Files in a storage: what read_parquet(STORAGE 'id', 'path') and its like read, or COPY .. TO STORAGE writes. Options
@@ -356,6 +367,9 @@ struct kl_plan {
     struct kl_slice text; /* options JSON ... */
     int64_t moment_us;    /* RESTORE .. TO TIMESTAMP; 0: that of the backup */
     struct kl_access_path access;
+    const struct kl_guard *guard;          /* of the rows that `table` has; NULL: the caller has them all */
+    const struct kl_subquery **subqueries; /* of all its guards, inner ones first */
+    size_t n_subqueries;
     struct kl_plan_write *write; /* INSERT, UPDATE, DELETE */
     struct kl_plan *query; /* CREATE VIEW, CREATE TABLE AS, SUBSCRIBE, COPY_TO: a SELECT or DUCK plan; COPY; counted */
     const uint16_t *row_key; /* SUBSCRIBE with a query: output columns that tell its rows apart, the primary key of its

@@ -201,7 +201,6 @@ static enum kl_rc bind_update(
             list[n++] = o->target_list[i];
         }
     }
-    KL_TRY(kl_auth_may_read(b->ctx->session->role, b->table, err));
     KL_TRY(kl_sql__bind_set_cols(b, list, n, &c->set_cols, err));
     b->excluded = true;
     enum kl_rc rc = kl_sql__bind_set_exprs(b, list, n, &c->set_exprs, err);

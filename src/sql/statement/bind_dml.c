@@ -15,7 +15,7 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
                                           : verb,
             t->name);
     }
-    return kl_auth_may_write(b->ctx->session->role, t, err);
+    return kl_auth_is_guarded(b->ctx->session, t) ? KL_OK : kl_auth_may_write(b->ctx->session->role, t, err);
 }
 
 static enum kl_rc open_target(
@@ -57,8 +57,17 @@ static enum kl_rc bind_native(
     }
     KL_TRY(rc);
     dml->filter = filter;
-    struct kl_access_input in = {
-        .table = b->table, .slots = b->slots, .n_slots = b->n_slots, .filter = filter, .arena = b->eb.arena};
+    return KL_OK;
+}
+
+static enum kl_rc choose_access(struct kl_binder *b, const struct kl_plan_dml *dml, struct kl_err *err) {
+    struct kl_access_input in = {.table = b->table,
+        .slots = b->slots,
+        .n_slots = b->n_slots,
+        .filter = dml->filter,
+        .guard = b->plan->guard,
+        .plan = b->plan,
+        .arena = b->eb.arena};
     return kl_sql__choose_access(&in, &b->plan->access, err);
 }
 
@@ -100,7 +109,6 @@ static enum kl_rc bind_change(
         PgQuery__SelectStmt *s;
         dml->filter = NULL; /* left behind by the native attempt */
         b->plan->n_derived = 0;
-        b->plan->access = (struct kl_access_path){0};
         KL_TRY(mark_defaults(b, parts, dml, err));
         KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));
         KL_TRY(kl_sql__bind_subplan(b, s, &b->plan->write->query, err));
@@ -110,7 +118,9 @@ static enum kl_rc bind_change(
         }
         return rc;
     }
-    return kl_sql__bind_returning(b, parts->returning, parts->n_returning, err);
+    KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
+    KL_TRY(kl_sql__bind_guards(b, err));
+    return b->plan->write->query ? KL_OK : choose_access(b, dml, err);
 }
 
 enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, struct kl_err *err) {
@@ -160,5 +170,10 @@ enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStm
     b->plan->kind = KL_PLAN_DELETE;
     b->plan->truncate = true;
     KL_TRY(open_target(b, s->relations[0]->range_var, "truncate", &dml, err));
+    if (kl_auth_is_guarded(b->ctx->session, b->table)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", b->table->qualified.ptr);
+        kl_err_hint(err, "DELETE .. WHERE TRUE removes the rows that its policies let you remove.");
+        return KL_E_PERMISSION_DENIED;
+    }
     return kl_sql__open_write(b, err);
 }

@@ -183,5 +183,6 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
     if (s->on_conflict_clause) {
         KL_TRY(kl_sql__bind_conflict(b, s->on_conflict_clause, &ins->conflict, err));
     }
-    return kl_sql__bind_returning(b, s->returning_list, s->n_returning_list, err);
+    KL_TRY(kl_sql__bind_returning(b, s->returning_list, s->n_returning_list, err));
+    return kl_sql__bind_guards(b, err);
 }

@@ -10,7 +10,6 @@ static enum kl_rc bind_list(
                 "aggregate functions are not allowed in RETURNING");
         }
     }
-    KL_TRY(kl_auth_may_read(b->ctx->session->role, b->table, err));
     enum kl_rc rc = kl_sql__bind_outputs(b, list, n, &o, err);
     if (rc == KL_E_UNSUPPORTED) {
         kl_err_prefix(err, "RETURNING");

@@ -34,7 +34,7 @@ static enum kl_rc open_table(struct kl_binder *b, const PgQuery__RangeVar *v, st
     }
     KL_TRY(kl_sql__binder_scope(b, t, v->alias, false, err));
     b->deleted_is_false = true;
-    return KL_OK;
+    return kl_auth_is_guarded(b->ctx->session, t) ? needs_rerun(err) : KL_OK;
 }
 
 static enum kl_rc add_col(

@@ -2,6 +2,27 @@
 #include "sql/duckdb/duck_print.h"
 #include "sql/statement/write.h"
 
+/* The guard of each table; it chooses the path where the statement's own conditions have not. */
+static enum kl_rc guard_scans(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
+    for (size_t i = 0; i < plan->duck->n_scans; i++) {
+        struct kl_plan_scan *scan = &plan->duck->scans[i];
+        const struct kl_access_path *p = &scan->access;
+        for (size_t k = 0; k < i; k++) {
+            scan->guard = plan->duck->scans[k].table == scan->table ? plan->duck->scans[k].guard : scan->guard;
+        }
+        KL_TRY(scan->guard ? KL_OK : kl_sql__bind_guard(ctx, plan, scan->table, KL_GUARD_READS, &scan->guard, err));
+        plan->uses |= scan->guard ? scan->guard->uses : 0;
+        if (scan->guard && kl_access_reads_all(p) && !p->nearest) {
+            struct kl_access_input in = {
+                .table = scan->table, .guard = scan->guard, .plan = plan, .arena = &plan->arena};
+            struct kl_access_path by_guard;
+            KL_TRY(kl_sql__choose_access(&in, &by_guard, err));
+            scan->access = kl_access_reads_all(&by_guard) ? *p : by_guard;
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     kl_sql__plan_reset(plan, KL_PLAN_DUCK);
@@ -10,7 +31,7 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     if (rc != KL_OK && err && !in->plain) {
         err->position = 0;
     }
-    return rc;
+    return rc == KL_OK ? guard_scans(ctx, plan, err) : rc;
 }
 
 enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,

@@ -32,6 +32,8 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
 /* ---- bind_returning.c, bind_conflict.c ---- */
 /* Makes plan->write, with the CHECK constraints and the DEFAULTs of what is written. plan->kind is set. */
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err);
+/* After all else, when it is known whether the statement reads its table (bind_guards.c). */
+enum kl_rc kl_sql__bind_guards(struct kl_binder *b, struct kl_err *err);
 enum kl_rc kl_sql__bind_returning(struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_err *err);
 enum kl_rc kl_sql__bind_conflict(
     struct kl_binder *b, const PgQuery__OnConflictClause *o, struct kl_plan_conflict **ret, struct kl_err *err);

@@ -1,0 +1,84 @@
+/* Row-level security of a table: its policies, and whether they count. Conditions are kept as text; sql/ binds them.
+ *
+ * Thread: the metadata writer, as part of an ALTER TABLE (alter.c). */
+#include "catalog/internal.h"
+
+const char *kl_policy_command_name(unsigned commands) {
+    switch (commands) {
+    case KL_POLICY_SELECT:
+        return "SELECT";
+    case KL_POLICY_INSERT:
+        return "INSERT";
+    case KL_POLICY_UPDATE:
+        return "UPDATE";
+    case KL_POLICY_DELETE:
+        return "DELETE";
+    case KL_POLICY_ALL:
+        return "ALL";
+    default:
+        return NULL;
+    }
+}
+
+const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name) {
+    for (size_t i = 0; i < t->n_policies; i++) {
+        if (strcmp(t->policies[i].name, name) == 0) {
+            return &t->policies[i];
+        }
+    }
+    return NULL;
+}
+
+static enum kl_rc check_limits(const struct kl_policy *p, struct kl_err *err) {
+    if (p->name[0] == '\0' || strlen(p->name) > KL_CATALOG_POLICY_NAME_MAX) {
+        return kl_fail(err, KL_E_INVALID_SQL, "the name of a policy has 1 to %d bytes", KL_CATALOG_POLICY_NAME_MAX);
+    }
+    if (strlen(p->using) > KL_CATALOG_CHECK_MAX || strlen(p->check) > KL_CATALOG_CHECK_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a condition of a policy may have at most %u bytes", KL_CATALOG_CHECK_MAX);
+    }
+    return KL_OK;
+}
+
+/* Policies stand in the order of their names, as PostgreSQL tests them. list: has room for one more. */
+static enum kl_rc insert_policy(
+    struct kl_table *spec, struct kl_policy *list, const struct kl_policy *p, struct kl_err *err) {
+    KL_TRY(check_limits(p, err));
+    if (kl_table_policy(spec, p->name) != NULL) {
+        return kl_fail(err, KL_E_EXISTS, "policy \"%s\" for table \"%s\" already exists", p->name, spec->name);
+    }
+    if (spec->n_policies == KL_POLICIES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a table may have at most %d policies", KL_POLICIES_MAX);
+    }
+    size_t at = spec->n_policies++;
+    for (; at > 0 && strcmp(list[at - 1].name, p->name) > 0; at--) {
+        list[at] = list[at - 1];
+    }
+    list[at] = *p;
+    /* A PUBLIC table must not open again when its last policy for SELECT is dropped. */
+    if (p->commands & KL_POLICY_SELECT && spec->options.row_security == KL_ROW_SECURITY_UNSAID) {
+        spec->options.row_security = KL_ROW_SECURITY_ENABLED;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_catalog__change_policy(
+    struct kl_table *spec, const struct kl_alter *alter, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_policy *list = KL_ARENA_ARRAY(arena, struct kl_policy, spec->n_policies + 1);
+    size_t n = 0;
+    KL_ASSERT(kl_table_is_shared(spec));
+    if (list == NULL) {
+        return kl_catalog__too_large(err);
+    }
+    for (size_t i = 0; i < spec->n_policies; i++) {
+        if (alter->old_policy == NULL || strcmp(spec->policies[i].name, alter->old_policy) != 0) {
+            list[n++] = spec->policies[i];
+        }
+    }
+    if (alter->old_policy != NULL && n == spec->n_policies) {
+        return kl_fail(
+            err, KL_E_NOT_FOUND, "policy \"%s\" for table \"%s\" does not exist", alter->old_policy, spec->name);
+    }
+    spec->policies = list;
+    spec->n_policies = n;
+    return alter->policy != NULL ? insert_policy(spec, list, alter->policy, err) : KL_OK;
+}

@@ -1,0 +1,43 @@
+/* Opens the tables that subqueries of policies read. See guard.h. */
+#include "engine/scan/guard.h"
+
+#define ARENA_BYTES ((size_t)256 << 20)
+
+/* A lookup by primary key rests on that key alone, any other read on the whole table. */
+static enum kl_rc note_read(struct kl_guarding *g, struct kl_table *t, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_err *err) {
+    struct kl_val key[KL_PK_COLS_MAX];
+    bool none = false;
+    KL_TRY(path->pk != NULL ? kl_sql_point_key(path->pk, t, ev, key, &none, err) : KL_OK);
+    return none ? KL_OK : g->writer->rests_on(g->writer, t, path->pk != NULL ? key : NULL, err);
+}
+
+static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
+    bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    struct kl_guarding *g = KL_CONTAINER_OF(s, struct kl_guarding, subqueries);
+    struct kl_scan scan = g->moment;
+    scan.table = q->table;
+    scan.sees_all = true;
+    scan.slots = entries_only ? &q->slots[q->n_slots - 1] : q->slots;
+    scan.n_slots = entries_only ? 1 : q->n_slots;
+    scan.arena = ev->arena;
+    if (g->writer != NULL && g->writer->kind == KL__PRIVATE) {
+        KL_TRY(note_read(g, q->table, path, ev, err));
+    }
+    return kl__open_path(g->engine, &scan, path, ev, NULL, ret, err);
+}
+
+void kl_guarding_init(struct kl_guarding *g, struct kl_engine *e, const struct kl_plan *plan, struct kl_eval *ev) {
+    ev->subqueries = &g->subqueries;
+    *g = (struct kl_guarding){.subqueries = {.plan = plan, .open = open_subquery}, .engine = e, .ev = *ev};
+    g->ev.arena = &g->arena;
+    g->ev.sets = NULL;
+    kl_arena_init(&g->arena, ARENA_BYTES);
+}
+
+void kl_guarding_deinit(struct kl_guarding *g) {
+    if (g->engine != NULL) {
+        kl_subqueries_deinit(&g->subqueries);
+        kl_arena_deinit(&g->arena);
+    }
+}

@@ -1,0 +1,143 @@
+/* The policies of a table as guards. They add up as in PostgreSQL: a row has to pass one permissive policy and all
+ * restrictive ones, and USING stands in for a missing WITH CHECK. */
+#include "sql/bind/policy.h"
+
+#define ATTEMPTS 1000
+
+static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct kl_expr **ret, struct kl_err *err) {
+    PgQuery__ParseResult *tree;
+    const PgQuery__Node *n;
+    KL_TRY(kl_sql__parse_stored(kl_slice_str(text), s->b.eb.arena, &tree, &n, err));
+    *s->attempts = ATTEMPTS;
+    enum kl_rc rc = n == NULL ? kl_fail(err, KL_E_INVALID_SQL, "a policy has one condition in each pair of brackets")
+                    : kl_sql__has_aggregate(n)
+                        ? kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in policy expressions")
+                        : kl_sql__policy_condition(s, n, ret, err);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    if (rc == KL_OK && s->b.uses & KL_USES_CHANCE) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "functions that answer anew with every call are not allowed in a policy");
+    }
+    return rc;
+}
+
+static void note_columns(const struct kl_expr *e, int16_t *cols, size_t *n) {
+    size_t i = 0;
+    while (e->kind == KL_EXPR_KIND_SLOT && i < *n && cols[i] != (int16_t)e->index) {
+        i++;
+    }
+    if (e->kind == KL_EXPR_KIND_SLOT && i == *n) {
+        cols[(*n)++] = (int16_t)e->index;
+    }
+    for (uint32_t k = 0; k < e->n_args; k++) {
+        note_columns(e->args[k], cols, n);
+    }
+}
+
+/* g->test and g->cols, of its parts. */
+static enum kl_rc add_up(struct kl_guard *g, struct kl_expr_builder *eb, struct kl_err *err) {
+    struct kl_expr *any[KL_POLICIES_MAX + 1], *all[KL_POLICIES_MAX + 2], *test;
+    int16_t *cols = KL_ARENA_ARRAY(eb->arena, int16_t, g->table->n_cols);
+    size_t n_any = 0, n_all = 1;
+    KL_TRY(cols != NULL ? KL_OK : kl_sql__no_room(err));
+    for (size_t i = 0; i < g->n_parts; i++) {
+        *(g->parts[i].restrictive ? &all[n_all++] : &any[n_any++]) = (struct kl_expr *)g->parts[i].test;
+        note_columns(g->parts[i].test, cols, &g->n_cols);
+    }
+    KL_TRY(n_any == 0 ? kl_expr_const(eb, kl_val_bool(false), &any[n_any++], err) : KL_OK);
+    KL_TRY(kl_sql__join_conditions(eb, KL_EXPR_OR, any, n_any, &all[0], err));
+    KL_TRY(kl_sql__join_conditions(eb, KL_EXPR_AND, all, n_all, &test, err));
+    g->test = test;
+    g->cols = cols;
+    return KL_OK;
+}
+
+/* Until a policy for SELECT or ENABLE says otherwise, a PUBLIC table is read by everybody. */
+static bool is_open(const struct kl_table *t, unsigned command) {
+    return command == KL_POLICY_SELECT && t->options.access == KL_ACCESS_PUBLIC &&
+           t->options.row_security == KL_ROW_SECURITY_UNSAID;
+}
+
+enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
+    struct kl_guard_use use, const struct kl_guard **list, struct kl_err *err) {
+    struct kl_policy_scope s;
+    struct kl_expr *test;
+    unsigned attempts;
+    if (!kl_auth_is_guarded(ctx->session, t)) {
+        return KL_OK;
+    }
+    struct kl_guard *g = KL_ARENA_NEW(&plan->arena, struct kl_guard);
+    struct kl_guard_part *parts = KL_ARENA_ARRAY(&plan->arena, struct kl_guard_part, t->n_policies + 1);
+    KL_TRY(g != NULL && parts != NULL ? kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err) : kl_sql__no_room(err));
+    *g = (struct kl_guard){.table = t, .command = use.command, .parts = parts, .next = *list};
+    if (is_open(t, use.command)) {
+        KL_TRY(kl_expr_const(&s.b.eb, kl_val_bool(true), &test, err));
+        parts[g->n_parts++] = (struct kl_guard_part){.policy = "ACCESS LEVEL PUBLIC", .test = test};
+    }
+    for (size_t i = 0; i < t->n_policies; i++) {
+        const struct kl_policy *p = &t->policies[i];
+        const char *text = use.is_check && p->check[0] != '\0' ? p->check : p->using;
+        if (!kl_auth_policy_applies(ctx->session, p, use.command) || text[0] == '\0') {
+            continue;
+        }
+        enum kl_rc rc = bind_text(&s, text, &test, err);
+        if (rc != KL_OK) { /* not KL_E_UNSUPPORTED, with which another executor would be tried */
+            kl_err_prefix(err, "policy \"%s\" of table %s", p->name, t->qualified.ptr);
+            return rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
+        }
+        parts[g->n_parts++] = (struct kl_guard_part){p->name, p->restrictive, test};
+    }
+    g->uses = s.b.uses;
+    KL_TRY(add_up(g, &s.b.eb, err));
+    *list = g;
+    return KL_OK;
+}
+
+/* ---- one policy alone, for DDL ---- */
+
+static uint64_t mix(uint64_t hash, uint64_t value) { return (hash ^ value) * 0x9E3779B97F4A7C15u + 1; }
+
+/* Adds each column that e names, by its id. */
+static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const struct kl_table *t, const int16_t *slots,
+    const struct kl_expr *e) {
+    if (e == NULL) {
+        return hash;
+    }
+    hash = e->kind == KL_EXPR_KIND_SLOT ? mix(hash, (uint64_t)t->id << 32 | t->cols[slots[e->index]].id) : hash;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        hash = hash_names(mix(hash, i), plan, t, slots, e->args[i]);
+    }
+    if (e->kind == KL_EXPR_KIND_SUBQUERY) {
+        const struct kl_subquery *q = plan->subqueries[e->index];
+        const struct kl_expr *inner[] = {q->fixed, q->rest, q->value};
+        for (size_t i = 0; i < KL_LEN(inner); i++) {
+            hash = hash_names(mix(hash, q->table->id), plan, q->table, q->slots, inner[i]);
+        }
+    }
+    return hash;
+}
+
+static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
+    const struct kl_policy *p, uint64_t *ret_names, struct kl_err *err) {
+    const char *texts[] = {p->using, p->check};
+    struct kl_policy_scope s;
+    unsigned attempts;
+    *ret_names = 0;
+    KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
+    for (size_t i = 0; i < KL_LEN(texts); i++) {
+        struct kl_expr *test = NULL;
+        KL_TRY(texts[i][0] != '\0' ? bind_text(&s, texts[i], &test, err) : KL_OK);
+        *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);
+    }
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        KL_TRY(kl_auth_may_read(ctx->session->role, plan->subqueries[i]->table, err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
+    uint64_t *ret_names, struct kl_err *err) {
+    struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
+    enum kl_rc rc = check_policy(ctx, plan, t, p, ret_names, err);
+    kl_plan_unref(plan);
+    return rc;
+}

@@ -1,0 +1,511 @@
+/* Subqueries inside the conditions of policies, as struct kl_subquery.
+ *
+ * Every form becomes EXISTS, count(*) or a single value, over one table:
+ *
+ *     x IN (SELECT y FROM t WHERE c)      EXISTS (SELECT FROM t WHERE c AND x = y); where NULL is not as good as
+ *                                         false, a second one asks whether some x = y is NULL. Likewise ANY and ALL
+ *     EXISTS (SELECT FROM a, b WHERE c)   EXISTS (SELECT FROM a WHERE c1 AND EXISTS (SELECT FROM b WHERE c2))
+ *     (SELECT x)                          x
+ *
+ * Of joined tables the one that is compared with the outer row comes first. The caller's memberships then lie
+ * innermost, and each set narrows the one around it. */
+#include "sql/bind/policy.h"
+#include "sql/exec/subquery.h"
+
+#define TABLES_MAX 4
+#define CONDITIONS_MAX 64
+#define ARGS_MAX 64
+
+/* `left op target`, of IN, ANY or ALL. */
+struct comparison {
+    struct kl_policy_scope *scope; /* of left */
+    struct kl_expr *left;
+    struct kl_slice op;
+    const PgQuery__Node *target;
+    enum kl_expr_test test; /* what its outcome has to be */
+};
+
+/* What is left of a subquery: tables that have no scope yet, conditions that have no place yet. */
+struct parts {
+    const PgQuery__RangeVar *tables[TABLES_MAX];
+    size_t n_tables;
+    struct condition {
+        const PgQuery__Node *node; /* NULL: it is a comparison */
+        struct comparison compare;
+    } conditions[CONDITIONS_MAX];
+    size_t n_conditions;
+    enum kl_subquery_kind kind;
+    const PgQuery__Node *value;
+};
+
+static enum kl_rc refuse(struct kl_err *err, const char *what) {
+    kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in a subquery of a policy", what);
+    kl_err_hint(err, "These are: EXISTS (..), x IN (..), and a single value or count(*), from SHARED tables with inner "
+                     "joins and WHERE.");
+    return KL_E_UNSUPPORTED;
+}
+
+static struct kl_policy_scope *scope_of(struct kl_binder *b) { return KL_CONTAINER_OF(b, struct kl_policy_scope, b); }
+
+enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
+    struct kl_expr **ret, struct kl_err *err) {
+    *ret = n > 0 ? list[0] : NULL;
+    return n > 1 ? kl_expr_logic(eb, op, list, n, 0, ret, err) : KL_OK;
+}
+
+/* ---- names ---- */
+
+/* Names without a namespace are of the namespace of the policy's table. */
+static enum kl_rc find_table(
+    struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
+    struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
+    while (s->outer != NULL) {
+        s = s->outer;
+    }
+    name.ns = name.ns.len > 0 ? name.ns : kl_slice_str(s->b.table->ns);
+    KL_TRY(kl_sql__find_table(s->b.ctx, &name, ret, err));
+    if ((*ret)->type != KL_TABLE_SHARED) {
+        kl_fail(err, KL_E_UNSUPPORTED, "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
+            (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),
+            (*ret)->type == KL_TABLE_VIEW ? "query" : "table");
+        kl_err_hint(err, "Keep memberships in a SHARED table. It may stay closed: policies read it for everybody.");
+        return KL_E_UNSUPPORTED;
+    }
+    return v->alias != NULL && v->alias->n_colnames > 0 ? refuse(err, "renaming the columns of a table") : KL_OK;
+}
+
+/* Whether the reference is to a column of this table. alias: empty when it has none. */
+static bool names_table(const struct kl_table *t, struct kl_slice alias, const PgQuery__ColumnRef *ref) {
+    const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
+    const char *rel = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
+    const char *ns = ref->n_fields > 2 ? kl_pg__string(ref->fields[ref->n_fields - 3]) : NULL;
+    if (rel == NULL) {
+        return name == NULL || kl_sql__column(t, kl_slice_str(name)) != KL_COL_NONE;
+    }
+    return alias.len > 0 ? ns == NULL && kl_slice_ieq_str(alias, rel)
+                         : kl_pg__same_name(rel, t->name) && (ns == NULL || kl_pg__same_name(ns, t->ns));
+}
+
+static bool has_parameter(const struct kl_expr *e) {
+    bool has = e->kind == KL_EXPR_KIND_PARAM;
+    for (uint32_t i = 0; !has && i < e->n_args; i++) {
+        has = has_parameter(e->args[i]);
+    }
+    return has;
+}
+
+/* An expression of the scope `from` as one of s, which lies inside it. */
+static enum kl_rc import_value(
+    struct kl_policy_scope *s, const struct kl_policy_scope *from, struct kl_expr **e, struct kl_err *err) {
+    if (s == from || (!((*e)->flags & KL_EXPR_ROW) && !has_parameter(*e))) {
+        return KL_OK;
+    }
+    KL_TRY(import_value(s->outer, from, e, err));
+    if (s->n_args == ARGS_MAX) {
+        return refuse(err, "naming more than 64 outer values");
+    }
+    s->args[s->n_args] = *e;
+    return kl_expr_param(&s->b.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
+}
+
+/* KL_E_DECLINED: it is a column of a table that has no scope yet. */
+static enum kl_rc bind_column(
+    struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_policy_scope *s = scope_of(b), *owner = s;
+    int col;
+    for (; owner != NULL && !names_table(owner->b.table, owner->b.alias, ref); owner = owner->outer) {
+        for (size_t i = 0; i < owner->n_later; i++) {
+            const PgQuery__Alias *alias = owner->later[i]->alias;
+            struct kl_table *t;
+            KL_TRY(find_table(owner, owner->later[i], &t, err));
+            KL_TRY(names_table(t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref) ? KL_E_DECLINED : KL_OK);
+        }
+    }
+    owner = owner != NULL ? owner : s; /* which says what is wrong */
+    KL_TRY(kl_sql__bind_column(&owner->b, ref, &col, err));
+    if (col < 0) {
+        return kl_fail(err, KL_E_INVALID_SQL, "a policy cannot name the columns _seq and _deleted");
+    }
+    KL_TRY(kl_sql__bind_slot(&owner->b, col, ret, err));
+    return import_value(s, owner, ret, err);
+}
+
+/* ---- taking a SELECT apart ---- */
+
+static enum kl_rc add_condition(struct parts *p, struct condition c, struct kl_err *err) {
+    const PgQuery__BoolExpr *both =
+        c.node != NULL && c.node->node_case == PG_QUERY__NODE__NODE_BOOL_EXPR ? c.node->bool_expr : NULL;
+    if (both != NULL && both->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR) {
+        for (size_t i = 0; i < both->n_args; i++) {
+            KL_TRY(add_condition(p, (struct condition){.node = both->args[i]}, err));
+        }
+        return KL_OK;
+    }
+    if (p->n_conditions == CONDITIONS_MAX) {
+        return refuse(err, "having more than 64 conditions");
+    }
+    p->conditions[p->n_conditions++] = c;
+    return KL_OK;
+}
+
+static enum kl_rc add_from(struct parts *p, const PgQuery__Node *n, struct kl_err *err) {
+    if (n->node_case == PG_QUERY__NODE__NODE_RANGE_VAR) {
+        KL_TRY(p->n_tables == TABLES_MAX ? refuse(err, "joining more than 4 tables") : KL_OK);
+        p->tables[p->n_tables++] = n->range_var;
+        return KL_OK;
+    }
+    const PgQuery__JoinExpr *j = n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR ? n->join_expr : NULL;
+    if (j == NULL || j->jointype != PG_QUERY__JOIN_TYPE__JOIN_INNER || j->is_natural || j->n_using_clause > 0 ||
+        j->alias != NULL) {
+        return refuse(err, j != NULL ? "another join than JOIN .. ON" : "anything but tables behind FROM");
+    }
+    KL_TRY(add_from(p, j->larg, err));
+    KL_TRY(add_from(p, j->rarg, err));
+    return j->quals != NULL ? add_condition(p, (struct condition){.node = j->quals}, err) : KL_OK;
+}
+
+static bool is_count_star(const PgQuery__Node *n) {
+    return kl_pg__is_count(n) && n->func_call->agg_star && !n->func_call->over && !n->func_call->agg_filter;
+}
+
+/* A LIMIT is only taken where the order of rows cannot matter, or is left open. */
+static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, struct kl_err *err) {
+    const PgQuery__SelectStmt *s = link->subselect->select_stmt;
+    bool exists = link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK;
+    bool value = link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK;
+    bool one = s->limit_count != NULL && kl_pg__is_integer(s->limit_count) && s->limit_count->a_const->ival->ival == 1;
+    if (s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->with_clause || s->n_values_lists > 0 || s->into_clause) {
+        return refuse(err, "UNION, WITH or VALUES");
+    }
+    if (s->n_group_clause > 0 || s->having_clause || s->n_window_clause > 0 || s->n_sort_clause > 0 ||
+        s->limit_offset || (s->limit_count && !(one && (exists || value))) ||
+        (s->n_distinct_clause > 0 && (value || s->distinct_clause[0]->node_case != PG_QUERY__NODE__NODE__NOT_SET))) {
+        return refuse(err, "GROUP BY, ORDER BY, DISTINCT or LIMIT");
+    }
+    if (!exists && s->n_target_list != 1) {
+        return kl_fail(err, KL_E_INVALID_SQL, "subquery must return only one column");
+    }
+    p->value = exists ? NULL : s->target_list[0]->res_target->val;
+    p->kind = !value                    ? KL_SUBQUERY_EXISTS
+              : is_count_star(p->value) ? KL_SUBQUERY_COUNT
+              : one                     ? KL_SUBQUERY_FIRST
+                                        : KL_SUBQUERY_VALUE;
+    for (size_t i = 0; p->kind != KL_SUBQUERY_COUNT && i < s->n_target_list; i++) {
+        KL_TRY(kl_sql__has_aggregate(s->target_list[i]->res_target->val) ? refuse(err, "this aggregate") : KL_OK);
+    }
+    for (size_t i = 0; i < s->n_from_clause; i++) {
+        KL_TRY(add_from(p, s->from_clause[i], err));
+    }
+    if (p->n_tables == 0 ? s->where_clause != NULL || p->kind == KL_SUBQUERY_COUNT : p->n_tables > 1 && value) {
+        return refuse(err, p->n_tables > 0 ? "a single value out of a join" : "WHERE or count(*) without FROM");
+    }
+    return s->where_clause != NULL ? add_condition(p, (struct condition){.node = s->where_clause}, err) : KL_OK;
+}
+
+/* ---- what a plan has of a subquery ---- */
+
+/* Values of the two types are equal when, and only when, one cast to the other's type is. */
+static bool is_same_order(struct kl_type a, struct kl_type b) {
+    bool exact = kl_type_ops(a.id)->is_key && !kl_type_is_float(a.id) && a.id != KL_T_DECIMAL;
+    return (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) || (exact && a.id == b.id);
+}
+
+/* Of `slot = value`, where the value needs no row of this table: the side that the slot is on; else -1. */
+static int slot_side(const struct kl_expr *e) {
+    for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
+        if (e->args[i]->kind == KL_EXPR_KIND_SLOT && !(e->args[!i]->flags & KL_EXPR_ROW) &&
+            is_same_order(e->args[i]->type, e->args[!i]->type)) {
+            return i;
+        }
+    }
+    return -1;
+}
+
+static bool uses_outer_value(const struct kl_table *t, const struct kl_access_path *p) {
+    bool uses = (p->lo != NULL && has_parameter(p->lo)) || (p->hi != NULL && has_parameter(p->hi));
+    for (size_t i = 0; i < (p->pk != NULL ? t->n_pk : p->n_eq); i++) {
+        uses |= has_parameter(p->pk != NULL ? p->pk[i] : p->eq[i]);
+    }
+    return uses;
+}
+
+static enum kl_rc choose_paths(
+    struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
+    struct kl_expr *all;
+    struct kl_access_input in = {.table = q->table,
+        .slots = q->slots,
+        .n_slots = q->n_slots,
+        .filter = q->fixed,
+        .plan = s->b.plan,
+        .arena = s->b.eb.arena};
+    KL_TRY(kl_sql__choose_access(&in, &q->all, err));
+    KL_TRY(kl_sql__choose_range(&in, &q->range, err));
+    KL_TRY(kl_sql__join_conditions(&s->b.eb, KL_EXPR_AND, list, n, &all, err));
+    in.filter = all;
+    KL_TRY(kl_sql__choose_access(&in, &q->lookup, err));
+    q->is_narrow = uses_outer_value(q->table, &q->lookup);
+    q->entry_tells = q->value == NULL && n > 0 && n == (q->lookup.pk != NULL ? q->table->n_pk : q->lookup.n_eq);
+    for (size_t i = 0; i < n; i++) {
+        q->entry_tells &= slot_side(list[i]) >= 0;
+    }
+    return KL_OK;
+}
+
+/* list: the conditions of the scope's table. */
+static enum kl_rc fill_subquery(
+    struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
+    struct kl_expr *parts[2][CONDITIONS_MAX + 1], *fixed, *rest;
+    size_t count[2] = {0};
+    for (size_t i = 0; i < n; i++) {
+        bool outer = has_parameter(list[i]);
+        int side = outer && q->key == NULL ? slot_side(list[i]) : -1;
+        if (side >= 0) {
+            q->key = list[i]->args[!side];
+            q->key_slot = list[i]->args[side]->index;
+        }
+        parts[outer][count[outer]++] = list[i];
+    }
+    KL_TRY(kl_sql__join_conditions(&s->b.eb, KL_EXPR_AND, parts[false], count[false], &fixed, err));
+    KL_TRY(kl_sql__join_conditions(&s->b.eb, KL_EXPR_AND, parts[true], count[true], &rest, err));
+    s->b.slots[s->b.n_slots++] = KL_COL_SEQ;
+    q->table = s->b.table;
+    q->slots = s->b.slots;
+    q->n_slots = s->b.n_slots;
+    q->fixed = fixed;
+    q->rest = rest;
+    return choose_paths(s, q, list, n, err);
+}
+
+/* Adds q to the plan, and makes its node in the scope around s. */
+static enum kl_rc add_subquery(
+    struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_plan *plan = s->b.plan;
+    struct kl_type type = q->value != NULL               ? q->value->type
+                          : q->kind == KL_SUBQUERY_COUNT ? KL_TYPE(BIGINT)
+                                                         : KL_TYPE(BOOLEAN);
+    if (plan->subqueries == NULL) {
+        plan->subqueries = KL_ARENA_ARRAY(&plan->arena, const struct kl_subquery *, KL_SUBQUERIES_MAX);
+    }
+    if (plan->subqueries == NULL || plan->n_subqueries == KL_SUBQUERIES_MAX) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "the policies of a statement may have at most %d subqueries", KL_SUBQUERIES_MAX);
+    }
+    KL_TRY(kl_expr__node(&s->outer->b.eb, KL_EXPR_KIND_SUBQUERY, type, s->args, s->n_args, ret, err));
+    (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_SUBQUERY | (q->value != NULL ? KL_EXPR_NULLABLE : 0);
+    (*ret)->eval = kl_subquery_eval;
+    (*ret)->index = (unsigned)plan->n_subqueries;
+    kl_table_ref(q->table);
+    plan->subqueries[plan->n_subqueries++] = q;
+    s->outer->b.uses |= s->b.uses;
+    return KL_OK;
+}
+
+/* ---- binding ---- */
+
+/* What an attempt may have added to a scope, to those around it and to the plan, that would have an effect. */
+struct attempt {
+    size_t n_args[TABLES_MAX * 4], n_subqueries;
+};
+
+static struct attempt begin_attempt(const struct kl_policy_scope *s) {
+    struct attempt a = {.n_subqueries = s->b.plan->n_subqueries};
+    for (size_t i = 0; s != NULL; s = s->outer) {
+        a.n_args[i++] = s->n_args;
+    }
+    return a;
+}
+
+static void undo_attempt(struct kl_policy_scope *s, const struct attempt *a) {
+    struct kl_plan *plan = s->b.plan;
+    while (plan->n_subqueries > a->n_subqueries) {
+        kl_table_unref(plan->subqueries[--plan->n_subqueries]->table);
+    }
+    for (size_t i = 0; s != NULL; s = s->outer) {
+        s->n_args = a->n_args[i++];
+    }
+}
+
+static enum kl_rc bind_comparison(
+    struct kl_policy_scope *s, const struct comparison *c, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *left = c->left, *right;
+    KL_TRY(kl_sql__bind_expr(&s->b, c->target, &right, err));
+    KL_TRY(import_value(s, c->scope, &left, err));
+    KL_TRY(kl_expr_op(&s->b.eb, c->op, left, right, 0, ret, err));
+    KL_TRY(kl_expr__want_bool(&s->b.eb, ret, "ANY", 0, err));
+    return c->test == KL_EXPR_IS_TRUE ? KL_OK : kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
+}
+
+static enum kl_rc bind_link(
+    struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err);
+
+static enum kl_rc open_scope(
+    struct kl_policy_scope *s, struct kl_policy_scope *outer, const PgQuery__RangeVar *v, struct kl_err *err) {
+    size_t depth = 0;
+    for (const struct kl_policy_scope *o = outer; o != NULL; o = o->outer) {
+        depth++;
+    }
+    if (depth == TABLES_MAX * 4 || *outer->attempts == 0) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the condition of a policy has too many subqueries and joins");
+    }
+    --*outer->attempts;
+    *s = (struct kl_policy_scope){.b = {.ctx = outer->b.ctx,
+                                      .plan = outer->b.plan,
+                                      .eb = {.arena = outer->b.eb.arena},
+                                      .alias = kl_pg__slice(v->alias != NULL ? v->alias->aliasname : NULL),
+                                      .has_alias = v->alias != NULL,
+                                      .bind_column = bind_column,
+                                      .bind_link = bind_link},
+        .outer = outer,
+        .args = KL_ARENA_ARRAY(outer->b.eb.arena, struct kl_expr *, ARGS_MAX),
+        .attempts = outer->attempts};
+    KL_TRY(s->args != NULL ? find_table(outer, v, &s->b.table, err) : kl_sql__no_room(err));
+    return kl_sql__scope_slots(&s->b, false, err);
+}
+
+static enum kl_rc bind_tables(
+    struct kl_policy_scope *outer, const struct parts *p, struct kl_expr **ret, struct kl_err *err);
+
+/* Binds the conditions that need none of the later tables into `list`; the others stay in `inner`. */
+static enum kl_rc place_conditions(struct kl_policy_scope *s, const struct parts *p, struct parts *inner,
+    struct kl_expr **list, size_t *n, struct kl_err *err) {
+    for (size_t i = 0; i < p->n_conditions; i++) {
+        const struct condition *c = &p->conditions[i];
+        struct attempt before = begin_attempt(s);
+        enum kl_rc rc = c->node != NULL ? kl_sql__policy_condition(s, c->node, &list[*n], err)
+                                        : bind_comparison(s, &c->compare, &list[*n], err);
+        if (rc == KL_E_DECLINED && inner->n_tables > 0) {
+            undo_attempt(s, &before);
+            inner->conditions[inner->n_conditions++] = *c;
+            continue;
+        }
+        KL_TRY(rc);
+        ++*n;
+    }
+    return KL_OK;
+}
+
+/* The subquery with table `first` outermost. */
+static enum kl_rc bind_from(
+    struct kl_policy_scope *outer, const struct parts *p, size_t first, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_arena *arena = outer->b.eb.arena;
+    struct kl_subquery *q = KL_ARENA_NEW(arena, struct kl_subquery);
+    struct parts inner = {.kind = KL_SUBQUERY_EXISTS};
+    struct kl_expr *list[CONDITIONS_MAX + 1], *value;
+    struct kl_policy_scope s;
+    size_t n = 0;
+    KL_TRY(q != NULL ? open_scope(&s, outer, p->tables[first], err) : kl_sql__no_room(err));
+    for (size_t i = 0; i < p->n_tables; i++) {
+        if (i != first) {
+            inner.tables[inner.n_tables++] = p->tables[i];
+        }
+    }
+    s.later = inner.tables;
+    s.n_later = inner.n_tables;
+    KL_TRY(place_conditions(&s, p, &inner, list, &n, err));
+    s.n_later = 0;
+    KL_TRY(inner.n_tables > 0 ? bind_tables(&s, &inner, &list[n++], err) : KL_OK);
+    q->kind = p->kind;
+    if (p->kind == KL_SUBQUERY_VALUE || p->kind == KL_SUBQUERY_FIRST) {
+        KL_TRY(kl_sql__bind_expr(&s.b, p->value, &value, err));
+        KL_TRY(kl_expr__is_unknown(value) ? kl_expr__coerce(&s.b.eb, value, KL_TYPE(TEXT), 0, &value, err) : KL_OK);
+        q->value = value;
+    }
+    KL_TRY(fill_subquery(&s, q, list, n, err));
+    return add_subquery(&s, q, ret, err);
+}
+
+static enum kl_rc bind_tables(
+    struct kl_policy_scope *outer, const struct parts *p, struct kl_expr **ret, struct kl_err *err) {
+    for (size_t first = 0; p->n_tables > 1 && first < p->n_tables; first++) {
+        struct attempt before = begin_attempt(outer);
+        KL_TRY(bind_from(outer, p, first, ret, err));
+        if (outer->b.plan->subqueries[(*ret)->index]->key != NULL) {
+            return KL_OK;
+        }
+        undo_attempt(outer, &before);
+    }
+    return bind_from(outer, p, 0, ret, err);
+}
+
+/* Whether the comparison of an IN, ANY or ALL has this outcome for some row. */
+static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *link, enum kl_expr_test test,
+    struct kl_expr **ret, struct kl_err *err) {
+    struct parts p = {0};
+    struct comparison c = {.scope = s, .op = KL_S("="), .test = test};
+    if (link->n_oper_name > 0) {
+        c.op = kl_pg__slice(kl_pg__string(link->oper_name[link->n_oper_name - 1]));
+    }
+    KL_TRY(kl_sql__is_row(link->testexpr) ? refuse(err, "comparing several columns at once") : KL_OK);
+    KL_TRY(take_apart(link, &p, err));
+    KL_TRY(kl_sql__bind_expr(&s->b, link->testexpr, &c.left, err));
+    c.target = p.value;
+    if (p.n_tables == 0) {
+        KL_TRY(bind_comparison(s, &c, ret, err));
+        return kl_expr_is(&s->b.eb, KL_EXPR_IS_TRUE, *ret, 0, ret, err);
+    }
+    KL_TRY(add_condition(&p, (struct condition){.compare = c}, err));
+    return bind_tables(s, &p, ret, err);
+}
+
+/* ANY is true if one comparison is, ALL is false if one is; else both are NULL if one is. */
+static enum kl_rc bind_any_all(
+    struct kl_policy_scope *s, const PgQuery__SubLink *link, bool any, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr_when whens[2];
+    struct kl_expr *otherwise;
+    KL_TRY(bind_some(s, link, any ? KL_EXPR_IS_TRUE : KL_EXPR_IS_FALSE, &whens[0].cond, err));
+    KL_TRY(kl_expr_const(&s->b.eb, kl_val_bool(any), &whens[0].result, err));
+    KL_TRY(bind_some(s, link, KL_EXPR_IS_UNKNOWN, &whens[1].cond, err));
+    KL_TRY(kl_expr_const(&s->b.eb, kl_val_null(KL_T_BOOLEAN), &whens[1].result, err));
+    KL_TRY(kl_expr_const(&s->b.eb, kl_val_bool(!any), &otherwise, err));
+    return kl_expr_case(&s->b.eb, NULL, whens, 2, otherwise, 0, ret, err);
+}
+
+static enum kl_rc bind_link(
+    struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_policy_scope *s = scope_of(b);
+    struct parts p = {0};
+    switch (link->sub_link_type) {
+    case PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK:
+    case PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK:
+        return bind_any_all(s, link, link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK, ret, err);
+    case PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK:
+    case PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK:
+        KL_TRY(take_apart(link, &p, err));
+        return p.n_tables > 0    ? bind_tables(s, &p, ret, err)
+               : p.value != NULL ? kl_sql__bind_expr(b, p.value, ret, err)
+                                 : kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
+    default:
+        return refuse(err, "ARRAY(..)");
+    }
+}
+
+enum kl_rc kl_sql__policy_condition(
+    struct kl_policy_scope *s, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
+    if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
+        n->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK) {
+        return bind_some(s, n->sub_link, KL_EXPR_IS_TRUE, ret, err);
+    }
+    if (n->node_case != PG_QUERY__NODE__NODE_BOOL_EXPR || n->bool_expr->boolop == PG_QUERY__BOOL_EXPR_TYPE__NOT_EXPR) {
+        return kl_sql__bind_condition(&s->b, n, "POLICY", ret, err);
+    }
+    const PgQuery__BoolExpr *e = n->bool_expr;
+    struct kl_expr **list = KL_ARENA_ARRAY(s->b.eb.arena, struct kl_expr *, e->n_args);
+    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(err));
+    for (size_t i = 0; i < e->n_args; i++) {
+        KL_TRY(kl_sql__policy_condition(s, e->args[i], &list[i], err));
+    }
+    return kl_sql__join_conditions(&s->b.eb, e->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR ? KL_EXPR_AND : KL_EXPR_OR,
+        list, e->n_args, ret, err);
+}
+
+enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_ctx *ctx, struct kl_plan *plan,
+    const struct kl_table *t, unsigned *attempts, struct kl_err *err) {
+    *s = (struct kl_policy_scope){.b = {.ctx = ctx,
+                                      .plan = plan,
+                                      .eb = {.arena = &plan->arena},
+                                      .table = (struct kl_table *)t,
+                                      .bind_column = bind_column,
+                                      .bind_link = bind_link},
+        .attempts = attempts};
+    return kl_sql__scope_slots(&s->b, true, err);
+}

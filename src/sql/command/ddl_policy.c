@@ -1,0 +1,185 @@
+/* CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, in PostgreSQL's grammar. Each is an ALTER TABLE
+ * underneath. */
+#include "sql/command/parse.h"
+
+/* A name in double quotes keeps its spelling: policies are often named by a sentence. */
+static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
+    struct kl_slice name;
+    KL_TRY(p->tok.kind == KL_TOK_IDENT ? kl_sql__take_text(p, &name) : kl_sql__take_name(p, &name));
+    char *at = (char *)name.ptr; /* the plan's */
+    for (size_t i = 0; i < name.len; i += name.ptr[i] == '"' && name.ptr[i + 1] == '"' ? 2 : 1) {
+        *at++ = name.ptr[i];
+    }
+    *at = '\0';
+    *ret = name.ptr;
+    return KL_OK;
+}
+
+static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {
+    if (!kl_table_is_shared(t)) {
+        kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table: row-level security is for rows that several own",
+            t->qualified.ptr);
+        kl_err_hint(p->err,
+            t->type == KL_TABLE_VIEW     ? "A view reads as its caller: the policies of its tables hold for it."
+            : t->type == KL_TABLE_STREAM ? "A STREAM table WITH (SCOPE = 'SHARED') can have policies."
+                                         : "Of a USER table everybody sees their own rows alone, without any policy.");
+        return KL_E_INVALID_SQL;
+    }
+    if (kl_table_is_for_admins(t)) {
+        return kl_fail(
+            p->err, KL_E_INVALID_SQL, "%s is for administrators alone: no policy can open it", t->qualified.ptr);
+    }
+    return KL_OK;
+}
+
+/* `name ON table`, into the plan. *ret: the policy of that name, or NULL. With plan->if_exists the table may be
+ * missing too: then plan->table stays NULL. */
+static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const struct kl_policy **ret) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    *ret = NULL;
+    if (!kl_auth_passes_policies(p->ctx->session)) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to change policies");
+    }
+    p->plan->alter = KL_ARENA_NEW(p->arena, struct kl_alter);
+    KL_TRY(p->plan->alter != NULL ? take_policy_name(p, ret_name) : kl_sql__no_room(p->err));
+    p->plan->alter->op = KL_ALTER_POLICY;
+    KL_TRY(kl_sql__need(p, "on"));
+    KL_TRY(kl_sql__take_table(p, &name));
+    KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+    if (p->plan->if_exists && !kl_cat_table(p->ctx->cat, name.ns, name.name)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_auth_may_alter(p->ctx->session->role, t, p->err));
+    KL_TRY(may_have_policies(p, t));
+    kl_sql__plan_set_table(p->plan, t);
+    *ret = kl_table_policy(t, *ret_name);
+    return KL_OK;
+}
+
+static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
+    static const struct {
+        const char *name;
+        uint8_t roles;
+    } known[] = {{"public", KL_POLICY_TO_PUBLIC}, {"anon", KL_POLICY_TO_ANONYMOUS},
+        {"anonymous", KL_POLICY_TO_ANONYMOUS}, {"authenticated", KL_POLICY_TO_USER}, {"user", KL_POLICY_TO_USER},
+        {"service_role", KL_POLICY_TO_SERVICE}, {"service", KL_POLICY_TO_SERVICE}};
+    policy->roles = 0;
+    do {
+        struct kl_slice name;
+        size_t i = 0;
+        int at = kl_sql__here(p);
+        KL_TRY(kl_sql__take_name(p, &name));
+        while (i < KL_LEN(known) && !kl_slice_ieq_str(name, known[i].name)) {
+            i++;
+        }
+        if (i == KL_LEN(known)) {
+            kl_fail_at(p->err, KL_E_NOT_FOUND, at, "role \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 64)));
+            kl_err_hint(
+                p->err, "A policy is TO PUBLIC, authenticated or anon. For one person, compare CURRENT_USER().");
+            return KL_E_NOT_FOUND;
+        }
+        policy->roles |= known[i].roles;
+    } while (kl_sql__take_punct(p, ','));
+    return KL_OK;
+}
+
+static enum kl_rc take_condition(struct kl_parser *p, const char *words, const char **ret) {
+    struct kl_slice text;
+    if (kl_sql__take(p, words)) {
+        KL_TRY(kl_sql__take_check(p, &text));
+        *ret = text.ptr;
+    }
+    return KL_OK;
+}
+
+/* [TO ..] [USING (..)] [WITH CHECK (..)] over what `given` has; the result is the plan's new policy. */
+static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
+    struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
+    uint64_t names;
+    KL_TRY(policy != NULL ? KL_OK : kl_sql__no_room(p->err));
+    *policy = given;
+    KL_TRY(kl_sql__take(p, "to") ? take_roles(p, policy) : KL_OK);
+    KL_TRY(take_condition(p, "using", &policy->using));
+    KL_TRY(take_condition(p, "with check", &policy->check));
+    KL_TRY(kl_sql__need_end(p));
+    if (policy->commands == KL_POLICY_INSERT && policy->using[0] != '\0') {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "only WITH CHECK expression allowed for INSERT");
+    }
+    if (!(policy->commands & (KL_POLICY_INSERT | KL_POLICY_UPDATE)) && policy->check[0] != '\0') {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "WITH CHECK cannot be applied to SELECT or DELETE");
+    }
+    p->plan->alter->policy = policy;
+    return kl_sql_check_policy(p->ctx, p->plan->table, policy, &names, p->err);
+}
+
+static enum kl_rc take_command(struct kl_parser *p, struct kl_policy *policy) {
+    static const struct {
+        const char *word;
+        uint8_t commands;
+    } known[] = {{"all", KL_POLICY_ALL}, {"select", KL_POLICY_SELECT}, {"insert", KL_POLICY_INSERT},
+        {"update", KL_POLICY_UPDATE}, {"delete", KL_POLICY_DELETE}};
+    for (size_t i = 0; i < KL_LEN(known); i++) {
+        if (kl_sql__take(p, known[i].word)) {
+            policy->commands = known[i].commands;
+            return KL_OK;
+        }
+    }
+    return kl_sql__syntax_error(p);
+}
+
+enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p) {
+    struct kl_policy policy = {.commands = KL_POLICY_ALL, .roles = KL_POLICY_TO_PUBLIC, .using = "", .check = ""};
+    const struct kl_policy *same;
+    kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
+    p->plan->if_not_exists = kl_sql__take(p, "if not exists");
+    KL_TRY(take_target(p, &policy.name, &same));
+    if (kl_sql__take(p, "as")) {
+        policy.restrictive = kl_sql__take(p, "restrictive");
+        KL_TRY(policy.restrictive ? KL_OK : kl_sql__need(p, "permissive"));
+    }
+    KL_TRY(kl_sql__take(p, "for") ? take_command(p, &policy) : KL_OK);
+    return take_clauses(p, policy);
+}
+
+enum kl_rc kl_sql__parse_alter_policy(struct kl_parser *p) {
+    const struct kl_policy *old;
+    const char *name;
+    kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
+    KL_TRY(take_target(p, &name, &old));
+    if (old == NULL) {
+        return kl_fail(
+            p->err, KL_E_NOT_FOUND, "policy \"%s\" for table \"%s\" does not exist", name, p->plan->table->name);
+    }
+    struct kl_policy policy = *old;
+    p->plan->alter->old_policy = name;
+    KL_TRY(kl_sql__take(p, "rename to") ? take_policy_name(p, &policy.name) : KL_OK);
+    return take_clauses(p, policy);
+}
+
+enum kl_rc kl_sql__parse_drop_policy(struct kl_parser *p) {
+    const struct kl_policy *old;
+    const char *name;
+    kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
+    p->plan->if_exists = kl_sql__take(p, "if exists");
+    KL_TRY(take_target(p, &name, &old));
+    p->plan->alter->old_policy = name;
+    (void)(kl_sql__take(p, "cascade") || kl_sql__take(p, "restrict")); /* nothing depends on a policy */
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+    bool force = kl_sql__take(p, "force row level security") || kl_sql__take(p, "no force row level security");
+    bool enable = !force && kl_sql__take(p, "enable row level security");
+    if (!force && !enable && !kl_sql__take(p, "disable row level security")) {
+        return KL_E_DECLINED;
+    }
+    a->op = KL_ALTER_ROW_SECURITY;
+    a->row_security = force ? t->options.row_security : enable ? KL_ROW_SECURITY_ENABLED : KL_ROW_SECURITY_DISABLED;
+    p->plan->notice = force ? "FORCE is always on: no user owns a table, and services and administrators pass by"
+                      : enable
+                          ? NULL
+                          : "the table is closed to users now; ENABLE ROW LEVEL SECURITY lets its policies open it";
+    return may_have_policies(p, t);
+}

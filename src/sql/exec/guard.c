@@ -1,0 +1,61 @@
+/* Tests rows against guards. See subquery.h. */
+#include "sql/exec/subquery.h"
+
+static enum kl_rc test_condition(
+    const struct kl_guard *g, const struct kl_expr *test, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    enum kl_rc rc = kl_expr_test_row(test, ev, ret, err);
+    if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
+        kl_err_clear(err); /* its message may quote a value of a row that the caller must not see */
+        kl_fail(err, rc, "a policy of table %s cannot be evaluated for some row", g->table->qualified.ptr);
+        kl_err_hint(err, "An administrator sees the cause in a SELECT that has the policy's condition as its WHERE.");
+    }
+    return rc;
+}
+
+enum kl_rc kl_guard_test(const struct kl_guard *g, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    for (*ret = true; *ret && g != NULL; g = g->next) {
+        KL_TRY(test_condition(g, g->test, ev, ret, err));
+    }
+    return KL_OK;
+}
+
+/* Of a row that does not pass g: the restrictive policy that is in the way; NULL: no permissive one lets it in. */
+static enum kl_rc find_culprit(const struct kl_guard *g, struct kl_eval *ev, const char **ret, struct kl_err *err) {
+    bool permitted = false;
+    *ret = NULL;
+    for (size_t i = g->n_parts; i-- > 0;) {
+        bool passes;
+        KL_TRY(test_condition(g, g->parts[i].test, ev, &passes, err));
+        permitted |= passes && !g->parts[i].restrictive;
+        *ret = !passes && g->parts[i].restrictive ? g->parts[i].policy : *ret;
+    }
+    *ret = permitted ? *ret : NULL;
+    return KL_OK;
+}
+
+enum kl_rc kl_guard_check(const struct kl_guard *g, bool is_old, struct kl_eval *ev, struct kl_err *err) {
+    for (; g != NULL; g = g->next) {
+        const char *policy, *which = is_old ? " (USING expression)" : "";
+        bool passes;
+        KL_TRY(test_condition(g, g->test, ev, &passes, err));
+        if (passes) {
+            continue;
+        }
+        KL_TRY(find_culprit(g, ev, &policy, err));
+        if (policy != NULL) {
+            return kl_fail(err, KL_E_PERMISSION_DENIED,
+                "new row violates row-level security policy \"%s\"%s for table \"%s\"", policy, which, g->table->name);
+        }
+        kl_fail(err, KL_E_PERMISSION_DENIED, "new row violates row-level security policy%s for table \"%s\"", which,
+            g->table->name);
+        if (g->command == KL_POLICY_SELECT) {
+            kl_err_hint(err,
+                "The statement also reads the row, by RETURNING, WHERE or ON CONFLICT: a policy FOR SELECT "
+                "has to let it through as well.");
+        } else if (g->n_parts == 0) {
+            kl_err_hint(err, "The table has no policy FOR %s.", kl_policy_command_name(g->command));
+        }
+        return KL_E_PERMISSION_DENIED;
+    }
+    return KL_OK;
+}

@@ -1,0 +1,233 @@
+/* Answers the subqueries of policies, by a lookup or from a set. See subquery.h. */
+#include "sql/exec/subquery.h"
+#include "sql/expr/node.h"
+
+#include <stdlib.h>
+
+#define FIRST_TRY 8       /* lookups until reading the set is tried; then eight times as many, and so on */
+#define ROWS_PER_LOOKUP 8 /* that cost about as much to read */
+#define LOOKUP_STEPS 3000
+#define ROW_STEPS 100
+#define ANSWER_BYTES ((size_t)64 << 20)
+
+/* What one execution has looked up for one subquery. */
+struct kl_lookups {
+    uint64_t n, next_try;
+    struct kl_arena arena;
+    struct kl_val *args; /* of the last one, in the arena; NULL: there is none */
+    struct kl_val answer;
+};
+
+void kl_subqueries_deinit(struct kl_subqueries *s) {
+    for (size_t i = 0; s->lookups != NULL && i < s->plan->n_subqueries; i++) {
+        kl_arena_deinit(&s->lookups[i].arena);
+    }
+    free(s->lookups);
+    kl_sets_unref(s->sets);
+    s->lookups = NULL;
+    s->sets = NULL;
+}
+
+static int64_t unseen_seq(const struct kl_subqueries *s) { return s->unseen_seq > 0 ? s->unseen_seq : INT64_MAX; }
+
+/* ---- sets ---- */
+
+static const struct kl_set *known_set(const struct kl_subqueries *s, unsigned index) {
+    return s->sets != NULL && s->sets->of[index].is_read ? &s->sets->of[index] : NULL;
+}
+
+static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t most, struct kl_err *err) {
+    struct kl_subqueries *s = ev->subqueries;
+    struct kl_set_input in = {.q = s->plan->subqueries[index], .most = most, .unseen_seq = unseen_seq(s)};
+    if (s->open == NULL) {
+        return KL_E_AGAIN;
+    }
+    s->sets = s->sets != NULL ? s->sets : kl_sets_new(s->plan->n_subqueries);
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    KL_TRY(s->open(s, in.q, &in.q->all, false, ev, &in.source, err));
+    enum kl_rc rc = kl_sets_read(s->sets, index, &in, ev, err);
+    in.source->close(in.source);
+    kl_arena_rewind(ev->arena, mark);
+    return rc;
+}
+
+enum kl_rc kl_subquery_set(struct kl_eval *ev, unsigned index, const struct kl_set **ret, struct kl_err *err) {
+    enum kl_rc rc = known_set(ev->subqueries, index) == NULL ? read_set(ev, index, UINT64_MAX, err) : KL_OK;
+    *ret = known_set(ev->subqueries, index);
+    if (rc == KL_E_TOO_LARGE) {
+        kl_fail(err, rc, "a subquery of a policy finds too many rows of table %s to keep them in memory (at most %d)",
+            ev->subqueries->plan->subqueries[index]->table->qualified.ptr, KL_SET_ROWS_MAX);
+        kl_err_hint(err, "Give it a condition that narrows them to the caller's, as user_id = CURRENT_USER() does.");
+    }
+    return rc;
+}
+
+enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, struct kl_err *err) {
+    const struct kl_plan *p = ev->subqueries->plan;
+    for (unsigned i = 0; i < p->n_subqueries; i++) {
+        const struct kl_set *set;
+        KL_TRY(table == NULL || p->subqueries[i]->table->id == table->id ? kl_subquery_set(ev, i, &set, err) : KL_OK);
+    }
+    return KL_OK;
+}
+
+/* ---- the answer, row by row ---- */
+
+static struct kl_val without_rows(const struct kl_expr *e, const struct kl_subquery *q) {
+    return q->kind == KL_SUBQUERY_EXISTS  ? kl_val_bool(false)
+           : q->kind == KL_SUBQUERY_COUNT ? kl_val_i64(0)
+                                          : kl_val_null(e->type.id);
+}
+
+/* The row in ev->row is number n, from 0, of those that meet all conditions. KL_E_END: further ones do not matter. */
+static enum kl_rc take_row(
+    const struct kl_subquery *q, uint64_t n, struct kl_eval *ev, struct kl_val *answer, struct kl_err *err) {
+    switch (q->kind) {
+    case KL_SUBQUERY_EXISTS:
+        *answer = kl_val_bool(true);
+        return KL_E_END;
+    case KL_SUBQUERY_COUNT:
+        answer->i++;
+        return KL_OK;
+    case KL_SUBQUERY_VALUE:
+    case KL_SUBQUERY_FIRST:
+        break;
+    }
+    if (n > 0) {
+        return kl_fail(err, KL_E_CONSTRAINT, "more than one row returned by a subquery of a policy");
+    }
+    KL_TRY(kl_expr_eval(q->value, ev, answer, err));
+    return q->kind == KL_SUBQUERY_FIRST ? KL_E_END : KL_OK;
+}
+
+static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q, struct kl_eval *ev,
+    struct kl_val *answer, struct kl_err *err) {
+    struct kl_val key = {0};
+    KL_TRY(q->key != NULL ? kl_expr_eval(q->key, ev, &key, err) : KL_OK);
+    size_t i = q->key == NULL ? 0 : key.null ? set->n : kl_set_find(set, q, &key);
+    for (uint64_t n = 0; i < set->n; i++) {
+        bool meets;
+        ev->row = &set->rows[i * set->width];
+        if (q->key != NULL && kl_val_cmp(&ev->row[q->key_slot], &key) != 0) {
+            break;
+        }
+        KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
+        KL_TRY(kl_expr_test_row(q->rest, ev, &meets, err));
+        KL_TRY(meets ? take_row(q, n++, ev, answer, err) : KL_OK);
+    }
+    return KL_E_END;
+}
+
+/* ---- lookups ---- */
+
+static enum kl_rc test_found(const struct kl_subquery *q, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    *ret = ev->row[q->entry_tells ? 0 : q->n_slots - 1].i < unseen_seq(ev->subqueries);
+    KL_TRY(*ret && !q->entry_tells ? kl_expr_test_row(q->fixed, ev, ret, err) : KL_OK);
+    return *ret && !q->entry_tells ? kl_expr_test_row(q->rest, ev, ret, err) : KL_OK;
+}
+
+/* Into l->answer. Ends with KL_E_END. */
+static enum kl_rc ask_source(struct kl_source *source, const struct kl_subquery *q, struct kl_lookups *l,
+    struct kl_eval *ev, struct kl_err *err) {
+    struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, q->n_slots);
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    enum kl_rc rc = row != NULL ? KL_OK : kl_sql__no_room(err);
+    ev->row = row;
+    for (uint64_t n = 0; rc == KL_OK; kl_arena_rewind(ev->arena, mark)) {
+        bool meets;
+        KL_TRY(kl_eval_charge(ev, LOOKUP_STEPS / ROWS_PER_LOOKUP, err));
+        KL_TRY(source->next(source, row, err));
+        KL_TRY(test_found(q, ev, &meets, err));
+        rc = meets ? take_row(q, n++, ev, &l->answer, err) : KL_OK;
+        if (meets && (rc == KL_OK || rc == KL_E_END) && !kl_val_dup(&l->arena, &l->answer, &l->answer)) {
+            return kl_sql__no_room(err);
+        }
+    }
+    return rc;
+}
+
+static bool is_repeated(const struct kl_lookups *l, const struct kl_eval *ev) {
+    bool same = l->args != NULL;
+    for (size_t i = 0; same && i < ev->n_params; i++) {
+        same = kl_val_same(&l->args[i], &ev->params[i]);
+    }
+    return same;
+}
+
+static enum kl_rc look_up(const struct kl_expr *e, struct kl_lookups *l, struct kl_eval *ev, struct kl_err *err) {
+    struct kl_subqueries *s = ev->subqueries;
+    const struct kl_subquery *q = s->plan->subqueries[e->index];
+    struct kl_source *source;
+    l->n++;
+    l->args = NULL;
+    l->answer = without_rows(e, q);
+    kl_arena_reset(&l->arena);
+    struct kl_val *args = KL_ARENA_ARRAY(&l->arena, struct kl_val, ev->n_params + 1);
+    for (size_t i = 0; args != NULL && i < ev->n_params; i++) {
+        args = kl_val_dup(&l->arena, &ev->params[i], &args[i]) ? args : NULL;
+    }
+    KL_TRY(args != NULL ? kl_eval_charge(ev, LOOKUP_STEPS, err) : kl_sql__no_room(err));
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    KL_TRY(s->open(s, q, &q->lookup, q->entry_tells, ev, &source, err));
+    enum kl_rc rc = ask_source(source, q, l, ev, err);
+    source->close(source);
+    kl_arena_rewind(ev->arena, mark);
+    l->args = rc == KL_E_END ? args : NULL;
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
+    if (s->lookups == NULL) {
+        s->lookups = kl_xcalloc(s->plan->n_subqueries, sizeof(*s->lookups));
+        for (size_t i = 0; i < s->plan->n_subqueries; i++) {
+            kl_arena_init(&s->lookups[i].arena, ANSWER_BYTES);
+            s->lookups[i].next_try = s->plan->subqueries[i]->is_narrow ? FIRST_TRY : 1;
+        }
+    }
+    return &s->lookups[index];
+}
+
+/* Reads the set if that costs no more than the lookups so far have. Without a narrow path each of them costs as much as
+ * the whole set. */
+static enum kl_rc try_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
+    bool narrow = ev->subqueries->plan->subqueries[index]->is_narrow;
+    l->next_try = narrow ? l->n * FIRST_TRY : UINT64_MAX;
+    enum kl_rc rc = read_set(ev, index, narrow ? l->n * ROWS_PER_LOOKUP : UINT64_MAX, err);
+    if (rc == KL_E_TOO_LARGE) {
+        kl_err_clear(err);
+    }
+    return rc == KL_E_TOO_LARGE ? KL_OK : rc;
+}
+
+/* ev: has the outer values as its parameters. */
+static enum kl_rc find_answer(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    struct kl_subqueries *s = ev->subqueries;
+    const struct kl_subquery *q = s->plan->subqueries[e->index];
+    if (known_set(s, e->index) == NULL) {
+        KL_TRY(s->open != NULL ? KL_OK : KL_E_AGAIN);
+        struct kl_lookups *l = lookups_of(s, e->index);
+        bool repeated = is_repeated(l, ev);
+        KL_TRY(!repeated && l->n == l->next_try ? try_set(ev, e->index, l, err) : KL_OK);
+        if (known_set(s, e->index) == NULL) {
+            KL_TRY(repeated ? KL_OK : look_up(e, l, ev, err));
+            *ret = l->answer;
+            return KL_OK;
+        }
+    }
+    *ret = without_rows(e, q);
+    enum kl_rc rc = ask_set(known_set(s, e->index), q, ev, ret, err);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    struct kl_val few[4], *args = e->n_args <= KL_LEN(few) ? few : KL_ARENA_ARRAY(ev->arena, struct kl_val, e->n_args);
+    struct kl_eval inner = *ev;
+    KL_TRY(ev->subqueries == NULL ? KL_E_AGAIN : args == NULL ? kl_sql__no_room(err) : KL_OK);
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
+    }
+    inner.params = args;
+    inner.n_params = e->n_args;
+    inner.sets = NULL; /* those of IN lists are kept for one set of parameters */
+    return find_answer(e, &inner, ret, err);
+}

@@ -1,0 +1,60 @@
+/* Who asks, under the names that policies written for Supabase use. */
+#include "sql/func/family.h"
+
+/* NULL for a caller without an account. */
+static const struct kl_session *caller(const struct kl_eval *ev) {
+    return ev->session != NULL && ev->session->role != KL_ROLE_ANONYMOUS ? ev->session : NULL;
+}
+
+/* Its type is still open, so that it can be assigned to a UUID column; expr_cmp.c compares it with one. */
+enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) {
+    if (caller(ev) != NULL) {
+        *ret = kl_val_text(ev->session->user);
+        ret->flags = KL_VAL_UNKNOWN;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_func__auth_role(KL_FUNC_ARGS) {
+    const struct kl_session *s = caller(ev);
+    *ret = kl_val_text(s == NULL                    ? KL_S("anon")
+                       : kl_auth_passes_policies(s) ? KL_S("service_role")
+                                                    : KL_S("authenticated"));
+    return KL_OK;
+}
+
+static struct kl_slice claims_of(const struct kl_eval *ev) {
+    return caller(ev) != NULL && ev->session->claims.len > 0 ? ev->session->claims : KL_S("{}");
+}
+
+enum kl_rc kl_func__auth_jwt(KL_FUNC_ARGS) {
+    *ret = kl_val_str(KL_T_JSON, claims_of(ev));
+    return KL_OK;
+}
+
+/* One claim as text; ret stays NULL when there is none. */
+static enum kl_rc claim_text(struct kl_eval *ev, struct kl_slice name, struct kl_val *ret, struct kl_err *err) {
+    struct kl_slice json = kl_json_member(claims_of(ev), name);
+    if (json.ptr != NULL && !kl_slice_eq_str(json, "null")) {
+        KL_TRY(json.ptr[0] == '"' ? kl_json_unquote(json, ev->arena, &json, err) : KL_OK);
+        *ret = kl_val_text(json);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_func__auth_email(KL_FUNC_ARGS) { return claim_text(ev, KL_S("email"), ret, err); }
+
+enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
+    const struct kl_slice name = kl_val_slice(&args[0]), one = KL_S("request.jwt.claim.");
+    if (kl_slice_ieq_str(name, "request.jwt.claims")) {
+        *ret = kl_val_text(claims_of(ev));
+        return KL_OK;
+    }
+    if (name.len > one.len && kl_slice_eq(kl_slice_head(name, one.len), one)) {
+        return claim_text(ev, kl_slice_from(name, one.len), ret, err);
+    }
+    bool missing_ok = e->n_args > 1 && args[1].b;
+    return missing_ok ? KL_OK
+                      : kl_fail(err, KL_E_NOT_FOUND, "unrecognized configuration parameter \"%.*s\"",
+                            KL_FMT(kl_utf8_cut(name, 100)));
+}
