@@ -13,12 +13,12 @@ const budgets: Record<string, number> = {
   // The whole client is meant to have 14,000. Of what is above, 350 refuse values that JSON would make NULL, 150 keep
   // digits that it would round, 400 are transactions that wait for the program, 200 sort addresses, 600 go on at
   // another server and repeat there what had no answer, and 1,400 show a row that is being written as the query will
-  // have it, in every watch, and rows that were kept on the device.
-  '{ createClient } from @kalamdb/client': 19_100,
-  '* from @kalamdb/client': 20_300,
-  '* from @kalamdb/client/small': 10_000,
+  // have it, in every watch, and rows that were kept on the device. 1,200 sign up, log in and out.
+  '{ createClient } from @kalamdb/client': 20_300,
+  '* from @kalamdb/client': 21_500,
+  '* from @kalamdb/client/small': 10_100,
   // Half of it keeps what was refused, and rows for reading without a network.
-  '* from @kalamdb/client/offline': 6_700,
+  '* from @kalamdb/client/offline': 6_750,
   '* from @kalamdb/client/tabs': 2_000,
   '* from @kalamdb/client/wasm': 500,
   '* from @kalamdb/react': 3_000,

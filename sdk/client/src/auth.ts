@@ -97,9 +97,13 @@ export interface Tokens {
   refresh(token: string): Promise<LoginResponse>;
 }
 
-export function createTokens(servers: Servers, provider: AuthProvider, retry?: AuthProviderRetryOptions): Tokens {
+/** An AuthProvider that is told which token the server has refused last. */
+export type Credentials = (refused?: string) => ReturnType<AuthProvider>;
+
+export function createTokens(servers: Servers, provider: Credentials, retry?: AuthProviderRetryOptions): Tokens {
   let type: Tokens['type'] = null;
   let token = '';
+  let lastRefused: string | undefined;
   let owner = ''; // the credentials that `token` is for
   /** Until forget(): then somebody else may be there, and what was asked for before is not kept. */
   let session: { id: number; isKnown?: boolean; asked?: Promise<string> } = { id: 0 };
@@ -115,7 +119,7 @@ export function createTokens(servers: Servers, provider: AuthProvider, retry?: A
 
   async function credentials(): Promise<AuthCredentials> {
     try {
-      const found = await resolveAuthProviderWithRetry(provider, retry);
+      const found = await resolveAuthProviderWithRetry(() => provider(lastRefused), retry);
       type = found.type;
       return found;
     } catch (cause) {
@@ -144,6 +148,7 @@ export function createTokens(servers: Servers, provider: AuthProvider, retry?: A
   }
 
   function fresh(refused?: string): Promise<string> {
+    lastRefused = refused ?? lastRefused;
     if (token === refused) {
       token = ''; // also for who is asking already
     }

@@ -1,4 +1,5 @@
 // `createClient`: all calls, over one core.
+import { createAccount, withoutAccount, type Account, type AccountCalls, type AccountOptions } from './account.js';
 import { createLiveCalls, type LiveCalls } from './callbacks.js';
 import { createOlderLiveCalls, type OlderLiveCalls } from './compat/subscribe.js';
 import { core, createCore, type Core } from './core.js';
@@ -10,19 +11,20 @@ import { createSessionCalls, type SessionCalls, type SessionOptions } from './se
 import type { PlainOptions } from './values/plain.js';
 import { createWatches, type WatchCalls } from './watch.js';
 
-export interface ClientOptions extends SessionOptions, PlainOptions {}
+export interface ClientOptions extends SessionOptions, AccountOptions, PlainOptions {}
 
 export type Unsubscribe = () => Promise<void>;
 
 /** `S`: the `Schema` that `kalam types` writes. */
 export interface Client<S extends Tables<S> = AnyTables>
-  extends QueryCalls<S>, FileCalls, LiveCalls, Iterators, OlderLiveCalls, SessionCalls, WatchCalls<S> {
+  extends QueryCalls<S>, FileCalls, LiveCalls, Iterators, OlderLiveCalls, SessionCalls, AccountCalls, WatchCalls<S> {
   readonly [core]: Core;
 }
 
 export function createClient<S extends Tables<S> = AnyTables>(given: ClientOptions): Client<S> {
   const options = { ...given }; // some calls change them
-  const server = createCore(options);
+  const server = createCore(options, (refused) => account!.credentials(refused));
+  const account: Account | undefined = options.auth || options.authProvider ? undefined : createAccount(server, options);
   const queries = createQueryCalls<S>(server, options);
   const live = createLiveCalls(server.live);
   return {
@@ -32,6 +34,7 @@ export function createClient<S extends Tables<S> = AnyTables>(given: ClientOptio
     ...createIterators(server.live, options),
     ...createOlderLiveCalls(live, queries.wrapRow),
     ...createSessionCalls(server, options),
+    ...(account?.calls ?? withoutAccount(server)),
     ...createWatches<S>({ ...server, bigint: options.bigint }),
     [core]: server,
   };

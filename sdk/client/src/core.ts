@@ -1,12 +1,11 @@
 // One database, as one user: what all calls of a client have in common, and other packages build on.
-import { createTokens, type AuthCredentials, type AuthProvider, type Tokens } from './auth.js';
+import { claims, createTokens, type AuthCredentials, type AuthProvider, type Credentials, type Tokens } from './auth.js';
 import type { KalamError } from './errors.js';
 import { isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
-import type { WriteQueue } from './offline.js';
+import type { AttachedQueue, WriteQueue } from './offline.js';
 import { createServers, type Servers } from './servers.js';
 import type { SocketOptions } from './socket.js';
-import type { Device } from './store.js';
 import { createConnection, type Connection } from './subscriptions.js';
 
 /**
@@ -21,7 +20,7 @@ export const core: unique symbol = Symbol.for('@kalamdb/client/core') as never;
 export interface CoreOptions extends SocketOptions {
   /** `http://…` or `https://…`. Several lead to the same database: when one fails, the client goes on by the next. */
   url: string | readonly string[];
-  /** Says who we are; asked before every connection, and when a token has ended. Either this or `auth`. */
+  /** Says who we are; asked before every connection, and when a token has ended. Without this and `auth`: `login()`. */
   authProvider?: AuthProvider;
   auth?: AuthCredentials;
   /** How often `authProvider` is asked when it fails for a reason that looks temporary: 3. */
@@ -51,7 +50,7 @@ export interface Core {
   request<T>(path: string, body: unknown, options?: PostOptions): Promise<T>;
   run(statements: SqlRequest, options?: RequestOptions): Promise<SqlResponse>;
   /** With a queue. */
-  readonly device?: Device;
+  readonly device?: AttachedQueue;
   /** Ends all live queries and the connection. Whatever is called next asks `authProvider`, and connects again. */
   disconnect(): void;
   /** The same for good: whoever comes next at this browser finds neither tokens, nor rows, nor writes. */
@@ -63,13 +62,15 @@ const READS = /^\s*(select|show|describe|values)\b[^;]*;?\s*$/i;
 /** One statement that changes rows. */
 const WRITES = /^\s*(insert|update|delete)\b[^;]*;?\s*$/i;
 
-export function createCore(options: CoreOptions): Core {
+/** `account`: says who we are when the options do not. */
+export function createCore(options: CoreOptions, account?: Credentials): Core {
   const { auth, authProvider = auth && (() => auth), namespace } = options;
-  if (!options.url?.length || !authProvider) {
+  const provider = authProvider ? () => authProvider() : account;
+  if (!options.url?.length || !provider) {
     throw new TypeError(`createClient needs ${options.url?.length ? '`authProvider` or `auth`' : '`url`'}`);
   }
   const servers = createServers(options.url);
-  const tokens = createTokens(servers, authProvider, {
+  const tokens = createTokens(servers, provider, {
     maxAttempts: options.authProviderMaxAttempts,
     initialBackoffMs: options.authProviderInitialBackoffMs,
     maxBackoffMs: options.authProviderMaxBackoffMs,
@@ -81,7 +82,7 @@ export function createCore(options: CoreOptions): Core {
       return await post<T>(servers, path, body, { ...more, token });
     } catch (error) {
       const next = (error as KalamError).status === 401 ? await tokens.fresh(token) : token;
-      if (next === token) {
+      if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) { // never as who has logged in since
         throw error;
       }
       return post<T>(servers, path, body, { ...more, token: next });

@@ -1,3 +1,4 @@
+export type { AccountCalls } from './account.js';
 export {
   Auth, isLikelyTransientAuthProviderError, resolveAuthProviderWithRetry, type AuthCredentials, type AuthProvider,
   type AuthProviderRetryOptions, type BasicAuthCredentials, type JwtAuthCredentials,

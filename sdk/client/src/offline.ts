@@ -2,7 +2,7 @@
 //
 // A write is in IndexedDB before the page hears of it (outbox.ts), and is sent in its turn (sender.ts). A refused one
 // stays until the application has dealt with it. Nothing is sent or shown as another user than the one who wrote it.
-// Passwords and tokens are never kept.
+// Passwords and tokens are not kept here.
 import type { Core } from './core.js';
 import { createDatabase, createKeptRows } from './database.js';
 import { KalamError, tell } from './errors.js';
@@ -55,8 +55,10 @@ export interface WriteQueue {
 
 export interface AttachedQueue extends Device {
   run: Core['run'];
-  /** Removes what is kept of this user. */
-  clear(): Promise<void>;
+  /** Removes what is kept of a user: by itself of the last one. */
+  clear(user?: string): Promise<void>;
+  /** Another user has logged in, or none. */
+  resume(): void;
 }
 
 /** A new write as it is kept: with values that JSON has, those of a row also by their columns. */
@@ -167,9 +169,11 @@ function attachQueue(
     load: async (question) => (keepsRows ? rows.load(question) : void (await rows.clear(await who()))),
     save: async (question, kept) => void (keepsRows && await rows.save(question, kept)),
 
-    async clear() {
+    resume: () => void loaded.then(who).then(sendAll, () => undefined),
+
+    async clear(named) {
       await loaded;
-      const { user } = outbox; // whoever comes next may be known already
+      const user = named ?? outbox.user; // whoever comes next may be known already
       if (user === undefined) {
         return;
       }
@@ -179,7 +183,7 @@ function attachQueue(
       const error = new KalamError('DISCARDED', 'Its writer has logged out');
       await outbox.change(mine.map(({ key, id }) => ({ key, id, error: packed(error) })), 'strict');
       mine.filter((write) => !write.error).forEach((write) => tell(onConflict, write, error));
-      outbox.user = undefined;
+      outbox.user = outbox.user === user ? undefined : outbox.user;
     },
 
     discard: ({ key }) =>

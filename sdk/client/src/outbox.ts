@@ -116,6 +116,10 @@ export function createOutbox(
           changed(outbox);
         }
       } catch (error) {
+        if ((error as KalamError).code === 'NOT_LOGGED_IN') { // not for want of a network
+          outbox.user = undefined;
+          changed(outbox);
+        }
         if (outbox.user === undefined || tokens.session > 0) {
           throw error;
         }

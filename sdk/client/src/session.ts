@@ -9,8 +9,6 @@ import type { LogLevel, LogListener } from './log.js';
 type Hook<Name extends keyof SocketOptions> = (callback: SocketOptions[Name]) => void;
 
 export interface SessionCalls {
-  /** Exchanges the password for tokens, which are used from now on. The client does so by itself when it needs one. */
-  login(): Promise<LoginResponse>;
   /** Exchanges a refresh token for new tokens, which are used from now on. */
   refreshToken(token: string): Promise<LoginResponse>;
   /** Null before credentials were needed. */
@@ -62,7 +60,6 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
     void (options[name] = value);
   const disconnect = async () => core.disconnect();
   return {
-    login: tokens.login,
     refreshToken: tokens.refresh,
     getAuthType: () => tokens.type,
 

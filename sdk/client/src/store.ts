@@ -169,6 +169,7 @@ export function createWatch<T>(
       session = tokens.session;
       rows = createRows(show);
       overlay = lay();
+      asOf = undefined;
     }
   }
 
@@ -178,6 +179,14 @@ export function createWatch<T>(
   }
 
   function hear(event: LiveEvent): void {
+    if (session !== tokens.session && event.type !== 'error') { // another user has logged in, or none
+      if (event.type === 'reconnecting') {
+        hideFromOthers();
+        refresh('loading');
+        void recall();
+      }
+      return;
+    }
     const resync = isAnew && event.type === 'subscription_ack';
     isAnew &&= !resync;
     const wasComplete = rows.complete;

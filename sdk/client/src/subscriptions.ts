@@ -43,6 +43,11 @@ export interface Connection extends LiveSource {
   connect(): Promise<void>;
   /** Ends all subscriptions, and the connection. The next one connects again. */
   close(): void;
+  /**
+   * The login has changed: all subscriptions begin anew, on another connection. `isOther`: it is another user's, so
+   * listeners are told at once that there are no rows. Without `isLoggedIn` they wait for the next change.
+   */
+  restart(isOther: boolean, isLoggedIn: boolean): void;
 }
 
 /** The highest `_seq` of an event, or the one before. */
@@ -61,10 +66,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
   const socket = (options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
     opened(user) {
       if (user !== lastUser) { // whose rows are of no use to this one
-        all.forEach((shared) => {
-          shared.lastSeq = undefined;
-          shared.rows &&= createRows();
-        });
+        all.forEach(forget);
       }
       lastUser = user;
       all.forEach(start);
@@ -72,8 +74,13 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     },
     message: receive,
     lost: () => all.forEach((shared) => tellAll(shared, { type: 'reconnecting' })),
-    failed: endAll,
+    failed: (error) => (error.code === 'NOT_LOGGED_IN' ? failSyncs : endAll)(error),
   });
+
+  function forget(shared: Shared): void {
+    shared.lastSeq = undefined;
+    shared.rows &&= createRows();
+  }
 
   function start({ id, query, ack, lastSeq }: Shared): void {
     const { sql, params, lastRows, batchSize } = query;
@@ -154,9 +161,13 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     shared.listeners.clear();
   }
 
-  function endAll(error: KalamError): void {
+  function failSyncs(error: KalamError): void {
     syncs.forEach(({ fail }) => fail(error));
     syncs.clear();
+  }
+
+  function endAll(error: KalamError): void {
+    failSyncs(error);
     [...all.values()].forEach((shared) => end(shared, error)); // listeners may begin new ones
   }
 
@@ -225,6 +236,22 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     subscribe,
     connect: ask,
     sync: async () => void (all.size > 0 && await ask()),
+    restart(isOther, isLoggedIn) {
+      socket.close();
+      const before = [...all.values()]; // listeners may begin new ones
+      for (const shared of before) {
+        forget(shared);
+        shared.query = { ...shared.query, from: undefined };
+        if (isOther && shared.ack) {
+          tellAll(shared, { ...shared.ack, resync: true });
+          tellAll(shared, batchOf(shared.ack));
+        }
+        tellAll(shared, { type: 'reconnecting' });
+      }
+      if (syncs.size > 0 || (isLoggedIn && all.size > 0)) {
+        socket.open();
+      }
+    },
     close() {
       socket.close();
       endAll(new KalamError('DISCONNECTED', 'The client was disconnected'));

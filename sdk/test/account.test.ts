@@ -1,0 +1,195 @@
+// A client without credentials: who is logged in, and what live queries and the device keep when that changes.
+import assert from 'node:assert/strict';
+import { after, before, test, type TestContext } from 'node:test';
+import { Auth, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
+import type { WriteQueue } from '@kalamdb/client/offline';
+import type { Page } from 'playwright-core';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { lastToken } from '../../tests/it/lib/signup.js';
+import { bundle, openBrowser, Site } from './lib/browser.js';
+
+const password = 'Long-Enough-7!';
+const [ann, ben] = ['ann', 'ben'].map((name) => ({ email: `${name}@example.org`, password }));
+let server: Server;
+before(async () => {
+  server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.allow_anonymous': true } });
+  await server.root().ok("CREATE TABLE default.notes (body TEXT PRIMARY KEY) WITH (TYPE = 'USER')");
+  for (const name of ['ann', 'ben']) {
+    await server.root().all(`CREATE USER ${name} WITH PASSWORD '${password}' EMAIL '${name}@example.org';
+      EXECUTE AS USER ${name} (INSERT INTO notes VALUES ('of ${name}'))`);
+  }
+});
+after(() => server.stop());
+
+function connect(t: TestContext, options: Partial<ClientOptions> = {}): Client {
+  const client = createClient({ url: server.url, logLevel: 5, ...options });
+  t.after(() => client.disconnect());
+  return client;
+}
+
+function createStorage() {
+  const items = new Map<string, string>();
+  return {
+    items,
+    getItem: (key: string) => items.get(key) ?? null,
+    setItem: (key: string, value: string) => void items.set(key, value),
+    removeItem: (key: string) => void items.delete(key),
+  };
+}
+
+const me = async (client: Client) => (await client.sql`SELECT CURRENT_USER() AS id`)[0]!.id;
+
+test('live queries wait for a login, follow it, and show nothing of who was there before', async (t) => {
+  const client = connect(t);
+  const users: (string | undefined)[] = [];
+  client.onUser((user) => users.push(user?.id));
+  await assert.rejects(me(client), { code: 'NOT_LOGGED_IN' });
+  const watch = client.watch<{ body: string }>('notes');
+  const seen = { watch: [] as string[], live: [] as string[] };
+  const strangers: string[] = [];
+  const show = (where: keyof typeof seen, bodies: string[]) => {
+    seen[where] = bodies;
+    strangers.push(...bodies.filter((body) => !body.startsWith(`of ${client.currentUser()?.id}`)));
+  };
+  watch.subscribe(({ rows }) => show('watch', rows.map(({ body }) => body)));
+  const live = client.live('SELECT body FROM notes', (rows) => show('live', rows.map(({ body }) => String(body))));
+  const both = (...bodies: string[]) => assert.deepEqual(seen, { watch: bodies, live: bodies });
+
+  await client.login(ann);
+  await live;
+  await eventually(() => both('of ann'));
+  await assert.rejects(client.login({ ...ben, password: 'guessed' }), { status: 401 });
+  both('of ann');
+  await client.login(ben);
+  both();
+  await eventually(() => both('of ben'));
+  const sessions = () => server.root().rows('SELECT user_id FROM system.sessions');
+  await eventually(async () => assert.deepEqual(await sessions(), [['ben']]));
+  const leaving = client.logout();
+  both();
+  await leaving;
+  assert.deepEqual([watch.getSnapshot().status, await sessions()], ['loading', []]);
+  await client.login({ user: 'ann', password });
+  await eventually(() => both('of ann'));
+  assert.deepEqual([users, strangers], [[undefined, 'ann', 'ben', undefined, 'ann'], []]);
+  await client.logout();
+});
+
+test('an anonymous user signs up, and keeps the rows on the screen', async (t) => {
+  const client = connect(t);
+  const account = { email: 'cem@example.org', password };
+  const [{ user }, again] = await Promise.all([client.loginAnonymously(), client.loginAnonymously()]);
+  assert.deepEqual([user.is_anonymous, again.user.id], [true, user.id]);
+  const watch = client.watch<{ body: string }>('notes');
+  await watch.insert({ body: 'early' });
+  await watch.ready();
+  const counts = new Set<number>();
+  watch.subscribe(({ rows }) => counts.add(rows.length));
+  assert.equal((await client.signUp(account)).session, null);
+  await client.confirmEmail(await lastToken(server, account.email));
+  const { id, email, is_anonymous } = client.currentUser() as User;
+  assert.deepEqual([id, email, is_anonymous], [user.id, account.email, undefined]);
+  await eventually(() => assert.equal(watch.getSnapshot().status, 'live'));
+  assert.deepEqual([...counts], [1]);
+
+  await client.changePassword(password, 'Another-One-8!');
+  assert.equal(await me(client), id);
+  const elsewhere = connect(t);
+  await elsewhere.forgotPassword(account.email);
+  await elsewhere.resetPassword(await lastToken(server, account.email), password);
+  assert.equal(await me(elsewhere), id);
+  await eventually(() => assert.deepEqual([client.currentUser(), watch.getSnapshot().rows], [null, []]));
+});
+
+test('a session is found again in its storage, and renewed when its token is refused', async (t) => {
+  const storage = createStorage();
+  await connect(t, { storage }).login(ann);
+  const [[key, kept]] = storage.items;
+  assert.doesNotMatch(kept, new RegExp(password));
+  storage.setItem(key, kept.replace('","refresh_token"', 'spoilt$&'));
+  const [one, other] = [connect(t, { storage }), connect(t, { storage })];
+  assert.equal(one.currentUser()?.id, 'ann');
+  assert.deepEqual(await Promise.all([me(one), me(other)]), ['ann', 'ann']);
+  await one.logout();
+  assert.equal(storage.items.size, 0);
+  await assert.rejects(me(other), { code: 'NOT_LOGGED_IN' });
+});
+
+test('a write of one user is not repeated as the next one', async (t) => {
+  const client = connect(t);
+  await client.login(ann);
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, 'fetch', async (...call: Parameters<typeof fetch>) => {
+    await client.logout();
+    await client.login(ben);
+    return fetch(...call);
+  }, { times: 1 });
+  await assert.rejects(client.insert('notes', { body: 'late' }), { status: 401 });
+  assert.deepEqual(await client.sql`SELECT body FROM notes`, [{ body: 'of ben' }]);
+});
+
+test('a client with credentials says that it has no such calls', async (t) => {
+  const client = connect(t, { auth: Auth.basic('ann', password) });
+  await assert.rejects(client.login(ben), /made without `auth`/);
+  assert.equal((await client.login()).user.id, 'ann');
+});
+
+declare const client: Client, queue: WriteQueue, notes: Watch<{ body: string }>;
+
+test('all tabs have the same user, and the device keeps nothing of one who has left', async (t) => {
+  const script = await bundle(`
+    import { createClient } from '@kalamdb/client';
+    import { createQueue } from '@kalamdb/client/offline';
+    import { tabs } from '@kalamdb/client/tabs';
+    const queue = createQueue();
+    const client = createClient({ url: '${server.url}', queue, share: tabs, logLevel: 5 });
+    const notes = client.watch('notes');
+    notes.subscribe(({ rows }) => (document.body.textContent = rows.map((row) => row.body).join()));
+    Object.assign(window, { client, queue, notes });`);
+  const html = '<!doctype html><script type="module" src="page.js"></script><body>';
+  const site = await Site.start({ 'index.html': html, 'page.js': script }, server.url);
+  const browser = await openBrowser();
+  t.after(() => browser.close().then(() => site.stop()));
+  const one = await site.open(browser);
+  const two = await one.context().newPage();
+  await two.goto(site.url);
+  const shows = (page: Page, text: string) => eventually(async () => assert.equal(await page.textContent('body'), text));
+  const kept = () => one.evaluate(async () => {
+    const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
+    await new Promise((done) => (opening.onsuccess = done));
+    return JSON.stringify(await Promise.all(['writes', 'rows'].map((store) => new Promise((done) => {
+      const reading = opening.result.transaction(store).objectStore(store).getAll();
+      reading.onsuccess = () => done(reading.result);
+    }))));
+  });
+
+  await one.evaluate((account) => client.login(account), ann);
+  await shows(one, 'of ann');
+  await shows(two, 'of ann');
+  await eventually(async () => assert.match(await kept(), /of ann/));
+  await two.evaluate((account) => client.login(account), ben);
+  await shows(one, 'of ben');
+  await shows(two, 'of ben');
+  assert.doesNotMatch(await kept(), /of ann/);
+
+  // A session that the server has ended hides the user's rows, and the writes wait for the next login.
+  await eventually(async () => assert.match(await kept(), /of ben/));
+  await two.close();
+  await one.route('**/v1/api/sql', (route) => route.abort());
+  await one.evaluate(() => void notes.insert({ body: 'waited' }));
+  await one.waitForFunction(() => queue.pending === 1);
+  await server.root().all(`DROP USER ben; RESTORE USER ben`);
+  await one.waitForFunction(() => client.currentUser() === null && queue.pending === 0);
+  await one.unroute('**/v1/api/sql');
+  await one.reload();
+  await one.evaluate(() => client.connect().catch(() => undefined));
+  assert.equal(await one.textContent('body'), '');
+  await one.evaluate((account) => client.login(account), ben);
+  await one.waitForFunction(() => notes.getSnapshot().rows.filter((row) => !row.$pending).length === 2);
+
+  await one.evaluate(() => client.logout());
+  await shows(one, '');
+  assert.doesNotMatch(await kept(), /ben/);
+  assert.equal(await one.evaluate(() => localStorage.length), 0);
+});
