@@ -1,0 +1,64 @@
+// Sends the mails that accounts need. Each is a message of the topic auth.mails, which is acknowledged when the mail
+// server has taken it: so none is lost, and after a crash one may be sent twice.
+import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
+import { send, Undeliverable } from './smtp.js';
+
+function setting(name: string): string {
+  if (!process.env[name]) {
+    console.error(`${name} is not set: see examples/mails/README.md`);
+    process.exit(2);
+  }
+  return process.env[name];
+}
+
+const { KALAMDB_URL: url = 'http://127.0.0.1:8080', KALAMDB_USER: user = 'mailer' } = process.env;
+const [smtp, from, app] = [new URL(setting('SMTP_URL')), setting('MAIL_FROM'), setting('APP_URL')];
+const client = createConsumerClient({ url, auth: Auth.basic(user, setting('KALAMDB_PASSWORD')) });
+const stop = new AbortController();
+process.once('SIGINT', () => stop.abort());
+
+interface Mail {
+  type: keyof typeof letters;
+  email: string;
+  token: string;
+  expires_at: string;
+}
+
+// Your own words go here. Behind the # a token reaches no server's log.
+const ignore = 'If that was not you, ignore this mail.';
+const letters = {
+  confirm: (token: string) => ({
+    subject: 'Confirm your address',
+    text: `You have signed up at ${app}. To finish, open\n\n${app}#confirm=${token}\n\n${ignore}\n`,
+  }),
+  reset: (token: string) => ({
+    subject: 'Choose a new password',
+    text: `You have asked for a new password at ${app}. To choose one, open\n\n${app}#reset=${token}\n\n${ignore}\n`,
+  }),
+  exists: (token: string) => ({
+    subject: 'You have an account already',
+    text: `You have tried to sign up at ${app}, and have an account there. Log in, or choose a new password at\n\n` +
+      `${app}#reset=${token}\n\n${ignore}\n`,
+  }),
+};
+
+console.log(`sending the mails of ${url} by ${smtp.host}, Ctrl+C ends it`);
+await runConsumer<Mail>({
+  client,
+  name: 'mailer',
+  topic: 'auth.mails',
+  groupId: 'mailer',
+  start: 'earliest',
+  stopSignal: stop.signal,
+  async onChange(_, { data: { type, email, token, expires_at } }) {
+    if (Date.parse(expires_at) < Date.now()) {
+      return; // its link is of no use any more
+    }
+    await send(smtp, { from, to: email, ...letters[type](token) }).catch((error: Error) => {
+      if (!(error instanceof Undeliverable)) {
+        throw error; // it is tried again
+      }
+      console.error(`a mail is not sent: ${error.message}`);
+    });
+  },
+});
