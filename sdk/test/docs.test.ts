@@ -1,5 +1,6 @@
 // The TypeScript in the documents. The `ts` blocks of a document are one program, in order; it is type-checked, and run
 // after the document's SQL. What follows `console.log(…); //` is what it has to print. A `tsx` block is a page.
+// Switches in a `toml` block are the server's.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -13,7 +14,8 @@ import { blocks } from './lib/documents.js';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
-const documents = ['README.md', 'docs/sdk.md', 'docs/memory.md', 'docs/chat.md', 'docs/llms.txt'];
+const documents = ['README.md', 'docs/sdk.md', 'docs/memory.md', 'docs/chat.md', 'docs/llms.txt',
+  'docs/accounts.md'];
 /** In the tree, so that imports are found. */
 const work = join(root, 'build/sdk-docs');
 
@@ -36,6 +38,12 @@ globalThis.expect = (line, text) => (value) => {
 };
 process.on('exit', () => console.log('checked ' + count));
 `;
+
+function switchesOf(toml: string): Record<string, boolean> {
+  const [, section] = /^\[(\w+)\]$/m.exec(toml) ?? [];
+  return Object.fromEntries([...toml.matchAll(/^(\w+) = (true|false)$/gm)]
+    .map(([, key, value]) => [`${section}.${key}`, value === 'true']));
+}
 
 let browser: Browser;
 before(async () => {
@@ -66,7 +74,7 @@ test('the examples have the right types', async () => {
 
 for (const path of documents.filter((document) => existsSync(join(root, document)))) {
   test(`the examples of ${path} do what they say`, async () => {
-    const server = await Server.start();
+    const server = await Server.start({ config: switchesOf(blocks(path, 'toml')) });
     let site: Site | undefined;
     try {
       await server.root().all(blocks(path, 'sql').replace(/^\\.*$/gm, ''));

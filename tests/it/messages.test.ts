@@ -8,6 +8,7 @@ import { assertAnswerDescribed, assertDescribed, isDescribed } from './lib/descr
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
+import { lastToken } from './lib/signup.js';
 import { Socket } from './lib/ws.js';
 
 const all = readMessages();
@@ -18,7 +19,7 @@ const blocks = (path: string, kind: string) =>
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start();
+  server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.allow_anonymous': true } });
   root = server.root();
   const statements = (text: string) => text.split('\n').filter((line) => !line.startsWith('\\')).join('\n');
   for (const text of blocks('README.md', 'sql')) {
@@ -69,7 +70,9 @@ test('HTTP: requests and answers', async () => {
     if (request) {
       assertDescribed(JSON.parse(body!), request);
     }
-    const reply = await fetch(server.url + path, { method, headers, ...(body!.trim() && { body }) });
+    const sent = body!.startsWith('{"token":"…"')
+      ? body!.replace('…', await lastToken(server, 'ada@example.org')) : body!;
+    const reply = await fetch(server.url + path, { method, headers, ...(sent.trim() && { body: sent }) });
     const real = await reply.json() as typeof tokens;
     assert.equal(reply.status, Number(status), `${block}\n${JSON.stringify(real)}`);
     assertAnswerDescribed(method!, endpoint, reply.status, real);
