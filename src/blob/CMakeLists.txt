@@ -1,3 +1,1 @@
-# libcurl is loaded with dlopen at first use: an idle server must not pay for it. Only its header is needed here.
-kl_library(blob DEPS os base LIBS OpenSSL::Crypto ${CMAKE_DL_LIBS})
-target_include_directories(kl_blob SYSTEM PRIVATE ${CURL_INCLUDE_DIRS})
+kl_library(blob DEPS web os base LIBS OpenSSL::Crypto)

@@ -13,7 +13,7 @@
 /* ---- who asks ---- */
 
 static int by_name(const void *a, const void *b) {
-    return strcmp(((const struct kl_blob__pair *)a)->name, ((const struct kl_blob__pair *)b)->name);
+    return strcmp(((const struct kl_web_header *)a)->name, ((const struct kl_web_header *)b)->name);
 }
 
 static const char *header(const struct kl_blob__request *r, const char *name) {
@@ -27,7 +27,7 @@ static const char *header(const struct kl_blob__request *r, const char *name) {
 
 /* Of the headers that have a line of their own only length and sum are ever sent; the rest are x-ms headers. */
 static void put_to_sign(const struct kl_blob *b, const struct kl_blob__request *r, struct kl_buf *out) {
-    struct kl_blob__pair sorted[KL_LEN(r->headers)];
+    struct kl_web_header sorted[KL_LEN(r->headers)];
     unsigned n = 0;
     kl_buf_printf(out, "%s\n\n\n", r->method);
     if (r->body.size > 0) {

@@ -4,17 +4,16 @@
  *   fs.c        a folder                     s3.c      S3's protocol, which Google Cloud Storage speaks too
  *   azure.c     Azure Blob                   sign_*.c  who asks: signatures, tokens
  *   send.c      one request until it is answered: signing, retries, errors
- *   http.c      one attempt over libcurl     curl.c    libcurl itself, loaded at first use
+ *   http.c      one attempt
  *   data.c      what is sent and received, digests, XML */
 #ifndef KL_BLOB_INTERNAL_H
 #define KL_BLOB_INTERNAL_H
 
 #include "blob/blob.h"
+#include "web/web.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <sys/types.h>
-
-struct kl_blob__lane;
 
 /* ---- what is sent: memory, or a part of a file; read at positions, so that it can be sent again ---- */
 struct kl_blob__source {
@@ -45,15 +44,12 @@ enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct 
 #define KL_BLOB__TEMP ".kl-temp"     /* folder of files under way; no path may have it */
 #define KL_BLOB__MARK ".kl-storage-" /* and a folder's mark: a file in the base; no path may begin with it */
 #define KL_BLOB__PAIRS_MAX 16
-struct kl_blob__pair {
-    const char *name, *value;
-};
 struct kl_blob__request {
     const char *method;
     const char *url;  /* NULL: origin and path of the store. Otherwise it goes there, unsigned */
     const char *path; /* percent-encoded */
-    struct kl_blob__pair query[KL_BLOB__PAIRS_MAX]; /* in order of names */
-    struct kl_blob__pair headers[KL_BLOB__PAIRS_MAX * 2];
+    struct kl_web_header query[KL_BLOB__PAIRS_MAX]; /* in order of names */
+    struct kl_web_header headers[KL_BLOB__PAIRS_MAX * 2];
     unsigned n_query, n_headers;
     const char *raw_query; /* encoded already, behind the others; NULL: none */
     struct kl_blob__source body;
@@ -116,9 +112,8 @@ struct kl_blob {
     bool here;                   /* on this machine: no proxy */
     const char *origin, *host;   /* "https://host:port", "host:port" */
     const char *root;            /* percent-encoded path of the bucket, with a '/' at its end unless empty */
+    struct kl_web *web;
     pthread_mutex_t lock;
-    struct kl_blob__lane *idle; /* guarded by lock: connections that nobody uses */
-    unsigned n_idle;
     char *access_token; /* guarded by lock; gcs */
     int64_t access_until_ns;
 };
@@ -127,7 +122,6 @@ extern const struct kl_blob__ops kl_blob__fs, kl_blob__s3, kl_blob__gcs, kl_blob
 /* Prefixes what went wrong with the store and what was asked of it. Returns rc. */
 enum kl_rc kl_blob__say(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err);
-void kl_blob__free_lanes(struct kl_blob *b);
 enum kl_rc kl_blob__open_remote(struct kl_blob *b, struct kl_err *err);
 enum kl_rc kl_blob__gcs_sign(
     struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);

@@ -76,7 +76,7 @@ enum kl_rc kl_blob__erase(struct kl_blob *b, const char *path, const struct kl_u
 
 /* How the two protocols say the same. */
 static const struct dialect {
-    struct kl_blob__pair query[3];
+    struct kl_web_header query[3];
     const char *token, *next, *item, *name, *bytes;
 } s3_dialect = {{{"list-type", "2"}, {"max-keys", "1000"}}, "continuation-token", "NextContinuationToken", "Contents",
     "Key", "Size"},

@@ -42,7 +42,7 @@ void kl_blob__query(struct kl_blob__request *r, const char *name, const char *va
         r->query[i] = r->query[i - 1];
     }
     const char *copy = kl_arena_dup(&r->arena, kl_slice_str(value)).ptr;
-    r->query[i] = (struct kl_blob__pair){name, copy ? copy : ""};
+    r->query[i] = (struct kl_web_header){name, copy ? copy : ""};
 }
 
 void kl_blob__header(struct kl_blob__request *r, const char *name, const char *fmt, ...) {
@@ -53,7 +53,7 @@ void kl_blob__header(struct kl_blob__request *r, const char *name, const char *f
     va_end(ap);
     const char *copy = kl_arena_dup(&r->arena, kl_buf_view(&value)).ptr;
     KL_ASSERT(r->n_headers < KL_LEN(r->headers));
-    r->headers[r->n_headers++] = (struct kl_blob__pair){name, copy ? copy : ""};
+    r->headers[r->n_headers++] = (struct kl_web_header){name, copy ? copy : ""};
     kl_buf_deinit(&value);
 }
 

@@ -1,8 +1,8 @@
-/* libcurl's functions, loaded at first use. http.c alone calls them. */
-#ifndef KL_BLOB_CURL_H
-#define KL_BLOB_CURL_H
+/* libcurl's functions, loaded at first use. send.c alone calls them. */
+#ifndef KL_WEB_INTERNAL_H
+#define KL_WEB_INTERNAL_H
 
-#include "base/base.h"
+#include "web/web.h"
 #include <curl/curl.h>
 
 #define KL_CURL_FUNCTIONS(X)                                                                                           \
@@ -28,7 +28,7 @@ struct kl_curl {
     KL_CURL_FUNCTIONS(X)
 #undef X
 };
-extern struct kl_curl kl_curl; /* after kl_blob__load_curl returned KL_OK */
-enum kl_rc kl_blob__load_curl(struct kl_err *err);
+extern struct kl_curl kl_curl; /* after kl_web__load_curl returned KL_OK */
+enum kl_rc kl_web__load_curl(struct kl_err *err);
 
 #endif

@@ -1,6 +1,6 @@
-/* Loads libcurl when a store needs the network for the first time: it brings two dozen libraries with it, which a
- * server without remote storages never maps. Any thread. */
-#include "blob/curl.h"
+/* Loads libcurl for the first request: it brings two dozen libraries with it, which a server without remote
+ * storages and identity providers never maps. Any thread. */
+#include "web/internal.h"
 
 #include <dlfcn.h>
 #include <pthread.h>
@@ -14,7 +14,7 @@ static enum kl_rc load_once(struct kl_err *err) {
     void *handle = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL);
     if (!handle) {
         const char *why = dlerror();
-        kl_fail(err, KL_E_UNSUPPORTED, "cannot load libcurl, which remote storages need: %s",
+        kl_fail(err, KL_E_UNSUPPORTED, "cannot load libcurl, which remote storages and identity providers need: %s",
             why ? why : "no reason given");
         kl_err_hint(err, "install the package libcurl4");
         return KL_E_UNSUPPORTED;
@@ -36,7 +36,7 @@ static enum kl_rc load_once(struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl_blob__load_curl(struct kl_err *err) {
+enum kl_rc kl_web__load_curl(struct kl_err *err) {
     pthread_mutex_lock(&load_lock);
     enum kl_rc rc = loaded ? KL_OK : load_once(err);
     pthread_mutex_unlock(&load_lock);

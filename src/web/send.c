@@ -1,0 +1,290 @@
+/* One HTTP exchange over libcurl. The only file that calls it.
+ *
+ * A lane is a connection with its handles. Those that nobody uses are kept, so that requests one after the other share
+ * a connection, and threads never share one. The transfer runs in the calling thread, which looks every 100 ms whether
+ * it should go on: deadline, cancellation, and no byte in either direction for the stall timeout. */
+#include "web/internal.h"
+
+#include <pthread.h>
+#include <stdlib.h>
+
+#define LOOK_MS 100
+#define IDLE_LANES_MAX 8
+
+struct lane {
+    struct lane *next;
+    CURLM *multi;
+    CURL *easy;
+};
+
+struct kl_web {
+    pthread_mutex_t lock; /* leaf */
+    struct lane *idle;    /* guarded by lock */
+    unsigned n_idle;      /* guarded by lock */
+};
+
+/* ---- lanes ---- */
+
+static void free_lane(struct lane *l) {
+    if (l->easy) {
+        kl_curl.easy_cleanup(l->easy);
+    }
+    if (l->multi) {
+        kl_curl.multi_cleanup(l->multi);
+    }
+    free(l);
+}
+
+static struct lane *take_lane(struct kl_web *w) {
+    pthread_mutex_lock(&w->lock);
+    struct lane *l = w->idle;
+    if (l) {
+        w->idle = l->next;
+        w->n_idle--;
+    }
+    pthread_mutex_unlock(&w->lock);
+    if (l) {
+        return l;
+    }
+    l = kl_xcalloc(1, sizeof(*l));
+    l->multi = kl_curl.multi_init();
+    l->easy = kl_curl.easy_init();
+    if (!l->multi || !l->easy) {
+        free_lane(l);
+        return NULL;
+    }
+    return l;
+}
+
+static void give_lane(struct kl_web *w, struct lane *l) {
+    pthread_mutex_lock(&w->lock);
+    bool keep = w->n_idle < IDLE_LANES_MAX;
+    if (keep) {
+        l->next = w->idle;
+        w->idle = l;
+        w->n_idle++;
+    }
+    pthread_mutex_unlock(&w->lock);
+    if (!keep) {
+        free_lane(l);
+    }
+}
+
+struct kl_web *kl_web_new(void) {
+    struct kl_web *w = kl_xcalloc(1, sizeof(*w));
+    pthread_mutex_init(&w->lock, NULL);
+    return w;
+}
+
+void kl_web_free(struct kl_web *w) {
+    if (!w) {
+        return;
+    }
+    while (w->idle) {
+        struct lane *l = w->idle;
+        w->idle = l->next;
+        free_lane(l);
+    }
+    pthread_mutex_destroy(&w->lock);
+    free(w);
+}
+
+/* ---- what libcurl calls ---- */
+
+struct exchange {
+    const struct kl_web_request *r;
+    int status;
+    uint64_t sent;
+    int64_t moved_ns;  /* when a byte last moved */
+    enum kl_rc failed; /* on our side: in the request's `read` or `write` */
+    struct kl_err *err;
+    char why[CURL_ERROR_SIZE];
+};
+
+static size_t on_read(char *to, size_t size, size_t n, void *ctx) {
+    struct exchange *x = ctx;
+    size_t got = 0;
+    x->failed = x->r->read(x->r->ctx, to, size * n, x->sent, &got, x->err);
+    x->moved_ns = kl_clock_mono_ns();
+    x->sent += got;
+    return x->failed == KL_OK ? got : CURL_READFUNC_ABORT;
+}
+
+/* A connection that the peer had closed meanwhile: libcurl begins again on a new one. */
+static int on_seek(void *ctx, curl_off_t offset, int origin) {
+    struct exchange *x = ctx;
+    if (origin != SEEK_SET || offset < 0) {
+        return CURL_SEEKFUNC_CANTSEEK;
+    }
+    x->sent = (uint64_t)offset;
+    return CURL_SEEKFUNC_OK;
+}
+
+static size_t on_body(char *data, size_t size, size_t n, void *ctx) {
+    struct exchange *x = ctx;
+    x->moved_ns = kl_clock_mono_ns();
+    x->failed = x->r->write(x->r->ctx, x->status, kl_slice(data, size * n), x->err);
+    return x->failed == KL_OK ? size * n : 0;
+}
+
+static size_t on_header(char *data, size_t size, size_t n, void *ctx) {
+    struct exchange *x = ctx;
+    struct kl_slice line = kl_slice(data, size * n);
+    const char *colon = memchr(line.ptr, ':', line.len);
+    uint64_t number;
+    x->moved_ns = kl_clock_mono_ns();
+    if (kl_slice_starts_with(line, KL_S("HTTP/"))) {
+        const char *space = memchr(line.ptr, ' ', line.len);
+        bool whole = space && space + 3 < line.ptr + line.len && kl_parse_u64(kl_slice(space + 1, 3), &number);
+        x->status = whole ? (int)number : 0;
+    } else if (colon && x->r->header) {
+        struct kl_slice name = kl_slice(line.ptr, (size_t)(colon - line.ptr));
+        x->r->header(x->r->ctx, name, kl_slice_trim(kl_slice_from(line, name.len + 1)));
+    }
+    return line.len;
+}
+
+/* ---- one transfer ---- */
+
+static struct curl_slist *headers_of(const struct kl_web_request *r) {
+    /* no waiting for "100 Continue", no type that nobody chose */
+    struct curl_slist *list = kl_curl.slist_append(NULL, "Expect:");
+    for (size_t i = 0; i < r->n_headers && list; i++) {
+        char *line = kl_xprintf("%s: %s", r->headers[i].name, r->headers[i].value);
+        struct curl_slist *longer = kl_curl.slist_append(list, line);
+        free(line);
+        if (!longer) {
+            kl_curl.slist_free_all(list);
+        }
+        list = longer;
+    }
+    return list;
+}
+
+static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
+#define SET(option, value) kl_curl.easy_setopt(e, CURLOPT_##option, value)
+    const struct kl_web_request *r = x->r;
+    SET(URL, r->url);
+    SET(PATH_AS_IS, 1L);
+    SET(PROTOCOLS_STR, "http,https");
+    SET(HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
+    SET(NOSIGNAL, 1L);
+    if (r->no_proxy) {
+        SET(NOPROXY, "*");
+    }
+    SET(ERRORBUFFER, x->why);
+    SET(HTTPHEADER, headers);
+    SET(USERAGENT, "kalamdb/" KL_VERSION);
+    SET(CONNECTTIMEOUT_MS, (long)r->connect_timeout_ms);
+    SET(HEADERFUNCTION, on_header);
+    SET(HEADERDATA, x);
+    SET(WRITEFUNCTION, on_body);
+    SET(WRITEDATA, x);
+    if (strcmp(r->method, "HEAD") == 0) {
+        SET(NOBODY, 1L);
+    } else if (strcmp(r->method, "PUT") == 0 || strcmp(r->method, "POST") == 0) {
+        SET(UPLOAD, 1L);
+        SET(CUSTOMREQUEST, r->method);
+        SET(INFILESIZE_LARGE, (curl_off_t)r->body_bytes);
+        SET(READFUNCTION, on_read);
+        SET(READDATA, x);
+        SET(SEEKFUNCTION, on_seek);
+        SET(SEEKDATA, x);
+        SET(UPLOAD_BUFFERSIZE, 256L << 10);
+    } else if (strcmp(r->method, "GET") != 0) {
+        SET(CUSTOMREQUEST, r->method);
+    }
+    SET(BUFFERSIZE, 256L << 10);
+#undef SET
+}
+
+static enum kl_rc look(const struct exchange *x, struct kl_err *err) {
+    enum kl_rc rc = kl_until_over(x->r->until);
+    if (rc != KL_OK) {
+        return kl_fail(err, rc, rc == KL_E_CANCELLED ? "cancelled" : "the time for it is over");
+    }
+    int64_t still_ms = (kl_clock_mono_ns() - x->moved_ns) / 1000000;
+    if (still_ms >= x->r->stall_timeout_ms) {
+        return kl_fail(err, KL_E_AGAIN, "nothing moved for %lld ms", (long long)still_ms);
+    }
+    return KL_OK;
+}
+
+/* KL_OK: libcurl is done, with *ret. */
+static enum kl_rc transfer(struct lane *l, struct exchange *x, CURLcode *ret, struct kl_err *err) {
+    int running = 1, left;
+    enum kl_rc rc = KL_OK;
+    CURLMsg *m;
+    *ret = CURLE_FAILED_INIT;
+    if (kl_curl.multi_add_handle(l->multi, l->easy) != CURLM_OK) {
+        return KL_OK;
+    }
+    while (rc == KL_OK) {
+        if (kl_curl.multi_perform(l->multi, &running) != CURLM_OK || !running) {
+            break;
+        }
+        rc = look(x, err);
+        if (rc == KL_OK && kl_curl.multi_poll(l->multi, NULL, 0, LOOK_MS, NULL) != CURLM_OK) {
+            break;
+        }
+    }
+    while (rc == KL_OK && (m = kl_curl.multi_info_read(l->multi, &left))) {
+        *ret = m->msg == CURLMSG_DONE ? m->data.result : *ret;
+    }
+    kl_curl.multi_remove_handle(l->multi, l->easy);
+    return rc;
+}
+
+static struct kl_slice host_of(const char *url) {
+    const char *slashes = strstr(url, "//"), *host = slashes ? slashes + 2 : url;
+    return kl_slice(host, strcspn(host, "/?"));
+}
+
+/* What would be the same the next time fails at once. */
+static enum kl_rc explain(struct exchange *x, CURLcode code, struct kl_err *err) {
+    if (x->failed != KL_OK) {
+        return x->failed; /* err is filled */
+    }
+    const char *why = x->why[0] ? x->why : kl_curl.easy_strerror(code);
+    switch (code) {
+    case CURLE_OK:
+        return KL_OK;
+    case CURLE_OUT_OF_MEMORY:
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    case CURLE_PEER_FAILED_VERIFICATION:
+    case CURLE_SSL_CACERT_BADFILE:
+        kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->r->url)), why);
+        kl_err_hint(err, "install its authority with update-ca-certificates");
+        return KL_E_IO;
+    case CURLE_URL_MALFORMAT:
+    case CURLE_UNSUPPORTED_PROTOCOL:
+    case CURLE_FAILED_INIT:
+        return kl_fail(err, KL_E_IO, "%s", why);
+    default:
+        return kl_fail(err, KL_E_AGAIN, "%s", why);
+    }
+}
+
+enum kl_rc kl_web_send(struct kl_web *w, const struct kl_web_request *r, int *ret_status, struct kl_err *err) {
+    *ret_status = 0;
+    KL_TRY(kl_web__load_curl(err));
+    struct lane *l = take_lane(w);
+    struct curl_slist *headers = headers_of(r);
+    struct exchange x = {.r = r, .moved_ns = kl_clock_mono_ns(), .err = err};
+    CURLcode code = CURLE_OUT_OF_MEMORY;
+    enum kl_rc rc = KL_OK;
+    if (l && headers) {
+        set_up(l->easy, &x, headers);
+        rc = transfer(l, &x, &code, err);
+        kl_curl.easy_reset(l->easy);
+    }
+    if (rc == KL_OK) {
+        rc = explain(&x, code, err);
+    }
+    kl_curl.slist_free_all(headers);
+    if (l) {
+        give_lane(w, l);
+    }
+    *ret_status = x.status;
+    return rc;
+}
