@@ -161,7 +161,7 @@ static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_
             "The code is good for one login within a minute, on the server's own machine. `kalam ui` gets another");
         return;
     }
-    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = KL_S("root"), .proven = true};
+    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = KL_S("root"), .proof = "with a code of `kalam ui`"};
     kl_net__submit_auth(r);
 }
 
@@ -250,7 +250,15 @@ void kl_net__auth_logout(struct kl_net__request *r) {
         token = cookie(r, "kalamdb_auth");
     }
     struct kl_slice refresh = cookie(r, "kalamdb_refresh");
+    struct kl_oidc *oidc = r->loop->net->o.oidc;
+    struct kl_oidc_identity *who =
+        kl_oidc_is_foreign(oidc, token) ? KL_ARENA_NEW(&r->arena, struct kl_oidc_identity) : NULL;
+    enum kl_rc rc = who ? kl_oidc_verify(oidc, token, &r->arena, who, NULL) : KL_E_TOKEN_EXPIRED;
+    if (rc != KL_OK && rc != KL_E_TOKEN_EXPIRED && kl_net__introduce_request(r, token, kl_net__auth_logout)) {
+        return;
+    }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGOUT,
+        .verified = rc == KL_OK ? &who->token : NULL,
         .token = token.len ? kl_arena_dup(&r->arena, token) : KL_SLICE_NONE,
         .token2 = refresh.len ? kl_arena_dup(&r->arena, refresh) : KL_SLICE_NONE};
     kl_net__submit_auth(r);
@@ -269,6 +277,9 @@ void kl_net__auth_me(struct kl_net__request *r) {
                               : kl_fail(&err, KL_E_MISSING_AUTHORIZATION, "Authentication required");
     if (rc == KL_OK) {
         rc = kl_user_get(r->loop->net->o.store, who.user, &r->arena, &user, &err);
+    }
+    if (rc != KL_OK && kl_net__introduce_request(r, token, kl_net__auth_me)) {
+        return;
     }
     if (rc != KL_OK && token.len && !kl_net__is_fresh(r)) {
         kl_net__when_fresh(r, kl_net__auth_me);
@@ -405,8 +416,18 @@ void kl_net__auth_password(struct kl_net__request *r) {
 
 void kl_net__auth_status(struct kl_net__request *r) {
     bool needed = kl_engine_needs_setup(r->loop->net->o.engine);
+    struct kl_msg_provider providers[KL_OIDC_PROVIDERS_MAX];
+    const struct kl_oidc_provider *p;
+    size_t n = 0;
+    for (size_t i = 0; (p = kl_oidc_provider_at(r->loop->net->o.oidc, i)); i++) {
+        if (p->client_id[0]) {
+            providers[n++] = (struct kl_msg_provider){.name = kl_slice_str(p->name)};
+        }
+    }
     kl_msg_put_setup_status(&r->out,
         &(struct kl_msg_setup_status){.needs_setup = needed,
+            .providers = n > 0 ? providers : NULL,
+            .n_providers = n,
             .message = needed
                            ? KL_S("No administrator has a password yet. kalam on the server's machine needs none; POST "
                                   "/v1/api/auth/setup sets the first.")

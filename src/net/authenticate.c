@@ -25,19 +25,39 @@ static enum kl_rc from_cached(
     return KL_OK;
 }
 
-static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
-    struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
+static enum kl_rc verify_own(struct kl_net__loop *l, struct kl_slice token, struct kl_arena *arena,
+    struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_token_claims claims;
     struct kl_user user;
     KL_TRY(kl_auth_token(l->net->o.tokens, l->net->o.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
-    KL_TRY(kl_user_claims(&user, arena, &ret->claims, err));
     kl_login_used(l->net->o.tokens, &ret->grant);
+    return kl_user_claims(&user, arena, &ret->claims, err);
+}
+
+/* The claims are the provider's own. The role is the account's, whatever they say. */
+static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice token, struct kl_arena *arena,
+    struct kl_net__identity *ret, struct kl_err *err) {
+    struct kl_oidc_identity who;
+    KL_TRY(kl_oidc_verify(o->oidc, token, arena, &who, err));
+    KL_TRY(kl_oidc_account(o->tokens, o->store, &who, arena, err));
+    KL_ASSERT(who.claims.len <= KL_CLAIMS_MAX);
+    *ret = (struct kl_net__identity){.user = who.token.subject,
+        .claims = who.claims,
+        .grant = kl_grant_of(&who.token),
+        .expires_s = who.token.expires_s};
+    return KL_OK;
+}
+
+static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
+    struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
+    KL_TRY(kl_oidc_is_foreign(l->net->o.oidc, token) ? verify_foreign(&l->net->o, token, arena, ret, err)
+                                                     : verify_own(l, token, arena, ret, err));
     kl_session_cache_put(l->sessions, token,
-        &(struct kl_cached_session){.user = user.id,
+        &(struct kl_cached_session){.user = ret->user,
             .claims = ret->claims,
             .grant = ret->grant,
-            .expires_s = claims.expires_s,
+            .expires_s = ret->expires_s,
             .generation = generation});
     return KL_OK;
 }
@@ -190,6 +210,8 @@ static void take_token(struct kl_net__request *r) {
                                  : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     if (rc == KL_OK) {
         accept_session(r, &who);
+    } else if (kl_net__introduce_request(r, r->token, take_token)) {
+        return;
     } else if (kl_net__may_forward(r)) {
         kl_net__forward(r);
     } else if (!kl_net__is_fresh(r)) {

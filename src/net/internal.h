@@ -10,6 +10,7 @@
 #include "messages/messages.h"
 #include "net/net.h"
 #include "net/parts/parts.h"
+#include "oidc/oidc.h"
 #include "websocket/websocket.h"
 
 #include <h2o.h>
@@ -179,6 +180,7 @@ struct kl_net {
     _Atomic uint32_t
         by_address[KL_NET__ADDRESS_SLOTS]; /* HTTP connections by their peer's address, hashed with basic_key */
     struct kl_pool *scraper;               /* one thread, which writes what /metrics answers */
+    struct kl_pool *provisions;            /* waits for accounts to be made: introduce.c */
     struct kl_net__ui ui;
 };
 
@@ -236,7 +238,8 @@ struct kl_net__request {
     void (*authenticated)(struct kl_net__request *r); /* after Basic credentials were checked */
     struct kl_task fresh_task;                        /* of kl_net__when_fresh, as the next */
     void (*when_fresh)(struct kl_net__request *r);
-    struct kl_slice token; /* that says who asks; none for a password */
+    void (*introduced)(struct kl_net__request *r); /* of kl_net__introduce_request; NULL: there was none */
+    struct kl_slice token;                         /* that says who asks; none for a password */
     struct kl_exec exec;
     struct kl_auth_op auth;
     struct kl_topic_request topic;
@@ -380,6 +383,25 @@ bool kl_net__loop_is_fresh(const struct kl_net__loop *l);
 bool kl_net__is_fresh(const struct kl_net__request *r);
 /* Calls `next` then, or answers that there is no leader. */
 void kl_net__when_fresh(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+
+/* ==== introduce.c: keys and accounts for the tokens of identity providers ==== */
+struct kl_net__introduction {
+    struct kl_oidc_job job; /* has the outcome */
+    struct kl_arena arena;
+    struct kl_net__loop *loop;
+    bool fresh;
+    void (*done)(struct kl_net__introduction *in); /* on the loop, never within the call; it is freed afterwards */
+    void *ctx;
+};
+/* For a job that the caller gives to oidc/. Whom that finds gets an account. */
+struct kl_net__introduction *kl_net__introduction_new(
+    struct kl_net__loop *l, void (*done)(struct kl_net__introduction *in), void *ctx);
+/* For a provider's token that was refused. After a success it is worth checking again. */
+void kl_net__introduce(
+    struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__introduction *in), void *ctx);
+/* The same, once for a request: then `next`, or it answers with the error. False: there is nothing to wait for. */
+bool kl_net__introduce_request(
+    struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r));
 
 /* ==== authenticate.c: who sends a request ==== */
 /* Fills r->session and calls `next`, now or (Basic) when the password was checked; or answers with the error. */
@@ -639,6 +661,12 @@ void kl_net__auth_anonymous(struct kl_net__request *r);
 void kl_net__auth_confirm(struct kl_net__request *r);
 void kl_net__auth_recover(struct kl_net__request *r);
 void kl_net__auth_reset(struct kl_net__request *r);
+
+/* ==== oidc_route.c ==== */
+void kl_net__auth_authorize(struct kl_net__request *r);
+void kl_net__auth_exchange(struct kl_net__request *r);
+
+/* ==== other endpoints ==== */
 void kl_net__health(struct kl_net__request *r); /* health.c */
 void kl_net__health_live(struct kl_net__request *r);
 void kl_net__health_ready(struct kl_net__request *r);

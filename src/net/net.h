@@ -8,6 +8,7 @@
 #include "live/live.h"
 
 struct kl_net;
+struct kl_oidc;
 struct kl_net_cors {
     const char *const *origins; /* empty: none configured */
     size_t n_origins;
@@ -19,6 +20,8 @@ struct kl_net_options {
     struct kl_engine *engine;
     struct kl_live *live;
     struct kl_tokens *tokens;
+    struct kl_oidc *oidc; /* or NULL */
+    bool auto_provision;  /* whom it vouches for gets an account */
     struct kl_store *store;
     struct kl_budget *budget; /* of what users make the server hold */
     const char *host;

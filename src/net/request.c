@@ -208,7 +208,7 @@ struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *r
     r->forward = NULL;
     r->fresh = false;
     r->token = KL_SLICE_NONE;
-    r->on_cancel = NULL;
+    r->on_cancel = r->introduced = NULL;
     r->kept = KL_SLICE_NONE;
     r->sql = (struct kl_msg_sql_request){0};
     r->term = 0;

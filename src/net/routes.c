@@ -44,6 +44,8 @@ static const struct route routes[] = {
     {"/v1/api/cluster/health", GET, kl_net__cluster_health, UNLIMITED},
     {"/v1/api/auth/login", POST, kl_net__auth_login, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/code", POST, kl_net__auth_code, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/authorize", POST, kl_net__auth_authorize, AUTH_ENVELOPE},
+    {"/v1/api/auth/exchange", POST, kl_net__auth_exchange, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/refresh", POST, kl_net__auth_refresh, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/logout", POST, kl_net__auth_logout, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/password", POST, kl_net__auth_password, AUTH_ENVELOPE | LEADER},

@@ -334,6 +334,7 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     n->auths = limiter(o->max_auth_per_ip_per_sec);
     n->signups = limiter(o->max_signups_per_ip_per_hour);
     n->queries = limiter(o->max_queries_per_sec);
+    n->provisions = kl_pool_new(&(struct kl_pool_options){.name = "accounts", .threads = 8, .capacity = 4096});
     n->scraper = kl_pool_new(&(struct kl_pool_options){.name = "metrics", .threads = 1, .capacity = SCRAPES_MAX});
     kl_net_set_root_token(n, o->root_token);
     init_config(n);
@@ -506,6 +507,7 @@ void kl_net_free(struct kl_net *n) {
         return;
     }
     kl_pool_free(n->scraper);
+    kl_pool_free(n->provisions);
     for (unsigned i = 0; i < n->n_loops; i++) {
         free_loop(&n->loops[i]);
     }

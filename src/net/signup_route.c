@@ -42,7 +42,7 @@ static void on_signup_done(struct kl_signup_op *op) {
     if (op->user.len > 0) {
         r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
             .user = op->user,
-            .proven = true,
+            .proof = "by signing up, or by a mail",
             .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
         if (kl_net__serving(r)) {
             kl_net__submit_auth(r);

@@ -96,21 +96,42 @@ static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     welcome(ws);
 }
 
-void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
+static void await_introduction(struct kl_net__ws *ws, struct kl_slice token);
+
+/* Why a provider's token is refused is told. What may pass is no verdict on it, so the client comes again. */
+static void refuse_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
+    if (rc == KL_E_TOKEN_EXPIRED) {
+        refuse(ws, "Token expired");
+    } else if (!kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
+        refuse(ws, "Invalid credentials");
+    } else if (rc == KL_E_INVALID_CREDENTIALS) {
+        refuse(ws, err->msg);
+    } else {
+        kl_net__ws_close(ws, 1013, "The token cannot be checked now");
+    }
+}
+
+static void take_token(struct kl_net__ws *ws, struct kl_slice token, bool introduced) {
     struct kl_net__login *login;
     struct kl_err err = {0};
-    if (!kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
-        refuse(ws, "Too many authentication attempts. Please slow down.");
-        return;
-    }
     enum kl_rc rc = kl_net__login_new(ws->transport.loop, token, ws->local, &login, &err);
-    if (rc != KL_OK) {
-        refuse(ws, rc == KL_E_TOKEN_EXPIRED ? "Token expired" : "Invalid credentials");
+    if (rc != KL_OK && !introduced && kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
+        await_introduction(ws, token);
+    } else if (rc != KL_OK) {
+        refuse_token(ws, token, rc, &err);
     } else if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(login))) {
         free(login);
         refuse(ws, "Invalid credentials");
     } else {
         take_login(ws, login);
+    }
+}
+
+void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
+    if (kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
+        take_token(ws, token, false);
+    } else {
+        refuse(ws, "Too many authentication attempts. Please slow down.");
     }
 }
 
@@ -421,16 +442,20 @@ static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
     kl_arena_deinit(&arena);
 }
 
-/* ---- in a cluster: messages wait until this server has what was committed when they came ----
+/* ---- messages that wait ----
  *
- * They keep their order: while one waits, the next ones queue behind it. Those need a question of their own, which is
- * asked when the first one is answered. Without a leader they wait until there is one. */
+ * In a cluster they wait until this server has what was committed when they came. They keep their order: while one
+ * waits, the next ones queue behind it. Those need a question of their own, which is asked when the first one is
+ * answered. Without a leader they wait until there is one.
+ *
+ * On any server they wait while the token of an `authenticate` is being introduced. */
 
 struct kl_net__ws_queue {
     struct kl_task answer;
     struct kl_delayed again;
     struct kl_net__ws *ws; /* NULL: it has gone */
     bool fresh;
+    bool introduces;     /* an introduction holds it, and no question is under way */
     bool rests;          /* `again` is posted, and no question is under way */
     struct kl_buf texts; /* each behind its length */
     size_t asked;        /* bytes of those that had come before the question */
@@ -466,18 +491,23 @@ static void free_queue(struct kl_net__ws_queue *q) {
 static void take_asked(struct kl_net__ws_queue *q) {
     struct kl_reader r;
     kl_reader_init(&r, kl_slice(q->texts.data, q->asked));
-    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead) {
+    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead && !q->introduces) {
         take_message(q->ws, kl_read_lstr(&r));
     }
-    q->texts.len -= q->asked;
-    memmove(q->texts.data, q->texts.data + q->asked, q->texts.len);
+    size_t taken = q->introduces ? (size_t)(r.ptr - q->texts.data) : q->asked;
+    q->texts.len -= taken;
+    memmove(q->texts.data, q->texts.data + taken, q->texts.len);
 }
 
 static void take_answer(struct kl_task *t) {
     struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, answer, t);
     struct kl_net__ws *ws = q->ws;
-    if (ws && q->fresh && !ws->closing) {
+    if (ws && q->fresh && !ws->closing && q->asked > 0) {
         take_asked(q);
+    }
+    if (q->introduces) { /* take_introduced goes on from here */
+        kl_net__ws_settle(ws);
+        return;
     }
     if (!ws || q->texts.len == 0 || ws->closing) {
         free_queue(q);
@@ -493,6 +523,30 @@ static void take_answer(struct kl_task *t) {
     }
 }
 
+static void take_introduced(struct kl_net__introduction *in) {
+    struct kl_net__ws_queue *q = in->ctx;
+    bool is_open = q->ws && !q->ws->closing && !q->ws->dead;
+    if (is_open && in->job.rc == KL_OK) {
+        take_token(q->ws, in->job.token, true);
+    } else if (is_open) {
+        refuse_token(q->ws, in->job.token, in->job.rc, &in->job.err);
+    }
+    q->introduces = false;
+    q->fresh = true;
+    q->asked = kl_net__loop_is_fresh(in->loop) ? q->texts.len : 0;
+    take_answer(&q->answer);
+}
+
+/* A queue that exists is being taken from: nothing else holds it. */
+static void await_introduction(struct kl_net__ws *ws, struct kl_slice token) {
+    if (!ws->queue) {
+        ws->queue = kl_xcalloc(1, sizeof *ws->queue);
+        ws->queue->ws = ws;
+    }
+    ws->queue->introduces = true;
+    kl_net__introduce(ws->transport.loop, token, take_introduced, ws->queue);
+}
+
 void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
     struct kl_net__ws_queue *q = ws->queue;
     if (!q && kl_net__loop_is_fresh(ws->transport.loop)) {
@@ -505,7 +559,7 @@ void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) 
     } else if (q->texts.len + text.len <= QUEUED_MESSAGES * limit) {
         kl_buf_lstr(&q->texts, text);
     } else {
-        kl_net__ws_close(ws, 1013, "Too many messages wait for the cluster's leader");
+        kl_net__ws_close(ws, 1013, "Too many messages wait for the cluster's leader or for a login");
     }
     if (q && q->texts.failed) {
         kl_net__ws_close(ws, 1011, "Out of memory");

@@ -11,7 +11,7 @@ target_link_libraries(kl_config PUBLIC kl_base)
 if(sources)
     # Wiring as a library too, so that unit tests reach it.
     add_library(kl_server STATIC ${sources})
-    target_link_libraries(kl_server PUBLIC kl_config kl_net kl_live kl_engine kl_auth kl_os kl_base)
+    target_link_libraries(kl_server PUBLIC kl_config kl_net kl_live kl_engine kl_oidc kl_auth kl_os kl_base)
 endif()
 if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/main.c)
     add_executable(kalamdb-server main.c)

@@ -64,6 +64,10 @@ static enum kl_rc load_member(void *ctx, const char *path, const struct kl_toml 
     if (key != NULL) {
         return set_active(l, key, value, &origin);
     }
+    enum kl_rc rc = kl_config__provider_toml(l, name, value, &origin);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     const struct kl_config_other *other = kl_config__find_other(name);
     if (other != NULL) {
         return set_other(l, other, value, &origin);
@@ -122,6 +126,9 @@ static void warn_if_readable(struct kl_config_loader *l) {
     const struct kl_config *c = l->config;
     bool has_secret =
         c->auth_jwt_secret[0] != '\0' || c->auth_root_password[0] != '\0' || c->storage_credentials_secret[0] != '\0';
+    for (size_t i = 0; i < c->n_providers; i++) {
+        has_secret = has_secret || c->providers[i].client_secret[0] != '\0';
+    }
     if (has_secret && stat(c->file, &st) == 0 && (st.st_mode & S_IROTH) != 0) {
         kl_config__warn(l, "%s holds a secret and every user can read it: chmod 600", c->file);
     }
@@ -156,6 +163,10 @@ static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, b
     }
     if (!others) {
         return KL_OK;
+    }
+    enum kl_rc rc = kl_config__provider_variable(l, name, equals + 1);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
     }
     const struct kl_config_other *other = kl_config__find_other_env(name);
     if (other != NULL) {

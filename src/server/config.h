@@ -16,6 +16,15 @@ struct kl_config_list {
     size_t count;
 };
 
+/* A table [oauth.providers.NAME]: the KL_CONFIG_PROVIDER lines of api/config.def. */
+#define KL_CONFIG_PROVIDERS_MAX 16
+struct kl_config_provider {
+    const char *name;
+    bool is_enabled;
+    const char *issuer, *jwks_uri, *client_id, *client_secret;
+    struct kl_config_list audience, authorized_parties;
+};
+
 /* Immutable once loaded; any thread may read it. Strings are never NULL and live until
  * kl_config_deinit. */
 struct kl_config {
@@ -26,6 +35,8 @@ struct kl_config {
 #define KL_CONFIG_LIST(key, field, def, env, doc) struct kl_config_list field;
 #define KL_CONFIG_ENUM(key, field, def, choices, env, doc) int field;
 #include "../../api/config.def"
+    struct kl_config_provider providers[KL_CONFIG_PROVIDERS_MAX];
+    size_t n_providers;
     const char *file;               /* that was read; "" for none */
     struct kl_config_list warnings; /* whole sentences for the log, in order */
     struct kl_arena arena;
@@ -73,6 +84,10 @@ struct kl_config_key {
 };
 /* The active keys in the order of api/config.def. */
 const struct kl_config_key *kl_config_keys(size_t *ret_count);
+/* The keys of all providers of `c`, one for each index from 0; false past the last. The key's name lies in `name`. */
+#define KL_CONFIG_KEY_MAX 96
+bool kl_config_provider_key(
+    const struct kl_config *c, size_t index, char name[KL_CONFIG_KEY_MAX], struct kl_config_key *ret);
 /* The value as text, lists with commas, "****" for a secret that is set. */
 void kl_config_show(const struct kl_config *c, const struct kl_config_key *key, struct kl_buf *out);
 

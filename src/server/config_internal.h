@@ -68,6 +68,11 @@ void kl_config__warn(struct kl_config_loader *l, const char *fmt, ...) KL_PRINTF
 enum kl_rc kl_config__read_secret(struct kl_config_loader *l);
 enum kl_rc kl_config__find_self(struct kl_config_loader *l);
 
+/* config_providers.c: sets a key of a provider. KL_E_NOT_FOUND, without a text: the name is none. */
+enum kl_rc kl_config__provider_toml(struct kl_config_loader *l, struct kl_slice path, const struct kl_toml *value,
+    const struct kl_config_origin *origin);
+enum kl_rc kl_config__provider_variable(struct kl_config_loader *l, struct kl_slice variable, const char *value);
+
 /* config_check.c: what no key can check alone. */
 enum kl_rc kl_config__check(struct kl_config_loader *l);
 

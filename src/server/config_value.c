@@ -164,7 +164,9 @@ static enum kl_rc set_list_toml(struct kl_config_loader *l, const struct kl_conf
 static void remember(
     struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_config_origin *origin) {
     size_t count;
-    l->origins[key - kl_config_keys(&count)] = *origin;
+    if (key->offset < offsetof(struct kl_config, providers)) { /* a provider's keys are not in the table */
+        l->origins[key - kl_config_keys(&count)] = *origin;
+    }
 }
 
 static enum kl_rc set_text(struct kl_config_loader *l, const struct kl_config_key *key, const char *text,

@@ -42,6 +42,19 @@ static enum kl_rc settings(void *ctx, visit_setting *visit, void *vctx) {
                              .category = category.data,
                              .variable = keys[i].env});
     }
+    char name[KL_CONFIG_KEY_MAX];
+    struct kl_config_key key;
+    for (size_t i = 0; rc == KL_OK && kl_config_provider_key(s->config, i, name, &key); i++) {
+        kl_buf_clear(&value);
+        kl_config_show(s->config, &key, &value);
+        kl_buf_putc(&value, '\0');
+        rc = visit(vctx, &(struct kl_setting){.name = name,
+                             .value = value.data,
+                             .default_value = key.def,
+                             .description = key.doc,
+                             .category = "oauth",
+                             .variable = key.env});
+    }
     kl_buf_deinit(&value);
     kl_buf_deinit(&standard);
     kl_buf_deinit(&category);

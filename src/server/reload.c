@@ -73,6 +73,18 @@ static bool is_same(
     return same;
 }
 
+static bool has_same_providers(const struct kl_config *a, const struct kl_config *b) {
+    char name[KL_CONFIG_KEY_MAX], other_name[KL_CONFIG_KEY_MAX];
+    struct kl_config_key key;
+    bool same = a->n_providers == b->n_providers;
+    for (size_t i = 0; same && kl_config_provider_key(b, i, other_name, &key); i++) {
+        struct kl_buf value = {0};
+        same = kl_config_provider_key(a, i, name, &key) && strcmp(name, other_name) == 0 && is_same(&key, a, b, &value);
+        kl_buf_deinit(&value);
+    }
+    return same;
+}
+
 static void log_changes(const struct kl_server *s, const struct kl_config *new) {
     size_t n;
     const struct kl_config_key *keys = kl_config_keys(&n);
@@ -86,6 +98,9 @@ static void log_changes(const struct kl_server *s, const struct kl_config *new) 
             kl_log_warn(TARGET, "%s has changed: that takes effect at the next start", keys[i].key);
         }
         kl_buf_deinit(&value);
+    }
+    if (!has_same_providers(s->config, new)) {
+        kl_log_warn(TARGET, "oauth.providers has changed: that takes effect at the next start");
     }
 }
 

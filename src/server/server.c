@@ -11,6 +11,7 @@
  * A data directory belongs to one process: an advisory lock that dies with it. */
 #include "server/server.h"
 #include "log/format_record.h"
+#include "oidc/oidc.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -87,6 +88,25 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
         .access_hours = (uint32_t)c->auth_jwt_expiry_hours,
     };
     return kl_tokens_new(s->store, &o, &s->tokens, err);
+}
+
+static enum kl_rc trust_providers(struct kl_server *s, struct kl_err *err) {
+    const struct kl_config *c = s->config;
+    struct kl_oidc_provider providers[KL_CONFIG_PROVIDERS_MAX];
+    struct kl_oidc_options o = {
+        .providers = providers, .key_refresh_s = c->oauth_key_refresh_secs, .tokens = s->tokens};
+    for (const struct kl_config_provider *p = c->providers; p < c->providers + c->n_providers; p++) {
+        if (c->oauth_enabled && p->is_enabled) {
+            providers[o.n_providers++] = (struct kl_oidc_provider){.name = p->name,
+                .issuer = p->issuer,
+                .jwks_uri = p->jwks_uri,
+                .client_id = p->client_id,
+                .client_secret = p->client_secret,
+                .audience = {p->audience.items, p->audience.count},
+                .authorized_parties = {p->authorized_parties.items, p->authorized_parties.count}};
+        }
+    }
+    return o.n_providers > 0 ? kl_oidc_new(&o, &s->oidc, err) : KL_OK;
 }
 
 /* ---- engine ---- */
@@ -263,6 +283,8 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .engine = s->engine,
         .live = s->live,
         .tokens = s->tokens,
+        .oidc = s->oidc,
+        .auto_provision = c->oauth_auto_provision,
         .store = s->store,
         .budget = s->budget,
         .host = c->server_host,
@@ -341,6 +363,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(open_store(s, err));
     KL_TRY(kl_server_check_store(s, err));
     KL_TRY(open_tokens(s, err));
+    KL_TRY(trust_providers(s, err));
     s->trimmer = kl_memory_trimmer_new();
     make_budget(s);
     make_live(s);
@@ -445,6 +468,7 @@ void kl_server_run(struct kl_server *s) { kl_net_run(s->net); }
 void kl_server_stop(struct kl_server *s) {
     kl_server_hand_over(s);
     kl_net_move(s->net);
+    kl_oidc_stop(s->oidc);
     kl_net_stop(s->net);
     kl_engine_stop(s->engine);
     kl_net_finish(s->net, FINISH_MS);
@@ -454,6 +478,7 @@ void kl_server_free(struct kl_server *s) {
     if (s->root_token) {
         kl_root_token_remove(s->port);
     }
+    kl_oidc_free(s->oidc);
     kl_net_free(s->net);
     if (s->live) {
         kl_live_free(s->live);

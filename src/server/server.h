@@ -15,6 +15,7 @@ struct kl_server {
     struct kl_store *store;
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
+    struct kl_oidc *oidc; /* NULL: no identity provider is trusted */
     struct kl_snowflake ids;
     struct kl_memory_trimmer *trimmer;
     struct kl_budget *budget;

@@ -178,6 +178,38 @@ export interface LoginCode {
   expires_in_seconds: number;
 }
 
+/** A login at an identity provider, by code with PKCE. */
+export interface AuthorizeRequest {
+  /** One of `providers` of `/v1/api/auth/status`. */
+  provider: string;
+  /** Where the browser comes back to. The provider must know it. */
+  redirect_uri: string;
+  /** A random text, which comes back with the browser: the client compares it. */
+  state: string;
+  /** SHA-256 of a random `code_verifier`, in base64url. */
+  code_challenge: string;
+}
+
+/** Where a person logs in. */
+export interface AuthorizeResponse {
+  /** The provider's page. */
+  url: string;
+}
+
+/** The second half of a login at an identity provider. */
+export interface ExchangeRequest {
+  /** As in the first half. */
+  provider: string;
+  /** As in the first half. */
+  redirect_uri: string;
+  /** The parameter `code` with which the browser has come back. */
+  code: string;
+  /** The parameter `iss`, when there is one. */
+  iss?: string;
+  /** What `code_challenge` was made of; at least 43 characters. */
+  code_verifier: string;
+}
+
 /** Tokens, which are set as cookies too. */
 export interface LoginResponse {
   /** Who has logged in. */
@@ -442,6 +474,14 @@ export interface SetupStatus {
   needs_setup: boolean;
   /** The same in words. */
   message: string;
+  /** Identity providers at which the console and `kalam` can log in. */
+  providers?: Provider[];
+}
+
+/** An identity provider. */
+export interface Provider {
+  /** As in the server's configuration. */
+  name: string;
 }
 
 /** Whether the server is well. */
@@ -908,6 +948,10 @@ export interface Endpoints {
   'POST /v1/api/auth/login': { request: LoginRequest; answer: LoginResponse; error: ErrorResponse };
   /** Makes a code for one login as root. For the local root token alone. */
   'POST /v1/api/auth/code': { request: undefined; answer: LoginCode; error: ErrorResponse };
+  /** Begins a login at an identity provider: says where the browser has to go. */
+  'POST /v1/api/auth/authorize': { request: AuthorizeRequest; answer: AuthorizeResponse; error: ErrorResponse };
+  /** Exchanges the code with which the browser has come back from an identity provider for tokens. */
+  'POST /v1/api/auth/exchange': { request: ExchangeRequest; answer: LoginResponse; error: ErrorResponse };
   /** Exchanges a refresh token, sent as Bearer or as a cookie, for new tokens. */
   'POST /v1/api/auth/refresh': { request: undefined; answer: LoginResponse; error: ErrorResponse };
   /** Ends the session of the token that is presented. */

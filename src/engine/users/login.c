@@ -116,7 +116,7 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
         struct kl__audit_entry e = {.actor = u.id,
             .action = KL_S("LOGIN"),
             .target = kl_slice_str(target),
-            .details = r->op->proven ? KL_S("with a code of `kalam ui`") : KL_SLICE_NONE,
+            .details = kl_slice_str(r->op->proof),
             .ip = r->op->client_ip,
             .subject = u.id};
         kl__audit(s->batch, &e);
@@ -346,7 +346,10 @@ static enum kl_rc start_refresh(struct op_run *r) {
 static enum kl_rc start_logout(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     struct kl_slice tokens[] = {op->token, op->token2};
-    for (size_t i = 0; i < KL_LEN(tokens); i++) {
+    if (op->verified) {
+        r->claims[r->n_claims++] = *op->verified;
+    }
+    for (size_t i = r->n_claims; i < KL_LEN(tokens); i++) {
         if (tokens[i].len > 0 &&
             kl_tokens_verify(r->e->o.tokens, tokens[i], op->arena, &r->claims[r->n_claims], NULL) == KL_OK) {
             r->n_claims++;
@@ -378,7 +381,7 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
         rc = start_refresh(r);
     } else if (op->kind == KL_AUTH_LOGOUT) {
         rc = start_logout(r);
-    } else if (op->proven) {
+    } else if (op->proof) {
         rc = start_proven(r);
     } else {
         rc = wait_for_turn(r);

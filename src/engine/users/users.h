@@ -11,8 +11,9 @@ struct kl_auth_op {
     struct kl_slice user, password;       /* LOGIN, SETUP (new dba) */
     struct kl_slice root_password, email; /* SETUP; email also LOGIN, in place of `user` */
     struct kl_slice token, token2;        /* REFRESH: refresh token; LOGOUT: what was presented (either may be empty) */
-    bool proven;                          /* LOGIN: it is certain that this is the user; there is no password */
-    bool bare;                            /* LOGIN: only the password is checked, there are no tokens and no session */
+    const char *proof; /* LOGIN without a password: how the user is known, for the audit log; else NULL */
+    const struct kl_token_claims *verified; /* LOGOUT: of `token`, when an identity provider has signed it */
+    bool bare; /* LOGIN: only the password is checked, there are no tokens and no session */
     bool loopback;
     struct kl_slice client_ip;     /* for the audit log and system.sessions; empty: not known */
     struct kl_slice agent;         /* the client's program as it calls itself; the same */

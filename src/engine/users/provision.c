@@ -1,0 +1,65 @@
+/* See provision.h. The question to the leader: s id | s email | s auth data; `s` is a LEB128 length and bytes. It may
+ * arrive twice, and from several servers at once: the metadata writer decides. */
+#include "engine/shard/ask.h"
+#include "engine/users/audit.h"
+#include "engine/users/erasure.h"
+#include "engine/users/provision.h"
+
+struct provision {
+    struct kl__awaited awaited;
+    struct kl_user user;
+};
+
+static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl_user *u = &KL_CONTAINER_OF(c, struct provision, awaited.cmd)->user;
+    struct kl_user old;
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, u->id, &w->scratch, &old, &c->err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (!kl__was_erased(c->engine, u->id)) {
+        kl_user_put(s->batch, u);
+        kl__audit(s->batch, &(struct kl__audit_entry){.actor = u->id,
+                                .action = KL_S("CREATE_USER"),
+                                .target = kl_slice_str(kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u->id))),
+                                .details = KL_S("role user, by an identity provider"),
+                                .subject = u->id});
+    }
+    return KL_OK;
+}
+
+static enum kl_rc answer_provision(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    int64_t now_us = kl_clock_wall_us();
+    struct provision p = {
+        .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
+    struct kl_reader r;
+    kl_reader_init(&r, question);
+    p.user.id = kl_read_lstr(&r);
+    p.user.email = kl_read_lstr(&r);
+    p.user.auth_data = kl_read_lstr(&r);
+    r.failed = r.failed || question.len > KL_CLAIMS_MAX;
+    KL_TRY(kl__check_read(&r, err));
+    KL_TRY(kl_user_id_check(p.user.id, err));
+    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
+    return kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err);
+}
+
+const struct kl_peer_source kl__provision_questions = {.kind = "accounts", .answer = answer_provision};
+
+enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err) {
+    struct kl_buf question = {0}, answer = {0};
+    if (kl__was_erased(e, u->id)) { /* such a user may go on asking: spare the leader */
+        return KL_OK;
+    }
+    kl_buf_lstr(&question, u->id);
+    kl_buf_lstr(&question, u->email);
+    kl_buf_lstr(&question, u->auth_data);
+    enum kl_rc rc = e->cluster ? kl__ask_leader(e, &kl__provision_questions, kl_buf_view(&question), &answer, err)
+                               : answer_provision(e, 0, "", kl_buf_view(&question), &answer, err);
+    kl_buf_deinit(&question);
+    kl_buf_deinit(&answer);
+    return rc;
+}

@@ -1,0 +1,120 @@
+/* Somebody whom an identity provider vouches for, and whom this server may not know yet.
+ *
+ * A token is checked on the loop, with the keys and accounts that are there. When a provider's token fails that, an
+ * introduction gets what may be missing, and the token is checked once more:
+ *
+ *   the provider's thread   keys, or the exchange of a code
+ *   net->provisions         the account, which in a cluster the leader makes
+ *   the cluster             until this server has it */
+#include "net/internal.h"
+
+#include "engine/users/provision.h"
+
+#include <stdlib.h>
+
+#define ARENA_BYTES ((size_t)1 << 20)
+
+static struct kl_net__introduction *introduction_of(struct kl_task *t) {
+    return H2O_STRUCT_FROM_MEMBER(struct kl_net__introduction, job.done, t);
+}
+
+static void end_introduction(struct kl_task *t) {
+    struct kl_net__introduction *in = introduction_of(t);
+    struct kl_net__loop *l = in->loop;
+    if (in->job.rc == KL_OK && !in->fresh) {
+        in->job.rc = kl_engine_not_fresh(l->net->o.engine, false, &in->job.err);
+    }
+    in->done(in);
+    kl_arena_deinit(&in->arena);
+    free(in);
+    kl_net__loop_release(l);
+}
+
+static void await_account(struct kl_task *t) {
+    struct kl_net__introduction *in = introduction_of(t);
+    if (in->job.rc != KL_OK || kl_net__loop_is_fresh(in->loop)) {
+        end_introduction(t);
+        return;
+    }
+    t->run = end_introduction;
+    kl_cluster_when_read(kl_engine_cluster(in->loop->net->o.engine), in->loop->loop, t, false, &in->fresh);
+}
+
+/* In net->provisions. */
+static void make_account(struct kl_task *t) {
+    struct kl_net__introduction *in = introduction_of(t);
+    struct kl_oidc_job *job = &in->job;
+    struct kl_user user;
+    job->rc = kl_oidc_new_account(&job->who, &in->arena, &user, &job->err);
+    if (job->rc == KL_OK) {
+        job->rc = kl_engine_provision(in->loop->net->o.engine, &user, &job->err);
+    }
+    t->run = await_account;
+    kl_loop_post(job->loop, t);
+}
+
+static void look_for_account(struct kl_task *t) {
+    struct kl_net__introduction *in = introduction_of(t);
+    struct kl_net *n = in->loop->net;
+    struct kl_oidc_job *job = &in->job;
+    struct kl_user user;
+    if (job->rc == KL_OK && job->who.token.subject.len > 0 && n->o.auto_provision &&
+        kl_user_get(n->o.store, job->who.token.subject, &in->arena, &user, NULL) == KL_E_NOT_FOUND) {
+        t->run = make_account;
+        enum kl_rc rc = kl_pool_post(n->provisions, t);
+        if (rc == KL_OK) {
+            return;
+        }
+        job->rc = kl_fail(&job->err, rc, "Too many new accounts wait to be made: try again");
+    }
+    end_introduction(t);
+}
+
+struct kl_net__introduction *kl_net__introduction_new(
+    struct kl_net__loop *l, void (*done)(struct kl_net__introduction *in), void *ctx) {
+    struct kl_net__introduction *in = kl_xcalloc(1, sizeof *in);
+    kl_arena_init(&in->arena, ARENA_BYTES);
+    in->job = (struct kl_oidc_job){.done.run = look_for_account, .loop = l->loop, .arena = &in->arena};
+    in->loop = l;
+    in->fresh = true;
+    in->done = done;
+    in->ctx = ctx;
+    kl_net__loop_hold(l);
+    return in;
+}
+
+void kl_net__introduce(
+    struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__introduction *in), void *ctx) {
+    struct kl_net__introduction *in = kl_net__introduction_new(l, done, ctx);
+    in->job.token = kl_arena_dup(&in->arena, token); /* one that is too long for it is refused as an empty one */
+    in->job.token.len = in->job.token.ptr ? token.len : 0;
+    kl_oidc_verify_later(l->net->o.oidc, &in->job);
+}
+
+/* ---- of a request ---- */
+
+/* A server that is being filled never has the account: the request goes on to another one. */
+static void resume_request(struct kl_net__introduction *in) {
+    struct kl_net__request *r = in->ctx;
+    if (!kl_net__request_release(r) || !kl_net__serving(r)) {
+        return;
+    }
+    if (in->job.rc == KL_OK || kl_net__is_filling(r->loop->net)) {
+        r->introduced(r);
+    } else {
+        kl_net__respond_failure(r, in->job.rc, &in->job.err);
+    }
+}
+
+bool kl_net__introduce_request(
+    struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r)) {
+    if (r->introduced || !kl_oidc_is_foreign(r->loop->net->o.oidc, token)) {
+        return false;
+    }
+    if (kl_net__serving(r)) {
+        r->introduced = next;
+        kl_net__request_hold(r);
+        kl_net__introduce(r->loop, token, resume_request, r);
+    }
+    return true;
+}

@@ -1,0 +1,81 @@
+/* /v1/api/auth/authorize and /v1/api/auth/exchange: a login at an identity provider, by code. It ends like a login by
+ * password, with tokens of this server. */
+#include "net/internal.h"
+
+#define BODY_MAX 16384
+
+/* False: it has answered. The texts stay while the request is held. */
+static bool read_body(struct kl_net__request *r, const struct kl_msg_shape *shape, void *ret) {
+    struct kl_err err = {0};
+    if (!kl_net__admit_login(r)) {
+        return false;
+    }
+    enum kl_rc rc = kl_net__read_json(r, BODY_MAX, shape, ret, &err);
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &err);
+    }
+    return rc == KL_OK;
+}
+
+/* False: its client has gone, or was told of the error. */
+static bool take_back(struct kl_net__request *r, const struct kl_oidc_job *job) {
+    if (!kl_net__request_release(r) || !kl_net__serving(r)) {
+        return false;
+    }
+    if (job->rc != KL_OK) {
+        kl_net__respond_failure(r, job->rc, &job->err);
+    }
+    return job->rc == KL_OK;
+}
+
+static void respond_address(struct kl_net__introduction *in) {
+    struct kl_net__request *r = in->ctx;
+    if (take_back(r, &in->job)) {
+        kl_msg_put_authorize_response(&r->out, &(struct kl_msg_authorize_response){.url = in->job.url});
+        kl_net__respond_json(r, 200);
+    }
+}
+
+void kl_net__auth_authorize(struct kl_net__request *r) {
+    struct kl_msg_authorize_request m;
+    if (!read_body(r, kl_msg_shape_authorize_request(), &m)) {
+        return;
+    }
+    struct kl_oidc_job *job = &kl_net__introduction_new(r->loop, respond_address, r)->job;
+    job->provider = m.provider;
+    job->redirect_uri = m.redirect_uri;
+    job->state = m.state;
+    job->challenge = m.code_challenge;
+    kl_net__request_hold(r);
+    kl_oidc_authorize(r->loop->net->o.oidc, job);
+}
+
+static void log_in_vouched(struct kl_net__introduction *in) {
+    struct kl_net__request *r = in->ctx;
+    const struct kl_net_options *o = &r->loop->net->o;
+    struct kl_oidc_job *job = &in->job;
+    if (job->rc == KL_OK) {
+        job->rc = kl_oidc_account(o->tokens, o->store, &job->who, &in->arena, &job->err);
+    }
+    if (take_back(r, job)) {
+        r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+            .user = kl_arena_dup(&r->arena, job->who.token.subject),
+            .proof = "by an identity provider"};
+        kl_net__submit_auth(r);
+    }
+}
+
+void kl_net__auth_exchange(struct kl_net__request *r) {
+    struct kl_msg_exchange_request m;
+    if (!read_body(r, kl_msg_shape_exchange_request(), &m)) {
+        return;
+    }
+    struct kl_oidc_job *job = &kl_net__introduction_new(r->loop, log_in_vouched, r)->job;
+    job->provider = m.provider;
+    job->redirect_uri = m.redirect_uri;
+    job->code = m.code;
+    job->verifier = m.code_verifier;
+    job->issuer = m.iss;
+    kl_net__request_hold(r);
+    kl_oidc_exchange(r->loop->net->o.oidc, job);
+}

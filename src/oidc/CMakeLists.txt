@@ -1,0 +1,1 @@
+kl_library(oidc DEPS auth web os base LIBS OpenSSL::Crypto)

@@ -1,0 +1,86 @@
+/* The account of a provider's subject.
+ *
+ *   subject                          id
+ *   a UUID                           the same, so that rows brought along from the provider's database stay the user's
+ *   what may stand in a user's id    <provider>:<subject>
+ *   anything else                    <provider>~<SHA-256 of the subject>
+ *
+ * No two subjects of one provider have the same id. The id alone opens nothing: the account must be of type OAuth, and
+ * its data must name the issuer, {"issuer": "https://...", "subject": "..."}. */
+#include "oidc/internal.h"
+
+#include <openssl/sha.h>
+
+static bool is_uuid(struct kl_slice s) {
+    bool is = s.len == 36;
+    for (size_t i = 0; is && i < s.len; i++) {
+        is = i == 8 || i == 13 || i == 18 || i == 23 ? s.ptr[i] == '-' : kl_hex_value(s.ptr[i]) >= 0;
+    }
+    return is;
+}
+
+enum kl_rc kl_oidc__account_id(
+    const char *provider, struct kl_slice subject, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+    char room[KL_USER_ID_MAX + 1];
+    struct kl_buf id = kl_buf_on(room, sizeof room);
+    if (!is_uuid(subject)) {
+        kl_buf_puts(&id, provider);
+        kl_buf_putc(&id, ':');
+    }
+    kl_buf_slice(&id, subject);
+    if (id.failed || kl_user_id_check(kl_buf_view(&id), NULL) != KL_OK) {
+        unsigned char digest[SHA256_DIGEST_LENGTH];
+        SHA256((const unsigned char *)subject.ptr, subject.len, digest);
+        id = kl_buf_on(room, sizeof room);
+        kl_buf_puts(&id, provider);
+        kl_buf_putc(&id, '~');
+        kl_hex_encode(&id, kl_slice(digest, sizeof digest));
+        KL_ASSERT(!id.failed);
+    }
+    *ret = kl_arena_dup(arena, kl_buf_view(&id));
+    return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+/* The caller has shown a good token, and may learn why it opens nothing. */
+static enum kl_rc refuse(const struct kl_oidc_identity *who, const char *why, struct kl_err *err) {
+    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account '%.*s' %s", KL_FMT(who->token.subject), why);
+}
+
+enum kl_rc kl_oidc_account(
+    struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_user user;
+    enum kl_rc rc = kl_user_get(s, who->token.subject, arena, &user, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? refuse(who, "does not exist: an administrator can make it", err) : rc;
+    }
+    if (user.auth_type != KL_AUTH_OAUTH ||
+        !kl_oidc__is_issuer(kl_json_text(user.auth_data, "issuer", arena), who->issuer)) {
+        return refuse(who, "does not belong to this provider", err);
+    }
+    if (user.deleted_us != 0) {
+        return refuse(who, "was dropped", err);
+    }
+    who->token.role = user.role;
+    who->token.epoch = user.token_epoch;
+    const struct kl_grant grant = kl_grant_of(&who->token);
+    return kl_grant_check(t, s, user.id, &grant) != KL_GRANT_ENDED
+               ? KL_OK
+               : kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token was logged out");
+}
+
+enum kl_rc kl_oidc_new_account(
+    const struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
+    struct kl_buf data = {0};
+    kl_buf_puts(&data, "{\"issuer\":");
+    kl_json_str(&data, who->issuer);
+    kl_buf_puts(&data, ",\"subject\":");
+    kl_json_str(&data, who->subject);
+    kl_buf_putc(&data, '}');
+    *ret = (struct kl_user){.id = who->token.subject,
+        .role = KL_ROLE_USER,
+        .auth_type = KL_AUTH_OAUTH,
+        .email = who->token.email,
+        .auth_data = data.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&data))};
+    kl_buf_deinit(&data);
+    return ret->auth_data.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}

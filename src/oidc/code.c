@@ -1,0 +1,186 @@
+/* Logins by authorization code with PKCE (RFC 7636), for the console and kalam.
+ *
+ * The client makes the verifier and the state, and keeps them. The server writes the provider's address and later
+ * exchanges the code, so the client's secret stays here and the console talks to no other origin. The server keeps
+ * nothing between the two steps: any server of a cluster can take the second.
+ *
+ * The nonce is the challenge. An ID token is therefore good only together with its verifier, even from a provider that
+ * ignores PKCE. On the threads of the provider's `logins`. */
+#include "oidc/internal.h"
+
+#include <openssl/crypto.h>
+#include <openssl/sha.h>
+
+#define CHALLENGE_TEXT 43 /* base64url of SHA-256; also the least length of a verifier */
+#define SAID_MAX 160      /* bytes of a provider's error that are passed on */
+
+static void put_field(struct kl_buf *out, const char *name, struct kl_slice value) {
+    kl_buf_printf(out, "&%s=", name);
+    kl_percent_encode(out, value, "");
+}
+
+static enum kl_rc find_endpoints(struct kl_oidc_job *job, struct kl_oidc__discovery *ret) {
+    KL_TRY(kl_oidc__await_discovery(job->provider_, ret, &job->err));
+    return ret->authorization[0] && ret->token[0]
+               ? KL_OK
+               : kl_fail(&job->err, KL_E_INVALID_INPUT,
+                     "The provider %s has no page to log in at: give it an audience in place of its client_id",
+                     job->provider_->c.name);
+}
+
+/* ---- the address ---- */
+
+static enum kl_rc write_address(struct kl_oidc_job *job) {
+    struct kl_oidc__discovery d;
+    struct kl_buf url = {0};
+    if (job->challenge.len != CHALLENGE_TEXT) {
+        return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_challenge is the SHA-256 of the verifier, in base64url");
+    }
+    KL_TRY(find_endpoints(job, &d));
+    kl_buf_printf(&url, "%s%cresponse_type=code", d.authorization, strchr(d.authorization, '?') ? '&' : '?');
+    put_field(&url, "client_id", kl_slice_str(job->provider_->c.client_id));
+    put_field(&url, "redirect_uri", job->redirect_uri);
+    put_field(&url, "scope", KL_S("openid email"));
+    put_field(&url, "state", job->state);
+    put_field(&url, "nonce", job->challenge);
+    put_field(&url, "code_challenge", job->challenge);
+    put_field(&url, "code_challenge_method", KL_S("S256"));
+    job->url = url.failed ? KL_SLICE_NONE : kl_arena_dup(job->arena, kl_buf_view(&url));
+    kl_buf_deinit(&url);
+    return job->url.ptr ? KL_OK : kl_fail(&job->err, KL_E_NOMEM, "out of memory");
+}
+
+/* ---- the code ---- */
+
+/* RFC 6749, 2.3.1: both parts are percent-encoded first. With a NUL at its end. */
+static void put_basic(struct kl_buf *out, const struct kl_oidc_provider *c) {
+    struct kl_buf pair = {0};
+    kl_percent_encode(&pair, kl_slice_str(c->client_id), "");
+    kl_buf_putc(&pair, ':');
+    kl_percent_encode(&pair, kl_slice_str(c->client_secret), "");
+    kl_buf_puts(out, "Basic ");
+    kl_base64_encode(out, kl_buf_view(&pair), false);
+    kl_buf_putc(out, '\0');
+    OPENSSL_cleanse(pair.data, pair.len);
+    kl_buf_deinit(&pair);
+}
+
+static enum kl_rc post_code(
+    struct kl_oidc_job *job, const struct kl_oidc__discovery *d, int *ret_status, struct kl_buf *answer) {
+    const struct kl_oidc__provider *p = job->provider_;
+    struct kl_buf form = {0}, basic = {0};
+    kl_buf_puts(&form, "grant_type=authorization_code");
+    put_field(&form, "code", job->code);
+    put_field(&form, "code_verifier", job->verifier);
+    put_field(&form, "redirect_uri", job->redirect_uri);
+    put_field(&form, "client_id", kl_slice_str(p->c.client_id));
+    if (p->c.client_secret[0] && d->secret_in_form) {
+        put_field(&form, "client_secret", kl_slice_str(p->c.client_secret));
+    } else if (p->c.client_secret[0]) {
+        put_basic(&basic, &p->c);
+    }
+    const struct kl_web_document request = {.url = d->token,
+        .form = kl_buf_view(&form),
+        .authorization = basic.data,
+        .until = {kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS, &p->oidc->stopping}};
+    enum kl_rc rc = form.failed || basic.failed ? kl_fail(&job->err, KL_E_NOMEM, "out of memory")
+                                                : kl_web_fetch(p->oidc->web, &request, ret_status, answer, &job->err);
+    OPENSSL_cleanse(form.data, form.len);
+    OPENSSL_cleanse(basic.data, basic.len);
+    kl_buf_deinit(&form);
+    kl_buf_deinit(&basic);
+    if (rc == KL_OK && *ret_status != 200 && *ret_status / 100 != 4) {
+        rc = kl_fail(&job->err, KL_E_IO, "the answer has status %d", *ret_status);
+    }
+    if (rc != KL_OK) {
+        kl_log_warn("oidc", "provider %s: a code cannot be exchanged at %s: %s", p->c.name, d->token, job->err.msg);
+    }
+    return rc == KL_OK ? KL_OK : kl_oidc__unavailable(p, &job->err);
+}
+
+static enum kl_rc take_id_token(struct kl_oidc_job *job, int status, struct kl_slice answer) {
+    answer = kl_json_is_document(answer) ? answer : KL_S("{}");
+    job->token = status == 200 ? kl_json_text(answer, "id_token", job->arena) : KL_SLICE_NONE;
+    if (job->token.len > 0) {
+        return KL_OK;
+    }
+    struct kl_slice code = kl_utf8_cut(kl_json_text(answer, "error", job->arena), SAID_MAX);
+    struct kl_slice text = kl_utf8_cut(kl_json_text(answer, "error_description", job->arena), SAID_MAX);
+    return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "The provider %s gave no ID token for the code%s%.*s%s%.*s",
+        job->provider_->c.name, code.len ? ": " : "", KL_FMT(code), text.len ? ", " : "", KL_FMT(text));
+}
+
+static bool is_nonce_of(struct kl_slice quoted_nonce, struct kl_slice verifier) {
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    char room[CHALLENGE_TEXT + 8];
+    struct kl_buf challenge = kl_buf_on(room, sizeof room);
+    SHA256((const unsigned char *)verifier.ptr, verifier.len, digest);
+    kl_base64_encode(&challenge, kl_slice(digest, sizeof digest), true);
+    return !challenge.failed && kl_json_string_is(quoted_nonce, kl_buf_view(&challenge));
+}
+
+/* OpenID Connect Core, 3.1.3.7. */
+static enum kl_rc check_id_token(struct kl_oidc_job *job) {
+    struct kl_oidc__provider *p = job->provider_;
+    struct kl_oidc__jwt jwt;
+    KL_TRY(kl_oidc__jwt_parse(job->token, job->arena, &jwt, &job->err));
+    const struct kl_oidc__expected expected = {.audience = {&p->c.client_id, 1},
+        .parties = {&p->c.client_id, kl_json_member(jwt.claims, KL_S("azp")).ptr != NULL}};
+    kl_oidc__await_key(p, &jwt);
+    KL_TRY(kl_oidc__verify(p, &jwt, &expected, job->arena, &job->who, &job->err));
+    return is_nonce_of(kl_json_member(jwt.claims, KL_S("nonce")), job->verifier)
+               ? KL_OK
+               : kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "The code is that of another login: begin again");
+}
+
+static enum kl_rc exchange_code(struct kl_oidc_job *job) {
+    struct kl_oidc__discovery d;
+    struct kl_buf answer;
+    int status = 0;
+    if (job->verifier.len < CHALLENGE_TEXT) {
+        return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_verifier has at least %d characters", CHALLENGE_TEXT);
+    }
+    KL_TRY(find_endpoints(job, &d));
+    /* One provider must not be handed the code of another: RFC 9207. */
+    if (job->issuer.len > 0 ? !kl_oidc__is_issuer(job->issuer, job->provider_->issuer) : d.sends_issuer) {
+        return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS,
+            "The code did not come from provider %s: \"iss\" of the redirect must be its issuer",
+            job->provider_->c.name);
+    }
+    kl_buf_init(&answer, KL_OIDC__DOCUMENT_MAX);
+    enum kl_rc rc = post_code(job, &d, &status, &answer);
+    rc = rc == KL_OK ? take_id_token(job, status, kl_buf_view(&answer)) : rc;
+    OPENSSL_cleanse(answer.data, answer.len);
+    kl_buf_deinit(&answer);
+    return rc == KL_OK ? check_id_token(job) : rc;
+}
+
+/* ---- jobs ---- */
+
+static void run_authorize(struct kl_task *t) {
+    struct kl_oidc_job *job = KL_CONTAINER_OF(t, struct kl_oidc_job, task_);
+    kl_oidc__finish(job, write_address(job));
+}
+
+static void run_exchange(struct kl_task *t) {
+    struct kl_oidc_job *job = KL_CONTAINER_OF(t, struct kl_oidc_job, task_);
+    kl_oidc__finish(job, exchange_code(job));
+}
+
+static void post_job(struct kl_oidc *o, struct kl_oidc_job *job, void (*run)(struct kl_task *t)) {
+    for (size_t i = 0; o && i < o->n; i++) {
+        struct kl_oidc__provider *p = &o->providers[i];
+        if (kl_slice_eq_str(job->provider, p->c.name) && p->c.client_id[0]) {
+            job->provider_ = p;
+            job->task_.run = run;
+            kl_oidc__finish_if_refused(job, kl_pool_post(p->logins, &job->task_));
+            return;
+        }
+    }
+    kl_oidc__finish(job, kl_fail(&job->err, KL_E_INVALID_INPUT,
+                             "There is no provider '%.*s' with a client_id in oauth.providers", KL_FMT(job->provider)));
+}
+
+void kl_oidc_authorize(struct kl_oidc *o, struct kl_oidc_job *job) { post_job(o, job, run_authorize); }
+
+void kl_oidc_exchange(struct kl_oidc *o, struct kl_oidc_job *job) { post_job(o, job, run_exchange); }

@@ -1,0 +1,73 @@
+/* The document at <issuer>/.well-known/openid-configuration, and which addresses the server is willing to ask. */
+#include "oidc/internal.h"
+
+#define GOOGLE "accounts.google.com"
+
+struct kl_slice kl_oidc__trim_issuer(struct kl_slice issuer) {
+    issuer.len -= issuer.len > 0 && issuer.ptr[issuer.len - 1] == '/';
+    return issuer;
+}
+
+/* Google leaves the scheme out of some of its tokens. */
+bool kl_oidc__is_issuer(struct kl_slice given, struct kl_slice issuer) {
+    return kl_slice_eq(kl_oidc__trim_issuer(given), issuer) ||
+           (kl_slice_eq_str(given, GOOGLE) && kl_slice_eq_str(issuer, "https://" GOOGLE));
+}
+
+bool kl_oidc__is_safe_url(struct kl_slice url, struct kl_slice issuer) {
+    for (size_t i = 0; i < url.len; i++) {
+        if (url.ptr[i] <= ' ' || url.ptr[i] > '~' || url.ptr[i] == '#' || url.ptr[i] == '\\') {
+            return false;
+        }
+    }
+    if (url.len >= KL_OIDC__URL_MAX) {
+        return false;
+    }
+    return kl_web_is_loopback(url) ? kl_web_is_loopback(issuer)
+                                   : kl_slice_starts_with(url, KL_S("https://")) && url.len > strlen("https://");
+}
+
+/* An address that is absent stays empty. */
+static enum kl_rc read_url(struct kl_slice json, const char *name, struct kl_slice issuer, struct kl_arena *arena,
+    char ret[KL_OIDC__URL_MAX], struct kl_err *err) {
+    struct kl_slice url = kl_json_text(json, name, arena);
+    if (url.len == 0) {
+        return KL_OK;
+    }
+    if (!kl_oidc__is_safe_url(url, issuer)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "its %s is no https:// address of another machine", name);
+    }
+    memcpy(ret, url.ptr, url.len + 1);
+    return KL_OK;
+}
+
+static enum kl_rc read_document(struct kl_slice json, struct kl_slice issuer, struct kl_arena *arena,
+    struct kl_oidc__discovery *d, struct kl_err *err) {
+    if (!kl_json_is_document(json)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the answer is no JSON object");
+    }
+    if (!kl_oidc__is_issuer(kl_json_text(json, "issuer", arena), issuer)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "it names another issuer: the setting must be its \"issuer\"");
+    }
+    KL_TRY(read_url(json, "jwks_uri", issuer, arena, d->keys, err));
+    KL_TRY(read_url(json, "authorization_endpoint", issuer, arena, d->authorization, err));
+    KL_TRY(read_url(json, "token_endpoint", issuer, arena, d->token, err));
+    struct kl_slice methods = kl_json_member(json, KL_S("token_endpoint_auth_methods_supported"));
+    d->secret_in_form = methods.ptr && !kl_json_has(methods, KL_S("client_secret_basic"));
+    d->sends_issuer =
+        kl_json_kind(kl_json_member(json, KL_S("authorization_response_iss_parameter_supported"))) == KL_JSON_TRUE;
+    return d->keys[0] ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "it has no jwks_uri");
+}
+
+enum kl_rc kl_oidc__discovery_parse(
+    struct kl_slice json, struct kl_slice issuer, struct kl_oidc__discovery *ret, struct kl_err *err) {
+    struct kl_oidc__discovery d = {0};
+    struct kl_arena arena;
+    kl_arena_init(&arena, 4 * KL_OIDC__DOCUMENT_MAX);
+    enum kl_rc rc = read_document(json, issuer, &arena, &d, err);
+    kl_arena_deinit(&arena);
+    if (rc == KL_OK) {
+        *ret = d;
+    }
+    return rc;
+}

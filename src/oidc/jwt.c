@@ -1,0 +1,59 @@
+/* A compact JWT (RFC 7519) in its parts. Anybody may have written it: the issuer and `kid` only choose among keys that
+ * the configuration leads to. Keys and addresses in the header (jwk, jku, x5c, x5u) are never looked at. */
+#include "oidc/internal.h"
+
+#define HS256_TEXT 43 /* characters of its signature; that of any public key is longer */
+
+bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt) {
+    const char *dot = o && jwt.len > 0 ? memrchr(jwt.ptr, '.', jwt.len) : NULL;
+    return dot && jwt.ptr + jwt.len - (dot + 1) > HS256_TEXT;
+}
+
+/* ptr NULL: it is no base64. */
+static struct kl_slice decode_part(const char *from, const char *to, struct kl_arena *arena) {
+    char room[KL_OIDC__TOKEN_MAX];
+    struct kl_buf bytes = kl_buf_on(room, sizeof room);
+    bool ok = kl_base64_decode(&bytes, kl_slice(from, (size_t)(to - from)), true) && !bytes.failed;
+    return ok ? kl_arena_dup(arena, kl_buf_view(&bytes)) : KL_SLICE_NONE;
+}
+
+/* Providers sign other things with the same keys: logout tokens, security events. */
+static bool is_for_logins(struct kl_slice header, struct kl_slice claims, struct kl_arena *arena) {
+    struct kl_slice type = kl_json_text(header, "typ", arena);
+    return !kl_json_member(claims, KL_S("events")).ptr &&
+           (!type.ptr || kl_slice_ieq_str(type, "JWT") || kl_slice_ieq_str(type, "at+jwt") ||
+               kl_slice_ieq_str(type, "application/at+jwt"));
+}
+
+enum kl_rc kl_oidc__jwt_parse(
+    struct kl_slice jwt, struct kl_arena *arena, struct kl_oidc__jwt *ret, struct kl_err *err) {
+    if (jwt.len > KL_OIDC__TOKEN_MAX) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is longer than %u bytes", KL_OIDC__TOKEN_MAX);
+    }
+    const char *first = jwt.len > 0 ? memchr(jwt.ptr, '.', jwt.len) : NULL;
+    const char *last = first ? memrchr(jwt.ptr, '.', jwt.len) : NULL;
+    if (first == last) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    }
+    struct kl_slice header = decode_part(jwt.ptr, first, arena), claims = decode_part(first + 1, last, arena);
+    struct kl_slice signature = decode_part(last + 1, jwt.ptr + jwt.len, arena);
+    if (!signature.ptr || !kl_json_is_document(header) || !kl_json_is_document(claims)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    }
+    const struct kl_oidc__algorithm *algorithm = kl_oidc__algorithm(kl_json_member(header, KL_S("alg")));
+    if (!algorithm || kl_json_member(header, KL_S("crit")).ptr) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "A provider's token must be signed with RS256, PS256, ES256, one of their longer forms, or EdDSA, and have "
+            "no \"crit\"");
+    }
+    if (!is_for_logins(header, claims, arena)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is neither an ID token nor an access token");
+    }
+    *ret = (struct kl_oidc__jwt){.algorithm = algorithm,
+        .kid = kl_json_text(header, "kid", arena),
+        .issuer = kl_json_text(claims, "iss", arena),
+        .claims = claims,
+        .signature = signature,
+        .text = kl_slice(jwt.ptr, (size_t)(last - jwt.ptr))};
+    return KL_OK;
+}

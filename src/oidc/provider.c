@@ -1,0 +1,300 @@
+/* What is known of each provider, and the thread that keeps it current.
+ *
+ * The thread fetches the discovery document and the keys at the start and then every oauth.key_refresh_secs; after a
+ * failure sooner. Between these it runs the jobs of tokens whose key is not known. Such a token causes a fetch too,
+ * since the provider may have a new key, but anybody can send one: so these fetches are rationed.
+ *
+ * While a provider is down its last keys stay good, for a day. A provider that hangs holds up its own thread alone. */
+#include "oidc/internal.h"
+
+#include <stdlib.h>
+
+#define TARGET "oidc"
+#define SECOND_NS INT64_C(1000000000)
+#define RETRY_S 10
+#define KEYS_LAST_S 86400
+#define DEMAND_EVERY_S 10 /* fetches on demand: one in this time, after a burst */
+#define DEMAND_BURST 3
+#define JOBS_MAX 4096
+#define LOGIN_THREADS 4
+#define LOGINS_MAX 64
+
+/* ---- fetching ---- */
+
+static enum kl_rc get_document(
+    struct kl_oidc__provider *p, const char *url, int64_t deadline_ns, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_web_document d = {.url = url, .until = {deadline_ns, &p->oidc->stopping}};
+    int status;
+    kl_buf_clear(out);
+    KL_TRY(kl_web_fetch(p->oidc->web, &d, &status, out, err));
+    return status == 200 ? KL_OK
+                         : kl_fail(err, KL_E_IO, "the answer has status %d%s", status,
+                               status / 100 == 3 ? ", and redirects are not followed" : "");
+}
+
+static enum kl_rc fetch_discovery(struct kl_oidc__provider *p, int64_t deadline_ns, struct kl_buf *text,
+    struct kl_oidc__discovery *ret, struct kl_err *err) {
+    kl_autofree char *url = kl_xprintf("%.*s/.well-known/openid-configuration", KL_FMT(p->issuer));
+    enum kl_rc rc = get_document(p, url, deadline_ns, text, err);
+    rc = rc == KL_OK ? kl_oidc__discovery_parse(kl_buf_view(text), p->issuer, ret, err) : rc;
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "%.200s", url);
+    }
+    return rc;
+}
+
+/* With a jwks_uri of its own, a provider's discovery document is needed only for logins by code. */
+static enum kl_rc fetch_documents(
+    struct kl_oidc__provider *p, struct kl_oidc__discovery *ret, struct kl_oidc__keys *ret_keys, struct kl_err *err) {
+    int64_t deadline_ns = kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS;
+    bool discovers = !p->c.jwks_uri[0] || p->c.client_id[0];
+    struct kl_buf text;
+    kl_buf_init(&text, KL_OIDC__DOCUMENT_MAX);
+    enum kl_rc rc = discovers ? fetch_discovery(p, deadline_ns, &text, ret, err) : KL_OK;
+    if (rc == KL_OK) {
+        const char *url = p->c.jwks_uri[0] ? p->c.jwks_uri : ret->keys;
+        rc = get_document(p, url, deadline_ns, &text, err);
+        rc = rc == KL_OK ? kl_oidc__keys_parse(kl_buf_view(&text), ret_keys, err) : rc;
+        if (rc != KL_OK) {
+            kl_err_prefix(err, "%.200s", url);
+        }
+    }
+    kl_buf_deinit(&text);
+    return rc;
+}
+
+/* The log has a line when something changes, not one for each fetch. */
+static void log_outcome(
+    const struct kl_oidc__provider *p, enum kl_rc rc, const struct kl_oidc__keys *keys, const struct kl_err *err) {
+    if (rc != KL_OK && rc != KL_E_CANCELLED && !p->failed) {
+        kl_log_warn(TARGET, "provider %s: its keys cannot be fetched: %s%s%s", p->c.name, err->msg,
+            err->hint[0] ? "; " : "", err->hint);
+    } else if (rc == KL_OK && keys->n == 0 && (!p->current || p->keys.n > 0)) {
+        kl_log_warn(TARGET, "provider %s has no public key that can be used: it may sign with a secret", p->c.name);
+    } else if (rc == KL_OK && (!p->current || !kl_oidc__keys_include(&p->keys, keys))) {
+        kl_log_info(TARGET, "provider %s has %zu key(s)", p->c.name, keys->n);
+    }
+}
+
+/* Under p->fetching, so nobody else changes what is read here without p->lock. */
+static void fetch(struct kl_oidc__provider *p) {
+    struct kl_oidc__discovery discovery = {0};
+    struct kl_oidc__keys keys = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc = fetch_documents(p, &discovery, &keys, &err);
+    int64_t now = p->tried_ns = kl_clock_mono_ns();
+    bool replaces = rc == KL_OK || now - p->fetched_ns > KEYS_LAST_S * SECOND_NS;
+    bool withdraws = replaces && !kl_oidc__keys_include(&keys, &p->keys);
+    log_outcome(p, rc, &keys, &err);
+    pthread_mutex_lock(&p->lock);
+    if (replaces) {
+        kl_oidc__keys_deinit(&p->keys);
+        p->keys = keys;
+    }
+    if (rc == KL_OK) {
+        p->discovery = discovery;
+        p->fetched_ns = now;
+    }
+    p->current = rc == KL_OK;
+    p->failed = rc != KL_OK;
+    pthread_mutex_unlock(&p->lock);
+    if (withdraws) {
+        kl_tokens_touch(p->oidc->o.tokens);
+    }
+}
+
+/* Under p->fetching. Jobs that have waited for a fetch that failed do not wait for another. */
+static void fetch_on_demand(struct kl_oidc__provider *p) {
+    const int64_t every_ns = DEMAND_EVERY_S * SECOND_NS, now = kl_clock_mono_ns();
+    if (p->paid_until_ns - now > (DEMAND_BURST - 1) * every_ns || (p->failed && now - p->tried_ns < SECOND_NS)) {
+        return;
+    }
+    fetch(p);
+    p->paid_until_ns = KL_MAX(p->paid_until_ns, p->tried_ns) + every_ns;
+}
+
+/* ---- what is known ---- */
+
+enum kl_rc kl_oidc__unavailable(const struct kl_oidc__provider *p, struct kl_err *err) {
+    return kl_fail(
+        err, KL_E_OVERLOADED, "The identity provider %s cannot be reached: the server's log says why", p->c.name);
+}
+
+enum kl_rc kl_oidc__key_for(
+    struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, EVP_PKEY **ret, struct kl_err *err) {
+    pthread_mutex_lock(&p->lock);
+    EVP_PKEY *key = kl_oidc__keys_find(&p->keys, jwt->kid, jwt->algorithm);
+    bool found = key && EVP_PKEY_up_ref(key) == 1, current = p->current;
+    pthread_mutex_unlock(&p->lock);
+    if (found) {
+        *ret = key;
+        return KL_OK;
+    }
+    return current ? kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is signed with no key of provider %s", p->c.name)
+                   : kl_oidc__unavailable(p, err);
+}
+
+void kl_oidc__await_key(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt) {
+    pthread_mutex_lock(&p->fetching);
+    if (!kl_oidc__keys_find(&p->keys, jwt->kid, jwt->algorithm)) {
+        fetch_on_demand(p);
+    }
+    pthread_mutex_unlock(&p->fetching);
+}
+
+static bool copy_discovery(struct kl_oidc__provider *p, struct kl_oidc__discovery *ret) {
+    pthread_mutex_lock(&p->lock);
+    *ret = p->discovery;
+    pthread_mutex_unlock(&p->lock);
+    return ret->keys[0] != '\0';
+}
+
+enum kl_rc kl_oidc__await_discovery(struct kl_oidc__provider *p, struct kl_oidc__discovery *ret, struct kl_err *err) {
+    if (copy_discovery(p, ret)) {
+        return KL_OK;
+    }
+    pthread_mutex_lock(&p->fetching);
+    if (!copy_discovery(p, ret)) {
+        fetch_on_demand(p);
+    }
+    pthread_mutex_unlock(&p->fetching);
+    return copy_discovery(p, ret) ? KL_OK : kl_oidc__unavailable(p, err);
+}
+
+/* ---- jobs, and the thread ---- */
+
+void kl_oidc__finish(struct kl_oidc_job *job, enum kl_rc rc) {
+    job->rc = rc;
+    kl_loop_post(job->loop, &job->done);
+}
+
+void kl_oidc__finish_if_refused(struct kl_oidc_job *job, enum kl_rc posted) {
+    if (posted == KL_E_SHUTTING_DOWN) {
+        kl_oidc__finish(job, kl_fail(&job->err, posted, "The server is shutting down"));
+    } else if (posted != KL_OK) {
+        kl_oidc__finish(job, kl_fail(&job->err, posted, "Too many logins wait for the identity provider %s: try again",
+                                 job->provider_->c.name));
+    }
+}
+
+/* Returns when the next one is due. */
+static int64_t refresh_keys(struct kl_oidc__provider *p) {
+    pthread_mutex_lock(&p->fetching);
+    fetch(p);
+    int64_t wait_s = p->failed ? KL_MIN(p->oidc->o.key_refresh_s, RETRY_S) : p->oidc->o.key_refresh_s;
+    pthread_mutex_unlock(&p->fetching);
+    return kl_clock_mono_ms() + wait_s * 1000;
+}
+
+static void *run_provider(void *arg) {
+    struct kl_oidc__provider *p = arg;
+    int64_t due_ms = 0;
+    kl_thread_name("oidc");
+    for (;;) {
+        bool closed = kl_mailbox_closed(&p->jobs);
+        if (!closed && kl_clock_mono_ms() >= due_ms) {
+            due_ms = refresh_keys(p);
+        }
+        int64_t wait_ms = due_ms - kl_clock_mono_ms();
+        struct kl_task *t = kl_mailbox_wait(&p->jobs, 1, KL_MAX(wait_ms, 0));
+        if (t) {
+            t->run(t);
+        } else if (closed) {
+            return NULL;
+        }
+    }
+}
+
+/* ---- life ---- */
+
+static enum kl_rc refuse_setting(
+    const struct kl_oidc_provider *c, const char *key, const char *why, struct kl_err *err) {
+    return kl_fail(err, KL_E_INVALID_INPUT, "oauth.providers.%s.%s %s", c->name, key, why);
+}
+
+static enum kl_rc check_provider(const struct kl_oidc_options *o, size_t index, struct kl_err *err) {
+    static const char not_safe[] = "must be an https:// address; http:// will do for localhost alone";
+    const struct kl_oidc_provider *c = &o->providers[index];
+    struct kl_slice issuer = kl_oidc__trim_issuer(kl_slice_str(c->issuer));
+    if (!kl_oidc__is_safe_url(issuer, issuer) || strchr(c->issuer, '?')) {
+        return refuse_setting(c, "issuer", not_safe, err);
+    }
+    /* The configuration may name this machine for any issuer. */
+    if (c->jwks_uri[0] && !kl_oidc__is_safe_url(kl_slice_str(c->jwks_uri), kl_slice_str(c->jwks_uri))) {
+        return refuse_setting(c, "jwks_uri", not_safe, err);
+    }
+    if (c->audience.count == 0 && !c->client_id[0]) {
+        return refuse_setting(c, "audience",
+            "or client_id is needed: without one, the tokens of every other app would be good here", err);
+    }
+    if (c->client_secret[0] && !c->client_id[0]) {
+        return refuse_setting(c, "client_secret", "needs a client_id", err);
+    }
+    for (size_t i = 0; i < index; i++) {
+        if (kl_oidc__is_issuer(kl_slice_str(o->providers[i].issuer), issuer)) {
+            return refuse_setting(c, "issuer", "is that of another provider: list all audiences in one of them", err);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_oidc_new(const struct kl_oidc_options *options, struct kl_oidc **ret, struct kl_err *err) {
+    KL_ASSERT(options->n_providers <= KL_OIDC_PROVIDERS_MAX);
+    for (size_t i = 0; i < options->n_providers; i++) {
+        KL_TRY(check_provider(options, i, err));
+    }
+    struct kl_oidc *o = kl_xcalloc(1, sizeof *o + options->n_providers * sizeof o->providers[0]);
+    o->o = *options;
+    o->web = kl_web_new();
+    while (o->n < options->n_providers) {
+        struct kl_oidc__provider *p = &o->providers[o->n];
+        p->oidc = o;
+        p->c = options->providers[o->n++];
+        p->issuer = kl_oidc__trim_issuer(kl_slice_str(p->c.issuer));
+        p->logins = kl_pool_new(
+            &(struct kl_pool_options){.name = "oidc-code", .threads = LOGIN_THREADS, .capacity = LOGINS_MAX});
+        kl_mailbox_init(&p->jobs, JOBS_MAX);
+        pthread_mutex_init(&p->fetching, NULL);
+        pthread_mutex_init(&p->lock, NULL);
+        p->started = kl_thread_start(&p->thread, run_provider, p) == 0;
+        if (!p->started) {
+            kl_oidc_free(o);
+            return kl_fail(err, KL_E_INTERNAL, "the thread of an identity provider cannot be started");
+        }
+    }
+    *ret = o;
+    return KL_OK;
+}
+
+void kl_oidc_stop(struct kl_oidc *o) {
+    if (!o || atomic_exchange(&o->stopping, true)) {
+        return;
+    }
+    for (struct kl_oidc__provider *p = o->providers; p < o->providers + o->n; p++) {
+        kl_mailbox_close(&p->jobs);
+        kl_pool_stop(p->logins);
+        if (p->started) {
+            pthread_join(p->thread, NULL);
+        }
+    }
+}
+
+void kl_oidc_free(struct kl_oidc *o) {
+    if (!o) {
+        return;
+    }
+    kl_oidc_stop(o);
+    for (struct kl_oidc__provider *p = o->providers; p < o->providers + o->n; p++) {
+        kl_pool_free(p->logins);
+        kl_mailbox_deinit(&p->jobs);
+        kl_oidc__keys_deinit(&p->keys);
+        pthread_mutex_destroy(&p->fetching);
+        pthread_mutex_destroy(&p->lock);
+    }
+    kl_web_free(o->web);
+    free(o);
+}
+
+const struct kl_oidc_provider *kl_oidc_provider_at(const struct kl_oidc *o, size_t index) {
+    return o && index < o->n ? &o->providers[index].c : NULL;
+}

@@ -1,0 +1,159 @@
+/* Whether a provider's token is good: its signature first, then audience, times and subject.
+ *
+ * Once the signature holds, an error says which claim is wrong and which setting it was compared with. A token is known
+ * by a digest of what was signed, not of its signature: one text can have several good signatures. */
+#include "oidc/internal.h"
+
+#include <openssl/sha.h>
+
+#define LEEWAY_S 60 /* clocks of different machines */
+#define SUBJECT_MAX 255
+#define SECONDS_MAX 1e12
+
+static enum kl_rc check_signature(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, struct kl_err *err) {
+    EVP_PKEY *key;
+    KL_TRY(kl_oidc__key_for(p, jwt, &key, err));
+    bool is_signed = kl_oidc__is_signed(key, jwt->algorithm, jwt->text, jwt->signature);
+    EVP_PKEY_free(key);
+    return is_signed ? KL_OK : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+}
+
+/* A claim is one text, or a list of them. */
+static bool names_one_of(struct kl_slice claims, const char *claim, struct kl_oidc_names names) {
+    struct kl_slice value = kl_json_member(claims, kl_slice_str(claim));
+    for (size_t i = 0; i < names.count && kl_json_kind(value) != KL_JSON_OBJECT; i++) {
+        if (kl_json_has(value, kl_slice_str(names.items[i]))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc check_audience(const struct kl_oidc__provider *p, struct kl_slice claims,
+    const struct kl_oidc__expected *expected, struct kl_err *err) {
+    if (!names_one_of(claims, "aud", expected->audience)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "The token is not meant for this server: compare its \"aud\" with oauth.providers.%s.audience", p->c.name);
+    }
+    if (expected->parties.count > 0 && !names_one_of(claims, "azp", expected->parties)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "The token was given to another app: compare its \"azp\" with oauth.providers.%s.authorized_parties",
+            p->c.name);
+    }
+    return KL_OK;
+}
+
+/* 0 when it is absent; -1 when it is no time. */
+static int64_t seconds_of(struct kl_slice claims, const char *name) {
+    struct kl_slice number = kl_json_member(claims, kl_slice_str(name));
+    double seconds;
+    if (!number.ptr) {
+        return 0;
+    }
+    return kl_parse_double(kl_slice_trim(number), &seconds) && seconds >= 0 && seconds < SECONDS_MAX ? (int64_t)seconds
+                                                                                                     : -1;
+}
+
+static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *token, struct kl_err *err) {
+    int64_t now = kl_clock_wall_us() / KL_US_PER_SEC, not_before = seconds_of(claims, "nbf");
+    token->issued_s = seconds_of(claims, "iat");
+    token->expires_s = seconds_of(claims, "exp");
+    if (token->expires_s <= 0 || token->issued_s < 0 || not_before < 0) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token needs an \"exp\", and its times must be numbers");
+    }
+    if (KL_MAX(token->issued_s, not_before) > now + LEEWAY_S) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is not good yet: look at the server's clock");
+    }
+    return token->expires_s + LEEWAY_S < now ? kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired") : KL_OK;
+}
+
+/* Some providers do not say whether it is verified, and some say it as a text. */
+static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) {
+    struct kl_slice email = kl_json_text(claims, "email", arena);
+    struct kl_slice verified = kl_json_member(claims, KL_S("email_verified"));
+    bool is_good = !verified.ptr || kl_json_kind(verified) == KL_JSON_TRUE || kl_json_string_is(verified, KL_S("true"));
+    return is_good && email.len <= KL_EMAIL_MAX && kl_utf8_valid(email) ? email : KL_SLICE_NONE;
+}
+
+enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,
+    const struct kl_oidc__expected *expected, struct kl_arena *arena, struct kl_oidc_identity *ret,
+    struct kl_err *err) {
+    struct kl_oidc_identity who = {.issuer = p->issuer, .claims = jwt->claims};
+    if (!kl_oidc__is_issuer(jwt->issuer, p->issuer)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token is of another issuer");
+    }
+    KL_TRY(check_signature(p, jwt, err));
+    KL_TRY(check_audience(p, jwt->claims, expected, err));
+    KL_TRY(check_times(jwt->claims, &who.token, err));
+    who.subject = kl_json_text(jwt->claims, "sub", arena);
+    if (who.subject.len == 0 || who.subject.len > SUBJECT_MAX) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token needs a \"sub\" of 1 to %d bytes", SUBJECT_MAX);
+    }
+    KL_TRY(kl_oidc__account_id(p->c.name, who.subject, arena, &who.token.subject, err));
+    who.token.email = email_of(jwt->claims, arena);
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    struct kl_buf session = kl_buf_on(who.token.session, sizeof who.token.session);
+    SHA256((const unsigned char *)jwt->text.ptr, jwt->text.len, digest);
+    kl_hex_encode(&session, kl_slice(digest, sizeof who.token.session / 2));
+    KL_ASSERT(!session.failed);
+    *ret = who;
+    return KL_OK;
+}
+
+/* ---- bearer tokens ---- */
+
+static enum kl_rc read_token(struct kl_oidc *o, struct kl_slice text, struct kl_arena *arena,
+    struct kl_oidc__jwt *ret_jwt, struct kl_oidc__provider **ret_provider, struct kl_err *err) {
+    KL_TRY(kl_oidc__jwt_parse(text, arena, ret_jwt, err));
+    for (size_t i = 0; i < o->n; i++) {
+        if (kl_oidc__is_issuer(ret_jwt->issuer, o->providers[i].issuer)) {
+            *ret_provider = &o->providers[i];
+            return KL_OK;
+        }
+    }
+    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token's \"iss\" is not the issuer of any of oauth.providers");
+}
+
+static enum kl_rc verify_bearer(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, struct kl_arena *arena,
+    struct kl_oidc_identity *ret, struct kl_err *err) {
+    const struct kl_oidc__expected expected = {
+        .audience = p->c.audience.count > 0 ? p->c.audience : (struct kl_oidc_names){&p->c.client_id, 1},
+        .parties = p->c.authorized_parties};
+    return kl_oidc__verify(p, jwt, &expected, arena, ret, err);
+}
+
+enum kl_rc kl_oidc_verify(
+    struct kl_oidc *o, struct kl_slice text, struct kl_arena *arena, struct kl_oidc_identity *ret, struct kl_err *err) {
+    struct kl_oidc__jwt jwt;
+    struct kl_oidc__provider *p = NULL;
+    KL_TRY(read_token(o, text, arena, &jwt, &p, err));
+    return verify_bearer(p, &jwt, arena, ret, err);
+}
+
+/* On the provider's thread. */
+static void verify_with_new_keys(struct kl_task *t) {
+    struct kl_oidc_job *job = KL_CONTAINER_OF(t, struct kl_oidc_job, task_);
+    struct kl_oidc__jwt jwt;
+    enum kl_rc rc = kl_oidc__jwt_parse(job->token, job->arena, &jwt, &job->err);
+    if (rc == KL_OK) {
+        kl_oidc__await_key(job->provider_, &jwt);
+        rc = verify_bearer(job->provider_, &jwt, job->arena, &job->who, &job->err);
+    }
+    kl_oidc__finish(job, rc);
+}
+
+/* A token whose key is known does not queue behind a fetch. */
+void kl_oidc_verify_later(struct kl_oidc *o, struct kl_oidc_job *job) {
+    struct kl_oidc__jwt jwt;
+    EVP_PKEY *key;
+    enum kl_rc rc = read_token(o, job->token, job->arena, &jwt, &job->provider_, &job->err);
+    if (rc != KL_OK) {
+        kl_oidc__finish(job, rc);
+    } else if (kl_oidc__key_for(job->provider_, &jwt, &key, NULL) == KL_OK) {
+        EVP_PKEY_free(key);
+        kl_oidc__finish(job, verify_bearer(job->provider_, &jwt, job->arena, &job->who, &job->err));
+    } else {
+        job->task_.run = verify_with_new_keys;
+        kl_oidc__finish_if_refused(job, kl_mailbox_post(&job->provider_->jobs, &job->task_));
+    }
+}

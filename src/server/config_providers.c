@@ -1,0 +1,109 @@
+/* The tables [oauth.providers.NAME], and their variables KALAMDB_OAUTH_PROVIDERS_<NAME>_<KEY>. Their keys are not known
+ * before the names are, so each is made when it is needed. What the values mean together is checked by oidc/. */
+#include "server/config_internal.h"
+
+#include <stdio.h>
+
+#define SECTION "oauth.providers."
+#define VARIABLES "KALAMDB_OAUTH_PROVIDERS_"
+#define NAME_BYTES 32
+
+static const struct kl_config_key provider_keys[] = {
+#define KL_CONFIG_PROVIDER(name, field, kind, value, text)                                                             \
+    {.key = name,                                                                                                      \
+        .type = KL_CONFIG_TYPE_##kind,                                                                                 \
+        .def = value,                                                                                                  \
+        .choices = "",                                                                                                 \
+        .env = "",                                                                                                     \
+        .doc = text,                                                                                                   \
+        .offset = offsetof(struct kl_config_provider, field)},
+#include "../../api/config.def"
+};
+
+bool kl_config_provider_key(
+    const struct kl_config *c, size_t index, char name[KL_CONFIG_KEY_MAX], struct kl_config_key *ret) {
+    size_t provider = index / KL_LEN(provider_keys);
+    if (provider >= c->n_providers) {
+        return false;
+    }
+    *ret = provider_keys[index % KL_LEN(provider_keys)];
+    snprintf(name, KL_CONFIG_KEY_MAX, SECTION "%s.%s", c->providers[provider].name, ret->key);
+    ret->key = name;
+    ret->offset += offsetof(struct kl_config, providers) + provider * sizeof(struct kl_config_provider);
+    return true;
+}
+
+/* It becomes a part of users' ids. */
+static bool is_name(struct kl_slice name) {
+    bool is = name.len > 0 && name.len <= NAME_BYTES;
+    for (size_t i = 0; is && i < name.len; i++) {
+        is = name.ptr[i] != '\0' && strchr("abcdefghijklmnopqrstuvwxyz0123456789_-", name.ptr[i]) != NULL;
+    }
+    return is;
+}
+
+/* A new one has the defaults. */
+static enum kl_rc find_provider(
+    struct kl_config_loader *l, struct kl_slice name, const struct kl_config_origin *origin, size_t *ret) {
+    struct kl_config *c = l->config;
+    char text[KL_CONFIG_KEY_MAX];
+    struct kl_config_key key;
+    for (*ret = 0; *ret < c->n_providers; ++*ret) {
+        if (kl_slice_eq_str(name, c->providers[*ret].name)) {
+            return KL_OK;
+        }
+    }
+    bool fits = is_name(name) && c->n_providers < KL_CONFIG_PROVIDERS_MAX;
+    const char *kept = fits ? kl_arena_dup(&c->arena, name).ptr : NULL;
+    if (!kept) {
+        return kl_config__fail(l, &(struct kl_config_key){.key = "oauth.providers"}, NULL, origin,
+            "there can be %d, each with a name of 1 to %d small letters, digits, '_' and '-'", KL_CONFIG_PROVIDERS_MAX,
+            NAME_BYTES);
+    }
+    c->providers[c->n_providers++].name = kept;
+    for (size_t i = *ret * KL_LEN(provider_keys); kl_config_provider_key(c, i, text, &key); i++) {
+        KL_TRY(kl_config__set_text(l, &key, key.def, origin));
+    }
+    return KL_OK;
+}
+
+/* "name.key", with `separator` between the two. KL_E_NOT_FOUND, without a text: it ends in no key. */
+static enum kl_rc find_key(struct kl_config_loader *l, struct kl_slice path, char separator,
+    const struct kl_config_origin *origin, char name[KL_CONFIG_KEY_MAX], struct kl_config_key *ret) {
+    for (size_t i = 0; i < KL_LEN(provider_keys); i++) {
+        size_t len = strlen(provider_keys[i].key), provider;
+        if (path.len > len && path.ptr[path.len - len - 1] == separator &&
+            kl_slice_eq_str(kl_slice_from(path, path.len - len), provider_keys[i].key)) {
+            KL_TRY(find_provider(l, kl_slice(path.ptr, path.len - len - 1), origin, &provider));
+            KL_ASSERT(kl_config_provider_key(l->config, provider * KL_LEN(provider_keys) + i, name, ret));
+            return KL_OK;
+        }
+    }
+    return KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl_config__provider_toml(struct kl_config_loader *l, struct kl_slice path, const struct kl_toml *value,
+    const struct kl_config_origin *origin) {
+    char name[KL_CONFIG_KEY_MAX];
+    struct kl_config_key key;
+    if (!kl_slice_starts_with(path, KL_S(SECTION))) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(find_key(l, kl_slice_from(path, strlen(SECTION)), '.', origin, name, &key));
+    return kl_config__set_toml(l, &key, value, origin);
+}
+
+enum kl_rc kl_config__provider_variable(struct kl_config_loader *l, struct kl_slice variable, const char *value) {
+    char name[KL_CONFIG_KEY_MAX], whole[KL_CONFIG_KEY_MAX], lower[KL_CONFIG_KEY_MAX];
+    struct kl_config_key key;
+    if (!kl_slice_starts_with(variable, KL_S(VARIABLES)) || variable.len >= sizeof whole) {
+        return KL_E_NOT_FOUND;
+    }
+    snprintf(whole, sizeof whole, "%.*s", KL_FMT(variable));
+    for (size_t i = 0; i < variable.len; i++) {
+        lower[i] = whole[i] >= 'A' && whole[i] <= 'Z' ? (char)(whole[i] + 32) : whole[i];
+    }
+    const struct kl_config_origin origin = {.name = whole};
+    KL_TRY(find_key(l, kl_slice_from(kl_slice(lower, variable.len), strlen(VARIABLES)), '_', &origin, name, &key));
+    return kl_config__set_text(l, &key, value, &origin);
+}

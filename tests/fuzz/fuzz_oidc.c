@@ -1,0 +1,54 @@
+/* What an identity provider or the holder of a token sends: the same bytes as keys, as a discovery document and as a
+ * token. No address that is taken goes without TLS, and no key accepts a made-up signature. */
+#include "oidc/internal.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static void try_keys(struct kl_slice text) {
+    static const char *const names[] = {"\"RS256\"", "\"PS512\"", "\"ES256\"", "\"ES384\""};
+    struct kl_oidc__keys keys;
+    if (kl_oidc__keys_parse(text, &keys, NULL) != KL_OK) {
+        return;
+    }
+    KL_ASSERT(keys.n <= KL_OIDC__KEYS_MAX && kl_oidc__keys_include(&keys, &keys));
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        const struct kl_oidc__algorithm *a = kl_oidc__algorithm(kl_slice_str(names[i]));
+        EVP_PKEY *key = kl_oidc__keys_find(&keys, KL_SLICE_NONE, a);
+        KL_ASSERT(!key || EVP_PKEY_is_a(key, names[i][1] == 'E' ? "EC" : "RSA"));
+        KL_ASSERT(!key || !kl_oidc__is_signed(key, a, text, kl_slice_head(text, 64)));
+    }
+    kl_oidc__keys_deinit(&keys);
+}
+
+static void try_discovery(struct kl_slice text) {
+    struct kl_oidc__discovery d;
+    if (kl_oidc__discovery_parse(text, KL_S("https://id.example"), &d, NULL) != KL_OK) {
+        return;
+    }
+    const char *const urls[] = {d.keys, d.authorization, d.token};
+    KL_ASSERT(d.keys[0]);
+    for (size_t i = 0; i < KL_LEN(urls); i++) {
+        KL_ASSERT(!urls[i][0] || (strncmp(urls[i], "https://", 8) == 0 && !kl_web_is_loopback(kl_slice_str(urls[i]))));
+        KL_ASSERT(!strpbrk(urls[i], " \r\n"));
+    }
+}
+
+static void try_token(struct kl_slice text) {
+    struct kl_oidc__jwt jwt;
+    struct kl_slice id;
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    if (kl_oidc__jwt_parse(text, &arena, &jwt, NULL) == KL_OK) {
+        KL_ASSERT(jwt.algorithm && jwt.claims.len <= KL_CLAIMS_MAX && kl_json_valid(jwt.claims));
+    }
+    KL_ASSERT(kl_oidc__account_id("p", text, &arena, &id, NULL) == KL_OK && kl_user_id_check(id, NULL) == KL_OK);
+    kl_arena_deinit(&arena);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
+    const struct kl_slice text = kl_slice(data, size);
+    try_keys(text);
+    try_discovery(text);
+    try_token(text);
+    return 0;
+}

@@ -1,0 +1,182 @@
+// Identity providers: a real one (the npm package oidc-provider), and one that signs and answers whatever a test wants.
+import { constants, createHash, generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto';
+import { createServer, type IncomingMessage, type Server as HttpServer, type ServerResponse } from 'node:http';
+import { createRequire } from 'node:module';
+import { text } from 'node:stream/consumers';
+import { assertAnswerDescribed } from './described.js';
+import { Client } from './http.js';
+import { listen } from './ports.js';
+import type { Server } from './server.js';
+
+type Json = Record<string, unknown>;
+export const encode = (part: Json | string) =>
+  Buffer.from(typeof part === 'string' ? part : JSON.stringify(part)).toString('base64url');
+export const now = () => Math.floor(Date.now() / 1000);
+export const holder = (server: Server, token: string) => new Client(() => server.url, () => token, 'a holder');
+
+export interface Key {
+  alg: string;
+  kid: string;
+  privateKey: KeyObject;
+  publicKey: KeyObject;
+}
+
+export function makeKey(alg: string, modulusLength = 2048): Key {
+  const pair = alg === 'EdDSA' ? generateKeyPairSync('ed25519')
+    : alg.startsWith('ES') ? generateKeyPairSync('ec', { namedCurve: `P-${alg.slice(2)}` })
+      : generateKeyPairSync('rsa', { modulusLength });
+  return { alg, kid: randomBytes(6).toString('hex'), ...pair };
+}
+
+export const publicJwk = ({ kid, publicKey }: Key): Json => ({ ...publicKey.export({ format: 'jwk' }), kid });
+
+/** `claims` as a text: what JSON.stringify would not write. */
+export function signJwt({ alg, kid, privateKey }: Key, claims: Json | string, header: Json = {}): string {
+  const signed = `${encode({ alg, kid, typ: 'JWT', ...header })}.${encode(claims)}`;
+  const pss = alg.startsWith('PS') &&
+    { padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_DIGEST };
+  const signature = sign(alg === 'EdDSA' ? null : `sha${alg.slice(2)}`, Buffer.from(signed),
+    { key: privateKey, dsaEncoding: 'ieee-p1363', ...pss });
+  return `${signed}.${signature.toString('base64url')}`;
+}
+
+async function serve(answer: (req: IncomingMessage, res: ServerResponse) => void): Promise<[HttpServer, string]> {
+  const http = createServer(answer).unref();
+  http.on('connection', (socket) => socket.unref());
+  return [http, `http://127.0.0.1:${await listen(http)}`];
+}
+
+export class FakeProvider {
+  issuer = '';
+  keys = [makeKey('ES256')];
+  /** Members of its discovery document, over the usual ones. */
+  discovery: Json = {};
+  /** In place of the public halves of `keys`. */
+  published?: Json[];
+  /** True: it has taken the request. */
+  intercept?: (req: IncomingMessage, res: ServerResponse) => boolean;
+  keyFetches = 0;
+
+  static async start(path = ''): Promise<FakeProvider> {
+    const provider = new FakeProvider();
+    const [, origin] = await serve((req, res) => {
+      if (provider.intercept?.(req, res)) {
+        return;
+      }
+      if (req.url === `${path.replace(/\/$/, '')}/.well-known/openid-configuration`) {
+        res.end(JSON.stringify({ issuer: provider.issuer, jwks_uri: `${origin}/keys`, ...provider.discovery }));
+      } else if (req.url === '/keys') {
+        provider.keyFetches++;
+        res.end(JSON.stringify({ keys: provider.published ?? provider.keys.map(publicJwk) }));
+      } else {
+        res.writeHead(404).end();
+      }
+    });
+    provider.issuer = origin + path;
+    return provider;
+  }
+
+  claims(sub: string, more: Json = {}): Json {
+    return { iss: this.issuer, sub, aud: 'app', iat: now(), exp: now() + 600, ...more };
+  }
+  token(sub: string, more: Json = {}, key = this.keys[0]): string {
+    return signJwt(key, this.claims(sub, more));
+  }
+  settings(name: string, more: Record<string, string | string[]> = {}) {
+    return Object.fromEntries(Object.entries({ issuer: this.issuer, audience: ['app'], ...more })
+      .map(([key, value]) => [`oauth.providers.${name}.${key}`, value]));
+  }
+}
+
+// ---- the real one ----
+
+// package.json holds its dependency is-generator-function at 1.1.0: tsx cannot load later ones.
+const PACKAGE = 'oidc-provider';
+/** For a test's `skip`. */
+export const lacksProvider = (() => {
+  try {
+    return !createRequire(import.meta.url).resolve(PACKAGE);
+  } catch {
+    return `${PACKAGE} is not installed: scripts/setup.sh test`;
+  }
+})();
+export const CLIENT_SECRET = 'a secret: with 100% odd+characters';
+
+/** Its clients: `console` has a secret, `public` has none. Whoever types a name at its page is that person. */
+export async function startProvider(redirect_uris: string[]): Promise<string> {
+  const { default: Provider } = await import(PACKAGE);
+  const [, issuer] = await serve(async (req, res) => {
+    if (!req.url!.startsWith('/interaction/')) {
+      return answer(req, res);
+    }
+    if (req.method === 'GET') {
+      return res.setHeader('content-type', 'text/html').end(`<link rel=icon href="data:,"><form method=post>
+        <input name=name aria-label=Person><button>Go on</button></form>`);
+    }
+    const accountId = new URLSearchParams(await text(req)).get('name');
+    const { params } = await provider.interactionDetails(req, res);
+    const grant = new provider.Grant({ accountId, clientId: params.client_id });
+    grant.addOIDCScope(params.scope);
+    await provider.interactionFinished(req, res, accountId
+      ? { login: { accountId }, consent: { grantId: await grant.save() } }
+      : { error: 'access_denied', error_description: 'nobody is there' });
+  });
+  const provider = new Provider(issuer, {
+    clients: [
+      { client_id: 'console', client_secret: CLIENT_SECRET, redirect_uris },
+      { client_id: 'public', token_endpoint_auth_method: 'none', redirect_uris },
+    ],
+    jwks: { keys: [makeKey('RS256').privateKey.export({ format: 'jwk' })] },
+    cookies: { keys: ['of the tests'] },
+    claims: { email: ['email', 'email_verified'] },
+    conformIdTokenClaims: false,
+    features: { devInteractions: { enabled: false } },
+    ttl: { AccessToken: 600, Grant: 600, IdToken: 600, Interaction: 600, Session: 600 },
+    findAccount: (_: unknown, sub: string) =>
+      ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true }) }),
+  });
+  const answer = provider.callback();
+  return issuer;
+}
+
+/** What a browser does at the real one. Returns the address to which it is sent back. */
+export async function logInAt(address: string, name: string): Promise<URL> {
+  const cookies = new Map<string, string>();
+  let url = new URL(address);
+  for (const { origin } = url; url.origin === origin;) {
+    const form = url.pathname.startsWith('/interaction/') && { method: 'POST', body: new URLSearchParams({ name }) };
+    const headers = { cookie: [...cookies.values()].join('; ') };
+    const reply = await fetch(url, { redirect: 'manual', headers, ...form });
+    reply.headers.getSetCookie().forEach((cookie) => cookies.set(cookie.split('=')[0], cookie.split(';')[0]));
+    if (!reply.headers.has('location')) {
+      throw new Error(`${url}: ${reply.status} ${await reply.text()}`);
+    }
+    url = new URL(reply.headers.get('location')!, url);
+  }
+  return url;
+}
+
+// ---- the two halves of a login by code ----
+
+export async function postAuth(server: Server, name: string, body: Json): Promise<Json & { http: number }> {
+  const path = `/v1/api/auth/${name}`;
+  const reply = await fetch(server.url + path,
+    { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
+  const json = await reply.json() as Json;
+  assertAnswerDescribed('POST', path, reply.status, json);
+  return { ...json, http: reply.status };
+}
+
+export const challengeOf = (verifier: string) => createHash('sha256').update(verifier).digest('base64url');
+
+/** Returns the body for `exchange`. */
+export async function getCode(server: Server, provider: string, redirect_uri: string, name: string) {
+  const code_verifier = randomBytes(32).toString('base64url');
+  const { url } = await postAuth(server, 'authorize',
+    { provider, redirect_uri, state: 'a b&c', code_challenge: challengeOf(code_verifier) });
+  const { searchParams: back } = await logInAt(url as string, name);
+  if (back.get('state') !== 'a b&c') {
+    throw new Error(`another state has come back: ${back}`);
+  }
+  return { provider, redirect_uri, code_verifier, code: back.get('code')!, iss: back.get('iss')! };
+}

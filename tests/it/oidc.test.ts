@@ -1,0 +1,373 @@
+// Tokens of identity providers: whom they let in and whom not, keys that change, providers that misbehave, a cluster.
+import assert from 'node:assert/strict';
+import { createHmac, randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { after, before, describe, test } from 'node:test';
+import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
+import type { Client } from './lib/http.js';
+import { freePort } from './lib/ports.js';
+import { encode, FakeProvider, holder, makeKey, now, postAuth, publicJwk, signJwt } from './lib/providers.js';
+import { eventually } from './lib/random.js';
+import { type Config, Server } from './lib/server.js';
+import { Socket } from './lib/ws.js';
+
+const NOTES = "CREATE NAMESPACE app; CREATE TABLE app.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')";
+const whoIs = (client: Client) => client.value('SELECT CURRENT_USER()');
+const refused = (client: Client, why?: RegExp) => client.fail('SELECT 1', 'INVALID_CREDENTIALS', why);
+
+/** Logs in by a message, and subscribes without waiting for the answer. */
+async function follow(client: Client): Promise<Socket> {
+  const socket = await Socket.open(client, { header: false });
+  socket.send({ type: 'authenticate', method: 'jwt', token: client.token });
+  socket.subscribe('notes', 'SELECT id FROM app.notes');
+  return socket;
+}
+
+async function withServer(config: Config, run: (server: Server) => Promise<void>): Promise<void> {
+  const server = await Server.start({ config });
+  try {
+    await run(server);
+  } finally {
+    await server.stop();
+  }
+}
+
+describe('tokens', () => {
+  const rsa = makeKey('RS256');
+  const weak = makeKey('RS256', 1024);
+  const [forEncryption, forPss] = [{ ...rsa, kid: 'encrypts' }, { ...rsa, kid: 'pss alone' }];
+  let server: Server, root: Client, one: FakeProvider, two: FakeProvider;
+  const as = (token: string) => holder(server, token);
+
+  before(async () => {
+    [one, two] = [await FakeProvider.start('/'), await FakeProvider.start('/auth/v1')];
+    one.keys.push(rsa, makeKey('ES384'), makeKey('EdDSA'));
+    one.published = [{ kty: 'oct', kid: 'shared', k: encode('secret') }, { kty: 'EC' }, publicJwk(weak),
+      { ...publicJwk(forEncryption), use: 'enc' }, { ...publicJwk(forPss), alg: 'PS256' }, ...one.keys.map(publicJwk)];
+    server = await Server.start({
+      config: one.settings('one', { issuer: one.issuer.slice(0, -1) }),
+      env: {
+        KALAMDB_OAUTH_PROVIDERS_NO_2_ISSUER: two.issuer,
+        KALAMDB_OAUTH_PROVIDERS_NO_2_AUDIENCE: 'authenticated,app',
+        KALAMDB_OAUTH_PROVIDERS_NO_2_AUTHORIZED_PARTIES: 'https://app.example',
+      },
+    });
+    root = server.root();
+    await root.all(NOTES);
+  });
+  after(() => server.stop());
+  const ofTwo = (sub: string) => as(two.token(sub, { aud: 'authenticated', azp: 'https://app.example' }));
+
+  test('the first request makes an account of role user, whatever the token says', async () => {
+    const ada = as(one.token('auth0|ada', { role: 'system', token_type: 'access', email: 'ada@example.org' }));
+    await Promise.all([1, 2, 3, 4, 5].map((id) => ada.ok('INSERT INTO app.notes VALUES ($1)', [id])));
+    await ada.fail('SELECT * FROM system.users', 'PERMISSION_DENIED');
+    const [account] = await root.objects("SELECT * FROM system.users WHERE user_id = 'one:auth0|ada'");
+    assert.deepEqual([account.role, account.auth_type, account.email], ['user', 'oauth', 'ada@example.org']);
+    assert.equal(await root.value("SELECT count(*)::int FROM system.audit_log WHERE target = 'user:one:auth0|ada'"), 1);
+    assert.deepEqual(await ofTwo('auth0|ada').rows('SELECT id FROM app.notes'), []);
+    await server.restart();
+    assert.equal((await ada.rows('SELECT id FROM app.notes')).length, 5);
+  });
+
+  test('an e-mail address that is not verified is not kept', async () => {
+    const token = one.token('eve', { email: 'ada@example.org', email_verified: false });
+    const me = await fetch(`${server.url}/v1/api/auth/me`, { headers: { authorization: `Bearer ${token}` } });
+    const { user } = await me.json() as { user: { id: string; email: string | null } };
+    assert.deepEqual([user.id, user.email ?? null], ['one:eve', null]);
+  });
+
+  test('ids: a UUID stays, what cannot be an id is hashed', async () => {
+    const uuid = randomUUID();
+    assert.equal(await whoIs(ofTwo(uuid)), uuid);
+    const odd = await Promise.all(['../root', 'a\nb', 'x'.repeat(255)].map((sub) => whoIs(as(one.token(sub)))));
+    assert.equal(new Set(odd).size, 3);
+    odd.forEach((id) => assert.match(id as string, /^one~[0-9a-f]{64}$/));
+    assert.equal(await whoIs(as(one.token('root'))), 'one:root');
+  });
+
+  test('every algorithm; an audience among others; clocks that differ a little', async () => {
+    const keys = [...one.keys, ...['RS384', 'RS512', 'PS256', 'PS384', 'PS512'].map((alg) => ({ ...rsa, alg }))];
+    for (const key of keys) {
+      const token = one.token('ben', { aud: ['other', 'app'], nbf: now() + 30 }, key);
+      assert.equal(await whoIs(as(token)), 'one:ben', key.alg);
+    }
+    await whoIs(as(signJwt(one.keys[0], one.claims('ben'), { kid: undefined, typ: 'at+jwt' })));
+  });
+
+  test('hostile tokens open nothing and make no account', async () => {
+    const [key, stranger] = [one.keys[0], makeKey('ES256')];
+    const claims = one.claims('mallory');
+    const [head, , signature] = one.token('ben').split('.');
+    const byMac = (alg: string, kid: string, secret: string | Buffer) => {
+      const signed = `${encode({ alg, kid })}.${encode(claims)}`;
+      return `${signed}.${createHmac(`sha${alg.slice(2)}`, secret).update(signed).digest('base64url')}`;
+    };
+    const pem = rsa.publicKey.export({ format: 'pem', type: 'spki' });
+    const hostile: Record<string, string> = {
+      'no signature': `${encode({ alg: 'none' })}.${encode(claims)}.`,
+      'none, with a signature': signJwt(key, claims, { alg: 'none' }),
+      'the public key as a secret': byMac('HS256', rsa.kid, pem),
+      'the same, longer': byMac('HS512', rsa.kid, pem),
+      'a published secret': byMac('HS512', 'shared', 'secret'),
+      'another payload': `${head}.${encode(claims)}.${signature}`,
+      'a signature of zeros': `${head}.${encode(claims)}.${Buffer.alloc(64).toString('base64url')}`,
+      'another key under its id': signJwt({ ...stranger, kid: key.kid }, claims),
+      'a key of its own': signJwt(stranger, claims, { jwk: publicJwk(stranger), kid: undefined }),
+      'the key of another provider': signJwt(two.keys[0], claims, { jku: `${new URL(two.issuer).origin}/keys` }),
+      'a key of another type': signJwt(rsa, claims, { kid: key.kid }),
+      'a short key': signJwt(weak, claims),
+      'a key for encryption': signJwt(forEncryption, claims),
+      'a key for another algorithm': signJwt(forPss, claims),
+      'crit': signJwt(key, claims, { crit: ['exp'] }),
+      'a logout token': signJwt(key, claims, { typ: 'logout+jwt' }),
+      'an event': one.token('mallory', { events: {} }),
+      'a claim twice': signJwt(key, JSON.stringify(claims).replace('{', '{"\\u0073ub":"ben",')),
+      'four parts': `${one.token('mallory')}.${signature}`,
+      'too long': one.token('mallory', { filler: 'x'.repeat(8192) }),
+      'our own issuer': one.token('root', { iss: 'kalamdb', role: 'system', token_type: 'access' }),
+    };
+    const wrong = {
+      iss: [undefined, `${one.issuer}x`, `${one.issuer}/`, [one.issuer]],
+      aud: [undefined, 'other', 'application', [], ['other'], { app: 1 }, [['app']]],
+      exp: [undefined, null, `${now() + 600}`, 1e300],
+      nbf: [now() + 600],
+      iat: [now() + 600],
+      sub: [undefined, '', 7, 'ben\0', 'x'.repeat(256)],
+    };
+    for (const [name, values] of Object.entries(wrong)) {
+      values.forEach((value, i) => (hostile[`${name} ${i}`] = one.token('mallory', { [name]: value })));
+    }
+    const accounts = await root.value('SELECT count(*) FROM system.users');
+    for (const [what, token] of Object.entries(hostile)) {
+      const { http, error } = await as(token).sql('SELECT 1');
+      assert.deepEqual([http, error?.code], [401, 'INVALID_CREDENTIALS'], what);
+    }
+    await as(one.token('mallory', { exp: now() - 120 })).fail('SELECT 1', 'TOKEN_EXPIRED');
+    await refused(as(one.token('mallory', { aud: 'other' })), /oauth\.providers\.one\.audience/);
+    await refused(as(two.token('mallory')), /authorized_parties/);
+    await refused(as(two.token('mallory', { azp: 'https://evil.example' })), /authorized_parties/);
+    assert.equal(await root.value('SELECT count(*) FROM system.users'), accounts);
+  });
+
+  test('an account belongs to its issuer, and a local one to none', async () => {
+    const [first, local, bare] = [randomUUID(), randomUUID(), randomUUID()];
+    await whoIs(as(one.token(first)));
+    await server.createUser(local);
+    await server.createUser('one:carol', 'dba');
+    await root.ok(`CREATE USER '${bare}' WITH OAUTH`);
+    for (const client of [ofTwo(first), ofTwo(local), ofTwo(bare), as(one.token('carol'))]) {
+      await refused(client, /does not belong to this provider/);
+    }
+    assert.equal((await postAuth(server, 'login', { user: first, password: '' })).http, 401);
+    for (const old of ['', " OLD PASSWORD ''"]) {
+      await as(one.token(first)).fail(`ALTER USER CURRENT_USER SET PASSWORD 'Long-Enough-7!'${old}`);
+    }
+  });
+
+  test('an administrator makes accounts beforehand, and changes roles', async () => {
+    await root.ok(`CREATE USER 'one:boss' WITH OAUTH '{"issuer": "${one.issuer}"}' ROLE dba`);
+    const boss = as(one.token('boss'));
+    await boss.ok('SELECT * FROM system.users');
+    await root.ok("ALTER USER 'one:boss' SET ROLE user");
+    await boss.fail('SELECT * FROM system.users', 'PERMISSION_DENIED');
+  });
+
+  test('a dropped user stays out, also when erased', async () => {
+    const dave = as(one.token('dave'));
+    const socket = await Socket.open(dave);
+    await root.ok("DROP USER 'one:dave'");
+    await refused(dave, /was dropped/);
+    assert.equal((await socket.waitClosed()).code, 1008);
+    await root.ok("RESTORE USER 'one:dave'");
+    await whoIs(dave);
+    await root.ok("DROP USER 'one:dave' IMMEDIATELY");
+    await eventually(() => refused(dave, /does not exist/), 30_000);
+    assert.deepEqual(await root.rows("SELECT 1 FROM system.users WHERE user_id = 'one:dave'"), []);
+  });
+
+  test('logout ends that token alone', async () => {
+    const [phone, laptop] = [as(one.token('erin', { jti: '1' })), as(one.token('erin', { jti: '2' }))];
+    await whoIs(phone);
+    assert.equal((await phone.post('/v1/api/auth/logout', '')).status, 200);
+    await refused(phone, /logged out/);
+    await whoIs(laptop);
+    assert.equal((await laptop.post('/v1/api/auth/refresh', '')).status, 401);
+  });
+
+  test('WebSocket: messages wait for the account; a new token prolongs the connection, none ends it', async () => {
+    const [short, prolonged] = await Promise.all(['fay', 'gus'].map((sub) =>
+      follow(as(one.token(sub, { exp: now() + 3 })))));
+    await prolonged.find((m) => m.type === 'subscription_ack');
+    prolonged.send({ type: 'authenticate', method: 'jwt', token: one.token('gus') });
+    assert.deepEqual((await short.take(2)).map((m) => m.type), ['auth_success', 'subscription_ack']);
+    assert.deepEqual(await short.waitClosed(), { code: 1008, reason: 'Token expired' });
+    await as(one.token('gus')).ok('INSERT INTO app.notes VALUES (1)');
+    await prolonged.find((m) => m.type === 'change');
+    prolonged.send({ type: 'authenticate', method: 'jwt', token: one.token('somebody else') });
+    assert.equal((await prolonged.waitClosed()).code, 1008);
+    const wrong = await follow(as(one.token('fay', { aud: 'other' })));
+    assert.match(JSON.stringify(await wrong.find((m) => m.type === 'auth_error')), /not meant for this server/);
+  });
+
+  test('policies see the claims of the token, and the id', async () => {
+    await root.all(`CREATE TABLE app.plans (id BIGINT PRIMARY KEY, team TEXT, owner UUID) WITH (TYPE = 'SHARED');
+      ALTER TABLE app.plans ENABLE ROW LEVEL SECURITY;
+      CREATE POLICY of_team ON app.plans FOR SELECT USING (team = auth.jwt() -> 'org' ->> 'team' OR owner = auth.uid())`);
+    const id = randomUUID();
+    await root.ok("INSERT INTO app.plans VALUES (1, 'red', NULL), (2, 'blue', NULL), (3, NULL, $1)", [id]);
+    const claims = one.claims(id, { org: { team: 'red' }, filler: 'x'.repeat(5000) });
+    const [red, blue] = [as(signJwt(one.keys[0], claims)), as(one.token(id, { org: { team: 'blue' } }))];
+    const plans = 'SELECT id::int FROM app.plans ORDER BY id';
+    assert.deepEqual(JSON.parse(await red.value('SELECT auth.jwt()::text') as string), claims);
+    assert.deepEqual([await red.rows(plans), await blue.rows(plans)], [[[1], [3]], [[2], [3]]]);
+    assert.deepEqual(await as(one.token('no uuid')).rows(plans), []);
+  });
+
+  test('system.settings has the providers', async () => {
+    assert.equal(await root.value("SELECT value FROM system.settings WHERE name = 'oauth.providers.no_2.issuer'"),
+      two.issuer);
+  });
+});
+
+describe('keys and providers', { concurrency: true }, () => {
+  test('a new key is fetched when it is met, and unknown ones at a bounded rate', async () => {
+    const provider = await FakeProvider.start();
+    await withServer(provider.settings('p'), async (server) => {
+      await whoIs(holder(server, provider.token('ada')));
+      provider.keys.unshift(makeKey('ES256'));
+      await whoIs(holder(server, provider.token('ada')));
+      const began = Date.now();
+      await Promise.all(Array.from({ length: 60 }, () =>
+        refused(holder(server, provider.token('ada', {}, makeKey('ES256'))), /no key of provider p/)));
+      assert.ok(provider.keyFetches <= 5 + (Date.now() - began) / 10_000, `${provider.keyFetches} fetches`);
+    });
+  });
+
+  test('keys are renewed: they outlast an outage, but not their withdrawal', async () => {
+    const provider = await FakeProvider.start();
+    await withServer({ ...provider.settings('p'), 'oauth.key_refresh_secs': 1 }, async (server) => {
+      const ada = holder(server, provider.token('ada'));
+      await whoIs(ada);
+      provider.intercept = (_, res) => Boolean(res.writeHead(500).end());
+      await eventually(() => assert.match(server.log(), /provider p: its keys cannot be fetched.*status 500/));
+      await whoIs(holder(server, provider.token('ben')));
+      await whoIs(ada);
+      provider.keys = [makeKey('ES256')];
+      provider.intercept = undefined;
+      await eventually(() => refused(ada));
+    });
+  });
+
+  test('providers that misbehave are a 503 for their own users, and nothing to others', async () => {
+    const good = await FakeProvider.start();
+    const trouble: Record<string, [Partial<FakeProvider>, RegExp]> = {
+      silent: [{ intercept: () => true }, /the time for it is over/],
+      huge: [{ intercept: (_, res) => Boolean(res.end(' '.repeat(1 << 20))) }, /larger than/],
+      html: [{ intercept: (_, res) => Boolean(res.end('<html>')) }, /no JSON object/],
+      moved: [{ intercept: (req, res) => Boolean(res.writeHead(302, { location: good.issuer + req.url }).end()) },
+        /redirects are not followed/],
+      liar: [{ discovery: { issuer: good.issuer } }, /another issuer/],
+      plain: [{ discovery: { jwks_uri: 'http://localhost:80@example.org/keys' } }, /no https/],
+      file: [{ discovery: { jwks_uri: 'file:///etc/passwd' } }, /no https/],
+      dead: [{ issuer: `http://127.0.0.1:${await freePort()}` }, /connect/],
+    };
+    const all = await Promise.all(Object.entries(trouble).map(async ([name, [how, logged]]) =>
+      ({ name, logged, provider: Object.assign(await FakeProvider.start(), how) })));
+    const config = Object.assign(good.settings('good'), ...all.map(({ name, provider }) => provider.settings(name)));
+    await withServer(config, async (server) => {
+      let isAnswered = false;
+      const asked = all.map(({ provider }) => holder(server, provider.token('ada')).sql('SELECT 1'));
+      void asked[0].then(() => (isAnswered = true));
+      (await follow(holder(server, all[0].provider.token('gone')))).ws.terminate();
+      await whoIs(holder(server, good.token('ada')));
+      assert.equal(isAnswered, false);
+      for (const [i, { name, logged }] of all.entries()) {
+        const { http, error } = await asked[i];
+        assert.deepEqual([http, error?.message.includes(`provider ${name} cannot be reached`)], [503, true], name);
+        assert.match(server.log().split('\n').find((line) => line.includes(`provider ${name}:`)) ?? '', logged);
+      }
+      const socket = await follow(holder(server, all[1].provider.token('ada')));
+      assert.equal((await socket.waitClosed()).code, 1013);
+    });
+  });
+
+  test('a provider that hangs does not hold up the end of the server', async () => {
+    const provider = Object.assign(await FakeProvider.start(), { intercept: () => true });
+    await withServer(provider.settings('p'), async (server) => {
+      const socket = await follow(holder(server, provider.token('ada')));
+      await server.root().ok('SELECT 1');
+      await server.stop();
+      assert.ok([1001, 1013].includes((await socket.waitClosed()).code));
+      assert.doesNotMatch(server.log(), /the time for it is over/);
+    });
+  });
+
+  test('jwks_uri needs no discovery; Google leaves out the scheme; without auto_provision nobody is new', async () => {
+    const provider = await FakeProvider.start();
+    const issuer = 'https://accounts.google.com';
+    const settings = provider.settings('google', { issuer, jwks_uri: `${provider.issuer}/keys` });
+    await withServer({ ...settings, 'oauth.auto_provision': false }, async (server) => {
+      const ada = holder(server, provider.token('1', { iss: 'accounts.google.com' }));
+      await refused(ada, /'google:1' does not exist/);
+      await server.root().ok(`CREATE USER 'google:1' WITH OAUTH '{"issuer": "${issuer}"}'`);
+      await whoIs(ada);
+      server.configure({ 'oauth.providers.google.enabled': false });
+      await server.restart();
+      await refused(ada);
+    });
+  });
+
+  test('the settings of docs/oidc.md start a server', async () => {
+    const page = readFileSync(new URL('../../docs/oidc.md', import.meta.url), 'utf8');
+    const config = Object.fromEntries([...page.matchAll(/^```toml\n\[(.+)\]\n([^`]+)/gm)].flatMap(([, table, lines]) =>
+      [...lines.matchAll(/^(\w+) = ([^#\n]+)/gm)].map(([, key, value]) => [`${table}.${key}`, JSON.parse(value)])));
+    const server = await Server.start({ config, env: { https_proxy: `http://127.0.0.1:${await freePort()}` } });
+    await eventually(() => assert.equal(server.log().match(/keys cannot be fetched.*127\.0\.0\.1/g)?.length, 7));
+    await server.stop();
+  });
+
+  test('settings that would be unsafe stop the start', async () => {
+    const p = 'oauth.providers.p';
+    const wrong: [Config, RegExp][] = [
+      [{ [`${p}.issuer`]: 'https://id.example' }, /p\.audience or client_id is needed/],
+      [{ [`${p}.issuer`]: 'http://id.example', [`${p}.client_id`]: 'a' }, /p\.issuer must be an https/],
+      [{ 'oauth.providers.Pp.issuer': 'https://id.example' }, /small letters/],
+      [{ [`${p}.isuer`]: 'https://id.example' }, /unknown key oauth\.providers\.p\.isuer/],
+    ];
+    await Promise.all(wrong.map(([config, why]) => assert.rejects(Server.start({ config }), why)));
+  });
+});
+
+test('in a cluster any server makes the account, once', async () => {
+  const provider = await FakeProvider.start();
+  const nodes = await startCluster({ config: provider.settings('p') });
+  try {
+    const leader = await findLeader(nodes);
+    const [first, second] = nodes.filter((node) => node !== leader);
+    await leader.root().all(NOTES);
+    const ada = provider.token('ada');
+    await Promise.all(nodes.map((node, id) => holder(node, ada).ok('INSERT INTO app.notes VALUES ($1)', [id])));
+    assert.deepEqual(await leader.root().rows("SELECT action FROM system.audit_log WHERE target = 'user:p:ada'"),
+      [['CREATE_USER']]);
+
+    const headers = { authorization: `Bearer ${provider.token('ben')}` };
+    assert.equal((await fetch(`${first.url}/v1/api/auth/me`, { headers })).status, 200);
+    await (await Socket.open(holder(first, provider.token('by header')))).close();
+    const socket = await follow(holder(first, provider.token('carol')));
+    await socket.find((m) => m.type === 'subscription_ack');
+    await holder(second, provider.token('carol')).ok('INSERT INTO app.notes VALUES (1)');
+    await socket.find((m) => m.type === 'change');
+    await leader.root().ok("DROP USER 'p:carol'");
+    await refused(holder(second, provider.token('carol')), /was dropped/);
+    assert.equal((await socket.waitClosed()).code, 1008);
+    await holder(first, ada).post('/v1/api/auth/logout', '');
+    await refused(holder(second, ada), /logged out/);
+
+    await leader.stop();
+    assert.equal(await eventually(() => whoIs(holder(first, provider.token('dave')))), 'p:dave');
+    await assertSameData([first, second]);
+  } finally {
+    await Promise.all(nodes.map((node) => node.stop()));
+  }
+});
