@@ -46,7 +46,8 @@ struct kl_copy_options {
 struct kl_cli_options {
     const char *url, *host;
     int port; /* 0: default */
-    const char *user, *password, *token;
+    const char *user, *password, *token, *provider;
+    int callback_port; /* of --provider; 0: default */
     struct {
         const char *text; /* statements, or the name of a script */
         bool is_file;
@@ -294,6 +295,16 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path);
 
 /* export.c */
 bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o);
+
+/* browser.c */
+int kl_cli__listen(int port); /* on 127.0.0.1; 0: any port. -1 with errno */
+/* Where there is a desktop. Returns when the browser has come for the address, or there is none, or over_fd (-1: none)
+ * can be read, or after a minute. */
+void kl_cli__open_browser(const char *address, int over_fd);
+
+/* provider.c */
+#define KL_CLI_CALLBACK_PORT 8787 /* fixed, since most providers want to know the whole address */
+enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err);
 
 /* ui.c */
 bool kl_cli__ui(struct kl_cli *cli);

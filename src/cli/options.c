@@ -31,6 +31,9 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "      --password TEXT    password of --user; better in KALAMDB_PASSWORD, where\n"
                              "                         other users of the machine cannot read it\n"
                              "      --token TOKEN      access token; or in KALAMDB_TOKEN\n"
+                             "      --provider NAME    log in at an identity provider, in a browser\n"
+                             "      --callback-port PORT\n"
+                             "                         where the browser comes back to (default 8787)\n"
                              "  Without any of them: root, by the token file that the server on this machine\n"
                              "  keeps for its own operating-system user.\n"
                              "\n"
@@ -99,6 +102,8 @@ enum {
     OPT_USER = 256,
     OPT_PASSWORD,
     OPT_TOKEN,
+    OPT_PROVIDER,
+    OPT_CALLBACK_PORT,
     OPT_FORMAT,
     OPT_JSON,
     OPT_JSONL,
@@ -134,6 +139,8 @@ static const struct option long_options[] = {
     {"user", required_argument, NULL, OPT_USER},
     {"password", required_argument, NULL, OPT_PASSWORD},
     {"token", required_argument, NULL, OPT_TOKEN},
+    {"provider", required_argument, NULL, OPT_PROVIDER},
+    {"callback-port", required_argument, NULL, OPT_CALLBACK_PORT},
     {"command", required_argument, NULL, 'c'},
     {"file", required_argument, NULL, 'f'},
     {"format", required_argument, NULL, OPT_FORMAT},
@@ -191,10 +198,10 @@ static enum kl_rc parse_seconds(const char *name, int *ret_ms, struct kl_err *er
     return KL_OK;
 }
 
-static enum kl_rc parse_port(int *ret, struct kl_err *err) {
+static enum kl_rc parse_port(const char *name, int *ret, struct kl_err *err) {
     int64_t port = 0;
     if (!kl_parse_i64(kl_slice_str(optarg), &port) || port < 1 || port > 65535) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--port wants a number from 1 to 65535, not \"%s\"", optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number from 1 to 65535, not \"%s\"", name, optarg);
     }
     *ret = (int)port;
     return KL_OK;
@@ -357,7 +364,7 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
         o->host = optarg;
         return KL_OK;
     case 'p':
-        return parse_port(&o->port, err);
+        return parse_port("--port", &o->port, err);
     case 'c':
         return add_run(o, false, err);
     case 'f':
@@ -374,6 +381,11 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
     case OPT_TOKEN:
         o->token = optarg;
         return KL_OK;
+    case OPT_PROVIDER:
+        o->provider = optarg;
+        return KL_OK;
+    case OPT_CALLBACK_PORT:
+        return parse_port("--callback-port", &o->callback_port, err);
     case OPT_JSON:
         o->format = KL_CLI_JSON;
         return KL_OK;
@@ -432,7 +444,7 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
     size_t runs = (o->n_runs > 0) + (o->subscribe != NULL) + (o->consume != NULL);
     if ((t->wanted || o->ui || o->n_cluster > 0 || o->copy.way != KL_COPY_NOTHING) && runs > 0) {
         text = "types, ui, cluster, import, export and dump take no statements";
-    } else if (o->ui && (o->user || o->token)) {
+    } else if (o->ui && (o->user || o->token || o->provider)) {
         text = "ui is for root on the server's machine; others log in at the server's address, /ui";
     } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || t->namespace_id || t->bigint ||
                                  t->n_queries > 0 || t->watch)) {
@@ -449,6 +461,10 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
         text = "--group, --from and --consume-limit need --consume";
     } else if (o->token && o->user) {
         text = "--token and --user exclude each other";
+    } else if (o->provider && (o->token || o->user)) {
+        text = "--provider stands in place of --user and --token";
+    } else if (o->callback_port && !o->provider) {
+        text = "--callback-port needs --provider";
     } else if (o->password && !o->user) {
         text = "--password needs --user";
     }

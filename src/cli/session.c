@@ -200,6 +200,10 @@ enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
         .renew = renew_local_token,
         .renew_ctx = cli};
     cli->client = kl_client_new(&options);
+    if (cli->o.provider != NULL) {
+        KL_TRY(not_running(cli, err));
+        return kl_cli__provider_login(cli, err);
+    }
     const char *token = cli->o.token ? cli->o.token : cli->o.user || cli->o.ui ? NULL : getenv("KALAMDB_TOKEN");
     if (token != NULL && token[0] != '\0') {
         kl_client_set_token(cli->client, token);

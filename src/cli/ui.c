@@ -1,133 +1,10 @@
 /* `kalam ui`: the console in a browser, logged in as root.
  *
  * The server gives a code for one login within a minute. It stands behind '#' in the address, so it is sent to nobody
- * but the page, which takes it out of the address.
- *
- * The browser does not get that address from us, since every user of the machine can read the arguments of a process.
- * It gets one of ours, http://127.0.0.1:PORT/, where we answer with the real one: once, and to nobody but processes of
- * our own user, which the kernel's list of connections tells. */
+ * but the page, which takes it out of the address. */
 #include "cli/internal.h"
 
-#include <arpa/inet.h>
-#include <fcntl.h>
 #include <openssl/crypto.h>
-#include <poll.h>
-#include <spawn.h>
-#include <stdlib.h>
-#include <sys/socket.h>
-#include <sys/wait.h>
-#include <unistd.h>
-
-#define PATIENCE_MS 60000 /* as long as the code is good */
-#define ROUND_MS 200
-#define REQUEST_MS 1000
-
-extern char **environ;
-
-static bool has_browser(void) {
-    const char *x = getenv("DISPLAY"), *wayland = getenv("WAYLAND_DISPLAY"), *ssh = getenv("SSH_CONNECTION");
-    return ((x && x[0]) || (wayland && wayland[0])) && !(ssh && ssh[0]);
-}
-
-/* ---- the address for the browser ---- */
-
-static int listen_here(struct sockaddr_in *ret) {
-    socklen_t len = sizeof *ret;
-    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    *ret = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    if (fd >= 0 && (bind(fd, (struct sockaddr *)ret, len) != 0 || listen(fd, 8) != 0 ||
-                       getsockname(fd, (struct sockaddr *)ret, &len) != 0)) {
-        close(fd);
-        fd = -1;
-    }
-    return fd;
-}
-
-/* Whether a process of our user is at the other end. Columns of /proc/net/tcp: number, its address, ours, state,
- * queues, timer, retransmits, user. */
-static bool is_ours(const struct sockaddr_in *peer, const struct sockaddr_in *own) {
-    FILE *f = fopen("/proc/net/tcp", "re");
-    char line[512];
-    bool ours = false;
-    while (f && !ours && fgets(line, sizeof line, f)) {
-        unsigned from, from_port, to, to_port, user;
-        ours = sscanf(line, " %*u: %8X:%4X %8X:%4X %*s %*s %*s %*s %u", &from, &from_port, &to, &to_port, &user) == 5 &&
-               from == peer->sin_addr.s_addr && from_port == ntohs(peer->sin_port) && to == own->sin_addr.s_addr &&
-               to_port == ntohs(own->sin_port) && user == geteuid();
-    }
-    if (f) {
-        fclose(f);
-    }
-    return ours;
-}
-
-/* Browsers open connections that they may never use. */
-static bool asks(int fd) {
-    char request[4096];
-    struct pollfd p = {.fd = fd, .events = POLLIN};
-    return poll(&p, 1, REQUEST_MS) == 1 && recv(fd, request, sizeof request, 0) > 4 && memcmp(request, "GET ", 4) == 0;
-}
-
-/* True: the browser knows where to go. */
-static bool answer_one(int listener, const struct sockaddr_in *own, const char *address) {
-    struct sockaddr_in peer;
-    socklen_t len = sizeof peer;
-    int fd = accept4(listener, (struct sockaddr *)&peer, &len, SOCK_CLOEXEC);
-    if (fd < 0) {
-        return false;
-    }
-    bool ours = is_ours(&peer, own), done = false;
-    if (asks(fd)) {
-        done = ours && dprintf(fd,
-                           "HTTP/1.1 302 Found\r\nLocation: %s\r\nCache-Control: no-store\r\nContent-Length: 0\r\n"
-                           "Connection: close\r\n\r\n",
-                           address) > 0;
-        if (!ours) {
-            dprintf(fd, "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-        }
-    }
-    close(fd);
-    return done;
-}
-
-/* ---- the browser ---- */
-
-static bool start_browser(const struct sockaddr_in *own, pid_t *ret) {
-    char url[64];
-    char *const argv[] = {(char *)"xdg-open", url, NULL};
-    posix_spawn_file_actions_t quiet;
-    snprintf(url, sizeof url, "http://127.0.0.1:%d/", ntohs(own->sin_port));
-    posix_spawn_file_actions_init(&quiet);
-    posix_spawn_file_actions_addopen(&quiet, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
-    posix_spawn_file_actions_addopen(&quiet, STDOUT_FILENO, "/dev/null", O_WRONLY, 0);
-    posix_spawn_file_actions_addopen(&quiet, STDERR_FILENO, "/dev/null", O_WRONLY, 0);
-    bool ok = posix_spawnp(ret, argv[0], &quiet, NULL, argv, environ) == 0;
-    posix_spawn_file_actions_destroy(&quiet);
-    return ok;
-}
-
-/* Until the browser has come, or xdg-open says that there is none. */
-static void open_browser(const char *address) {
-    struct sockaddr_in own;
-    pid_t browser;
-    int listener = listen_here(&own), status = 0;
-    if (listener < 0) {
-        return;
-    }
-    struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
-    int64_t end = kl_clock_mono_ms() + PATIENCE_MS;
-    bool waiting = start_browser(&own, &browser), runs = waiting;
-    while (waiting && !kl_cli__interrupted() && kl_clock_mono_ms() < end) {
-        if (poll(wait, KL_LEN(wait), ROUND_MS) > 0 && wait[0].revents) {
-            waiting = !answer_one(listener, &own, address);
-        }
-        if (runs && waitpid(browser, &status, WNOHANG) == browser) {
-            runs = false;
-            waiting = waiting && WIFEXITED(status) && WEXITSTATUS(status) == 0;
-        }
-    }
-    close(listener);
-}
 
 /* ---- the code ---- */
 
@@ -172,9 +49,7 @@ bool kl_cli__ui(struct kl_cli *cli) {
     kl_cli__print(cli, &out);
     kl_buf_deinit(&out);
     fprintf(stderr, "Good for one login within a minute.\n");
-    if (has_browser()) {
-        open_browser(address);
-    }
+    kl_cli__open_browser(address, -1);
     OPENSSL_cleanse(address, sizeof address);
     return true;
 }

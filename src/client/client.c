@@ -272,6 +272,12 @@ enum kl_rc kl_client_login(struct kl_client *client, const char *user, const cha
     return response.status == 200 ? take_tokens(client, response.body, err) : login_refused(&response, err);
 }
 
+enum kl_rc kl_client_exchange(struct kl_client *client, struct kl_slice json, struct kl_err *err) {
+    struct kl_client_response response;
+    KL_TRY(request_as(client, "POST", "/v1/api/auth/exchange", NULL, json, &response, err));
+    return response.status == 200 ? take_tokens(client, response.body, err) : login_refused(&response, err);
+}
+
 bool kl_client_can_refresh(const struct kl_client *client) { return client->refresh_token != NULL; }
 
 enum kl_rc kl_client_refresh(struct kl_client *client, struct kl_err *err) {

@@ -66,6 +66,8 @@ enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_
 
 /* POST /v1/api/auth/login; keeps the access and the refresh token. */
 enum kl_rc kl_client_login(struct kl_client *client, const char *user, const char *password, struct kl_err *err);
+/* The same by POST /v1/api/auth/exchange, with the code of an identity provider. */
+enum kl_rc kl_client_exchange(struct kl_client *client, struct kl_slice json, struct kl_err *err);
 /* POST /v1/api/auth/refresh with the refresh token of the login. */
 enum kl_rc kl_client_refresh(struct kl_client *client, struct kl_err *err);
 bool kl_client_can_refresh(const struct kl_client *client);

@@ -1,0 +1,193 @@
+/* --provider NAME: a login at an identity provider, in a browser, by code with PKCE (RFC 8252).
+ *
+ * The server says where the browser has to go. The provider sends it back to http://127.0.0.1:PORT/callback, where we
+ * listen. Anybody on this machine can call that address, so only a request with our `state` counts. The code is of no
+ * use without the verifier, which goes to the server alone. */
+#include "cli/internal.h"
+#include "messages/messages.h"
+
+#include <errno.h>
+#include <openssl/crypto.h>
+#include <openssl/sha.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#define PATIENCE_MS 300000
+#define REQUEST_MS 1000
+#define REQUEST_MAX 16384
+#define RANDOM_TEXT 48 /* room for 32 bytes in base64url */
+
+struct login {
+    char verifier[RANDOM_TEXT], challenge[RANDOM_TEXT], state[RANDOM_TEXT], redirect_uri[64];
+    struct kl_buf code, issuer, error; /* parameters of the redirect */
+};
+
+static void encode_32(const unsigned char bytes[32], char ret[RANDOM_TEXT]) {
+    struct kl_buf text = kl_buf_on(ret, RANDOM_TEXT);
+    kl_base64_encode(&text, kl_slice(bytes, 32), true);
+    ret[text.len] = '\0';
+}
+
+static void make_secrets(struct login *l) {
+    unsigned char bytes[32];
+    kl_random_bytes(bytes, sizeof bytes);
+    encode_32(bytes, l->state);
+    kl_random_bytes(bytes, sizeof bytes);
+    encode_32(bytes, l->verifier);
+    encode_32(SHA256((const unsigned char *)l->verifier, strlen(l->verifier), bytes), l->challenge);
+}
+
+/* ---- to the provider ---- */
+
+/* It is printed, and stands in a header. */
+static bool is_plain_address(const char *url) {
+    for (const char *c = url; *c; c++) {
+        if (*c <= ' ' || *c > '~') {
+            return false;
+        }
+    }
+    return kl_url_is_web(url);
+}
+
+static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int listener, struct kl_err *err) {
+    struct kl_client_response response;
+    struct kl_buf body = {0};
+    kl_msg_put_authorize_request(&body, &(struct kl_msg_authorize_request){.provider = kl_slice_str(cli->o.provider),
+                                            .redirect_uri = kl_slice_str(l->redirect_uri),
+                                            .state = kl_slice_str(l->state),
+                                            .code_challenge = kl_slice_str(l->challenge)});
+    enum kl_rc rc =
+        kl_client_request(cli->client, "POST", "/v1/api/auth/authorize", kl_buf_view(&body), &response, err);
+    kl_buf_deinit(&body);
+    KL_TRY(rc);
+    json_t *answer = json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
+    const char *url = json_string_value(json_object_get(answer, "url"));
+    const char *message = json_string_value(json_object_get(answer, "message"));
+    if (url && is_plain_address(url)) {
+        fprintf(stderr, "Log in at this address, in a browser on this machine:\n%s\n", url);
+        kl_cli__open_browser(url, listener);
+    } else {
+        rc = kl_fail(
+            err, KL_E_INVALID_CREDENTIALS, "login refused: %.300s", message ? message : "the server gave no address");
+    }
+    json_decref(answer);
+    return rc;
+}
+
+/* ---- back from it ---- */
+
+/* Appends the parameter of that name, decoded. */
+static void take_parameter(struct kl_slice query, const char *name, struct kl_buf *out) {
+    while (query.len > 0) {
+        const char *end = memchr(query.ptr, '&', query.len);
+        struct kl_slice pair = kl_slice(query.ptr, end ? (size_t)(end - query.ptr) : query.len);
+        size_t n = strlen(name);
+        query = kl_slice_from(query, pair.len + (end != NULL));
+        if (pair.len <= n || pair.ptr[n] != '=' || !kl_slice_starts_with(pair, kl_slice_str(name))) {
+            continue;
+        }
+        for (size_t i = n + 1; i < pair.len; i++) {
+            if (pair.ptr[i] == '%' && i + 2 < pair.len && kl_hex_decode(out, kl_slice(pair.ptr + i + 1, 2))) {
+                i += 2;
+            } else {
+                kl_buf_putc(out, pair.ptr[i] == '+' ? ' ' : pair.ptr[i]);
+            }
+        }
+        return;
+    }
+}
+
+/* The query of "GET /callback?query HTTP/1.1"; empty for any other request. The whole head is read, since closing a
+ * socket with unread bytes would cut off our answer. */
+static struct kl_slice read_query(int fd, char request[REQUEST_MAX]) {
+    static const char begin[] = "GET /callback?";
+    struct pollfd p = {.fd = fd, .events = POLLIN};
+    size_t len = 0;
+    ssize_t got = 1;
+    while (got > 0 && !memmem(request, len, "\r\n\r\n", 4) && len < REQUEST_MAX - 1 && poll(&p, 1, REQUEST_MS) == 1) {
+        got = recv(fd, request + len, REQUEST_MAX - 1 - len, 0);
+        len += got > 0 ? (size_t)got : 0;
+    }
+    request[len] = '\0';
+    const char *query = request + strlen(begin);
+    return strncmp(request, begin, strlen(begin)) == 0 ? kl_slice(query, strcspn(query, " \r\n")) : KL_SLICE_NONE;
+}
+
+/* True: it was the provider's redirect. */
+static bool answer_browser(int listener, struct login *l) {
+    char request[REQUEST_MAX];
+    struct kl_buf state = {0};
+    int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
+    if (fd < 0) {
+        return false;
+    }
+    struct kl_slice query = read_query(fd, request);
+    take_parameter(query, "state", &state);
+    bool is_ours = state.len == strlen(l->state) && CRYPTO_memcmp(state.data, l->state, state.len) == 0;
+    if (is_ours) {
+        take_parameter(query, "code", &l->code);
+        take_parameter(query, "iss", &l->issuer);
+        take_parameter(query, "error_description", &l->error);
+    }
+    if (is_ours && l->error.len == 0) {
+        take_parameter(query, "error", &l->error);
+    }
+    dprintf(fd, "HTTP/1.1 %s\r\nContent-Type: text/plain\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n%s\n",
+        is_ours ? "200 OK" : "404 Not Found",
+        is_ours ? "Go back to kalam. This page can be closed." : "This is not the login that kalam waits for.");
+    close(fd);
+    kl_buf_deinit(&state);
+    return is_ours;
+}
+
+static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) {
+    struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
+    for (int64_t end = kl_clock_mono_ms() + PATIENCE_MS, left = PATIENCE_MS; left > 0;
+         left = end - kl_clock_mono_ms()) {
+        if (kl_cli__interrupted()) {
+            return kl_fail(err, KL_E_CANCELLED, "the login was given up");
+        }
+        if (poll(wait, KL_LEN(wait), (int)left) > 0 && wait[0].revents && answer_browser(listener, l)) {
+            return l->code.len > 0 ? KL_OK
+                                   : kl_fail(err, KL_E_INVALID_CREDENTIALS, "the provider has refused the login: %.*s",
+                                         KL_FMT(kl_buf_view(&l->error)));
+        }
+    }
+    kl_fail(err, KL_E_TIMEOUT, "the browser has not come back within five minutes");
+    kl_err_hint(err, "The provider must allow the redirect to %s", l->redirect_uri);
+    return KL_E_TIMEOUT;
+}
+
+static enum kl_rc exchange_code(struct kl_cli *cli, const struct login *l, struct kl_err *err) {
+    struct kl_buf body = {0};
+    kl_msg_put_exchange_request(&body, &(struct kl_msg_exchange_request){.provider = kl_slice_str(cli->o.provider),
+                                           .redirect_uri = kl_slice_str(l->redirect_uri),
+                                           .code = kl_buf_view(&l->code),
+                                           .iss = kl_buf_view(&l->issuer),
+                                           .code_verifier = kl_slice_str(l->verifier)});
+    enum kl_rc rc = kl_client_exchange(cli->client, kl_buf_view(&body), err);
+    kl_buf_deinit(&body);
+    return rc;
+}
+
+enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err) {
+    struct login l = {0};
+    int port = cli->o.callback_port ? cli->o.callback_port : KL_CLI_CALLBACK_PORT;
+    int listener = kl_cli__listen(port);
+    if (listener < 0) {
+        kl_fail(err, KL_E_IO, "cannot listen for the browser on port %d: %s", port, strerror(errno));
+        kl_err_hint(err, "--callback-port names another one, which the provider must allow.");
+        return KL_E_IO;
+    }
+    make_secrets(&l);
+    snprintf(l.redirect_uri, sizeof l.redirect_uri, "http://127.0.0.1:%d/callback", port);
+    enum kl_rc rc = send_browser(cli, &l, listener, err);
+    rc = rc == KL_OK ? await_code(listener, &l, err) : rc;
+    close(listener);
+    rc = rc == KL_OK ? exchange_code(cli, &l, err) : rc;
+    kl_buf_deinit(&l.code);
+    kl_buf_deinit(&l.issuer);
+    kl_buf_deinit(&l.error);
+    return rc;
+}
