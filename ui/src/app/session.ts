@@ -4,6 +4,7 @@ import { signal } from '@preact/signals';
 import { Auth, KalamError, type AuthCredentials, type LoginResponse, type User } from '@kalamdb/client';
 import { post } from '@kalamdb/client/http';
 import { createServers } from '@kalamdb/client/servers';
+import { beginLogin, endLogin, isBackFromProvider } from './provider.js';
 import { go } from './route.js';
 import { base, connect } from './server.js';
 import { stored } from './settings.js';
@@ -17,6 +18,9 @@ export type Session =
   | { state: 'in'; user: User; ended?: boolean };
 
 export const session = signal<Session>({ state: 'starting' });
+
+/** Names of the identity providers at which one can log in. */
+export const providers = signal<string[]>([]);
 
 /** Who was here last: whether it is worth asking for a new token, and the name in the form. */
 const lastUser = stored('user', '');
@@ -58,6 +62,7 @@ async function credentials(): Promise<AuthCredentials> {
         throw error;
       }
       session.value = { ...value, ended: true };
+      void askStatus();
       await new Promise<void>((done) => (loggedIn = done));
     }
   }
@@ -68,6 +73,11 @@ async function credentials(): Promise<AuthCredentials> {
 
 export async function logIn(user: string, password: string): Promise<void> {
   enter(await call<LoginResponse>('login', { user, password }));
+}
+
+/** Leaves the page. */
+export async function logInAt(provider: string): Promise<void> {
+  location.assign((await call<{ url: string }>('authorize', await beginLogin(provider))).url);
 }
 
 /** Creates the first administrator and sets root's password. */
@@ -93,8 +103,17 @@ tabs.onmessage = () => location.reload();
 const codeInAddress = () => /^#code=(\w+)$/.exec(location.hash)?.[1];
 addEventListener('hashchange', () => codeInAddress() && location.reload()); // pasted into a page that stands
 
+/** Whether the server is new; finds the providers. */
+async function askStatus(): Promise<boolean> {
+  const status: { needs_setup?: boolean; providers?: { name: string }[] } =
+    await fetch(`${base}/v1/api/auth/status`).then((r) => r.json(), () => ({}));
+  providers.value = status.providers?.map(({ name }) => name) ?? [];
+  return Boolean(status.needs_setup);
+}
+
 export async function start(): Promise<void> {
   const code = codeInAddress();
+  const back = isBackFromProvider();
   let why: string | undefined;
   connect(credentials);
   try {
@@ -102,19 +121,24 @@ export async function start(): Promise<void> {
       go('#/', { replace: true }); // nothing of it stays in the history
       return enter(await call<LoginResponse>('login', { code }));
     }
+    if (back) {
+      const { page, body } = endLogin();
+      go(page || '#/', { replace: true });
+      return enter(await call<LoginResponse>('exchange', body));
+    }
     if (lastUser.value) {
       return await renew();
     }
   } catch (error) {
     const { status, message } = error as KalamError;
-    if (status !== 401) {
+    if (status !== 401 || back) {
       session.value = { state: 'out', why: message };
+      void askStatus();
       return;
     }
     why = code && message;
   }
-  const status = await fetch(`${base}/v1/api/auth/status`).then((r) => r.json(), () => ({}));
-  session.value = (status as { needs_setup?: boolean }).needs_setup ? { state: 'new' } : { state: 'out', why };
+  session.value = (await askStatus()) ? { state: 'new' } : { state: 'out', why };
 }
 
 /** Whether the user may see what concerns everybody. */

@@ -2,7 +2,8 @@
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { newPassword } from '../app/password.js';
-import { logIn, logOut, nameOfLast, session, setUp } from '../app/session.js';
+import { canUseProviders } from '../app/provider.js';
+import { logIn, logInAt, logOut, nameOfLast, providers, session, setUp } from '../app/session.js';
 import { Button, Field } from '../parts/controls.js';
 import { Dialog } from '../parts/Dialog.js';
 import { useSubmit } from '../parts/Form.js';
@@ -36,6 +37,28 @@ function LoginForm({ name }: { name: string }) {
         value={password} set={setPassword}
       />
     </Form>
+  );
+}
+
+function Providers() {
+  const [problem, setProblem] = useState<string>();
+  if (providers.value.length === 0) {
+    return null;
+  }
+  return (
+    <div class="providers">
+      <p class="quiet">or</p>
+      {providers.value.map((name) => (
+        <Button
+          key={name} disabled={!canUseProviders}
+          onClick={() => void logInAt(name).catch(({ message }: Error) => setProblem(message))}
+        >
+          Continue with {name[0]!.toUpperCase() + name.slice(1)}
+        </Button>
+      ))}
+      {!canUseProviders && <p class="quiet">That needs HTTPS.</p>}
+      {problem && <p class="bad" role="alert">{problem}</p>}
+    </div>
   );
 }
 
@@ -76,6 +99,7 @@ export function Login({ ended }: { ended?: boolean }) {
         <div class="login">
           <p class="quiet">Log in to go on where you are.</p>
           <LoginForm name={nameOfLast()} />
+          <Providers />
         </div>
       </Dialog>
     );
@@ -90,7 +114,7 @@ export function Login({ ended }: { ended?: boolean }) {
           {isNew ? 'This server is new. Who looks after it?' : value.state === 'out' && value.why || location.host}
         </p>
         {isNew ? <SetupForm /> : <LoginForm name={nameOfLast()} />}
-        {isNew && <Button onClick={() => setHasAccount(true)}>I have an account</Button>}
+        {isNew ? <Button onClick={() => setHasAccount(true)}>I have an account</Button> : <Providers />}
       </div>
     </main>
   );

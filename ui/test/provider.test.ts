@@ -1,0 +1,40 @@
+// Logging in at an identity provider, and coming back.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { freePort } from '../../tests/it/lib/ports.js';
+import { CLIENT_SECRET, lacksProvider, startProvider } from '../../tests/it/lib/providers.js';
+import { assertAccessible, open, startServer } from './lib/ui.js';
+
+test('the console logs in at a provider, and comes back to its page', { skip: lacksProvider }, async () => {
+  const port = await freePort();
+  const issuer = await startProvider([`http://127.0.0.1:${port}/ui/`]);
+  const server = await startServer({
+    port,
+    config: {
+      'oauth.providers.keycloak.issuer': issuer,
+      'oauth.providers.keycloak.client_id': 'console',
+      'oauth.providers.keycloak.client_secret': CLIENT_SECRET,
+    },
+  });
+  await server.createUser('admin', 'dba');
+  await server.root().ok(`CREATE USER 'keycloak:ada' WITH OAUTH '{"issuer": "${issuer}"}' ROLE dba`);
+  const { page, check } = await open(server, { expected: new RegExp(`^asks ${issuer}/(auth|interaction)`) });
+  const logIn = async (name: string) => {
+    await page.getByRole('button', { name: 'Continue with Keycloak' }).click();
+    await page.getByLabel('Person').fill(name);
+    await page.getByRole('button', { name: 'Go on' }).click();
+  };
+
+  await page.goto(`${server.url}/ui/?code=planted&state=guessed`);
+  await page.getByText('This login was not begun in this tab').waitFor();
+  await logIn('');
+  await page.getByText('The provider has refused the login: nobody is there').waitFor();
+  await assertAccessible(page, 'login');
+  await page.goto(`${server.url}/ui/#/settings`);
+  await logIn('ada');
+  await page.getByText('server.port', { exact: true }).waitFor();
+  assert.equal(page.url(), `${server.url}/ui/#/settings`);
+  await page.reload();
+  await page.getByText('server.port', { exact: true }).waitFor();
+  check();
+});
