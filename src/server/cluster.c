@@ -127,22 +127,17 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) 
 /* The leader's value counts for all, or each server's for the same data; a lease rests on the election timeout of the
  * others. auth.jwt_secret is not here: servers with different ones do not connect, except while it is changed. */
 static const char *const equal_settings[] = {"storage.credentials_secret", "auth.root_password",
-    "auth.jwt_trusted_issuers", "auth.jwt_expiry_hours", "retention.default_deleted_retention_hours",
-    "retention.dba_stats_retention_days", "user_management.deletion_grace_period_days",
-    "user_management.export_retention_days", "flush.default_row_limit", "flush.default_time_interval",
-    "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes", "cluster.election_timeout_ms"};
+    "auth.jwt_trusted_issuers", "auth.jwt_expiry_hours", "oauth.enabled", "oauth.auto_provision",
+    "retention.default_deleted_retention_hours", "retention.dba_stats_retention_days",
+    "user_management.deletion_grace_period_days", "user_management.export_retention_days", "flush.default_row_limit",
+    "flush.default_time_interval", "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes",
+    "cluster.election_timeout_ms"};
 
-static struct kl_cluster_setting digest_setting(const struct kl_config *c, const char *name) {
-    struct kl_cluster_setting s = {.name = name};
+static uint64_t digest_value(const struct kl_config *c, const struct kl_config_key *key) {
     uint8_t digest[SHA256_DIGEST_LENGTH];
     struct kl_buf text = {0};
     struct kl_reader r;
-    size_t n;
-    const struct kl_config_key *key = kl_config_keys(&n);
-    for (; strcmp(key->key, name) != 0; key++) {
-        KL_ASSERT(--n > 0);
-    }
-    kl_buf_printf(&text, "%s=", name);
+    kl_buf_printf(&text, "%s=", key->key);
     if (key->type == KL_CONFIG_TYPE_SECRET) {
         kl_buf_puts(&text, *(const char *const *)((const char *)c + key->offset));
     } else {
@@ -152,7 +147,26 @@ static struct kl_cluster_setting digest_setting(const struct kl_config *c, const
     explicit_bzero(text.data, text.len);
     kl_buf_deinit(&text);
     kl_reader_init(&r, kl_slice(digest, sizeof(digest)));
-    s.digest = kl_read_le64(&r);
+    return kl_read_le64(&r);
+}
+
+static struct kl_cluster_setting digest_setting(const struct kl_config *c, const char *name) {
+    size_t n;
+    const struct kl_config_key *key = kl_config_keys(&n);
+    for (; strcmp(key->key, name) != 0; key++) {
+        KL_ASSERT(--n > 0);
+    }
+    return (struct kl_cluster_setting){.name = name, .digest = digest_value(c, key)};
+}
+
+/* A sum, since their order does not matter. */
+static struct kl_cluster_setting digest_providers(const struct kl_config *c) {
+    struct kl_cluster_setting s = {.name = "oauth.providers"};
+    char name[KL_CONFIG_KEY_MAX];
+    struct kl_config_key key;
+    for (size_t i = 0; kl_config_provider_key(c, i, name, &key); i++) {
+        s.digest += digest_value(c, &key);
+    }
     return s;
 }
 
@@ -161,10 +175,11 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     struct kl_cluster_peer peers[PEERS_MAX];
     kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
-    struct kl_cluster_setting settings[KL_LEN(equal_settings)];
-    for (size_t i = 0; i < KL_LEN(settings); i++) {
+    struct kl_cluster_setting settings[KL_LEN(equal_settings) + 1];
+    for (size_t i = 0; i < KL_LEN(equal_settings); i++) {
         settings[i] = digest_setting(c, equal_settings[i]);
     }
+    settings[KL_LEN(equal_settings)] = digest_providers(c);
     char address[320];
     kl_server_address(s, address, sizeof(address));
     struct kl_cluster_options o = {.folder = folder,

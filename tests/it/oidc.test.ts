@@ -213,7 +213,8 @@ describe('tokens', () => {
   test('policies see the claims of the token, and the id', async () => {
     await root.all(`CREATE TABLE app.plans (id BIGINT PRIMARY KEY, team TEXT, owner UUID) WITH (TYPE = 'SHARED');
       ALTER TABLE app.plans ENABLE ROW LEVEL SECURITY;
-      CREATE POLICY of_team ON app.plans FOR SELECT USING (team = auth.jwt() -> 'org' ->> 'team' OR owner = auth.uid())`);
+      CREATE POLICY of_team ON app.plans FOR SELECT
+        USING (team = auth.jwt() -> 'org' ->> 'team' OR owner = auth.uid())`);
     const id = randomUUID();
     await root.ok("INSERT INTO app.plans VALUES (1, 'red', NULL), (2, 'blue', NULL), (3, NULL, $1)", [id]);
     const claims = one.claims(id, { org: { team: 'red' }, filler: 'x'.repeat(5000) });
@@ -341,11 +342,15 @@ describe('keys and providers', { concurrency: true }, () => {
 
 test('in a cluster any server makes the account, once', async () => {
   const provider = await FakeProvider.start();
-  const nodes = await startCluster({ config: provider.settings('p') });
+  const nodes = await startCluster({
+    each: (id) => ({ config: provider.settings('p', { audience: id === 3 ? ['app', 'more'] : ['app'] }) }),
+  });
   try {
     const leader = await findLeader(nodes);
     const [first, second] = nodes.filter((node) => node !== leader);
     await leader.root().all(NOTES);
+    await eventually(async () => assert.equal(
+      await nodes[0].root().value('SELECT settings_differ FROM system.cluster WHERE node_id = 3'), 'oauth.providers'));
     const ada = provider.token('ada');
     await Promise.all(nodes.map((node, id) => holder(node, ada).ok('INSERT INTO app.notes VALUES ($1)', [id])));
     assert.deepEqual(await leader.root().rows("SELECT action FROM system.audit_log WHERE target = 'user:p:ada'"),
