@@ -22,7 +22,7 @@
 #include "engine/backup/verify.h"
 #include "engine/files/files.h"
 #include "engine/request/request.h"
-#include "engine/scan/scan.h"
+#include "engine/scan/guard.h"
 #include "engine/system/system.h"
 #include "engine/topics/topic_request.h"
 #include "engine/users/users.h"

@@ -7,6 +7,7 @@
  *   - its loop has too many change batches to deliver   KL_LIVE__LOST, from change_batch.c
  *   - more changes arrived during a load than are kept  kl_live__load_lose
  *   - a load's snapshot grew too old                    break_off_load
+ *   - a commit changes the sets of its policies         KL_LIVE__SETS_CHANGED, from guarded.c
  *   - its table was altered                             kl_live__sub_table_altered
  *
  * To catch up it takes a slot among the loads of its loop, then a sync point at the writer, then the load reads.
@@ -113,7 +114,7 @@ static bool is_same_column(const struct kl_table *t, int a, const struct kl_tabl
 /* The schema that the client was told and the rows that it has are still those of a fresh SELECT. */
 static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     const struct kl_plan_live *p = a->live, *q = b->live;
-    bool same = p->n_cols == q->n_cols && p->n_slots == q->n_slots;
+    bool same = p->n_cols == q->n_cols && p->n_slots == q->n_slots && a->guard == NULL && b->guard == NULL;
     for (size_t i = 0; same && i < p->n_cols; i++) {
         same = kl_slice_eq(p->desc[i].name, q->desc[i].name) && p->desc[i].flags == q->desc[i].flags;
     }
@@ -212,6 +213,12 @@ void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct
 
 /* ---- after a load ---- */
 
+static void replace_sets(struct kl_sets **at, struct kl_sets *sets) {
+    kl_sets_ref(sets);
+    kl_sets_unref(*at);
+    *at = sets;
+}
+
 /* The changes that arrived meanwhile follow, unless they have to be read. */
 static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
     for (size_t i = 0; i < ld->kept.n; i++) {
@@ -234,7 +241,11 @@ static void break_off_load(struct kl_live__sub *s, const struct kl_live__load *l
         s->rest = kl_xmalloc(sizeof(*s->rest));
         *s->rest = (struct kl_live__load_rest){ld->mode == KL_LIVE__LOAD_FULL ? ld->upto : 0, ld->batch_num};
     }
-    s->cursor = ld->cursor; /* of a resync it begins at 0 again */
+    s->cursor = ld->cursor;                                                    /* of a resync it begins at 0 again */
+    if (ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED) { /* its rows are of neither sets */
+        s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
+        s->cursor = ld->from;
+    }
 }
 
 static void on_loaded(struct kl_live__load *ld) {
@@ -245,6 +256,9 @@ static void on_loaded(struct kl_live__load *ld) {
     if (s->state != KL_LIVE__ENDED && ld->rc != KL_OK) {
         kl_live__sub_fail(s, &ld->err);
     } else if (s->state != KL_LIVE__ENDED) {
+        if (ld->group->guarded != NULL) {
+            replace_sets(&ld->group->guarded->told, ld->sets);
+        }
         if (ld->phase == KL_LIVE__DONE) {
             finish_load(s, ld);
         } else {
@@ -273,6 +287,10 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
         kl_live__sub_send_ack(s, &ack);
         kl_live__sub_move(s, KL_LIVE__LIVE);
         kl_live__hub_free_slot(p->hub);
+        if (s->group->guarded != NULL) {
+            replace_sets(&s->group->guarded->told, p->sets);
+            set_cursor(s, p->upto);
+        }
         return;
     }
     kl_live__sub_move(s, KL_LIVE__LOADING);
@@ -280,6 +298,44 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
         kl_live__load_start(p, KL_LIVE__LOAD_CATCH_UP, s->cursor, on_loaded);
     } else { /* a client at 0 knows nothing, so there is nothing to tell it about deletions */
         kl_live__load_start(p, from > 0 ? KL_LIVE__LOAD_RESUME : KL_LIVE__LOAD_FULL, KL_MAX(from, 0), on_loaded);
+    }
+}
+
+/* Sets that do not hold at their second sync point either are loaded with all the same; the writer sends nothing
+ * meanwhile. */
+static void load_once(struct kl_live__sub *s, struct kl_live__sync_point *p) {
+    if (!kl_table_is_stored(p->group->query->plan->table)) {
+        kl_snapshot_release(p->hub->live->store, p->snap);
+        p->snap = NULL;
+    }
+    start_sending(s, p);
+    kl_live__sub_fall_behind(s, p->upto);
+}
+
+static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err) {
+    struct kl_live__sub *s = p->sub;
+    struct kl_live__guarded *x = p->group->guarded;
+    bool stays = s->state != KL_LIVE__ENDED && s->group == p->group;
+    s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
+    if (stays && p->rc == KL_OK) {
+        replace_sets(&x->read, x->told != NULL && kl_sets_equal(x->told, p->sets) ? x->told : p->sets);
+        replace_sets(&p->sets, x->read);
+        x->is_rereading = !x->is_rereading;
+        if (!x->is_rereading) {
+            load_once(s, p);
+            return;
+        }
+        s->flags |= KL_LIVE__SUB_SYNCING;
+        kl_live__sync_point_post(s, has_rows(s), on_synced);
+        return;
+    }
+    kl_live__hub_free_slot(p->hub);
+    if (stays && p->rc == KL_E_STALE_PLAN) { /* an index has gone */
+        kl_live__sub_table_altered(s, s->cursor);
+    } else if (stays) {
+        kl_live__sub_fail(s, err);
+    } else if (s->state != KL_LIVE__ENDED) {
+        kl_live__sub_continue(s);
     }
 }
 
@@ -291,6 +347,15 @@ static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *
     }
     if (p->rc == KL_OK && !altered) {
         s->tries = 0;
+        if (s->group->guarded != NULL && p->sets == NULL) {
+            s->flags |= KL_LIVE__SUB_SYNCING;
+            replace_sets(&s->group->guarded->read, NULL);
+            kl_live__sets_read(p, on_sets_read);
+            return;
+        }
+        if (s->group->guarded != NULL) {
+            s->group->guarded->is_rereading = false;
+        }
         start_sending(s, p);
         return;
     }

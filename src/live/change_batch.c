@@ -40,6 +40,13 @@ void kl_live__batch_lose(struct kl_live__registry *r, struct kl_live__group *g, 
     }
 }
 
+void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
+    if (!g->lost) {
+        g->lost = true;
+        add_event(r, &(struct kl_live__event){.kind = KL_LIVE__SETS_CHANGED, .group = g, .seq = seq});
+    }
+}
+
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq) {
     if (backlog_of(r, g->hub) > r->live->o.max_backlog_bytes) {
         kl_live__batch_lose(r, g, seq);

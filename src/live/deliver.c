@@ -68,6 +68,13 @@ static void deliver_event(struct kl_live__hub *h, const struct kl_live__event *e
             kl_live__sub_fall_behind(kl_live__group_sub(e->group, i), e->seq - 1);
         }
         break;
+    case KL_LIVE__SETS_CHANGED: /* the _seq of a stream's rows are in no order with those of commits */
+        if (e->group->n_subs > 0) {
+            struct kl_live__sub *s = kl_live__group_sub(e->group, 0);
+            kl_live__sub_fall_behind(
+                s, kl_table_is_stored(e->group->query->plan->table) ? KL_MAX(e->seq - 1, s->cursor) : s->cursor);
+        }
+        break;
     case KL_LIVE__INVALIDATED:
         kl_live__rerun_invalidate(e->group);
         break;

@@ -12,15 +12,18 @@ struct flush_event {
     char text[];
 };
 
+/* Not where policies hide rows: the event counts them all. */
 static bool reads_partition(const struct kl_live__query *q, const struct flush_event *e) {
     struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
     bool found = false;
     if (!kl_live__query_is_rerun(q)) {
-        return q->plan->table->id == e->table && kl_slice_eq(kl_live__query_owner(q), e->user);
+        return q->plan->guard == NULL && q->plan->table->id == e->table &&
+               kl_slice_eq(kl_live__query_owner(q), e->user);
     }
     size_t n = kl_engine_query_reads(e->hub->live->engine, q->plan->query, kl_live__query_user(q), parts);
     for (size_t i = 0; !found && i < n; i++) {
-        found = parts[i].table->id == e->table && kl_slice_eq(parts[i].user, e->user);
+        found = kl_auth_may_read((enum kl_role)q->role, parts[i].table, NULL) == KL_OK &&
+                parts[i].table->id == e->table && kl_slice_eq(parts[i].user, e->user);
     }
     return found;
 }

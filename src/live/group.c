@@ -11,11 +11,26 @@ struct kl_live__group *kl_live__group_new(struct kl_live__hub *h, struct kl_live
     struct kl_live__group *g = kl_xcalloc(1, sizeof(*g));
     g->hub = h;
     g->query = q;
+    size_t n = q->plan->n_subqueries;
+    if (n > 0) {
+        g->guarded = kl_xcalloc(1, sizeof(*g->guarded) + n * sizeof(*g));
+        g->guarded->group = g;
+    }
+    for (size_t i = 0; i < n; i++) {
+        g->guarded->watchers[i] =
+            (struct kl_live__group){.hub = h, .query = q, .guarded = g->guarded, .subquery = (uint16_t)(i + 1)};
+    }
     return g;
 }
 
 void kl_live__group_free(struct kl_live__group *g) {
     KL_ASSERT(g->n_subs == 0 && g->rerun == NULL);
+    if (g->guarded != NULL) {
+        kl_sets_unref(g->guarded->active);
+        kl_sets_unref(g->guarded->read);
+        kl_sets_unref(g->guarded->told);
+        free(g->guarded);
+    }
     kl_live__query_free(g->query);
     free(g);
 }

@@ -18,6 +18,8 @@
  * - A *load* reads rows at that snapshot in the query pool, for a subscription that begins, resumes or catches up.
  * - A *re-run query* cannot be maintained change by change (aggregates, joins, LIMIT). It runs again after a commit to
  *   a partition that it reads.
+ * - A query is *guarded* when policies decide which rows it has. Their subqueries are answered from *sets*, which the
+ *   subscription holds in memory; it has a group of its own then (sets.c, guarded.c).
  *
  * Files call only those in lines below their own. What travels up is a posted task or a callback of the caller:
  *
@@ -25,9 +27,10 @@
  *     client, subscribe, deliver
  *     act_as, system_live, sync
  *     catch_up
- *     rerun, flush_events                      match_changes, table_changed
- *     subscription, sync_point                 change_batch
- *     load, load_rows                          registry
+ *     rerun, flush_events, sets                match_changes, table_changed
+ *     sync_point
+ *     subscription                             guarded
+ *     load, load_rows, load_sets, reader       change_batch, registry, versions
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
@@ -105,7 +108,9 @@ struct kl_live__predicate_range {
     const struct kl_val *in;
     uint64_t lo, hi;
 };
-void kl_live__query_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_live__predicate_range *ret);
+/* Of the filter and the guard, with these sets; or (subquery not NULL) of what that one's set holds. */
+void kl_live__query_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
+    struct kl_arena *arena, struct kl_live__predicate_range *ret);
 void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret);
 
 /* One version of a row: a value for each column of the query's table. */
@@ -117,6 +122,33 @@ struct kl_live__row {
 /* Whether the row matches the filter. */
 enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_live__row *row, struct kl_arena *arena,
     bool *ret, struct kl_err *err);
+/* Whether it passes the guard, which comes before the filter. vals: by column. */
+enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
+    struct kl_arena *arena, bool *ret, struct kl_err *err);
+/* Whether a row of the subquery's table belongs into its set. KL_E_AGAIN: that depends on sets that are not there. */
+enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,
+    struct kl_sets *sets, const struct kl_live__row *row, struct kl_arena *arena, bool *ret);
+/* What an evaluation borrows. The writer tests every change, so it has a small budget of steps. sets: borrowed. */
+struct kl_live__evaluation {
+    struct kl_eval ev;
+    struct kl_session session;
+    struct kl_steps steps;
+    struct kl_subqueries subqueries;
+};
+void kl_live__evaluation_init(
+    struct kl_live__evaluation *x, const struct kl_live__query *q, struct kl_sets *sets, struct kl_arena *arena);
+/* ALTER TABLE changes values of rows and leaves their _seq as it is. A table with a new name may be another table. */
+bool kl_live__altered_since(const struct kl_table *t, int64_t seq);
+
+/* ---- both versions of a changed row (versions.c) ---- */
+struct kl_live__versions {
+    const struct kl_change *change;
+    const struct kl_table *table; /* the values are for its columns; NULL: not decoded yet */
+    uint32_t version;
+    bool broken;                      /* could not be decoded */
+    struct kl_live__row new_row, old; /* vals NULL: there is none */
+};
+void kl_live__decode_versions(struct kl_arena *arena, struct kl_live__versions *v, const struct kl_table *t);
 
 /* ---- messages as JSON (encode.c) ---- */
 struct kl_live__ack {
@@ -330,15 +362,27 @@ struct kl_live__group {
     struct kl_live__rerun *rerun;    /* loop; NULL: none, or it has not begun */
     union {
         struct kl_live__sub *one, **many;
-    } subs;          /* loop: members */
-    uint32_t n_subs; /* loop */
-    uint32_t holds;  /* loop: subscriptions, sync points and loads that point here */
-    uint32_t left;   /* loop: members that left since the writer was last told */
-    uint32_t joins;  /* writer: members that joined, less those that left as far as it was told */
-    bool lost;       /* writer: the loop is too far behind; until the next sync point nothing more is sent */
-    bool leaving;    /* loop: the writer is asked whether it can forget the group */
+    } subs;            /* loop: members */
+    uint32_t n_subs;   /* loop */
+    uint32_t holds;    /* loop: subscriptions, sync points and loads that point here */
+    uint32_t left;     /* loop: members that left since the writer was last told */
+    uint32_t joins;    /* writer: members that joined, less those that left as far as it was told */
+    bool lost;         /* writer: the loop is too far behind; until the next sync point nothing more is sent */
+    bool leaving;      /* loop: the writer is asked whether it can forget the group */
+    uint16_t subquery; /* constant. 0: it is a group; else a watcher, of this subquery of the plan, from 1 */
+    struct kl_live__guarded *guarded; /* constant, owned; NULL: the plan has no subqueries */
     /* loop: called when nobody holds the group. NULL: free it */
     void (*unused)(struct kl_live__group *g);
+};
+/* The sets of a group with one subscription. Each is counted, or NULL. */
+struct kl_live__guarded {
+    struct kl_live__group *group;
+    struct kl_sets *active;           /* writer: changes are matched with them; NULL: the group is lost */
+    bool is_stale;                    /* writer: a commit since the last sync point has changed them */
+    struct kl_sets *read;             /* loop: of the last sync point's snapshot */
+    struct kl_sets *told;             /* loop: the client's rows are right under them, at its cursor; NULL: not known */
+    bool is_rereading;                /* loop: the sync point on its way comes right after a reading */
+    struct kl_live__group watchers[]; /* one for each subquery */
 };
 struct kl_live__group *kl_live__group_new(
     struct kl_live__hub *h, struct kl_live__query *q); /* owns q; nobody holds it */
@@ -351,7 +395,7 @@ static inline struct kl_live__sub *kl_live__group_sub(const struct kl_live__grou
     return g->n_subs == 1 ? g->subs.one : g->subs.many[i];
 }
 static inline bool kl_live__group_same(const struct kl_live__group *a, const struct kl_live__group *b) {
-    return a->hub == b->hub && kl_live__query_equal(a->query, b->query);
+    return a->hub == b->hub && a->guarded == NULL && kl_live__query_equal(a->query, b->query);
 }
 
 /* ---- sync points (sync_point.c) ---- */
@@ -366,6 +410,9 @@ struct kl_live__sync_point {
     enum kl_rc rc;                 /* out; KL_E_STALE_PLAN: the table has another version than the query */
     int64_t upto; /* out: everything up to here was committed before, everything after it gets a higher _seq */
     struct kl_snapshot *snap; /* out, when wanted; whoever takes it sets this to NULL */
+    /* Of a guarded query. sets, counted: in, those of the sync point before; out, NULL unless they still hold. */
+    struct kl_sets *sets;
+    int64_t rows_moved, sets_moved; /* out: the last UPDATE that may have changed what the guard, or a set, reads */
     void (*done)(struct kl_live__sync_point *p);
 };
 /* Asks the writer for one. done runs on the loop, and releases the subscription (kl_live__sub_release). */
@@ -373,13 +420,36 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
 /* False: the engine has stopped, so no answer will come. */
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call);
 
+/* ---- sets (sets.c) ---- */
+/* Reads them at the snapshot of p, in the query pool. done gets a copy of p with `sets` and `rc`, on the loop. The
+ * subscription keeps its slot meanwhile. */
+void kl_live__sets_read(
+    struct kl_live__sync_point *p, void (*done)(struct kl_live__sync_point *p, const struct kl_err *err));
+
 /* ---- loads (load.c: between loop and query pool; load_rows.c: what is read) ---- */
 enum kl_live__load_mode {
     KL_LIVE__LOAD_FULL,    /* acknowledgement, then every matching row in batches */
     KL_LIVE__LOAD_RESUME,  /* the same for rows since `from`; deletions and rows outside the filter as changes */
     KL_LIVE__LOAD_CATCH_UP /* no acknowledgement: everything since the cursor as changes, in order of _seq */
 };
-enum kl_live__load_phase { KL_LIVE__PREPARE, KL_LIVE__ROWS, KL_LIVE__MIXED, KL_LIVE__CHANGES, KL_LIVE__DONE };
+enum kl_live__load_phase {
+    KL_LIVE__PREPARE,
+    KL_LIVE__ROWS,
+    KL_LIVE__MIXED,
+    KL_LIVE__LEFT_CHANGED, /* this and the next two: load_sets.c */
+    KL_LIVE__LEFT,
+    KL_LIVE__ENTERED,
+    KL_LIVE__CHANGES,
+    KL_LIVE__DONE
+};
+/* The rows on the query's access path (reader.c). */
+struct kl_live__found {
+    bool is_known;
+    const struct kl_sets *sets; /* with which they were found */
+    enum kl_rc rc;
+    int64_t *seqs;
+    size_t n;
+};
 struct kl_live__load {
     union {
         struct kl_task task;  /* to the loop */
@@ -406,6 +476,9 @@ struct kl_live__load {
     bool continues; /* a load that was broken off, with a new snapshot */
     bool acked;     /* the acknowledgement is out, or none is due */
     int64_t first_due_ms;
+    struct kl_sets *sets, *old_sets; /* at the snapshot; at `from`, NULL when not known. Counted; equal ones are one */
+    int64_t rows_moved, sets_moved;  /* as in its sync point */
+    struct kl_live__found found;
     struct kl_live__frames page; /* read and not queued for the client yet */
     size_t page_bytes;
     uint64_t n_rows, run_us; /* of the steps that the loop has not counted yet */
@@ -511,11 +584,12 @@ void kl_live__hub_free_slot(struct kl_live__hub *h);
 
 /* ---- change batches: from a writer (change_batch.c) to a loop (deliver.c) ---- */
 enum kl_live__event_kind {
-    KL_LIVE__CHANGED,     /* text: the event for each subscription (encode.c) */
-    KL_LIVE__LOST,        /* the loop is too far behind: nothing more comes until the next sync point */
-    KL_LIVE__INVALIDATED, /* a partition that the re-run query reads has changed */
-    KL_LIVE__ALTERED,     /* the table was altered: the writer has forgotten the group */
-    KL_LIVE__GROUP_ENDED, /* text: of the error `code`; the writer has forgotten the group */
+    KL_LIVE__CHANGED,      /* text: the event for each subscription (encode.c) */
+    KL_LIVE__LOST,         /* the loop is too far behind: nothing more comes until the next sync point */
+    KL_LIVE__SETS_CHANGED, /* the same, since the commit that begins at `seq` changes the group's sets */
+    KL_LIVE__INVALIDATED,  /* a partition that the re-run query reads has changed */
+    KL_LIVE__ALTERED,      /* the table was altered: the writer has forgotten the group */
+    KL_LIVE__GROUP_ENDED,  /* text: of the error `code`; the writer has forgotten the group */
 };
 struct kl_live__event {
     struct kl_live__group *group;
@@ -534,6 +608,7 @@ struct kl_live__change_batch {
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq);
 /* The group's subscriptions read by themselves what has changed from seq on. */
 void kl_live__batch_lose(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
+void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 /* Ends a group and removes it from the registry. */
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 void kl_live__batch_error(struct kl_live__registry *r, struct kl_live__group *g, const char *code, const char *text);
@@ -587,6 +662,7 @@ struct kl_live__registry {
     _Atomic uint64_t n_listeners;    /* written by the writer */
     struct kl_live__group **matches; /* what kl_live__registry_find.. found for the change at hand */
     size_t n_matches, cap_matches;
+    struct kl_map histories; /* table id -> see guarded.c */
     uint32_t change_no;
     uint64_t commit_no;
     int64_t committed_ns;
@@ -612,13 +688,22 @@ struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct
 void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group *g);
 void kl_live__registry_watch(struct kl_live__registry *r, struct kl_live__watch *w);
 void kl_live__registry_unwatch(struct kl_live__registry *r, struct kl_live__watch *w);
-/* Each fills r->matches, in which a group stands once. find_begin empties it, find adds the groups that may match a row
- * with these values, find_rest those that may match any row. */
-void kl_live__registry_find_begin(struct kl_live__registry *r);
-void kl_live__registry_find(struct kl_live__registry *r, struct kl_live__partition *p, const struct kl_val *vals);
-void kl_live__registry_find_rest(struct kl_live__registry *r, struct kl_live__partition *p);
-void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table); /* begins, too */
-void kl_live__registry_find_partition(struct kl_live__registry *r, const struct kl_live__partition *p); /* the same */
+/* Makes them g->guarded->active, by which the group may stand elsewhere. */
+void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets);
+/* Each fills r->matches, in which a group or watcher stands once: those that may match a version of the row, all of a
+ * table, all of a partition. */
+void kl_live__registry_find_versions(
+    struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
+void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table);
+void kl_live__registry_find_partition(struct kl_live__registry *r, const struct kl_live__partition *p);
+
+/* ---- guarded queries (guarded.c); on the writer ---- */
+/* After the group has joined: decides whether p->sets hold, and tells p what has moved. */
+void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p);
+/* Before the changes of a commit are matched. */
+void kl_live__guarded_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n);
+bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table);
+void kl_live__forget_history(struct kl_live__registry *r, uint32_t table);
 
 /* ---- the whole (live.c) ---- */
 struct kl_live {
@@ -647,8 +732,8 @@ static inline int64_t kl_live__sub_batch_size(const struct kl_live__sub *s) {
 
 /* ---- what the engine calls (struct kl_engine_listener) ---- */
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n); /* match_changes.c */
-bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);      /* registry.c */
-bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);   /* the same */
+bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);      /* the same */
+bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);   /* registry.c */
 void kl_live__table_changed(
     void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq); /* table_changed.c */
 void kl_live__flushed(void *ctx, const struct kl_flushed *f);                            /* flush_events.c */

@@ -190,7 +190,8 @@ static void continue_rest(struct kl_live__load *ld, const struct kl_live__load_r
     ld->upto = rest->upto > 0 ? rest->upto : ld->upto;
 }
 
-/* The columns of the result have changed: a client with rows gets all of them again, another one the schema alone. */
+/* The columns of the result have changed, or its policies: a client with rows gets all of them again, another one the
+ * schema alone. */
 static void announce_columns(struct kl_live__load *ld, struct kl_live__sub *s) {
     ld->resync = s->snapshot || s->rest != NULL;
     ld->new_columns = !ld->resync;
@@ -211,7 +212,11 @@ void kl_live__load_start(
     ld->mode = mode;
     ld->upto = p->upto;
     ld->from = ld->maybe_from = from;
-    if (s->flags & KL_LIVE__SUB_NEW_COLUMNS) {
+    ld->sets = kl_sets_ref(p->sets);
+    ld->old_sets = s->group->guarded != NULL ? kl_sets_ref(s->group->guarded->told) : NULL;
+    ld->rows_moved = p->rows_moved;
+    ld->sets_moved = p->sets_moved;
+    if (s->flags & KL_LIVE__SUB_NEW_COLUMNS || (s->rest != NULL && ld->sets != ld->old_sets)) {
         announce_columns(ld, s);
     } else if (s->rest != NULL) {
         continue_rest(ld, s->rest);
@@ -238,6 +243,9 @@ void kl_live__load_start(
 
 void kl_live__load_free(struct kl_live__load *ld) {
     kl_snapshot_release(ld->live->store, ld->snap);
+    kl_sets_unref(ld->sets);
+    kl_sets_unref(ld->old_sets);
+    free(ld->found.seqs);
     kl_arena_deinit(&ld->arena);
     kl_buf_deinit(&ld->rows);
     kl_buf_deinit(&ld->text);

@@ -8,7 +8,8 @@
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
-#define FILTER_STEPS 200000 /* of kl_eval_charge, for one row */
+#define RANGE_VALUES_MAX 4096 /* of a set, under each of which the writer would file the group */
+#define FILTER_STEPS 200000   /* of kl_eval_charge, for one row */
 
 /* ---- life ---- */
 
@@ -174,35 +175,39 @@ struct kl_session kl_live__query_session(const struct kl_live__query *q) {
     return kl_live__session_of(kl_live__query_user(q), (enum kl_role)q->role, query_claims(q));
 }
 
-/* What an evaluation borrows. The writer tests every change, so the filter has a small budget of steps. */
-struct evaluation {
-    struct kl_session session;
-    struct kl_steps steps;
-};
-
-static void eval_init(
-    const struct kl_live__query *q, struct evaluation *x, struct kl_arena *arena, struct kl_eval *ev) {
+void kl_live__evaluation_init(
+    struct kl_live__evaluation *x, const struct kl_live__query *q, struct kl_sets *sets, struct kl_arena *arena) {
     x->session = kl_live__query_session(q);
     x->steps = (struct kl_steps){.left = FILTER_STEPS, .brief = true};
-    *ev = (struct kl_eval){
-        .params = q->vals, .n_params = q->n_vals, .session = &x->session, .arena = arena, .steps = &x->steps};
+    x->subqueries = (struct kl_subqueries){.plan = q->plan, .sets = sets};
+    x->ev = (struct kl_eval){.params = q->vals,
+        .n_params = q->n_vals,
+        .session = &x->session,
+        .arena = arena,
+        .steps = &x->steps,
+        .subqueries = &x->subqueries};
 }
 
-void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret) {
-    struct evaluation x;
-    struct kl_eval ev;
-    eval_init(q, &x, arena, &ev);
-    if (kl_sql_eval_range(&q->plan->live->range, q->plan->table, &ev, ret, NULL) != KL_OK) {
+static void eval_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
+    struct kl_arena *arena, struct kl_range_values *ret) {
+    struct kl_live__evaluation x;
+    kl_live__evaluation_init(&x, q, sets, arena);
+    if (kl_sql_eval_range(subquery != NULL ? &subquery->range : &q->plan->live->range,
+            subquery != NULL ? subquery->table : q->plan->table, &x.ev, ret, NULL) != KL_OK) {
         *ret = (struct kl_range_values){.col = -1};
     }
 }
 
-void kl_live__query_range(
-    const struct kl_live__query *q, struct kl_arena *arena, struct kl_live__predicate_range *ret) {
+void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret) {
+    eval_range(q, NULL, NULL, arena, ret);
+}
+
+void kl_live__query_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
+    struct kl_arena *arena, struct kl_live__predicate_range *ret) {
     struct kl_range_values v;
-    kl_live__query_scan_range(q, arena, &v);
+    eval_range(q, subquery, sets, arena, &v);
     *ret = (struct kl_live__predicate_range){.col = -1};
-    if (v.none || v.col < 0) {
+    if (v.none || v.col < 0 || v.n_in > RANGE_VALUES_MAX) {
         return;
     }
     ret->col = v.col;
@@ -212,27 +217,55 @@ void kl_live__query_range(
     ret->hi = v.hi.null ? UINT64_MAX : kl_live__value_order(&v.hi);
 }
 
+/* A condition over these slots of the row. */
+static enum kl_rc test_slots(const struct kl_expr *condition, const int16_t *cols, size_t n,
+    const struct kl_live__row *row, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    struct kl_val few[16], *slots = n <= KL_LEN(few) ? few : KL_ARENA_ARRAY(ev->arena, struct kl_val, n);
+    if (slots == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the row is too large for a live filter");
+    }
+    for (size_t i = 0; i < n; i++) {
+        int c = cols[i];
+        slots[i] = c >= 0 ? row->vals[c] : c == KL_COL_SEQ ? kl_val_i64(row->seq) : kl_val_bool(row->deleted);
+    }
+    ev->row = slots;
+    return kl_expr_test_row(condition, ev, ret, err);
+}
+
 enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_live__row *row, struct kl_arena *arena,
     bool *ret, struct kl_err *err) {
     const struct kl_plan_live *p = q->plan->live;
-    struct evaluation x;
-    struct kl_eval ev;
+    struct kl_live__evaluation x;
     if (p->filter == NULL) {
         *ret = true;
         return KL_OK;
     }
-    struct kl_val few[16], *slots = few;
-    if (p->n_slots > KL_LEN(few)) {
-        slots = KL_ARENA_ARRAY(arena, struct kl_val, p->n_slots);
-        if (slots == NULL) {
-            return kl_fail(err, KL_E_TOO_LARGE, "the row is too large for a live filter");
-        }
+    kl_live__evaluation_init(&x, q, NULL, arena);
+    return test_slots(p->filter, p->slots, p->n_slots, row, &x.ev, ret, err);
+}
+
+enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
+    struct kl_arena *arena, bool *ret, struct kl_err *err) {
+    struct kl_live__evaluation x;
+    kl_live__evaluation_init(&x, q, sets, arena);
+    x.ev.row = vals;
+    return kl_guard_test(q->plan->guard, &x.ev, ret, err);
+}
+
+enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,
+    struct kl_sets *sets, const struct kl_live__row *row, struct kl_arena *arena, bool *ret) {
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    struct kl_live__evaluation x;
+    kl_live__evaluation_init(&x, q, sets, arena);
+    enum kl_rc rc = test_slots(subquery->fixed, subquery->slots, subquery->n_slots, row, &x.ev, ret, NULL);
+    kl_arena_rewind(arena, mark);
+    return rc;
+}
+
+bool kl_live__altered_since(const struct kl_table *t, int64_t seq) {
+    int64_t newest_us = t->created_us;
+    for (size_t i = 1; i < t->n_versions; i++) {
+        newest_us = KL_MAX(newest_us, t->versions[i].created_us);
     }
-    for (size_t i = 0; i < p->n_slots; i++) {
-        int c = p->slots[i];
-        slots[i] = c >= 0 ? row->vals[c] : c == KL_COL_SEQ ? kl_val_i64(row->seq) : kl_val_bool(row->deleted);
-    }
-    eval_init(q, &x, arena, &ev);
-    ev.row = slots;
-    return kl_expr_test_row(p->filter, &ev, ret, err);
+    return newest_us / 1000 >= kl_snowflake_ms(seq);
 }

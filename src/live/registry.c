@@ -7,7 +7,8 @@
  *     nothing                an interval that contains every value
  *
  * Every group stands in the hash map once, by its value or by a hash of its whole query, so that an equal query of the
- * same loop is found and shared. The further values of an IN list stand in a map of their own. */
+ * same loop is found and shared. The further values of an IN list stand in a map of their own. A membership in a policy
+ * counts as such a list, of the values in the group's set. Watchers (guarded.c) stand here as groups do. */
 #include "live/internal.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
@@ -22,6 +23,26 @@ static struct kl_live__group *group_of(struct kl_live__map_link *at) {
     return KL_CONTAINER_OF(at, struct kl_live__group, link);
 }
 static struct in_value *in_value_of(struct kl_live__map_link *at) { return KL_CONTAINER_OF(at, struct in_value, link); }
+
+static void find_begin(struct kl_live__registry *r) {
+    r->n_matches = 0;
+    if (++r->change_no == 0) { /* the counter wrapped: old tags must not look like new ones */
+        for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
+             at = kl_live__map_next(&r->eq, at)) {
+            at->tag = 0;
+        }
+        r->change_no = 1;
+    }
+}
+
+static void add_match(void *ctx, struct kl_live__group *g) {
+    struct kl_live__registry *r = ctx;
+    if (g->link.tag != r->change_no) {
+        g->link.tag = r->change_no;
+        KL_GROW(r->matches, r->cap_matches, r->n_matches + 1);
+        r->matches[r->n_matches++] = g;
+    }
+}
 
 /* ---- life ---- */
 
@@ -47,10 +68,20 @@ static void free_partition(struct kl_live__partition *p) {
 }
 
 void kl_live__registry_deinit(struct kl_live__registry *r) {
-    for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL), *next; at != NULL; at = next) {
-        next = kl_live__map_next(&r->eq, at);
-        kl_live__group_free(group_of(at));
+    find_begin(r);
+    for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&r->eq, at)) != NULL;) {
+        if (group_of(at)->subquery == 0) { /* with its watchers */
+            add_match(r, group_of(at));
+        }
     }
+    for (size_t i = 0; i < r->n_matches; i++) {
+        kl_live__group_free(r->matches[i]);
+    }
+    struct kl_map_entry *history;
+    for (size_t i = 0; (history = kl_map_next(&r->histories, &i)) != NULL;) {
+        free(history->value);
+    }
+    kl_map_deinit(&r->histories);
     for (struct kl_live__map_link *at = kl_live__map_next(&r->in, NULL), *next; at != NULL; at = next) {
         next = kl_live__map_next(&r->in, at);
         free(in_value_of(at));
@@ -84,12 +115,6 @@ struct kl_live__partition *kl_live__registry_partition(
         }
     }
     return NULL;
-}
-
-bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user) {
-    struct kl_live *l = ctx;
-    return atomic_load_explicit(&l->registries, memory_order_acquire) != NULL &&
-           kl_live__registry_partition(kl_live__registry_of(l, shard), table_id, user) != NULL;
 }
 
 bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user) {
@@ -205,20 +230,26 @@ static struct kl_live__group *find_same(
     return NULL;
 }
 
-struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct kl_live__group *g) {
+/* The same whenever it is asked while the group is filed. A watcher's does not depend on sets. */
+static void range_of(
+    struct kl_live__registry *r, const struct kl_live__group *g, struct kl_live__predicate_range *ret) {
+    const struct kl_subquery *subquery = g->subquery > 0 ? g->query->plan->subqueries[g->subquery - 1] : NULL;
+    struct kl_sets *sets = g->guarded != NULL && subquery == NULL ? g->guarded->active : NULL;
+    kl_live__query_range(g->query, subquery, sets, &r->arena, ret);
+}
+
+/* Into g->part, unless there is an equal group, which is returned instead. */
+static struct kl_live__group *file_group(struct kl_live__registry *r, struct kl_live__group *g) {
     struct kl_live__predicate_range range;
-    struct kl_live__partition *p = add_listener(r, g->query->plan->table->id, kl_live__query_owner(g->query));
+    struct kl_live__partition *p = g->part;
     kl_arena_reset(&r->arena);
-    kl_live__query_range(g->query, &r->arena, &range);
+    range_of(r, g, &range);
     g->link.hash = range.col >= 0 && range.n_in == 1 ? value_hash(p, (uint16_t)range.col, &range.in[0])
                                                      : kl_live__query_hash(g->query);
-    struct kl_live__group *same = find_same(r, p, g);
+    struct kl_live__group *same = g->guarded == NULL ? find_same(r, p, g) : NULL;
     if (same != NULL) {
-        remove_listener(r, p);
         return same;
     }
-    KL_ASSERT(g->part == NULL);
-    g->part = p;
     g->link.tag = 0;
     kl_live__map_add(&r->eq, &g->link);
     if (range.col < 0) {
@@ -234,11 +265,11 @@ struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct
     return g;
 }
 
-void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group *g) {
+static void unfile_group(struct kl_live__registry *r, struct kl_live__group *g) {
     struct kl_live__predicate_range range;
     struct kl_live__partition *p = g->part;
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
-    kl_live__query_range(g->query, &r->arena, &range);
+    range_of(r, g, &range);
     kl_live__map_remove(&r->eq, &g->link);
     if (range.col < 0) {
         kl_live__intervals_remove(&p->rest, 0, g);
@@ -251,31 +282,49 @@ void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group
         }
     }
     kl_arena_rewind(&r->arena, mark);
+}
+
+static void leave_partition(struct kl_live__registry *r, struct kl_live__group *g) {
+    remove_listener(r, g->part);
     g->part = NULL;
-    remove_listener(r, p);
+}
+
+struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct kl_live__group *g) {
+    const struct kl_plan *plan = g->query->plan;
+    if (g->part != NULL) {
+        return g;
+    }
+    g->part = add_listener(r, plan->table->id, kl_live__query_owner(g->query));
+    struct kl_live__group *same = file_group(r, g);
+    if (same != g) {
+        leave_partition(r, g);
+    }
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        g->guarded->watchers[i].part = add_listener(r, plan->subqueries[i]->table->id, KL_SLICE_NONE);
+        file_group(r, &g->guarded->watchers[i]);
+    }
+    return same;
+}
+
+void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group *g) {
+    unfile_group(r, g);
+    leave_partition(r, g);
+    for (size_t i = 0; i < g->query->plan->n_subqueries; i++) {
+        unfile_group(r, &g->guarded->watchers[i]);
+        leave_partition(r, &g->guarded->watchers[i]);
+    }
+}
+
+void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets) {
+    if (sets != g->guarded->active) {
+        unfile_group(r, g);
+        kl_sets_unref(g->guarded->active);
+        g->guarded->active = kl_sets_ref(sets);
+        file_group(r, g);
+    }
 }
 
 /* ---- finding groups ---- */
-
-void kl_live__registry_find_begin(struct kl_live__registry *r) {
-    r->n_matches = 0;
-    if (++r->change_no == 0) { /* the counter wrapped: old tags must not look like new ones */
-        for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
-             at = kl_live__map_next(&r->eq, at)) {
-            at->tag = 0;
-        }
-        r->change_no = 1;
-    }
-}
-
-static void add_match(void *ctx, struct kl_live__group *g) {
-    struct kl_live__registry *r = ctx;
-    if (g->link.tag != r->change_no) {
-        g->link.tag = r->change_no;
-        KL_GROW(r->matches, r->cap_matches, r->n_matches + 1);
-        r->matches[r->n_matches++] = g;
-    }
-}
 
 static void find_equal(
     struct kl_live__registry *r, struct kl_live__partition *p, uint16_t col, const struct kl_val *v) {
@@ -292,7 +341,7 @@ static void find_equal(
     }
 }
 
-void kl_live__registry_find(struct kl_live__registry *r, struct kl_live__partition *p, const struct kl_val *vals) {
+static void find_values(struct kl_live__registry *r, struct kl_live__partition *p, const struct kl_val *vals) {
     for (size_t i = 0; i < p->n_eq; i++) {
         if (!vals[p->eq[i].col].null) {
             find_equal(r, p, p->eq[i].col, &vals[p->eq[i].col]);
@@ -305,12 +354,23 @@ void kl_live__registry_find(struct kl_live__registry *r, struct kl_live__partiti
     }
 }
 
-void kl_live__registry_find_rest(struct kl_live__registry *r, struct kl_live__partition *p) {
+void kl_live__registry_find_versions(
+    struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v) {
+    find_begin(r);
+    if (p->n_eq + p->n_range > 0) {
+        kl_live__decode_versions(&r->arena, v, v->change->table);
+        if (v->new_row.vals != NULL) {
+            find_values(r, p, v->new_row.vals);
+        }
+        if (v->old.vals != NULL) {
+            find_values(r, p, v->old.vals);
+        }
+    }
     kl_live__intervals_find(&p->rest, 0, add_match, r);
 }
 
 void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table) {
-    kl_live__registry_find_begin(r);
+    find_begin(r);
     for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
          at = kl_live__map_next(&r->eq, at)) {
         if (group_of(at)->part->table_id == table) {
@@ -320,7 +380,7 @@ void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table) {
 }
 
 void kl_live__registry_find_partition(struct kl_live__registry *r, const struct kl_live__partition *p) {
-    kl_live__registry_find_begin(r);
+    find_begin(r);
     for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
          at = kl_live__map_next(&r->eq, at)) {
         if (group_of(at)->part == p) {

@@ -73,14 +73,21 @@ static void leave_writer(struct kl_live__group *g) {
 
 /* ---- on the writer ---- */
 
+static bool is_altered(const struct kl_cat *cat, const struct kl_table *had) {
+    const struct kl_table *t = kl_cat_table_by_id(cat, had->id);
+    return t == NULL || t->version != had->version;
+}
+
 static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
+    const struct kl_plan *plan = p->group->query->plan;
     if (!p->join) {
         return p->group->part == NULL;
     }
-    const struct kl_table *had = p->group->query->plan->table;
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(l->engine));
-    struct kl_table *t = kl_cat_table_by_id(cat, had->id);
-    bool stale = t == NULL || t->version != had->version;
+    bool stale = is_altered(cat, plan->table);
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        stale |= is_altered(cat, plan->subqueries[i]->table);
+    }
     kl_cat_release(cat);
     return stale;
 }
@@ -98,8 +105,12 @@ static void run_sync_point(struct kl_shard_call *call) {
             g->joins++;
         }
         g->lost = false;
+        if (g->query->plan->guard != NULL) {
+            kl_live__guarded_sync(kl_live__registry_of(l, call->shard), g, p);
+        }
         p->upto = kl_engine_cursor(l->engine, t->type);
-        p->snap = p->snapshot && t->type != KL_TABLE_STREAM ? kl_snapshot_take(l->store) : NULL;
+        bool reads_sets = g->guarded != NULL && p->sets == NULL;
+        p->snap = reads_sets || (p->snapshot && t->type != KL_TABLE_STREAM) ? kl_snapshot_take(l->store) : NULL;
     }
     kl_loop_post(p->hub->loop, &p->reply);
 }
@@ -125,6 +136,7 @@ static void run_reply(struct kl_task *t) {
     }
     kl_live__group_unhold(p->group);
     kl_snapshot_release(h->live->store, p->snap);
+    kl_sets_unref(p->sets);
     free(p);
     kl_live__hub_end(h);
 }
@@ -140,12 +152,14 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
     p->group = s->group;
     p->join = !(s->flags & KL_LIVE__SUB_MEMBER);
     p->snapshot = snapshot;
+    p->sets = s->group->guarded != NULL ? kl_sets_ref(s->group->guarded->read) : NULL;
     p->done = done;
     kl_live__group_hold(p->group);
     s->tasks++;
     if (!kl_live__post(h->live, &p->call)) { /* the subscription waits until its client is closed */
         s->tasks--;
         kl_live__group_unhold(p->group);
+        kl_sets_unref(p->sets);
         free(p);
     }
 }

@@ -22,22 +22,29 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
     struct kl_live *l = ctx;
     struct kl_live__registry *all = atomic_load_explicit(&l->registries, memory_order_acquire);
     char text[160];
-    if (all == NULL || all[writer].n_listeners == 0) {
+    if (all == NULL) {
         return;
     }
     struct kl_live__registry *r = &all[writer];
+    if (table == NULL) {
+        kl_live__forget_history(r, table_id);
+    }
     kl_live__batches_begin(r);
     /* The id may be that of a view, and no partition tells which queries read a view. */
     invalidate_table(r, table == NULL || table->type == KL_TABLE_VIEW ? 0 : table_id);
     kl_live__registry_find_table(r, table_id);
     for (size_t i = 0; i < r->n_matches; i++) {
         struct kl_live__group *g = r->matches[i];
-        const struct kl_table *had = g->query->plan->table;
-        if (table == NULL) {
+        const struct kl_plan *plan = g->query->plan;
+        const struct kl_table *had = g->subquery > 0 ? plan->subqueries[g->subquery - 1]->table : plan->table;
+        if (g->part == NULL || (table != NULL && had->version == table->version)) {
+            continue; /* a watcher has gone with its group */
+        }
+        if (table == NULL && had->id == plan->table->id) {
             snprintf(text, sizeof(text), "Table %.*s was dropped", KL_FMT(had->qualified));
-            kl_live__batch_error(r, g, "NOT_FOUND", text);
-        } else if (had->version != table->version) {
-            kl_live__batch_table_altered(r, g, seq);
+            kl_live__batch_error(r, g->subquery > 0 ? g->guarded->group : g, "NOT_FOUND", text);
+        } else {
+            kl_live__batch_table_altered(r, g->subquery > 0 ? g->guarded->group : g, seq);
         }
     }
     kl_live__batches_post(r);

@@ -8,7 +8,7 @@
 struct kl__finder {
     struct kl__row_source base;
     struct kl__fetch fetch;
-    const struct kl__found *found; /* as a source: what it reads */
+    struct kl__found found; /* as a source: what it reads */
     size_t i;
     bool backward;
     int16_t slots[];
@@ -50,7 +50,7 @@ enum kl_rc kl__find_row(struct kl__finder *f, int64_t seq, size_t n_slots, struc
 
 static enum kl_rc found_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct kl__finder *f = KL_CONTAINER_OF(source, struct kl__finder, base.source);
-    const struct kl__found *list = f->found;
+    const struct kl__found *list = &f->found;
     while (f->i < list->n) {
         size_t i = f->i++;
         enum kl_rc rc = kl__find_row(f, list->seqs[f->backward ? list->n - 1 - i : i], source->n_first, row, err);
@@ -73,7 +73,7 @@ enum kl_rc kl__scan_found(struct kl_engine *e, const struct kl_scan *scan, const
     KL_TRY(kl__finder_new(e, scan, &f, err));
     f->base.source.next = found_next;
     f->base.source.close = found_close;
-    f->found = found;
+    f->found = *found;
     f->backward = f->fetch.backward = scan->newest_likely;
     tail.after_seq = KL_MAX(scan->after_seq, found->upto);
     enum kl_rc rc = kl__scan_tiers(e, &tail, &rest, err);
@@ -83,5 +83,23 @@ enum kl_rc kl__scan_found(struct kl_engine *e, const struct kl_scan *scan, const
     }
     *ret = f->backward ? kl__scan_both(e, scan->n_slots, rest, &f->base.source)
                        : kl__scan_both(e, scan->n_slots, &f->base.source, rest);
+    return KL_OK;
+}
+
+enum kl_rc kl_engine_scan_seqs(struct kl_engine *e, const struct kl_scan *scan, const int64_t *seqs, size_t n,
+    struct kl_source **ret, struct kl_err *err) {
+    struct kl__finder *f;
+    for (; n > 0 && seqs[0] <= scan->after_seq; n--) {
+        seqs++;
+    }
+    while (n > 0 && scan->upto_seq > 0 && seqs[n - 1] > scan->upto_seq) {
+        n--;
+    }
+    KL_TRY(kl__finder_new(e, scan, &f, err));
+    f->base.source.next = found_next;
+    f->base.source.close = found_close;
+    f->found = (struct kl__found){.seqs = seqs, .n = n};
+    f->backward = f->fetch.backward = scan->newest_first;
+    *ret = &f->base.source;
     return KL_OK;
 }

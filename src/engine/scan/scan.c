@@ -152,3 +152,41 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
     KL_TRY(rc);
     return kl_engine_scan(e, &bounded, ret, err);
 }
+
+#define PATH_SEQS_MAX 1000000
+
+static int compare_seqs(const void *a, const void *b) {
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x > y) - (x < y);
+}
+
+enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, int64_t **ret, size_t *ret_n) {
+    static const int16_t slots[] = {KL_COL_SEQ};
+    const struct kl__read_view view = {.snap = scan->snap}; /* with a view it is asked whether the index is there */
+    const struct kl_scan entries = {.table = scan->table,
+        .user = scan->user,
+        .snap = scan->snap,
+        .view = &view,
+        .slots = slots,
+        .n_slots = 1,
+        .arena = scan->arena,
+        .sees_all = true};
+    struct kl_source *source;
+    struct kl_val seq;
+    struct kl_err ignored = {0};
+    size_t cap = 0;
+    enum kl_rc rc;
+    *ret = NULL;
+    *ret_n = 0;
+    KL_TRY(kl__open_path(e, &entries, path, ev, NULL, &source, &ignored));
+    while ((rc = *ret_n < PATH_SEQS_MAX ? source->next(source, &seq, &ignored) : KL_E_TOO_LARGE) == KL_OK) {
+        KL_GROW(*ret, cap, *ret_n + 1);
+        (*ret)[(*ret_n)++] = seq.i;
+    }
+    source->close(source);
+    if (rc == KL_E_END && *ret_n > 1) {
+        qsort(*ret, *ret_n, sizeof(**ret), compare_seqs);
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}

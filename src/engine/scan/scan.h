@@ -93,6 +93,13 @@ struct kl__found {
 /* Those that are live at scan->snap, and every row after `upto`. */
 enum kl_rc kl__scan_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl__found *found,
     struct kl_source **ret, struct kl_err *err);
+/* The _seq of the rows on a path at scan->snap, hidden ones too, ascending; the caller frees them. Any failure means
+ * that the partition has to be scanned: the index is gone, or there are too many. */
+enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, int64_t **ret, size_t *ret_n);
+/* kl_engine_scan over those rows alone. They stay until the source is closed. */
+enum kl_rc kl_engine_scan_seqs(struct kl_engine *e, const struct kl_scan *scan, const int64_t *seqs, size_t n,
+    struct kl_source **ret, struct kl_err *err);
 /* Looks at single rows at the moment of scan->snap. One thread. */
 struct kl__finder;
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);

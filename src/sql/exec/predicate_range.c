@@ -1,6 +1,7 @@
 /* Predicate ranges of one execution: the expressions of the plan's ranges, evaluated with
  * its own values and cast to the column's type, so that a row's value is compared with them as it is. */
-#include "sql/exec/exec.h"
+#include "sql/exec/subquery.h"
+#include "sql/expr/node.h"
 
 #include <stdlib.h>
 
@@ -85,6 +86,14 @@ static enum kl_rc work_out(struct work *w, const struct kl_predicate_range *d) {
     if (d->n_in > 0) {
         return one_of(w, d);
     }
+    const struct kl_subqueries *s = w->ev->subqueries;
+    if (d->in_set && s && s->sets && s->sets->of[d->in_set->index].is_read) {
+        unsigned i = d->in_set->index;
+        return kl_set_keys(&s->sets->of[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)
+                   ? KL_OK
+                   : kl_sql__no_room(w->err);
+    }
+    ret->col = d->in_set ? -1 : ret->col;
     KL_TRY(bound(w, d->lo, d->lo_excl, &ret->lo, &ret->lo_excl));
     KL_TRY(bound(w, d->hi, d->hi_excl, &ret->hi, &ret->hi_excl));
     if ((d->lo || d->hi) && !ret->none && ret->lo.null && ret->hi.null) {

@@ -34,7 +34,7 @@ static enum kl_rc open_table(struct kl_binder *b, const PgQuery__RangeVar *v, st
     }
     KL_TRY(kl_sql__binder_scope(b, t, v->alias, false, err));
     b->deleted_is_false = true;
-    return kl_auth_is_guarded(b->ctx->session, t) ? needs_rerun(err) : KL_OK;
+    return kl_sql__bind_guard(b->ctx, b->plan, t, KL_GUARD_READS, &b->plan->guard, err);
 }
 
 static enum kl_rc add_col(
@@ -193,7 +193,6 @@ static enum kl_rc bind_filter(
     KL_TRY(kl_sql__check_deleted(b, where, err));
     KL_TRY(kl_sql__bind_condition(b, where, "WHERE", &filter, err));
     live->filter = filter;
-    live->uses_session = b->uses & KL_USES_SESSION;
     b->plan->uses = b->uses;
     return KL_OK;
 }
@@ -232,9 +231,17 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
         desc[i].flags |= live->cols[i] == KL_COL_SEQ ? KL_COL_UNIQUE : 0;
         desc[i].flags &= live->keyed ? 0xff : (uint8_t)~KL_COL_PK;
     }
-    struct kl_access_input in = {
-        .table = b->table, .slots = b->slots, .n_slots = b->n_slots, .filter = live->filter, .arena = b->eb.arena};
+    b->plan->uses |= b->plan->guard ? b->plan->guard->uses : 0;
+    live->uses_session = b->plan->uses & KL_USES_SESSION;
+    struct kl_access_input in = {.table = b->table,
+        .slots = b->slots,
+        .n_slots = b->n_slots,
+        .filter = live->filter,
+        .guard = b->plan->guard,
+        .plan = b->plan,
+        .arena = b->eb.arena};
     KL_TRY(kl_sql__choose_range(&in, &live->range, err));
+    KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
     b->plan->live = live;
     b->plan->name = b->table->qualified;
     return KL_OK;
@@ -327,7 +334,8 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
             "A subscription must read a table: nothing could ever change the rows of this query");
     }
     plan->uses = q->uses;
-    plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && reads_window(q->select);
+    plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && reads_window(q->select) &&
+                      !(q->guard && q->guard->uses & KL_USES_CLOCK);
     plan->n_values = q->n_values;
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;

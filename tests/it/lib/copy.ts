@@ -26,6 +26,7 @@ export class Copy {
   resumed = false;
   // The snapshot of a STREAM table is read while it goes on: a row that went in between is still told to have gone.
   stream = false;
+  guarded = false; // rows that a policy shows or hides come and go with an older _seq
   rounds = false; // it keeps cursors as numbers, so that they are off by up to 32
   resyncs = 0;
   acks = 0;
@@ -101,8 +102,8 @@ export class Copy {
     const copy = new Copy(this.client, id, this.sql, this.mode, this.options, this.open);
     this.rows.forEach((row, key) => copy.rows.set(key, row));
     this.equals.forEach((n, key) => copy.equals.set(key, n));
-    const { cursor, floor, stream, rounds, by, keys, names } = this;
-    return Object.assign(copy, { cursor, floor, stream, rounds, by, keys, names, resumed: true });
+    const { cursor, floor, stream, guarded, rounds, by, keys, names } = this;
+    return Object.assign(copy, { cursor, floor, stream, guarded, rounds, by, keys, names, resumed: true });
   }
 
   // ---- rows ----
@@ -147,8 +148,8 @@ export class Copy {
       return;
     }
     const n = BigInt(seq as string | number);
-    const plain =
-      this.mode === 'pk' || this.mode === '_seq'; // others tell of rows that come back into the result as they were
+    // Others tell of rows that come back into the result as they were.
+    const plain = (this.mode === 'pk' || this.mode === '_seq') && !this.guarded;
     if (this.cursor !== undefined && mustRise && n <= this.cursor && !this.resumed && plain) {
       this.anomalies.push(`${what}: _seq ${n} after ${this.cursor}`);
     }

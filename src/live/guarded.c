@@ -1,0 +1,146 @@
+/* What the writer does for subscriptions to tables with policies. On the writer of the shared shard.
+ *
+ * Sets. Each subquery of a subscription has a *watcher*, which stands in the registry like a group, at the table that
+ * the subquery reads. A change that would alter its set makes the subscription fall behind before the first change of
+ * that commit: no row of it is told under the old memberships. The subscription reads its sets again (sets.c), and a
+ * load tells which rows have come and gone (load_sets.c).
+ *
+ * Histories. Storage has only the newest version of a row. When that one is hidden, a load cannot tell whether the
+ * client has an older one that was not; and to send the key of every hidden row would give them away. So the writer
+ * notes when an UPDATE last changed each column. While none has changed what the policies read, a row is as visible as
+ * it always was. Else the client gets all its rows again. A history begins with the first guarded subscription. */
+#include "live/internal.h"
+
+struct history {
+    uint32_t version; /* of the table */
+    bool has_watchers;
+    int64_t since;     /* nothing is known of changes up to this _seq */
+    int64_t changed[]; /* by column: _seq of the last UPDATE that gave it another value */
+};
+
+static struct kl_slice table_key(const uint32_t *id) { return kl_slice((const char *)id, sizeof(*id)); }
+
+/* ---- histories ---- */
+
+static struct history *find_history(const struct kl_live__registry *r, uint32_t table) {
+    return r->histories.count > 0 ? kl_map_get(&r->histories, table_key(&table)) : NULL;
+}
+
+bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table) { return find_history(r, table) != NULL; }
+
+void kl_live__forget_history(struct kl_live__registry *r, uint32_t table) {
+    free(kl_map_del(&r->histories, table_key(&table)));
+}
+
+/* The last _seq at which one of these columns may have changed in some row. Those of the primary key never do. */
+static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t, const int16_t *cols, size_t n) {
+    struct history *h = find_history(r, t->id);
+    int64_t last = 0;
+    if (h == NULL || h->version != t->version) {
+        h = kl_xcalloc(1, sizeof(*h) + t->n_cols * sizeof(h->changed[0]));
+        h->version = t->version;
+        h->since = kl_engine_cursor(r->live->engine, KL_TABLE_SHARED);
+        free(kl_map_put(&r->histories, table_key(&t->id), h));
+    }
+    for (size_t i = 0; i < n; i++) {
+        last = t->cols[cols[i]].pk_pos > 0 ? last : KL_MAX(last, KL_MAX(h->since, h->changed[cols[i]]));
+    }
+    return last;
+}
+
+static void note_update(struct history *h, const struct kl_live__versions *v) {
+    for (size_t i = 0; i < v->table->n_cols; i++) {
+        h->changed[i] = kl_val_same(&v->old.vals[i], &v->new_row.vals[i]) ? h->changed[i] : v->change->seq;
+    }
+}
+
+/* ---- at a sync point ---- */
+
+void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
+    const struct kl_plan *plan = g->query->plan;
+    struct kl_live__guarded *x = g->guarded;
+    if (kl_table_is_stored(plan->table)) {
+        p->rows_moved = last_change(r, plan->table, plan->guard->cols, plan->guard->n_cols);
+    }
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        const struct kl_subquery *q = plan->subqueries[i];
+        p->sets_moved = KL_MAX(p->sets_moved, last_change(r, q->table, q->slots, q->n_slots - 1));
+        find_history(r, q->table->id)->has_watchers = true;
+    }
+    if (x == NULL) {
+        return;
+    }
+    if (x->is_stale) {
+        kl_sets_unref(p->sets);
+        p->sets = NULL;
+    }
+    x->is_stale = false;
+    g->lost = p->sets == NULL;
+    kl_live__registry_set_sets(r, g, p->sets);
+}
+
+/* ---- after a commit ---- */
+
+/* Whether the row would be in the watcher's set. A doubt counts as yes: an inner set may not be there yet. */
+static bool belongs_to_set(
+    struct kl_live__registry *r, const struct kl_live__group *w, const struct kl_live__row *row) {
+    const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
+    bool belongs = false;
+    return row->vals != NULL &&
+           (kl_live__subquery_test(w->query, q, w->guarded->active, row, &r->arena, &belongs) != KL_OK || belongs);
+}
+
+static bool alters_set(struct kl_live__registry *r, const struct kl_live__group *w, const struct history *h,
+    const struct kl_live__versions *v) {
+    const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
+    bool differs = v->change->op != KL_CHANGE_UPDATE;
+    for (size_t i = 0; !differs && i + 1 < q->n_slots; i++) {
+        differs = h->changed[q->slots[i]] == v->change->seq;
+    }
+    return differs && (belongs_to_set(r, w, &v->old) || belongs_to_set(r, w, &v->new_row));
+}
+
+/* first_seq: of the commit. */
+static void follow_change(
+    struct kl_live__registry *r, struct history *h, const struct kl_change *c, int64_t first_seq) {
+    struct kl_live__partition *p = h->has_watchers ? kl_live__registry_partition(r, c->table->id, KL_SLICE_NONE) : NULL;
+    struct kl_live__versions v = {.change = c};
+    bool unknown = c->op == KL_CHANGE_MANY || c->table->version != h->version;
+    kl_arena_reset(&r->arena);
+    if (!unknown && (p != NULL || c->op == KL_CHANGE_UPDATE)) {
+        kl_live__decode_versions(&r->arena, &v, c->table);
+        unknown = v.broken;
+    }
+    if (unknown) {
+        h->since = c->seq;
+    } else if (c->op == KL_CHANGE_UPDATE) {
+        note_update(h, &v);
+    }
+    if (p == NULL) {
+        return;
+    }
+    unknown ? kl_live__registry_find_partition(r, p) : kl_live__registry_find_versions(r, p, &v);
+    for (size_t i = 0; i < r->n_matches; i++) {
+        struct kl_live__group *w = r->matches[i];
+        if (w->subquery > 0 && !w->guarded->is_stale && (unknown || alters_set(r, w, h, &v))) {
+            w->guarded->is_stale = true;
+            kl_live__batch_sets_changed(r, w->guarded->group, first_seq);
+        }
+    }
+}
+
+void kl_live__guarded_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n) {
+    int64_t first_seq = INT64_MAX;
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_change *c = &changes[i];
+        if (c->table->type == KL_TABLE_SHARED) {
+            first_seq = KL_MIN(first_seq, c->op == KL_CHANGE_MANY ? c->prev_seq : c->seq);
+        }
+    }
+    for (size_t i = 0; first_seq < INT64_MAX && i < n; i++) {
+        struct history *h = find_history(r, changes[i].table->id);
+        if (h != NULL) {
+            follow_change(r, h, &changes[i], first_seq);
+        }
+    }
+}

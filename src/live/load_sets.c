@@ -1,0 +1,161 @@
+/* What policies add to a load. In the query pool.
+ *
+ * A catch-up whose sets differ from those that the client's rows were told under first tells the difference:
+ *
+ *     LEFT_CHANGED   rows that changed since `from`, and that the old sets showed and the new ones hide: their keys
+ *     LEFT           the others that they hide: deletions
+ *     ENTERED        rows up to `from` that the new sets show and the old ones hid: insertions
+ *
+ * None of these events has a _seq above `from`. So a client that breaks off among them resumes from before the change
+ * of its memberships. A resume does not know the old sets: if they may have changed, the client gets all rows. */
+#include "live/reader.h"
+
+static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const struct kl_val *vals, bool *ret) {
+    return kl_live__guard_test(ld->group->query, sets, vals, &ld->arena, ret, &ld->err);
+}
+
+/* ---- can changes be told? ---- */
+
+/* Whether a row since `from` is hidden now, while the client may have a version of it that was not. */
+static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
+    struct kl_live__reader r;
+    bool moved = ld->rows_moved > ld->from;
+    enum kl_rc rc = kl_live__reader_open(
+        ld, &r, (struct kl_live__read){.after = ld->from, .upto = ld->upto, .tombstones = true, .sees_all = true});
+    while (rc == KL_OK && !*ret && (rc = kl_live__reader_next(ld, &r)) == KL_OK) {
+        bool shown = r.origin != 0;
+        rc = shown && moved && r.origin <= ld->maybe_from ? is_shown(ld, ld->sets, r.row.vals, &shown) : KL_OK;
+        *ret = !shown;
+    }
+    kl_live__reader_close(&r);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Whether a row of the subquery's table since `from` may have entered or left the set. */
+static enum kl_rc find_set_change(
+    struct kl_live__load *ld, const struct kl_subquery *q, struct kl_source *source, bool *ret) {
+    struct kl_val *slots = KL_ARENA_ARRAY(&ld->arena, struct kl_val, q->n_slots + 2);
+    struct kl_val *vals = KL_ARENA_ARRAY(&ld->arena, struct kl_val, q->table->n_cols);
+    struct kl_arena_mark mark = kl_arena_mark(&ld->arena);
+    enum kl_rc rc = KL_OK;
+    KL_ASSERT(slots != NULL && vals != NULL);
+    for (; !*ret && (rc = source->next(source, slots, &ld->err)) == KL_OK; kl_arena_rewind(&ld->arena, mark)) {
+        int64_t origin = slots[q->n_slots - 1].i;
+        bool deleted = slots[q->n_slots].b, had_version = slots[q->n_slots + 1].i != 0;
+        for (size_t i = 0; i + 1 < q->n_slots; i++) {
+            vals[q->slots[i]] = slots[i];
+        }
+        if (origin == 0 || (had_version && ld->sets_moved > ld->from)) {
+            *ret = true;
+        } else if (deleted || origin > ld->from) { /* else it was updated in other columns */
+            const struct kl_live__row row = {.vals = vals};
+            *ret = kl_live__subquery_test(ld->group->query, q, ld->sets, &row, &ld->arena, ret) != KL_OK || *ret;
+        }
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static enum kl_rc has_set_changed(struct kl_live__load *ld, const struct kl_subquery *q, bool *ret) {
+    struct kl_source *source;
+    kl_arena_reset(&ld->arena);
+    int16_t *slots = KL_ARENA_ARRAY(&ld->arena, int16_t, q->n_slots + 2);
+    KL_ASSERT(slots != NULL);
+    memcpy(slots, q->slots, q->n_slots * sizeof(*slots));
+    slots[q->n_slots - 1] = KL_COL_ORIGIN;
+    slots[q->n_slots] = KL_COL_DELETED;
+    slots[q->n_slots + 1] = KL_COL_PREV;
+    const struct kl_scan scan = {.table = q->table,
+        .snap = ld->snap,
+        .slots = slots,
+        .n_slots = q->n_slots + 2,
+        .after_seq = ld->from,
+        .tombstones = true,
+        .sees_all = true,
+        .arena = &ld->arena};
+    *ret = kl_live__altered_since(q->table, ld->from) ||
+           ld->from < kl_engine_gc_horizon(ld->live->engine, q->table, KL_SLICE_NONE);
+    if (*ret) {
+        return KL_OK;
+    }
+    KL_TRY(kl_engine_scan(ld->live->engine, &scan, &source, &ld->err));
+    enum kl_rc rc = find_set_change(ld, q, source, ret);
+    source->close(source);
+    return rc;
+}
+
+enum kl_rc kl_live__policies_need_resync(struct kl_live__load *ld, bool *ret) {
+    const struct kl_plan *plan = ld->group->query->plan;
+    *ret = false;
+    for (size_t i = 0; ld->old_sets == NULL && !*ret && i < plan->n_subqueries; i++) {
+        KL_TRY(has_set_changed(ld, plan->subqueries[i], ret));
+    }
+    return *ret ? KL_OK : has_vanished_row(ld, ret);
+}
+
+/* ---- rows that come and go ---- */
+
+/* False when the filter names the only column that the policies read, and none of its values has changed sides: a
+ * subscription to one room reads nothing when its user joins another. */
+static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
+    const struct kl_plan *plan = ld->group->query->plan;
+    struct kl_range_values range;
+    kl_arena_reset(&ld->arena);
+    struct kl_val *vals = KL_ARENA_ARRAY(&ld->arena, struct kl_val, plan->table->n_cols);
+    kl_live__query_scan_range(ld->group->query, &ld->arena, &range);
+    *ret = vals == NULL || plan->guard->n_cols != 1 || range.col != plan->guard->cols[0] || range.n_in == 0;
+    for (size_t i = 0; !*ret && i < range.n_in; i++) {
+        bool was, is;
+        vals[range.col] = range.in[i];
+        KL_TRY(is_shown(ld, ld->old_sets, vals, &was));
+        KL_TRY(is_shown(ld, ld->sets, vals, &is));
+        *ret = was != is;
+    }
+    return KL_OK;
+}
+
+/* The row at hand is one that the sets of its reader show. */
+static enum kl_rc tell_row(struct kl_live__load *ld, const struct kl_live__reader *r) {
+    struct kl_live__row row = r->row;
+    bool entered = ld->phase == KL_LIVE__ENTERED, by_both, match = true;
+    KL_TRY(is_shown(ld, entered ? ld->old_sets : ld->sets, row.vals, &by_both));
+    KL_TRY(!by_both && ld->phase != KL_LIVE__LEFT_CHANGED ? kl_live__reader_test(ld, r, &match) : KL_OK);
+    if (by_both || !match || r->origin > ld->from) {
+        return KL_OK;
+    }
+    if (entered) {
+        return kl_live__load_add_change(ld, &ld->page, &row, KL_LIVE__INSERT);
+    }
+    row.prev_seq = row.seq <= ld->from ? row.seq : row.prev_seq; /* the version that the client has */
+    row.seq = ld->from;
+    return kl_live__load_add_change(
+        ld, &ld->page, &row, ld->phase == KL_LIVE__LEFT ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY);
+}
+
+/* A subscription that asked for no rows, or for the last ones, gets no more of a room that opens to it. */
+static enum kl_rc next_phase(struct kl_live__load *ld) {
+    bool differs = true;
+    KL_TRY(ld->phase == KL_LIVE__LEFT_CHANGED ? may_differ(ld, &differs) : KL_OK);
+    ld->phase = !differs || ld->phase == KL_LIVE__ENTERED || (ld->phase == KL_LIVE__LEFT && !ld->sub->snapshot)
+                    ? KL_LIVE__CHANGES
+                    : ld->phase + 1;
+    ld->cursor = ld->phase == KL_LIVE__CHANGES ? ld->from : 0;
+    return ld->phase == KL_LIVE__ENTERED && ld->last_rows >= 0 ? kl_live__find_last_rows(ld, &ld->cursor) : KL_OK;
+}
+
+enum kl_rc kl_live__load_sets(struct kl_live__load *ld) {
+    bool changed = ld->phase == KL_LIVE__LEFT_CHANGED;
+    struct kl_live__reader r;
+    enum kl_rc rc = kl_live__reader_open(ld, &r,
+        (struct kl_live__read){.after = ld->cursor,
+            .upto = changed ? ld->upto : ld->from,
+            .tombstones = changed,
+            .sets = ld->phase == KL_LIVE__ENTERED ? ld->sets : ld->old_sets});
+    while (rc == KL_OK && (rc = kl_live__reader_next(ld, &r)) == KL_OK && (rc = tell_row(ld, &r)) == KL_OK) {
+        ld->cursor = r.row.seq;
+        if (kl_live__load_page_full(ld)) {
+            break;
+        }
+    }
+    kl_live__reader_close(&r);
+    return rc == KL_E_END ? next_phase(ld) : rc;
+}

@@ -1,0 +1,172 @@
+/* Reads rows for a load, in the order of _seq. See reader.h.
+ *
+ * A SHARED table holds the rows of everybody, and a subscription wants few of them. Where its filter or its policies
+ * name a range of an index, the _seq of the rows there are collected once a load, and only those rows are read. */
+#include "live/reader.h"
+
+static void add_column(struct kl_live__reader *r, bool *added, int col) {
+    if (col >= 0 && !added[col]) {
+        added[col] = true;
+        r->cols[r->n++] = (int16_t)col;
+    }
+}
+
+static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) {
+    const struct kl_plan *plan = ld->group->query->plan;
+    const struct kl_table *t = plan->table;
+    *r = (struct kl_live__reader){.cols = KL_ARENA_ARRAY(&ld->arena, int16_t, t->n_cols + 4),
+        .slots = KL_ARENA_ARRAY(&ld->arena, struct kl_val, t->n_cols + 4),
+        .vals = KL_ARENA_ARRAY(&ld->arena, struct kl_val, t->n_cols + 1)};
+    bool *added = KL_ARENA_ARRAY(&ld->arena, bool, t->n_cols + 1);
+    KL_ASSERT(r->cols != NULL && r->slots != NULL && r->vals != NULL && added != NULL); /* a few KB of 256 MB */
+    r->cols[0] = KL_COL_SEQ;
+    r->cols[1] = KL_COL_DELETED;
+    r->cols[2] = KL_COL_ORIGIN;
+    r->cols[3] = KL_COL_PREV;
+    r->n = 4;
+    for (size_t i = 0; i < plan->live->n_slots; i++) {
+        add_column(r, added, plan->live->slots[i]);
+    }
+    for (size_t i = 0; i < plan->live->n_cols; i++) {
+        add_column(r, added, plan->live->cols[i]);
+    }
+    for (size_t i = 0; i < t->n_pk; i++) {
+        add_column(r, added, t->pk[i]);
+    }
+    for (size_t i = 0; plan->guard != NULL && i < plan->guard->n_cols; i++) {
+        add_column(r, added, plan->guard->cols[i]);
+    }
+}
+
+static bool has_index_path(const struct kl_plan *p) {
+    const struct kl_access_path *a = &p->access;
+    return p->table->type == KL_TABLE_SHARED && (a->pk != NULL || a->n_eq > 0 || a->n_in > 0 || a->in_set != NULL);
+}
+
+/* KL_E_DECLINED: the table has to be scanned. */
+static enum kl_rc open_by_index(
+    struct kl_live__load *ld, struct kl_live__reader *r, const struct kl_scan *scan, const struct kl_sets *sets) {
+    struct kl_live__found *f = &ld->found;
+    if (!f->is_known || f->sets != sets) {
+        free(f->seqs);
+        *f = (struct kl_live__found){.is_known = true, .sets = sets};
+        f->rc = kl_engine_path_seqs(
+            ld->live->engine, scan, &ld->group->query->plan->access, &r->evaluation.ev, &f->seqs, &f->n);
+    }
+    return f->rc == KL_OK ? kl_engine_scan_seqs(ld->live->engine, scan, f->seqs, f->n, &r->source, &ld->err)
+                          : KL_E_DECLINED;
+}
+
+enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader *r, struct kl_live__read read) {
+    const struct kl_live__query *q = ld->group->query;
+    kl_arena_reset(&ld->arena);
+    choose_columns(ld, r);
+    kl_live__evaluation_init(&r->evaluation, q, NULL, &ld->arena);
+    r->evaluation.ev.steps = NULL;
+    kl_guarding_init(&r->guarding, ld->live->engine, q->plan, &r->evaluation.ev);
+    r->guarding.subqueries.open = NULL;
+    r->guarding.subqueries.sets = kl_sets_ref(read.sets);
+    struct kl_scan scan = {.table = q->plan->table,
+        .user = kl_live__query_user(q),
+        .snap = kl_table_is_stored(q->plan->table) ? ld->snap : NULL,
+        .slots = r->cols,
+        .n_slots = r->n,
+        .after_seq = read.after,
+        .upto_seq = read.upto,
+        .newest_first = read.newest_first,
+        .tombstones = read.tombstones,
+        .arena = &ld->arena,
+        .guard = read.sees_all ? NULL : q->plan->guard,
+        .sees_all = read.sees_all || !kl_auth_is_guarded(&r->evaluation.session, q->plan->table),
+        .guarding = &r->guarding};
+    enum kl_rc rc = KL_E_DECLINED;
+    if (!read.tombstones) { /* only matching rows are wanted */
+        kl_live__query_scan_range(q, &ld->arena, &r->range);
+        scan.filter_ranges = &r->range;
+        rc = has_index_path(q->plan) ? open_by_index(ld, r, &scan, read.sets) : rc;
+    }
+    KL_TRY(rc == KL_E_DECLINED ? kl_engine_scan(ld->live->engine, &scan, &r->source, &ld->err) : rc);
+    r->mark = kl_arena_mark(&ld->arena);
+    return KL_OK;
+}
+
+enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader *r) {
+    kl_arena_rewind(&ld->arena, r->mark);
+    KL_TRY(r->source->next(r->source, r->slots, &ld->err));
+    for (size_t i = 4; i < r->n; i++) {
+        r->vals[r->cols[i]] = r->slots[i];
+    }
+    r->row = (struct kl_live__row){
+        .vals = r->vals, .seq = r->slots[0].i, .deleted = r->slots[1].b, .prev_seq = r->slots[3].i};
+    r->origin = r->slots[2].i;
+    KL_ASSERT(r->row.seq <= ld->upto);
+    return KL_OK;
+}
+
+void kl_live__reader_close(struct kl_live__reader *r) {
+    if (r->source != NULL) {
+        r->source->close(r->source);
+        r->source = NULL;
+    }
+    kl_guarding_deinit(&r->guarding);
+}
+
+enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__reader *r, bool *ret) {
+    return kl_live__query_test(ld->group->query, &r->row, &ld->arena, ret, &ld->err);
+}
+
+enum kl_rc kl_live__find_last_rows(struct kl_live__load *ld, int64_t *ret) {
+    struct kl_live__reader r;
+    int64_t left = ld->last_rows;
+    if (left == 0) {
+        *ret = ld->upto;
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_live__reader_open(
+        ld, &r, (struct kl_live__read){.after = *ret, .upto = ld->upto, .newest_first = true, .sets = ld->sets});
+    while (rc == KL_OK && left > 0) {
+        bool match = false;
+        rc = kl_live__reader_next(ld, &r);
+        rc = rc == KL_OK ? kl_live__reader_test(ld, &r, &match) : rc;
+        if (rc == KL_OK && match && --left == 0) {
+            *ret = r.row.seq - 1;
+        }
+    }
+    kl_live__reader_close(&r);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* ---- messages ---- */
+
+enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool answer) {
+    struct kl_frame *f = ld->rows.failed || ld->event.failed ? NULL : kl_live__frame_of(&ld->text);
+    if (f == NULL) {
+        return kl_fail(&ld->err, KL_E_TOO_LARGE, "a row is too large for one message");
+    }
+    kl_live__frames_add(to, f, answer);
+    return KL_OK;
+}
+
+enum kl_rc kl_live__load_add_change(
+    struct kl_live__load *ld, struct kl_live__frames *to, const struct kl_live__row *row, enum kl_live__change change) {
+    struct kl_live__row old = {.seq = row->prev_seq};
+    const struct kl_plan *p = ld->group->query->plan;
+    kl_buf_clear(&ld->event);
+    switch (change) {
+    case KL_LIVE__NOTHING:
+        return KL_OK;
+    case KL_LIVE__INSERT:
+        kl_live__encode_insert(&ld->event, p, row);
+        break;
+    case KL_LIVE__UPDATE:
+        kl_live__encode_update(&ld->event, p, row, &old);
+        break;
+    case KL_LIVE__DELETE_ROW:
+    case KL_LIVE__DELETE_KEY:
+        kl_live__encode_delete(&ld->event, p, row, change == KL_LIVE__DELETE_KEY);
+        break;
+    }
+    kl_buf_clear(&ld->text);
+    kl_live__encode_change(&ld->text, kl_live__sub_id(ld->sub), kl_buf_view(&ld->event), false);
+    return kl_live__load_add_message(ld, to, false);
+}

@@ -1,0 +1,226 @@
+// Live queries on tables with policies: a copy that is kept from messages alone equals a fresh SELECT of its user,
+// while memberships change, and no message ever holds a row that its user may not see.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { Copy, canonical, type KeyMode } from './lib/copy.js';
+import { Client } from './lib/http.js';
+import { scaled, seeded, type Random } from './lib/random.js';
+import { Server } from './lib/server.js';
+import { Socket, type Change, type SubscribeOptions } from './lib/ws.js';
+
+const names = ['alice', 'bob', 'carol'];
+const config = { 'storage.durability': 'async' };
+let server: Server;
+let users: Client[];
+before(async () => {
+  server = await Server.start({ config });
+  users = await Promise.all(names.map((name) => server.createUser(name)));
+});
+after(() => server.stop());
+
+const mine = 'room IN (SELECT room FROM members WHERE user_id = CURRENT_USER())';
+async function makeTables(root: Client, policy = mine, indexed = true): Promise<void> {
+  await root.all('DROP NAMESPACE IF EXISTS t CASCADE');
+  await root.all(`CREATE NAMESPACE t;
+    CREATE TABLE t.members (user_id TEXT, room INT, level INT DEFAULT 1, seen INT, PRIMARY KEY (user_id, room));
+    CREATE TABLE t.rooms (id INT PRIMARY KEY, open BOOLEAN, team INT);
+    CREATE TABLE t.messages (id INT PRIMARY KEY, room INT, sender TEXT, body TEXT);
+    ${indexed ? 'CREATE INDEX by_room ON t.messages (room, id);' : ''}
+    CREATE POLICY p ON t.messages FOR SELECT USING (${policy})`);
+}
+
+let syncs = 0;
+/** Until the socket has been told of all that is committed. */
+async function sync(socket: Socket): Promise<void> {
+  const id = ++syncs;
+  const from = socket.messages.length;
+  socket.send({ type: 'sync', id });
+  await socket.find((m) => m.type === 'synced' && m.id === id, from, 30_000);
+}
+
+async function watch(user: Client, sql: string, options: SubscribeOptions | null = {}): Promise<Copy> {
+  const copy = Object.assign(new Copy(user, 'w', sql, 'pk', options), { guarded: true, keepHistory: true });
+  await copy.connect();
+  return copy;
+}
+/** The events since the last call, as "insert 1". */
+async function news(copy: Copy): Promise<string[]> {
+  await sync(copy.socket!);
+  return copy.history.splice(0).flatMap((m) => {
+    const { change_type, rows, old_values } = m as Change;
+    return m.type === 'change' ? [`${change_type} ${(rows ?? old_values)![0].id}`] : m.resync ? ['resync'] : [];
+  });
+}
+
+test('who joins sees the rows appear, who is removed sees them go, as ordinary events', async () => {
+  const root = server.root();
+  await makeTables(root);
+  await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1);
+    INSERT INTO t.messages (id, room) VALUES (1, 1), (2, 2), (3, 2), (4, 3)`);
+  const all = await watch(users[0], 'SELECT * FROM t.messages');
+  const one = await watch(users[0], 'SELECT * FROM t.messages WHERE room = 2');
+  const last = await watch(users[0], 'SELECT * FROM t.messages', { last_rows: 1 });
+  const later = await watch(users[0], 'SELECT * FROM t.messages', null);
+  const copies = [all, one, last, later];
+  const told = () => Promise.all(copies.map(news));
+  assert.deepEqual(copies.map((copy) => copy.rows.size), [1, 0, 1, 0]);
+
+  await root.ok(`INSERT INTO t.members (user_id, room) VALUES ('alice', 2), ('bob', 3)`);
+  assert.deepEqual(await told(), [['insert 2', 'insert 3'], ['insert 2', 'insert 3'], ['insert 3'], []]);
+  await root.ok(`INSERT INTO t.messages (id, room) VALUES (5, 2), (6, 3)`);
+  assert.deepEqual(await told(), copies.map(() => ['insert 5']));
+
+  // Columns that no policy reads, and the memberships of others, disturb nobody.
+  const catchUps = () => root.value(`SELECT sum(run_us) FROM system.live`);
+  const ran = await catchUps();
+  await root.all(`UPDATE t.members SET seen = 5 WHERE TRUE; DELETE FROM t.members WHERE user_id = 'bob'`);
+  assert.deepEqual(await told(), [[], [], [], []]);
+  assert.equal(await catchUps(), ran);
+
+  // A row of the commit that removes her is not hers any more, although it was written first.
+  await root.all(`BEGIN; INSERT INTO t.messages VALUES (7, 2, 'bob', 'canary');
+    UPDATE t.messages SET body = 'canary' WHERE id = 2; DELETE FROM t.members WHERE room = 2; COMMIT`);
+  assert.deepEqual(await told(), copies.map(() => ['delete 2', 'delete 3', 'delete 5']));
+  for (const copy of copies) {
+    assert.doesNotMatch(JSON.stringify(copy.socket!.messages), /canary/);
+  }
+  assert.deepEqual(all.anomalies, []);
+
+  await root.ok('ALTER POLICY p ON t.messages USING (room = 3)');
+  assert.deepEqual(await news(all), ['resync']);
+  assert.deepEqual([...all.rows.values()].map((row) => row.id), [4, 6]);
+  await root.ok('ALTER TABLE t.messages DISABLE ROW LEVEL SECURITY');
+  assert.equal((await all.socket!.find((m) => m.type === 'error')).code, 'UNAUTHORIZED');
+  copies.forEach((copy) => copy.disconnect());
+});
+
+test('a resume tells changes of its own rooms alone, and who was removed meanwhile keeps nothing', async () => {
+  const root = server.root();
+  await makeTables(root);
+  await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1);
+    INSERT INTO t.messages (id, room) VALUES (1, 1), (2, 1), (3, 2), (4, 2)`);
+  const copy = await watch(users[0], 'SELECT * FROM t.messages');
+  const away = async (sql: string) => {
+    await root.ok(`UPDATE t.messages SET body = '${++syncs}' WHERE id = 1`); // its cursor is past the definitions
+    await news(copy);
+    copy.disconnect();
+    await root.all(sql);
+    await copy.connect();
+    return await news(copy);
+  };
+  assert.deepEqual(await away(`UPDATE t.messages SET body = 'x' WHERE id = 3; DELETE FROM t.messages WHERE id IN (2, 4);
+    UPDATE t.members SET seen = 1 WHERE TRUE; INSERT INTO t.members (user_id, room) VALUES ('bob', 2)`), ['delete 2']);
+  assert.deepEqual(await away('UPDATE t.messages SET room = 2 WHERE id = 1'), ['resync']);
+  assert.equal(copy.rows.size, 0);
+  await root.ok('UPDATE t.messages SET room = 1 WHERE TRUE');
+  assert.deepEqual(await away(`DELETE FROM t.members WHERE user_id = 'alice'`), ['resync']);
+  assert.equal(copy.rows.size, 0);
+  copy.disconnect();
+});
+
+// ---- at random ----
+
+const policies = [
+  mine,
+  `sender = CURRENT_USER() OR ${mine}`,
+  'sender = auth.uid()',
+  `EXISTS (SELECT FROM members m WHERE m.room = messages.room AND m.user_id = auth.uid() AND m.level > messages.id % 3)`,
+  `room IN (SELECT id FROM rooms WHERE open) OR ${mine}`,
+  `EXISTS (SELECT FROM members m JOIN rooms r ON r.team = m.room WHERE m.user_id = auth.uid() AND r.id = messages.room)`,
+  `room > 0 AND room NOT IN (SELECT room FROM members WHERE user_id = CURRENT_USER() AND level = 2)`,
+  `room IN (SELECT room FROM messages WHERE sender = CURRENT_USER())`,
+];
+const queries: [string, KeyMode][] = [
+  ['SELECT * FROM t.messages', 'pk'],
+  ['SELECT * FROM t.messages WHERE room = 1', 'pk'],
+  ["SELECT * FROM t.messages WHERE room IN (2, 3) AND 1 / length(replace(body, 'canary', '')) >= 0", 'pk'],
+  ['SELECT body, _seq FROM t.messages', '_seq'],
+  ['SELECT id, body FROM t.messages ORDER BY id DESC LIMIT 3', 'auto'],
+  ['SELECT room, count(*) AS n FROM t.messages GROUP BY room', 'row'],
+];
+
+/** Rows of room 0 have ids from 9000 on, and no policy shows them to anybody. */
+function statement(r: Random): string {
+  const [id, room, who] = [r.range(1, 25), r.range(1, 4), `'${r.pick(names)}'`];
+  return r.pick([
+    `INSERT INTO t.messages VALUES (${id}, ${room}, ${who}, 'b${r.int(99)}') ON CONFLICT DO NOTHING`,
+    `INSERT INTO t.messages VALUES (${id}, ${room}, ${who}, 'b${r.int(99)}') ON CONFLICT DO NOTHING`,
+    `UPDATE t.messages SET body = 'u${r.int(99)}' WHERE ${r.chance(0.7) ? `id = ${id}` : `room = ${room}`}`,
+    `UPDATE t.messages SET ${r.chance(0.5) ? `room = ${room}` : `sender = ${who}`} WHERE id = ${id}`,
+    `DELETE FROM t.messages WHERE id = ${id}`,
+    `INSERT INTO t.messages VALUES (${9000 + r.int(3)}, 0, 'x', 'canary') ON CONFLICT (id) DO UPDATE SET sender = 'x${id}'`,
+    `DELETE FROM t.messages WHERE id = ${9000 + r.int(3)}`,
+    `INSERT INTO t.members (user_id, room) VALUES (${who}, ${room}) ON CONFLICT DO NOTHING`,
+    `DELETE FROM t.members WHERE user_id = ${who} AND room = ${room}`,
+    `UPDATE t.members SET ${r.chance(0.5) ? 'seen' : 'level'} = ${r.range(1, 3)} WHERE room = ${room}`,
+    `INSERT INTO t.rooms VALUES (${room}, ${r.chance(0.3)}, ${r.range(1, 4)})
+      ON CONFLICT (id) DO UPDATE SET open = excluded.open, team = excluded.team`,
+  ]);
+}
+
+async function differences(copies: Copy[]): Promise<string[]> {
+  await Promise.all([...new Set(copies.map((copy) => copy.socket!))].map(sync));
+  const found = await Promise.all(copies.map(async (copy) => {
+    const fresh = canonical(await copy.client.objects(copy.sql)).join(' ');
+    const wrong = copy.error ?? (copy.snapshot().join(' ') === fresh ? undefined : `${copy.snapshot()}, not ${fresh}`);
+    const leak = copy.socket!.messages.find((m) => /canary|"id":900/.test(JSON.stringify(m)));
+    return wrong || leak ? [`${copy.client.user}: ${copy.sql}: ${JSON.stringify(wrong ?? leak)}`] : [];
+  }));
+  return found.flat();
+}
+
+async function atRandom(r: Random, root: Client, readers: Client[], policy: string, rounds: number): Promise<void> {
+  await makeTables(root, policy, r.chance(0.7));
+  const sockets = await Promise.all(readers.map((user) => Socket.open(user)));
+  const brokenOff: Copy[] = []; // clients that know what one of the copies knew after some message
+  const copies = readers.flatMap((user, u) => queries.map(([sql, mode], i) => {
+    const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { guarded: true });
+    const take = copy.take.bind(copy);
+    copy.take = (m) => {
+      take(m);
+      if (i < 4 && r.chance(0.05)) {
+        brokenOff.push(copy.clone(`b${++syncs}`));
+      }
+    };
+    copy.attach(sockets[u]);
+    return copy;
+  }));
+  for (let round = 0; round < rounds; round++) {
+    const requests = Array.from({ length: r.range(1, 8) },
+      () => r.chance(0.25) ? `BEGIN; ${statement(r)}; ${statement(r)}; ${statement(r)}; COMMIT` : statement(r));
+    await Promise.all(requests.map((sql) => root.all(sql)));
+    if (r.chance(0.08)) {
+      await root.ok(`STORAGE FLUSH TABLE t.${r.pick(['messages', 'members'])}`);
+    }
+    const resumed = brokenOff.splice(0, 6);
+    await Promise.all(resumed.map((copy) => copy.connect(sockets[readers.indexOf(copy.client)])));
+    assert.deepEqual(await differences([...copies, ...resumed]), [], `${policy}\nafter ${requests.join('\n')}`);
+    resumed.forEach((copy) => copy.socket!.unsubscribe(copy.id));
+  }
+  sockets.forEach((socket) => socket.drop());
+}
+
+test('copies equal a fresh SELECT under random writes, memberships and broken connections', async () => {
+  const r = seeded('policies');
+  for (const policy of policies) {
+    await atRandom(r, server.root(), users, policy, scaled(12));
+  }
+});
+
+test('the same at each of three servers', async () => {
+  const nodes = await startCluster({});
+  try {
+    const leader = await findLeader(nodes);
+    const readers = await Promise.all(nodes.map(async (node, i) => {
+      const { token, user } = await leader.createUser(names[i]);
+      return new Client(() => node.url, () => token, user);
+    }));
+    const r = seeded('policies in a cluster');
+    for (const policy of [mine, r.pick(policies)]) {
+      await atRandom(r, nodes[0].root(), readers, policy, scaled(12));
+    }
+  } finally {
+    await Promise.all(nodes.map((node) => node.stop()));
+  }
+});
