@@ -179,12 +179,14 @@ test('all tabs have the same user, and the device keeps nothing of one who has l
   await one.route('**/v1/api/sql', (route) => route.abort());
   await one.evaluate(() => void notes.insert({ body: 'waited' }));
   await one.waitForFunction(() => queue.pending === 1);
-  await server.root().all(`DROP USER ben; RESTORE USER ben`);
+  await server.root().all('DROP USER ben; RESTORE USER ben');
   await one.waitForFunction(() => client.currentUser() === null && queue.pending === 0);
   await one.unroute('**/v1/api/sql');
-  await one.reload();
-  await one.evaluate(() => client.connect().catch(() => undefined));
-  assert.equal(await one.textContent('body'), '');
+  const later = await one.context().newPage();
+  await later.goto(site.url);
+  await later.evaluate(() => client.insert('notes', { body: 'of nobody' }).catch(() => undefined));
+  assert.deepEqual([await later.textContent('body'), await later.evaluate(() => queue.pending)], ['', 0]);
+  await later.close();
   await one.evaluate((account) => client.login(account), ben);
   await one.waitForFunction(() => notes.getSnapshot().rows.filter((row) => !row.$pending).length === 2);
 

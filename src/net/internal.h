@@ -420,8 +420,9 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
 
 /* ==== login.c: who is at the other end of a connection that stays open ==== */
 struct kl_net__login {
-    int64_t expires_s;   /* INT64_MAX: never; the local root token */
-    uint64_t generation; /* of the tokens when it was found to hold */
+    int64_t expires_s;          /* INT64_MAX: never; the local root token */
+    uint64_t generation;        /* of the tokens when it was found to hold */
+    uint64_t claims_generation; /* the same, when a WebSocket took its claims last */
     struct kl_grant grant;
     uint16_t claims_len;
     uint8_t user_len;

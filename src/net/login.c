@@ -28,6 +28,7 @@ enum kl_rc kl_net__login_new(
     if (rc == KL_OK) {
         struct kl_net__login *login = kl_xmalloc(sizeof *login + who.user.len + who.claims.len);
         *login = (struct kl_net__login){.generation = generation,
+            .claims_generation = generation,
             .expires_s = who.expires_s,
             .grant = who.grant,
             .claims_len = (uint16_t)who.claims.len,

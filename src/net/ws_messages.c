@@ -135,6 +135,19 @@ void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
     }
 }
 
+/* The claims of a local account are those of its record, which may have changed without an end of its tokens. */
+static void follow_record(struct kl_net__ws *ws) {
+    struct kl_arena arena;
+    struct kl_user user;
+    struct kl_slice claims;
+    kl_arena_init(&arena, 0);
+    if (kl_user_get(ws->transport.loop->net->o.store, kl_net__login_user(ws->login), &arena, &user, NULL) == KL_OK &&
+        user.auth_type != KL_AUTH_OAUTH && kl_user_claims(&user, &arena, &claims, NULL) == KL_OK) {
+        kl_live_client_set_session(ws->client, ws->login->grant.session, claims);
+    }
+    kl_arena_deinit(&arena);
+}
+
 void kl_net__ws_recheck(struct kl_net__ws *ws) {
     if (kl_clock_wall_us() / 1000000 >= ws->login->expires_s) {
         kl_net__ws_drop_client(ws);
@@ -144,6 +157,10 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
     }
     switch (kl_net__login_check(ws->transport.loop, ws->login)) {
     case KL_GRANT_HOLDS:
+        if (ws->login->claims_generation != ws->login->generation) {
+            ws->login->claims_generation = ws->login->generation;
+            follow_record(ws);
+        }
         break;
     case KL_GRANT_STALE:
         kl_net__ws_drop_client(ws);

@@ -1,0 +1,98 @@
+// What auth.jwt() says, on every way on which a statement comes, at a server of a cluster that does not lead.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { uploaded } from './lib/files.js';
+import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import type { Server } from './lib/server.js';
+import { bearer, clientOf, granted } from './lib/signup.js';
+import { Socket, type Ack, type Batch } from './lib/ws.js';
+
+const password = 'Long-Enough-7!';
+const email = 'ann@example.org';
+const EMAIL = "auth.jwt() ->> 'email'";
+let nodes: Server[];
+let server: Server;
+let ann: Client;
+let bot: Client;
+before(async () => {
+  nodes = await startCluster({
+    config: {
+      'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false,
+      'websocket.heartbeat_interval_secs': 1,
+    },
+  });
+  const leader = await findLeader(nodes);
+  server = nodes.find((node) => node !== leader)!;
+  await eventually(() => leader.root().ok('CREATE NAMESPACE IF NOT EXISTS c'));
+  await leader.root().all(`
+    CREATE USER ann WITH PASSWORD '${password}' EMAIL '${email}';
+    CREATE USER bot WITH PASSWORD '${password}' ROLE service EMAIL 'bot@example.org';
+    CREATE TABLE c.signed (id INT PRIMARY KEY, email TEXT, scan FILE) WITH (TYPE = 'SHARED');
+    CREATE POLICY own ON c.signed USING (email = ${EMAIL});
+    CREATE TABLE c.kinds (anonymous TEXT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
+    INSERT INTO c.kinds VALUES ('true'), ('false')`);
+  [ann, bot] = [await server.login('ann'), await server.login('bot')];
+});
+after(() => Promise.all(nodes.map((node) => node.stop())));
+
+const claimsOf = async (who: Client, sql = 'SELECT auth.jwt()::TEXT') => JSON.parse(String(await who.value(sql)));
+const ofAnn = { sub: 'ann', role: 'authenticated', email, is_anonymous: false };
+
+test('a token, a password and EXECUTE AS USER have the same claims', async () => {
+  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [ofAnn, ofAnn]); // the second from the cache
+  assert.equal((await claimsOf(bot)).role, 'service_role');
+  assert.deepEqual(await claimsOf(server.root()), { sub: 'root', role: 'service_role', is_anonymous: false });
+  assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), ofAnn);
+  const leader = await findLeader(nodes);
+  for (const node of [server, leader, leader]) {
+    const reply = await node.root().post('/v1/api/sql', { sql: `SELECT ${EMAIL}` },
+      { authorization: `Basic ${btoa(`ann:${password}`)}` });
+    assert.match(await reply.text(), /ann@example.org/);
+  }
+});
+
+test('policies see them in writes, open transactions, COPY and uploads', async () => {
+  const insert = (id: number) => `INSERT INTO c.signed (id, email) VALUES (${id}, '${email}')`;
+  await ann.ok(insert(1));
+  await ann.fail("INSERT INTO c.signed (id, email) VALUES (9, 'bot@example.org')", undefined, /polic/);
+  const { transaction_id } = await (await ann.post('/v1/api/sql', { sql: 'BEGIN', keep_transaction: true })).json();
+  assert.equal((await ann.post('/v1/api/sql', { sql: `${insert(2)}; COMMIT`, transaction_id })).status, 200);
+  const copy = encodeURIComponent('COPY c.signed (id, email) FROM STDIN WITH (FORMAT csv)');
+  assert.equal((await ann.post(`/v1/api/copy?sql=${copy}`, `3,${email}\n`)).status, 200);
+  await uploaded(ann, `INSERT INTO c.signed VALUES (4, '${email}', FILE('scan'))`, { scan: Buffer.from('a scan') });
+  assert.deepEqual(await ann.rows('SELECT id FROM c.signed ORDER BY id'), [[1], [2], [3], [4]]);
+});
+
+test('live queries have them, and follow the account', async () => {
+  const where = "FROM c.kinds WHERE anonymous = auth.jwt() ->> 'is_anonymous'";
+  const queries = { matched: `SELECT anonymous ${where}`, rerun: `SELECT max(anonymous) AS anonymous ${where}` };
+  const rowsOf = async (socket: Socket, id: string, from = 0) => {
+    const [ack, batch] = await socket.take(2, id, from) as [Ack, Batch];
+    return [ack.resync ?? false, batch.rows.map((row) => row.anonymous)];
+  };
+  const guest = await granted(server, 'anonymous');
+  const [own, idle] = [await Socket.open(clientOf(server, guest)), await Socket.open(clientOf(server, guest))];
+  idle.subscribe('matched', queries.matched, {});
+  await rowsOf(idle, 'matched');
+  for (const [id, sql] of Object.entries(queries)) {
+    own.subscribe(id, sql, {});
+    assert.deepEqual(await rowsOf(own, id), [false, ['true']]);
+  }
+  const ofLeader = await Socket.open(await (await findLeader(nodes)).login('bot'));
+  ofLeader.subscribe('as', `EXECUTE AS USER '${guest.user.id}' (${queries.matched})`, {});
+  assert.deepEqual(await rowsOf(ofLeader, 'as'), [false, ['true']]);
+  assert.equal((await claimsOf(clientOf(server, guest))).is_anonymous, true);
+
+  const [from, idleFrom] = [own.messages.length, idle.messages.length];
+  const account = { email: 'ben@example.org', password };
+  const { session } = await granted(server, 'signup', account, bearer(guest.access_token));
+  assert.equal((await claimsOf(clientOf(server, guest))).is_anonymous, false);
+  own.send({ type: 'authenticate', token: session!.access_token });
+  for (const id of Object.keys(queries)) {
+    assert.deepEqual(await rowsOf(own, id, from), [true, ['false']]);
+  }
+  assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]); // it has shown no new token
+  [own, idle, ofLeader].forEach((socket) => socket.drop());
+});
