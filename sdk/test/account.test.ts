@@ -154,7 +154,8 @@ test('all tabs have the same user, and the device keeps nothing of one who has l
   const one = await site.open(browser);
   const two = await one.context().newPage();
   await two.goto(site.url);
-  const shows = (page: Page, text: string) => eventually(async () => assert.equal(await page.textContent('body'), text));
+  const shows = (page: Page, text: string) =>
+    eventually(async () => assert.equal(await page.textContent('body'), text));
   const kept = () => one.evaluate(async () => {
     const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
     await new Promise((done) => (opening.onsuccess = done));

@@ -1,8 +1,8 @@
 /* Queries: a plan, which queries that differ only in literals share, and the values of this one.
  *
  * The loop of the subscription binds a query. It is constant from then on, so the writer and the query pool read it
- * without a lock. One allocation holds the values, the texts that they borrow, and the user and the claims if the result
- * depends on them. */
+ * without a lock. One allocation holds the values, the texts that they borrow, and the user and the claims if the
+ * result depends on them. */
 #include "live/internal.h"
 
 #include <stdlib.h>

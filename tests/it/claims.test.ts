@@ -17,12 +17,8 @@ let server: Server;
 let ann: Client;
 let bot: Client;
 before(async () => {
-  nodes = await startCluster({
-    config: {
-      'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false,
-      'websocket.heartbeat_interval_secs': 1,
-    },
-  });
+  nodes = await startCluster(
+    { config: { 'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false } });
   const leader = await findLeader(nodes);
   server = nodes.find((node) => node !== leader)!;
   await eventually(() => leader.root().ok('CREATE NAMESPACE IF NOT EXISTS c'));

@@ -186,7 +186,8 @@ describe('where addresses are confirmed', () => {
     await granted(server, 'signup', { email, password }, bearer(guest.access_token));
     await granted(server, 'signup', { email: 'finn2@example.org', password }, bearer(guest.access_token));
     await granted(server, 'confirm', { token: await lastToken(server, email) });
-    await refused(ask(server, 'confirm', { token: await lastToken(server, 'finn2@example.org') }), 400, 'invalid_token');
+    const token = await lastToken(server, 'finn2@example.org');
+    await refused(ask(server, 'confirm', { token }), 400, 'invalid_token');
     const finn = await granted(server, 'login', { email, password });
     assert.deepEqual([finn.user.id, finn.user.is_anonymous], [guest.user.id, undefined]);
     assert.deepEqual(await clientOf(server, finn).rows('SELECT id FROM notes'), [[7]]);

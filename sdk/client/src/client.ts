@@ -24,7 +24,8 @@ export interface Client<S extends Tables<S> = AnyTables>
 export function createClient<S extends Tables<S> = AnyTables>(given: ClientOptions): Client<S> {
   const options = { ...given }; // some calls change them
   const server = createCore(options, (refused) => account!.credentials(refused));
-  const account: Account | undefined = options.auth || options.authProvider ? undefined : createAccount(server, options);
+  const account: Account | undefined =
+    options.auth || options.authProvider ? undefined : createAccount(server, options);
   const queries = createQueryCalls<S>(server, options);
   const live = createLiveCalls(server.live);
   return {

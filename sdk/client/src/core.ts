@@ -1,5 +1,6 @@
 // One database, as one user: what all calls of a client have in common, and other packages build on.
-import { claims, createTokens, type AuthCredentials, type AuthProvider, type Credentials, type Tokens } from './auth.js';
+import { claims, createTokens, type AuthCredentials, type AuthProvider, type Credentials, type Tokens }
+  from './auth.js';
 import type { KalamError } from './errors.js';
 import { isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
@@ -82,8 +83,8 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
       return await post<T>(servers, path, body, { ...more, token });
     } catch (error) {
       const next = (error as KalamError).status === 401 ? await tokens.fresh(token) : token;
-      if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) { // never as who has logged in since
-        throw error;
+      if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) {
+        throw error; // it is never repeated as a user who has logged in since
       }
       return post<T>(servers, path, body, { ...more, token: next });
     }

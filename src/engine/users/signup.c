@@ -225,7 +225,7 @@ static void finish_signup(struct kl_task *task) {
             e->o.listener.user_changed(e->o.listener.ctx, x->user);
         }
     }
-    /* A stranger may have asked for the mail, with a password of his own. Its reader must not end up in that account. */
+    /* A stranger may have signed up with this address: its owner must not be led into the stranger's account. */
     op->user = op->kind == KL_SIGNUP_CONFIRM ? KL_SLICE_NONE : x->user;
     op->done(op);
 }

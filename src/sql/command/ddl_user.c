@@ -1,5 +1,6 @@
 /* CREATE, ALTER, DROP, RESTORE USER: for administrators, but for one's own password; nobody gives away more than a dba
- * may. A service account with CREATEROLE creates and drops users: the engine looks at its record. And EXPORT USER DATA, which is everybody's. */
+ * may. A service account with CREATEROLE creates and drops users: the engine looks at its record. And EXPORT USER
+ * DATA, which is everybody's. */
 #include "sql/command/parse.h"
 
 static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
