@@ -11,7 +11,11 @@ import type { LoginResponse, SignupResponse, User } from './messages.js';
 
 export interface AccountOptions {
   /** Keeps who is logged in at a client without credentials. In a page `localStorage`; null: nothing is kept. */
-  storage?: Pick<Storage, 'getItem' | 'setItem' | 'removeItem'> | null;
+  storage?: {
+    getItem(key: string): string | null;
+    setItem(key: string, value: string): void;
+    removeItem(key: string): void;
+  } | null;
 }
 
 /** Of a client that was made without `auth` and `authProvider`. */
