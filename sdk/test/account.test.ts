@@ -76,6 +76,20 @@ test('live queries wait for a login, follow it, and show nothing of who was ther
   await client.logout();
 });
 
+test('a watch that has failed loses its rows too', async (t) => {
+  const client = connect(t);
+  await server.root().all(`CREATE TABLE default.gone (id INT PRIMARY KEY) WITH (TYPE = 'USER');
+    EXECUTE AS USER ann (INSERT INTO gone VALUES (1))`);
+  await client.login(ann);
+  const watch = client.watch('gone');
+  watch.subscribe(() => undefined);
+  await watch.ready();
+  await server.root().ok('DROP TABLE gone');
+  await eventually(() => assert.deepEqual([watch.getSnapshot().status, watch.getSnapshot().rows.length], ['error', 1]));
+  await client.logout();
+  assert.deepEqual(watch.getSnapshot().rows, []);
+});
+
 test('an anonymous user signs up, and keeps the rows on the screen', async (t) => {
   const client = connect(t);
   const account = { email: 'cem@example.org', password };

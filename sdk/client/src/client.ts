@@ -36,7 +36,7 @@ export function createClient<S extends Tables<S> = AnyTables>(given: ClientOptio
     ...createOlderLiveCalls(live, queries.wrapRow),
     ...createSessionCalls(server, options),
     ...(account?.calls ?? withoutAccount(server)),
-    ...createWatches<S>({ ...server, bigint: options.bigint }),
+    ...createWatches<S>({ ...server, bigint: options.bigint }, account?.calls.onUser),
     [core]: server,
   };
 }

@@ -384,6 +384,9 @@ export function createWatch<T>(
         stop();
         start();
         refresh(stale());
+      } else if (session !== tokens.session) {
+        hideFromOthers();
+        refresh('loading');
       }
     },
     insert: (row) => write('insert', row) as Promise<Watched<T>>,

@@ -73,10 +73,19 @@ function toQuestion(source: string, query: WatchQuery = [], table?: string): Que
   return { sql: source, params: query, table: table ?? (more ? undefined : only?.[1]), ...(limit >= 0 && { limit }) };
 }
 
-export function createWatches<S extends Tables<S> = AnyTables>(source: WatchSource): WatchCalls<S> {
+export function createWatches<S extends Tables<S> = AnyTables>(
+  source: WatchSource, onUser?: (listener: () => void) => void): WatchCalls<S> {
   const writes = source.device?.writes ?? createWrites(source.namespace);
   const stores = new Map<string, WeakRef<Watch<never>>>();
   const unused = new FinalizationRegistry((key: string) => stores.get(key)?.deref() ?? stores.delete(key));
+
+  // A watch with a subscription hears of another user from that, and is loading. The others have ended, or failed.
+  onUser?.(() => stores.forEach((held) => {
+    const store = held.deref();
+    if (store && store.getSnapshot().status !== 'loading') {
+      store.refetch();
+    }
+  }));
 
   return {
     watch: (<T>(from: string | null, query?: WatchQuery, { table, initial, cells }: WatchOptions = {}) => {
