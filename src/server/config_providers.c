@@ -10,12 +10,12 @@
 
 static const struct kl_config_key provider_keys[] = {
 #define KL_CONFIG_PROVIDER(name, field, kind, value, text)                                                             \
-    {.key = name,                                                                                                      \
+    {.key = (name),                                                                                                    \
         .type = KL_CONFIG_TYPE_##kind,                                                                                 \
-        .def = value,                                                                                                  \
+        .def = (value),                                                                                                \
         .choices = "",                                                                                                 \
         .env = "",                                                                                                     \
-        .doc = text,                                                                                                   \
+        .doc = (text),                                                                                                 \
         .offset = offsetof(struct kl_config_provider, field)},
 #include "../../api/config.def"
 };

@@ -196,11 +196,14 @@ describe('tokens', () => {
   });
 
   test('WebSocket: messages wait for the account; a new token prolongs the connection, none ends it', async () => {
-    const [short, prolonged] = await Promise.all(['fay', 'gus'].map((sub) =>
-      follow(as(one.token(sub, { exp: now() + 3 })))));
-    await prolonged.find((m) => m.type === 'subscription_ack');
+    const [short, prolonged] = await Promise.all(['fay', 'gus'].map((sub) => follow(as(one.token(sub)))));
+    for (const socket of [short, prolonged]) {
+      assert.deepEqual((await socket.take(2)).map((m) => m.type), ['auth_success', 'subscription_ack']);
+    }
+    const exp = now() + 3;
+    short.send({ type: 'authenticate', method: 'jwt', token: one.token('fay', { exp }) });
+    prolonged.send({ type: 'authenticate', method: 'jwt', token: one.token('gus', { exp }) });
     prolonged.send({ type: 'authenticate', method: 'jwt', token: one.token('gus') });
-    assert.deepEqual((await short.take(2)).map((m) => m.type), ['auth_success', 'subscription_ack']);
     assert.deepEqual(await short.waitClosed(), { code: 1008, reason: 'Token expired' });
     await as(one.token('gus')).ok('INSERT INTO app.notes VALUES (1)');
     await prolonged.find((m) => m.type === 'change');
