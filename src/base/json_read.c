@@ -2,6 +2,9 @@
 #include "base/json.h"
 #include "base/text.h"
 
+/* An absent value has ptr NULL, to which not even 0 may be added. */
+static const char *end_of(struct kl_slice s) { return s.len > 0 ? s.ptr + s.len : s.ptr; }
+
 static void skip_space(struct kl_json_walk *c) {
     while (c->at < c->end && (*c->at == ' ' || *c->at == '\t' || *c->at == '\n' || *c->at == '\r')) {
         c->at++;
@@ -65,7 +68,7 @@ static bool skip_value(struct kl_json_walk *c, struct kl_slice *ret) {
 }
 
 enum kl_json_kind kl_json_kind(struct kl_slice json) {
-    struct kl_json_walk c = {.at = json.ptr, .end = json.ptr + json.len};
+    struct kl_json_walk c = {.at = json.ptr, .end = end_of(json)};
     skip_space(&c);
     size_t left = (size_t)(c.end - c.at);
     if (left == 0) {
@@ -123,7 +126,7 @@ static const char *unicode_escape(const char *p, const char *end, uint32_t *ret)
 /* Decodes the characters between the quotes; false for an escape that is none. No escape grows, so in.len bytes are
  * enough room. */
 static bool decode_string(struct kl_slice in, struct kl_buf *out) {
-    const char *p = in.ptr, *end = in.ptr + in.len;
+    const char *p = in.ptr, *end = end_of(in);
     while (p < end) {
         if (*p != '\\') {
             kl_buf_putc(out, *p++);
@@ -191,7 +194,7 @@ bool kl_json_string_is(struct kl_slice quoted, struct kl_slice text) {
 /* ---- walking ---- */
 
 bool kl_json_walk(struct kl_json_walk *w, struct kl_slice json, bool object) {
-    *w = (struct kl_json_walk){.at = json.ptr, .end = json.ptr + json.len, .object = object, .first = true};
+    *w = (struct kl_json_walk){.at = json.ptr, .end = end_of(json), .object = object, .first = true};
     skip_space(w);
     if (w->at == w->end || *w->at != (object ? '{' : '[')) {
         return false;

@@ -173,7 +173,7 @@ static bool after_value(struct scan *s, bool *ret_more) {
 bool kl_json_valid(struct kl_slice text) {
     struct scan s;
     s.p = (const unsigned char *)text.ptr;
-    s.end = s.p + text.len;
+    s.end = text.len > 0 ? s.p + text.len : s.p;
     s.depth = 0;
     bool open = true, more = true;
     if (!kl_utf8_valid(text)) {
