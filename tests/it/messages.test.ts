@@ -6,6 +6,7 @@ import { after, before, test } from 'node:test';
 import { generated, isStale, readMessages } from '../../scripts/messages.js';
 import { assertAnswerDescribed, assertDescribed, isDescribed } from './lib/described.js';
 import type { Client } from './lib/http.js';
+import { FakeProvider } from './lib/providers.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { lastToken } from './lib/signup.js';
@@ -19,7 +20,15 @@ const blocks = (path: string, kind: string) =>
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.allow_anonymous': true } });
+  const google = await FakeProvider.start();
+  const id_token = google.token('1089347', { nonce: 'E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM' }); // of the example
+  google.discovery = { authorization_endpoint: `${google.issuer}/page`, token_endpoint: `${google.issuer}/token` };
+  google.intercept = (req, res) => req.url === '/token' && Boolean(res.end(JSON.stringify({ id_token })));
+  server = await Server.start({
+    config: {
+      'auth.allow_signup': true, 'auth.allow_anonymous': true, ...google.settings('google', { client_id: 'app' }),
+    },
+  });
   root = server.root();
   const statements = (text: string) => text.split('\n').filter((line) => !line.startsWith('\\')).join('\n');
   for (const text of blocks('README.md', 'sql')) {

@@ -237,8 +237,9 @@ describe('tokens', () => {
 describe('keys and providers', { concurrency: true }, () => {
   test('a new key is fetched when it is met, and unknown ones at a bounded rate', async () => {
     const provider = await FakeProvider.start();
-    await withServer(provider.settings('p'), async (server) => {
+    await withServer(provider.settings('p', { client_id: 'app', audience: [] }), async (server) => {
       await whoIs(holder(server, provider.token('ada')));
+      await refused(holder(server, provider.token('ada', { aud: 'other' })));
       provider.keys.unshift(makeKey('ES256'));
       await whoIs(holder(server, provider.token('ada')));
       const began = Date.now();
