@@ -226,6 +226,11 @@ describe('tokens', () => {
     assert.deepEqual(JSON.parse(await red.value('SELECT auth.jwt()::text') as string), claims);
     assert.deepEqual([await red.rows(plans), await blue.rows(plans)], [[[1], [3]], [[2], [3]]]);
     assert.deepEqual(await as(one.token('no uuid')).rows(plans), []);
+    const socket = await Socket.open(blue);
+    socket.subscribe('plans', 'SELECT id, team FROM app.plans', {});
+    const first = JSON.stringify(await socket.find((m) => m.type === 'initial_data_batch'));
+    assert.deepEqual([first.includes('blue'), first.includes('"red"')], [true, false], first);
+    await socket.close();
   });
 
   test('system.settings has the providers', async () => {
