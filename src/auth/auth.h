@@ -26,6 +26,7 @@ struct kl_session {
     struct kl_slice ns; /* default namespace of unqualified names */
     struct kl_slice request_id, client_ip;
     struct kl_slice claims; /* of `user`, as a JSON object: what auth.jwt() gives. Empty: none are known */
+    bool acts_for_all;      /* a service account that is known not to be bound to names */
 };
 
 /* ---- users ---- */
@@ -202,7 +203,8 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
 struct kl_grant {
     uint8_t session[16];
     uint32_t epoch;
-    uint8_t role; /* enum kl_role */
+    uint8_t role;      /* enum kl_role */
+    bool acts_for_all; /* as in kl_session; whoever has read the account sets it */
 };
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims);
 enum kl_grant_state {
@@ -281,6 +283,10 @@ enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct
 /* Row-level security (policy.c). A guarded caller may name the table, and has the rows that its policies give. */
 bool kl_auth_passes_policies(const struct kl_session *s);
 bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
+/* The role to ask kl_auth_may_read, _write and _alter with: at a table that has policies, or whose row security was
+ * enabled or disabled, a service account that is bound to names is a user. */
+enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
+bool kl_user_acts_for_all(const struct kl_user *u); /* kl_session.acts_for_all of its sessions */
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);
 /* kl_user.acts_for of the caller, from the arena; empty when it is no service account. */
 enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,

@@ -4,6 +4,7 @@
  *   read PUBLIC shared                           x        x      x      x     x
  *   read PRIVATE, RESTRICTED shared                              x      x     x
  *   write SHARED (PUBLIC, PRIVATE, RESTRICTED)                   x      x     x
+ *   read, write a STREAM of shared scope                         x      x     x
  *   read, write SHARED of level DBA                                     x     x
  *   own rows of USER and STREAM                           x      x      x     x
  *   read a view (its query then reads as the caller)      x      x      x     x
@@ -130,7 +131,7 @@ enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct 
 }
 
 static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *verb, struct kl_err *err) {
-    if (t->type == KL_TABLE_SHARED) {
+    if (kl_table_is_shared(t)) {
         kl_fail(err, KL_E_PERMISSION_DENIED,
             "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'. Shared table "
             "%s denied (access_level=%s)",
@@ -160,9 +161,10 @@ static enum kl_role least_to_read(const struct kl_table *t) {
     }
     switch (t->type) {
     case KL_TABLE_USER:
-    case KL_TABLE_STREAM:
     case KL_TABLE_VIEW:
         return KL_ROLE_USER;
+    case KL_TABLE_STREAM:
+        return kl_table_is_shared(t) ? KL_ROLE_SERVICE : KL_ROLE_USER;
     case KL_TABLE_SHARED:
         return t->options.access == KL_ACCESS_PUBLIC && t->options.row_security == KL_ROW_SECURITY_UNSAID
                    ? KL_ROLE_ANONYMOUS
@@ -202,9 +204,9 @@ enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct
     if (t->type == KL_TABLE_VIEW) {
         return kl_fail(err, KL_E_UNSUPPORTED, "View '%s.%s' cannot be written", t->ns, t->name);
     }
-    enum kl_role least = kl_table_is_for_admins(t)    ? KL_ROLE_DBA
-                         : t->type == KL_TABLE_SHARED ? KL_ROLE_SERVICE
-                                                      : KL_ROLE_USER;
+    enum kl_role least = kl_table_is_for_admins(t) ? KL_ROLE_DBA
+                         : kl_table_is_shared(t)   ? KL_ROLE_SERVICE
+                                                   : KL_ROLE_USER;
     return role >= least ? KL_OK : deny(role, t, "write", err);
 }
 

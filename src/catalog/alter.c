@@ -89,6 +89,11 @@ static bool index_uses(const struct kl_index *x, uint32_t column_id) {
 static enum kl_rc refuse_used(
     const struct next_version *n, const struct kl_column *c, const char *what, struct kl_err *err) {
     const struct kl_table *t = &n->spec;
+    if (c->id == t->options.owner_column) {
+        kl_fail(err, KL_E_EXEC, "Column '%s' is the OWNER_COLUMN and cannot %s", c->name, what);
+        kl_err_hint(err, "ALTER TABLE %s.%s SET (OWNER_COLUMN = NULL) first", t->ns, t->name);
+        return KL_E_EXEC;
+    }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
         if (index_uses(x, c->id)) {
@@ -202,6 +207,9 @@ static enum kl_rc fit_default(struct next_version *n, struct kl_column *c, struc
 static enum kl_rc make_nullable(struct next_version *n, struct kl_column *c, bool nullable, struct kl_err *err) {
     if (nullable && c->pk_pos) {
         return kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and cannot be nullable", c->name);
+    }
+    if (!nullable && c->id == n->spec.options.owner_column && n->spec.options.on_erase == KL_ON_ERASE_SET_NULL) {
+        return kl_fail(err, KL_E_EXEC, "Column '%s' has ON_ERASE = 'SET NULL' and cannot be NOT NULL", c->name);
     }
     n->changed |= c->nullable != nullable;
     c->nullable = nullable;
@@ -346,6 +354,14 @@ static enum kl_rc set_access(struct next_version *n, const struct kl_alter *alte
     return KL_OK;
 }
 
+static enum kl_rc set_owner(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    struct kl_table_options *o = &n->spec.options, old = *o;
+    o->on_erase = alter->on_erase;
+    KL_TRY(kl_catalog__set_owner(&n->spec, n->cols, n->n_cols, alter->column, err));
+    n->changed = o->owner_column != old.owner_column || o->on_erase != old.on_erase;
+    return KL_OK;
+}
+
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     switch (alter->op) {
     case KL_ALTER_ADD:
@@ -377,6 +393,8 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_POLICY:
         n->changed = true;
         return kl_catalog__change_policy(&n->spec, alter, n->arena, err);
+    case KL_ALTER_OWNER:
+        return set_owner(n, alter, err);
     case KL_ALTER_ROW_SECURITY:
         n->changed = n->spec.options.row_security != alter->row_security;
         n->spec.options.row_security = alter->row_security;

@@ -152,12 +152,19 @@ enum kl_row_security {
     KL_ROW_SECURITY_DISABLED, /* it is closed to users */
 };
 
+/* What becomes of the rows in a SHARED table whose owner is erased. On disk. */
+enum kl_on_erase { KL_ON_ERASE_DELETE, KL_ON_ERASE_SET_NULL, KL_ON_ERASE_KEEP };
+const char *kl_on_erase_name(enum kl_on_erase e); /* "SET NULL" */
+
 #define KL_RETENTION_HOURS_DEFAULT 168
 struct kl_table_options {
     enum kl_access access;                 /* SHARED */
-    enum kl_row_security row_security;     /* SHARED */
+    enum kl_row_security row_security;     /* SHARED, shared STREAM */
+    uint32_t owner_column;                 /* SHARED: id of the column that says whose a row is; 0: none does */
+    enum kl_on_erase on_erase;             /* with an owner_column */
+    bool shared_scope;                     /* STREAM: one partition for everybody */
     uint32_t ttl_seconds;                  /* STREAM */
-    uint32_t max_buffer;                   /* STREAM: rows of one partition, 0: the server's default */
+    uint32_t max_buffer;                   /* STREAM: rows of one user, 0: the server's default */
     uint32_t flush_rows, flush_interval_s; /* 0: not given */
     uint32_t deleted_retention_hours;      /* tombstones are kept this long; default 168 */
     const char *storage_id;                /* "local" */
@@ -219,7 +226,11 @@ static inline bool kl_table_is_stored(const struct kl_table *t) {
     return t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED;
 }
 /* It has one partition for everybody. */
-static inline bool kl_table_is_shared(const struct kl_table *t) { return t->type == KL_TABLE_SHARED; }
+static inline bool kl_table_is_shared(const struct kl_table *t) {
+    return t->type == KL_TABLE_SHARED || t->options.shared_scope;
+}
+/* Index into cols of the column that says whose a row is; -1: there is none. */
+int kl_table_owner_col(const struct kl_table *t);
 /* Administrators keep it for themselves: a SHARED table of level DBA, and every table of the namespace `dba`. */
 static inline bool kl_table_is_for_admins(const struct kl_table *t) {
     return (t->type == KL_TABLE_SHARED && t->options.access == KL_ACCESS_DBA) || strcmp(t->ns, "dba") == 0;
@@ -282,7 +293,7 @@ struct kl_change {
     enum kl_change_op op;
     struct kl_table *table; /* version that wrote it; borrowed for the call */
     uint16_t shard;
-    struct kl_slice user;    /* partition owner; empty for SHARED */
+    struct kl_slice user;    /* partition owner; empty for a shared table */
     int64_t seq;             /* of the new version or tombstone; of an expired STREAM row: a fresh one */
     int64_t prev_seq;        /* version replaced or removed, 0 for an insert */
     struct kl_slice new_row; /* row bytes; a tombstone for DELETE; borrowed for the call */
@@ -354,6 +365,7 @@ struct kl_table_def {
     const struct kl_check_def *checks;
     size_t n_checks;
     struct kl_slice comment;
+    struct kl_slice owner_column;      /* its name, for options.owner_column; empty: none */
     struct kl_slice view_sql, view_ns; /* VIEW */
 };
 enum kl_alter_op {
@@ -372,6 +384,7 @@ enum kl_alter_op {
     KL_ALTER_COMMENT,    /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
     KL_ALTER_POLICY,     /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
     KL_ALTER_ROW_SECURITY, /* row_security */
+    KL_ALTER_OWNER,        /* column (empty: none), on_erase */
 };
 struct kl_alter {
     enum kl_alter_op op;
@@ -392,6 +405,7 @@ struct kl_alter {
     const char *old_policy;
     const struct kl_policy *policy;
     enum kl_row_security row_security;
+    enum kl_on_erase on_erase;
 };
 struct kl_index_def {
     struct kl_slice name; /* empty: one is made up as PostgreSQL does: table_col_idx, table_col_key */

@@ -268,6 +268,9 @@ static enum kl_rc fit_options(
     if (def->type != KL_TABLE_STREAM && o.ttl_seconds != 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "TTL_SECONDS is only supported for STREAM tables");
     }
+    if (def->type != KL_TABLE_STREAM && o.shared_scope) {
+        return kl_fail(err, KL_E_INVALID_SQL, "SCOPE is only supported for STREAM tables");
+    }
     if (def->type != KL_TABLE_USER && o.use_user_storage) {
         return kl_fail(err, KL_E_INVALID_SQL, "USE_USER_STORAGE is only supported for USER tables");
     }
@@ -383,9 +386,42 @@ static enum kl_rc add_constraints(struct kl_catalog *c, const struct kl_table_de
     return KL_OK;
 }
 
+enum kl_rc kl_catalog__set_owner(
+    struct kl_table *spec, const struct kl_column *cols, size_t n_cols, struct kl_slice name, struct kl_err *err) {
+    struct kl_table_options *o = &spec->options;
+    const struct kl_column *c = cols;
+    if (name.len == 0) {
+        o->owner_column = 0;
+        o->on_erase = KL_ON_ERASE_DELETE;
+        return KL_OK;
+    }
+    if (spec->type != KL_TABLE_SHARED) {
+        kl_fail(err, KL_E_INVALID_SQL, "OWNER_COLUMN is only supported for SHARED tables");
+        kl_err_hint(err, "Rows of USER and STREAM tables are those of who wrote them, and go with that user.");
+        return KL_E_INVALID_SQL;
+    }
+    while (c < cols + n_cols && !kl_name_same(name, kl_slice_str(c->name))) {
+        c++;
+    }
+    if (c == cols + n_cols) {
+        return kl_fail(
+            err, KL_E_NOT_FOUND, "OWNER_COLUMN: column '%.*s' does not exist", KL_FMT(kl_slice_head(name, 64)));
+    }
+    if (c->type.id != KL_T_TEXT && c->type.id != KL_T_UUID) {
+        return kl_fail(err, KL_E_TYPE, "OWNER_COLUMN '%s' holds the names of users: it must be TEXT or UUID", c->name);
+    }
+    if (o->on_erase == KL_ON_ERASE_SET_NULL && !c->nullable) {
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "ON_ERASE = 'SET NULL' needs a column that can be NULL, and '%s' cannot", c->name);
+    }
+    o->owner_column = c->id;
+    return KL_OK;
+}
+
 static enum kl_rc fill_table(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
     struct kl_table *spec, struct kl_err *err) {
     KL_TRY(first_version(def, arena, spec, err));
+    KL_TRY(kl_catalog__set_owner(spec, spec->versions[0].cols, def->n_cols, def->owner_column, err));
     if (def->comment.len) {
         spec->comment = kl_catalog__text(arena, def->comment);
     }

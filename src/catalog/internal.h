@@ -133,6 +133,9 @@ struct kl_table kl_catalog__spec(const struct kl_table *t);
 /* Encodes, decodes, puts it into batch and draft. */
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
 const char *kl_catalog__text(struct kl_arena *arena, struct kl_slice s);
+/* Makes the column of this name the owner column, if it fits spec->options.on_erase. name empty: there is none. */
+enum kl_rc kl_catalog__set_owner(
+    struct kl_table *spec, const struct kl_column *cols, size_t n_cols, struct kl_slice name, struct kl_err *err);
 enum kl_rc kl_catalog__too_large(struct kl_err *err);
 
 /* ---- ids.c ---- */

@@ -164,6 +164,19 @@ enum kl_rc kl_table_get(
     return rc;
 }
 
+const char *kl_on_erase_name(enum kl_on_erase e) {
+    return e == KL_ON_ERASE_DELETE ? "DELETE" : e == KL_ON_ERASE_SET_NULL ? "SET NULL" : "KEEP";
+}
+
+int kl_table_owner_col(const struct kl_table *t) {
+    for (size_t i = 0; t->options.owner_column != 0 && i < t->n_cols; i++) {
+        if (t->cols[i].id == t->options.owner_column) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
 uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards) {
     KL_ASSERT(user_shards >= 1 && user_shards <= KL_CATALOG_USER_SHARDS_MAX);
     return (uint16_t)(KL_SHARD_USER0 + XXH3_64bits(user.ptr, user.len) % user_shards);
@@ -171,7 +184,7 @@ uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards) {
 
 struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, unsigned user_shards) {
     KL_ASSERT(t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW);
-    if (t->type == KL_TABLE_SHARED) {
+    if (kl_table_is_shared(t)) {
         return (struct kl_scope){.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
     }
     return (struct kl_scope){.shard = kl_shard_of_user(user, user_shards), .kind = KL_SCOPE_USER, .user = user};

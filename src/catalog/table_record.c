@@ -2,8 +2,8 @@
  *
  * table, key 03 id (u32 big-endian)
  *   u8 format 3 (1 ends before the indexes; 1 and 2 have no "as before") | u8 type | s namespace | s name | i64 created
- *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment) | u32 ttl_seconds | u32 max_buffer
- *   | u32 flush_rows | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
+ *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope) | u32 ttl_seconds
+ *   | u32 max_buffer | u32 flush_rows | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
  *   | v system ordinal | v next ordinal | v next column id
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
@@ -27,6 +27,7 @@
 #define FORMAT_INDEXES 2
 #define MEMORY_MAX (16u << 20)
 
+enum table_flag { TABLE_USER_STORAGE = 1, TABLE_COMMENT = 2, TABLE_SHARED_SCOPE = 4 };
 enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_AS_BEFORE = 4 };
 enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4 };
 #define INDEX_OPTIONS_MAX 64
@@ -115,7 +116,8 @@ static void encode_version(
 static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
     kl_buf_u8(out, (uint8_t)o->access);
-    kl_buf_u8(out, (o->use_user_storage ? 1 : 0) | (t->comment ? 2 : 0));
+    kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
+                       (o->shared_scope ? TABLE_SHARED_SCOPE : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -434,17 +436,19 @@ static bool decode_options(struct decoder *d) {
     struct kl_table_options *o = &d->t->options;
     uint8_t access = kl_read_u8(&d->r), flags = kl_read_u8(&d->r);
     o->access = (enum kl_access)access;
-    o->use_user_storage = flags & 1;
+    o->use_user_storage = flags & TABLE_USER_STORAGE;
+    o->shared_scope = flags & TABLE_SHARED_SCOPE;
     o->ttl_seconds = kl_read_le32(&d->r);
     o->max_buffer = kl_read_le32(&d->r);
     o->flush_rows = kl_read_le32(&d->r);
     o->flush_interval_s = kl_read_le32(&d->r);
     o->deleted_retention_hours = kl_read_le32(&d->r);
     o->storage_id = decode_text(d, 128);
-    if (flags & 2) {
+    if (flags & TABLE_COMMENT) {
         d->t->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
-    return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && flags <= 3;
+    unsigned known = TABLE_USER_STORAGE | TABLE_COMMENT | (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0);
+    return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
 
 static bool decode_head(struct decoder *d) {

@@ -163,8 +163,8 @@ void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
         kl_buf_printf(out,
             "{\"table_type\":\"STREAM\",\"ttl_seconds\":%u,\"eviction_strategy\":\"time_based\","
             "\"max_stream_size_bytes\":0"
-            ",\"max_buffer\":%u}",
-            o->ttl_seconds, o->max_buffer);
+            ",\"max_buffer\":%u%s}",
+            o->ttl_seconds, o->max_buffer, o->shared_scope ? ",\"scope\":\"SHARED\"" : "");
         return; /* lives in memory: nothing is flushed, compressed or kept after its deletion */
     case KL_TABLE_SYSTEM:
         kl_buf_puts(out, "{\"table_type\":\"SYSTEM\"}");

@@ -10,9 +10,10 @@
  *   idx   scope | table id u32 | 'd' | due ms u64 | file id i64   -> empty: then look whether a row still names it
  *   idx   scope | table id u32 | 'n'                              -> u64 le: files that were ever made here
  *   idx   scope | table id u32 | 'b'                              -> u64 le: bytes of all 'f'; missing: to be summed up
+ *   idx   scope | table id u32 | 'b' | uploader                   -> u64 le: bytes of those 'f' that are his; missing: 0
  *
  * Record, version 1: u8 version | u8 flags (1: no row has named it yet) | u64 le size | u64 le XXH3 | SHA-256 |
- *                    s folder | s name | s type | s storage id | s path        (s: LEB128 length and bytes)
+ *                    s folder | s name | s type | s storage id | s path | [s uploader]   (s: LEB128 length and bytes)
  *
  * A file comes in four steps. A crash after any of them leaves at most a record without a row, which the next start
  * removes, with whatever lies at its path.
@@ -24,7 +25,8 @@
  *
  * Content that the partition has already is not put again: its record names the path of the other. A row that goes
  * takes its entry 'u' with it and leaves an entry 'd' for the end of the table's retention. A file that no row names
- * then goes; its content goes with the last record that has it.
+ * then goes; its content goes with the last record that has it. A file with an uploader has no entry 'c' and shares
+ * its content with no other: nobody is to learn what others have uploaded.
  *
  * Nothing here knows of tables' definitions, users or threads. */
 #ifndef KL_FILE_H
@@ -45,7 +47,8 @@ struct kl_file {
     uint64_t checksum; /* XXH3 */
     uint8_t sha256[KL_FILE_SHA_BYTES];
     struct kl_slice storage_id, path; /* of its content */
-    bool is_new;                      /* no row has named it yet */
+    struct kl_slice uploader; /* a user whom the policies of its table bind; empty: it counts for its partition alone */
+    bool is_new;              /* no row has named it yet */
 };
 
 /* What to do where a file is wanted, as a hint. */
@@ -121,6 +124,7 @@ void kl_file_key_content(
 void kl_file_key_due(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t ms, int64_t id);
 void kl_file_key_count(struct kl_key *k, const struct kl_scope *scope, uint32_t table);
 void kl_file_key_bytes(struct kl_key *k, const struct kl_scope *scope, uint32_t table);
+void kl_file_key_uploaded(struct kl_key *k, const struct kl_scope *scope, uint32_t table, struct kl_slice uploader);
 /* The id or _seq that a key ends with. */
 /* Whether what follows the table's id in a key is that of a file's record. */
 static inline bool kl_file_is_record(struct kl_slice rest) { return rest.len == 1 + 8 && rest.ptr[0] == 'f'; }

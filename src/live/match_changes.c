@@ -109,7 +109,7 @@ static void lose_groups(struct kl_live__registry *r, const struct kl_live__parti
 }
 
 static void match_change(struct kl_live__registry *r, const struct kl_change *c) {
-    struct kl_slice owner = c->table->type == KL_TABLE_SHARED ? KL_SLICE_NONE : c->user;
+    struct kl_slice owner = kl_table_is_shared(c->table) ? KL_SLICE_NONE : c->user;
     struct kl_live__partition *p = kl_live__registry_partition(r, c->table->id, owner);
     struct kl_live__versions v = {.change = c};
     if (p == NULL) {

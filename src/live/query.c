@@ -22,12 +22,12 @@ static bool uses_session(const struct kl_plan *p) {
 /* Whether the result depends on who asks: a partition with an owner, or CURRENT_USER() in the query. */
 static bool needs_user(const struct kl_plan *p) {
     if (p->live != NULL) {
-        return p->table->type != KL_TABLE_SHARED || p->live->uses_session;
+        return !kl_table_is_shared(p->table) || p->live->uses_session;
     }
     const struct kl_plan *q = p->query;
-    bool needs = p->uses & KL_USES_SESSION || (q->table != NULL && q->table->type != KL_TABLE_SHARED);
+    bool needs = p->uses & KL_USES_SESSION || (q->table != NULL && !kl_table_is_shared(q->table));
     for (size_t i = 0; q->kind == KL_PLAN_DUCK && i < q->duck->n_scans; i++) {
-        needs |= q->duck->scans[i].table->type != KL_TABLE_SHARED;
+        needs |= !kl_table_is_shared(q->duck->scans[i].table);
     }
     return needs;
 }
@@ -130,7 +130,7 @@ static struct kl_slice query_claims(const struct kl_live__query *q) {
 bool kl_live__query_uses_session(const struct kl_live__query *q) { return uses_session(q->plan); }
 
 struct kl_slice kl_live__query_owner(const struct kl_live__query *q) {
-    return q->plan->table->type == KL_TABLE_SHARED ? KL_SLICE_NONE : kl_live__query_user(q);
+    return kl_table_is_shared(q->plan->table) ? KL_SLICE_NONE : kl_live__query_user(q);
 }
 
 uint16_t kl_live__query_shard(const struct kl_live *l, const struct kl_live__query *q) {

@@ -108,7 +108,7 @@ static const char *partition(const struct kl_table *t) {
     case KL_TABLE_SHARED:
         return "shared";
     case KL_TABLE_STREAM:
-        return "the caller's own, in memory";
+        return kl_table_is_shared(t) ? "shared, in memory" : "the caller's own, in memory";
     default:
         return "made by the server";
     }

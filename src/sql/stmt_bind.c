@@ -288,7 +288,7 @@ static enum kl_rc check_as(struct binding *b) {
     bool dml =
         p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE || p->kind == KL_PLAN_COPY;
     bool as = b->ret->as_user.ptr || (s->actor.ptr && !kl_slice_eq(s->actor, s->user));
-    if (!dml || !as || p->table->type != KL_TABLE_SHARED || kl_table_has_row_security(p->table)) {
+    if (!dml || !as || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
         return KL_OK;
     }
     return kl_fail(b->err, KL_E_EXEC,

@@ -1,7 +1,7 @@
 // Rows of STREAM tables in a cluster: every server has them, and they outlive the one that led.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, startCluster } from './lib/cluster.js';
+import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Links } from './lib/links.js';
 import { eventually } from './lib/random.js';
@@ -22,6 +22,7 @@ const range = (from: number, n: number) => Array.from({ length: n }, (_, i) => f
 class Copy {
   readonly rows = new Map<unknown, unknown>();
   readonly faults: string[] = [];
+  inOrder = true; // rows that a policy begins to show keep their older _seq
   private seq = 0n;
   private constructor(readonly socket: Socket) {}
 
@@ -40,7 +41,7 @@ class Copy {
     }
     for (const row of (m.change_type === 'delete' ? m.old_values : m.rows) ?? []) {
       const wrong = m.type === 'change' &&
-        (BigInt(String(row._seq)) <= this.seq || this.rows.has(row.id) !== (m.change_type !== 'insert'));
+        ((this.inOrder && BigInt(String(row._seq)) <= this.seq) || this.rows.has(row.id) !== (m.change_type !== 'insert'));
       if (wrong) {
         this.faults.push(JSON.stringify(m));
       }
@@ -56,7 +57,7 @@ class Copy {
 
 async function create(table: string, options = 'TTL_SECONDS = 600'): Promise<void> {
   await nodes[0].root().ok(`CREATE TABLE s.${table} (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'STREAM', ${options})`);
-  await Promise.all(nodes.map((n) => ids(at(n), table))); // now each of them knows it
+  await Promise.all(nodes.map((n) => ids(n.root(), table))); // now each of them knows it
 }
 
 describe('STREAM tables in a cluster', { concurrency: false }, () => {
@@ -123,6 +124,29 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       assert.deepEqual(await at(node).rows('SELECT id, more FROM s.gone ORDER BY id'), [[2, null], [3, 7]]);
       assert.deepEqual(await ids(at(node, next), 'gone'), []);
     }
+  });
+
+  test('a shared stream is everywhere, and the next leader knows who wrote which row', async () => {
+    await create('ours', "SCOPE = 'SHARED', TTL_SECONDS = 600, MAX_BUFFER = 2");
+    await nodes[0].root().all(`CREATE TABLE s.shown (v TEXT PRIMARY KEY); INSERT INTO s.shown VALUES ('ann');
+      CREATE POLICY open ON s.ours USING (v IN (SELECT v FROM s.shown)) WITH CHECK (v = CURRENT_USER())`);
+    const cy = await nodes[0].createUser('cy'), leader = await findLeader(nodes);
+    await Promise.all(nodes.map((n) => ids(at(n), 'ours'))); // now each of them knows the policy
+    const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'ours')));
+    copies.forEach((c) => (c.inOrder = false));
+    await at(nodes[2], cy).ok("INSERT INTO s.ours VALUES (2, 'cy'), (3, 'cy')");
+    await at(nodes[1]).ok("INSERT INTO s.ours VALUES (1, 'ann')");
+    await Promise.all(copies.map((c) => c.becomes([[1, 'ann']])));
+    await nodes[0].root().ok("INSERT INTO s.shown VALUES ('cy')");
+    await Promise.all(copies.map((c) => c.becomes([[1, 'ann'], [2, 'cy'], [3, 'cy']])));
+    await makeLeader(nodes.find((n) => n !== leader)!);
+    await eventually(() => at(nodes[0], cy).ok("INSERT INTO s.ours VALUES (4, 'cy')"));
+    for (const node of nodes) {
+      assert.deepEqual(await ids(at(node), 'ours'), [1, 3, 4]);
+    }
+    await nodes[0].root().ok("DROP USER 'cy' IMMEDIATELY");
+    await Promise.all(copies.map((c) => c.becomes([[1, 'ann']])));
+    await Promise.all(copies.map((c) => c.socket.close()));
   });
 
   test('a server that was away has all rows, and they outlive two leaders', { timeout: 120_000 }, async () => {

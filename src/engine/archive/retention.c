@@ -44,7 +44,7 @@ int64_t kl__gc_swept(struct kl_engine *e, uint32_t table) { return find_horizon(
 int64_t kl_engine_gc_horizon(struct kl_engine *e, struct kl_table *t, struct kl_slice user) {
     if (t->type == KL_TABLE_STREAM) {
         struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
-        return kl__stream_gc_horizon(kl__shard(e, scope.shard)->streams, t->id, user);
+        return kl__stream_gc_horizon(kl__shard(e, scope.shard)->streams, t->id, scope.user);
     }
     return kl__gc_horizon(e, t->id);
 }

@@ -387,6 +387,12 @@ static void describe_change(const struct kl_table *t, const struct kl_alter *a, 
                                   : "DROP",
             a->old_policy != NULL ? a->old_policy : a->policy->name);
         return;
+    case KL_ALTER_OWNER:
+        kl_buf_printf(out, "SET OWNER_COLUMN %.*s", KL_FMT(a->column.len > 0 ? a->column : KL_S("NULL")));
+        if (a->column.len > 0) {
+            kl_buf_printf(out, ", ON_ERASE %s", kl_on_erase_name(a->on_erase));
+        }
+        return;
     case KL_ALTER_ROW_SECURITY:
         kl_buf_printf(out, "%sROW LEVEL SECURITY",
             a->row_security == t->options.row_security   ? ""

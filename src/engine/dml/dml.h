@@ -13,6 +13,7 @@ struct kl__context {
     int64_t begun_ns; /* when the request left its loop */
     struct kl_until until;
     bool brings_files;        /* of the table as it was when they came */
+    bool erases;              /* files that its rows let go are due at once */
     struct kl_charge *charge; /* pays for rows that are kept in memory, or NULL */
     struct kl_steps steps;    /* of the expressions under way */
 };

@@ -125,12 +125,33 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
 
 /* ---- one row ---- */
 
+/* A user takes the place of such rows only as he could have written himself. */
+static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
+    struct kl__dml *d = in->d;
+    struct kl__stream_row old;
+    struct kl_row_view view;
+    if (d->guarding == NULL || !kl__stream_find(d->shard->streams, d->t->id, d->scope.user, key, &old)) {
+        return KL_OK;
+    }
+    KL_TRY(kl__dml_open_row(d, old.bytes, old.seq, &view, in->wide));
+    struct kl_eval ev = d->ev;
+    ev.row = in->wide;
+    enum kl_rc rc = kl_guard_check(d->cmd->bound->plan->write->insert_guard, false, &ev, d->err);
+    if (rc == KL_E_PERMISSION_DENIED) {
+        kl_fail(
+            d->err, rc, "the row that has this key violates row-level security policy for table \"%s\"", d->t->name);
+        kl_err_hint(d->err, "A row of a stream is replaced only by somebody who could have inserted it.");
+    }
+    return rc;
+}
+
 static enum kl_rc insert_stream_row(struct inserting *in) {
     struct kl__dml *d = in->d;
     struct kl_slice key = KL_SLICE_NONE;
     if (d->t->n_pk > 0) {
         KL_TRY(kl__dml_key(d, in->vals, in->key));
         key = kl_arena_dup(&d->w->drain, kl_buf_view(&d->w->pk));
+        KL_TRY(check_replaced(in, key));
     }
     int64_t seq = kl__writer_seq(d->w, d->shard);
     struct kl_row_head head = {.schema_version = d->t->version, .seq = seq, .origin_seq = seq};
@@ -140,7 +161,8 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     if (bytes.ptr == NULL || (d->t->n_pk > 0 && key.ptr == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more than one batch can hold");
     }
-    in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key};
+    struct kl_slice writer = kl_table_is_shared(d->t) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
+    in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, writer};
     in->vals[d->t->n_cols] = kl_val_i64(seq);
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
@@ -286,6 +308,6 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     }
     d->max_key = max_key_of(d, n);
     KL_TRY(d->cmd->given != NULL ? insert_given(&in) : insert_values(&in));
-    return stream ? kl__stream_append(d->shard->streams, d->w, d->t, d->scope.user, in.stream, in.n_stream, d->err)
-                  : KL_OK;
+    const struct kl__stream_rows rows = {d->t, d->scope, in.stream, in.n_stream, d->guarding != NULL};
+    return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->w, &rows, d->err) : KL_OK;
 }

@@ -15,8 +15,11 @@
 
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    if (p->table == NULL || a->pk != NULL || p->table->type == KL_TABLE_STREAM) {
+    if (p->table == NULL || a->pk != NULL) {
         return true;
+    }
+    if (p->table->type == KL_TABLE_STREAM) { /* all its rows are copied, and a shared one has everybody's */
+        return !kl_table_is_shared(p->table);
     }
     if (p->table->type == KL_TABLE_SYSTEM) { /* it must answer while the pool is busy */
         return p->table->id == KL_SYS_QUERIES;

@@ -277,6 +277,8 @@ static enum kl_rc read_native(
     struct kl__read_view view;
     if (p->table != NULL && kl_table_is_stored(p->table)) {
         begin_view(r, wants_memory(r, p->table, &p->access, p->access.ordered && p->select->limit != NULL), &view);
+    } else if (p->n_subqueries > 0) { /* of a stream's policies */
+        begin_view(r, false, &view);
     }
     enum kl_rc rc = select_rows(r, b, to, scratch, err);
     end_view(r);

@@ -61,8 +61,9 @@ static enum kl_rc measure_stream(struct kl__run *r, struct kl_table *t, struct k
     uint64_t *ret_bytes, struct kl_err *err) {
     struct kl__stream_row *rows;
     size_t n;
-    struct kl__streams *streams = kl__shard(r->e, kl_table_scope(t, user, r->e->user_shards).shard)->streams;
-    KL_TRY(kl__stream_read(streams, t->id, user, 0, 0, r->x->arena, &rows, &n, err));
+    const struct kl_scope scope = kl_table_scope(t, user, r->e->user_shards);
+    KL_TRY(
+        kl__stream_read(kl__shard(r->e, scope.shard)->streams, t->id, scope.user, 0, 0, r->x->arena, &rows, &n, err));
     *ret_rows = n;
     for (size_t i = 0; i < n; i++) {
         *ret_bytes += rows[i].bytes.len;

@@ -8,7 +8,8 @@
  * seen.
  *
  * Rows of STREAM tables are in the writer's own memory, so nobody else can write them: a query inside is asked in the
- * query pool, and the writer gets its rows. */
+ * query pool, and the writer gets its rows. So are the subqueries of policies, when the writer cannot look them up at
+ * once. */
 #include "engine/request/answers.h"
 #include "engine/request/run.h"
 
@@ -122,6 +123,29 @@ static bool is_closed(const struct kl__cmd *c) {
     return kl__scope_is_closed(c->engine, &scope, t->id);
 }
 
+/* In the query pool, for a write that has given up on the writer. Once the command is posted the run belongs to the
+ * writer again. */
+static void read_sets(struct kl__run *r) {
+    struct kl__read_view view;
+    struct kl_guarding g;
+    struct kl_eval ev;
+    kl__eval_init(r, r->write.bound, r->x->arena, &ev);
+    kl_guarding_init(&g, r->e, r->write.bound->plan, &ev);
+    kl__read_view_take(r->e->partition_cache, false, &view);
+    g.moment = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
+    enum kl_rc rc = kl__plan_holds_now(r->e, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
+    rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
+    r->write.sets = kl_sets_ref(g.subqueries.sets);
+    kl_guarding_deinit(&g);
+    kl__read_view_release(r->e->partition_cache, &view);
+    kl_err_clear(&r->write.cmd.err);
+    rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        kl__run_to_loop(r, end_write);
+    }
+}
+
 static void write_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
@@ -131,8 +155,17 @@ static void write_done(struct kl_task *t) {
         answer_write(r);
         return;
     }
-    if (!in_stream && (r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED)) {
+    bool takes_long = r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED;
+    if (takes_long && !in_stream) {
         start_beside(r);
+        return;
+    }
+    if (takes_long && r->write.bound->plan->n_subqueries > 0 && r->write.sets == NULL) {
+        enum kl_rc rc = kl__run_to_pool(r, read_sets);
+        if (rc != KL_OK) {
+            r->rc = rc;
+            end_write(r);
+        }
         return;
     }
     *r->err = c->err;

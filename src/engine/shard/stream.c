@@ -9,12 +9,23 @@
  * invisible at once, the sweep that removes it and tells the listener follows within a millisecond. Bounds: rows of a
  * partition, bytes of the whole server; past them the oldest rows go as if they had expired.
  *
+ * A shared stream is one partition without a user. Its rows remember who wrote them, and the bounds are those of each
+ * writer's share: room is made among his own rows, so nobody pushes out another's.
+ *
  * In a cluster the leader does all this, and the others do as it says: stream_relay.c. */
 #include "engine/shard/stream.h"
 
 #include <stdlib.h>
 
 #define GAPS_MIN 64 /* so many empty entries are nothing to tidy up for */
+/* The share of a user in a shared stream is small, since every reader looks at all rows. */
+#define GUARDED_ROWS 1000 /* unless the table says otherwise */
+#define GUARDED_PARTS 64  /* of the memory of all streams, he gets one */
+
+struct share {
+    uint64_t rows, bytes;
+    int64_t from_seq; /* none of the rows is older */
+};
 
 struct kl__streams *kl__streams_new(struct kl_engine *e, uint16_t shard) {
     struct kl__streams *s = kl_xcalloc(1, sizeof(*s));
@@ -30,7 +41,12 @@ static void part_free(struct kl__ring *p) {
     for (size_t i = 0; i < p->count; i++) {
         free(kl__ring_at(p, i)->bytes);
     }
+    struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&p->shares, &it)) != NULL;) {
+        free(en->value);
+    }
     kl_table_unref(p->table);
+    kl_map_deinit(&p->shares);
     kl_map_deinit(&p->keys);
     free(p->rows);
     free(p->user);
@@ -104,7 +120,9 @@ static void heap_remove(struct kl__streams *s, struct kl__ring *p) {
 static struct kl_slice part_key(uint32_t table, struct kl_slice user, char key[4 + KL_USER_ID_MAX]) {
     KL_ASSERT(user.len <= KL_USER_ID_MAX);
     memcpy(key, &table, 4);
-    memcpy(key + 4, user.ptr, user.len);
+    if (user.len > 0) {
+        memcpy(key + 4, user.ptr, user.len);
+    }
     return kl_slice(key, 4 + user.len);
 }
 
@@ -121,10 +139,13 @@ static struct kl__ring *part_make(struct kl__streams *s, struct kl_table *t, str
         p = kl_xcalloc(1, sizeof(*p));
         p->table_id = t->id;
         p->user = kl_xmalloc(user.len + 1);
-        memcpy(p->user, user.ptr, user.len);
+        if (user.len > 0) {
+            memcpy(p->user, user.ptr, user.len);
+        }
         p->user_len = user.len;
         p->gc_horizon = s->gc_horizon;
         kl_map_init(&p->keys);
+        kl_map_init(&p->shares);
         kl_map_put(&s->parts, part_key(t->id, user, key), p);
         heap_add(s, p);
     }
@@ -161,10 +182,25 @@ static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
 }
 
 static void count_row(struct kl_engine *e, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
-    uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + sizeof(*r)));
+    uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->writer_len + sizeof(*r)));
     e->stream_rows += (uint64_t)(int64_t)sign;
     e->stream_bytes += bytes;
     p->bytes += bytes;
+    if (r->writer_len == 0) {
+        return;
+    }
+    struct share *share = kl_map_get(&p->shares, kl__ring_writer(r));
+    if (share == NULL) {
+        share = kl_xcalloc(1, sizeof(*share));
+        share->from_seq = r->seq;
+        kl_map_put(&p->shares, kl__ring_writer(r), share);
+    }
+    share->rows += (uint64_t)(int64_t)sign;
+    share->bytes += bytes;
+    if (share->rows == 0) {
+        kl_map_del(&p->shares, kl__ring_writer(r));
+        free(share);
+    }
 }
 
 /* Tells that a row is gone. The tombstone is made here so that subscribers see what any other deletion looks like. */
@@ -194,16 +230,20 @@ static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct kl__ri
     }
 }
 
-static struct kl_slice key_of(const struct kl__ring_row *r) { return kl_slice(r->bytes + r->len, r->key_len); }
-
-/* NULL: it is gone. */
-static struct kl__ring_row *find_row(struct kl__ring *p, int64_t seq) {
+/* Place of the first entry with this _seq or a higher one. */
+static size_t first_from(const struct kl__ring *p, int64_t seq) {
     size_t lo = 0, hi = p->count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
         kl__ring_at(p, mid)->seq < seq ? (lo = mid + 1) : (hi = mid);
     }
-    struct kl__ring_row *r = lo < p->count ? kl__ring_at(p, lo) : NULL;
+    return lo;
+}
+
+/* NULL: it is gone. */
+static struct kl__ring_row *find_row(struct kl__ring *p, int64_t seq) {
+    size_t at = first_from(p, seq);
+    struct kl__ring_row *r = at < p->count ? kl__ring_at(p, at) : NULL;
     return r != NULL && r->seq == seq && r->bytes != NULL ? r : NULL;
 }
 
@@ -229,7 +269,7 @@ static void drop_row(struct kl__streams *s, struct kl__ring *p, struct kl__ring_
     p->gc_horizon = KL_MAX(p->gc_horizon, r->seq);
     count_row(s->engine, p, r, -1);
     if (r->key_len > 0) {
-        kl_map_del(&p->keys, key_of(r));
+        kl_map_del(&p->keys, kl__ring_key(r));
     }
     free(r->bytes);
     r->bytes = NULL;
@@ -251,11 +291,6 @@ static void drop_key(struct kl__streams *s, struct kl__ring *p, struct kl_slice 
     if (r != NULL) {
         drop_row(s, p, r);
     }
-}
-
-static uint64_t max_rows(const struct kl_engine *e, const struct kl_table *t) {
-    uint32_t n = t->options.max_buffer > 0 ? t->options.max_buffer : e->o.stream_max_rows;
-    return n > 0 ? n : UINT64_MAX;
 }
 
 /* An update where the row takes the place of an older one, of the same statement or before it. Nothing else may fail
@@ -285,8 +320,13 @@ static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl_
     struct kl__ring_row r = {.seq = from->seq,
         .deadline_ns = from->deadline_ns,
         .len = (uint32_t)from->bytes.len,
-        .key_len = (uint32_t)from->key.len,
-        .bytes = kl_xmalloc(from->bytes.len + from->key.len + 1)};
+        .key_len = (uint16_t)from->key.len,
+        .writer_len = (uint16_t)from->writer.len,
+        .bytes = kl_xmalloc(from->bytes.len + from->key.len + from->writer.len + 1)};
+    KL_ASSERT(r.key_len == from->key.len && r.writer_len == from->writer.len);
+    if (from->writer.len > 0) {
+        memcpy(r.bytes + r.len + r.key_len, from->writer.ptr, from->writer.len);
+    }
     memcpy(r.bytes, from->bytes.ptr, from->bytes.len);
     if (from->key.len > 0) {
         memcpy(r.bytes + r.len, from->key.ptr, from->key.len);
@@ -297,51 +337,124 @@ static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl_
     count_row(s->engine, p, &r, 1);
 }
 
-/* Refuses rows that can never fit into the partition, or into the memory that other partitions leave. */
-static enum kl_rc check_bounds(struct kl__streams *s, const struct kl_table *t, struct kl_slice user, size_t n,
-    uint64_t bytes, struct kl_err *err) {
-    const struct kl_engine *e = s->engine;
-    const struct kl__ring *p = kl__ring_find(s, t->id, user);
-    uint64_t most = max_rows(e, t), limit = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
-    if (n > most || bytes > limit) {
-        return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit into the buffer of stream table %s (%llu rows)", n,
-            t->qualified.ptr, (unsigned long long)most);
+/* ---- bounds ---- */
+
+/* Of what one writer has in a partition. */
+struct bounds {
+    uint64_t rows, bytes;
+    uint64_t all_bytes; /* of the whole server */
+};
+
+static struct bounds bounds_of(const struct kl_engine *e, const struct kl__stream_rows *x) {
+    uint64_t all = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
+    uint64_t rows = e->o.stream_max_rows > 0 ? e->o.stream_max_rows : UINT64_MAX;
+    rows = x->is_guarded ? KL_MIN(rows, GUARDED_ROWS) : rows;
+    return (struct bounds){.rows = x->table->options.max_buffer > 0 ? x->table->options.max_buffer : rows,
+        .bytes = x->is_guarded ? all / GUARDED_PARTS : all,
+        .all_bytes = all};
+}
+
+/* A private partition has one writer, without a name. p: may be NULL. */
+static struct share share_of(const struct kl__ring *p, struct kl_slice writer) {
+    if (p != NULL && writer.len == 0) {
+        return (struct share){.rows = p->count - p->gone, .bytes = p->bytes};
     }
-    if (e->stream_bytes - (p != NULL ? p->bytes : 0) + bytes > limit) {
+    const struct share *found = p != NULL ? kl_map_get(&p->shares, writer) : NULL;
+    return found != NULL ? *found : (struct share){0};
+}
+
+/* The writer has one. */
+static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice writer) {
+    if (writer.len == 0) {
+        return kl__ring_at(p, 0);
+    }
+    struct share *share = kl_map_get(&p->shares, writer);
+    for (size_t i = first_from(p, share->from_seq); i < p->count; i++) {
+        struct kl__ring_row *r = kl__ring_at(p, i);
+        if (r->bytes != NULL && kl_slice_eq(kl__ring_writer(r), writer)) {
+            share->from_seq = r->seq;
+            return r;
+        }
+    }
+    KL_UNREACHABLE();
+}
+
+/* Refuses rows that can never fit into the writer's share, or into the memory that others leave. */
+static enum kl_rc check_bounds(
+    struct kl__streams *s, const struct kl__stream_rows *x, struct bounds most, uint64_t bytes, struct kl_err *err) {
+    const struct kl_engine *e = s->engine;
+    const struct share own = share_of(kl__ring_find(s, x->table->id, x->scope.user), x->rows[0].writer);
+    if (x->n > most.rows || bytes > most.all_bytes) {
+        return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit into the buffer of stream table %s (%llu rows)", x->n,
+            x->table->qualified.ptr, (unsigned long long)most.rows);
+    }
+    if (bytes > most.bytes) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "a user may have %llu bytes in stream table %s (a %dth of stream.max_memory_bytes), and these rows have "
+            "%llu",
+            (unsigned long long)most.bytes, x->table->qualified.ptr, GUARDED_PARTS, (unsigned long long)bytes);
+    }
+    if (e->stream_bytes - own.bytes + bytes > most.all_bytes) {
         return kl_fail(err, KL_E_OVERLOADED, "memory of stream tables is full (%zu bytes); rows expire by their TTL",
             e->o.stream_max_bytes);
     }
     return KL_OK;
 }
 
-enum kl_rc kl__stream_append(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user,
-    const struct kl__stream_row *rows, size_t n, struct kl_err *err) {
-    struct kl_engine *e = s->engine;
-    uint64_t most = max_rows(e, t), limit = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX, bytes = 0;
-    for (size_t i = 0; i < n; i++) {
-        bytes += rows[i].bytes.len + rows[i].key.len + sizeof(struct kl__ring_row);
+static bool needs_room(const struct kl_engine *e, struct share own, struct bounds most, size_t rows, uint64_t bytes) {
+    return own.rows > 0 &&
+           (own.rows + rows > most.rows || own.bytes + bytes > most.bytes || e->stream_bytes + bytes > most.all_bytes);
+}
+
+/* Under the write lock. */
+static void evict_oldest(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, struct kl_slice writer) {
+    struct kl__ring_row *r = oldest_of(p, writer);
+    tell_gone(s, w, p, r);
+    drop_row(s, p, r);
+}
+
+/* ---- rows ---- */
+
+enum kl_rc kl__stream_append(
+    struct kl__streams *s, struct kl__writer *w, const struct kl__stream_rows *x, struct kl_err *err) {
+    KL_ASSERT(x->n > 0);
+    const struct bounds most = bounds_of(s->engine, x);
+    struct kl_slice writer = x->rows[0].writer;
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < x->n; i++) {
+        bytes += x->rows[i].bytes.len + x->rows[i].key.len + writer.len + sizeof(struct kl__ring_row);
     }
-    KL_TRY(check_bounds(s, t, user, n, bytes, err));
-    const struct kl_change of = {.table = t, .shard = kl_shard_of_user(user, e->user_shards), .user = user};
-    KL_TRY(tell_rows(s, w, of, rows, n, err));
-    if (s->listener != NULL && n > 0) {
-        s->listener->rows(s, &of, rows, n);
+    KL_TRY(check_bounds(s, x, most, bytes, err));
+    const struct kl_change of = {.table = x->table, .shard = x->scope.shard, .user = x->scope.user};
+    KL_TRY(tell_rows(s, w, of, x->rows, x->n, err));
+    if (s->listener != NULL) {
+        s->listener->rows(s, &of, x->rows, x->n);
     }
     pthread_rwlock_wrlock(&s->lock);
-    struct kl__ring *p = part_make(s, t, user);
-    for (size_t i = 0; i < n; i++) { /* before room is made, so that nobody hears of them twice */
-        drop_key(s, p, rows[i].key);
+    struct kl__ring *p = part_make(s, x->table, x->scope.user);
+    for (size_t i = 0; i < x->n; i++) { /* before room is made, so that nobody hears of them twice */
+        drop_key(s, p, x->rows[i].key);
     }
-    while (p->count > 0 && (p->count - p->gone + n > most || e->stream_bytes + bytes > limit)) {
-        tell_gone(s, w, p, kl__ring_at(p, 0));
-        drop_first(s, p);
+    while (needs_room(s->engine, share_of(p, writer), most, x->n, bytes)) {
+        evict_oldest(s, w, p, writer);
     }
-    for (size_t i = 0; i < n; i++) {
-        push_row(s, p, &rows[i]);
+    for (size_t i = 0; i < x->n; i++) {
+        push_row(s, p, &x->rows[i]);
     }
     heap_fix(s, p->heap_at);
     pthread_rwlock_unlock(&s->lock);
     return KL_OK;
+}
+
+bool kl__stream_find(
+    struct kl__streams *s, uint32_t table, struct kl_slice user, struct kl_slice key, struct kl__stream_row *ret) {
+    struct kl__ring *p = kl__ring_find(s, table, user);
+    const struct kl__ring_row *r = p != NULL ? find_key(p, key) : NULL;
+    if (r == NULL || r->deadline_ns <= kl_clock_mono_ns()) {
+        return false;
+    }
+    *ret = (struct kl__stream_row){.seq = r->seq, .deadline_ns = r->deadline_ns, .bytes = kl_slice(r->bytes, r->len)};
+    return true;
 }
 
 enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t after, int64_t upto,
@@ -453,6 +566,25 @@ void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user) {
     drop_parts(s, 0, user);
     if (s->listener != NULL) {
         s->listener->user(s, user);
+    }
+}
+
+void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct kl_slice user) {
+    for (size_t i = 0; i < kl_cat_n_tables(w->cat); i++) {
+        struct kl_table *t = kl_cat_table_at(w->cat, i);
+        if (kl__ring_find(s, t->id, KL_SLICE_NONE) == NULL) {
+            continue;
+        }
+        pthread_rwlock_wrlock(&s->lock);
+        struct kl__ring *p = part_make(s, t, KL_SLICE_NONE); /* changes name the catalog's table, which outlives it */
+        while (share_of(p, user).rows > 0) {
+            evict_oldest(s, w, p, user);
+        }
+        heap_fix(s, p->heap_at);
+        if (p->count == 0) {
+            part_remove(s, p);
+        }
+        pthread_rwlock_unlock(&s->lock);
     }
 }
 

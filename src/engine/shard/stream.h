@@ -6,9 +6,16 @@
 
 struct kl__ring_row {
     int64_t seq, deadline_ns;
-    uint32_t len, key_len;
-    char *bytes; /* of the row, then of its encoded primary key. NULL: it is gone; never that of the first entry */
+    uint32_t len;
+    uint16_t key_len, writer_len;
+    char *bytes; /* the row, its encoded primary key, its writer. NULL: it is gone; never that of the first entry */
 };
+static inline struct kl_slice kl__ring_key(const struct kl__ring_row *r) {
+    return kl_slice(r->bytes + r->len, r->key_len);
+}
+static inline struct kl_slice kl__ring_writer(const struct kl__ring_row *r) {
+    return kl_slice(r->bytes + r->len + r->key_len, r->writer_len);
+}
 
 struct kl__ring {
     uint32_t table_id;
@@ -18,6 +25,7 @@ struct kl__ring {
     struct kl__ring_row *rows;     /* ring of cap entries */
     size_t cap, head, count, gone; /* entries; empty ones among them */
     struct kl_map keys;            /* encoded primary key -> _seq of its row */
+    struct kl_map shares;          /* of a shared stream: writer -> what he has in it (stream.c); owned */
     uint64_t bytes;                /* of its rows, as counted against stream_max_bytes */
     int64_t gc_horizon;            /* highest _seq that is gone */
     size_t heap_at;                /* place in the heap */

@@ -5,8 +5,8 @@
  *     USER    s user                                         an erasure
  *     SHARD   shard u16 | _seq i64 | partitions with rows    all that the shard has
  *
- *     partition   table u32 | s user
- *     rows        n varint | n times: _seq i64 | deadline i64 | s bytes | s primary key
+ *     partition   table u32 | s user                         no user: of a shared stream
+ *     rows        n varint | n times: _seq i64 | deadline i64 | s bytes | s primary key | [s writer, if shared]
  *
  * A follower makes no change of its own, and no number: rows expire when the leader says so, and are invisible from
  * their deadline on. So e->stream_seq, the highest number so far, is a cursor at every server. A copy gets a number
@@ -31,6 +31,9 @@ static void put_row(struct kl_buf *b, const struct kl__stream_row *r) {
     kl_buf_le64(b, (uint64_t)r->deadline_ns);
     kl_buf_lstr(b, r->bytes);
     kl_buf_lstr(b, r->key);
+    if (r->writer.len > 0) {
+        kl_buf_lstr(b, r->writer);
+    }
 }
 
 static void tell(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf *body, int64_t seq) {
@@ -85,7 +88,7 @@ void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *o
             const struct kl__ring_row *r = kl__ring_at(p, i);
             if (r->bytes != NULL) {
                 put_row(out, &(struct kl__stream_row){r->seq, r->deadline_ns, kl_slice(r->bytes, r->len),
-                                 kl_slice(r->bytes + r->len, r->key_len)});
+                                 kl__ring_key(r), kl__ring_writer(r)});
             }
         }
     }
@@ -105,16 +108,23 @@ struct reading {
 
 static struct kl__streams *streams_of(const struct reading *x) { return x->engine->shards[x->of.shard].streams; }
 
-static void read_user(struct reading *x) {
-    x->of.user = kl_read_lstr(&x->r);
-    x->r.failed = x->r.failed || x->of.user.len == 0 || x->of.user.len > KL_USER_ID_MAX;
-    x->of.shard = x->r.failed ? 0 : kl_shard_of_user(x->of.user, x->engine->user_shards);
+static struct kl_slice read_name(struct reading *x, bool may_be_empty) {
+    struct kl_slice name = kl_read_lstr(&x->r);
+    x->r.failed = x->r.failed || (name.len == 0 && !may_be_empty) || name.len > KL_USER_ID_MAX;
+    return x->r.failed ? KL_SLICE_NONE : name;
+}
+
+static void read_user(struct reading *x, bool may_be_empty) {
+    x->of.user = read_name(x, may_be_empty);
+    x->of.shard = x->of.user.len == 0 ? KL_SHARD_SHARED : kl_shard_of_user(x->of.user, x->engine->user_shards);
 }
 
 static void read_partition(struct reading *x) {
     x->of = (struct kl_change){.table = kl_cat_table_by_id(x->w->cat, kl_read_le32(&x->r))};
-    x->r.failed = x->r.failed || (x->of.table != NULL && x->of.table->type != KL_TABLE_STREAM);
-    read_user(x);
+    read_user(x, true);
+    const struct kl_table *t = x->of.table;
+    x->r.failed =
+        x->r.failed || (t != NULL && (t->type != KL_TABLE_STREAM || kl_table_is_shared(t) != (x->of.user.len == 0)));
 }
 
 static int64_t read_seq(struct reading *x, int64_t above) {
@@ -135,7 +145,8 @@ static int64_t read_rows(struct reading *x, int64_t seq) {
         row->deadline_ns = (int64_t)(kl_read_le64(&x->r) + (uint64_t)x->clock_ns);
         row->bytes = kl_read_lstr(&x->r);
         row->key = kl_read_lstr(&x->r);
-        x->r.failed = x->r.failed || kl_row_head(row->bytes, seq, &head) != KL_OK;
+        row->writer = x->of.user.len == 0 ? read_name(x, false) : KL_SLICE_NONE;
+        x->r.failed = x->r.failed || row->key.len > UINT16_MAX || kl_row_head(row->bytes, seq, &head) != KL_OK;
     }
     return seq;
 }
@@ -240,7 +251,7 @@ enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_recor
     } else if (r->kind == KL__RELAY_SHARD) {
         follow_shard(&x);
     } else if (r->kind == KL__RELAY_USER) {
-        read_user(&x);
+        read_user(&x, false);
         if (!x.r.failed) {
             kl__streams_drop_user(streams_of(&x), x.of.user);
         }

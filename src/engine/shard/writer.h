@@ -355,12 +355,24 @@ struct kl__stream_row {
     int64_t seq;
     int64_t deadline_ns;
     struct kl_slice bytes;
-    struct kl_slice key; /* encoded primary key; empty when the table has none */
+    struct kl_slice key;    /* encoded primary key; empty when the table has none */
+    struct kl_slice writer; /* who wrote it into a shared stream; else empty */
+};
+/* What one statement appends. */
+struct kl__stream_rows {
+    struct kl_table *table;
+    struct kl_scope scope;
+    const struct kl__stream_row *rows; /* all of one writer */
+    size_t n;
+    bool is_guarded; /* policies bind that writer */
 };
 /* Appends rows (copied), tells of them, and evicts those with the same keys and what is over the bounds: all of it or,
  * after an error, nothing. On the writer. */
-enum kl_rc kl__stream_append(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user,
-    const struct kl__stream_row *rows, size_t n, struct kl_err *err);
+enum kl_rc kl__stream_append(
+    struct kl__streams *s, struct kl__writer *w, const struct kl__stream_rows *x, struct kl_err *err);
+/* The live row with this encoded primary key, borrowed until the partition changes. False: none. On the writer. */
+bool kl__stream_find(
+    struct kl__streams *s, uint32_t table, struct kl_slice user, struct kl_slice key, struct kl__stream_row *ret);
 /* Copies the live rows with after < _seq <= upto (0: no bound) into the arena, ascending. Any thread. */
 enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t after, int64_t upto,
     struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
@@ -371,6 +383,8 @@ int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_s
 int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t now_ns);
 void kl__streams_drop_table(struct kl__streams *s, uint32_t table);
 void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user);
+/* Removes what a user has written into shared streams, and tells of it. On the writer. */
+void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct kl_slice user);
 /* STREAM partitions of the table that have rows. Any thread. */
 bool kl__streams_any(struct kl__streams *s, uint32_t table);
 

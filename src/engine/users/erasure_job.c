@@ -69,8 +69,11 @@ static enum kl_rc run_step(struct erase *x, uint16_t shard,
 /* A command after all those that were accepted before. */
 static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct step *st = KL_CONTAINER_OF(c, struct step, awaited.cmd);
-    (void)w;
-    kl__streams_drop_user(s->streams, st->erase->scope.user);
+    if (s->id == KL_SHARD_SHARED) {
+        kl__streams_drop_writer(s->streams, w, st->erase->scope.user);
+    } else {
+        kl__streams_drop_user(s->streams, st->erase->scope.user);
+    }
     return KL_OK;
 }
 
@@ -455,6 +458,7 @@ static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
     kl__query_kill_user(x->engine->queries, x->scope.user);
     kl__open_end_user(x->engine, x->scope.user, true);
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
+    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_barrier, NULL, err));
     KL_TRY(wait_for_export(x, err));
     KL_TRY(count_all(x, err));
     kl__job_progress(x->job, 0.1);

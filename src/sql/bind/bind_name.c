@@ -107,7 +107,7 @@ static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, str
             "can subscribe to system tables.",
             KL_FMT(t->qualified));
     }
-    if (t->type == KL_TABLE_SHARED) {
+    if (kl_table_is_shared(t)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "Cannot subscribe to shared table '%.*s': access level '%s' requires elevated "
             "privileges.",

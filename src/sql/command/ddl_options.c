@@ -11,7 +11,7 @@
 #define MAX_BUFFER_ROWS 10000000
 #define KNOWN                                                                                                          \
     "TYPE, STORAGE_ID, USE_USER_STORAGE, FLUSH_POLICY, DELETED_RETENTION_HOURS, TTL_SECONDS, "                         \
-    "ACCESS_LEVEL, MAX_BUFFER"
+    "ACCESS_LEVEL, MAX_BUFFER, SCOPE"
 
 static enum kl_rc twice(struct kl_parser *p, int at, const char *what) {
     return kl_sql__bad_table(p, at, "%s is given more than once", what);
@@ -161,6 +161,18 @@ static enum kl_rc set_flag(struct kl_parser *p, bool *ret) {
     return KL_OK;
 }
 
+static enum kl_rc set_scope(struct kl_parser *p, struct kl_table_clauses *c) {
+    struct kl_slice text;
+    int at = kl_sql__here(p);
+    KL_TRY(c->has_scope ? twice(p, at, "SCOPE") : kl_sql__take_text(p, &text));
+    c->has_scope = true;
+    c->options.shared_scope = kl_slice_ieq_str(text, "shared");
+    return c->options.shared_scope || kl_slice_ieq_str(text, "user")
+               ? KL_OK
+               : kl_sql__bad_table(
+                     p, at, "Invalid SCOPE '%.*s'. Supported: USER, SHARED", KL_FMT(kl_slice_head(text, 60)));
+}
+
 static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice name, text;
     int name_at = kl_sql__here(p);
@@ -172,6 +184,9 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     }
     if (kl_slice_ieq_str(name, "max_buffer")) {
         return set_buffer(p, c);
+    }
+    if (kl_slice_ieq_str(name, "scope")) {
+        return set_scope(p, c);
     }
     if (kl_slice_ieq_str(name, "deleted_retention_hours")) {
         c->has_retention = true;

@@ -260,6 +260,9 @@ static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_claus
     if (!stream && c->has_max_buffer) {
         return kl_sql__bad_table(p, 0, "MAX_BUFFER is only supported for STREAM tables");
     }
+    if (!stream && c->has_scope) {
+        return kl_sql__bad_table(p, 0, "SCOPE is only supported for STREAM tables");
+    }
     if (!stream && c->ephemeral) {
         return kl_sql__bad_table(p, 0, "EPHEMERAL is only supported for STREAM tables");
     }

@@ -147,7 +147,9 @@ enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char
 struct kl_table_clauses {
     enum kl_table_type type; /* 0: not said */
     struct kl_table_options options;
-    bool has_access, has_ttl, has_flush, has_retention, has_user_storage, has_max_buffer, ephemeral;
+    bool has_access, has_ttl, has_flush, has_retention, has_user_storage, has_max_buffer, has_scope, has_on_erase,
+        ephemeral;
+    struct kl_slice owner_column;
 };
 /* Up to the end of the statement, or AS. */
 enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clauses *ret);

@@ -79,7 +79,7 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_printf(out, ", ACCESS_LEVEL = '%s'", levels[o->access]);
     }
     if (t->type == KL_TABLE_STREAM) {
-        kl_buf_printf(out, ", TTL_SECONDS = %u", o->ttl_seconds);
+        kl_buf_printf(out, "%s, TTL_SECONDS = %u", o->shared_scope ? ", SCOPE = 'SHARED'" : "", o->ttl_seconds);
         if (o->max_buffer > 0) {
             kl_buf_printf(out, ", MAX_BUFFER = %u", o->max_buffer);
         }

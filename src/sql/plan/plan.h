@@ -169,6 +169,7 @@ struct kl_plan_write {
      * the first row for a _seq counts. DELETE: _seq. Its values: kl_sql_query_values. */
     struct kl_plan *query;
     const struct kl_guard *insert_guard, *update_guard; /* that a new row, or a new version, has to pass; or NULL */
+    const struct kl_guard *file_guard; /* with either, if the table has files: rows whose files may be named again */
 };
 /* ON CONFLICT. */
 struct kl_plan_conflict {
