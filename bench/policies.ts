@@ -1,5 +1,5 @@
 // What row-level security costs. 1,000,000 messages in 10,000 rooms, 100,000 memberships of 2,000 people in 50 rooms
-// each; beside the same rows without policies, and PostgreSQL with the same policies. Medians of rounds that take turns.
+// each; beside the same rows without policies, and PostgreSQL with the same policies. Medians of several rounds.
 //
 //   make bench-policies    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5
 import { execFile } from 'node:child_process';
@@ -103,12 +103,15 @@ await compare('the newest 50 of all 50 rooms, which the statement does not name'
 
 // ---- a room that is watched ----
 
-await root.all(`CREATE TABLE t.open (id BIGINT PRIMARY KEY, body TEXT, room BIGINT DEFAULT 20000) WITH (ACCESS_LEVEL = 'PUBLIC');
+await root.all(`CREATE TABLE t.open (id BIGINT PRIMARY KEY, body TEXT, room BIGINT DEFAULT 20000)
+    WITH (ACCESS_LEVEL = 'PUBLIC');
   CREATE TABLE t.room (id BIGINT PRIMARY KEY, body TEXT, room BIGINT DEFAULT 20000);
   CREATE POLICY members ON t.room USING (${mine});
   INSERT INTO t.members SELECT 'u' || i, 20000 FROM generate_series(0, ${WATCHERS - 1}) AS g(i)`);
-const fanOut = async (table: string, publisher: string) => (await measure('kl_fanout', '--server', 'kalamdb', '--table',
-  table, '--tokens', all, '--publisher-token', publisher, '--subscribers', String(WATCHERS), '--one-by-one', '300')).p50_us!;
+async function fanOut(table: string, publisher: string): Promise<number> {
+  return (await measure('kl_fanout', '--server', 'kalamdb', '--table', table, '--tokens', all,
+    '--publisher-token', publisher, '--subscribers', String(WATCHERS), '--one-by-one', '300')).p50_us!;
+}
 await compare(`one INSERT until the last of ${WATCHERS} members has it, p50 (wanted: at most 1.1)`, {
   'without policies': () => fanOut('t.open', file('root', [server.rootToken()])),
   'with policies': () => fanOut('t.room', one),
@@ -116,7 +119,8 @@ await compare(`one INSERT until the last of ${WATCHERS} members has it, p50 (wan
 
 // ---- somebody is removed ----
 
-await root.all(`INSERT INTO t.messages SELECT i, 20000, 'u0', 'some words' FROM generate_series(2000000, 2099999) AS g(i);
+await root.all(`INSERT INTO t.messages SELECT i, 20000, 'u0', 'some words'
+    FROM generate_series(2000000, 2099999) AS g(i);
   CREATE TABLE t.notes (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT) WITH (TYPE = 'USER')`);
 const socket = await Socket.open(people[1]!);
 let deleted = 0, last = 0;
@@ -126,13 +130,16 @@ socket.handlers.set('s', () => [deleted, last] = [deleted + 1, performance.now()
 const neighbour = () => load(one, "INSERT INTO t.notes (body) VALUES ('x')", 'Inserted 1 row');
 const quiet = await neighbour();
 const from = performance.now();
-const [beside] = await Promise.all([neighbour(), root.ok("DELETE FROM t.members WHERE user_id = 'u1' AND room = 20000")]);
+const remove = "DELETE FROM t.members WHERE user_id = 'u1' AND room = 20000";
+const [beside] = await Promise.all([neighbour(), root.ok(remove)]);
 socket.send({ type: 'sync', id: 1 });
 await socket.find((m) => m.type === 'synced', 0, 60_000);
 console.log('somebody who watches a room of 100,000 messages is removed');
 show(`  until ${deleted} deletions have arrived`, `${(last - from).toFixed(0).padStart(6)} ms`);
-show("  another user's INSERTs meanwhile: p99, the worst", `${beside.p99_us!.toFixed(0).padStart(6)} us  ${beside.max_us!.toFixed(0)} us`);
-show('  the same before', `${quiet.p99_us!.toFixed(0).padStart(6)} us  ${quiet.max_us!.toFixed(0)} us`);
+for (const [when, times] of Object.entries({ before: quiet, meanwhile: beside })) {
+  show(`  another user's INSERTs ${when}: p99, the worst`,
+    `${times.p99_us!.toFixed(0).padStart(6)} us  ${times.max_us!.toFixed(0)} us`);
+}
 
 socket.drop();
 await Promise.all([server.stop(), pg.stop()]);

@@ -3,23 +3,6 @@
  * Thread: the metadata writer, as part of an ALTER TABLE (alter.c). */
 #include "catalog/internal.h"
 
-const char *kl_policy_command_name(unsigned commands) {
-    switch (commands) {
-    case KL_POLICY_SELECT:
-        return "SELECT";
-    case KL_POLICY_INSERT:
-        return "INSERT";
-    case KL_POLICY_UPDATE:
-        return "UPDATE";
-    case KL_POLICY_DELETE:
-        return "DELETE";
-    case KL_POLICY_ALL:
-        return "ALL";
-    default:
-        return NULL;
-    }
-}
-
 const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name) {
     for (size_t i = 0; i < t->n_policies; i++) {
         if (strcmp(t->policies[i].name, name) == 0) {

@@ -21,6 +21,23 @@ const char *kl_table_type_name(enum kl_table_type t) {
     KL_UNREACHABLE();
 }
 
+const char *kl_policy_command_name(unsigned commands) {
+    switch (commands) {
+    case KL_POLICY_SELECT:
+        return "SELECT";
+    case KL_POLICY_INSERT:
+        return "INSERT";
+    case KL_POLICY_UPDATE:
+        return "UPDATE";
+    case KL_POLICY_DELETE:
+        return "DELETE";
+    case KL_POLICY_ALL:
+        return "ALL";
+    default:
+        return NULL;
+    }
+}
+
 const char *kl_access_name(enum kl_access a) {
     switch (a) {
     case KL_ACCESS_PUBLIC:

@@ -237,15 +237,13 @@ static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
 /* A snapshot keeps files and erased rows from being removed, so a slow load goes on with another one. */
 static void break_off_load(struct kl_live__sub *s, const struct kl_live__load *ld) {
     kl_count(&ld->hub->to_catch_up, 1);
-    if (ld->mode != KL_LIVE__LOAD_CATCH_UP) {
+    bool between_sets = kl_live__load_tells_sets(ld); /* the client's rows are right under neither: it gets all again */
+    if (ld->mode != KL_LIVE__LOAD_CATCH_UP || between_sets) {
         s->rest = kl_xmalloc(sizeof(*s->rest));
         *s->rest = (struct kl_live__load_rest){ld->mode == KL_LIVE__LOAD_FULL ? ld->upto : 0, ld->batch_num};
     }
-    s->cursor = ld->cursor;                                                    /* of a resync it begins at 0 again */
-    if (ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED) { /* its rows are of neither sets */
-        s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
-        s->cursor = ld->from;
-    }
+    s->flags |= between_sets ? KL_LIVE__SUB_NEW_COLUMNS : 0;
+    s->cursor = between_sets ? ld->from : ld->cursor; /* of a resync it begins at 0 again */
 }
 
 static void on_loaded(struct kl_live__load *ld) {

@@ -505,6 +505,9 @@ void kl_live__load_cancel(struct kl_live__load *ld);                   /* its su
 void kl_live__load_free(struct kl_live__load *ld);
 /* One step, in the pool: until a page is full, the snapshot is old, or the phase is over. */
 enum kl_rc kl_live__load_read(struct kl_live__load *ld);
+static inline bool kl_live__load_tells_sets(const struct kl_live__load *ld) {
+    return ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED;
+}
 static inline bool kl_live__load_is_old(const struct kl_live__load *ld) {
     return kl_clock_mono_ms() >= ld->snap_due_ms;
 }

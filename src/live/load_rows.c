@@ -276,7 +276,7 @@ enum kl_rc kl_live__load_read(struct kl_live__load *ld) {
     if (ld->phase == KL_LIVE__PREPARE) {
         return prepare_load(ld);
     }
-    if (ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED) {
+    if (kl_live__load_tells_sets(ld)) {
         return kl_live__load_sets(ld);
     }
     enum kl_rc rc = kl_live__reader_open(ld, &r, rows_after_cursor(ld, ld->phase != KL_LIVE__ROWS));

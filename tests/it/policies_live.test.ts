@@ -125,9 +125,11 @@ const policies = [
   mine,
   `sender = CURRENT_USER() OR ${mine}`,
   'sender = auth.uid()',
-  `EXISTS (SELECT FROM members m WHERE m.room = messages.room AND m.user_id = auth.uid() AND m.level > messages.id % 3)`,
+  `EXISTS (SELECT FROM members m WHERE m.room = messages.room AND m.user_id = auth.uid()
+    AND m.level > messages.id % 3)`,
   `room IN (SELECT id FROM rooms WHERE open) OR ${mine}`,
-  `EXISTS (SELECT FROM members m JOIN rooms r ON r.team = m.room WHERE m.user_id = auth.uid() AND r.id = messages.room)`,
+  `EXISTS (SELECT FROM members m JOIN rooms r ON r.team = m.room
+    WHERE m.user_id = auth.uid() AND r.id = messages.room)`,
   `room > 0 AND room NOT IN (SELECT room FROM members WHERE user_id = CURRENT_USER() AND level = 2)`,
   `room IN (SELECT room FROM messages WHERE sender = CURRENT_USER())`,
 ];
@@ -149,7 +151,8 @@ function statement(r: Random): string {
     `UPDATE t.messages SET body = 'u${r.int(99)}' WHERE ${r.chance(0.7) ? `id = ${id}` : `room = ${room}`}`,
     `UPDATE t.messages SET ${r.chance(0.5) ? `room = ${room}` : `sender = ${who}`} WHERE id = ${id}`,
     `DELETE FROM t.messages WHERE id = ${id}`,
-    `INSERT INTO t.messages VALUES (${9000 + r.int(3)}, 0, 'x', 'canary') ON CONFLICT (id) DO UPDATE SET sender = 'x${id}'`,
+    `INSERT INTO t.messages VALUES (${9000 + r.int(3)}, 0, 'x', 'canary')
+      ON CONFLICT (id) DO UPDATE SET sender = 'x${id}'`,
     `DELETE FROM t.messages WHERE id = ${9000 + r.int(3)}`,
     `INSERT INTO t.members (user_id, room) VALUES (${who}, ${room}) ON CONFLICT DO NOTHING`,
     `DELETE FROM t.members WHERE user_id = ${who} AND room = ${room}`,
