@@ -97,8 +97,10 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     struct kl_table *t = ld->group->query->plan->table;
     struct kl_slice user = kl_live__query_user(ld->group->query);
     *ret = true;
-    /* A cursor above the boundary comes from another history of this data, such as a backup. */
+    /* A cursor above the boundary comes from another history of this data, such as a backup. The claims with which a
+     * client got its rows on an earlier connection are not known. */
     if (t->type == KL_TABLE_STREAM || ld->from > ld->upto ||
+        (ld->mode == KL_LIVE__LOAD_RESUME && ld->group->query->plan->uses & KL_USES_CLAIMS) ||
         (ld->mode == KL_LIVE__LOAD_RESUME && kl_live__altered_since(t, ld->from)) ||
         ld->from < kl_engine_gc_horizon(ld->live->engine, t, user)) {
         return KL_OK;

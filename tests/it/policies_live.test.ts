@@ -119,6 +119,19 @@ test('a resume tells changes of its own rooms alone, and who was removed meanwhi
   copy.disconnect();
 });
 
+test('a resume under a policy that reads claims gets all rows: the last login may have had others', async () => {
+  const root = server.root();
+  await makeTables(root, "sender = current_setting('request.jwt.claims', true)::json ->> 'sub'");
+  await root.ok("INSERT INTO t.messages (id, sender) VALUES (1, 'alice'), (2, 'bob')");
+  const copy = await watch(users[0], 'SELECT * FROM t.messages');
+  await root.ok("INSERT INTO t.messages (id, sender) VALUES (3, 'alice'), (4, 'bob')");
+  assert.deepEqual(await news(copy), ['insert 3']);
+  copy.disconnect();
+  await copy.connect();
+  assert.deepEqual([await news(copy), copy.rows.size], [['resync'], 2]);
+  copy.disconnect();
+});
+
 // ---- at random ----
 
 const policies = [

@@ -75,9 +75,11 @@ uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint8_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
-        if (!kl_slice_eq_str(name, f->name) || n_args != kl_func__least_args(f->args)) {
+        bool fits = f->flags & KL_FUNC_SESSION || n_args == kl_func__least_args(f->args);
+        if (!fits || !kl_slice_eq_str(name, f->name)) {
             continue;
         }
+        uses |= f->flags & KL_FUNC_CLAIMS ? KL_USES_CLAIMS : 0;
         uses |= f->flags & KL_FUNC_VOLATILE    ? KL_USES_CHANCE
                 : !(f->flags & KL_FUNC_STABLE) ? 0
                 : f->flags & KL_FUNC_SESSION   ? KL_USES_SESSION

@@ -279,7 +279,8 @@ enum kl_plan_uses {
     KL_USES_CLOCK = 1,
     KL_USES_CHANCE = 2 /* random(), new ids */,
     KL_USES_SESSION = 4,
-    KL_USES_SETS = 8
+    KL_USES_SETS = 8,
+    KL_USES_CLAIMS = 16 /* with SESSION: what may differ between two logins of one user */
 };
 
 /* Statements about topics. What is not given is zero. */
