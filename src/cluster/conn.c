@@ -106,6 +106,14 @@ static void watch(struct kl__conn *c, int events) {
     }
 }
 
+/* Before a TLS call. To clear OpenSSL's queue takes far longer than to see that it is empty. */
+static void forget_errors(void) {
+    if (ERR_peek_error() != 0) {
+        ERR_clear_error();
+    }
+    errno = 0;
+}
+
 static enum kl_rc tls_failed(struct kl_err *err) {
     unsigned long code = ERR_get_error();
     const char *reason = code ? ERR_reason_error_string(code) : errno ? strerror(errno) : NULL;
@@ -142,8 +150,7 @@ static enum kl_rc write_some(struct kl__conn *c, struct kl_err *err) {
             more = true;
             break;
         }
-        ERR_clear_error();
-        errno = 0;
+        forget_errors();
         int n = SSL_write(c->ssl, c->out.data + c->out_at, (int)(c->out.len - c->out_at));
         if (n <= 0) {
             KL_TRY(tls_paused(c, n, &more, err));
@@ -215,13 +222,15 @@ static enum kl_rc take_frames(struct kl__conn *c, struct kl_err *err) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* With read-ahead a short frame takes one system call in place of three. No poll tells of what OpenSSL has read ahead,
+ * so all of that is taken; when others should have their turn, it gets no more. */
 static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
     bool writable = false;
-    for (int i = 0; i < READS_AT_ONCE; i++) {
+    for (int i = 0; i == 0 || SSL_has_pending(c->ssl); i++) {
         KL_ASSERT(kl_buf_reserve(&c->in, READ_BYTES)); /* a frame and a read fit */
-        ERR_clear_error();
-        errno = 0;
-        int n = SSL_read(c->ssl, c->in.data + c->in.len, READ_BYTES); /* a whole record: nothing stays in OpenSSL */
+        SSL_set_read_ahead(c->ssl, c->state == OPEN && i < READS_AT_ONCE);
+        forget_errors();
+        int n = SSL_read(c->ssl, c->in.data + c->in.len, READ_BYTES);
         if (n <= 0) {
             return tls_paused(c, n, &writable, err);
         }
@@ -237,8 +246,7 @@ static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
 static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
     struct kl_buf b = {0};
     bool writable = false;
-    ERR_clear_error();
-    errno = 0;
+    forget_errors();
     int n = SSL_do_handshake(c->ssl);
     if (n != 1) {
         KL_TRY(tls_paused(c, n, &writable, err));
