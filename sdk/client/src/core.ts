@@ -61,6 +61,7 @@ export interface Core {
 /** One statement that changes nothing. */
 const READS = /^\s*(select|show|describe|values)\b[^;]*;?\s*$/i;
 /** One statement that changes rows. */
+const KEYLESS_MAX = 100;
 const WRITES = /^\s*(insert|update|delete)\b[^;]*;?\s*$/i;
 
 /** `account`: says who we are when the options do not. */
@@ -103,6 +104,9 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyless(error)) {
+        if (keyless.size >= KEYLESS_MAX) {
+          keyless.clear(); // each is found out again by one refusal
+        }
         keyless.add(statements.sql);
       } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {
         throw error; // else the key was in the way: the answer is too long to be kept, or a system table is read
