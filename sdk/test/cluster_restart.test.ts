@@ -3,21 +3,28 @@
 //
 // Each server has 30 connections with a live query; with KL_CLUSTER_FULL=1, 3,000.
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
+import { execFile, fork } from 'node:child_process';
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { Auth, core } from '@kalamdb/client';
+import { Auth } from '@kalamdb/client';
 import { createConsumerClient, runConsumer } from '@kalamdb/consumer';
+import { build } from 'esbuild';
 import type { Browser } from 'playwright-core';
 import { findLeader, startCluster, untilWhole } from '../../tests/it/lib/cluster.js';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, type Server } from '../../tests/it/lib/server.js';
 import { connect, working, type Witness } from '../../tests/it/lib/witnesses.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
+import type { Heard } from './lib/listeners.js';
 
 const CONNECTIONS = process.env.KL_CLUSTER_FULL ? 3000 : 30;
+const PROGRAMS = 3; // among which they are shared
+// Thousands of clients have machines of their own. Here they need most of this one to move, so the others leave it.
+const PAUSE_MS = CONNECTIONS / 6;
 const IMPORTED = 20_000; // rows of a file
 
 interface Scene {
@@ -29,29 +36,32 @@ const count = async (scene: Scene, from: string) =>
   Number((await connect(scene, 0).queryOne(`SELECT count(*) AS n FROM ${from}`))!.n);
 
 /** Each hears all the news, once, and never that its connection is lost. */
-async function listeners(scene: Scene): Promise<Witness> {
-  const complaints: unknown[] = [];
-  const heard = Array.from({ length: 3 * CONNECTIONS }, () => 0);
-  const listen = (i: number) => connect(scene, i % 3, {
-    onDisconnect: (reason) => complaints.push(reason), onError: (error) => complaints.push(error),
-  })[core].live.subscribe({ sql: 'SELECT n FROM app.news' }, (event) => {
-    const isWrong = 'rows' in event ? event.rows.some(({ n }) => n !== ++heard[i]!) : event.type !== 'subscription_ack';
-    complaints.push(...(isWrong ? [event] : []));
-  }).ready;
-  for (let i = 0; i < heard.length; i += 90) {
-    await Promise.all(Array.from({ length: 90 }, (_, k) => listen(i + k)));
-  }
+async function listeners(scene: Scene, signal: AbortSignal): Promise<Witness> {
+  const outfile = join(scene.nodes[0]!.dir, 'listeners.mjs'); // plain, as applications are: tsx slows it
+  const source = fileURLToPath(new URL('./lib/listeners.ts', import.meta.url));
+  await build({ entryPoints: [source], bundle: true, platform: 'node', format: 'esm', outfile });
+  const programs = Array.from({ length: PROGRAMS }, () =>
+    fork(outfile, [scene.token, String(3 * CONNECTIONS / PROGRAMS), ...urls(scene)], { signal, execArgv: [] })
+      .on('error', () => undefined)); // the signal
+  const answers = () => Promise.all(programs.map(async (program) => (await once(program, 'message'))[0] as Heard));
+  await answers();
   const writer = connect(scene, 0);
   let news = 0;
   return {
     steps: [async () => {
       await writer.insert('app.news', { n: ++news });
-      await sleep(CONNECTIONS / 3); // this one process has to read all that they hear
+      await sleep(CONNECTIONS);
     }],
     async testify() {
-      await eventually(() => assert.ok(complaints.length > 0 || heard.every((n) => n === news), 'not current'), 60_000);
-      assert.deepEqual(complaints.slice(0, 5), []);
-      return `${heard.length} connections have heard ${news} news`;
+      let complaints: unknown[] = [];
+      await eventually(async () => {
+        programs.forEach((program) => program.send('?'));
+        const heard = await answers();
+        complaints = heard.flatMap((one) => one.complaints);
+        assert.ok(complaints.length > 0 || heard.every(({ least }) => least === news), 'not current');
+      }, 60_000);
+      assert.deepEqual(complaints, []);
+      return `${3 * CONNECTIONS} connections have heard ${news} news`;
     },
   };
 }
@@ -74,7 +84,7 @@ function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
       await (n % 2 ? client.insert('app.questions', { n })
         : client.transaction((tx) => tx.insert('app.questions', { n })));
       assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
-      await sleep(50); // the worker keeps up
+      await sleep(50 + PAUSE_MS); // the worker keeps up
     }),
     async testify() {
       await Promise.race([work, eventually(async () =>
@@ -95,6 +105,7 @@ function imports(scene: Scene): Witness {
       await promisify(execFile)(cliBinary, ['--url', urls(scene).join(), 'import', file, 'app.imported'],
         { cwd: dir, env: cleanEnv(dir, { KALAMDB_TOKEN: scene.token }) });
       done++;
+      await sleep(4 * PAUSE_MS);
     }],
     async testify() {
       assert.equal(await count(scene, 'app.imported'), done * IMPORTED);
@@ -114,7 +125,7 @@ async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness
   return {
     steps: pages.map((page) => async () => {
       await page.evaluate(`write(${++written})`);
-      await sleep(100); // a person types
+      await sleep(100 + PAUSE_MS); // a person types
     }),
     async testify() {
       for (const page of pages) {
@@ -163,11 +174,13 @@ test('no error reaches an application while all servers are restarted', { timeou
   }, `${urls(scene).join(' ')} ws://127.0.0.1:*`);
   try {
     const witnesses = [
-      await listeners(scene), await tabs(scene, browser, site), conversation(scene, stop.signal), imports(scene),
+      await listeners(scene, stop.signal), await tabs(scene, browser, site), conversation(scene, stop.signal),
+      imports(scene),
     ];
     await working(witnesses, async () => {
       for (const node of [leader, ...nodes.filter((n) => n !== leader)]) {
-        await node.restart();
+        await node.stop(60_000);
+        await node.start();
         await untilWhole(nodes);
       }
     });

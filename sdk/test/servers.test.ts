@@ -1,13 +1,18 @@
 // Clients that are given several addresses: proxies in front of one server stand for the servers of a cluster.
 import assert from 'node:assert/strict';
+import { createServer as createHttpServer } from 'node:http';
+import { createServer } from 'node:net';
 import { after, before, test } from 'node:test';
 import {
   Auth, core, createClient, LogLevel, type Client, type ClientOptions, type LiveEvent,
 } from '@kalamdb/client';
+import { WebSocketServer } from 'ws';
 import { findLeader, recover, startCluster } from '../../tests/it/lib/cluster.js';
 import { eventually, seeded } from '../../tests/it/lib/random.js';
 import { Links } from '../../tests/it/lib/links.js';
+import { listen } from '../../tests/it/lib/ports.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { Socket } from '../../tests/it/lib/ws.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { Chaos } from './lib/chaos.js';
 
@@ -152,16 +157,35 @@ test('a server that falls silent is left', async () => {
   await client.connect();
 });
 
-test('a server of a cluster that stops sends its clients to another one first', async () => {
+test('a client that is asked to move gives up on a server that says nothing', async (t) => {
+  const [crowded, silent] = [createHttpServer(), createServer((socket) => t.after(() => socket.destroy()))];
+  new WebSocketServer({ server: crowded }).on('connection', (ws) => ws.once('message', () => {
+    ws.send('{"type":"auth_success","user":"root"}');
+    const asking = setInterval(() => ws.send('{"type":"moving","within_ms":0}'), 100);
+    ws.on('close', () => clearInterval(asking));
+  }));
+  const url = [`http://127.0.0.1:${await listen(crowded)}`, `http://127.0.0.1:${await listen(silent)}`, server.url];
+  t.mock.method(Math, 'random', () => 0.5); // the addresses keep their order
+  const told: string[] = [];
+  const client = create({ url, onConnect: () => told.push('connected'), onDisconnect: () => told.push('lost') });
+  await client.connect();
+  await eventually(() => assert.deepEqual(told, ['connected', 'connected']), 20_000);
+});
+
+test('a server of a cluster that stops sends its clients to another one first, and takes no new ones', async () => {
   const nodes = await startCluster();
   try {
     const root = (await findLeader(nodes)).root();
     await root.all('CREATE NAMESPACE sdk; CREATE TABLE sdk.t (id INT PRIMARY KEY)');
     const told: string[] = [];
+    const ann = await nodes[0]!.createUser('ann', 'dba');
     const client = create({
-      url: nodes.map(({ url }) => url), auth: Auth.jwt((await nodes[0]!.createUser('ann', 'dba')).token),
-      onDisconnect: ({ message }) => told.push(message),
+      url: nodes.map(({ url }) => url), auth: Auth.jwt(ann.token), onDisconnect: ({ message }) => told.push(message),
     });
+    const [slow, late] = await Promise.all([1, 2].map(() => Socket.open(ann, { header: false }))) as [Socket, Socket];
+    const authenticate = { type: 'authenticate', method: 'jwt', token: ann.token, moves: true };
+    slow.send(authenticate);
+    await slow.find(({ type }) => type === 'auth_success');
     const seen: unknown[] = [];
     await client[core].live.subscribe({ sql: 'SELECT id FROM sdk.t' }, (event) => {
       told.push(...(event.type === 'reconnecting' ? [event.type] : []));
@@ -170,11 +194,16 @@ test('a server of a cluster that stops sends its clients to another one first', 
     const writer = nodes[1]!.root();
     let isOver = false;
     const stopping = nodes[0]!.stop().then(() => (isOver = true));
+    const refusal = slow.find(({ type }) => type === 'moving').then(async () => {
+      late.send(authenticate);
+      await assert.rejects(late.find(() => true), /connection closed \(1001/);
+      slow.ws.close();
+    });
     let last = 0;
     while (!isOver || last < 20) {
       await writer.ok(`INSERT INTO sdk.t VALUES (${last++})`);
     }
-    await stopping;
+    await Promise.all([stopping, refusal]);
     await eventually(() => assert.deepEqual(seen, Array.from({ length: last }, (_, i) => i)));
     assert.deepEqual(told, []);
     await client.disconnect();

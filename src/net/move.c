@@ -59,7 +59,7 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
     if (!c || now_ms < l->move_again_ms || atomic_load(&l->net->n_moving) == 0) {
         return (struct kl_net__move){0};
     }
-    if (l->net->moved_by_ms) { /* again, for clients that came since, or found no other server */
+    if (l->net->moved_by_ms) { /* again, for clients that have found no other server */
         l->move_again_ms = now_ms + WITHIN_MS;
         return (struct kl_net__move){.stride = now_ms >= l->net->moved_by_ms, .within_ms = WITHIN_MS};
     }

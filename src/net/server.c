@@ -19,8 +19,9 @@
 #include <xxhash.h>
 
 #define FINISH_POLL_MS 20
-#define MOVE_MS 5000 /* the longest that clients take to go elsewhere; few are quicker */
+/* Clients get time to go elsewhere by their number: those of one machine, all at once, would time out there. */
 #define MOVE_EACH_MS 5
+#define MOVE_MS 20000     /* at most; with what follows, less than the 30 s that supervisors often give */
 #define MOVE_LATE_MS 5000 /* for slow ones; the wait ends when all have gone */
 #define SCRAPES_MAX 16    /* of /metrics that wait */
 
@@ -412,9 +413,13 @@ static bool others_go_on(const struct kl_net *n) {
 }
 
 void kl_net_move(struct kl_net *n) {
-    const uint64_t count = others_go_on(n) ? atomic_load(&n->n_moving) : 0;
+    if (!others_go_on(n)) {
+        return;
+    }
+    n->moved_by_ms = INT64_MAX; /* before the count: whoever it misses is turned away */
+    const uint64_t count = atomic_load(&n->n_moving);
     n->move_ms = (int64_t)KL_MIN(count * MOVE_EACH_MS, (uint64_t)MOVE_MS);
-    n->moved_by_ms = count > 0 ? kl_clock_mono_ms() + n->move_ms : 0;
+    n->moved_by_ms = kl_clock_mono_ms() + n->move_ms;
     for (unsigned i = 0; i < n->n_loops && count > 0; i++) {
         n->loops[i].move_task.run = on_move;
         kl_loop_post(n->loops[i].loop, &n->loops[i].move_task);

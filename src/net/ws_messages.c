@@ -177,6 +177,7 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
 
 /* What cannot be read is empty, and refused like a wrong token. */
 static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_net *net = ws->transport.loop->net;
     struct kl_msg_authenticate m;
     struct kl_err err;
     read_message(in, kl_msg_shape_authenticate(), &m, &err);
@@ -189,7 +190,11 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
     }
     if (m.moves && !ws->moves) {
         ws->moves = true;
-        atomic_fetch_add_explicit(&ws->transport.loop->net->n_moving, 1, memory_order_relaxed);
+        atomic_fetch_add(&net->n_moving, 1);
+        if (net->moved_by_ms) { /* it would give up a good connection for one that is about to end */
+            kl_net__ws_close(ws, 1001, "Server shutting down");
+            return;
+        }
     }
     kl_net__ws_authenticate(ws, m.token);
 }

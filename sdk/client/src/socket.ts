@@ -101,6 +101,7 @@ export function createSocket(
   let timer: ReturnType<typeof setTimeout> | undefined;
   let wire: Wire | undefined;
   let next: Wire | undefined; // at another server, to take the place of `wire`
+  let dialledAt = 0; // `next`
   let current = 0;
   let attempts = 0;
   let token = '';
@@ -153,6 +154,9 @@ export function createSocket(
       opened: () => authenticate(made),
       message(text) {
         if (made === next) {
+          if (!text.includes('"auth_success"')) {
+            return; // a refusal, after which it is closed: the old one is still good
+          }
           next = undefined;
           drop();
           wire = made;
@@ -172,12 +176,17 @@ export function createSocket(
     return made;
   }
 
-  /** Within that time, and not all clients at once. */
+  /** Within that time, and not all clients at once. Asked again, it gives up on a server that is silent. */
   function move(withinMs: number): void {
     const mine = current;
     setTimeout(() => {
-      if (mine === current && others && !next) {
+      if (mine === current && others && (!next || Date.now() - dialledAt > joinMs())) {
+        if (next) {
+          next.close();
+          servers.leave(servers.url);
+        }
         servers.leave(url);
+        dialledAt = Date.now();
         next = dial(servers.url);
       }
     }, Math.random() * withinMs / 2);
