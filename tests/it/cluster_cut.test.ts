@@ -48,7 +48,8 @@ test('nor for one that is stopped', { timeout: 40_000 }, async () => {
 });
 
 test('an erasure that a cut-off leader could not commit can be asked of it again', { timeout: 90_000 }, async () => {
-  const leader = await findLeader(nodes);
+  const leader = nodes[0];
+  await makeLeader(leader, nodes[1]); // one that was stopped a moment ago may still believe that it leads
   const drop = "DROP USER 'bob' IMMEDIATELY";
   await leader.createUser('bob');
   links.isolate(nodes.indexOf(leader) + 1);
