@@ -171,7 +171,7 @@ bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_clus
 
 void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why) {
     size_t voters = 0, others = 0;
-    const struct kl_cluster_member *missing = NULL;
+    const struct kl_cluster_member *missing = NULL, *lacking = NULL;
     if (!kl_cluster_is_heard(m) || !m->votes) {
         return;
     }
@@ -184,7 +184,8 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
         bool is_current = kl_cluster_is_heard(x) && kl_cluster_progress(s, x) < 0 && x->report.room <= KL_ROOM_AMPLE;
         voters += x->votes;
         others += x->votes && x != m && is_current;
-        missing = x != m && (!is_current || x->report.files_missing > 0) ? x : missing;
+        missing = x != m && !is_current ? x : missing;
+        lacking = x != m && kl_cluster_is_heard(x) && x->report.files_missing != 0 ? x : lacking;
     }
     if (others <= voters / 2 && missing != NULL) {
         kl_buf_printf(why, "server %u %s: without this one too, nobody can write", missing->node,
@@ -193,9 +194,11 @@ void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_c
                                                    : "is still catching up");
     } else if (others <= voters / 2) {
         kl_buf_puts(why, "without it nobody can write: three servers can go on without one");
-    } else if (missing != NULL && missing->report.files_missing > 0) {
-        kl_buf_printf(why, "server %u still lacks %lld files, which may be here alone", missing->node,
-            (long long)missing->report.files_missing);
+    } else if (lacking != NULL && lacking->report.files_missing < 0) {
+        kl_buf_printf(why, "server %u has just started, and does not know yet which files it lacks", lacking->node);
+    } else if (lacking != NULL) {
+        kl_buf_printf(why, "server %u still lacks %lld files, which may be here alone", lacking->node,
+            (long long)lacking->report.files_missing);
     }
 }
 

@@ -20,6 +20,7 @@ static struct kl_cluster_state well(void) {
             .report = kl_cluster_no_report};
         s.members[i].report.applied_index = 50000;
         s.members[i].report.lag_entries = 0;
+        s.members[i].report.files_missing = 0;
     }
     return s;
 }
@@ -83,6 +84,8 @@ static void files_of_one_copy_keep_a_server_running(void **state) {
     s.members[0].report.files_missing = 12;
     assert_keeps(&s, 2, "server 1 still lacks 12 files, which may be here alone");
     assert_keeps(&s, 0, "");
+    s.members[0].report.files_missing = -1;
+    assert_keeps(&s, 2, "server 1 has just started, and does not know yet which files it lacks");
 }
 
 static void a_member_never_heard_is_unknown(void **state) {
