@@ -154,6 +154,7 @@ void kl_cluster_tell(struct kl_cluster *c, const struct kl_cluster_report *r);
 enum kl_cluster_role { KL_ROLE_FOLLOWER, KL_ROLE_CANDIDATE, KL_ROLE_LEADER };
 struct kl_cluster_member {
     uint16_t node;
+    uint8_t place; /* 0: this member. Below 9, and its own for as long as this process runs */
     uint64_t id;
     char rpc_addr[256], api_addr[256];
     bool leads, votes, reachable;

@@ -246,6 +246,7 @@ void kl__node_describe(struct kl_cluster *c) {
             struct kl_cluster_member *m = &s.members[s.n_members++];
             describe_member(c, i == 0 ? &c->self : &c->peers[i - 1], m);
             m->report = i == 0 ? kl__node_own_report(c, s.commit_index) : c->reports[i - 1];
+            m->place = (uint8_t)i;
             m->other_settings = i == 0 ? 0 : c->other_settings[i - 1];
             m->leads = s.leader && m->node == s.leader;
         }

@@ -156,7 +156,7 @@ static bool waits_for_member(const struct sweep *s, struct kl_slice key) {
     return noted != 0 && (s->peers.present & ~noted) == 0;
 }
 
-/* done: kl__peer_bit of the members that have removed it. False: one has not. */
+/* done: bits of the members that have removed it. False: one has not. */
 static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
     struct kl__cold *c = s->engine->cold;
     bool all = s->peers.all_present && done == s->peers.present;
@@ -164,7 +164,7 @@ static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
     if (all) {
         kl_map_del(&c->removed, key);
     } else if (c->removed.count < REMOVED_MAX) {
-        kl_map_put(&c->removed, key, (void *)(uintptr_t)(done | kl__peer_bit((uint16_t)s->engine->o.facts.node_id)));
+        kl_map_put(&c->removed, key, (void *)(uintptr_t)(done | KL__SELF_BIT));
     }
     pthread_mutex_unlock(&c->removed_lock);
     s->left = s->left || !all;

@@ -121,16 +121,16 @@ enum kl_rc kl__replica_need(
 
 /* ---- a new file ---- */
 
-/* One member after the other, since one is enough among three. *has: kl__peer_bit of those that have it. */
+/* One member after the other, since one is enough among three. *has: bits of those that have it. */
 static bool offer_file(
     struct kl_engine *e, const char *name, const _Atomic bool *stop, uint64_t *has, struct kl_err *err) {
     struct kl__peers p;
     kl__peers_look(e, &p);
     for (size_t i = 0; i < p.n && (size_t)__builtin_popcountll(*has) + 1 < p.majority; i++) {
         const struct kl__peer *m = &p.list[i];
-        bool may = m->votes && m->reachable && !(*has & kl__peer_bit(m->node));
+        bool may = m->votes && m->reachable && !(*has & m->bit);
         if (may && kl__peer_ask(e, m->node, name, KL_S("t"), stop, err) == KL_OK) {
-            *has |= kl__peer_bit(m->node);
+            *has |= m->bit;
         }
     }
     return (size_t)__builtin_popcountll(*has) + 1 >= p.majority;
@@ -204,10 +204,10 @@ uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const cha
         struct kl_err why;
         enum kl_rc rc = m->present ? kl__peer_ask(e, m->node, name, KL_S("r"), NULL, &why) : KL_E_IO;
         if (rc == KL_OK) {
-            done |= kl__peer_bit(m->node);
+            done |= m->bit;
         } else if (rc != KL_E_EXEC) {
             m->present = p->all_present = false;
-            p->present &= ~kl__peer_bit(m->node);
+            p->present &= ~m->bit;
         }
     }
     return done;

@@ -36,7 +36,7 @@ enum kl_rc kl__replica_need(
 /* Waits until no other member reads a moment before the entry `index`. A member that is far behind, or has been silent
  * for a minute, does not count. KL_E_TIMEOUT. KL_E_CLUSTER_UNAVAILABLE: one has been silent for less. */
 enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err);
-/* The members that are present remove their replica, and the copy in their cache. Returns the kl__peer_bit of those
+/* The members that are present remove their replica, and the copy in their cache. Returns the bits of those
  * that did. One that does not answer is no longer present in *p. */
 uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path);
 

@@ -24,8 +24,9 @@ void kl__peers_look(struct kl_engine *e, struct kl__peers *ret) {
     for (size_t i = 1; i < s.n_members && ret->n < KL_LEN(ret->list); i++) {
         const struct kl_cluster_member *m = &s.members[i];
         bool present = strcmp(kl_cluster_status(&s, m), "offline") != 0 && kl_cluster_progress(&s, m) < 0;
-        ret->list[ret->n++] = (struct kl__peer){m->node, m->votes, m->reachable, present, m->silent_ms};
-        ret->present |= present ? kl__peer_bit(m->node) : 0;
+        uint64_t bit = KL__SELF_BIT << m->place;
+        ret->list[ret->n++] = (struct kl__peer){m->node, bit, m->votes, m->reachable, present, m->silent_ms};
+        ret->present |= present ? bit : 0;
         ret->all_present = ret->all_present && present;
         voters += m->votes;
     }

@@ -8,6 +8,7 @@
 
 struct kl__peer {
     uint16_t node;
+    uint64_t bit; /* its own, in sets of members; never KL__SELF_BIT */
     bool votes, reachable;
     bool present;      /* it is heard and has caught up, so it answers soon */
     int64_t silent_ms; /* -1: it was not heard since this server's start */
@@ -16,11 +17,11 @@ struct kl__peers {
     struct kl__peer list[8]; /* the one that was heard last comes first */
     size_t n;
     size_t majority;  /* of the voters, this server among them */
-    uint64_t present; /* kl__peer_bit of those that are */
+    uint64_t present; /* bits of those that are */
     bool all_present;
 };
 void kl__peers_look(struct kl_engine *e, struct kl__peers *ret);
-static inline uint64_t kl__peer_bit(uint16_t node) { return UINT64_C(1) << node % 64; }
+#define KL__SELF_BIT UINT64_C(1)
 
 /* Asks without a use for the answer's bytes. stop: ends the wait; NULL: the engine's stop does. */
 enum kl_rc kl__peer_ask(struct kl_engine *e, uint16_t node, const char *name, struct kl_slice text,
