@@ -571,6 +571,16 @@ void kl__links_add(struct kl__links *l, uint16_t node) {
     l->peers[l->n_peers++] = (struct kl__peer){.links = l, .node = node, .rpc_addr = kl_xstrdup("")};
 }
 
+bool kl__links_replace(struct kl__links *l, uint16_t old, uint16_t node) {
+    struct kl__peer *p = find_peer(l, old);
+    if (p->open || p->dialling || p->looking_up || p->heard_ms) {
+        return false;
+    }
+    free(p->rpc_addr);
+    *p = (struct kl__peer){.links = l, .node = node, .rpc_addr = kl_xstrdup("")};
+    return true;
+}
+
 void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr) {
     struct kl__peer *p = find_peer(l, node);
     if (strcmp(p->rpc_addr, rpc_addr) != 0) {

@@ -145,6 +145,8 @@ void kl__links_free(struct kl__links *l); /* after the loop has been freed; acce
 
 /* One more peer, below KL__PEERS_MAX. It is not dialled yet. */
 void kl__links_add(struct kl__links *l, uint16_t node);
+/* `node` takes the place of `old`, and is not dialled yet. False: that one has been heard, or is being dialled. */
+bool kl__links_replace(struct kl__links *l, uint16_t old, uint16_t node);
 /* Where the peer is dialled from now on: host:port, or "" for nowhere. An open connection stays. */
 void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr);
 

@@ -7,7 +7,7 @@
  *     peers     for each that the sender is connected to: node u16 | s rpc address | s api address
  *     removed   empty: the receiver is no member any more
  *
- * A peer keeps its place in c->peers until the process ends. Thread: the cluster's. */
+ * A peer that was heard keeps its place in c->peers until the process ends. Thread: the cluster's. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
@@ -81,8 +81,30 @@ size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX
 
 /* ---- places and addresses ---- */
 
+static void set_text(const char **text, struct kl_slice to) {
+    if (!kl_slice_eq_str(to, *text)) {
+        free((char *)*text);
+        *text = kl_xprintf("%.*s", KL_FMT(to));
+    }
+}
+
+/* That of a server which was invited, and never answered. */
+static bool take_unused_place(struct kl_cluster *c, uint16_t node) {
+    for (size_t i = c->n_configured; i < c->n_peers; i++) {
+        struct kl_cluster_peer *p = &c->peers[i];
+        if (!kl__peers_may_join(c, p->node) && kl__links_replace(c->links, p->node, node)) {
+            p->node = node;
+            set_text(&p->rpc_addr, KL_S(""));
+            set_text(&p->api_addr, KL_S(""));
+            c->present_ms[i] = kl__now_ms();
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
-    if (place_of(c, node) < c->n_peers) {
+    if (place_of(c, node) < c->n_peers || take_unused_place(c, node)) {
         return KL_OK;
     }
     if (c->n_peers == KL__PEERS_MAX) {
@@ -96,13 +118,6 @@ enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err
     c->present_ms[c->n_peers] = kl__now_ms();
     c->peers[c->n_peers++] = (struct kl_cluster_peer){node, kl_xstrdup(""), kl_xstrdup("")};
     return KL_OK;
-}
-
-static void set_text(const char **text, struct kl_slice to) {
-    if (!kl_slice_eq_str(to, *text)) {
-        free((char *)*text);
-        *text = kl_xprintf("%.*s", KL_FMT(to));
-    }
 }
 
 bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr) {

@@ -160,4 +160,11 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     await eventually(() => nodes[1].root().ok('INSERT INTO m.t VALUES (3) ON CONFLICT DO NOTHING'));
     assert.deepEqual(await nodes[1].root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2], [3]]);
   });
+
+  const slow = { skip: !process.env.KL_CLUSTER_FULL && 'only with KL_CLUSTER_FULL=1' }; // each waits for 9 s
+  test('keep no place for servers that were to join and never answered', slow, async () => {
+    const root = (await findLeader(nodes)).root();
+    await Promise.all([11, 12, 13, 14, 15, 16, 17].map((id) =>
+      root.fail(`CLUSTER JOIN ${id} 127.0.0.1:${id} http://127.0.0.1:${id}`, undefined, /cannot join/)));
+  });
 });
