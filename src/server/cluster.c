@@ -77,16 +77,16 @@ static bool has(const struct kl_config *c, const char *name) {
     return kl_path_exists(path);
 }
 
+static enum kl_rc remove_old(const struct kl_config *c, const char *name, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, name);
+    return kl_dir_remove(path) == KL_OK ? KL_OK
+                                        : kl_fail(err, KL_E_IO, "cannot remove %s, which is of an earlier store", path);
+}
+
 /* Graphs of vectors and copies of remote files were made from the old store, and may hold what was erased since. */
 static enum kl_rc remove_derived(const struct kl_config *c, struct kl_err *err) {
-    static const char *const derived[] = {"vectors", "cache"};
-    for (size_t i = 0; i < KL_LEN(derived); i++) {
-        kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, derived[i]);
-        if (kl_dir_remove(path) != KL_OK) {
-            return kl_fail(err, KL_E_IO, "cannot remove %s, which is of the data before the checkpoint", path);
-        }
-    }
-    return KL_OK;
+    KL_TRY(remove_old(c, "vectors", err));
+    return remove_old(c, "cache", err);
 }
 
 /* A large commit that a crash has left half done is finished with the store's own log, which ends here. */
@@ -103,6 +103,10 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
     if (kl_cluster_is_filled(folder)) {
         KL_TRY(remove_derived(c, err));
         return kl_cluster_install(folder, o->path, err);
+    }
+    if (o->no_log && !has(c, "rocksdb")) { /* no erasure has waited for a new member; others have the valid exports */
+        KL_TRY(remove_derived(c, err));
+        return remove_old(c, "exports", err);
     }
     return o->no_log && has(c, "rocksdb/CURRENT") && !has(c, "raft/base") && !has(c, "raft/log-00000001")
                ? end_own_log(*o, err)

@@ -2,7 +2,7 @@
 // stored.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { readFileSync, rmSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -131,6 +131,9 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     const lost = nodes[0];
     await lost.kill();
     rmSync(lost.dataDir, { recursive: true });
+    const left = join(lost.dataDir, 'exports', 'ann'); // by whoever emptied it
+    mkdirSync(left, { recursive: true });
+    writeFileSync(join(left, 'old.zip'), '');
     await lost.start();
     for (const folder of ['storage', 'exports']) {
       const files = (node: Server) => filesBelow(join(node.dataDir, folder));
