@@ -116,12 +116,14 @@ async function makeTables(node: Server): Promise<void> {
     CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`), patience);
 }
 
-/** Rows that cannot be compressed much. */
+/** Rows of 16 KB that cannot be compressed much. Their keys rise, so that the store need not merge its files. */
 async function writeLarge(node: Server, bytes: number): Promise<void> {
-  const row = () => `('${randomBytes(8).toString('hex')}', '${randomBytes(12_288).toString('base64')}')`;
-  for (let written = 0; written < bytes; written += MB / 2) {
-    const rows = () => Array.from({ length: 32 }, row).join(); // others after a failure, which may have written them
-    await eventually(() => node.root().ok(`INSERT INTO c.large VALUES ${rows()}`), 60_000);
+  const rows = bytes >= 64 * MB ? 256 : 32;
+  const texts = Array.from({ length: rows }, () => randomBytes(12_288).toString('base64'));
+  const sql = `INSERT INTO c.large VALUES ${texts.map((_, i) => `($1 || '-${1000 + i}', $${i + 2})`).join()}`;
+  for (let written = 0; written < bytes; written += rows * 16_384) {
+    // Another key after a failure, which may have written them.
+    await eventually(() => node.root().ok(sql, [String(process.hrtime.bigint()).padStart(20, '0'), ...texts]), 60_000);
   }
 }
 
