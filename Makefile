@@ -81,7 +81,7 @@ soak: build ## random statements for SOAK_SECONDS (3600), simulated clusters, a 
 soak-cluster: ## the tests of a cluster at full size: an hour or two, and 50 GB of disk; as root, for small disks
 	@scripts/setup.sh test
 	@scripts/build.sh release
-	@KL_CLUSTER_FULL=1 SUITE_SECONDS=7200 IT=cluster_ scripts/test.sh it sdk
+	@KL_CLUSTER_FULL=1 TEST_JOBS=1 SUITE_SECONDS=7200 IT=cluster_ scripts/test.sh it sdk
 
 asan: ## all tests under the address and undefined-behaviour sanitizers
 	@scripts/setup.sh test

@@ -6,5 +6,6 @@ export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_leaks=1:detect_stack_use_after_return
 export UBSAN_OPTIONS=${UBSAN_OPTIONS:-print_stacktrace=1:halt_on_error=1}
 tsan=halt_on_error=1:second_deadlock_stack=1:suppressions=$PWD/scripts/tsan-suppressions.txt
 export TSAN_OPTIONS=${TSAN_OPTIONS:-$tsan}
+export TEST_JOBS=${TEST_JOBS:-1} # everything is slow enough as it is
 [ $# -gt 0 ] || set -- unit it sql
 exec scripts/test.sh "$@"

@@ -6,6 +6,9 @@
 # Shows what each suite prints, then one line for each, and ends with "N passed, N failed". Exits with 1 when something
 # failed or when nothing ran. A suite that ends badly without having counted a failure is one failure.
 #
+# Files wait about as much as they compute, so they run side by side: TEST_JOBS of them, one more than there are cores.
+# Those that assert how long something takes have a line that begins with "// Runs alone", and come last, one by one.
+#
 # A file that fails is run once more, alone. When it passes then, it counts as passed and the summary names it as flaky:
 # such a test, or what it tests, has a fault that shows now and then, and is to be mended first.
 #
@@ -18,6 +21,8 @@ cd "$(dirname "$0")/.." || exit
 build=$(realpath -m "${KALAMDB_BUILD:-build/release}")
 export KALAMDB_BUILD=$build
 suite_seconds=${SUITE_SECONDS:-1200}
+test_jobs=${TEST_JOBS:-$(($(nproc) + 1))}
+sql=tests/sql/run.ts
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -74,75 +79,111 @@ run_unit() {
     count "unit" "$((${total:-0} - ${bad:-0}))" "${bad:-0}" "$status"
 }
 
-# The figure of one line of the TAP summary ("# pass 12"), 0 when it never came to one.
+# Where a run of this file leaves what it printed; beside it are .status and .tap.
+output_of() { echo "$work/${1//\//_}"; }
+
+# One run of a file. What it printed is shown at its end, in one piece.
+try_file() {
+    local file=$1 out began=$SECONDS
+    out=$(output_of "$file")
+    local args=(--test --test-reporter=spec --test-reporter-destination=stdout --test-reporter=tap
+        --test-reporter-destination="$out.tap" "$file")
+    [ "$file" != "$sql" ] || args=("$file" --again)
+    : >"$out.tap"
+    timeout "$suite_seconds" node_modules/.bin/tsx "${args[@]}" >"$out" 2>&1
+    echo $? >"$out.status"
+    { flock 9 && echo "== $file, $((SECONDS - began)) s" && cat "$out"; } 9>"$work/lock"
+}
+
+try_side_by_side() {
+    local file
+    for file in "$@"; do
+        while [ "$(jobs -pr | wc -l)" -ge "$test_jobs" ]; do
+            wait -n
+        done
+        try_file "$file" &
+    done
+    wait
+}
+
+# The figure of one line of a TAP summary ("# pass 12"), 0 when it never came to one.
 tap_figure() {
     local n
-    n=$(sed -nE "s/^# $1 ([0-9]+)\$/\1/p" "$work/tap" | tail -n 1)
+    n=$(sed -nE "s/^# $2 ([0-9]+)\$/\1/p" "$1" | tail -n 1)
     echo "${n:-0}"
 }
 
-# One run of a file, its output in $work/tap. Fails when the file did.
-try_it_file() {
-    : >"$work/tap"
-    timeout "$suite_seconds" node_modules/.bin/tsx --test --test-reporter=spec --test-reporter-destination=stdout \
-        --test-reporter=tap --test-reporter-destination="$work/tap" "$1" 2>&1
-}
-
-run_it_file() {
-    local file=$1 name=$1 status skipped
-    echo "== $file"
-    try_it_file "$file"
-    status=$?
+count_file() {
+    local file=$1 name=$1 out tap status skipped
+    out=$(output_of "$file")
+    tap=$out.tap
+    status=$(<"$out.status")
     if [ "$status" -ne 0 ] && [ "$status" -ne 124 ]; then # 124: it ran out of time
         echo "== $file once more"
-        try_it_file "$file"
-        status=$?
+        try_file "$file"
+        status=$(<"$out.status")
         [ "$status" -ne 0 ] || flaky+=("$file")
     fi
-    if grep -qxF "ok 1 - $PWD/$file" "$work/tap"; then # node counts a file without tests as one that passed
+    if grep -qxF "ok 1 - $PWD/$file" "$tap"; then # node counts a file without tests as one that passed
         count "$name: no tests in it" 0 1 1
         return
     fi
-    skipped=$(grep -cE '^ *ok .* # (SKIP|TODO)' "$work/tap") # node does not count whole suites
+    skipped=$(grep -cE '^ *ok .* # (SKIP|TODO)' "$tap") # node does not count whole suites
     [ "$skipped" -eq 0 ] || name="$name ($skipped skipped)"
-    if [ "$skipped" -gt 0 ] && [ "$status" -eq 0 ] && [ "$(tap_figure pass)" -eq 0 ]; then # what it needs is not here
+    if [ "$skipped" -gt 0 ] && [ "$status" -eq 0 ] && [ "$(tap_figure "$tap" pass)" -eq 0 ]; then # it lacks a peer
         summary+=("$(printf '%6d passed %4d failed  %s' 0 0 "$name")")
         return
     fi
-    count "$name" "$(tap_figure pass)" "$(($(tap_figure fail) + $(tap_figure cancelled)))" "$status"
+    count "$name" "$(tap_figure "$tap" pass)" "$(($(tap_figure "$tap" fail) + $(tap_figure "$tap" cancelled)))" "$status"
 }
 
-run_it_files() {
+count_sql() {
+    local out last
+    out=$(output_of "$sql")
+    mapfile -t -O "${#flaky[@]}" flaky < <(sed -nE 's/^flaky: //p' "$out")
+    last=$(tail -n 1 "$out" | grep -E '^[0-9]+ passed, [0-9]+ failed$')
+    count "tests/sql" "$(echo "$last" | cut -d' ' -f1)" "$(echo "$last" | cut -d' ' -f3)" "$(<"$out.status")"
+}
+
+together=()
+alone=()
+add_files() {
     local file
     for file in "$@"; do
-        [ -e "$file" ] || continue
-        case "$file" in *"${IT:-}"*) run_it_file "$file" ;; esac
+        if [ ! -e "$file" ] || [[ $file != *"${IT:-}"* ]]; then
+            continue
+        elif grep -q '^// Runs alone' "$file"; then
+            alone+=("$file")
+        else
+            together+=("$file")
+        fi
     done
 }
-run_it() { run_it_files tests/it/*.test.ts; }
-run_sdk() { run_it_files sdk/test/*.test.ts sdk/test/*.test.tsx; }
-run_ui() { run_it_files ui/test/*.test.ts; }
 
-run_sql() {
-    local status last
-    compgen -G 'tests/sql/*.slt' >/dev/null || [ -e tests/sql/run.ts ] || return
-    echo "== tests/sql"
-    timeout "$suite_seconds" node_modules/.bin/tsx tests/sql/run.ts --again 2>&1 | tee "$work/sql"
-    status=${PIPESTATUS[0]}
-    mapfile -t -O "${#flaky[@]}" flaky < <(sed -nE 's/^flaky: //p' "$work/sql")
-    last=$(tail -n 1 "$work/sql" | grep -E '^[0-9]+ passed, [0-9]+ failed$')
-    count "tests/sql" "$(echo "$last" | cut -d' ' -f1)" "$(echo "$last" | cut -d' ' -f3)" "$status"
-}
-
-[ $# -gt 0 ] || set -- check unit it sdk ui sql
+[ $# -gt 0 ] || set -- check unit sql it sdk ui
 for suite in "$@"; do
     case "$suite" in
-    check | unit | it | sdk | ui | sql) "run_$suite" ;;
+    check | unit) "run_$suite" ;;
+    sql) together+=("$sql") ;;
+    it) add_files tests/it/*.test.ts ;;
+    sdk | ui) add_files "$suite"/test/*.test.ts{,x} ;;
     *)
         echo "unknown suite $suite: check, unit, it, sdk, ui or sql" >&2
         exit 2
         ;;
     esac
+done
+
+try_side_by_side "${together[@]}"
+for file in "${alone[@]}"; do
+    try_file "$file"
+done
+for file in "${together[@]}" "${alone[@]}"; do
+    if [ "$file" = "$sql" ]; then
+        count_sql
+    else
+        count_file "$file"
+    fi
 done
 
 echo

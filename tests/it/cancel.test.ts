@@ -3,6 +3,8 @@
 //
 // Every kind of long work runs in both ways. That it really stops shows in three things: the process no longer uses the
 // processor, the only query thread and the writer serve others at once, and nothing of the statement is there.
+//
+// Runs alone: it measures how soon work ends.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';

@@ -1,5 +1,7 @@
 // Sizes: what is large and allowed works; what is too large, too deep or too slow is an error that says so, and nothing
 // else suffers.
+//
+// Runs alone: it compares how long statements take.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';

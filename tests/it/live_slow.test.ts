@@ -2,6 +2,8 @@
 //
 // Times are printed for people to compare; what is asserted of them is far from what a busy machine does. KL_IT_SCALE=5
 // makes the 100,000 changes under a reader of 1 KB/s.
+//
+// Runs alone: it compares latencies.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Socket as NodeSocket } from 'node:net';

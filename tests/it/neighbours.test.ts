@@ -1,5 +1,7 @@
 // Nobody can hurt anybody: one user does the worst beside another, whose statements are timed (lib/neighbours.ts). A
 // case takes a few seconds; the whole file stays below a minute.
+//
+// Runs alone: it times statements.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { gzipSync } from 'node:zlib';

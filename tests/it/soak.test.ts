@@ -4,6 +4,8 @@
 // another user whose INSERTs are timed. What goes wrong is tried again on a new server, with as few statements as it
 // takes, and these are printed. KL_SOAK_SECONDS (30) says how long, in rounds with a server each; `make soak` takes an
 // hour. KL_SOAK_SLOW (1) multiplies the time that answers may take: for sanitizers, and for a busy machine.
+//
+// Runs alone: it times statements, and fills the machine.
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { test } from 'node:test';

@@ -7,4 +7,5 @@ target_compile_definitions(sim PRIVATE KL_FAULTS=1)
 target_include_directories(sim SYSTEM PRIVATE ${KL_RAFT_DIR})
 target_link_libraries(sim PRIVATE kl_os kl_base ${KL_RAFT_DIR}/libraft.a)
 add_test(NAME sim COMMAND sim --seconds 120)
+set_tests_properties(sim PROPERTIES COST 120) # it begins first, and the other tests run beside it
 add_test(NAME sim_rules COMMAND sim --faults)

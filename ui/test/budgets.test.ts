@@ -1,5 +1,7 @@
 // What the browser has to fetch, compressed: 70 KB before the first page stands, 300 KB in all. And how long it takes
 // until the first page is drawn: 300 ms.
+//
+// Runs alone: it times the first page.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';

@@ -1,4 +1,6 @@
 // The page of three servers, while one of them dies.
+//
+// Runs alone: it measures how soon the page knows.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader } from '../../tests/it/lib/cluster.js';

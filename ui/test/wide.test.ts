@@ -1,4 +1,6 @@
 // A table of 1,000 columns and 10,000 rows: only what is in sight exists.
+//
+// Runs alone: it times the drawing.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
