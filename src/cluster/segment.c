@@ -82,8 +82,10 @@ void kl__extents_forget(struct kl__extents *x, uint64_t first) {
     while (n < x->n && x->items[n].last < first) {
         n++;
     }
-    x->n -= n;
-    memmove(x->items, x->items + n, x->n * sizeof(*x->items));
+    if (n > 0) {
+        x->n -= n;
+        memmove(x->items, x->items + n, x->n * sizeof(*x->items));
+    }
 }
 
 uint64_t kl__extents_before(const struct kl__extents *x, uint64_t bytes) {
