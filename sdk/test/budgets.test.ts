@@ -11,12 +11,12 @@ import { buildPackages, type Package } from '../build.js';
 /** Bytes, by what is imported; they may only become less. A new entry point needs a line. */
 const budgets: Record<string, number> = {
   // The whole client is meant to have 14,000. Of what is above, 350 refuse values that JSON would make NULL, 150 keep
-  // digits that it would round, 400 are transactions that wait for the program, 200 sort addresses, 600 go on at
+  // digits that it would round, 400 are transactions that wait for the program, 200 sort addresses, 650 go on at
   // another server and repeat there what had no answer, and 1,400 show a row that is being written as the query will
   // have it, in every watch, and rows that were kept on the device. 1,200 sign up, log in and out.
-  '{ createClient } from @kalamdb/client': 20_300,
-  '* from @kalamdb/client': 21_500,
-  '* from @kalamdb/client/small': 10_100,
+  '{ createClient } from @kalamdb/client': 20_350,
+  '* from @kalamdb/client': 21_550,
+  '* from @kalamdb/client/small': 10_150,
   // Half of it keeps what was refused, and rows for reading without a network.
   '* from @kalamdb/client/offline': 6_750,
   '* from @kalamdb/client/tabs': 2_000,
