@@ -134,7 +134,8 @@ count_file() {
         summary+=("$(printf '%6d passed %4d failed  %s' 0 0 "$name")")
         return
     fi
-    count "$name" "$(tap_figure "$tap" pass)" "$(($(tap_figure "$tap" fail) + $(tap_figure "$tap" cancelled)))" "$status"
+    local bad=$(($(tap_figure "$tap" fail) + $(tap_figure "$tap" cancelled)))
+    count "$name" "$(tap_figure "$tap" pass)" "$bad" "$status"
 }
 
 count_sql() {
