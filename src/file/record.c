@@ -14,6 +14,9 @@ void kl_file_encode(const struct kl_file *f, struct kl_buf *out) {
     kl_buf_lstr(out, f->mime);
     kl_buf_lstr(out, f->storage_id);
     kl_buf_lstr(out, f->path);
+    if (f->uploader.len > 0) {
+        kl_buf_lstr(out, f->uploader);
+    }
 }
 
 enum kl_rc kl_file_decode(struct kl_slice record, int64_t id, struct kl_file *ret, struct kl_err *err) {
@@ -28,6 +31,10 @@ enum kl_rc kl_file_decode(struct kl_slice record, int64_t id, struct kl_file *re
     f.mime = kl_read_lstr(&r);
     f.storage_id = kl_read_lstr(&r);
     f.path = kl_read_lstr(&r);
+    if (r.ptr != r.end) {
+        f.uploader = kl_read_lstr(&r);
+        r.failed = r.failed || f.uploader.len == 0 || f.uploader.len > KL_USER_ID_MAX;
+    }
     if (r.failed || r.ptr != r.end || version != 1) {
         return kl_fail(err, KL_E_CORRUPT, "the record of file %lld is damaged", (long long)id);
     }
@@ -104,6 +111,11 @@ void kl_file_key_count(struct kl_key *k, const struct kl_scope *scope, uint32_t 
 
 void kl_file_key_bytes(struct kl_key *k, const struct kl_scope *scope, uint32_t table) {
     begin_key(k, scope, table, 'b');
+}
+
+void kl_file_key_uploaded(struct kl_key *k, const struct kl_scope *scope, uint32_t table, struct kl_slice uploader) {
+    kl_file_key_bytes(k, scope, table);
+    put_bytes(k, uploader.ptr, uploader.len);
 }
 
 int64_t kl_file_key_last(struct kl_slice key) {

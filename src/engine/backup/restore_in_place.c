@@ -140,7 +140,7 @@ static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_sl
     kl_buf_deinit(&changed);
     kl_file_key_due(&k, &scope, id, KL_FILE_DUE_AT_START, file);
     kl_batch_put(batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
-    return kl__files_count(r->shard, &scope, id, (int64_t)f.size, err);
+    return kl__files_count(r->shard, &scope, id, &f, 1, err);
 }
 
 /* Content that was moved does not go with what was loaded. */

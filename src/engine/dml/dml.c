@@ -190,6 +190,28 @@ enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, co
     return kl_sql_check_row(d->cmd->bound, &ev, d->err);
 }
 
+static enum kl_rc sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {
+    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
+    struct kl_row_view view;
+    struct kl_slice bytes;
+    struct kl_eval ev = d->ev;
+    ev.row = row;
+    KL_TRY(kl__dml_check_stop(d, i));
+    KL_TRY(row != NULL ? kl__dml_get_row(d, seq, &bytes) : kl_fail(d->err, KL_E_NOMEM, "out of memory"));
+    KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
+    return kl_guard_test(d->cmd->bound->plan->write->file_guard, &ev, ret, d->err);
+}
+
+enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals) {
+    const struct kl_plan_write *p = d->cmd->bound->plan->write;
+    KL_TRY(kl__files_resolve(d, old_vals, vals, sees_row));
+    if (d->guarding == NULL || !d->t->has_files) {
+        return KL_OK;
+    }
+    /* A policy that asks for a file's size or type has seen only what the client said. */
+    return kl__dml_check_row(d, old_vals != NULL ? p->update_guard : p->insert_guard, vals);
+}
+
 enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
     const struct kl_plan_write *p = d->cmd->bound->plan->write;
     struct kl_eval ev = d->ev;
@@ -240,7 +262,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     size_t seq_slot = d->t->n_cols;
     int64_t old_seq = old_vals[seq_slot].i;
     KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_guard, vals));
-    KL_TRY(kl__files_resolve(d, old_vals, vals));
+    KL_TRY(kl__dml_check_files(d, old_vals, vals));
     KL_TRY(kl__dml_remove_version(d, old_seq));
     KL_TRY(d->t->n_pk > 0 ? kl__dml_key(d, vals, &k) : KL_OK);
     KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));

@@ -4,6 +4,7 @@
 
 #include "engine/scan/guard.h"
 #include "engine/shard/writer.h"
+#include "file/file.h"
 
 /* For whom a statement runs, until when, and who pays. Its request has one; whoever works on the statement, on
  * whichever thread, gets a pointer to it. */
@@ -93,6 +94,8 @@ enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, in
     struct kl_slice old_row);
 /* Over vals[n_cols + 1] of a row that is written: the guard, which may be NULL, then CHECK constraints. */
 enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, const struct kl_val *vals);
+/* After that: kl__files_resolve, and the guard once more. old_vals: of the version before, or NULL. */
+enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals);
 /* RETURNING over vals[n_cols + 1]; nothing without. */
 enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals);
 /* Appends the version of vals to the stored partition: row, key entry; not the indexes. vals[n_cols] becomes its _seq.
@@ -133,20 +136,26 @@ enum kl_rc kl__index_row_changed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals, int64_t seq);
 enum kl_rc kl__index_row_removed(struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq);
 /* ---- file_uses.c ---- */
-/* Makes every reference among vals that of a file of the partition. old_vals: of the version before, or NULL. */
-enum kl_rc kl__files_resolve(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals);
+/* Whether the guarded caller sees a stored row, the ith that is asked for. KL_E_NOT_FOUND: it is gone. */
+typedef enum kl_rc kl__sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret);
+/* Makes every reference among vals that of a file of the partition which the caller may name. */
+enum kl_rc kl__files_resolve(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__sees_row *sees);
 /* Entries of the files that a row names; the functions above call them. */
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq);
 void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals);
 
 /* ---- file_bytes.c ---- */
-/* Of all files of a partition. */
+/* Whether files of the table may count for a user. */
+static inline bool kl__files_may_count(const struct kl_table *t) {
+    return t->has_files && (t->type == KL_TABLE_USER || (t->type == KL_TABLE_SHARED && kl_table_has_row_security(t)));
+}
+/* Of the files that count for a user, in those of his partitions and shared tables that this shard has. */
 enum kl_rc kl__files_bytes(
-    struct kl__shard *s, const struct kl_scope *scope, uint32_t table, uint64_t *ret, struct kl_err *err);
-/* So many bytes more, or less: with each record that is put or deleted. */
-enum kl_rc kl__files_count(
-    struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t more, struct kl_err *err);
+    struct kl__writer *w, struct kl__shard *s, struct kl_slice user, uint64_t *ret, struct kl_err *err);
+/* With each record that is put (sign 1) or deleted (-1). */
+enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
+    int sign, struct kl_err *err);
 
 /* ---- file_forget.c ---- */
 /* Forgets a file, or nothing when there is none; its content is garbage unless another file has it. only_new: unless a

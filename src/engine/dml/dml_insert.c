@@ -182,7 +182,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     if (by_key != 0) {
         return key_violation(d, in->vals);
     }
-    KL_TRY(kl__files_resolve(d, NULL, in->vals));
+    KL_TRY(kl__dml_check_files(d, NULL, in->vals));
     KL_TRY(kl__dml_put_row(d, in->key, in->vals, 0, 0));
     seq = in->vals[d->t->n_cols].i;
     KL_TRY(kl__index_row_added(d, in->vals, seq));

@@ -1,60 +1,118 @@
-/* How many bytes the files of a partition have: a sum that follows each record that comes or goes, in the same commit.
- * On the writer of their shard.
+/* How many bytes the files of a partition have, and those of each uploader there: sums that follow each record that
+ * comes or goes, in the same commit. On the writer of their shard.
  *
  * A file counts with its size from the moment when it is promised a place until its record goes, whether or not the
- * partition has the same content twice. Where there is no sum, after a restore for example, the first who asks makes
- * it. */
+ * partition has the same content twice. Where the partition has no sum, after a restore for example, its uploaders have
+ * none either, and the first who asks makes them all. */
 #include "engine/dml/dml.h"
 
-static enum kl_rc read_sum(
-    struct kl__shard *s, const struct kl_scope *scope, uint32_t table, uint64_t *ret, struct kl_err *err) {
-    struct kl_key k;
+/* KL_E_NOT_FOUND, and 0. */
+static enum kl_rc read_sum(struct kl__shard *s, const struct kl_key *k, uint64_t *ret, struct kl_err *err) {
     struct kl_buf value = {0};
     struct kl_reader r;
-    kl_file_key_bytes(&k, scope, table);
-    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &value, err);
+    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(k), &value, err);
     kl_reader_init(&r, kl_buf_view(&value));
-    *ret = kl_read_le64(&r);
+    *ret = rc == KL_OK ? kl_read_le64(&r) : 0;
     kl_buf_deinit(&value);
     return rc;
 }
 
-static void put_sum(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, uint64_t sum) {
-    struct kl_key k;
+static void put_sum(struct kl__shard *s, const struct kl_key *k, uint64_t sum) {
     char room[9];
     struct kl_buf value = kl_buf_on(room, sizeof(room));
-    kl_file_key_bytes(&k, scope, table);
     kl_buf_le64(&value, sum);
-    kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&value));
+    kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(k), kl_buf_view(&value));
 }
 
-enum kl_rc kl__files_bytes(
-    struct kl__shard *s, const struct kl_scope *scope, uint32_t table, uint64_t *ret, struct kl_err *err) {
-    struct kl_key k;
-    enum kl_rc rc = read_sum(s, scope, table, ret, err);
-    if (rc != KL_E_NOT_FOUND) {
-        return rc;
+static uint64_t changed(uint64_t sum, uint64_t size, int sign) {
+    return sign > 0 ? sum + size : sum - KL_MIN(sum, size);
+}
+
+/* His name goes with his last byte. */
+static enum kl_rc count_uploaded(
+    struct kl__shard *s, const struct kl_key *k, uint64_t size, int sign, struct kl_err *err) {
+    uint64_t sum;
+    enum kl_rc rc = read_sum(s, k, &sum, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    sum = changed(sum, size, sign);
+    if (sum > 0) {
+        put_sum(s, k, sum);
+    } else {
+        kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(k));
     }
-    kl_file_key(&k, scope, table, -1);
-    struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
-    rc = KL_OK;
-    *ret = 0;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f;
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
-        *ret += rc == KL_OK ? f.size : 0;
-    }
-    KL_TRY(kl_iter_end(it, rc, err));
-    put_sum(s, scope, table, *ret);
     return KL_OK;
 }
 
-enum kl_rc kl__files_count(
-    struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t more, struct kl_err *err) {
+enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
+    int sign, struct kl_err *err) {
+    struct kl_key k;
     uint64_t sum;
-    enum kl_rc rc = read_sum(s, scope, table, &sum, err);
-    if (rc == KL_OK) {
-        put_sum(s, scope, table, more < 0 && sum < (uint64_t)-more ? 0 : sum + (uint64_t)more);
+    kl_file_key_bytes(&k, scope, table);
+    enum kl_rc rc = read_sum(s, &k, &sum, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+    put_sum(s, &k, changed(sum, f->size, sign));
+    if (f->uploader.len == 0) {
+        return KL_OK;
+    }
+    kl_file_key_uploaded(&k, scope, table, f->uploader);
+    return count_uploaded(s, &k, f->size, sign, err);
+}
+
+/* The batch is not written to while it is walked. */
+static enum kl_rc make_sums(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
+    struct kl_map uploaded = {0}; /* uploader -> his bytes */
+    struct kl_key k;
+    uint64_t all = 0;
+    enum kl_rc rc = KL_OK;
+    kl_file_key(&k, scope, table, -1);
+    struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_file f = {0};
+        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        all += f.size;
+        if (f.uploader.len > 0 && f.size > 0) {
+            kl_map_put(&uploaded, f.uploader, (void *)((uintptr_t)kl_map_get(&uploaded, f.uploader) + f.size));
+        }
+    }
+    rc = kl_iter_end(it, rc, err);
+    const struct kl_map_entry *en;
+    for (size_t at = 0; rc == KL_OK && (en = kl_map_next(&uploaded, &at)) != NULL;) {
+        kl_file_key_uploaded(&k, scope, table, kl_slice(en->key, en->key_len));
+        put_sum(s, &k, (uintptr_t)en->value);
+    }
+    kl_map_deinit(&uploaded);
+    KL_TRY(rc);
+    kl_file_key_bytes(&k, scope, table);
+    put_sum(s, &k, all);
+    return KL_OK;
+}
+
+static enum kl_rc bytes_in(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_slice user,
+    uint64_t *ret, struct kl_err *err) {
+    struct kl_key k;
+    kl_file_key_bytes(&k, scope, table);
+    enum kl_rc rc = read_sum(s, &k, ret, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? make_sums(s, scope, table, err) : rc);
+    if (scope->kind == KL_SCOPE_SHARED) {
+        kl_file_key_uploaded(&k, scope, table, user);
+    }
+    rc = read_sum(s, &k, ret, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl__files_bytes(
+    struct kl__writer *w, struct kl__shard *s, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    *ret = 0;
+    for (size_t i = 0; i < kl_cat_n_tables(w->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(w->cat, i);
+        if (kl__files_may_count(t)) {
+            const struct kl_scope scope = kl_table_scope(t, user, w->engine->user_shards);
+            uint64_t bytes = 0;
+            KL_TRY(scope.shard == s->id ? bytes_in(s, &scope, t->id, user, &bytes, err) : KL_OK);
+            *ret += bytes;
+        }
+    }
+    return KL_OK;
 }

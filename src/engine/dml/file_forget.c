@@ -50,7 +50,7 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
     kl_file_key(&k, scope, table, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
-    KL_TRY(kl__files_count(s, scope, table, -(int64_t)f.size, err));
+    KL_TRY(kl__files_count(s, scope, table, &f, -1, err));
     KL_TRY(is_shared(w, s, scope, table, &f, &shared, err));
     if (!shared) {
         char *storage = text_of(w, f.storage_id), *path = text_of(w, f.path);

@@ -3,7 +3,9 @@
  *
  * A row names files of its own partition only. A reference that a client sends is replaced by what is known of the file
  * with that id, so that nobody gives a file another name or type than it has. Staff may write references to files that
- * are not here: who restores rows from elsewhere has the rows before the files. Such a reference leads nowhere. */
+ * are not here: who restores rows from elsewhere has the rows before the files. Such a reference leads nowhere.
+ *
+ * Whom policies bind names only files that he has uploaded, or that a row names which he sees. Others are not there. */
 #include "engine/dml/dml.h"
 #include "engine/scan/tiers.h"
 
@@ -35,17 +37,52 @@ static enum kl_rc refuse(struct kl__dml *d, const struct kl_column *c, bool is_r
     return KL_E_CONSTRAINT;
 }
 
-static enum kl_rc resolve_value(struct kl__dml *d, const struct kl_column *c, struct kl_val *v) {
+/* Of the rows that name the file, the first with an entry above *after, which is its entry then. KL_E_NOT_FOUND. */
+static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) {
+    struct kl_key uses;
+    kl_file_key_uses(&uses, &d->scope, d->t->id, id);
+    struct kl_iter *it =
+        kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&uses)});
+    kl_iter_seek(it, kl_key_view(after));
+    if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), kl_key_view(after))) {
+        kl_iter_next(it);
+    }
+    bool found = kl_iter_valid(it);
+    if (found) {
+        after->len = (uint16_t)KL_MIN(kl_iter_key(it).len, sizeof(after->data));
+        memcpy(after->data, kl_iter_key(it).ptr, after->len);
+    }
+    KL_TRY(kl_iter_end(it, KL_OK, d->err));
+    return found ? KL_OK : KL_E_NOT_FOUND;
+}
+
+/* KL_E_NOT_FOUND: he may not. */
+static enum kl_rc may_name(struct kl__dml *d, const struct kl_file *f, kl__sees_row *sees) {
+    struct kl_key use;
+    bool seen = d->guarding == NULL || (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->cmd->ctx->session->user));
+    kl_file_key_uses(&use, &d->scope, d->t->id, f->id);
+    for (size_t i = 1; !seen; i++) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(next_use(d, f->id, &use));
+        enum kl_rc rc = sees(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc); /* the entry of a dropped column outlives its row */
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc resolve_value(struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__sees_row *sees) {
     struct kl_file f;
     int64_t id;
     if (!kl_file_reference_id(kl_val_slice(v), &id)) {
         return refuse(d, c, false);
     }
     enum kl_rc rc = find_file(d, id, &f);
+    rc = rc == KL_OK ? may_name(d, &f, sees) : rc;
     if (rc == KL_E_NOT_FOUND) {
         /* A table that was replaced since a file came does not have it: that is no row from elsewhere. */
         bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->brings_files;
-        return may ? KL_OK : refuse(d, c, true);
+        return may && d->guarding == NULL ? KL_OK : refuse(d, c, true);
     }
     KL_TRY(rc);
     struct kl_buf text = {0};
@@ -56,12 +93,13 @@ static enum kl_rc resolve_value(struct kl__dml *d, const struct kl_column *c, st
     return kept.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
 }
 
-enum kl_rc kl__files_resolve(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals) {
+enum kl_rc kl__files_resolve(
+    struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__sees_row *sees) {
     for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
         bool same = old_vals != NULL && !old_vals[i].null && !vals[i].null && d->t->cols[i].type.id == KL_T_FILE &&
                     kl_slice_eq(kl_val_slice(&old_vals[i]), kl_val_slice(&vals[i]));
         if (d->t->cols[i].type.id == KL_T_FILE && !vals[i].null && !same) {
-            KL_TRY(resolve_value(d, &d->t->cols[i], &vals[i]));
+            KL_TRY(resolve_value(d, &d->t->cols[i], &vals[i], sees));
         }
     }
     return KL_OK;
@@ -99,7 +137,7 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
 static enum kl_rc settle(struct kl__dml *d, struct kl_file *f) {
     struct kl_key k;
     struct kl_buf record;
-    KL_TRY(share_content(d, f));
+    KL_TRY(f->uploader.len == 0 ? share_content(d, f) : KL_OK);
     f->is_new = false;
     kl_buf_init(&record, RECORD_BYTES);
     kl_file_encode(f, &record);

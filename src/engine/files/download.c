@@ -1,4 +1,5 @@
-/* Finding a file for somebody who may see it, and reading it. */
+/* Finding a file for somebody who may see it, and reading it. Where policies bind him, he has to see a row that names
+ * it, at the moment when he asks. */
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
@@ -7,23 +8,39 @@
 
 #include <xxhash.h>
 
+#define GUARD_MS 30000
+#define TRIES 8 /* while definitions change */
+
 /* ---- who may ---- */
 
-static enum kl_rc find_scope(struct kl_engine *e, const struct kl_file_address *a, const struct kl_table *t,
-    struct kl_arena *arena, struct kl_scope *ret, struct kl_err *err) {
-    struct kl_session session = *a->session;
+/* Who looks for a file, and where. */
+struct search {
+    struct kl_engine *engine;
+    struct kl_session session;
+    struct kl_cat *cat;
+    struct kl_table *table;
+    struct kl_arena *arena;
+};
+
+static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
+    return kl_auth_is_guarded(&s->session, s->table) ? KL_OK : kl_auth_may_read(s->session.role, s->table, err);
+}
+
+static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a, struct kl_err *err) {
+    const struct kl_table *t = s->table = kl_cat_table(s->cat, a->ns, a->table);
+    if (t == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Table '%.*s:%.*s' not found", KL_FMT(a->ns), KL_FMT(a->table));
+    }
     if (!kl_table_is_stored(t)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Stream and system tables have no files");
     }
     if (a->user.len > 0 && t->type == KL_TABLE_SHARED) {
         return kl_fail(err, KL_E_INVALID_INPUT, "user_id is for files of USER tables");
     }
-    if (a->user.len > 0 && !kl_slice_eq(a->user, session.user)) {
-        KL_TRY(kl_engine_act_as(e, &session, a->user, arena, err));
+    if (a->user.len > 0 && !kl_slice_eq(a->user, s->session.user)) {
+        KL_TRY(kl_engine_act_as(s->engine, &s->session, a->user, s->arena, err));
     }
-    KL_TRY(kl_auth_may_read(session.role, t, err));
-    *ret = kl_table_scope(t, session.user, e->user_shards);
-    return KL_OK;
+    return may_search(s, err);
 }
 
 /* ---- what there is ---- */
@@ -60,19 +77,67 @@ static bool has_path(struct kl_slice s) {
            memmem(s.ptr, s.len, "..", 2) != NULL;
 }
 
-/* The file with this id, if a row names it. */
-static enum kl_rc find_named(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, int64_t id,
-    struct kl_arena *arena, struct kl_file *ret, struct kl_err *err) {
+/* Whether one of the rows with these entries passes the scan's guard. KL_E_NOT_FOUND. */
+static enum kl_rc find_passing(
+    struct kl_engine *e, const struct kl_scan *scan, struct kl_slice uses, struct kl_err *err) {
+    struct kl__finder *finder;
+    struct kl_val none;
+    enum kl_rc rc = KL_E_NOT_FOUND;
+    KL_TRY(kl__finder_new(e, scan, &finder, err));
+    struct kl_iter *it =
+        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = uses, .snap = scan->snap});
+    for (kl_iter_seek_first(it); rc == KL_E_NOT_FOUND && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = kl__find_row(finder, kl_file_key_last(kl_iter_key(it)), 0, &none, err);
+        rc = rc == KL_E_DECLINED || rc == KL_E_END ? KL_E_NOT_FOUND : rc;
+    }
+    kl__finder_free(finder);
+    return kl_iter_end(it, rc, err);
+}
+
+/* The guard is that of a SELECT of his. KL_E_NOT_FOUND: he sees none of the rows. KL_E_STALE_PLAN. */
+static enum kl_rc find_seen(const struct search *s, struct kl_slice uses, struct kl_err *err) {
+    struct kl_engine *e = s->engine;
+    const struct kl_sql_ctx ctx = {.cat = s->cat, .session = &s->session};
+    const struct kl_until until = {.deadline_ns = kl__deadline_in(GUARD_MS), .cancelled = &e->stopping};
+    kl_autofree char *sql = kl_xprintf("SELECT _seq FROM \"%s\".\"%s\"", s->table->ns, s->table->name);
+    struct kl_steps steps = kl_steps_until(until);
+    struct kl_eval ev = {.session = &s->session, .now_us = kl_clock_wall_us(), .ids = e->o.ids, .steps = &steps};
+    struct kl_guarding g;
+    struct kl_bound b;
+    KL_TRY(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, s->arena, &b, err));
+    KL_ASSERT(b.plan->guard != NULL);
+    kl_guarding_init(&g, e, b.plan, &ev);
+    g.moment = (struct kl_scan){.snap = kl_snapshot_take(e->o.store), .until = &until};
+    const struct kl_scan scan = {.table = s->table,
+        .snap = g.moment.snap,
+        .until = &until,
+        .arena = s->arena,
+        .guard = b.plan->guard,
+        .guarding = &g};
+    struct kl_cat *now = kl_catalog_acquire(e->o.catalog); /* it knows all rows of the snapshot */
+    enum kl_rc rc = kl_cat_version(now) == kl_cat_version(s->cat) ? find_passing(e, &scan, uses, err) : KL_E_STALE_PLAN;
+    kl_cat_release(now);
+    kl_guarding_deinit(&g);
+    kl_snapshot_release(e->o.store, scan.snap);
+    kl_bound_release(&b);
+    return rc;
+}
+
+/* The file with this id, if a row names it that he sees. */
+static enum kl_rc find_named(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
     struct kl_key k;
-    KL_TRY(read_record(e, scope, table, id, arena, ret, err));
-    kl_file_key_uses(&k, scope, table, id);
-    enum kl_rc rc =
-        kl_store_has(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)}, err);
+    KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
+    kl_file_key_uses(&k, &scope, s->table->id, id);
+    const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
+    enum kl_rc rc = kl_auth_is_guarded(&s->session, s->table) ? find_seen(s, uses.prefix, err)
+                                                              : kl_store_has(s->engine->o.store, &uses, err);
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
 /* ---- links ---- */
 
+/* As who has made the link, with the claims of his account. */
 static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
     struct kl_file *ret, struct kl_err *err) {
     struct kl_user u;
@@ -80,16 +145,18 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     if (rc != KL_OK || u.deleted_us != 0) {
         return rc == KL_OK || rc == KL_E_NOT_FOUND ? no_file(err) : rc;
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct search s = {
+        .engine = e, .session = {.user = u.id, .role = u.role, .actor = u.id, .actor_role = u.role}, .arena = arena};
+    KL_TRY(kl_user_claims(&u, arena, &s.session.claims, err));
+    s.cat = kl_catalog_acquire(e->o.catalog);
     rc = KL_E_FILE_NOT_FOUND;
-    for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (t->has_files && t->type != KL_TABLE_STREAM && kl_auth_may_read(u.role, t, err) == KL_OK) {
-            const struct kl_scope scope = kl_table_scope(t, a->user, e->user_shards);
-            rc = find_named(e, &scope, t->id, id, arena, ret, err);
+    for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s.cat); i++) {
+        s.table = kl_cat_table_at(s.cat, i);
+        if (s.table->has_files && kl_table_is_stored(s.table) && may_search(&s, err) == KL_OK) {
+            rc = find_named(&s, id, ret, err);
         }
     }
-    kl_cat_release(cat);
+    kl_cat_release(s.cat);
     return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
 }
 
@@ -131,33 +198,35 @@ enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_
 
 /* ---- opening ---- */
 
-enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
+static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err) {
-    struct kl_scope scope;
     int64_t id;
-    *ret = (struct kl_open_file){0};
-    if (a->signature.len > 0) {
-        return open_link(e, a, arena, ret, err);
-    }
     if (!is_folder(a->sub) || a->name.len == 0 || has_path(a->name)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid file path");
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_table *t = kl_cat_table(cat, a->ns, a->table);
-    uint32_t table = t != NULL ? t->id : 0;
-    enum kl_rc rc = t != NULL
-                        ? find_scope(e, a, t, arena, &scope, err)
-                        : kl_fail(err, KL_E_NOT_FOUND, "Table '%.*s:%.*s' not found", KL_FMT(a->ns), KL_FMT(a->table));
-    kl_cat_release(cat);
-    KL_TRY(rc);
-    if (!kl_file_stored_id(a->name, &id)) {
-        return no_file(err);
+    struct search s = {.engine = e, .session = *a->session, .cat = kl_catalog_acquire(e->o.catalog), .arena = arena};
+    enum kl_rc rc = choose_table(&s, a, err);
+    if (rc == KL_OK) {
+        rc = kl_file_stored_id(a->name, &id) ? find_named(&s, id, &ret->about, err) : no_file(err);
     }
-    KL_TRY(find_named(e, &scope, table, id, arena, &ret->about, err));
+    kl_cat_release(s.cat);
+    KL_TRY(rc);
     if (!kl_slice_eq(ret->about.sub, a->sub)) {
         return no_file(err);
     }
     return open_content(e, ret, err);
+}
+
+enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
+    struct kl_open_file *ret, struct kl_err *err) {
+    for (int i = 0; i < TRIES; i++) {
+        *ret = (struct kl_open_file){0};
+        enum kl_rc rc = a->signature.len > 0 ? open_link(e, a, arena, ret, err) : open_address(e, a, arena, ret, err);
+        if (rc != KL_E_STALE_PLAN) {
+            return rc;
+        }
+    }
+    return kl_fail(err, KL_E_OVERLOADED, "Tables are being changed; try again");
 }
 
 static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct kl_slice piece, struct kl_err *err) {

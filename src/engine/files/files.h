@@ -25,6 +25,7 @@ struct kl_upload {
     /* the engine's own */
     struct kl_scope scope;
     uint32_t table;
+    struct kl_slice user;  /* for whom the files count; empty: for nobody */
     struct kl_file *files; /* NULL: none has been promised a place */
     bool *known;           /* of each: the partition has its content already */
     size_t n_files;

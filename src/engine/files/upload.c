@@ -125,6 +125,7 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         *ret = kl_cat_table_by_id(cat, b.plan->table->id);
         x->table = b.plan->table->id;
         x->scope = kl_table_scope(b.plan->table, session.user, e->user_shards);
+        x->user = kl_auth_is_guarded(&session, b.plan->table) ? session.user : x->scope.user;
     }
     kl_bound_release(&b);
     return rc;
@@ -137,6 +138,7 @@ struct reserve {
     struct kl_upload *upload;
     const char *storage_id;
     struct kl_slice folder;
+    uint64_t used_elsewhere; /* bytes of the user's files in the other shard, a moment ago */
 };
 
 /* A file of the partition that has the same content. */
@@ -201,19 +203,34 @@ static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_er
                : kl_fail(err, KL_E_TOO_LARGE, "the path of a file is too long for storage '%s'", r->storage_id);
 }
 
-/* What lies in the partitions of a user, all of which are in one shard. Files of SHARED tables are nobody's. */
+/* A user's own partitions are in one shard, and shared tables in another. */
+static enum kl_rc apply_ask(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct reserve *r = KL_CONTAINER_OF(c, struct reserve, awaited.cmd);
+    return kl__files_bytes(w, s, r->upload->user, &r->used_elsewhere, &c->err);
+}
+
+static enum kl_rc ask_other_shard(
+    struct kl_engine *e, struct reserve *r, const struct kl_cat *cat, struct kl_err *err) {
+    const struct kl_upload *x = r->upload;
+    for (size_t i = 0; e->o.files.user_bytes > 0 && x->user.len > 0 && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        uint16_t shard = kl__files_may_count(t) ? kl_table_scope(t, x->user, e->user_shards).shard : x->scope.shard;
+        if (shard != x->scope.shard) {
+            kl__awaited_init(&r->awaited, e, shard, apply_ask);
+            return kl__awaited_end(&r->awaited, kl__cmd_post(&r->awaited.cmd), err);
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
-    uint64_t most = w->engine->o.files.user_bytes, used = 0, more = 0;
-    if (most == 0 || x->scope.user.len == 0) {
+    uint64_t most = w->engine->o.files.user_bytes, used, more = 0;
+    if (most == 0 || x->user.len == 0) {
         return KL_OK;
     }
-    for (size_t i = 0; i < kl_cat_n_tables(w->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(w->cat, i);
-        uint64_t bytes = 0;
-        KL_TRY(t->type == KL_TABLE_USER && t->has_files ? kl__files_bytes(s, &x->scope, t->id, &bytes, err) : KL_OK);
-        used += bytes;
-    }
+    KL_TRY(kl__files_bytes(w, s, x->user, &used, err));
+    used += r->used_elsewhere;
     for (size_t i = 0; i < x->n_files; i++) {
         more += x->files[i].size;
     }
@@ -223,7 +240,7 @@ static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, str
     kl_fail(err, KL_E_FILE_QUOTA,
         "The files of user '%.*s' may have %llu bytes together (files.user_bytes): they have %llu, and %llu more do "
         "not fit",
-        KL_FMT(x->scope.user), (unsigned long long)most, (unsigned long long)used, (unsigned long long)more);
+        KL_FMT(x->user), (unsigned long long)most, (unsigned long long)used, (unsigned long long)more);
     kl_err_hint(err, "Deleted files count until the DELETED_RETENTION_HOURS of their table are over.");
     return KL_E_FILE_QUOTA;
 }
@@ -236,7 +253,8 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     struct kl_key k;
     f->id = kl_snowflake_more(w->engine->o.ids);
     KL_TRY(choose_folder(w, s, x, f, err));
-    enum kl_rc rc = find_same(s, x, f, err);
+    f->uploader = x->scope.kind == KL_SCOPE_SHARED ? x->user : KL_SLICE_NONE;
+    enum kl_rc rc = f->uploader.len == 0 ? find_same(s, x, f, err) : KL_E_NOT_FOUND;
     x->known[i] = rc == KL_OK;
     KL_TRY(rc == KL_E_NOT_FOUND ? choose_path(r, f, err) : rc);
     kl_file_encode(f, &record);
@@ -245,7 +263,7 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     kl_buf_deinit(&record);
     kl_file_key_due(&k, &x->scope, x->table, KL_FILE_DUE_AT_START, f->id);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
-    return kl__files_count(s, &x->scope, x->table, (int64_t)f->size, err);
+    return kl__files_count(s, &x->scope, x->table, f, 1, err);
 }
 
 static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -254,8 +272,8 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
     if (kl_cat_table_by_id(w->cat, x->table) == NULL) {
         return kl_fail(&c->err, KL_E_NOT_FOUND, "the table was dropped");
     }
-    if (x->scope.user.len > 0 && kl__is_erased_since(w->engine, x->scope.user, x->begun_ns)) {
-        return kl_fail(&c->err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->scope.user));
+    if (x->user.len > 0 && kl__is_erased_since(w->engine, x->user, x->begun_ns)) {
+        return kl_fail(&c->err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->user));
     }
     KL_TRY(check_quota(r, w, s, &c->err));
     for (size_t i = 0; i < x->n_files; i++) {
@@ -281,6 +299,7 @@ static enum kl_rc reserve_files(
     for (size_t i = 0; i < x->n_parts; i++) {
         files[i] = *kl_staged_file(x->parts[i].content);
     }
+    KL_TRY(ask_other_shard(e, &r, cat, err));
     kl_buf_init(&folder, KL_BLOB_PATH_MAX);
     enum kl_rc rc = kl__archive_folder(s, t, &x->scope, &folder, err);
     if (rc == KL_OK) {
@@ -320,9 +339,9 @@ static enum kl_rc put_content(
     enum kl_rc rc = kl_blob_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
     rc = kl__storage_trouble(f->storage_id.ptr, rc, err);
     rc = rc == KL_OK ? kl__replicas_make(e, o, f->path.ptr, x->cancelled, err) : rc;
-    if (rc == KL_OK && x->scope.user.len > 0 && kl__is_erased_since(e, x->scope.user, x->begun_ns)) {
+    if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
         kl_blob_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
-        rc = kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->scope.user));
+        rc = kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->user));
     }
     kl__archive_close(e, o);
     return rc;

@@ -14,6 +14,9 @@ enum kl_rc kl_sql__bind_guards(struct kl_binder *b, struct kl_err *err) {
     const struct kl_plan_conflict *conflict = p->kind == KL_PLAN_INSERT ? p->insert->conflict : NULL;
     bool reads =
         b->reads_columns || (p->kind == KL_PLAN_INSERT ? conflict != NULL && !conflict->any : p->write->query != NULL);
+    if (p->kind != KL_PLAN_DELETE && b->table->has_files) {
+        KL_TRY(kl_sql__bind_guard(b->ctx, p, b->table, KL_GUARD_READS, &p->write->file_guard, err));
+    }
     if (p->kind == KL_PLAN_INSERT) {
         KL_TRY(bind_both(b, (struct kl_guard_use){KL_POLICY_INSERT, true}, reads, &p->write->insert_guard, err));
     }
