@@ -2,8 +2,9 @@
  *
  * table, key 03 id (u32 big-endian)
  *   u8 format 3 (1 ends before the indexes; 1 and 2 have no "as before") | u8 type | s namespace | s name | i64 created
- *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope) | u32 ttl_seconds
- *   | u32 max_buffer | u32 flush_rows | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
+ *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column)
+ *   | u32 ttl_seconds | u32 max_buffer | u32 flush_rows | u32 flush_interval_s | u32 deleted_retention_hours
+ *   | s storage | [s comment] | [v id of the owner column | u8 on erase]
  *   | v system ordinal | v next ordinal | v next column id
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
@@ -27,7 +28,7 @@
 #define FORMAT_INDEXES 2
 #define MEMORY_MAX (16u << 20)
 
-enum table_flag { TABLE_USER_STORAGE = 1, TABLE_COMMENT = 2, TABLE_SHARED_SCOPE = 4 };
+enum table_flag { TABLE_USER_STORAGE = 1, TABLE_COMMENT = 2, TABLE_SHARED_SCOPE = 4, TABLE_OWNER = 8 };
 enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_AS_BEFORE = 4 };
 enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4 };
 #define INDEX_OPTIONS_MAX 64
@@ -117,7 +118,7 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
     kl_buf_u8(out, (uint8_t)o->access);
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
-                       (o->shared_scope ? TABLE_SHARED_SCOPE : 0));
+                       (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -126,6 +127,10 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_lstr(out, kl_slice_str(o->storage_id));
     if (t->comment) {
         kl_buf_lstr(out, kl_slice_str(t->comment));
+    }
+    if (o->owner_column != 0) {
+        kl_buf_varint(out, o->owner_column);
+        kl_buf_u8(out, (uint8_t)o->on_erase);
     }
 }
 
@@ -447,7 +452,12 @@ static bool decode_options(struct decoder *d) {
     if (flags & TABLE_COMMENT) {
         d->t->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
-    unsigned known = TABLE_USER_STORAGE | TABLE_COMMENT | (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0);
+    if (flags & TABLE_OWNER) {
+        o->owner_column = (uint32_t)decode_number(d, 1, UINT32_MAX);
+        o->on_erase = (enum kl_on_erase)decode_number(d, 0, KL_ON_ERASE_KEEP);
+    }
+    unsigned known = TABLE_USER_STORAGE | TABLE_COMMENT | (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
+                     (d->t->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
     return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
 
@@ -617,7 +627,8 @@ static bool decode_table(struct decoder *d) {
         }
     }
     mark_recast(t);
-    return map_primary_key(d) && decode_rest(d) && d->r.ptr == d->r.end;
+    return (t->options.owner_column == 0 || kl_table_owner_col(t) >= 0) && map_primary_key(d) && decode_rest(d) &&
+           d->r.ptr == d->r.end;
 }
 
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err) {

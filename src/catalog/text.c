@@ -157,6 +157,11 @@ void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
         kl_buf_puts(out, "{\"table_type\":\"SHARED\",\"storage_id\":");
         put_str(out, o->storage_id);
         kl_buf_printf(out, ",\"access_level\":\"%s\"", kl_access_name(o->access));
+        if (o->owner_column != 0) {
+            kl_buf_puts(out, ",\"owner_column\":");
+            put_str(out, t->cols[kl_table_owner_col(t)].name);
+            kl_buf_printf(out, ",\"on_erase\":\"%s\"", kl_on_erase_name(o->on_erase));
+        }
         flush_policy_json(o, out);
         break;
     case KL_TABLE_STREAM:

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { ended, flush } from './lib/cold.js';
+import { Copy } from './lib/copy.js';
 import { filesBelow, uploaded } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
@@ -110,6 +111,28 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await assertErased(ann).finally(() => (done = true));
     await writes;
     assert.deepEqual(nodes.map(graphs), [[], [], []]);
+  });
+
+  test('takes rows and files out of shared tables at every server, whose subscribers hear of it', async () => {
+    const root = (await findLeader(nodes)).root(), dan = new Canary('dan', await nodes[0].createUser('dan'));
+    await root.all(`CREATE TABLE e.posts (id INT PRIMARY KEY, sender TEXT DEFAULT CURRENT_USER(), doc FILE)
+        WITH (OWNER_COLUMN = 'sender');
+      CREATE POLICY open ON e.posts USING (TRUE)`);
+    await stays.user.ok('INSERT INTO e.posts (id) VALUES (1)');
+    await uploaded(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))', { doc: new File([dan.bytes], 'dans.bin') });
+    await flush(root, 'e.posts');
+    await dan.user.ok('INSERT INTO e.posts (id) VALUES (3)');
+    await Promise.all(nodes.map((n) => n.root().ok('SELECT 1 FROM e.posts'))); // now each of them knows it
+    const copies = nodes.map((n) => new Copy(at(n, stays.user), 'c', 'SELECT * FROM e.posts'));
+    await Promise.all(copies.map((c) => c.connect()));
+    await root.ok("DROP USER 'dan' IMMEDIATELY");
+    await assertErased(dan);
+    for (const [i, node] of nodes.entries()) {
+      await eventually(() => assert.deepEqual([...copies[i].rows.values()].map((r) => r.id), [1]));
+      copies[i].disconnect();
+      assert.deepEqual(await node.root().rows('SELECT id FROM e.posts'), [[1]]);
+      assert.deepEqual(await node.root().rows('SELECT id FROM e.posts WHERE _deleted = TRUE'), []);
+    }
   });
 
   test('names a server that is away, and ends when it is back, under another leader', async () => {

@@ -340,7 +340,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (kl_until_over(&x->ctx->until) == KL_E_CANCELLED) {
         return kl_until_fail(KL_E_CANCELLED, err);
     }
-    bool gone = t->type != KL_TABLE_SHARED && kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
+    bool gone = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
+                kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
     KL_TRY(gone ? kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user)) : KL_OK);
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
     KL_TRY(adds ? kl__check_room(w->engine, err) : KL_OK);

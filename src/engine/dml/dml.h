@@ -164,6 +164,12 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     int64_t id, bool only_new, struct kl_err *err);
 /* All files of a partition whose rows go: of a dropped table, of an erased user. Waits for the writer. */
 enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, struct kl_err *err);
+#define KL__FILE_DUE_ERASED 1 /* time of an entry 'd' that an erasure has left: long ago */
+/* For an erasure, in a SHARED table: of the files that the user has uploaded or that erased rows have named, those go
+ * that no row names, and the others forget their uploader. Waits for the writer. */
+enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err);
+/* Whether a row names the file; yes after an error. */
+bool kl__file_is_named(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
 
 /* ---- index_entries.c: for others ---- */
 /* ret_sole: the entry's key has no _seq, its value has it (a unique index, no NULL among the columns). */

@@ -31,6 +31,17 @@ static enum kl_rc is_shared(struct kl__writer *w, struct kl__shard *s, const str
     return kl_iter_end(it, rc, err);
 }
 
+bool kl__file_is_named(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id) {
+    struct kl_key k;
+    kl_file_key_uses(&k, scope, table, id);
+    struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
+    kl_iter_seek_first(it);
+    struct kl_err ignored;
+    bool named = kl_iter_valid(it) || kl_iter_status(it, &ignored) != KL_OK;
+    kl_iter_free(it);
+    return named;
+}
+
 static char *text_of(struct kl__writer *w, struct kl_slice s) {
     return kl_arena_printf(&w->scratch, "%.*s", KL_FMT(s));
 }
@@ -68,6 +79,7 @@ struct forget {
     struct kl__awaited awaited;
     const struct kl_scope *scope;
     uint32_t table;
+    struct kl_slice uploader; /* who is erased, or empty */
     size_t n;
     int64_t ids[FILES_AT_ONCE];
 };
@@ -98,4 +110,71 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
         }
     } while (f.n > 0);
     return KL_OK;
+}
+
+/* ---- files of an erased user in a shared table ---- */
+
+static enum kl_rc disown_file(
+    const struct forget *x, struct kl__writer *w, struct kl__shard *s, int64_t id, struct kl_err *err) {
+    struct kl_file f;
+    struct kl_key k;
+    kl_file_key_due(&k, x->scope, x->table, KL__FILE_DUE_ERASED, id);
+    kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
+    if (!kl__file_is_named(s, x->scope, x->table, id)) {
+        return kl__file_forget(w, s, x->scope, x->table, id, false, err);
+    }
+    enum kl_rc rc = read_record(w, s, x->scope, x->table, id, &f, err);
+    if (rc != KL_OK || !kl_slice_eq(f.uploader, x->uploader)) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    KL_TRY(kl__files_count(s, x->scope, x->table, &f, -1, err));
+    f.uploader = KL_SLICE_NONE;
+    kl_buf_clear(&w->idx);
+    kl_file_encode(&f, &w->idx);
+    kl_file_key(&k, x->scope, x->table, id);
+    kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&w->idx));
+    return kl__files_count(s, x->scope, x->table, &f, 1, err);
+}
+
+static enum kl_rc apply_disown(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct forget *x = KL_CONTAINER_OF(c, struct forget, awaited.cmd);
+    for (size_t i = 0; i < x->n; i++) {
+        KL_TRY(disown_file(x, w, s, x->ids[i], &c->err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc commit_disown(struct kl_engine *e, struct forget *x, struct kl_err *err) {
+    kl__awaited_init(&x->awaited, e, x->scope->shard, apply_disown);
+    enum kl_rc rc = kl__awaited_end(&x->awaited, kl__cmd_post(&x->awaited.cmd), err);
+    x->n = 0;
+    return rc;
+}
+
+/* The files whose ids the keys with this prefix end with. records: those are records, of any uploader. */
+static enum kl_rc disown_below(
+    struct kl_engine *e, struct forget *x, const struct kl_key *prefix, bool records, struct kl_err *err) {
+    struct kl_iter *it =
+        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(prefix)});
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_file f = {.id = kl_file_key_last(kl_iter_key(it)), .uploader = x->uploader};
+        rc = records ? kl_file_decode(kl_iter_value(it), f.id, &f, err) : KL_OK;
+        if (rc == KL_OK && kl_slice_eq(f.uploader, x->uploader)) {
+            x->ids[x->n++] = f.id;
+            rc = x->n == FILES_AT_ONCE ? commit_disown(e, x, err) : KL_OK;
+        }
+    }
+    KL_TRY(kl_iter_end(it, rc, err));
+    return x->n > 0 ? commit_disown(e, x, err) : KL_OK;
+}
+
+enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err) {
+    const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
+    struct forget x = {.scope = &scope, .table = table, .uploader = user};
+    struct kl_key k;
+    kl_file_key_due(&k, &scope, table, KL__FILE_DUE_ERASED, -1);
+    KL_TRY(disown_below(e, &x, &k, false, err));
+    kl_file_key(&k, &scope, table, -1);
+    return disown_below(e, &x, &k, true, err);
 }

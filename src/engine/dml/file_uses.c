@@ -187,7 +187,9 @@ void kl__files_row_removed(
         kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, old_seq);
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
         if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
-            kl_file_key_due(&k, &d->scope, d->t->id, kl_clock_wall_ms() + kl_table_retention_ms(d->t), id);
+            int64_t due_ms =
+                d->cmd->ctx->erases ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->t);
+            kl_file_key_due(&k, &d->scope, d->t->id, due_ms, id);
             kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
         }
     }

@@ -33,22 +33,11 @@ struct sweep {
 
 /* ---- on the writer ---- */
 
-static bool is_named(struct kl__shard *s, const struct look *l, int64_t id) {
-    struct kl_key k;
-    kl_file_key_uses(&k, l->scope, l->table, id);
-    struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
-    kl_iter_seek_first(it);
-    struct kl_err ignored;
-    bool named = kl_iter_valid(it) || kl_iter_status(it, &ignored) != KL_OK;
-    kl_iter_free(it);
-    return named;
-}
-
 static enum kl_rc apply_look(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct look *l = KL_CONTAINER_OF(c, struct look, awaited.cmd);
     struct kl_key k;
     for (size_t i = 0; i < l->n; i++) {
-        if (!is_named(s, l, l->due[i].id)) {
+        if (!kl__file_is_named(s, l->scope, l->table, l->due[i].id)) {
             KL_TRY(kl__file_forget(w, s, l->scope, l->table, l->due[i].id, false, &c->err));
         }
         kl_file_key_due(&k, l->scope, l->table, l->due[i].ms, l->due[i].id);

@@ -107,8 +107,9 @@ static enum kl_rc commit_partition(
     struct kl__partition now = kl__txn_partition(ws, p, NULL);
     int64_t upto = 0;
     now.batch = s->batch;
-    if (p->table->type != KL_TABLE_SHARED && kl__is_erased_since(ws->e, p->scope.user, ws->begun_ns)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(p->scope.user));
+    bool has_owners = p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0;
+    if (has_owners && kl__is_erased_since(ws->e, p->user, ws->begun_ns)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(p->user));
     }
     KL_TRY(kl__cold_any(ws->e, p->table->id) ? kl__flush_watermark(s, &now, &upto, err) : KL_OK);
     if (upto > p->watermark) {

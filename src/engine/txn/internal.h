@@ -12,11 +12,12 @@ struct kl__txn_partition {
     struct kl_table *table; /* of the workspace's catalog */
     struct kl_table *real;  /* as others have it; NULL: the transaction has made it */
     struct kl_scope scope;
-    int64_t seen;      /* its newest _seq at the last look: others have written what is above */
-    int64_t watermark; /* the same moment's: rows up to it were archived */
-    int64_t horizon;   /* the same: tombstones up to it may be gone */
-    bool read;         /* the transaction rests on all of its rows */
-    bool written;      /* a statement that has ended has changed rows */
+    struct kl_slice user; /* for whom it was opened first: the scope of a shared table does not say */
+    int64_t seen;         /* its newest _seq at the last look: others have written what is above */
+    int64_t watermark;    /* the same moment's: rows up to it were archived */
+    int64_t horizon;      /* the same: tombstones up to it may be gone */
+    bool read;            /* the transaction rests on all of its rows */
+    bool written;         /* a statement that has ended has changed rows */
 };
 
 /* Versions that the transaction has replaced or deleted, and the first versions of their rows. */

@@ -64,7 +64,7 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
         return kl_fail(err, KL_E_TOO_LARGE, "the transaction reads too many partitions");
     }
     *p = (struct kl__txn_partition){
-        .next = ws->partitions, .table = now, .scope = kl_table_scope(now, owner, ws->e->user_shards)};
+        .next = ws->partitions, .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->e->user_shards)};
     KL_TRY(kl__txn_see_partition(ws, p, ws->snap, err));
     kl_table_ref(now);
     p->real = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), t->id) : now;

@@ -85,6 +85,13 @@ enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *
 /* Queues the jobs that have failed so, once all members are back. On the background thread. */
 void kl__erasures_look(struct kl_engine *e);
 
+/* ---- rows in SHARED tables (erasure_shared.c) ---- */
+/* The user as a value of the table's owner column, which borrows. False: it has none, or the name is no UUID. */
+bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret);
+/* Does what ON_ERASE says, and removes files. Blocks. *rows: is raised by those that were deleted or changed. */
+enum kl_rc kl__erase_shared(
+    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, uint64_t *rows, struct kl_err *err);
+
 /* ---- the job (erasure_job.c) ---- */
 extern const struct kl__job_kind kl__erasure_kind;
 /* subject: of the job. Texts are in it and in the arena. */

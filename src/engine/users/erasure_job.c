@@ -1,7 +1,9 @@
 /* The job that erases a user. Each step may be done again, so a crash at any point is made up for by starting over.
  *
  *   1  nobody writes   the user's writer refuses to (dml.c), also what began before and commits later; what it had
- *                      accepted is committed; the user's requests and a running export end
+ *                      accepted is committed; the user's requests and a running export end. Then his rows and
+ *                      files in SHARED tables go (erasure_shared.c). When that fails the rest goes all the same, and
+ *                      later runs of the job try again
  *   2  count           versions of rows, files, bytes, and a digest of their list, into the record
  *   3  hot store       names of files go to the list of garbage, then the user's range of keys goes, in every family,
  *                      while no rows move between tiers; messages of topics about his rows are emptied
@@ -43,6 +45,7 @@ struct erase {
     struct kl_scope scope;
     EVP_MD_CTX *digest;
     struct kl_arena arena; /* texts of the record */
+    uint64_t shared_rows;  /* deleted or changed in SHARED tables, by this run */
     bool garbage_stays;    /* for a member of the cluster, and with it the names of files */
 };
 struct step {
@@ -452,14 +455,17 @@ static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
 
 /* ---- the whole ---- */
 
-static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
-    struct kl_key scope;
-    kl_key_scope(&scope, &x->scope);
+static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
     kl__query_kill_user(x->engine->queries, x->scope.user);
     kl__open_end_user(x->engine, x->scope.user, true);
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_barrier, NULL, err));
-    KL_TRY(wait_for_export(x, err));
+    return wait_for_export(x, err);
+}
+
+static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
+    struct kl_key scope;
+    kl_key_scope(&scope, &x->scope);
     KL_TRY(count_all(x, err));
     kl__job_progress(x->job, 0.1);
     KL_TRY(empty_store(x, err));
@@ -475,10 +481,7 @@ static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
-    if (kl__erasure_waits(x->engine, &x->record)) {
-        return kl__erasure_fail_waiting(x->record.outstanding, err);
-    }
+static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
     if (x->record.state != KL__ERASURE_LEFT) {
         KL_TRY(erase_here(x, err));
     }
@@ -492,6 +495,21 @@ static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
     return kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err);
 }
 
+static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
+    struct kl_err why;
+    if (kl__erasure_waits(x->engine, &x->record)) {
+        return kl__erasure_fail_waiting(x->record.outstanding, err);
+    }
+    KL_TRY(x->record.state != KL__ERASURE_LEFT ? stop_writes(x, err) : KL_OK);
+    kl_err_clear(&why);
+    enum kl_rc shared = kl__erase_shared(x->engine, x->scope.user, kl__job_stop(x->job), &x->shared_rows, &why);
+    KL_TRY(erase_own(x, err));
+    if (shared != KL_OK) {
+        *err = why;
+    }
+    return shared;
+}
+
 static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct erase x = {.engine = e, .job = job};
     kl_arena_init(&x.arena, RECORD_BYTES);
@@ -503,8 +521,9 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
     }
     EVP_MD_CTX_free(x.digest);
     kl_arena_deinit(&x.arena);
-    kl__job_say(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)", x.record.rows, x.record.files,
-        x.record.bytes);
+    kl_autofree char *more = kl_xprintf(", and %" PRIu64 " rows in SHARED tables", x.shared_rows);
+    kl__job_say(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s", x.record.rows,
+        x.record.files, x.record.bytes, x.shared_rows > 0 ? more : "");
     return rc;
 }
 

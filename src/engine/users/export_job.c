@@ -1,4 +1,5 @@
-/* Writing an export: every row that a user has in USER tables, as it was at one moment.
+/* Writing an export: every row that a user has in USER tables, and in SHARED ones by their OWNER_COLUMN, as it was at
+ * one moment.
  *
  *   <namespace>.<table>.jsonl     one JSON object a row
  *   <namespace>.<table>.parquet   the same rows with their types
@@ -35,7 +36,11 @@ struct export {
     const struct kl_table *table;
     struct kl_source *from;
     struct kl_arena arena;
-    uint64_t n;
+    uint64_t n, n_read;
+    /* a SHARED one */
+    int owner_col; /* else -1 */
+    struct kl_val owner;
+    struct kl_map files; /* that his rows name: bytes of an id -> anything */
 };
 
 /* ---- rows as JSON ---- */
@@ -59,13 +64,33 @@ static char *entry_name(const struct export *x, const char *ending) {
     return kl_xprintf("%s.%s.%s", x->table->ns, x->table->name, ending);
 }
 
+static void note_files(struct export *x, const struct kl_val *row) {
+    for (size_t i = 0; i < x->table->n_cols; i++) {
+        int64_t id;
+        if (x->table->cols[i].type.id == KL_T_FILE && !row[i].null &&
+            kl_file_reference_id(kl_val_slice(&row[i]), &id)) {
+            kl_map_put(&x->files, kl_slice(&id, sizeof(id)), x);
+        }
+    }
+}
+
+static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_err *err) {
+    do {
+        if (x->n_read++ % LOOK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
+            return kl_fail(err, KL_E_CANCELLED, "the export was stopped");
+        }
+        kl_arena_reset(&x->arena);
+        KL_TRY(x->from->next(x->from, row, err));
+    } while (x->owner_col >= 0 && (row[x->owner_col].null || kl_val_cmp(&row[x->owner_col], &x->owner) != 0));
+    if (x->owner_col >= 0) {
+        note_files(x, row);
+    }
+    return KL_OK;
+}
+
 static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct export *x = KL_CONTAINER_OF(source, struct export, source);
-    if (x->n % LOOK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
-        return kl_fail(err, KL_E_CANCELLED, "the export was stopped");
-    }
-    kl_arena_reset(&x->arena);
-    KL_TRY(x->from->next(x->from, row, err));
+    KL_TRY(read_own_row(x, row, err));
     if (x->n++ == 0) {
         char *name = entry_name(x, "jsonl");
         enum kl_rc rc = kl_zip_begin(x->zip, name, true, err);
@@ -172,8 +197,13 @@ static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err
     for (size_t i = 0; i < t->n_cols; i++) {
         slots[i] = (int16_t)i;
     }
-    const struct kl_scan scan = {
-        .table = t, .user = x->user, .snap = x->snap, .slots = slots, .n_slots = t->n_cols, .arena = &x->arena};
+    const struct kl_scan scan = {.table = t,
+        .user = x->user,
+        .snap = x->snap,
+        .slots = slots,
+        .n_slots = t->n_cols,
+        .arena = &x->arena,
+        .sees_all = true};
     enum kl_rc rc = kl__scan_tiers(x->engine, &scan, &x->from, err);
     if (rc == KL_OK) {
         x->table = t;
@@ -259,9 +289,12 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     return rc;
 }
 
-/* KL_E_NOT_FOUND: no row does. */
+/* KL_E_NOT_FOUND: no row of his does. */
 static enum kl_rc is_named(const struct export *x, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
     struct kl_key k;
+    if (x->owner_col >= 0) {
+        return kl_map_get(&x->files, kl_slice(&id, sizeof(id))) != NULL ? KL_OK : KL_E_NOT_FOUND;
+    }
     kl_file_key_uses(&k, scope, x->table->id, id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = x->snap};
     return kl_store_has(x->engine->o.store, &o, err);
@@ -291,14 +324,21 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
         x->engine->o.catalog); /* after the snapshot: its rows were written under this one or an older one */
     enum kl_rc rc = KL_OK;
     size_t n = kl_cat_n_tables(cat);
+    struct kl_arena owners;
+    kl_arena_init(&owners, 0);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
-        if (t->type == KL_TABLE_USER) {
+        x->owner_col = kl_table_owner_col(t);
+        if (t->type == KL_TABLE_USER || kl__owner_value(t, x->user, &owners, &x->owner)) {
+            kl_map_deinit(&x->files);
+            kl_map_init(&x->files);
             rc = export_table(x, t, err);
             rc = rc == KL_OK && t->has_files ? add_files(x, t, err) : rc;
         }
         kl__job_progress(x->job, (double)i / (double)n);
     }
+    kl_map_deinit(&x->files);
+    kl_arena_deinit(&owners);
     kl_cat_release(cat);
     return rc;
 }

@@ -212,6 +212,31 @@ static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_
     return kl_name_check("column", a->new_name, p->err);
 }
 
+/* SET (OWNER_COLUMN = .., ON_ERASE = ..), behind the bracket. What is not said stays. */
+static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+    struct kl_table_clauses c = {.options.on_erase = t->options.on_erase};
+    int owner = kl_table_owner_col(t);
+    do {
+        struct kl_slice name;
+        int at = kl_sql__here(p);
+        KL_TRY(kl_sql__take_text(p, &name));
+        KL_TRY(kl_sql__need_op(p, "="));
+        enum kl_rc rc = kl_sql__take_owner_option(p, name, &c);
+        KL_TRY(rc != KL_E_DECLINED
+                   ? rc
+                   : kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
+                         "ALTER TABLE ... SET (%.*s) is not available: OWNER_COLUMN and ON_ERASE can be set",
+                         KL_FMT(kl_slice_head(name, 60))));
+    } while (kl_sql__take_punct(p, ','));
+    a->op = KL_ALTER_OWNER;
+    a->on_erase = c.options.on_erase;
+    a->column = c.owner_column.ptr != NULL || owner < 0 ? c.owner_column : kl_slice_str(t->cols[owner].name);
+    if (c.has_on_erase && a->column.len == 0) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "ON_ERASE needs an OWNER_COLUMN");
+    }
+    return kl_sql__need_punct(p, ')');
+}
+
 static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     struct kl_slice level;
     bool properties = kl_sql__take(p, "tblproperties");
@@ -239,6 +264,10 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
     }
     a->op = KL_ALTER_ACCESS;
     return kl_auth_may_create(p->ctx->session->role, KL_TABLE_SHARED, a->access, p->err);
+}
+
+static enum kl_rc set_any(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+    return kl_sql__take_punct(p, '(') ? set_owner(p, t, a) : set_access(p, t, a);
 }
 
 /* ---- MODIFY COLUMN, ALTER COLUMN ---- */
@@ -339,7 +368,7 @@ static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_a
     static const struct {
         const char *word;
         enum kl_rc (*take)(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
-    } known[] = {{"add", add}, {"drop", drop}, {"rename", rename_any}, {"set", set_access}, {"modify", modify},
+    } known[] = {{"add", add}, {"drop", drop}, {"rename", rename_any}, {"set", set_any}, {"modify", modify},
         {"alter", alter_column}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {

@@ -11,7 +11,7 @@
 #define MAX_BUFFER_ROWS 10000000
 #define KNOWN                                                                                                          \
     "TYPE, STORAGE_ID, USE_USER_STORAGE, FLUSH_POLICY, DELETED_RETENTION_HOURS, TTL_SECONDS, "                         \
-    "ACCESS_LEVEL, MAX_BUFFER, SCOPE"
+    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE"
 
 static enum kl_rc twice(struct kl_parser *p, int at, const char *what) {
     return kl_sql__bad_table(p, at, "%s is given more than once", what);
@@ -173,6 +173,37 @@ static enum kl_rc set_scope(struct kl_parser *p, struct kl_table_clauses *c) {
                      p, at, "Invalid SCOPE '%.*s'. Supported: USER, SHARED", KL_FMT(kl_slice_head(text, 60)));
 }
 
+static enum kl_rc set_on_erase(struct kl_parser *p, struct kl_table_clauses *c) {
+    struct kl_slice text;
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_text(p, &text));
+    c->has_on_erase = true;
+    for (int e = KL_ON_ERASE_DELETE; e <= KL_ON_ERASE_KEEP; e++) {
+        if (kl_slice_ieq_str(text, kl_on_erase_name((enum kl_on_erase)e))) {
+            c->options.on_erase = (enum kl_on_erase)e;
+            return KL_OK;
+        }
+    }
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Invalid ON_ERASE '%.*s'. Supported: 'DELETE', 'SET NULL', 'KEEP'",
+        KL_FMT(kl_slice_head(text, 60)));
+}
+
+enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, struct kl_table_clauses *c) {
+    bool column = kl_slice_ieq_str(name, "owner_column");
+    if (!column && !kl_slice_ieq_str(name, "on_erase")) {
+        return KL_E_DECLINED;
+    }
+    if (column ? c->owner_column.ptr != NULL : c->has_on_erase) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "%s is given more than once",
+            column ? "OWNER_COLUMN" : "ON_ERASE");
+    }
+    if (!column) {
+        return set_on_erase(p, c);
+    }
+    c->owner_column = KL_S("");
+    return kl_sql__take(p, "null") ? KL_OK : kl_sql__take_text(p, &c->owner_column);
+}
+
 static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice name, text;
     int name_at = kl_sql__here(p);
@@ -184,6 +215,10 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     }
     if (kl_slice_ieq_str(name, "max_buffer")) {
         return set_buffer(p, c);
+    }
+    enum kl_rc rc = kl_sql__take_owner_option(p, name, c);
+    if (rc != KL_E_DECLINED) {
+        return rc;
     }
     if (kl_slice_ieq_str(name, "scope")) {
         return set_scope(p, c);

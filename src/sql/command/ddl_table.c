@@ -269,6 +269,9 @@ static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_claus
     if (c->has_access && c->type != KL_TABLE_SHARED) {
         return kl_sql__bad_table(p, 0, "ACCESS_LEVEL is only supported for SHARED tables");
     }
+    if (c->has_on_erase && c->owner_column.len == 0) {
+        return kl_sql__bad_table(p, 0, "ON_ERASE needs an OWNER_COLUMN");
+    }
     if (c->has_user_storage && c->type != KL_TABLE_USER) {
         return kl_sql__bad_table(p, 0, "USE_USER_STORAGE is only supported for USER tables");
     }
@@ -335,6 +338,7 @@ static enum kl_rc create_columns(
         .name = name->name,
         .type = clauses->type,
         .options = clauses->options,
+        .owner_column = clauses->owner_column,
         .cols = cols->list,
         .n_cols = cols->n,
         .uniques = cols->uniques,
@@ -372,8 +376,11 @@ static enum kl_rc create_as(struct kl_parser *p, const struct kl_table_name *nam
     KL_TRY(kl_sql__parse_table_clauses(p, clauses));
     KL_TRY(kl_sql__need(p, "as"));
     fill_options(p, name, clauses);
-    *def =
-        (struct kl_table_def){.ns = name->ns, .name = name->name, .type = clauses->type, .options = clauses->options};
+    *def = (struct kl_table_def){.ns = name->ns,
+        .name = name->name,
+        .type = clauses->type,
+        .options = clauses->options,
+        .owner_column = clauses->owner_column};
     KL_TRY(check_table(p, def, clauses));
     KL_TRY(kl_sql__take_query(p, &p->plan->with_data, &p->plan->text));
     return kl_sql__check_name_list(p, "CREATE TABLE AS");

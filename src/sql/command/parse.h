@@ -153,6 +153,9 @@ struct kl_table_clauses {
 };
 /* Up to the end of the statement, or AS. */
 enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clauses *ret);
+/* The value of OWNER_COLUMN or ON_ERASE; KL_E_DECLINED: the option has another name. OWNER_COLUMN = NULL gives an empty
+ * name that is not KL_SLICE_NONE. */
+enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, struct kl_table_clauses *c);
 enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int position, enum kl_access *ret);
 /* "Invalid CREATE TABLE statement: ..." */
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) KL_PRINTF(3, 4);

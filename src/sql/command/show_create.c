@@ -78,6 +78,10 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
     if (t->type == KL_TABLE_SHARED) {
         kl_buf_printf(out, ", ACCESS_LEVEL = '%s'", levels[o->access]);
     }
+    if (o->owner_column != 0) {
+        kl_buf_printf(out, ", OWNER_COLUMN = '%s', ON_ERASE = '%s'", t->cols[kl_table_owner_col(t)].name,
+            kl_on_erase_name(o->on_erase));
+    }
     if (t->type == KL_TABLE_STREAM) {
         kl_buf_printf(out, "%s, TTL_SECONDS = %u", o->shared_scope ? ", SCOPE = 'SHARED'" : "", o->ttl_seconds);
         if (o->max_buffer > 0) {

@@ -1,0 +1,297 @@
+/* An erasure in SHARED tables: the rows whose OWNER_COLUMN names the user, and the files that he has uploaded. On the
+ * thread of the job. What is left to do stands in the tables themselves, so it may be begun anew at any point.
+ *
+ *   1  rows         the table is read, and his rows are deleted or lose their owner, a few in each commit. That is the
+ *                   code of DELETE and UPDATE, beside the writer: live queries and topics hear of it as of any write.
+ *                   Again, until none is found, since others may have changed one meanwhile
+ *   2  tombstones   hold the rows as they were, and go at once unless they are archived. Before that the table's
+ *                   horizon rises: a subscriber that has missed one gets a full snapshot (archive/retention.c)
+ *   3  files        dml/file_forget.c */
+#include "engine/archive/archive.h"
+#include "engine/txn/txn.h"
+#include "engine/users/erasure.h"
+
+#include <stdlib.h>
+
+#define ROWS_AT_ONCE 200
+#define FOUND_MAX 1000000 /* of one reading; the next one finds the others */
+#define FRUITLESS_MAX 8   /* readings after which there are no fewer */
+#define ARENA_BYTES ((size_t)256 << 20)
+
+struct seqs {
+    int64_t *at; /* ascending */
+    size_t n, cap;
+};
+struct erasing {
+    struct kl_engine *engine;
+    struct kl_slice user;
+    uint32_t table_id;
+    struct kl_table *table; /* of the last reading; counted; NULL: it has nothing of his to lose */
+    struct kl_session session;
+    struct kl__context ctx;
+    struct kl_arena arena;
+    struct seqs live, deleted;
+    uint64_t rows;
+};
+
+bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret) {
+    const struct kl_val name = kl_val_text(user);
+    int col = kl_table_owner_col(t);
+    return col >= 0 && kl_val_cast(&name, t->cols[col].type, KL_CAST_EXPLICIT, arena, ret, NULL) == KL_OK;
+}
+
+/* ---- finding them ---- */
+
+static enum kl_rc note_rows(
+    struct erasing *x, struct kl_source *source, const struct kl_val *owner, struct kl_err *err) {
+    const struct kl_arena_mark mark = kl_arena_mark(&x->arena);
+    for (uint64_t i = 0; x->live.n < FOUND_MAX; i++) {
+        struct kl_val row[3];
+        KL_TRY(i % 1024 == 0 ? kl_until_check(&x->ctx.until, err) : KL_OK);
+        KL_TRY(source->next(source, row, err));
+        if (!row[0].null && kl_val_cmp(&row[0], owner) == 0) {
+            struct seqs *list = row[2].i ? &x->deleted : &x->live;
+            KL_GROW(list->at, list->cap, list->n + 1);
+            list->at[list->n++] = row[1].i;
+        }
+        kl_arena_rewind(&x->arena, mark);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct kl_err *err) {
+    struct kl_source *source;
+    struct kl_val owner;
+    if (x->table == NULL || x->table->options.on_erase == KL_ON_ERASE_KEEP ||
+        !kl__owner_value(x->table, x->user, &x->arena, &owner)) {
+        return KL_OK;
+    }
+    const int16_t slots[] = {(int16_t)kl_table_owner_col(x->table), KL_COL_SEQ, KL_COL_DELETED};
+    const struct kl_scan scan = {.table = x->table,
+        .snap = snap,
+        .until = &x->ctx.until,
+        .slots = slots,
+        .n_slots = KL_LEN(slots),
+        .tombstones = true,
+        .arena = &x->arena,
+        .sees_all = true};
+    KL_TRY(kl_engine_scan(x->engine, &scan, &source, err));
+    enum kl_rc rc = note_rows(x, source, &owner, err);
+    source->close(source);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static enum kl_rc find_rows(struct erasing *x, struct kl_err *err) {
+    struct kl_snapshot *snap = kl_snapshot_take(x->engine->o.store);
+    x->live.n = x->deleted.n = 0;
+    kl_arena_reset(&x->arena);
+    kl_table_unref(x->table);
+    x->table = kl_catalog_table(x->engine->o.catalog, x->table_id); /* after the snapshot: it knows all rows there */
+    enum kl_rc rc = read_table(x, snap, err);
+    kl_snapshot_release(x->engine->o.store, snap);
+    return rc;
+}
+
+/* ---- 1: rows ---- */
+
+struct commit {
+    struct kl__txn_command command;
+    struct kl__workspace *ws;
+    struct kl__wait wait;
+};
+
+static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+    return kl__workspace_commit(KL_CONTAINER_OF(c, struct commit, command)->ws, w, err);
+}
+
+static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
+    return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct commit, command)->ws, ret_shard);
+}
+
+static void commit_done(struct kl_task *t) {
+    struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
+    kl__wait_done(&KL_CONTAINER_OF(c, struct commit, command.cmd)->wait);
+}
+
+static enum kl_rc commit_workspace(struct kl_engine *e, struct kl__workspace *ws, struct kl_err *err) {
+    struct kl__txn_shard shard = {.shard = kl__shard(e, KL_SHARD_SHARED)};
+    struct commit c = {.ws = ws,
+        .command = {.cmd = {.engine = e, .finish = commit_done},
+            .shards = &shard,
+            .n_shards = 1,
+            .run = run_commit,
+            .closed = is_closed}};
+    kl__wait_init(&c.wait);
+    enum kl_rc rc = kl__txn_command_post(&c.command);
+    if (rc == KL_OK) {
+        kl__wait_for(&c.wait);
+        rc = c.command.cmd.rc;
+        *err = c.command.cmd.err;
+    }
+    kl__wait_deinit(&c.wait);
+    return rc;
+}
+
+static enum kl_rc write_in(struct erasing *x, struct kl__workspace *ws, struct kl__write *write, struct kl_err *err) {
+    KL_TRY(kl__workspace_begin(ws, err));
+    KL_TRY(kl__workspace_open(ws, x->table, x->session.user, err));
+    struct kl__writer *w = kl__workspace_enter(ws);
+    enum kl_rc rc = kl__dml_run(write, w, kl__writer_shard(w, KL_SHARD_SHARED), err);
+    kl__workspace_leave(ws);
+    kl__workspace_pause(ws);
+    KL_TRY(rc == KL_OK ? kl__workspace_prepare(ws, err) : rc);
+    return commit_workspace(x->engine, ws, err);
+}
+
+/* As if a query inside the statement had chosen them: _seq, and for an UPDATE the new owner. */
+static enum kl_rc give_rows(
+    const struct erasing *x, const int64_t *seqs, size_t n, struct kl_sink *to, struct kl_err *err) {
+    const struct kl_type type = x->table->cols[kl_table_owner_col(x->table)].type;
+    const struct kl_sink_col cols[] = {
+        {.name = KL_S("_seq"), .type = KL_TYPE(BIGINT)}, {.name = KL_S("owner"), .type = type}};
+    KL_TRY(to->begin(to, cols, KL_LEN(cols), err));
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_val row[] = {kl_val_i64(seqs[i]), kl_val_null(type.id)};
+        KL_TRY(to->row(to, row, err));
+    }
+    return KL_OK;
+}
+
+/* One commit. Rows that are gone meanwhile are passed over. */
+static enum kl_rc write_some(
+    struct erasing *x, const struct kl_bound *b, const int64_t *seqs, size_t n, struct kl_err *err) {
+    struct kl__write write = {.ctx = &x->ctx, .bound = b, .given = kl__rows_new(NULL), .unseen_seq = INT64_MAX};
+    struct kl_charge charge = {0};
+    x->ctx.now_us = kl_clock_wall_us();
+    kl_charge_begin(&charge, x->engine->long_writes, x->session.actor);
+    struct kl__workspace *ws = kl__workspace_new(x->engine, &charge);
+    enum kl_rc rc = give_rows(x, seqs, n, &write.given->sink, err);
+    rc = kl__workspace_error(ws, rc == KL_OK ? write_in(x, ws, &write, err) : rc, err);
+    x->rows += rc == KL_OK ? write.affected : 0;
+    kl__workspace_free(ws);
+    kl_charge_end(&charge);
+    kl__write_deinit(&write);
+    return rc;
+}
+
+/* KL_E_STALE_PLAN: the table is not as it was read. */
+static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_err *err) {
+    const struct kl_table *t = x->table;
+    const struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(x->engine->o.catalog), .session = &x->session};
+    const struct kl_table *now = kl_cat_table_by_id(ctx.cat, t->id);
+    kl_autofree char *sql = t->options.on_erase == KL_ON_ERASE_DELETE
+                                ? kl_xprintf("DELETE FROM \"%s\".\"%s\" WHERE _seq = 0", t->ns, t->name)
+                                : kl_xprintf("UPDATE \"%s\".\"%s\" SET \"%s\" = NULL WHERE _seq = 0", t->ns, t->name,
+                                      t->cols[kl_table_owner_col(t)].name);
+    enum kl_rc rc = now != NULL && now->version == t->version
+                        ? kl_sql_bind(&ctx, kl_arena_dup(&x->arena, kl_slice_str(sql)), NULL, 0, &x->arena, ret, err)
+                        : KL_E_STALE_PLAN;
+    kl_cat_release(ctx.cat);
+    return rc;
+}
+
+/* Those that others were quicker at stay for the next reading. */
+static enum kl_rc write_rows(struct erasing *x, struct kl_err *err) {
+    struct kl_bound b = {0};
+    enum kl_rc rc = bind_write(x, &b, err);
+    for (size_t i = 0; rc == KL_OK && i < x->live.n; i += ROWS_AT_ONCE) {
+        rc = write_some(x, &b, x->live.at + i, KL_MIN(x->live.n - i, (size_t)ROWS_AT_ONCE), err);
+        rc = rc == KL_E_CONFLICT ? KL_OK : rc;
+    }
+    kl_bound_release(&b);
+    return rc == KL_E_STALE_PLAN ? KL_OK : rc;
+}
+
+/* ---- 2: tombstones ---- */
+
+struct step {
+    struct kl__awaited awaited;
+    uint32_t table;
+    const int64_t *seqs;
+    size_t n;
+};
+
+static enum kl_rc apply_horizon(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct step *st = KL_CONTAINER_OF(c, struct step, awaited.cmd);
+    if (kl_cat_table_by_id(w->cat, st->table) != NULL) {
+        kl__gc_horizon_raise(w->engine, s->batch, st->table, st->seqs[st->n - 1]);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc apply_removal(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct step *st = KL_CONTAINER_OF(c, struct step, awaited.cmd);
+    const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
+    for (size_t i = 0; i < st->n; i++) {
+        struct kl_key k;
+        kl_key_row(&k, &scope, st->table, st->seqs[i]);
+        kl_batch_del(s->batch, KL_CF_ROW, kl_key_view(&k));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc remove_tombstones(struct erasing *x, struct kl_err *err) {
+    struct step st = {.table = x->table_id, .seqs = x->deleted.at, .n = x->deleted.n};
+    kl__awaited_init(&st.awaited, x->engine, KL_SHARD_META, apply_horizon);
+    KL_TRY(kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err));
+    for (size_t i = 0; i < x->deleted.n; i += ROWS_AT_ONCE) {
+        st.seqs = x->deleted.at + i;
+        st.n = KL_MIN(x->deleted.n - i, (size_t)ROWS_AT_ONCE);
+        kl__awaited_init(&st.awaited, x->engine, KL_SHARD_SHARED, apply_removal);
+        KL_TRY(kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err));
+    }
+    return KL_OK;
+}
+
+/* ---- the whole ---- */
+
+static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
+    size_t before = SIZE_MAX;
+    for (int fruitless = 0; fruitless < FRUITLESS_MAX; before = KL_MIN(before, x->live.n)) {
+        KL_TRY(find_rows(x, err));
+        if (x->live.n == 0) {
+            return x->deleted.n > 0 ? remove_tombstones(x, err) : KL_OK;
+        }
+        fruitless += x->live.n >= before && x->live.n < FOUND_MAX;
+        KL_TRY(write_rows(x, err));
+    }
+    return kl_fail(err, KL_E_CONFLICT, "others keep writing rows of this user");
+}
+
+/* A table that fails holds up no other. */
+static enum kl_rc erase_tables(struct erasing *x, const struct kl_cat *cat, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        struct kl_err why;
+        kl_err_clear(&why);
+        x->table_id = t->id;
+        enum kl_rc one = t->options.owner_column != 0 ? erase_rows(x, &why) : KL_OK;
+        one = one == KL_OK && t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->user, &why) : one;
+        if (rc == KL_OK && one != KL_OK) {
+            rc = one;
+            *err = why;
+            kl_err_prefix(err, "table %s", t->qualified.ptr);
+        }
+    }
+    return rc;
+}
+
+enum kl_rc kl__erase_shared(
+    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, uint64_t *rows, struct kl_err *err) {
+    struct erasing x = {.engine = e,
+        .user = user,
+        .session = {.user = KL_S("root"), .role = KL_ROLE_SYSTEM, .actor = KL_S("root"), .actor_role = KL_ROLE_SYSTEM}};
+    x.ctx = (struct kl__context){
+        .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .erases = true};
+    kl_arena_init(&x.arena, ARENA_BYTES);
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    enum kl_rc rc = erase_tables(&x, cat, err);
+    kl_cat_release(cat);
+    *rows += x.rows;
+    kl_table_unref(x.table);
+    kl_arena_deinit(&x.arena);
+    free(x.live.at);
+    free(x.deleted.at);
+    return rc;
+}
