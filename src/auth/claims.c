@@ -10,7 +10,8 @@ enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struc
     kl_buf_init(&json, KL_CLAIMS_MAX);
     kl_buf_puts(&json, "{\"sub\":");
     kl_json_str(&json, u->id);
-    kl_buf_printf(&json, ",\"role\":\"%s\"", u->role > KL_ROLE_USER ? "service_role" : "authenticated");
+    kl_buf_printf(&json, ",\"role\":\"%s\"",
+        u->role > KL_ROLE_SERVICE || kl_user_acts_for_all(u) ? "service_role" : "authenticated");
     if (u->email.len > 0 && u->email.len <= KL_EMAIL_MAX) {
         kl_buf_puts(&json, ",\"email\":");
         kl_json_str(&json, u->email);

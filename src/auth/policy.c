@@ -1,7 +1,19 @@
 /* Whom the policies of a table bind. Any thread, no state. */
 #include "auth/internal.h"
 
-bool kl_auth_passes_policies(const struct kl_session *s) { return s->role >= KL_ROLE_SERVICE; }
+bool kl_user_acts_for_all(const struct kl_user *u) {
+    return u->role == KL_ROLE_SERVICE && (u->acts_for.len == 0 || kl_slice_eq_str(u->acts_for, "%"));
+}
+
+/* A session of which nobody has said for whom it acts does not pass. */
+bool kl_auth_passes_policies(const struct kl_session *s) {
+    return s->role > KL_ROLE_SERVICE || (s->role == KL_ROLE_SERVICE && s->acts_for_all);
+}
+
+enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t) {
+    bool is_ruled = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID;
+    return is_ruled && !kl_auth_passes_policies(s) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
+}
 
 bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t) {
     return kl_table_has_row_security(t) && !kl_auth_passes_policies(s);

@@ -14,6 +14,7 @@ struct kl_live_client *kl_live_client_new(
     c->id = atomic_fetch_add(&l->next_client, 1) + 1;
     c->active_cs = kl_live__now_cs(l);
     c->role = (uint8_t)session->role;
+    c->acts_for_all = session->acts_for_all;
     c->user_len = (uint16_t)session->user.len;
     memcpy(c->user, session->user.ptr, session->user.len);
     pthread_mutex_lock(&h->lock);

@@ -62,6 +62,7 @@ static struct kl_live__query *make_query(const struct kl_bound *b, const struct 
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
     q->role = (uint8_t)session->role;
+    q->acts_for_all = session->acts_for_all;
     return q;
 }
 
@@ -166,13 +167,19 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 
 /* ---- evaluating ---- */
 
-struct kl_session kl_live__session_of(struct kl_slice user, enum kl_role role, struct kl_slice claims) {
-    return (struct kl_session){
-        .user = user, .role = role, .actor = user, .actor_role = role, .ns = KL_S("default"), .claims = claims};
+struct kl_session kl_live__session_of(
+    struct kl_slice user, enum kl_role role, bool acts_for_all, struct kl_slice claims) {
+    return (struct kl_session){.user = user,
+        .role = role,
+        .actor = user,
+        .actor_role = role,
+        .ns = KL_S("default"),
+        .claims = claims,
+        .acts_for_all = acts_for_all};
 }
 
 struct kl_session kl_live__query_session(const struct kl_live__query *q) {
-    return kl_live__session_of(kl_live__query_user(q), (enum kl_role)q->role, query_claims(q));
+    return kl_live__session_of(kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, query_claims(q));
 }
 
 void kl_live__evaluation_init(

@@ -31,6 +31,7 @@ static enum kl_rc verify_own(struct kl_net__loop *l, struct kl_slice token, stru
     struct kl_user user;
     KL_TRY(kl_auth_token(l->net->o.tokens, l->net->o.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
+    ret->grant.acts_for_all = kl_user_acts_for_all(&user);
     kl_login_used(l->net->o.tokens, &ret->grant);
     return kl_user_claims(&user, arena, &ret->claims, err);
 }
@@ -46,6 +47,11 @@ static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice
         .claims = who.claims,
         .grant = kl_grant_of(&who.token),
         .expires_s = who.token.expires_s};
+    if (who.token.role == KL_ROLE_SERVICE) {
+        struct kl_user user;
+        KL_TRY(kl_user_get(o->store, ret->user, arena, &user, err));
+        ret->grant.acts_for_all = kl_user_acts_for_all(&user);
+    }
     return KL_OK;
 }
 
@@ -97,7 +103,8 @@ static void accept_session(struct kl_net__request *r, const struct kl_net__ident
         .ns = KL_S("default"),
         .request_id = kl_slice_str(r->id),
         .client_ip = kl_slice_str(r->ip_text),
-        .claims = who->claims};
+        .claims = who->claims,
+        .acts_for_all = who->grant.acts_for_all};
     r->session_expires_s = who->expires_s;
     kl_net__body_begin(r);
 }
@@ -120,8 +127,9 @@ static void on_login(struct kl_auth_op *op) {
     struct basic *b = op->ctx;
     struct kl_net__request *r = b->r;
     struct kl_net__loop *l = r->loop;
-    struct kl_net__identity who = {
-        .user = op->record.id, .grant = {.role = (uint8_t)op->record.role}, .expires_s = now_s() + BASIC_CACHE_S};
+    struct kl_net__identity who = {.user = op->record.id,
+        .grant = {.role = (uint8_t)op->record.role, .acts_for_all = kl_user_acts_for_all(&op->record)},
+        .expires_s = now_s() + BASIC_CACHE_S};
     if (op->rc == KL_OK) {
         op->rc = kl_user_claims(&op->record, &r->arena, &who.claims, &op->err);
     }

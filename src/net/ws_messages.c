@@ -75,7 +75,9 @@ static void welcome(struct kl_net__ws *ws) {
 
 static struct kl_live_client *client_new(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
-    struct kl_session session = {.user = kl_net__login_user(ws->login), .role = (enum kl_role)ws->login->grant.role};
+    struct kl_session session = {.user = kl_net__login_user(ws->login),
+        .role = (enum kl_role)ws->login->grant.role,
+        .acts_for_all = ws->login->grant.acts_for_all};
     struct kl_live_client_ops ops = kl_net__ws_ops;
     ops.ctx = ws;
     return kl_live_client_new(l->net->o.live, l->loop, &session, &ops);
@@ -83,8 +85,9 @@ static struct kl_live_client *client_new(struct kl_net__ws *ws) {
 
 /* The first login, or a newer one of the same user, which prolongs the session. */
 static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
-    if (ws->client && ws->login->grant.role != login->grant.role) {
-        kl_net__ws_drop_client(ws); /* its queries ended when the role was changed */
+    if (ws->client &&
+        (ws->login->grant.role != login->grant.role || ws->login->grant.acts_for_all != login->grant.acts_for_all)) {
+        kl_net__ws_drop_client(ws); /* its queries ended when the role or FOR was changed */
     }
     free(ws->login);
     ws->login = login;

@@ -243,7 +243,7 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
 /* What a plan depends on besides the shape and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     size_t n = KL_MIN(ctx->session->ns.len, cap - 3);
-    buf[0] = (char)('0' + ctx->session->role);
+    buf[0] = (char)((kl_auth_passes_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
     buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor);
     if (n > 0) {
         memcpy(buf + 2, ctx->session->ns.ptr, n);

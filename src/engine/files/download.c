@@ -23,7 +23,9 @@ struct search {
 };
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
-    return kl_auth_is_guarded(&s->session, s->table) ? KL_OK : kl_auth_may_read(s->session.role, s->table, err);
+    return kl_auth_is_guarded(&s->session, s->table)
+               ? KL_OK
+               : kl_auth_may_read(kl_auth_role_at(&s->session, s->table), s->table, err);
 }
 
 static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a, struct kl_err *err) {
@@ -145,8 +147,13 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     if (rc != KL_OK || u.deleted_us != 0) {
         return rc == KL_OK || rc == KL_E_NOT_FOUND ? no_file(err) : rc;
     }
-    struct search s = {
-        .engine = e, .session = {.user = u.id, .role = u.role, .actor = u.id, .actor_role = u.role}, .arena = arena};
+    struct search s = {.engine = e,
+        .session = {.user = u.id,
+            .role = u.role,
+            .actor = u.id,
+            .actor_role = u.role,
+            .acts_for_all = kl_user_acts_for_all(&u)},
+        .arena = arena};
     KL_TRY(kl_user_claims(&u, arena, &s.session.claims, err));
     s.cat = kl_catalog_acquire(e->o.catalog);
     rc = KL_E_FILE_NOT_FOUND;

@@ -63,7 +63,7 @@ enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct listing l = {r, kl_cat_table_at(r->cat, i)};
         if (kl_table_is_stored(l.table) && kl__cold_any(r->engine, l.table->id) &&
-            kl_auth_may_read(r->session->role, l.table, NULL) == KL_OK) {
+            kl_auth_may_read(kl_auth_role_at(r->session, l.table), l.table, NULL) == KL_OK) {
             KL_TRY(kl__each_in(r->engine, KL_CF_SEG, l.table->id, visit_partition, &l, err));
         }
     }

@@ -293,8 +293,52 @@ static enum kl_rc take_once(struct follow_up *f, struct kl_consume *c, bool *ret
     return KL_OK;
 }
 
+/* Whether it is that topic, or its dead letters end up there. */
+static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to) {
+    for (size_t steps = 0; from != NULL && from->id != to->id && steps < kl_cat_n_topics(cat); steps++) {
+        const char *name = from->options.dead_letter, *dot = name != NULL ? strchr(name, '.') : NULL;
+        from = dot != NULL ? kl_cat_topic(cat, kl_slice(name, (size_t)(dot - name)), kl_slice_str(dot + 1)) : NULL;
+    }
+    return from != NULL && from->id == to->id;
+}
+
+/* A table with policies whose rows the topic gets, also as dead letters of other topics. NULL. */
+static const struct kl_table *guarded_source(const struct kl_cat *cat, const struct kl_topic *topic) {
+    const struct kl_session bound = {.role = KL_ROLE_SERVICE};
+    size_t n = kl_cat_n_topics(cat);
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_topic *from = kl_cat_topic_at(cat, i);
+        for (size_t k = 0; k < from->n_sources; k++) {
+            const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
+            if (t != NULL && kl_auth_role_at(&bound, t) != bound.role && leads_to(cat, from, topic)) {
+                return t;
+            }
+        }
+    }
+    return NULL;
+}
+
+/* Messages pass no policy. */
+static enum kl_rc check_sources(
+    struct kl_engine *e, const struct kl_topic *topic, struct kl_slice acts_for, struct kl_err *err) {
+    if (kl_user_acts_for_all(&(struct kl_user){.role = KL_ROLE_SERVICE, .acts_for = acts_for})) {
+        return KL_OK;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    const struct kl_table *t = guarded_source(cat, topic);
+    enum kl_rc rc = t == NULL ? KL_OK
+                              : kl_fail(err, KL_E_PERMISSION_DENIED,
+                                    "Topic %s gets rows of %s, which has policies: a service account that is bound to "
+                                    "names cannot consume it. "
+                                    "Subscribe to the table, or use an account without FOR",
+                                    topic->qualified.ptr, t->qualified.ptr);
+    kl_cat_release(cat);
+    return rc;
+}
+
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl_slice acts_for, kl_visit_message *visit,
     void *ctx, struct kl_err *err) {
+    KL_TRY(check_sources(e, c->topic, acts_for, err));
     struct follow_up f = {.engine = e,
         .c = c,
         .acts_for = acts_for,

@@ -141,3 +141,41 @@ enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_tab
     kl_plan_unref(plan);
     return rc;
 }
+
+/* ---- tables that policies read ---- */
+
+static bool policy_reads(
+    const struct kl_cat *cat, const struct kl_table *of, const struct kl_policy *p, uint32_t table) {
+    const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
+    struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, &ctx);
+    struct kl_err ignored = {0};
+    uint64_t names;
+    bool reads = false;
+    (void)check_policy(&ctx, plan, of, p, &names, &ignored); /* a broken one lets nothing through */
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        reads = reads || plan->subqueries[i]->table->id == table;
+    }
+    kl_plan_unref(plan);
+    return reads;
+}
+
+enum kl_rc kl_sql__may_change_unguarded(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
+    if (t->type != KL_TABLE_SHARED || kl_auth_passes_policies(ctx->session)) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
+        const struct kl_table *other = kl_cat_table_at(ctx->cat, i);
+        for (size_t k = 0; k < other->n_policies; k++) {
+            if (policy_reads(ctx->cat, other, &other->policies[k], t->id)) {
+                kl_fail(err, KL_E_PERMISSION_DENIED,
+                    "A policy of %s reads table %s: a service account that is bound to names cannot change it",
+                    other->qualified.ptr, t->qualified.ptr);
+                kl_err_hint(
+                    err, "Give that table policies that say what the account may write, or use one without FOR.");
+                return KL_E_PERMISSION_DENIED;
+            }
+        }
+    }
+    return KL_OK;
+}

@@ -136,7 +136,8 @@ enum kl_rc kl_sql__readable_table(
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_is_guarded(ctx->session, *ret)) {
         return KL_OK; /* the statement's own, or its policies decide row by row */
     }
-    return ctx->live ? may_subscribe(ctx->session->role, *ret, err) : kl_auth_may_read(ctx->session->role, *ret, err);
+    enum kl_role role = kl_auth_role_at(ctx->session, *ret);
+    return ctx->live ? may_subscribe(role, *ret, err) : kl_auth_may_read(role, *ret, err);
 }
 
 /* ---- columns ---- */

@@ -248,4 +248,9 @@ int32_t kl_pg__location(const PgQuery__Node *n);               /* -1 when the no
 int32_t kl_pg__leftmost(const PgQuery__Node *n);               /* where its first operand stands */
 bool kl_pg__same_name(const char *a, const char *b);           /* names count without case */
 
+/* ---- who may change what policies rest on (bind_guard.c) ---- */
+/* Whom policies bind changes no table that one of them reads, but through policies of its own: he could make himself a
+ * member of everything. For callers whose role may write or alter it. */
+enum kl_rc kl_sql__may_change_unguarded(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
+
 #endif

@@ -419,7 +419,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         return KL_OK; /* what else it says cannot be judged without the table */
     }
     KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(kl_auth_may_alter(p->ctx->session->role, t, p->err));
+    KL_TRY(kl_sql__may_alter(p, t));
     KL_TRY(kl_sql__need_table(p, t, name.position));
     KL_TRY(operation(p, t, a));
     KL_TRY(nothing_more(p));
@@ -475,7 +475,7 @@ static enum kl_rc check_comment(
     if (is_view) {
         KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     } else {
-        KL_TRY(kl_auth_may_alter(p->ctx->session->role, t, p->err));
+        KL_TRY(kl_sql__may_alter(p, t));
     }
     if (a->column.len > 0) {
         KL_TRY(system_column(p, a->column, "modify", at[1]));

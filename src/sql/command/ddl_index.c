@@ -175,7 +175,7 @@ enum kl_rc kl_sql__plan_index(
 }
 
 static enum kl_rc indexable(struct kl_parser *p, const struct kl_table *t, int at) {
-    KL_TRY(kl_auth_may_alter(p->ctx->session->role, t, p->err));
+    KL_TRY(kl_sql__may_alter(p, t));
     KL_TRY(kl_sql__need_table(p, t, at));
     return t->type != KL_TABLE_STREAM
                ? KL_OK
@@ -283,7 +283,7 @@ enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p) {
                                   : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position,
                                         "index \"%.*s.%.*s\" does not exist", KL_FMT(name.ns), KL_FMT(name.name));
     }
-    KL_TRY(kl_auth_may_alter(p->ctx->session->role, t, p->err));
+    KL_TRY(kl_sql__may_alter(p, t));
     if (index->constraint) {
         enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, name.position,
             "cannot drop index '%s': it enforces a UNIQUE constraint of table '%.*s'", index->name,

@@ -160,6 +160,9 @@ enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int p
 /* "Invalid CREATE TABLE statement: ..." */
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) KL_PRINTF(3, 4);
 
+/* Whether the caller may change the table's definition or its indexes (ddl_policy.c). */
+enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
+
 /* ---- ddl_index.c ---- */
 struct kl_key_columns {
     struct kl_slice names[KL_INDEX_COLS_MAX];

@@ -15,7 +15,11 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
                                           : verb,
             t->name);
     }
-    return kl_auth_is_guarded(b->ctx->session, t) ? KL_OK : kl_auth_may_write(b->ctx->session->role, t, err);
+    if (kl_auth_is_guarded(b->ctx->session, t)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_auth_may_write(kl_auth_role_at(b->ctx->session, t), t, err));
+    return kl_sql__may_change_unguarded(b->ctx, t, err);
 }
 
 static enum kl_rc open_target(
