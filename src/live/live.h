@@ -61,8 +61,8 @@ struct kl_live_client_ops {
      * kl_live_client_close. */
     void (*ready)(void *ctx);
 };
-/* Of the session only user, role and acts_for_all are used; unqualified names belong to the namespace `default`. All calls for a
- * client are made on its connection's loop. */
+/* Of the session only user, role and acts_for_all are used; unqualified names belong to the namespace `default`.
+ * All calls for a client are made on its connection's loop. */
 struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops);
 /* Of its newest login: the session (struct kl_grant), for system.live, and the claims, which are copied. When they say

@@ -119,7 +119,8 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
         WITH (OWNER_COLUMN = 'sender');
       CREATE POLICY open ON e.posts USING (TRUE)`);
     await stays.user.ok('INSERT INTO e.posts (id) VALUES (1)');
-    await uploaded(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))', { doc: new File([dan.bytes], 'dans.bin') });
+    await uploaded(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))',
+      { doc: new File([dan.bytes], 'dans.bin') });
     await flush(root, 'e.posts');
     await dan.user.ok('INSERT INTO e.posts (id) VALUES (3)');
     await Promise.all(nodes.map((n) => n.root().ok('SELECT 1 FROM e.posts'))); // now each of them knows it

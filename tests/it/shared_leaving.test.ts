@@ -14,10 +14,11 @@ import { unzip } from './lib/zip.js';
 let server: Server;
 let root: Client, bob: Client;
 
+const jobs = async () => JSON.stringify(
+  await root.rows("SELECT status, message, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"));
 const erased = (id: string) => eventually(async () => assert.deepEqual(
   await root.rows('SELECT done_at IS NOT NULL FROM system.erasures WHERE user_id = $1', [id]), [[true]],
-  JSON.stringify(await root.rows("SELECT status, message, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"))),
-30_000);
+  await jobs()), 30_000);
 async function erase(id: string): Promise<void> {
   await root.ok(`DROP USER '${id}' IMMEDIATELY`);
   await erased(id);
@@ -40,7 +41,8 @@ describe('rows of a person in SHARED tables', () => {
     for (const [options, message] of [
       ["OWNER_COLUMN = 'nobody'", /does not exist/], ["OWNER_COLUMN = 'n'", /TEXT or UUID/],
       ["ON_ERASE = 'KEEP'", /needs an OWNER_COLUMN/], ["OWNER_COLUMN = 'a', ON_ERASE = 'BURN'", /Invalid ON_ERASE/],
-      ["OWNER_COLUMN = 'id', ON_ERASE = 'SET NULL'", /can be NULL/], ["TYPE = 'USER', OWNER_COLUMN = 'a'", /SHARED tables/],
+      ["OWNER_COLUMN = 'id', ON_ERASE = 'SET NULL'", /can be NULL/],
+      ["TYPE = 'USER', OWNER_COLUMN = 'a'", /SHARED tables/],
     ] as const) {
       await root.fail(`CREATE TABLE l.t (id TEXT PRIMARY KEY, a TEXT, n INT) WITH (${options})`, undefined, message);
     }
@@ -97,7 +99,8 @@ describe('rows of a person in SHARED tables', () => {
     const id = randomUUID(), other = randomUUID();
     await server.createUser(id);
     for (const [table, how] of [['nulled', 'SET NULL'], ['kept', 'KEEP']]) {
-      await root.all(`CREATE TABLE l.${table} (id INT PRIMARY KEY, author UUID) WITH (OWNER_COLUMN = 'author', ON_ERASE = '${how}');
+      await root.all(`CREATE TABLE l.${table} (id INT PRIMARY KEY, author UUID)
+          WITH (OWNER_COLUMN = 'author', ON_ERASE = '${how}');
         INSERT INTO l.${table} VALUES (1, '${id}'), (2, '${other}'), (3, NULL)`);
     }
     await flush(root, 'l.nulled');
@@ -108,13 +111,13 @@ describe('rows of a person in SHARED tables', () => {
 
   test('an erasure that fails half way, and is killed, goes on after the next start', async () => {
     const cy = await server.createUser('cy');
-    await root.all(`CREATE TABLE l.half (id INT PRIMARY KEY, author TEXT, CONSTRAINT named CHECK (id < 300 OR author IS NOT NULL))
+    await root.all(`CREATE TABLE l.half (id INT PRIMARY KEY, author TEXT,
+        CONSTRAINT named CHECK (id < 300 OR author IS NOT NULL))
         WITH (OWNER_COLUMN = 'author', ON_ERASE = 'SET NULL');
       INSERT INTO l.half SELECT i, 'cy' FROM generate_series(1, 500) AS g(i) ORDER BY i`);
     await cy.ok('INSERT INTO l.posts (id) VALUES (8)');
     await root.ok("DROP USER 'cy' IMMEDIATELY");
-    await eventually(async () => assert.match(JSON.stringify(
-      await root.rows("SELECT message, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'")), /l\.half.*named/));
+    await eventually(async () => assert.match(await jobs(), /l\.half.*named/));
     assert.deepEqual(await root.rows('SELECT count(author) FROM l.half'), [['300']]);
     assert.deepEqual(await root.rows('SELECT id FROM l.posts WHERE id = 8'), []);
     await root.ok('ALTER TABLE l.half DROP CONSTRAINT named');

@@ -27,7 +27,8 @@ describe('service accounts and policies', () => {
       INSERT INTO b.posts VALUES (1, 1, 'open', NULL), (2, 2, 'canary', NULL);
       CREATE INDEX by_room ON b.posts (room);
       CREATE POLICY members ON b.posts TO authenticated USING (${MEMBER});
-      CREATE TABLE b.disabled (id INT) WITH (ACCESS_LEVEL = 'PUBLIC'); ALTER TABLE b.disabled DISABLE ROW LEVEL SECURITY;
+      CREATE TABLE b.disabled (id INT) WITH (ACCESS_LEVEL = 'PUBLIC');
+      ALTER TABLE b.disabled DISABLE ROW LEVEL SECURITY;
       CREATE TABLE b.plain (id INT);
       CREATE TOPIC b.dead; CREATE TOPIC b.other; CREATE TOPIC b.feed WITH (max_deliveries = 1, dead_letter = 'b.dead');
       ALTER TOPIC b.feed ADD SOURCE b.posts ON INSERT`);
@@ -49,7 +50,8 @@ describe('service accounts and policies', () => {
 
   test('with a password too', async () => {
     for (const [user, rows] of [['free', [[1], [2]]], ['acme', [[1]]]] as const) {
-      const reply = await acme.post('/v1/api/sql', { sql: ALL }, { authorization: `Basic ${btoa(`${user}:Long-Enough-7!`)}` });
+      const reply = await acme.post('/v1/api/sql', { sql: ALL },
+        { authorization: `Basic ${btoa(`${user}:Long-Enough-7!`)}` });
       assert.deepEqual((await reply.json() as { results: { rows: unknown }[] }).results[0].rows, rows);
     }
   });
@@ -82,7 +84,8 @@ describe('service accounts and policies', () => {
     ]) {
       await acme.fail(sql, 'PERMISSION_DENIED');
     }
-    await acme.all("INSERT INTO b.plain VALUES (1); ALTER TABLE b.plain ADD COLUMN more INT; CONSUME FROM b.other GROUP 'acme'");
+    await acme.all(`INSERT INTO b.plain VALUES (1); ALTER TABLE b.plain ADD COLUMN more INT;
+      CONSUME FROM b.other GROUP 'acme'`);
     assert.equal((await free.rows('CONSUME FROM b.feed FROM EARLIEST')).length, 2);
   });
 

@@ -19,7 +19,8 @@ async function create(table: string, options = 'TTL_SECONDS = 600'): Promise<voi
     CREATE POLICY says ON s.${table} FOR INSERT WITH CHECK (who = CURRENT_USER() AND ${MEMBER});
     CREATE POLICY stops ON s.${table} FOR DELETE USING (who = CURRENT_USER())`);
 }
-const ids = async (client: Client, table: string) => (await client.rows(`SELECT id FROM s.${table} ORDER BY id`)).flat();
+const ids = async (client: Client, table: string) =>
+  (await client.rows(`SELECT id FROM s.${table} ORDER BY id`)).flat();
 async function watch(client: Client, table: string) {
   const copy = new Copy(client, 'c', `SELECT * FROM s.${table}`);
   copy.stream = true;
@@ -36,7 +37,8 @@ describe('shared streams', () => {
     server = await Server.start({ config: { 'stream.max_memory_bytes': 64 << 20 } });
     root = server.root();
     [ann, bob, eve] = await Promise.all(['ann', 'bob', 'eve'].map((id) => server.createUser(id)));
-    await root.all(`CREATE TABLE s.members (user_id TEXT, room INT, active BOOLEAN DEFAULT TRUE, PRIMARY KEY (user_id, room));
+    await root.all(`CREATE TABLE s.members (user_id TEXT, room INT, active BOOLEAN DEFAULT TRUE,
+        PRIMARY KEY (user_id, room));
       INSERT INTO s.members (user_id, room) VALUES ('ann', 1), ('bob', 1), ('eve', 2)`);
   });
   after(() => server.stop());
@@ -48,15 +50,18 @@ describe('shared streams', () => {
     await live.shows([1]);
     live.end();
     assert.deepEqual(await ids(root, 'closed'), [1]);
-    for (const sql of ['SELECT * FROM s.closed', 'INSERT INTO s.closed (id) VALUES (2)', 'SHOW STATS FOR TABLE s.closed']) {
+    for (const sql of ['SELECT * FROM s.closed', 'INSERT INTO s.closed (id) VALUES (2)',
+      'SHOW STATS FOR TABLE s.closed']) {
       await ann.fail(sql, 'PERMISSION_DENIED');
     }
     await assert.rejects(watch(ann, 'closed'), /Cannot subscribe/);
     assert.equal((await root.objects('SHOW STATS FOR TABLE s.closed'))[0].logical_rows, '1');
-    await root.fail("CREATE TABLE s.no (a INT) WITH (TYPE = 'USER', SCOPE = 'SHARED')", undefined, /only supported for STREAM/);
+    await root.fail("CREATE TABLE s.no (a INT) WITH (TYPE = 'USER', SCOPE = 'SHARED')",
+      undefined, /only supported for STREAM/);
     await server.restart();
     assert.match(String((await root.rows('SHOW CREATE TABLE s.closed'))[0]), /TYPE = 'STREAM', SCOPE = 'SHARED'/);
-    assert.match(String(await root.value("SELECT options FROM system.tables WHERE table_name = 'closed'")), /"scope":"SHARED"/);
+    assert.match(String(await root.value("SELECT options FROM system.tables WHERE table_name = 'closed'")),
+      /"scope":"SHARED"/);
   });
 
   test('members see each other, and nobody replaces or removes the row of another', async () => {
