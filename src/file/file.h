@@ -10,7 +10,7 @@
  *   idx   scope | table id u32 | 'd' | due ms u64 | file id i64   -> empty: then look whether a row still names it
  *   idx   scope | table id u32 | 'n'                              -> u64 le: files that were ever made here
  *   idx   scope | table id u32 | 'b'                              -> u64 le: bytes of all 'f'; missing: to be summed up
- *   idx   scope | table id u32 | 'b' | uploader                   -> u64 le: bytes of those 'f' that are his; missing: 0
+ *   idx   scope | table id u32 | 'b' | uploader                   -> u64 le: bytes of his 'f'; missing: 0
  *
  * Record, version 1: u8 version | u8 flags (1: no row has named it yet) | u64 le size | u64 le XXH3 | SHA-256 |
  *                    s folder | s name | s type | s storage id | s path | [s uploader]   (s: LEB128 length and bytes)

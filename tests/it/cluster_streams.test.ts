@@ -41,7 +41,8 @@ class Copy {
     }
     for (const row of (m.change_type === 'delete' ? m.old_values : m.rows) ?? []) {
       const wrong = m.type === 'change' &&
-        ((this.inOrder && BigInt(String(row._seq)) <= this.seq) || this.rows.has(row.id) !== (m.change_type !== 'insert'));
+        ((this.inOrder && BigInt(String(row._seq)) <= this.seq) ||
+          this.rows.has(row.id) !== (m.change_type !== 'insert'));
       if (wrong) {
         this.faults.push(JSON.stringify(m));
       }
