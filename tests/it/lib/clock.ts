@@ -22,5 +22,6 @@ export function movedClock(): Clock {
     writeFileSync(offset, seconds, { flag: 'r+' }); // in place: the server has it mapped
   };
   set(0);
-  return { env: { LD_PRELOAD: library, KL_CLOCK: offset }, set };
+  const ASAN_OPTIONS = `${process.env.ASAN_OPTIONS ?? ''}:verify_asan_link_order=0`; // it wants to be loaded first
+  return { env: { LD_PRELOAD: library, KL_CLOCK: offset, ASAN_OPTIONS }, set };
 }
