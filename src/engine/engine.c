@@ -9,6 +9,7 @@
 #include "engine/index/vector.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
+#include "engine/scan/tiers.h"
 #include "engine/shard/ask.h"
 #include "engine/shard/relay.h"
 #include "engine/topics/topics.h"
@@ -172,6 +173,7 @@ void kl_engine_free(struct kl_engine *e) {
     for (unsigned i = 0; e->shards != NULL && i < e->n_shards; i++) {
         kl_batch_free(e->shards[i].batch);
         free(e->shards[i].max_keys);
+        kl__flushing_free(&e->shards[i]);
         kl__streams_free(e->shards[i].streams);
     }
     for (size_t i = 0; i < e->n_table_log; i++) {

@@ -54,6 +54,12 @@ void kl__flushing_end(struct kl__shard *s, uint32_t table, struct kl_slice user)
     }
 }
 
+void kl__flushing_free(struct kl__shard *s) {
+    while (s->flushing != NULL) {
+        kl__flushing_end(s, s->flushing->table, s->flushing->user);
+    }
+}
+
 enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
     KL_TRY(kl__watermark(p, ret, err));
     const struct kl__flushing *f = find_flushing(s, p->table->id, p->scope.user);

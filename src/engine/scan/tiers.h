@@ -178,6 +178,7 @@ void kl__cold_let_all_move(struct kl_engine *e);
 /* A flush of the partition begins: returns the last _seq that it moves. */
 int64_t kl__flushing_begin(struct kl__shard *s, uint32_t table, struct kl_slice user);
 void kl__flushing_end(struct kl__shard *s, uint32_t table, struct kl_slice user);
+void kl__flushing_free(struct kl__shard *s); /* what flushes have left that lost the lead before their end */
 /* The watermark, or the last _seq of the flush under way. A version at or below it may be in a segment: it gets a mark
  * when it is removed. */
 enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *p, int64_t *ret, struct kl_err *err);
