@@ -14,8 +14,8 @@ const budgets: Record<string, number> = {
   // digits that it would round, 400 are transactions that wait for the program, 200 sort addresses, 650 go on at
   // another server and repeat there what had no answer, and 1,400 show a row that is being written as the query will
   // have it, in every watch, and rows that were kept on the device. 1,200 sign up, log in and out.
-  '{ createClient } from @kalamdb/client': 20_350,
-  '* from @kalamdb/client': 21_550,
+  '{ createClient } from @kalamdb/client': 20_400,
+  '* from @kalamdb/client': 21_600,
   '* from @kalamdb/client/small': 10_150,
   // Half of it keeps what was refused, and rows for reading without a network.
   '* from @kalamdb/client/offline': 6_750,

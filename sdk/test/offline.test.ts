@@ -67,9 +67,9 @@ declare function show(): void;
 declare function insert(body: string): Promise<string>;
 declare function run(sql: string): Promise<string>;
 declare function logIn(token: string): Promise<void>;
-const open = async (context: Awaited<ReturnType<Browser['newContext']>>) => {
+const open = async (context: Awaited<ReturnType<Browser['newContext']>>, user = ann) => {
   const page = await context.newPage();
-  await page.goto(`${site.url}/#${server.url},${ann.token}`);
+  await page.goto(`${site.url}/#${server.url},${user.token}`);
   await page.waitForFunction(() => 'insert' in window);
   return page;
 };
@@ -312,6 +312,47 @@ test('without room on the device a write is sent at once, or its loss is told', 
     await context.close();
   }
   assert.deepEqual((await bodies()).filter((body) => /^without|lost/.test(body)), ['without open', 'without add']);
+});
+
+test('who is removed while away keeps no rows, and finds what she wrote among the refused', async () => {
+  const cleo = await server.createUser('cleo');
+  await setTasks("(1, 'a', 0)");
+  await ann.all(`CREATE TABLE sdk.team (name TEXT PRIMARY KEY); INSERT INTO sdk.team VALUES ('cleo');
+    CREATE POLICY team ON sdk.tasks USING (CURRENT_USER() IN (SELECT name FROM sdk.team));
+    CREATE POLICY letterbox ON sdk.notes FOR INSERT WITH CHECK (body LIKE 'Dear %')`);
+  const context = await browser.newContext();
+  const page = await open(context, cleo);
+  const keptRows = (count: number) => eventually(async () => assert.equal(await page.evaluate(async () => {
+    const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
+    await new Promise((done) => (opening.onsuccess = done));
+    const reading = opening.result.transaction('rows').objectStore('rows').getAll();
+    await new Promise((done) => (reading.onsuccess = done));
+    opening.result.close();
+    return JSON.stringify(reading.result).split('\\"body\\":').length - 1;
+  }), count));
+  await page.evaluate(() => show());
+  await keptRows(1);
+
+  await cutOff(page);
+  await page.evaluate(() => void tasks.insert({ body: 'late' }).catch(() => undefined));
+  await page.waitForFunction(() => queue.pending === 1);
+  await ann.ok("DELETE FROM sdk.team WHERE name = 'cleo'");
+  await context.setOffline(false);
+  await page.waitForFunction(() => queue.pending === 0 && tasks.getSnapshot().rows.length === 0);
+  await keptRows(0);
+
+  // A write that did not ask for its row does not when it is sent again: she may not read it.
+  await page.evaluate(() => insert('Hey').catch(() => undefined));
+  assert.deepEqual(await page.evaluate(() => queue.refused.map(({ row, error }) => [row!.values.body, error.sqlstate])),
+    [['late', '42501'], ['Hey', '42501']]);
+  await page.evaluate(() => queue.retry(queue.refused[1]!, { body: 'Dear Ann' }));
+  await eventually(async () => assert.ok((await bodies()).includes('Dear Ann')));
+
+  await ann.ok("INSERT INTO sdk.team VALUES ('cleo')");
+  await keptRows(1);
+  await ann.ok('ALTER TABLE sdk.tasks DISABLE ROW LEVEL SECURITY');
+  await keptRows(0);
+  await context.close();
 });
 
 test('what the server refuses is told, and holds nothing up', async () => {

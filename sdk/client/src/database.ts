@@ -53,7 +53,7 @@ const OLDEST_MS = 30 * 86_400_000;
 
 export interface KeptRows {
   load(question: string): Promise<Kept | undefined>;
-  save(question: string, kept: Kept): Promise<void>;
+  save(question: string, kept?: Kept): Promise<void>;
   clear(user: string): Promise<void>;
 }
 
@@ -72,7 +72,7 @@ export function createKeptRows(
     async save(question, kept) {
       const { session } = tokens;
       const user = await who();
-      const text = JSON.stringify(kept);
+      const text = JSON.stringify(kept ?? '');
       await change('rows', async (all) => {
         const keys = (await keysOf(all)).sort((a, b) => b[2] - a[2]);
         if (session !== tokens.session) {
@@ -87,7 +87,7 @@ export function createKeptRows(
             all.delete(key);
           }
         }
-        if (text.length < MOST) {
+        if (kept && text.length < MOST) {
           all.put(text, [user, question, kept.at, text.length] satisfies RowsKey);
         }
       });

@@ -200,7 +200,7 @@ function attachQueue(
       const key = newKey();
       const { row: old, request } = refusal;
       const row = old && { ...old, id: key, values: { ...old.values, ...changes }, at: Date.now() };
-      await add(row ? rowRequest(row) : request, key, row, refusal);
+      await add(row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request, key, row, refusal);
       void sendAll();
     },
   };

@@ -24,7 +24,7 @@ export type Watched<T> = T & {
   readonly $pending: boolean;
 };
 
-/** Rows stay when the connection goes, and when there is an error. `idle`: nothing was asked. */
+/** Rows stay when the connection goes, and at an error unless it forbids them. `idle`: nothing was asked. */
 export type Snapshot<T> = { readonly rows: readonly Watched<T>[] } & (
   | { readonly status: 'idle' | 'loading' | 'live'; readonly error?: undefined; readonly asOf?: undefined }
   /** `asOf`: when the rows were known to be up to date. */
@@ -71,7 +71,8 @@ export interface Device {
   waiting(): Promise<readonly RowWrite[]>;
   /** The rows that a watch showed last. */
   load(question: string): Promise<Kept | undefined>;
-  save(question: string, rows: Kept): Promise<void>;
+  /** Without rows, those that were kept go. */
+  save(question: string, rows?: Kept): Promise<void>;
 }
 export interface Kept extends Preloaded {
   /** When they were known to be up to date, in milliseconds since 1970. */
@@ -163,13 +164,17 @@ export function createWatch<T>(
 
   // ---- the subscription ----
 
+  function empty(): void {
+    rows = createRows(show);
+    overlay = lay();
+    asOf = undefined;
+  }
+
   /** After `disconnect` somebody else may be there, who may not see these rows. */
   function hideFromOthers(): void {
     if (session !== tokens.session) {
       session = tokens.session;
-      rows = createRows(show);
-      overlay = lay();
-      asOf = undefined;
+      empty();
     }
   }
 
@@ -195,6 +200,10 @@ export function createWatch<T>(
     if (event.type === 'error') {
       stop();
       hideFromOthers();
+      if (event.error.sqlstate === '42501') { // the table is closed to this user now
+        empty();
+        device?.save(name).catch(() => undefined);
+      }
       refresh('error', event.error);
     } else if (event.type === 'reconnecting') {
       refresh(stale());

@@ -36,9 +36,10 @@ export interface Writes extends WriteListener {
   follow(table: string, listener: WriteListener): () => void;
 }
 
-export const rowRequest = ({ kind, table, values, keys, json_strings }: RowWrite): SqlRequest => {
+/** `returns`: it asks for the row, which takes the right to read it. */
+export const rowRequest = ({ kind, table, values, keys, json_strings }: RowWrite, returns = true): SqlRequest => {
   const { sql, params } = writeRow(kind, table, values, keys);
-  return { sql: `${sql} RETURNING *`, params, json_strings };
+  return { sql: returns ? `${sql} RETURNING *` : sql, params, json_strings };
 };
 
 /** The row of an answer to such a request. */
