@@ -1,12 +1,12 @@
-// Serves the page of an example: index.html, and page.ts as page.js, made anew at each request.
-import { join } from 'node:path';
+// Serves the page of an example: index.html, and page.ts or page.tsx as page.js, made anew at each request.
+import { resolve } from 'node:path';
 import { context } from 'esbuild';
 
 export const server = process.env.KALAMDB_URL ?? 'http://127.0.0.1:8080';
 
 export async function servePage(folder: string): Promise<void> {
   const page = await context({
-    entryPoints: [join(folder, 'page.ts')],
+    entryPoints: [resolve(folder, 'page')],
     outdir: folder,
     bundle: true,
     write: false,

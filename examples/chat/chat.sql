@@ -1,23 +1,54 @@
-CREATE NAMESPACE IF NOT EXISTS phones;
+CREATE NAMESPACE team;
 
--- Everybody has rows of their own: a message is one row of who wrote it, and one of who reads it.
-CREATE TABLE IF NOT EXISTS phones.messages (
+-- Everybody knows everybody's name, and chooses their own.
+CREATE TABLE team.people (id TEXT PRIMARY KEY DEFAULT CURRENT_USER(), name TEXT NOT NULL UNIQUE)
+  WITH (OWNER_COLUMN = 'id');
+CREATE POLICY see ON team.people FOR SELECT USING (TRUE);
+CREATE POLICY introduce ON team.people FOR INSERT WITH CHECK (id = CURRENT_USER());
+
+CREATE TABLE team.rooms (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
+  name TEXT NOT NULL,
+  owner TEXT NOT NULL DEFAULT CURRENT_USER()
+);
+-- `seen` is the _seq of the last message that the member has read.
+CREATE TABLE team.members (room BIGINT, user_id TEXT, seen BIGINT NOT NULL DEFAULT 0, PRIMARY KEY (user_id, room))
+  WITH (OWNER_COLUMN = 'user_id');
+
+-- Anybody makes a room. Its owner invites and removes.
+CREATE POLICY see ON team.rooms FOR SELECT
+  USING (owner = CURRENT_USER() OR id IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY make ON team.rooms FOR INSERT WITH CHECK (owner = CURRENT_USER());
+CREATE POLICY see ON team.members FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY manage ON team.members USING (room IN (SELECT id FROM team.rooms WHERE owner = CURRENT_USER()));
+CREATE POLICY mark_read ON team.members FOR UPDATE USING (user_id = CURRENT_USER());
+
+-- Members read, and write in their own name. Without a policy for UPDATE or DELETE, what was said stays.
+CREATE TABLE team.messages (
+  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
+  room BIGINT NOT NULL,
   sender TEXT NOT NULL DEFAULT CURRENT_USER(),
-  recipient TEXT NOT NULL,
-  body TEXT NOT NULL,
-  sent_at TIMESTAMP DEFAULT NOW()
-) WITH (TYPE = 'USER');
+  sent_at TIMESTAMP NOT NULL DEFAULT NOW(),
+  body TEXT,
+  photo FILE
+) WITH (OWNER_COLUMN = 'sender');
+CREATE INDEX messages_by_room ON team.messages (room);
+CREATE POLICY see ON team.messages FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY say ON team.messages FOR INSERT WITH CHECK (sender = CURRENT_USER() AND sent_at = NOW()
+  AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
--- Rows in memory that are gone after three seconds.
-CREATE TABLE IF NOT EXISTS phones.typing (sender TEXT DEFAULT CURRENT_USER(), recipient TEXT NOT NULL)
-  WITH (TYPE = 'STREAM', TTL_SECONDS = 3);
+-- In memory, for three seconds: who is typing, and how far the assistant has come with its answer.
+CREATE TABLE team.typing (room BIGINT, sender TEXT DEFAULT CURRENT_USER(), draft TEXT, PRIMARY KEY (room, sender))
+  WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 3);
+CREATE POLICY see ON team.typing FOR SELECT
+  USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+CREATE POLICY say ON team.typing FOR INSERT
+  WITH CHECK (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
--- Take passwords of your own where others reach the server.
-CREATE USER IF NOT EXISTS 'ada' WITH PASSWORD 'Change-Me-7!' ROLE 'user';
-CREATE USER IF NOT EXISTS 'ben' WITH PASSWORD 'Change-Me-7!' ROLE 'user';
-CREATE USER IF NOT EXISTS 'postman' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
-
-CREATE TOPIC IF NOT EXISTS phones.outbox;
-ALTER TOPIC phones.outbox ADD SOURCE IF NOT EXISTS phones.messages ON INSERT;
-ALTER TOPIC phones.outbox ADD SOURCE IF NOT EXISTS phones.typing ON INSERT;
+-- The assistant, and the messages that call it. Take a password of your own where others reach the server.
+CREATE USER 'assistant' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
+INSERT INTO team.people VALUES ('assistant', 'Assistant');
+CREATE TOPIC team.questions;
+ALTER TOPIC team.questions ADD SOURCE team.messages ON INSERT WHERE body LIKE '@assistant %' AND sender <> 'assistant';

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Makes the chat on the server of this machine, unless it is there, and serves its page.
+# Makes the chat on the server of this machine, unless it is there, serves its page, and starts the assistant.
 cd "$(dirname "$0")/../.." || exit 1
 export KALAMDB_URL="${KALAMDB_URL:-http://127.0.0.1:8080}"
-"${KALAMDB_BUILD:-build/release}/kalam" -f examples/chat/chat.sql || exit 1
+kalam="${KALAMDB_BUILD:-build/release}/kalam"
+"$kalam" -c 'DESCRIBE team.typing' >/dev/null 2>&1 || "$kalam" -f examples/chat/chat.sql || exit 1
 exec npx tsx examples/chat/start.ts

@@ -1,64 +1,36 @@
-// The chat of docs/chat.md, word for word, while its server is stopped and killed at any moment. Nobody looks after the
-// workers and the pages: afterwards everybody has every message, with one answer to each, and the watches are right.
+// The chat of examples/chat while its server is stopped and killed at any moment. Nobody looks after the assistant and
+// the pages: afterwards every message is there once, with one answer to each question, and the watches are right, also
+// those of somebody who was removed and invited all the time.
 //
 // With KL_SOAK_SECONDS (`make soak`) there are ten restarts of either kind, in place of two.
 import assert from 'node:assert/strict';
-import { spawn, type ChildProcess } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
-import { Auth, createClient, type KalamError } from '@kalamdb/client';
+import { Auth, createClient, LogLevel, type KalamError } from '@kalamdb/client';
 import { eventually, seeded, sleep, type Random } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { bundle } from './lib/browser.js';
-import { blocks } from './lib/documents.js';
+import { startExample } from './lib/example.js';
 
 const restarts = process.env.KL_SOAK_SECONDS ? 10 : 2;
 
-/** The document's program. It goes on when it has come to its end: it has the workers. */
-async function startWorkers(server: Server): Promise<{ child: ChildProcess; said: () => string }> {
-  const file = join(server.dir, 'chat.mjs');
-  const code = blocks('docs/chat.md', 'ts').replaceAll('http://127.0.0.1:8080', server.url);
-  writeFileSync(file, await bundle(code, { platform: 'node' }));
-  const child = spawn(process.execPath, [file], { stdio: ['ignore', 'pipe', 'pipe'] });
-  let said = '';
-  child.stdout.on('data', (data) => (said += data));
-  child.stderr.on('data', (data) => (said += data));
-  await eventually(() => assert.match(said, /You said: Hello/), 30_000);
-  return { child, said: () => said };
-}
-
-interface Message {
-  id: string;
-  sender: string;
-  content: string;
-  state: string;
-}
-
-/** Somebody with the document's page open. */
+/** Somebody with the page open. */
 function createPerson(url: string, name: string, random: Random) {
-  const client = createClient({ url, authProvider: () => Auth.basic(name, 'SecureKey123!') });
+  const client = createClient({ url, auth: Auth.basic(name, 'Long-Enough-7!'), logLevel: LogLevel.None });
   const sent: string[] = [];
   const watches = {
-    messages: client.watch<Message>('team.messages', { where: { conversation_id: 1 }, orderBy: 'id', last: 50 }),
-    unread: client.watch(
-      "SELECT conversation_id, count(*) AS n FROM team.messages WHERE state = 'unread' GROUP BY conversation_id"),
-    typing: client.watch('SELECT DISTINCT sender FROM team.typing WHERE conversation_id = 1'),
+    all: client.watch<{ id: string }>('team.messages', { where: { room: 1 }, orderBy: '_seq' }),
+    last: client.watch<{ id: string }>('team.messages', { where: { room: 1 }, last: 5 }),
+    typing: client.watch('team.typing', { where: { room: 1 } }),
   };
   const errors: unknown[] = [];
-  const stops = Object.values(watches).map((watch) => watch.subscribe(({ status, error }) => {
-    if (status === 'error') {
-      errors.push(error);
-    }
-  }));
+  const stops = Object.values(watches).map((watch) => watch.subscribe(({ error }) => error && errors.push(error)));
 
-  /** A message that fails on the way is sent again, as by somebody who taps on it. */
-  async function write(): Promise<void> {
-    const content = `${name} ${sent.length}`;
+  /** What fails on the way is sent again, as by somebody who taps on it. */
+  async function insist(sql: string, ...params: unknown[]): Promise<void> {
+    const idempotencyKey = randomUUID();
     for (;;) {
       try {
-        await client.insert('team.messages', { conversation_id: 1, content }, { idempotencyKey: content });
-        sent.push(content);
+        await client.query(sql, params, { idempotencyKey });
         return;
       } catch (error) {
         assert.ok((error as KalamError).retryable, `${name} is told for good: ${error}`);
@@ -68,15 +40,13 @@ function createPerson(url: string, name: string, random: Random) {
   }
 
   return {
-    name, client, sent, write, errors, watches,
-    async chat(isOver: () => boolean) {
-      while (!isOver()) {
-        await client.insert('team.typing', { conversation_id: 1 }).catch(() => undefined);
-        await write();
-        const last = watches.messages.getSnapshot().rows.findLast((row) => row.state === 'unread');
-        await (last && watches.messages.update(last, { state: 'read' }).catch(() => undefined));
-        await sleep(random.int(400)); // they think
-      }
+    name, client, sent, insist, errors, watches,
+    async write() {
+      const body = `${sent.length % 4 ? 'I am' : '@assistant'} ${name} ${sent.length}`;
+      await client.insert('team.typing', { room: 1 }).catch(() => undefined);
+      await insist('INSERT INTO team.messages (room, body) VALUES (1, $1)', body);
+      sent.push(body);
+      await sleep(random.int(400)); // they think
     },
     async leave() {
       stops.forEach((stop) => stop());
@@ -89,14 +59,27 @@ test('a chat outlives restarts of its server', { timeout: 900_000 }, async () =>
   const random = seeded('chat');
   const server = await Server.start();
   const root = server.root();
-  await root.all(blocks('docs/chat.md', 'sql'));
-  await root.all(`CREATE USER 'carol' WITH PASSWORD 'SecureKey123!' ROLE 'user';
-    INSERT INTO team.members VALUES (1, 'carol')`);
-  const { child, said } = await startWorkers(server);
-  const people = ['alice', 'bob', 'carol'].map((name) => createPerson(server.url, name, random));
+  const example = await startExample('chat', server);
+  const names = ['ada', 'ben', 'cleo'];
+  await Promise.all(names.map((name) => server.createUser(name)));
+  await root.all(`INSERT INTO team.rooms VALUES (1, 'Lisbon', 'ada');
+    INSERT INTO team.members (room, user_id) VALUES (1, 'ada'), (1, 'ben')`);
+  const people = names.map((name) => createPerson(server.url, name, random));
+  const [ada, ben] = people;
+  let isOver = false;
+  let isInvited = false;
+  async function inviteOrRemove(): Promise<void> {
+    isInvited = !isInvited;
+    await ada.insist(isInvited ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
+      : "DELETE FROM team.members WHERE user_id = 'cleo'");
+    await sleep(random.int(600)); // she makes up her mind
+  }
   try {
-    let isOver = false;
-    const chats = Promise.all(people.map((person) => person.chat(() => isOver)));
+    const chats = Promise.all([ada.write, ben.write, inviteOrRemove].map(async (step) => {
+      while (!isOver) {
+        await step();
+      }
+    }));
     chats.catch(() => undefined); // told below
     const ends = Array.from({ length: restarts }, () => ['stop', 'kill'] as const).flat();
     while (ends.length > 0) {
@@ -108,36 +91,28 @@ test('a chat outlives restarts of its server', { timeout: 900_000 }, async () =>
     }
     isOver = true;
     await chats;
-    await Promise.all(people.map((person) => person.write()));
-    assert.equal(child.exitCode, null, 'the workers are there');
+    await ben.write();
+    assert.ok(example.isRunning(), 'the assistant is there');
 
-    const questions = ['Hello', ...people.flatMap((person) => person.sent)];
-    const all = [...questions, ...questions.map((question) => `You said: ${question}`)].sort();
-    for (const name of ['helper', ...people.map((person) => person.name)]) {
-      await eventually(async () => {
-        const rows = await root.rows(`EXECUTE AS USER '${name}' (SELECT content FROM team.messages)`);
-        assert.deepEqual(rows.flat().sort(), all, name);
-      }, 300_000); // the workers have a backlog, and others may use the machine
-    }
-    for (const { name, client, watches, errors } of people) {
-      await eventually(async () => {
-        const last = await client.sql<Message>`SELECT * FROM team.messages WHERE conversation_id = 1
-          ORDER BY id DESC LIMIT 50`;
-        assert.deepEqual(watches.messages.getSnapshot().rows.map(({ id, state }) => [id, state]),
-          last.reverse().map(({ id, state }) => [id, state]), name);
-        const [unread] = await client.sql<{ n: string }>`SELECT count(*) AS n FROM team.messages
-          WHERE state = 'unread'`;
-        assert.equal(watches.unread.getSnapshot().rows[0]?.n ?? '0', unread!.n, name);
+    const sent = people.flatMap((person) => person.sent);
+    const answers = sent.filter((body) => body.startsWith('@'))
+      .map((body) => `You asked "${body.replace('@assistant ', '')}". I am a stand-in: a model would know.`);
+    await eventually(async () => assert.deepEqual((await root.rows('SELECT body FROM team.messages')).flat().sort(),
+      [...sent, ...answers].sort()), 300_000); // the assistant has a backlog, and others may use the machine
+    const ids = (await root.rows('SELECT id FROM team.messages ORDER BY _seq')).flat();
+    for (const { name, watches, errors } of people) {
+      const all = name !== 'cleo' || isInvited ? ids : [];
+      await eventually(() => {
+        assert.deepEqual(watches.all.getSnapshot().rows.map(({ id }) => id), all, name);
+        assert.deepEqual(watches.last.getSnapshot().rows.map(({ id }) => id), all.slice(-5), name);
         assert.deepEqual(watches.typing.getSnapshot().rows, [], `${name}: nobody types any more`);
       }, 20_000);
       assert.deepEqual(errors, [], name);
     }
-    console.log(`${questions.length} messages`);
-  } catch (error) {
-    console.log(`The workers said:\n${said()}`);
-    throw error;
+    console.log(`${ids.length} messages`);
   } finally {
-    child.kill();
+    isOver = true;
+    example.stop();
     await Promise.all(people.map((person) => person.leave()));
   }
   await server.stop();

@@ -1,0 +1,197 @@
+// examples/chat, used by three people in a browser: at one server, and each at another one of a cluster.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { after, before, test } from 'node:test';
+import { gunzipSync } from 'node:zlib';
+import { createClient, type KalamError } from '@kalamdb/client';
+import type { Browser } from 'playwright-core';
+import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { openBrowser } from './lib/browser.js';
+import { blocks } from './lib/documents.js';
+import { startExample } from './lib/example.js';
+
+const folder = resolve(import.meta.dirname, '../../examples/chat');
+const picture = resolve(import.meta.dirname, '../../docs/pictures/live.png');
+const config = { 'auth.allow_signup': true, 'auth.confirm_email': false };
+
+let browser: Browser;
+before(async () => void (browser = await openBrowser()));
+after(() => browser.close());
+
+test('it is short, and its document has the same SQL', () => {
+  const all = (ending: RegExp) => readdirSync(folder).filter((name) => ending.test(name))
+    .map((name) => readFileSync(join(folder, name), 'utf8')).join('');
+  const lines = (text: string) => text.trimEnd().split('\n');
+  assert.ok(lines(all(/\.sql$/)).length < 60);
+  assert.ok(lines(all(/\.tsx?$/)).length < 150);
+  const statements = (sql: string) => lines(sql).filter((line) => line && !line.startsWith('--'));
+  assert.deepEqual(statements(blocks('docs/chat.md', 'sql')), statements(all(/\.sql$/)));
+});
+
+/** Somebody who signs up at the page, and talks to `node` in place of the server that it names. */
+async function signUp(name: string, site: string, named: Server, node: Server) {
+  const account = { email: `${name}@example.org`, password: 'a long password' };
+  const page = await (await browser.newContext()).newPage();
+  const complaints: string[] = [];
+  let heard = ''; // all that live queries have told
+  page.on('pageerror', (error) => complaints.push(String(error)));
+  page.on('websocket', (socket) => socket.on('framereceived', ({ payload }) =>
+    (heard += typeof payload === 'string' ? payload : gunzipSync(payload))));
+  await page.route('**/page.js', async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ response, body: (await response.text()).replaceAll(named.url, node.url) });
+  });
+  const enter = async (label: string, text: string) => {
+    await page.getByPlaceholder(label).fill(text);
+    await page.getByPlaceholder(label).press('Enter');
+  };
+  await page.goto(site);
+  await page.getByPlaceholder('E-mail').fill(account.email);
+  await page.getByPlaceholder('Password').fill(account.password);
+  await page.getByText('Sign up').click();
+  await enter('Your name', name);
+
+  /** The same person, who does without the page. */
+  const client = createClient({ url: node.url });
+  const { user: { id } } = await client.login(account);
+  const shows = (selector: string, ...texts: string[]) =>
+    eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts, name), 20_000);
+  await eventually(async () => assert.equal((await client.sql`SELECT 1 FROM team.people WHERE id = ${id}`).length, 1));
+  return {
+    id, page, client, complaints, enter, shows,
+    heard: () => heard,
+    say: (text: string) => enter('Message', text),
+    reads: (...texts: string[]) => shows('li[aria-busy=false] p', ...texts),
+    open: () => page.locator('nav > button').click(),
+    /** Resolves to its link when the browser has it. */
+    photo: async () => (await page.waitForFunction(() => {
+      const image = document.querySelector('img');
+      return image?.naturalWidth && image.src;
+    })).jsonValue() as Promise<string>,
+  };
+}
+type Person = Awaited<ReturnType<typeof signUp>>;
+
+/** `owner` and `member` are in the room, `stranger` is not. */
+async function tryToCheat(owner: Person, member: Person, stranger: Person): Promise<void> {
+  const [{ id: room }] = await owner.client.sql<{ id: string }>`SELECT id FROM team.rooms`;
+  const outcome = ({ client }: Person, sql: string) =>
+    client.query(sql).then(({ results }) => results[0]!.row_count, (error: KalamError) => error.sqlstate);
+  const attempts: [Person, string, string | number][] = [
+    [member, `INSERT INTO team.messages (room, sender, body) VALUES (${room}, '${owner.id}', 'x')`, '42501'],
+    [member, `INSERT INTO team.messages (room, sender, body) VALUES (${room}, 'assistant', 'x')`, '42501'],
+    [member, `INSERT INTO team.typing (room, sender) VALUES (${room}, '${owner.id}')`, '42501'],
+    [member, `INSERT INTO team.people VALUES ('somebody', 'Else')`, '42501'],
+    [member, `INSERT INTO team.rooms (name, owner) VALUES ('x', '${owner.id}')`, '42501'],
+    [member, `UPDATE team.people SET name = 'x' WHERE id = '${owner.id}'`, 0],
+
+    [member, `INSERT INTO team.messages (room, sent_at, body) VALUES (${room}, '2020-01-01', 'x')`, '42501'],
+    [member, `UPDATE team.messages SET body = 'x' WHERE TRUE`, 0],
+    [owner, 'DELETE FROM team.messages WHERE TRUE', 0],
+    [owner, `INSERT INTO team.messages (id, room) SELECT id, room FROM team.messages
+      ON CONFLICT (id) DO UPDATE SET body = 'x'`, '42501'],
+
+    [stranger, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${stranger.id}')`, '42501'],
+    [member, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${stranger.id}')`, '42501'],
+    [member, 'DELETE FROM team.members WHERE TRUE', 0],
+    [member, `UPDATE team.members SET seen = 0 WHERE user_id = '${owner.id}'`, 0],
+    [member, `UPDATE team.rooms SET owner = '${member.id}' WHERE TRUE`, 0],
+    [stranger, `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`, '23505'],
+    [stranger, `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`, '42501'],
+    [stranger, `INSERT INTO team.typing (room) VALUES (${room})`, '42501'],
+    ...['rooms', 'members', 'messages', 'typing'].map((table): [Person, string, number] =>
+      [stranger, `SELECT * FROM team.${table}`, 0]),
+  ];
+  for (const [who, sql, expected] of attempts) {
+    assert.equal(await outcome(who, sql), expected, sql);
+  }
+}
+
+async function chat(nodes: Server[], site: string): Promise<void> {
+  const people = await Promise.all(['Ada', 'Ben', 'Cleo']
+    .map((name, i) => signUp(name, site, nodes[0]!, nodes[i % nodes.length]!)));
+  const [ada, ben, cleo] = people as [Person, Person, Person];
+
+  // A room, and what Ben has not read in it.
+  await ada.enter('New room', 'Lisbon');
+  await ada.enter('Invite', 'Ben');
+  await ada.shows('header button:enabled', 'Ben');
+  await ada.say('Are you coming?');
+  await ada.reads('Are you coming?');
+  await ada.page.setInputFiles('input[type=file]', picture);
+  await ben.shows('nav mark', '2');
+  await ben.open();
+  const link = await ben.photo();
+  await ben.say('Yes');
+  const history = ['Are you coming?', '', 'Yes'];
+  await Promise.all([ada.reads(...history), ben.reads(...history)]);
+  await eventually(async () => assert.deepEqual(await ben.client.sql`SELECT 1 FROM team.members
+    WHERE seen < (SELECT max(_seq) FROM team.messages)`, []));
+  await ben.page.reload();
+  await ben.shows('nav > button', 'Lisbon');
+  await ada.say('Good');
+  history.push('Good');
+  await ben.shows('nav mark', '1');
+  await ben.open();
+
+  await eventually(async () => {
+    await ada.page.getByPlaceholder('Message').press('x');
+    assert.deepEqual(await ben.page.locator('.typing b').allTextContents(), ['Ada']);
+  });
+  await tryToCheat(ada, ben, cleo);
+  assert.doesNotMatch(cleo.heard(), /Lisbon|coming/);
+
+  // Cleo joins, and has the history. Ben is removed, and has nothing.
+  await ada.enter('Invite', 'Cleo');
+  await cleo.open();
+  await cleo.reads(...history);
+  assert.equal((await fetch(link)).status, 200);
+  const [{ room }] = await ben.client.sql<{ room: string }>`SELECT room FROM team.members`;
+  const watches = ['messages', 'typing', 'members'].map((table) => ben.client.watch(`team.${table}`));
+  let shown = '';
+  watches.forEach((watch) => watch.subscribe(({ rows }) => (shown += JSON.stringify(rows))));
+  await Promise.all(watches.map((watch) => watch.ready()));
+  await ada.page.locator('header button', { hasText: 'Ben' }).click();
+  await ben.shows('nav > button, main');
+  assert.equal((await fetch(link)).status, 404);
+  assert.equal((await fetch(await cleo.photo())).status, 200);
+  await assert.rejects(ben.client.insert('team.messages', { room, body: 'Wait' }), { sqlstate: '42501' });
+
+  // The assistant's answer grows, and stays.
+  const answer = 'You asked "a secret". I am a stand-in: a model would know.';
+  await cleo.say('@assistant a secret');
+  history.push('@assistant a secret', answer);
+  await Promise.all([ada.reads(...history), cleo.reads(...history)]);
+  assert.ok(new Set(ada.heard().match(/"draft":"You(\\.|[^"])*/g)).size > 2);
+  await ada.shows('.typing');
+  assert.deepEqual(watches.map((watch) => watch.getSnapshot().rows), [[], [], []]);
+  assert.doesNotMatch(ben.heard() + shown, /secret|You asked/);
+
+  await cleo.page.context().setOffline(true);
+  await cleo.say('From the tunnel');
+  await cleo.shows('li[aria-busy=true] p', 'From the tunnel');
+  await cleo.page.context().setOffline(false);
+  history.push('From the tunnel');
+  await Promise.all([ada.reads(...history), cleo.reads(...history)]);
+
+  assert.equal(Number(await nodes[0]!.root().value('SELECT count(*) FROM team.messages')), history.length);
+  assert.deepEqual(people.flatMap(({ complaints }) => complaints), []);
+  await Promise.all(people.flatMap(({ page, client }) => [page.context().close(), client.disconnect()]));
+}
+
+for (const where of ['one server', 'a cluster']) {
+  test(`three people at ${where}`, async () => {
+    const nodes = where === 'a cluster' ? await startCluster({ config }) : [await Server.start({ config })];
+    await (nodes.length > 1 && findLeader(nodes));
+    const example = await startExample('chat', nodes[0]!);
+    try {
+      await chat(nodes, example.url);
+    } finally {
+      example.stop();
+      await Promise.all(nodes.map((node) => node.stop()));
+    }
+  });
+}
