@@ -15,7 +15,7 @@ import { blocks } from './lib/documents.js';
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 const documents = ['README.md', 'docs/sdk.md', 'docs/memory.md', 'docs/chat.md', 'docs/llms.txt',
-  'docs/accounts.md'];
+  'docs/accounts.md', 'docs/from-supabase.md'];
 /** In the tree, so that imports are found. */
 const work = join(root, 'build/sdk-docs');
 
