@@ -265,7 +265,11 @@ enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_exp
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(args + 1, 2), position, &args[0], err));
     }
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_GE, &args[0], &args[1], position, &cmps[0], err));
+    const struct kl_expr *first = args[0];
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_LE, &args[0], &args[2], position, &cmps[1], err));
+    if (args[0] != first) { /* it has taken the type of the upper bound */
+        KL_TRY(kl_expr__cmp_resolve(b, KL_OP_GE, &args[0], &args[1], position, &cmps[0], err));
+    }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_BETWEEN, KL_TYPE(BOOLEAN), args, 3, &e, err));
     e->negate = negate;
     e->cmps = cmps;

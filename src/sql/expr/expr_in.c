@@ -144,6 +144,18 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
     return KL_OK;
 }
 
+/* For an argument whose type depends on the element beside it, as that of auth.uid() does. */
+static enum kl_rc compare_each(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,
+    size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
+    KL_TRY(each ? KL_OK : kl_sql__no_room(err));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_expr__compare(b, negate ? KL_OP_NE : KL_OP_EQ, arg, list[i], position, &each[i], err));
+    }
+    *ret = each[0];
+    return n > 1 ? kl_expr_logic(b, negate ? KL_EXPR_AND : KL_EXPR_OR, each, n, position, ret, err) : KL_OK;
+}
+
 enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *arg, struct kl_expr *const *list,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
@@ -158,6 +170,9 @@ enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *ar
     for (size_t i = 0; i < n; i++) {
         args[i + 1] = list[i];
         KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &arg, &args[i + 1], position, &cmps[i], err));
+        if (arg != args[0]) {
+            return compare_each(b, negate, args[0], list, n, position, ret, err);
+        }
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_IN, KL_TYPE(BOOLEAN), args, n + 1, &e, err));
     e->negate = negate;

@@ -138,7 +138,11 @@ static enum kl_rc case_conditions(struct kl_expr_builder *b, struct kl_expr **op
     }
     for (size_t i = 0; i < n; i++) {
         if (*operand) {
+            const struct kl_expr *before = *operand;
             KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[i], position, &cmps[i], err));
+            for (size_t k = 0; *operand != before && k < i; k++) { /* it has taken the type of this one */
+                KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[k], position, &cmps[k], err));
+            }
         } else {
             KL_TRY(kl_expr__want_bool(b, &conds[i], "CASE/WHEN", position, err));
         }
