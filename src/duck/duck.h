@@ -15,7 +15,8 @@
 #define KL_DUCK_MAX_SCANS 256 /* tables of one statement */
 #define KL_DUCK_MAX_COLS 1100 /* columns of one table */
 
-struct kl_duck; /* one thread at a time */
+struct kl_session; /* auth/auth.h */
+struct kl_duck;    /* one thread at a time */
 struct kl_duck_query;
 
 /* A scalar function of the native executor under a name of its own ("kl_n_lpad_tit"). TEXT, FILE
@@ -90,9 +91,10 @@ struct kl_duck_query {
     struct kl_charge *charge;
     /* What the functions kl_current_user(), kl_current_role(), kl_now() and the id functions
      * answer: plans are shared between callers, so none of it may stand in the text. */
-    struct kl_slice user, role, claims;
-    int64_t now_us;           /* microseconds since 1970 UTC */
-    struct kl_snowflake *ids; /* NULL: kl_snowflake_id() fails */
+    struct kl_slice user, role;
+    const struct kl_session *session; /* handed on to native functions; may be NULL */
+    int64_t now_us;                   /* microseconds since 1970 UTC */
+    struct kl_snowflake *ids;         /* NULL: kl_snowflake_id() fails */
     /* Flags of the result's columns (enum kl_col_flag); not looked at when their number differs. */
     const uint8_t *flags;
     size_t n_flags;

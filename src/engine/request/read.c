@@ -125,7 +125,7 @@ static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct 
     }
     scan->user = r->ctx.session->user;
     set_moment(r, t, scan);
-    scan->scanned = scan->guard == NULL ? r->scanned : NULL; /* which files were read tells of hidden rows */
+    scan->scanned = r->scanned;
     scan->sees_all = !kl_auth_is_guarded(r->ctx.session, t);
     scan->guarding = r->guarding;
     kl__eval_init(r, b, scan->arena, &ev);
@@ -412,7 +412,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .until = r->ctx.until,
         .charge = r->ctx.charge,
         .user = r->ctx.session->user,
-        .claims = r->ctx.session->claims,
+        .session = r->ctx.session,
         .role = kl_slice_str(kl_role_name(r->ctx.session->role)),
         .now_us = kl_clock_wall_us(),
         .ids = r->e->o.ids,

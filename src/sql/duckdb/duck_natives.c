@@ -93,9 +93,8 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
     const struct kl_expr *self = f->self;
     struct kl_expr call = *self;
     struct kl_steps steps = query ? kl_steps_until(query->until) : kl_steps_brief(); /* while a statement is prepared */
-    const struct kl_session session = {
-        .user = query ? query->user : KL_SLICE_NONE, .claims = query ? query->claims : KL_SLICE_NONE};
-    struct kl_eval ev = {.arena = arena, .session = &session, .now_us = query ? query->now_us : 0, .steps = &steps};
+    const struct kl_session nobody = {0}, *session = query && query->session ? query->session : &nobody;
+    struct kl_eval ev = {.arena = arena, .session = session, .now_us = query ? query->now_us : 0, .steps = &steps};
     call.n_args = (uint32_t)n;
     return call.func->fn(&call, &ev, args, ret, err);
 }
@@ -104,7 +103,7 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
 
 void kl_dp__duck_name(const struct kl_func *f, const char *letters, char *out, size_t size) {
     size_t index = (size_t)(f - kl_func__table);
-    bool word = f->name[0] >= 'a' && f->name[0] <= 'z';
+    bool word = f->name[0] >= 'a' && f->name[0] <= 'z' && !strchr(f->name, '.');
     int n = word ? snprintf(out, size, "kl_n_%s_", f->name) : snprintf(out, size, "kl_n_op%zu_", index);
     /* DuckDB takes d and D for the same. */
     for (; *letters && n >= 0 && (size_t)n + 3 < size; letters++) {

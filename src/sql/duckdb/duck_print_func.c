@@ -1,6 +1,7 @@
 /* Function calls: duck_functions.def has those that DuckDB runs in a way of its own, every other one is the native
  * function of func.def. What is in neither list never reaches DuckDB, under whatever spelling: a name is looked up as
- * PostgreSQL's parser gives it (folded, or exactly as quoted), and no schema but pg_catalog is accepted before it. */
+ * PostgreSQL's parser gives it (folded, or exactly as quoted), and no schema but pg_catalog is accepted before it.
+ * auth.uid() and its like have their schema in their names. */
 #include "sql/duckdb/duck_print_internal.h"
 #include "sql/bind/binder.h"
 #include "sql/func/func.h"
@@ -30,9 +31,8 @@ static bool same_name(const struct function *f, const char *name, size_t n_args)
 }
 
 static enum kl_rc find_function(struct kl_dp *p, PgQuery__FuncCall *f, struct function *ret) {
-    const char *schema = f->n_funcname == 2 ? kl_pg__string(f->funcname[0]) : "pg_catalog";
-    const char *name = f->n_funcname ? kl_pg__string(f->funcname[f->n_funcname - 1]) : NULL;
-    if (f->n_funcname > 2 || !name || !schema || strcmp(schema, "pg_catalog") != 0) {
+    const char *name = kl_sql__func_name(f).ptr;
+    if (!name || !name[0]) {
         return kl_dp__unknown_function(p, f);
     }
     if (f->func_variadic) {

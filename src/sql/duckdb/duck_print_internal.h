@@ -241,6 +241,9 @@ enum kl_rc kl_dp__no_operator(struct kl_dp *p, const char *name, int32_t locatio
 const char *kl_dp__comparison(PgQuery__Node **name, size_t n);
 /* One side of a comparison; beside: the other. */
 enum kl_rc kl_dp__side(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node *beside);
+/* auth.uid(), also as (SELECT auth.uid()). Beside a UUID it is one, or NULL for an account whose id is none. */
+bool kl_dp__is_uid(const PgQuery__Node *n);
+enum kl_rc kl_dp__uid_as_uuid(struct kl_dp *p, PgQuery__Node *n);
 enum kl_rc kl_dp__binary(struct kl_dp *p, PgQuery__Node *l, const char *op, PgQuery__Node *r); /* (l op r) */
 bool kl_dp__is_row_pair(const PgQuery__Node *l, const PgQuery__Node *r);
 /* l <op> r, field by field; op: = <> < <= > >= */

@@ -477,7 +477,7 @@ static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
 }
 
 static enum kl_rc in_values(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node **values, size_t n, bool negate) {
-    if (kl_dp__is_row_pair(x, values[0])) {
+    if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x)) {
         return kl_dp__each(p, x, negate ? "<>" : "=", values, n, negate);
     }
     KL_TRY(kl_dp__print(p, "(%e%s", x, negate ? " NOT IN (" : " IN ("));

@@ -4,6 +4,7 @@
  * compared as wholes in PostgreSQL, too. A list of values that stands in the text is compared value by
  * value: as a subquery it could not be part of an outer join's condition. */
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/bind/binder.h"
 
 static bool is_row(const PgQuery__Node *n) { return n && n->node_case == PG_QUERY__NODE__NODE_ROW_EXPR; }
 
@@ -84,8 +85,23 @@ enum kl_rc kl_dp__each(struct kl_dp *p, PgQuery__Node *x, const char *op, PgQuer
     return KL_OK;
 }
 
+bool kl_dp__is_uid(const PgQuery__Node *n) {
+    if (n && n->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
+        n->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK) {
+        const PgQuery__SelectStmt *s = n->sub_link->subselect->select_stmt;
+        n = s->n_target_list == 1 ? s->target_list[0]->res_target->val : NULL;
+    }
+    return n && n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL &&
+           kl_slice_eq_str(kl_sql__func_name(n->func_call), "auth.uid");
+}
+
+enum kl_rc kl_dp__uid_as_uuid(struct kl_dp *p, PgQuery__Node *n) { return kl_dp__print(p, "TRY_CAST(%e AS UUID)", n); }
+
 /* A parameter of the caller's that came as a number, beside a text, is one. */
 enum kl_rc kl_dp__side(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node *beside) {
+    if (kl_dp__is_uid(n) && kl_dp__infer(p, beside).id == KL_T_UUID) {
+        return kl_dp__uid_as_uuid(p, n);
+    }
     if (p->plain && n && n->node_case == PG_QUERY__NODE__NODE_PARAM_REF) {
         uint8_t id = kl_dp__infer(p, n).id;
         if ((kl_type_is_number(id) || id == KL_T_BOOLEAN) && kl_type_is_text(kl_dp__infer(p, beside).id)) {

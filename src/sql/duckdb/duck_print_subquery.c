@@ -217,7 +217,8 @@ static enum kl_rc compared(struct kl_dp *p, PgQuery__SubLink *s, const char *op,
         return compared_rows(p, s, s->testexpr->row_expr, op, query, cols);
     }
     kl_dp__puts(p, "(");
-    KL_TRY(tested(p, items, n, row, met));
+    bool uuid = kl_dp__is_uid(s->testexpr) && kl_dp__is_counted(cols) && cols->cols[0].type.id == KL_T_UUID;
+    KL_TRY(uuid ? kl_dp__uid_as_uuid(p, s->testexpr) : tested(p, items, n, row, met));
     kl_buf_printf(p->out, s->n_oper_name || all ? " %s %s" : " IN ", op, all ? "ALL" : "ANY");
     if (kl_dp__any_cramped(met)) {
         kl_dp__widened(p, query, met);
