@@ -6,6 +6,9 @@
  *                                         false, a second one asks whether some x = y is NULL. Likewise ANY and ALL
  *     EXISTS (SELECT FROM a, b WHERE c)   EXISTS (SELECT FROM a WHERE c1 AND EXISTS (SELECT FROM b WHERE c2))
  *     (SELECT x)                          x
+ *     x = ANY (ARRAY(SELECT ..))          x = ANY (SELECT ..)
+ *
+ * x IN (SELECT jsonb_array_elements_text(j)), the way to ask a list among the claims, becomes a call.
  *
  * Of joined tables the one that is compared with the outer row comes first. The caller's memberships then lie
  * innermost, and each set narrows the one around it. */
@@ -427,6 +430,36 @@ static enum kl_rc bind_tables(
     return bind_from(outer, p, 0, ret, err);
 }
 
+/* The array of jsonb_array_elements_text(array), which may be cast; NULL: n is something else. */
+static const PgQuery__Node *listed_json(const PgQuery__Node *n) {
+    n = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast->arg : n;
+    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+    struct kl_slice name = f != NULL && f->n_args == 1 && !f->over && !f->agg_filter ? kl_sql__func_name(f) : KL_S("");
+    bool lists =
+        kl_slice_eq_str(name, "jsonb_array_elements_text") || kl_slice_eq_str(name, "json_array_elements_text");
+    return lists ? f->args[0] : NULL;
+}
+
+static enum kl_rc bind_in_elements(
+    struct kl_policy_scope *s, const struct comparison *c, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *args[2] = {c->left};
+    struct kl_type type = KL_TYPE(TEXT), left = kl_expr_type(c->left);
+    if (c->target->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        KL_TRY(kl_sql__bind_type(&s->b, c->target->type_cast->type_name, &type, err));
+    }
+    if (!kl_slice_eq_str(c->op, "=") || c->test == KL_EXPR_IS_FALSE) {
+        return refuse(err, "anything but IN over the elements of a JSON array");
+    }
+    if (!is_same_order(left, type)) {
+        return kl_fail(
+            err, KL_E_TYPE, "operator does not exist: %s = %s", kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
+    }
+    KL_TRY(kl_type_is_integer(type.id) ? kl_expr_cast(&s->b.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err) : KL_OK);
+    KL_TRY(kl_sql__bind_expr(&s->b, listed_json(c->target), &args[1], err));
+    KL_TRY(kl_expr_call(&s->b.eb, KL_S(":in_elements"), args, 2, 0, ret, err));
+    return kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
+}
+
 /* Whether the comparison of an IN, ANY or ALL has this outcome for some row. */
 static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *link, enum kl_expr_test test,
     struct kl_expr **ret, struct kl_err *err) {
@@ -439,6 +472,9 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
     KL_TRY(take_apart(link, &p, err));
     KL_TRY(kl_sql__bind_expr(&s->b, link->testexpr, &c.left, err));
     c.target = p.value;
+    if (p.n_tables == 0 && listed_json(c.target) != NULL) {
+        return bind_in_elements(s, &c, ret, err);
+    }
     if (p.n_tables == 0) {
         KL_TRY(bind_comparison(s, &c, ret, err));
         return kl_expr_is(&s->b.eb, KL_EXPR_IS_TRUE, *ret, 0, ret, err);
@@ -479,8 +515,28 @@ static enum kl_rc bind_link(
     }
 }
 
+bool kl_sql__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret) {
+    bool any = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP_ANY;
+    if ((!any && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_OP_ALL) ||
+        e->rexpr->node_case != PG_QUERY__NODE__NODE_SUB_LINK ||
+        e->rexpr->sub_link->sub_link_type != PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK) {
+        return false;
+    }
+    *ret = *e->rexpr->sub_link;
+    ret->sub_link_type = any ? PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK : PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
+    ret->testexpr = e->lexpr;
+    ret->oper_name = e->name;
+    ret->n_oper_name = e->n_name;
+    return true;
+}
+
 enum kl_rc kl_sql__policy_condition(
     struct kl_policy_scope *s, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
+    PgQuery__SubLink link;
+    if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR && kl_sql__array_as_link(n->a_expr, &link) &&
+        link.sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK) {
+        return bind_some(s, &link, KL_EXPR_IS_TRUE, ret, err);
+    }
     if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
         n->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK) {
         return bind_some(s, n->sub_link, KL_EXPR_IS_TRUE, ret, err);

@@ -68,6 +68,34 @@ enum kl_rc kl_func__json_as_text(KL_FUNC_ARGS) { return give_text(ev, follow(e, 
 
 enum kl_rc kl_func__json_arrow_text(KL_FUNC_ARGS) { return give_text(ev, step(e, args), ret, err); }
 
+/* x IN (SELECT jsonb_array_elements_text(array)), with the elements cast to the type of x. */
+enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
+    struct kl_json_walk w;
+    struct kl_slice key, element;
+    *ret = kl_val_bool(false);
+    if (args[1].null) {
+        return KL_OK;
+    }
+    if (!kl_json_walk(&w, kl_val_slice(&args[1]), false)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot extract elements from what is not an array");
+    }
+    while (kl_json_next(&w, &key, &element)) {
+        struct kl_val text = kl_val_null(KL_T_TEXT), v;
+        KL_TRY(kl_eval_charge(ev, COMPARISON_COST, err));
+        KL_TRY(give_text(ev, element, &text, err));
+        if (text.null || args[0].null) {
+            *ret = kl_val_null(KL_T_BOOLEAN);
+            continue;
+        }
+        KL_TRY(kl_val_cast(&text, (struct kl_type){.id = args[0].type}, KL_CAST_EXPLICIT, ev->arena, &v, err));
+        if (kl_val_cmp(&args[0], &v) == 0) {
+            *ret = kl_val_bool(true);
+            break;
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_func__json_get_int(KL_FUNC_ARGS) {
     struct kl_slice at = follow(e, args);
     int64_t v;
