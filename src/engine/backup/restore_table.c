@@ -4,6 +4,9 @@
  *   beside    INTO, or the table is gone: the loaded table takes its name, with the definition of the backup
  *   in place  its rows take the place of those of the partition; the table keeps its definition (restore_in_place.c)
  *
+ * A table with row-level security that is put beside is closed to users. Its policies are those of the past, and the
+ * names in them may mean something else by now.
+ *
  * The subject of the job has four lines:
  *
  *   table, or nothing for all that the user has; '@' and the moment, 0 for that of the backup
@@ -18,6 +21,7 @@
 struct job {
     struct kl__restore_run run;
     struct kl_slice ns, name, into_ns, into_name; /* into_name empty: in place, if there is such a table */
+    bool is_closed;                               /* the table that was put beside */
 };
 
 /* ---- the subject ---- */
@@ -93,6 +97,13 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
 
 /* ---- beside ---- */
 
+/* Also a table that was PUBLIC in the backup, and has row-level security now. */
+static bool must_close(const struct job *j) {
+    const struct kl_table *was = j->run.tables[0].table, *now = kl_cat_table(kl__writer_current()->cat, j->ns, j->name);
+    return kl_table_has_row_security(was) || (was->type == KL_TABLE_SHARED && was->options.access == KL_ACCESS_PUBLIC &&
+                                                 now != NULL && now->options.row_security != KL_ROW_SECURITY_UNSAID);
+}
+
 static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
     const struct kl_table_as as = {kl_arena_printf(&j->run.arena, "%.*s", KL_FMT(j->into_ns)),
@@ -101,17 +112,25 @@ static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
-    return kl__restore_put(c, &j->run.tables[0], j->into_name.len > 0 ? &as : NULL, err);
+    bool renamed = j->into_name.len > 0;
+    KL_TRY(kl__restore_put(c, &j->run.tables[0], renamed ? &as : NULL, err));
+    const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
+    uint32_t version;
+    j->is_closed = must_close(j);
+    return j->is_closed ? kl_cat_alter_table(c->engine->o.catalog, renamed ? j->into_ns : j->ns,
+                              renamed ? j->into_name : j->name, &disable, kl_clock_wall_us(), &version, err)
+                        : KL_OK;
 }
 
 static enum kl_rc put_beside(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_show(&j->run, op_beside, false, err));
+    const char *closed = j->is_closed ? ", closed to users until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
     if (renamed) {
-        kl__job_say(j->run.job, "Restored %s as %.*s.%.*s", j->run.tables[0].table->qualified.ptr, KL_FMT(j->into_ns),
-            KL_FMT(j->into_name));
+        kl__job_say(j->run.job, "Restored %s as %.*s.%.*s%s", j->run.tables[0].table->qualified.ptr, KL_FMT(j->into_ns),
+            KL_FMT(j->into_name), closed);
     } else {
-        kl__job_say(j->run.job, "Restored %.*s.%.*s", KL_FMT(j->ns), KL_FMT(j->name));
+        kl__job_say(j->run.job, "Restored %.*s.%.*s%s", KL_FMT(j->ns), KL_FMT(j->name), closed);
     }
     return KL_OK;
 }
