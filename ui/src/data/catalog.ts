@@ -19,6 +19,8 @@ export interface Table {
   name: string;
   /** `user`, `shared`, `stream`, `view` or `system`. */
   kind: string;
+  /** True: policies open rows to users. False: it is disabled, which closes the table. */
+  rowSecurity?: boolean;
   columns: TableColumn[];
 }
 
@@ -28,6 +30,7 @@ interface Listed {
   namespace_id: string;
   table_name: string;
   table_type: string;
+  options: { row_security?: boolean } | null;
   columns: {
     column_name: string;
     data_type: DataType;
@@ -47,10 +50,11 @@ function toDefault(value: Listed['columns'][number]['default_value']): string | 
 
 export async function readCatalog(): Promise<void> {
   const found = await client.sql<Listed>('SHOW TABLES');
-  const next = found.map(({ namespace_id, table_name, table_type, columns }): Table => ({
+  const next = found.map(({ namespace_id, table_name, table_type, options, columns }): Table => ({
     namespace: namespace_id,
     name: table_name,
     kind: table_type,
+    rowSecurity: options?.row_security,
     columns: columns.map((column) => ({
       name: column.column_name,
       type: column.data_type,

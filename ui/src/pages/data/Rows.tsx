@@ -72,7 +72,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   /** A filter that is being made. */
   const [filter, setFilter] = useState<Filter>();
   const staged = edits.staged.value;
-  const canWrite = hasVersions(table) && !(table.kind === 'shared' && isUser());
+  const canWrite = hasVersions(table) && !(table.kind === 'shared' && isUser() && !table.rowSecurity);
   const clashes = [...staged.edits.values()].filter(({ theirs }) => theirs !== undefined);
   const waiting = edits.countOf(staged) - clashes.length;
 

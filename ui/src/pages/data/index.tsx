@@ -15,15 +15,18 @@ import { Everybody } from './Everybody.js';
 import { Import } from './Import.js';
 import { nameOf, readView, show, whoseRows } from './place.js';
 import { NewTable } from './NewTable.js';
+import { Policies } from './Policies.js';
 import { Rows } from './Rows.js';
 import type { View } from './select.js';
 import { Structure } from './Structure.js';
 import { Tables } from './Tables.js';
 
-const parts = { rows: 'Rows', structure: 'Structure', storage: 'Storage' };
+const parts = { rows: 'Rows', structure: 'Structure', policies: 'Policies', storage: 'Storage' };
 const lastTable = stored('data.table', '');
 /** STREAM tables, views and those of the server have no files. */
 const isArchived = ({ kind }: Table) => isAdmin() && /user|shared/.test(kind);
+const hasPart = (table: Table, part: string) =>
+  part === 'storage' ? isArchived(table) : part !== 'policies' || (table.kind === 'shared' && !isUser());
 const isWide = () => matchMedia('(min-width: 701px)').matches;
 
 /** Which table it is, and its parts. */
@@ -35,7 +38,7 @@ function Head({ view, part = 'rows' }: { view: View; part?: string }) {
       <a class="back" href={href('data')}>Tables</a>
       <h2 title={name}>{name}</h2><small>{table.kind}</small>
       <nav class="parts" aria-label="Parts of the table">
-        {Object.entries(parts).filter(([to]) => to !== 'storage' || isArchived(table)).map(([to, words]) => (
+        {Object.entries(parts).filter(([to]) => hasPart(table, to)).map(([to, words]) => (
           <a
             key={to} aria-current={to === part ? 'page' : undefined}
             href={href('data', name, ...(to === 'rows' ? [] : [to]))}
@@ -99,6 +102,7 @@ export default function Data() {
             <>
               <header class="data-head"><Head view={view} part={part} /></header>
               {part === 'structure' ? <Structure key={name} table={view.table} />
+                : part === 'policies' ? <Policies key={name} table={view.table} />
                 : <div class="structure"><Archive name={name!} /></div>}
             </>
           )}

@@ -1,0 +1,141 @@
+// The policies of a SHARED table, and what they leave of its rows for one user.
+import { useState } from 'preact/hooks';
+import type { QueryResult } from '@kalamdb/client';
+import { client } from '../../app/server.js';
+import { fullName, quoteName, type Table as DataTable } from '../../data/catalog.js';
+import { useLoad, useSql } from '../../data/load.js';
+import { useUsers } from '../../data/users.js';
+import { counted } from '../../data/words.js';
+import { Do, type Step } from '../../parts/Ask.js';
+import { Button, Field } from '../../parts/controls.js';
+import { Grid } from '../../parts/grid/Grid.js';
+import { States } from '../../parts/States.js';
+import { Table } from '../../parts/Table.js';
+import { toRows } from './rows.js';
+import { as, keysOf } from './select.js';
+
+interface Policy {
+  policyname: string;
+  permissive: string;
+  roles: string;
+  cmd: string;
+  qual: string | null;
+  with_check: string | null;
+}
+
+/** Rows on each side. */
+const MOST = 200;
+
+const newPolicy = (table: string): Step => ({
+  title: 'Create policy',
+  questions: [
+    { name: 'name', label: 'Name' },
+    {
+      name: 'command', label: 'Users may',
+      options: { SELECT: 'read', INSERT: 'insert', UPDATE: 'update', DELETE: 'delete', ALL: 'do everything with' },
+    },
+    { name: 'condition', label: 'Rows where', hint: 'Such as author = CURRENT_USER().' },
+  ],
+  sql: ({ name, command, condition }) => `CREATE POLICY ${quoteName(name!)} ON ${table} FOR ${command} ` +
+    `${command === 'INSERT' ? 'WITH CHECK' : 'USING'} (${condition})`,
+});
+
+/** `policies`: the rows are read again when they change. */
+function Seen({ table, user, policies }: { table: DataTable; user?: string; policies: string }) {
+  const name = fullName(table);
+  const title = user === undefined ? 'All rows' : `As ${user}`;
+  const found = useLoad(async (signal) => {
+    const { results } = await client.query([`SELECT count(*) AS n FROM ${name}`,
+      `SELECT * FROM ${name} ORDER BY ${keysOf(table).map(quoteName).join(', ')} LIMIT ${MOST}`,
+    ].map((sql) => as(user, sql)).join(';\n'), [], { signal });
+    const [total, first] = results as [QueryResult, QueryResult];
+    const columns = first.schema!.filter((column) => !/^_(seq|deleted)$/.test(column.name));
+    return { total: Number(toRows(total)[0]!.n), columns, rows: toRows(first) };
+  }, [name, policies]);
+  return (
+    <div>
+      <h3>{title}</h3>
+      <States of={found}>
+        {({ total, columns, rows }) => (
+          <>
+            <p class="quiet num" role="status">{counted(total, 'row')}{total > MOST && `, the first ${MOST}`}</p>
+            {rows.length > 0 && (
+              <Grid
+                label={title} columns={columns} rows={rows.length}
+                cell={(row, column) => rows[row]![columns[column]!.name] ?? null}
+              />
+            )}
+          </>
+        )}
+      </States>
+    </div>
+  );
+}
+
+export function Policies({ table }: { table: DataTable }) {
+  const name = fullName(table);
+  const policies = useSql<Policy>(`SHOW POLICIES ON ${name}`);
+  const [step, setStep] = useState<Step>();
+  const [typed, setTyped] = useState('');
+  const [user, setUser] = useState<string>();
+  const state = JSON.stringify([policies.value, table.rowSecurity]);
+  const drop = ({ policyname: one }: Policy): Step =>
+    ({ title: 'Drop policy', danger: true, sql: () => `DROP POLICY ${quoteName(one)} ON ${name}` });
+
+  return (
+    <div class="structure policies">
+      <section>
+        <header>
+          <h2>Policies</h2><span class="grow" />
+          <Button icon="plus" onClick={() => setStep(newPolicy(name))}>Policy</Button>
+        </header>
+        {table.rowSecurity === false && (
+          <p>Row-level security is disabled: the table is closed to users, whatever its policies say.</p>
+        )}
+        <States of={policies} empty={<p class="quiet">None. A policy opens some of the rows to users.</p>}>
+          {(all) => (
+            <Table
+              label="Policies" rows={all} keyOf={(one) => one.policyname}
+              columns={[
+                { title: 'Policy', show: (one) => <code>{one.policyname}</code> },
+                { title: 'For', show: (one) => `${one.cmd}${one.permissive === 'RESTRICTIVE' ? ', restrictive' : ''}` },
+                { title: 'To', spare: true, show: (one) => one.roles.slice(1, -1).replaceAll(',', ', ') },
+                {
+                  title: 'Rows', wide: true, show: ({ qual, with_check: check }) => (
+                    <code class="quiet condition">
+                      {[qual && `USING (${qual})`, check && `WITH CHECK (${check})`].filter(Boolean).join('\n')}
+                    </code>
+                  ),
+                },
+                {
+                  title: '', show: (one) => (
+                    <Button icon="bin" bare onClick={() => setStep(drop(one))}>{`Drop ${one.policyname}`}</Button>
+                  ),
+                },
+              ]}
+            />
+          )}
+        </States>
+      </section>
+      <section>
+        <header><h2>Who sees what</h2></header>
+        <form
+          onSubmit={(event) => {
+            event.preventDefault();
+            setUser(typed || undefined);
+          }}
+        >
+          <Field label="User" value={typed} set={setTyped} proposals={useUsers()} />
+          <Button type="submit" icon="users">Show their rows</Button>
+        </form>
+        <div class="sides">
+          <Seen table={table} policies="" />
+          {user === undefined
+            ? <p class="quiet">A user's rows are read in their name. The audit log says that it was you.</p>
+            : <Seen key={user} table={table} user={user} policies={state} />}
+        </div>
+      </section>
+      {step && <Do step={step} close={() => setStep(undefined)} />}
+    </div>
+  );
+}
