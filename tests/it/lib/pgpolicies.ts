@@ -1,0 +1,268 @@
+// Random tables with random policies, and statements over them, for this server and for PostgreSQL.
+//
+// Nothing here depends on the order in which rows are met: a subquery that gives one value asks for a key, and a
+// statement that could fail in two ways has one row, or its rows in a given order.
+import type { Random } from './random.js';
+
+export const users = ['ann', 'bob', 'cy'];
+const columns = 'id, room, who, n, stamp';
+
+export interface Table {
+  name: string;
+  key: string[];
+  unique: boolean; // (id, n)
+}
+export interface Statement {
+  sql: string;
+  writes?: string; // the table
+  ordered?: boolean; // its rows
+  mayChangeNothing?: boolean; // an UPDATE that leaves a row as it is does not count it here
+  withoutWhere?: string; // of ON CONFLICT DO UPDATE: the old row's policies are asked before WHERE here
+}
+
+// A policy reads tables without their own policies. PostgreSQL does that through the views of a superuser.
+export const policyForKalam = (sql: string) => sql.replaceAll('@', '');
+export const policyForPg = (sql: string) => sql.replaceAll('@', 'all_');
+
+export class PolicyGenerator {
+  readonly tables: Table[];
+  private aliases = 0;
+  private stamps = 0;
+  private readonly ids: number;
+
+  constructor(private readonly random: Random) {
+    this.ids = random.pick([8, 20, 70]);
+    this.tables = ['t0', 't1', 't2'].map((name) => ({
+      name, key: random.pick([['id'], ['id'], ['who', 'room'], ['room', 'id']]), unique: random.chance(0.2),
+    }));
+  }
+
+  private one<T>(...makers: (() => T)[]): T {
+    return this.random.pick(makers)();
+  }
+  private some<T>(from: number, to: number, make: (i: number) => T): T[] {
+    return Array.from({ length: this.random.range(from, to) }, (_, i) => make(i));
+  }
+  private maybe(chance: number, make: () => string): string {
+    return this.random.chance(chance) ? make() : '';
+  }
+
+  // ---- tables ----
+
+  create({ name, key, unique }: Table): string[] {
+    const indexes = ['room', 'who', 'who, room', 'room, id', 'n'].filter(() => this.random.chance(0.25));
+    return [
+      `CREATE TABLE ${name} (id INT, room INT, who TEXT DEFAULT CURRENT_USER, n ${this.random.pick(['INT', 'BIGINT'])},
+        stamp INT, PRIMARY KEY (${key})${unique ? ', UNIQUE (id, n)' : ''})`,
+      ...indexes.map((list) => `CREATE INDEX ON ${name} (${list})`),
+    ];
+  }
+  private value(column: string): string {
+    return column === 'who' ? `'${this.random.pick([...users, 'dee'])}'`
+      : String(this.random.int(column === 'id' ? this.ids : 6));
+  }
+  private stored(t: Table, column: string): string {
+    return !t.key.includes(column) && this.random.chance(0.1) ? 'NULL' : this.value(column);
+  }
+  private row(t: Table, own = false): string {
+    const who = own && this.random.chance(0.5) ? this.random.pick(['DEFAULT', 'CURRENT_USER']) : this.stored(t, 'who');
+    return `(${this.stored(t, 'id')}, ${this.stored(t, 'room')}, ${who}, ${this.stored(t, 'n')}, ${++this.stamps})`;
+  }
+  fill(t: Table): string {
+    return `INSERT INTO ${t.name} VALUES ${this.some(2, this.ids, () => this.row(t))} ON CONFLICT DO NOTHING`;
+  }
+
+  // ---- conditions; `scope` has the names of the rows that they can see, the innermost last ----
+
+  private me(): string {
+    return this.random.pick(['CURRENT_USER', 'auth.uid()', '(SELECT auth.uid())']);
+  }
+  private number(rel: string): string {
+    return `${rel}.${this.random.pick(['room', 'room', 'n', 'id'])}`;
+  }
+  private comparison(): string {
+    return this.random.pick(['=', '<>', '<', '<=', '>', '>=']);
+  }
+  private plain(rel: string): string {
+    const column = this.random.pick(['room', 'n', 'id']);
+    const [at, value] = [`${rel}.${column}`, () => this.value(column)];
+    return this.one(
+      () => `${rel}.who = ${this.me()}`,
+      () => `${rel}.who = ${this.me()}`,
+      () => `${rel}.who ${this.random.pick(['<>', 'IS DISTINCT FROM', '>='])} ${this.me()}`,
+      () => `${at} ${this.comparison()} ${value()}`,
+      () => `${at} ${this.comparison()} ${value()}`,
+      () => `${at} ${this.maybe(0.3, () => 'NOT ')}IN (${this.some(1, 4, value)}${this.maybe(0.1, () => ', NULL')})`,
+      () => `${at} BETWEEN ${this.random.int(3)} AND ${value()}`,
+      () => `${at} IS ${this.maybe(0.7, () => 'NOT ')}NULL`,
+      () => `${at} % 2 = ${this.random.int(2)}`,
+      () => `${at} ${this.comparison()} ${this.number(rel)}`);
+  }
+  private link(inner: string, outer: string): string {
+    const column = this.random.pick(['room', 'room', 'who', 'id']);
+    return this.one(
+      () => `${inner}.${column} = ${outer}.${column}`,
+      () => `${outer}.${column} = ${inner}.${column}`,
+      () => `${this.number(inner)} = ${this.number(outer)}`,
+      () => `${this.number(inner)} ${this.comparison()} ${this.number(outer)}`);
+  }
+  // FROM and WHERE of a subquery, and the name of a row in it.
+  private source(scope: string[], depth: number, linked: number, joins = true): [string, string] {
+    const names = this.some(1, joins && this.random.chance(0.3) ? 3 : 1, () => `s${this.aliases++}`);
+    const where: string[] = [];
+    const commas = this.random.chance(0.3);
+    const from = names.map((name, i) => {
+      const table = `@${this.random.pick(this.tables).name} ${name}`;
+      const on = i > 0 ? this.link(name, this.random.pick(names.slice(0, i))) : '';
+      where.push(...(commas && on ? [on] : []));
+      return i === 0 ? table : commas ? `, ${table}` : ` JOIN ${table} ON ${on}`;
+    });
+    const any = () => this.random.pick(names);
+    where.push(this.maybe(linked, () => this.link(any(), this.random.pick(scope))),
+      this.maybe(0.6, () => `${any()}.who = ${this.me()}`),
+      this.maybe(0.4, () => this.condition([...scope, any()], depth - 1)));
+    const conditions = where.filter(Boolean).join(' AND ');
+    return [`FROM ${from.join('')}${conditions && ` WHERE ${conditions}`}`, any()];
+  }
+  private subquery(scope: string[], depth: number): string {
+    const rel = scope.at(-1)!;
+    const column = this.random.pick(['room', 'room', 'room', 'who', 'id', 'n']);
+    const list = () => {
+      const [source, inner] = this.source(scope, depth, 0.2);
+      return `SELECT ${inner}.${column} ${source}`;
+    };
+    const byKey = () => {
+      const [t, inner] = [this.random.pick(this.tables), `s${this.aliases++}`];
+      const key = t.key.map((k) => `${inner}.${k} = ${k === 'who' ? this.me() : this.number(rel)}`);
+      return `(SELECT ${inner}.n FROM @${t.name} ${inner} WHERE ${key.join(' AND ')})`;
+    };
+    const left = column === 'who' && this.random.chance(0.5) ? this.me() : `${rel}.${column}`;
+    return this.one(
+      () => `${left} IN (${list()})`,
+      () => `${left} IN (${list()})`,
+      () => `${left} NOT IN (${list()})`,
+      () => `${left} ${this.comparison()} ${this.random.pick(['ANY', 'ALL'])} (${list()})`,
+      () => `${left} ${this.random.pick(['= ANY', '<> ALL'])} (ARRAY(${list()}))`,
+      () => `EXISTS (SELECT 1 ${this.source(scope, depth, 0.9)[0]})`,
+      () => `EXISTS (SELECT 1 ${this.source(scope, depth, 0.9)[0]})`,
+      () => `NOT EXISTS (SELECT ${this.source(scope, depth, 0.9)[0]})`,
+      () => `(SELECT count(*) ${this.source(scope, depth, 0.7, false)[0]}) ${this.comparison()} ${this.random.int(4)}`,
+      () => `${byKey()} ${this.comparison()} ${this.random.chance(0.5) ? this.value('n') : this.number(rel)}`);
+  }
+  private condition(scope: string[], depth: number): string {
+    const part = () => this.condition(scope, depth - 1);
+    const plain = () => this.plain(this.random.chance(0.85) ? scope.at(-1)! : this.random.pick(scope));
+    const subquery = () => this.subquery(scope, depth);
+    return depth <= 0 ? plain() : this.one(plain, plain, subquery, subquery, subquery, subquery,
+      () => `(${part()} AND ${part()})`,
+      () => `(${part()} OR ${part()})`,
+      () => `(${part()} OR ${subquery()})`,
+      () => this.one(() => `NOT (${subquery()})`, () => `(${subquery()}) IS ${this.random.pick(['NOT TRUE', 'NULL'])}`,
+        () => `coalesce(${part()}, TRUE)`, () => `CASE WHEN ${part()} THEN ${part()} ELSE ${part()} END`));
+  }
+
+  // ---- policies ----
+
+  policies({ name }: Table): string[] {
+    const commands = [...this.one(() => ['ALL'], () => ['ALL', 'SELECT'], () => ['SELECT', 'INSERT', 'UPDATE', 'DELETE']),
+      ...this.some(0, 3, () => this.random.pick(['ALL', 'SELECT', 'INSERT', 'UPDATE', 'DELETE']))];
+    const condition = () => (this.random.chance(0.12) ? 'TRUE' : this.condition([name], 2));
+    return [`ALTER TABLE ${name} ENABLE ROW LEVEL SECURITY`, ...commands.map((command, i) => {
+      const using = command !== 'INSERT' && (/SELECT|DELETE/.test(command) || this.random.chance(0.95));
+      const check = !using || (/ALL|UPDATE/.test(command) && this.random.chance(0.4));
+      return `CREATE POLICY p${i} ON ${name}${this.maybe(i > 0 ? 0.2 : 0, () => ' AS RESTRICTIVE')} FOR ${command}` +
+        this.maybe(0.3, () => ` TO ${this.random.pick(['PUBLIC', 'authenticated', 'anon, authenticated', 'anon'])}`) +
+        (using ? ` USING (${condition()})` : '') + (check ? ` WITH CHECK (${condition()})` : '');
+    })];
+  }
+
+  // ---- statements ----
+
+  private byKey(t: Table): string {
+    return t.key.map((k) => `${t.name}.${k} = ${this.value(k)}`).join(' AND ');
+  }
+  // Reads a column of the table. (SELECT ..) alone would make it a statement for DuckDB.
+  private where(t: Table): string {
+    const plain = () => this.plain(t.name).replaceAll('(SELECT auth.uid())', 'auth.uid()');
+    return this.one(plain, plain, () => this.byKey(t), () => `${t.name}.room = ${this.value('room')}`,
+      () => `${plain()} ${this.random.pick(['AND', 'OR'])} ${plain()}`,
+      () => `${t.name}.stamp > 0 AND ${policyForKalam(this.subquery([t.name], 1))}`);
+  }
+  private select(t: Table): Statement {
+    const { name } = t;
+    const other = this.random.pick(this.tables).name;
+    const where = this.maybe(0.6, () => ` WHERE ${this.where(t)}`);
+    const down = this.maybe(0.5, () => ' DESC');
+    const order = [...new Set([...this.random.pick([[], [], ['room', 'id'], ['n'], ['who']]), ...t.key])];
+    return this.one<Statement>(
+      () => ({ sql: `SELECT ${columns} FROM ${name}${where}` }),
+      () => ({ sql: `SELECT ${this.random.pick(['1', 'stamp', t.key.join()])} FROM ${name}${where}` }),
+      () => ({
+        sql: `SELECT ${columns} FROM ${name}${where} ORDER BY ${order.map((c) => c + down)} ` +
+          `LIMIT ${this.random.range(1, 6)}${this.maybe(0.3, () => ' OFFSET 2')}`,
+        ordered: true,
+      }),
+      () => ({ sql: `SELECT ${this.random.pick(['count(*)', 'max(id)', 'min(room), sum(n)'])} FROM ${name}${where}` }),
+      () => ({ sql: `SELECT room, count(*), max(stamp) FROM ${name}${where} GROUP BY room` }),
+      () => ({
+        sql: `SELECT ${name}.stamp, o.stamp FROM ${name} ${this.random.pick(['', 'LEFT', 'FULL'])} JOIN ${other} o ` +
+          `ON o.room = ${this.number(name)}${where}`,
+      }),
+      () => ({ sql: `WITH w AS (SELECT stamp FROM ${name}${where}) SELECT stamp FROM w UNION SELECT n FROM ${other}` }));
+  }
+  private returning({ name }: Table): string {
+    return this.maybe(0.35, () => ` RETURNING ${this.random.pick([`${name}.stamp, ${name}.who, ${name}.n`, '1'])}`);
+  }
+  private insert(t: Table): Statement {
+    const { name } = t;
+    const values = (most: number) => `INSERT INTO ${name} VALUES ${this.some(1, most, () => this.row(t, true))}`;
+    const column = this.random.pick(['n', 'room', 'who'].filter((c) => !t.key.includes(c)));
+    const update = ` ON CONFLICT (${t.key}) DO UPDATE SET stamp = ${++this.stamps}, ${column} = ` +
+      this.random.pick([`excluded.${column}`, this.value(column), `${name}.${column}`]);
+    const returning = this.returning(t);
+    const nothing = () => ` ON CONFLICT ${this.maybe(0.5, () => `(${t.key}) `)}DO NOTHING`;
+    return this.one<Statement>(
+      () => ({ sql: values(1) + returning }),
+      () => ({ sql: values(3) + returning }),
+      () => ({ sql: values(3) + nothing() + returning }),
+      () => ({ sql: values(1) + update + returning }),
+      () => {
+        const upsert = values(1) + update;
+        return { sql: `${upsert} WHERE ${this.plain(name).replace(/\(SELECT (.*)\)/, '$1')}`, withoutWhere: upsert };
+      },
+      () => {
+        const from = this.random.pick(this.tables);
+        return {
+          sql: `INSERT INTO ${name} SELECT coalesce(id, 0) + ${this.random.pick([0, 100, 200])}, coalesce(room, 0), ` +
+            `CURRENT_USER, n, stamp FROM ${from.name} WHERE ${this.where(from)} ORDER BY ${from.key.map((k) =>
+              `${from.name}.${k}`)} LIMIT 3${this.maybe(0.5, nothing)}${returning}`,
+        };
+      });
+  }
+  // WHERE of an UPDATE or DELETE, with its FROM or USING.
+  private target(t: Table, word: string): string {
+    return this.one(
+      () => ` WHERE ${this.where(t)}`,
+      () => ` WHERE ${this.where(t)}`,
+      () => ` WHERE ${this.where(t)}`,
+      () => ` ${word} ${this.random.pick(this.tables).name} o WHERE ${this.link('o', t.name)} AND ${this.plain('o')}`,
+      () => ' WHERE TRUE');
+  }
+  private update(t: Table): Statement {
+    const column = this.random.pick(['n', 'room', 'who', 'id'].filter((c) => !t.key.includes(c)));
+    const isUnique = t.unique && /^(id|n)$/.test(column);
+    const value = this.one(() => this.stored(t, column),
+      () => (column === 'who' ? 'CURRENT_USER' : `(${t.name}.${column} + 1) % 6`));
+    const target = isUnique ? ` WHERE ${this.byKey(t)}` : this.target(t, 'FROM');
+    return this.random.chance(0.15)
+      ? { sql: `UPDATE ${t.name} SET ${column} = ${value}${target}`, mayChangeNothing: true }
+      : { sql: `UPDATE ${t.name} SET ${column} = ${value}, stamp = ${++this.stamps}${target}${this.returning(t)}` };
+  }
+  statement(): Statement {
+    const t = this.random.pick(this.tables);
+    const remove = () => ({ sql: `DELETE FROM ${t.name}${this.target(t, 'USING')}${this.returning(t)}` });
+    const [insert, update] = [() => this.insert(t), () => this.update(t)];
+    return this.random.chance(0.4) ? this.select(t)
+      : { ...this.one<Statement>(insert, insert, insert, update, update, update, remove), writes: t.name };
+  }
+}

@@ -1,0 +1,182 @@
+// Row-level security beside PostgreSQL 15: random policies and statements (lib/pgpolicies.ts), as several users, have
+// to give the same rows, counts and SQLSTATEs, and leave the same tables.
+//
+// KL_IT_SEED repeats a run, KL_POLICY_STATEMENTS says how long it is. Skipped where there is no PostgreSQL.
+import assert from 'node:assert/strict';
+import { request } from 'node:http';
+import { test } from 'node:test';
+import { flushAll } from './lib/cold.js';
+import type { Client, Reply } from './lib/http.js';
+import type { Answer } from './lib/open.js';
+import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
+import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from './lib/pgpolicies.js';
+import { Random, scaled, seeded } from './lib/random.js';
+import { Server } from './lib/server.js';
+
+const total = Number(process.env.KL_POLICY_STATEMENTS ?? scaled(1500));
+const perRound = 50;
+const lanes = 4;
+
+const seeds: number[] = []; // of the rounds that are left
+const seen = { statements: 0, found: 0, written: 0, refused: 0, duplicates: 0, transactions: 0 };
+
+// Client's own way, by fetch() and with a check of each answer's form, would take more time than both databases.
+function post(client: Client, body: object): Promise<Answer> {
+  const headers = { 'content-type': 'application/json', authorization: `Bearer ${client.token}` };
+  return new Promise((resolve, reject) => {
+    request(`${client.url}/v1/api/sql`, { method: 'POST', headers }, (reply) => {
+      let text = '';
+      reply.on('data', (chunk) => (text += chunk)).on('end', () => resolve(JSON.parse(text)));
+    }).on('error', reject).end(JSON.stringify(body));
+  });
+}
+
+function lines(rows: unknown[][], ordered = false): string[] {
+  const all = rows.map((row) => row.map(String).join(' '));
+  return ordered ? all : all.sort();
+}
+
+// New tables in a namespace of their own, with new policies, and some statements.
+class Round {
+  private readonly generator: PolicyGenerator;
+  private readonly told: string[] = []; // all that was done, to repeat a failure by hand
+  private transaction?: string;
+
+  constructor(private readonly name: string, private readonly random: Random, private readonly pg: PgClient,
+    private readonly clients: Record<string, Client>) {
+    this.generator = new PolicyGenerator(random);
+  }
+
+  private async define(statements: string[]): Promise<void> {
+    const script = statements.join(';\n');
+    this.told.push(policyForKalam(script));
+    await Promise.all([this.clients.root.all(policyForKalam(script), undefined, this.name),
+      this.pg.ok(`RESET ROLE; ${policyForPg(script)}`)]);
+  }
+
+  private async send(who: string, sql: string, keep = false): Promise<Reply> {
+    this.told.push(`/* ${who} */ ${sql}`);
+    const answer = await post(this.clients[who],
+      { sql, namespace_id: this.name, keep_transaction: keep, transaction_id: this.transaction });
+    this.transaction = answer.transaction_id;
+    return answer;
+  }
+  private ask(who: string, sql: string): Promise<PgReply> {
+    return this.pg.query(`SET ROLE ${who}; ${sql}`);
+  }
+
+  // `by` sends it in the name of `who`. False: it has failed on both sides.
+  private async compare(by: string, who: string, s: Statement): Promise<boolean> {
+    const sql = by === who ? s.sql : `EXECUTE AS USER '${who}' (${s.sql})`;
+    const ours = await this.send(by, sql, this.transaction !== undefined);
+    const oldRowRefused = /USING expression/.test(ours.error?.message ?? '');
+    const theirs = await this.ask(who, oldRowRefused ? s.withoutWhere ?? s.sql : s.sql);
+    seen.statements++;
+    assert.equal(ours.error?.sqlstate, theirs.error?.code,
+      `here: ${ours.error?.message}; PostgreSQL: ${theirs.error?.message}`);
+    if (theirs.error) {
+      assert.match(theirs.error.code, /^(42501|23505)$/, theirs.error.message);
+      seen[theirs.error.code === '42501' ? 'refused' : 'duplicates']++;
+      return false;
+    }
+    const [{ rows = [], row_count: count }] = ours.results;
+    assert.deepEqual(lines(rows, s.ordered), lines(theirs.rows, s.ordered));
+    assert.ok(s.mayChangeNothing || count === Number(theirs.tag.split(' ').at(-1)), `${count} rows, ${theirs.tag}`);
+    seen[s.writes ? 'written' : 'found'] += Number(count > 0);
+    return true;
+  }
+
+  private async compareTables(names: string[]): Promise<void> {
+    const sql = (name: string) => `SELECT id, room, who, n, stamp FROM ${name}`;
+    for (const name of names) {
+      const [ours, theirs] = await Promise.all(
+        [post(this.clients.root, { sql: sql(name), namespace_id: this.name }), this.ask('root', sql(name))]);
+      assert.deepEqual(lines(ours.results[0].rows!), lines(theirs.rows));
+    }
+  }
+
+  // Of one user, or of root, who writes past the policies and acts for all users in turn.
+  private async runTransaction(): Promise<number> {
+    const by = this.random.pick([...users, 'root', 'root']);
+    let [done, ok] = [0, true];
+    await Promise.all([this.send(by, 'BEGIN', true), this.pg.ok('BEGIN')]);
+    for (const n = this.random.range(2, 6); ok && done < n; done++) {
+      ok = await this.compare(by, by === 'root' ? this.random.pick([...users, by]) : by, this.generator.statement());
+    }
+    const end = ok && this.random.chance(0.8) ? 'COMMIT' : 'ROLLBACK';
+    await this.pg.ok(end);
+    assert.equal(this.transaction && (await this.send(by, end, true)).error, undefined);
+    await this.compareTables(this.generator.tables.map((t) => t.name));
+    seen.transactions++;
+    return done;
+  }
+
+  private async runStatements(): Promise<void> {
+    const { generator, random } = this;
+    const archives = random.chance(0.3);
+    for (let done = 0; done < perRound;) {
+      if (archives && (done === 0 || random.chance(0.03))) {
+        this.told.push('-- all rows are archived');
+        await flushAll(this.clients.root, generator.tables.map((t) => `${this.name}.${t.name}`));
+      }
+      if (random.chance(0.08)) {
+        await this.define([generator.fill(random.pick(generator.tables))]);
+      }
+      if (random.chance(0.06)) {
+        done += await this.runTransaction();
+        continue;
+      }
+      const [who, s] = [random.pick(users), generator.statement()];
+      await this.compare(random.chance(0.1) ? 'root' : who, who, s);
+      await this.compareTables(s.writes ? [s.writes] : []);
+      done++;
+    }
+  }
+
+  async run(): Promise<void> {
+    const { generator, name } = this;
+    const { tables } = generator;
+    await Promise.all([this.clients.root.ok(`CREATE NAMESPACE ${name}`),
+      this.pg.ok(`RESET ROLE; CREATE SCHEMA ${name}; SET search_path = ${name}`)]);
+    try {
+      await this.define(tables.flatMap((t) => [...generator.create(t), generator.fill(t)]));
+      await this.pg.ok(`${tables.map((t) => `CREATE VIEW all_${t.name} AS TABLE ${t.name};`).join('')}
+        GRANT ALL ON SCHEMA ${name} TO PUBLIC; GRANT ALL ON ALL TABLES IN SCHEMA ${name} TO PUBLIC`);
+      await this.define(tables.flatMap((t) => generator.policies(t)));
+      await this.runStatements();
+    } catch (e) {
+      seeds.length = 0;
+      console.log(this.told.join(';\n'));
+      throw e;
+    }
+    await Promise.all([this.clients.root.ok(`DROP NAMESPACE ${name} CASCADE`),
+      this.pg.ok(`RESET ROLE; DROP SCHEMA ${name} CASCADE`)]);
+  }
+}
+
+test('random statements under random policies do what they do in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+  const random = seeded('policies', 1);
+  const [postgres, server] =
+    await Promise.all([Postgres.start(), Server.start({ config: { 'storage.durability': 'async' } })]);
+  t.after(() => Promise.all([postgres.stop(), server.stop()]));
+  const clients: Record<string, Client> = { root: server.root() };
+  for (const user of users) {
+    clients[user] = await server.createUser(user);
+  }
+  await (await postgres.connect()).ok(`CREATE ROLE root SUPERUSER; CREATE ROLE anon; CREATE ROLE authenticated;
+    ${users.map((user) => `CREATE ROLE ${user} IN ROLE authenticated;`).join('')}
+    CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC;
+    CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql STABLE AS 'SELECT current_user::text'`);
+
+  seeds.push(...Array.from({ length: Math.ceil(total / perRound) }, () => random.int(2 ** 31)));
+  await Promise.all(Array.from({ length: lanes }, async () => {
+    const pg = await postgres.connect();
+    for (let seed = seeds.pop(); seed !== undefined; seed = seeds.pop()) {
+      await new Round(`r${seed}`, new Random(seed), pg, clients).run();
+    }
+  }));
+  console.log(seen);
+  for (const what of ['found', 'written', 'refused'] as const) {
+    assert.ok(seen[what] > total / 20, `too few statements have ${what} anything`);
+  }
+});
