@@ -287,6 +287,8 @@ bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
  * enabled or disabled, a service account that is bound to names is a user. */
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
 bool kl_user_acts_for_all(const struct kl_user *u); /* kl_session.acts_for_all of its sessions */
+/* It may read all rows, or those that policies open. */
+bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t);
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);
 /* kl_user.acts_for of the caller, from the arena; empty when it is no service account. */
 enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,

@@ -19,6 +19,10 @@ bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t) {
     return kl_table_has_row_security(t) && !kl_auth_passes_policies(s);
 }
 
+bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
+    return kl_auth_is_guarded(s, t) || kl_auth_may_read(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+}
+
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command) {
     unsigned role = s->role == KL_ROLE_ANONYMOUS ? KL_POLICY_TO_ANONYMOUS : KL_POLICY_TO_USER;
     return p->commands & command && p->roles & role;

@@ -241,6 +241,8 @@ static inline bool kl_table_has_row_security(const struct kl_table *t) {
     return (said == KL_ROW_SECURITY_UNSAID ? t->n_policies > 0 : said == KL_ROW_SECURITY_ENABLED) &&
            !kl_table_is_for_admins(t);
 }
+/* "public", or names with the separator between them: "anon, authenticated". */
+void kl_policy_roles_text(unsigned roles, const char *separator, struct kl_buf *out);
 const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name); /* NULL */
 /* How long deleted rows are kept, and files that no row names any more. */
 static inline int64_t kl_table_retention_ms(const struct kl_table *t) {

@@ -3,6 +3,20 @@
  * Thread: the metadata writer, as part of an ALTER TABLE (alter.c). */
 #include "catalog/internal.h"
 
+void kl_policy_roles_text(unsigned roles, const char *separator, struct kl_buf *out) {
+    static const struct {
+        unsigned roles;
+        const char *name;
+    } known[] = {{KL_POLICY_TO_PUBLIC, "public"}, {KL_POLICY_TO_ANONYMOUS, "anon"},
+        {KL_POLICY_TO_USER, "authenticated"}, {KL_POLICY_TO_SERVICE, "service_role"}};
+    for (size_t i = 0; i < KL_LEN(known); i++) {
+        if ((roles & known[i].roles) == known[i].roles) {
+            roles &= ~known[i].roles;
+            kl_buf_printf(out, "%s%s", known[i].name, roles != 0 ? separator : "");
+        }
+    }
+}
+
 const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name) {
     for (size_t i = 0; i < t->n_policies; i++) {
         if (strcmp(t->policies[i].name, name) == 0) {

@@ -144,6 +144,12 @@ static void flush_policy_json(const struct kl_table_options *o, struct kl_buf *o
     }
 }
 
+static void row_security_json(const struct kl_table *t, struct kl_buf *out) {
+    if (kl_table_has_row_security(t) || t->options.row_security == KL_ROW_SECURITY_DISABLED) {
+        kl_buf_printf(out, ",\"row_security\":%s", kl_table_has_row_security(t) ? "true" : "false");
+    }
+}
+
 void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
     const struct kl_table_options *o = &t->options;
     switch (t->type) {
@@ -162,14 +168,17 @@ void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
             put_str(out, t->cols[kl_table_owner_col(t)].name);
             kl_buf_printf(out, ",\"on_erase\":\"%s\"", kl_on_erase_name(o->on_erase));
         }
+        row_security_json(t, out);
         flush_policy_json(o, out);
         break;
     case KL_TABLE_STREAM:
         kl_buf_printf(out,
             "{\"table_type\":\"STREAM\",\"ttl_seconds\":%u,\"eviction_strategy\":\"time_based\","
             "\"max_stream_size_bytes\":0"
-            ",\"max_buffer\":%u%s}",
+            ",\"max_buffer\":%u%s",
             o->ttl_seconds, o->max_buffer, o->shared_scope ? ",\"scope\":\"SHARED\"" : "");
+        row_security_json(t, out);
+        kl_buf_putc(out, '}');
         return; /* lives in memory: nothing is flushed, compressed or kept after its deletion */
     case KL_TABLE_SYSTEM:
         kl_buf_puts(out, "{\"table_type\":\"SYSTEM\"}");

@@ -202,6 +202,19 @@ static bool show_checks(struct kl_cli *cli, struct kl_slice space, struct kl_sli
     return show_rows(cli, &sql);
 }
 
+static bool show_policies(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql,
+        "SELECT policyname AS policy, lower(permissive) AS kind, cmd AS \"for\", btrim(roles, '{}') AS \"to\", "
+        "COALESCE(qual, '') AS \"using\", COALESCE(with_check, '') AS \"with check\" "
+        "FROM system.pg_policies WHERE schemaname = ");
+    put_quoted(&sql, space, '\'');
+    kl_buf_puts(&sql, " AND tablename = ");
+    put_quoted(&sql, table, '\'');
+    kl_buf_puts(&sql, " ORDER BY policyname");
+    return show_rows(cli, &sql);
+}
+
 /* Where rows are kept, when they are archived, how long deleted ones are told of. */
 static void put_options(struct kl_buf *out, const json_t *options) {
     const char *storage = json_string_value(json_object_get(options, "storage_id"));
@@ -226,6 +239,11 @@ static void put_options(struct kl_buf *out, const json_t *options) {
     }
     if (hours > 0) {
         kl_buf_printf(out, ", deletions known for %lld h", (long long)hours);
+    }
+    const json_t *security = json_object_get(options, "row_security");
+    if (security != NULL) {
+        kl_buf_puts(
+            out, json_is_true(security) ? ", row-level security" : ", row-level security disabled: closed to users");
     }
 }
 
@@ -252,9 +270,11 @@ static bool show_table(struct kl_cli *cli, const json_t *all, const json_t *row)
     const json_t *cell = kl_cli__cell_of(all, row, "options");
     json_t *options = json_is_string(cell) ? json_loads(json_string_value(cell), 0, NULL) : json_incref((json_t *)cell);
     show_title(cli, space_name, table_name, text(all, row, "table_type"), options);
+    bool has_policies = json_object_get(options, "row_security") != NULL;
     json_decref(options);
     return show_columns(cli, space, table) &&
-           (is_servers(space_name) || (show_indexes(cli, space, table) && show_checks(cli, space, table)));
+           (is_servers(space_name) || (show_indexes(cli, space, table) && show_checks(cli, space, table))) &&
+           (!has_policies || show_policies(cli, space, table));
 }
 
 static bool no_table(struct kl_cli *cli, const struct pattern *want) {

@@ -1,6 +1,7 @@
 /* `kalam dump [NAMESPACE]`: SQL that makes the same users, tables, rows, views and topics on an empty server.
  *
- * Rows of a USER table are written as their owner. Topics come last, so that the rows make no messages again. */
+ * Rows of a USER table are written as their owner. Policies follow all tables, since they may name later ones.
+ * Topics come last, so that the rows make no messages again. */
 #include "cli/copy.h"
 
 #include <errno.h>
@@ -16,6 +17,7 @@ struct dump {
     const char *path;
     FILE *file;
     struct kl_buf out;
+    struct kl_buf policies; /* of the tables written so far */
     struct kl_reply users, tables, topics;
     size_t n_tables; /* that were written */
 };
@@ -155,6 +157,19 @@ static enum kl_rc put_partitions(struct dump *d, struct kl_slice table, struct k
 
 /* ---- tables and views, in the order in which they were made ---- */
 
+/* Where the policies begin, which are the last statements of a definition. */
+static size_t find_policies(struct kl_slice definition) {
+    struct kl_split_part part;
+    size_t pos = 0;
+    do {
+        kl_cli__split_next(definition, &pos, &part);
+        if (kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
+            return part.offset;
+        }
+    } while (part.kind == KL_SPLIT_STATEMENT);
+    return definition.len;
+}
+
 static enum kl_rc put_definition(struct dump *d, struct kl_slice table, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SHOW CREATE TABLE %.*s", KL_FMT(table));
@@ -163,7 +178,11 @@ static enum kl_rc put_definition(struct dump *d, struct kl_slice table, struct k
     if (rc == KL_OK && text == NULL) {
         rc = kl_fail(err, KL_E_CORRUPT, "the server does not say how %.*s was made", KL_FMT(table));
     }
-    kl_buf_printf(&d->out, "\n%s;\n", text != NULL ? text : "");
+    char *definition = kl_xprintf("\n%s;\n", text != NULL ? text : "");
+    size_t policies = find_policies(kl_slice_str(definition));
+    kl_buf_slice(&d->out, kl_slice(definition, policies));
+    kl_buf_puts(&d->policies, definition + policies);
+    free(definition);
     kl_reply_deinit(&reply);
     free(sql);
     return rc;
@@ -296,6 +315,9 @@ static enum kl_rc write_all(struct dump *d, struct kl_err *err) {
     put_users(d);
     KL_TRY(put_namespaces(d, err));
     KL_TRY(put_tables(d, false, err));
+    kl_buf_puts(&d->out, d->policies.len > 0 ? "\n" : "");
+    kl_buf_slice(&d->out, kl_buf_view(&d->policies));
+    d->out.failed |= d->policies.failed;
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
     return flush(d, err);
@@ -306,6 +328,7 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     struct dump d = {.cli = cli, .only = space, .path = path != NULL ? path : "standard output", .file = stdout};
     struct kl_err err = {0};
     kl_buf_init(&d.out, (size_t)1 << 30);
+    kl_buf_init(&d.policies, (size_t)1 << 30);
     if (path != NULL) {
         d.file = fopen(path, "we");
     }
@@ -326,5 +349,6 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     kl_reply_deinit(&d.tables);
     kl_reply_deinit(&d.topics);
     kl_buf_deinit(&d.out);
+    kl_buf_deinit(&d.policies);
     return rc == KL_OK;
 }

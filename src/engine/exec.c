@@ -129,7 +129,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     if (r->retries == 0) {
         kl__run_audit(r, s);
     }
-    if (s->bound.explain == KL_EXPLAIN_ANALYZE) {
+    if (s->bound.explain >= KL_EXPLAIN_ANALYZE) {
         return start_in_pool(r, explain_in_pool);
     }
     if (s->bound.explain != KL_EXPLAIN_NONE) {

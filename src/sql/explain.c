@@ -9,6 +9,8 @@
  *
  * It shows what the caller wrote and the names that the caller may read, and nothing of the rows. */
 #include "sql/command/parse.h"
+#include "sql/expr/node.h"
+#include "sql/plan/guard.h"
 #include "sql/stmt.h"
 
 /* ---- options ---- */
@@ -36,7 +38,12 @@ static enum kl_rc take_option(struct kl_parser *p, enum kl_explain *ret) {
     bool on;
     if (kl_sql__take(p, "analyze")) {
         KL_TRY(take_switch(p, &on));
-        *ret = on ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
+        *ret = *ret == KL_EXPLAIN_POLICIES ? *ret : on ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
+        return KL_OK;
+    }
+    if (kl_sql__take(p, "policies")) {
+        KL_TRY(take_switch(p, &on));
+        *ret = on ? KL_EXPLAIN_POLICIES : *ret;
         return KL_OK;
     }
     if (kl_sql__take(p, "verbose")) {
@@ -74,6 +81,7 @@ enum kl_rc kl_sql__explain_options(
 struct print {
     struct kl_buf *out;
     int indent;
+    const struct kl_plan *plan; /* that has the subqueries of the path at hand */
     const struct kl_table *table;
     struct kl_slice *names; /* of the slots */
     size_t n_names;
@@ -121,7 +129,7 @@ static void bounds(struct print *p, const struct kl_access_path *a, const uint16
         kl_buf_printf(p->out, "%s%s = ", comma, p->table->cols[cols[i]].name);
         expr(p, a->eq[i]);
     }
-    const char *next = a->lo || a->hi || a->n_in > 0 ? p->table->cols[cols[a->n_eq]].name : "";
+    const char *next = a->lo || a->hi || a->n_in > 0 || a->in_set ? p->table->cols[cols[a->n_eq]].name : "";
     if (a->lo) {
         kl_buf_printf(p->out, "%s%s %s ", comma, next, a->lo_excl ? ">" : ">=");
         expr(p, a->lo);
@@ -130,6 +138,10 @@ static void bounds(struct print *p, const struct kl_access_path *a, const uint16
     if (a->hi) {
         kl_buf_printf(p->out, "%s%s %s ", comma, next, a->hi_excl ? "<" : "<=");
         expr(p, a->hi);
+    }
+    if (a->in_set) {
+        kl_buf_printf(p->out, "%s%s IN (the caller's set of %s)", comma, next,
+            p->plan->subqueries[a->in_set->index]->table->qualified.ptr);
     }
     if (a->n_in > 0) {
         kl_buf_printf(p->out, "%s%s IN (", comma, next);
@@ -205,6 +217,38 @@ static void access_path(struct print *p, const struct kl_access_path *a) {
     bounds(p, a, cols);
 }
 
+/* The names of the policies, as they add up. */
+static void guard_parts(struct print *p, const struct kl_guard *g) {
+    size_t permissive = 0, n = 0;
+    for (size_t i = 0; i < g->n_parts; i++) {
+        permissive += !g->parts[i].restrictive;
+    }
+    if (permissive == 0) {
+        text(p, "no policy lets a row through");
+        return;
+    }
+    bool brackets = permissive > 1 && permissive < g->n_parts;
+    for (size_t i = 0; i < g->n_parts; i++) {
+        if (!g->parts[i].restrictive) {
+            kl_buf_printf(p->out, "%s\"%s\"", n++ > 0 ? " OR " : brackets ? "(" : "", g->parts[i].policy);
+        }
+    }
+    text(p, brackets ? ")" : "");
+    for (size_t i = 0; i < g->n_parts; i++) {
+        if (g->parts[i].restrictive) {
+            kl_buf_printf(p->out, " AND \"%s\"", g->parts[i].policy);
+        }
+    }
+}
+
+static void guards(struct print *p, const char *label, const struct kl_guard *g) {
+    for (; g; g = g->next) {
+        line(p, label);
+        kl_buf_printf(p->out, " for %s: ", kl_policy_command_name(g->command));
+        guard_parts(p, g);
+    }
+}
+
 static void filter(struct print *p, const struct kl_expr *e) {
     if (e) {
         line(p, "Filter: ");
@@ -240,6 +284,7 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
     if (plan->table) {
         set_names(p, plan->table, s->slots, s->n_slots, arena);
         access_path(p, &plan->access);
+        guards(p, "Policies", plan->guard);
     }
     filter(p, s->filter);
     if (s->n_aggs > 0) {
@@ -270,6 +315,7 @@ static void duck_plan(struct print *p, const struct kl_plan *plan, struct kl_are
         p->indent++;
         set_names(p, s->table, NULL, 0, arena);
         access_path(p, &s->access);
+        guards(p, "Policies", s->guard);
         p->indent--;
     }
     line(p, "SQL: ");
@@ -299,6 +345,9 @@ static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_ar
         access_path(p, &plan->access);
         filter(p, plan->dml->filter);
     }
+    guards(p, "Policies", plan->guard);
+    guards(p, "New rows, policies", w ? w->insert_guard : NULL);
+    guards(p, "Changed rows, policies", w ? w->update_guard : NULL);
     if (w && w->query) {
         line(p, "Rows:");
         p->indent++;
@@ -309,6 +358,7 @@ static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_ar
 }
 
 static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
+    p->plan = plan;
     switch (plan->kind) {
     case KL_PLAN_SELECT:
         select_plan(p, plan, arena);

@@ -297,12 +297,13 @@ static enum kl_rc check_as(struct binding *b) {
         KL_FMT(p->table->qualified));
 }
 
-/* Planned as written, so that conditions are shown with the values that they have. */
+/* Planned as written, so that conditions are shown with the values that they have. The role that counts is that of
+ * the actor: inside EXECUTE AS USER an administrator sees the user's plan. */
 static enum kl_rc bind_explain(struct binding *b, struct kl_slice prefix) {
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding inner = *b;
     enum kl_explain explain;
-    KL_TRY(kl_auth_may(ctx.session->role, KL_MAY_EXPLAIN, b->err));
+    KL_TRY(kl_auth_may(KL_MAX(ctx.session->role, ctx.session->actor_role), KL_MAY_EXPLAIN, b->err));
     KL_TRY(kl_sql__explain_options(b->stmt, &explain, &inner.stmt, b->err));
     enum form form = form_of(inner.stmt);
     if (form != FORM_SHAPE && form != FORM_PLAIN) {
@@ -318,9 +319,12 @@ static enum kl_rc bind_explain(struct binding *b, struct kl_slice prefix) {
     b->ret->explain = explain;
     const struct kl_plan *p = b->ret->plan;
     bool reads = p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK;
-    return explain == KL_EXPLAIN_ANALYZE && !reads
-               ? kl_sql__unavailable(b->err, "EXPLAIN ANALYZE of a statement that changes rows")
-               : KL_OK;
+    if (explain == KL_EXPLAIN_PLAN || reads) {
+        return KL_OK;
+    }
+    return kl_sql__unavailable(b->err, explain == KL_EXPLAIN_ANALYZE
+                                           ? "EXPLAIN ANALYZE of a statement that changes rows"
+                                           : "EXPLAIN (POLICIES) of a statement that changes rows");
 }
 
 static enum kl_rc bind_any(struct binding *b) {

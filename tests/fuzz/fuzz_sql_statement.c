@@ -31,9 +31,10 @@ static void define(const char *sql, const struct kl_session *session) {
     kl_arena_init(&arena, 0);
     KL_ASSERT(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, &arena, &b, &err) == KL_OK);
     KL_ASSERT(kl_catalog_begin(catalog, batch, &err) == KL_OK);
-    enum kl_rc rc = b.plan->kind == KL_PLAN_CREATE_NAMESPACE
-                        ? kl_cat_create_namespace(catalog, b.plan->name, 1, &err)
-                        : kl_cat_create_table(catalog, b.plan->create, 1, &id, &err);
+    enum kl_rc rc = b.plan->kind == KL_PLAN_CREATE_NAMESPACE ? kl_cat_create_namespace(catalog, b.plan->name, 1, &err)
+                    : b.plan->alter != NULL ? kl_cat_alter_table(catalog, KL_S("a"), kl_slice_str(b.plan->table->name),
+                                                  b.plan->alter, 1, &id, &err)
+                                            : kl_cat_create_table(catalog, b.plan->create, 1, &id, &err);
     KL_ASSERT(rc == KL_OK && kl_store_commit(store, &batch, 1, false, &err) == KL_OK);
     kl_catalog_publish(catalog);
     kl_bound_release(&b);
@@ -59,6 +60,9 @@ static void start(const struct kl_session *session) {
         session);
     define("CREATE STREAM TABLE a.s (k TEXT, v BYTES) RETENTION 5", session);
     define("CREATE SHARED TABLE a.h (a INT, b TEXT, n DECIMAL(10,2), PRIMARY KEY (a, b))", session);
+    define("CREATE SHARED TABLE a.p (id INT PRIMARY KEY, a INT, b TEXT)", session);
+    define("CREATE POLICY p ON a.p USING (a IN (SELECT a FROM a.h WHERE b = auth.uid())) WITH CHECK (b = auth.uid())",
+        session);
     atexit(finish);
 }
 
@@ -125,6 +129,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
             work_out(&b, &session, &arena);
             kl_bound_release(&b);
         }
+    }
+    session.role = session.actor_role = KL_ROLE_USER; /* for whom the policies are bound too */
+    if (kl_sql_bind(&ctx, kl_slice(data, size), params, 2, &arena, &b, &err) == KL_OK) {
+        kl_bound_release(&b);
     }
     kl_arena_deinit(&arena);
     kl_cat_release(cat);

@@ -1,5 +1,5 @@
 /* EXPLAIN: the plan's lines as rows of one column; with ANALYZE the statement runs first, in the query pool, into a
- * sink that only counts. */
+ * sink that only counts. POLICIES adds how many rows each policy lets through; only an administrator can ask that. */
 #include "engine/request/run.h"
 #include "engine/scan/tiers.h"
 
@@ -22,6 +22,121 @@ static enum kl_rc count_row(struct kl_sink *s, const struct kl_val *vals, struct
 static void count_end(struct kl_sink *s, uint64_t rows) {}
 
 static void count_message(struct kl_sink *s, uint64_t rows, struct kl_slice message) {}
+
+/* ---- what each policy lets through ---- */
+
+struct policy_counts {
+    const struct kl_guard *guard;
+    const struct kl_select *select; /* only rows that meet its filter count; NULL: all */
+    uint64_t rows, passed, by_part[KL_POLICIES_MAX + 1];
+};
+
+/* row: every column, then _seq and _deleted. */
+static enum kl_rc count_policies_row(
+    struct policy_counts *c, struct kl_eval ev, struct kl_val *row, struct kl_err *err) {
+    const struct kl_guard *g = c->guard;
+    size_t n_cols = g->table->n_cols;
+    bool passes = true;
+    if (c->select != NULL) {
+        struct kl_val *slots = row + n_cols + 2;
+        for (size_t i = 0; i < c->select->n_slots; i++) {
+            int col = c->select->slots[i];
+            slots[i] = row[col >= 0 ? (size_t)col : n_cols + (col == KL_COL_DELETED)];
+        }
+        ev.row = slots;
+        KL_TRY(kl_expr_test_row(c->select->filter, &ev, &passes, err));
+    }
+    if (!passes) {
+        return KL_OK;
+    }
+    ev.row = row;
+    for (size_t i = 0; i < g->n_parts; i++) {
+        KL_TRY(kl_expr_test_row(g->parts[i].test, &ev, &passes, err));
+        c->by_part[i] += passes;
+    }
+    KL_TRY(kl_guard_test(g, &ev, &passes, err));
+    c->rows++;
+    c->passed += passes;
+    return KL_OK;
+}
+
+/* Reads the whole table: the statement's own path may pass by rows that are hidden. */
+static enum kl_rc count_policies(
+    struct kl__run *r, struct policy_counts *c, const struct kl_eval *ev, struct kl_err *err) {
+    struct kl_table *t = (struct kl_table *)c->guard->table;
+    int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, t->n_cols + 2);
+    struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, t->n_cols + 2 + (c->select ? c->select->n_slots : 0));
+    struct kl_source *source;
+    if (slots == NULL || row == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the query is larger than its memory");
+    }
+    for (size_t i = 0; i < t->n_cols; i++) {
+        slots[i] = (int16_t)i;
+    }
+    slots[t->n_cols] = KL_COL_SEQ;
+    slots[t->n_cols + 1] = KL_COL_DELETED;
+    const struct kl_scan scan = {.table = t,
+        .user = r->ctx.session->user,
+        .until = &r->ctx.until,
+        .slots = slots,
+        .n_slots = t->n_cols + 2,
+        .arena = ev->arena,
+        .sees_all = true};
+    KL_TRY(kl_engine_scan(r->e, &scan, &source, err));
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    enum kl_rc rc;
+    do {
+        rc = kl_until_check(&r->ctx.until, err);
+        rc = rc == KL_OK ? source->next(source, row, err) : rc;
+        rc = rc == KL_OK ? count_policies_row(c, *ev, row, err) : rc;
+        kl_arena_rewind(ev->arena, mark);
+    } while (rc == KL_OK);
+    source->close(source);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, const struct kl_guard *g,
+    struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_plan *p = b->plan;
+    struct policy_counts c = {.guard = g, .select = p->kind == KL_PLAN_SELECT && p->select->filter ? p->select : NULL};
+    struct kl_guarding guarding;
+    struct kl_eval ev;
+    kl__worker_begin(w, r->ctx.charge);
+    kl__eval_init(r, b, &w->scratch, &ev);
+    kl_guarding_init(&guarding, r->e, p, &ev);
+    guarding.moment.until = &r->ctx.until;
+    enum kl_rc rc = count_policies(r, &c, &ev, err);
+    kl_guarding_deinit(&guarding);
+    kl__worker_end(w);
+    kl_buf_printf(out, "\nPolicies of %s let through %llu of %llu rows%s", g->table->qualified.ptr,
+        (unsigned long long)c.passed, (unsigned long long)c.rows, c.select ? " that meet the filter" : "");
+    for (size_t i = 0; i < g->n_parts; i++) {
+        kl_buf_printf(out, "\n  \"%s\"%s: %llu", g->parts[i].policy, g->parts[i].restrictive ? ", restrictive" : "",
+            (unsigned long long)c.by_part[i]);
+    }
+    return rc;
+}
+
+static enum kl_rc explain_policies(
+    struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_plan *p = b->plan;
+    size_t before = out->len;
+    KL_TRY(p->guard != NULL ? put_policies(r, b, p->guard, w, out, err) : KL_OK);
+    for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
+        const struct kl_guard *g = p->duck->scans[i].guard;
+        for (size_t k = 0; k < i; k++) { /* scans of one table share their guard */
+            g = p->duck->scans[k].guard == g ? NULL : g;
+        }
+        KL_TRY(g != NULL ? put_policies(r, b, g, w, out, err) : KL_OK);
+    }
+    if (out->len == before) {
+        kl_buf_puts(
+            out, kl_auth_passes_policies(r->ctx.session)
+                     ? "\nPolicies: this role passes by them. Try EXECUTE AS USER 'name' (EXPLAIN (POLICIES) ..)"
+                     : "\nPolicies: no table of this statement has row-level security");
+    }
+    return KL_OK;
+}
 
 /* ---- the answer ---- */
 
@@ -59,6 +174,9 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     struct kl__scanned scanned = {0};
     uint64_t files = 0;
     struct kl_buf text;
+    if (b->explain == KL_EXPLAIN_POLICIES && r->writer != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "EXPLAIN (POLICIES) counts committed rows: run it outside a transaction");
+    }
     int64_t start = kl_clock_mono_ns();
     kl_map_init(&scanned.files);
     r->scanned = &scanned;
@@ -82,7 +200,8 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         kl_buf_printf(&text, "\nArchived files read: %zu of %llu", files_read, (unsigned long long)files);
     }
     kl_buf_printf(&text, "\nTime: %lld.%03lld ms", (long long)(us / 1000), (long long)(us % 1000));
-    rc = answer_lines(r, &text, err);
+    rc = b->explain == KL_EXPLAIN_POLICIES ? explain_policies(r, b, w, &text, err) : KL_OK;
+    rc = rc == KL_OK ? answer_lines(r, &text, err) : rc;
     kl_buf_deinit(&text);
     return rc;
 }

@@ -1,5 +1,5 @@
-/* Relations that the catalog answers: namespaces, tables, schema versions, columns, indexes, storages, types. A
- * reference to one of them may be inside a listing (SHOW TABLES ...), which every role may ask for: what is not for
+/* Relations that the catalog answers: namespaces, tables, schema versions, columns, indexes, policies, storages,
+ * types. A reference to one of them may be inside a listing (SHOW TABLES ...), which every role may ask for: what is not for
  * every role is left out by the session's own. */
 #include "engine/archive/archive.h"
 #include "engine/system/system_internal.h"
@@ -143,6 +143,35 @@ static void put_indexes(struct kl__sys *r) {
     }
 }
 
+/* ---- policies ---- */
+
+/* Conditions name closed tables and may hold secrets: like the text of a view, they are for those who may make one. */
+static void policy_row(struct kl__sys *r, const struct kl_table *t, const struct kl_policy *p) {
+    bool conditions = kl_auth_passes_policies(r->session);
+    struct kl_buf roles = {0};
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(p->name));
+    kl__sys_text(r, p->restrictive ? "RESTRICTIVE" : "PERMISSIVE");
+    kl_buf_putc(&roles, '{');
+    kl_policy_roles_text(p->roles, ",", &roles);
+    kl_buf_putc(&roles, '}');
+    kl__sys_buf(r, KL_T_TEXT, &roles);
+    kl_buf_deinit(&roles);
+    kl__sys_text(r, kl_policy_command_name(p->commands));
+    kl__sys_optional(r, KL_T_TEXT, conditions ? kl_slice_str(p->using) : KL_SLICE_NONE);
+    kl__sys_optional(r, KL_T_TEXT, conditions ? kl_slice_str(p->check) : KL_SLICE_NONE);
+}
+
+static void put_policies(struct kl__sys *r) {
+    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+        for (size_t k = 0; k < t->n_policies && kl_auth_may_query(r->session, t); k++) {
+            policy_row(r, t, &t->policies[k]);
+        }
+    }
+}
+
 /* ---- storages ---- */
 
 static void put_json_or_null(struct kl__sys *r, const char *json) {
@@ -204,6 +233,9 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_INDEXES:
         put_indexes(r);
+        return KL_OK;
+    case KL_SYS_POLICIES:
+        put_policies(r);
         return KL_OK;
     case KL_SYS_STORAGES:
         put_storages(r);

@@ -1,13 +1,16 @@
 /* The policies of a table as guards. They add up as in PostgreSQL: a row has to pass one permissive policy and all
  * restrictive ones, and USING stands in for a missing WITH CHECK. */
 #include "sql/bind/policy.h"
+#include "sql/plan/shape.h"
 
 #define ATTEMPTS 1000
 
 static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct kl_expr **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
-    KL_TRY(kl_sql__parse_stored(kl_slice_str(text), s->b.eb.arena, &tree, &n, err));
+    char *plain;
+    KL_TRY(kl_sql__plain_text(kl_slice_str(text), s->b.eb.arena, &plain, err));
+    KL_TRY(kl_sql__parse_stored(kl_slice_str(plain), s->b.eb.arena, &tree, &n, err));
     *s->attempts = ATTEMPTS;
     enum kl_rc rc = n == NULL ? kl_fail(err, KL_E_INVALID_SQL, "a policy has one condition in each pair of brackets")
                     : kl_sql__has_aggregate(n)

@@ -47,8 +47,7 @@ static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, str
 static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
-        struct kl_err ignored;
-        if (kl_slice_ieq_str(name, t->name) && kl_auth_may_read(ctx->session->role, t, &ignored) == KL_OK) {
+        if (kl_slice_ieq_str(name, t->name) && kl_auth_may_query(ctx->session, t)) {
             kl_err_hint(err, "There is %.*s: write it so, or USE %s", KL_FMT(t->qualified), t->ns);
             return;
         }
@@ -59,8 +58,7 @@ static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struc
     size_t best = KL_MIN(KL_MAX(name.len / 3, (size_t)1) + 1, name.len); /* every letter is like every other */
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
-        struct kl_err ignored;
-        if (!kl_slice_ieq_str(ns, t->ns) || kl_auth_may_read(ctx->session->role, t, &ignored) != KL_OK) {
+        if (!kl_slice_ieq_str(ns, t->ns) || !kl_auth_may_query(ctx->session, t)) {
             continue;
         }
         size_t d = kl_slice_distance(name, kl_slice_str(t->name));
@@ -80,6 +78,10 @@ enum kl_rc kl_sql__find_table(
             KL_FMT(name->name));
     }
     struct kl_table *t = lookup(ctx->cat, ns, name->name);
+    if (!t && kl_slice_ieq_str(name->name, "pg_policies") &&
+        (name->ns.len == 0 || kl_slice_ieq_str(ns, "pg_catalog"))) {
+        t = lookup(ctx->cat, KL_S("system"), name->name); /* where PostgreSQL's users look for it */
+    }
     if (!t) {
         kl_fail_at(err, KL_E_NOT_FOUND, name->position, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(name->name));
         if (name->ns.len == 0) {

@@ -92,10 +92,14 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
     return KL_OK;
 }
 
+/* It is kept as it was written, since listings show it. */
 static enum kl_rc take_condition(struct kl_parser *p, const char *words, const char **ret) {
     struct kl_slice text;
     if (kl_sql__take(p, words)) {
-        KL_TRY(kl_sql__take_check(p, &text));
+        struct kl_parser look = *p;
+        KL_TRY(kl_sql__take_check(&look, &text)); /* for its syntax errors, which have a position */
+        KL_TRY(kl_sql__take_parens(p, &text));
+        KL_TRY(kl_sql__plan_dup(p->plan, text, &text, p->err));
         *ret = text.ptr;
     }
     return KL_OK;

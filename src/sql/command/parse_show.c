@@ -59,6 +59,23 @@ static enum kl_rc show_indexes(struct kl_parser *p) {
     return listing_of(p, &sql);
 }
 
+static enum kl_rc show_policies(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    struct kl_buf sql = {0};
+    if (!kl_sql__take(p, "on") && !kl_sql__take(p, "from")) {
+        return listing(p, "SELECT * FROM system.pg_policies ORDER BY schemaname, tablename, policyname");
+    }
+    KL_TRY(kl_sql__take_table(p, &name));
+    KL_TRY(kl_sql__known_table(p, &name, &t));
+    kl_buf_puts(&sql, "SELECT * FROM system.pg_policies WHERE schemaname = ");
+    kl_text_to_sql(kl_slice_str(t->ns), &sql);
+    kl_buf_puts(&sql, " AND tablename = ");
+    kl_text_to_sql(kl_slice_str(t->name), &sql);
+    kl_buf_puts(&sql, " ORDER BY policyname");
+    return listing_of(p, &sql);
+}
+
 static enum kl_rc show_topics(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SHOW_TOPICS, p->err));
     return listing(p,
@@ -124,7 +141,7 @@ static enum kl_rc show_columns(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* One row: the name of the relation and the statement that makes it. Secondary indexes have
+/* One row: the name of the relation and the statement that makes it. Secondary indexes and policies have
  * statements of their own: they follow, one a line. */
 static enum kl_rc show_create(struct kl_parser *p) {
     struct kl_table_name name;
@@ -191,7 +208,7 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
     } known[] = {{"namespaces", namespaces, NULL}, {"schemas", namespaces, NULL}, {"databases", namespaces, NULL},
         {"storages", "SELECT * FROM system.storages ORDER BY storage_id", NULL}, {"tables", NULL, show_tables},
         {"indexes", NULL, show_indexes}, {"index", NULL, show_indexes}, {"stats", NULL, show_stats},
-        {"columns", NULL, show_columns},
+        {"columns", NULL, show_columns}, {"policies", NULL, show_policies},
         {"backup schedules", "SELECT * FROM system.backup_schedules ORDER BY name", NULL},
         {"topics", NULL, show_topics}, {"export", NULL, show_export}, {"exports", NULL, show_export},
         {"create", NULL, show_create}, {"all", NULL, show_all},
@@ -209,7 +226,8 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
                ? rc
                : kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
                      "SHOW is available for NAMESPACES, TABLES [IN namespace], INDEXES [FROM table], COLUMNS "
-                     "FROM table, CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, STATS FOR TABLE and ALL");
+                     "FROM table, POLICIES [ON table], CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, STATS FOR "
+                     "TABLE and ALL");
 }
 
 /* TABLE, VIEW or TOPIC may stand before the name; a table may be called that too. */

@@ -150,6 +150,41 @@ static void put_indexes(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+static void put_policy(struct kl_buf *out, const struct kl_table *t, const struct kl_policy *p) {
+    kl_buf_puts(out, ";\nCREATE POLICY ");
+    put_name(out, p->name);
+    kl_buf_puts(out, " ON ");
+    put_table(out, t);
+    kl_buf_printf(out, "%s FOR %s", p->restrictive ? " AS RESTRICTIVE" : "", kl_policy_command_name(p->commands));
+    if (p->roles != KL_POLICY_TO_PUBLIC) {
+        kl_buf_puts(out, " TO ");
+        kl_policy_roles_text(p->roles, ", ", out);
+    }
+    if (p->using[0] != '\0') {
+        kl_buf_printf(out, " USING (%s)", p->using);
+    }
+    if (p->check[0] != '\0') {
+        kl_buf_printf(out, " WITH CHECK (%s)", p->check);
+    }
+}
+
+/* Restrictive policies come first: no statement opens more than all of them do together. */
+static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
+    if (t->options.row_security != KL_ROW_SECURITY_UNSAID) {
+        kl_buf_puts(out, ";\nALTER TABLE ");
+        put_table(out, t);
+        kl_buf_printf(
+            out, " %s ROW LEVEL SECURITY", t->options.row_security == KL_ROW_SECURITY_ENABLED ? "ENABLE" : "DISABLE");
+    }
+    for (int restrictive = 1; restrictive >= 0; restrictive--) {
+        for (size_t i = 0; i < t->n_policies; i++) {
+            if (t->policies[i].restrictive == restrictive) {
+                put_policy(out, t, &t->policies[i]);
+            }
+        }
+    }
+}
+
 static void put_view(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_puts(out, "CREATE VIEW ");
     put_table(out, t);
@@ -178,4 +213,5 @@ void kl_sql__print_create(const struct kl_table *t, struct kl_buf *out) {
     put_options(out, t);
     put_indexes(out, t);
     put_comments(out, t);
+    put_row_security(out, t);
 }

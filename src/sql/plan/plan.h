@@ -443,7 +443,7 @@ struct kl_sql_ctx {
     bool live;    /* kl_sql_bind_live sets it: what is read is subscribed to */
 };
 
-enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE };
+enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE, KL_EXPLAIN_POLICIES /* and ANALYZE */ };
 /* What only one caller's text of a subscription says; its plan is shared. */
 struct kl_bound_live {
     struct kl_slice sql;                 /* its SELECT, without OPTIONS; borrowed from the text, or in the arena */

@@ -25,8 +25,9 @@ const parts = { rows: 'Rows', structure: 'Structure', policies: 'Policies', stor
 const lastTable = stored('data.table', '');
 /** STREAM tables, views and those of the server have no files. */
 const isArchived = ({ kind }: Table) => isAdmin() && /user|shared/.test(kind);
+const hasPolicies = ({ kind, rowSecurity }: Table) => !isUser() && (kind === 'shared' || rowSecurity !== undefined);
 const hasPart = (table: Table, part: string) =>
-  part === 'storage' ? isArchived(table) : part !== 'policies' || (table.kind === 'shared' && !isUser());
+  part === 'storage' ? isArchived(table) : part !== 'policies' || hasPolicies(table);
 const isWide = () => matchMedia('(min-width: 701px)').matches;
 
 /** Which table it is, and its parts. */
