@@ -5,12 +5,11 @@
 import assert from 'node:assert/strict';
 import { request } from 'node:http';
 import { test } from 'node:test';
-import { flushAll } from './lib/cold.js';
 import type { Client, Reply } from './lib/http.js';
 import type { Answer } from './lib/open.js';
 import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
 import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from './lib/pgpolicies.js';
-import { Random, scaled, seeded } from './lib/random.js';
+import { eventually, Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const total = Number(process.env.KL_POLICY_STATEMENTS ?? scaled(1500));
@@ -18,7 +17,7 @@ const perRound = 50;
 const lanes = 4;
 
 const seeds: number[] = []; // of the rounds that are left
-const seen = { statements: 0, found: 0, written: 0, refused: 0, duplicates: 0, transactions: 0 };
+const seen = { statements: 0, found: 0, written: 0, refused: 0, duplicates: 0, transactions: 0, archived: 0 };
 
 // Client's own way, by fetch() and with a check of each answer's form, would take more time than both databases.
 function post(client: Client, body: object): Promise<Answer> {
@@ -95,6 +94,17 @@ class Round {
     }
   }
 
+  private async archive(): Promise<void> {
+    const { results } = await this.send('root', this.generator.tables.map((t) => `STORAGE FLUSH TABLE ${t.name}`).join(';'));
+    const ids = results.flatMap(({ message }) => /FL-\w+/.exec(message!) ?? []);
+    for (const id of ids) {
+      const sql = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
+      await eventually(async () =>
+        assert.match(String((await post(this.clients.root, { sql })).results[0].rows), /completed|skipped/), 120_000);
+    }
+    seen.archived += ids.length;
+  }
+
   // Of one user, or of root, who writes past the policies and acts for all users in turn.
   private async runTransaction(): Promise<number> {
     const by = this.random.pick([...users, 'root', 'root']);
@@ -116,8 +126,7 @@ class Round {
     const archives = random.chance(0.3);
     for (let done = 0; done < perRound;) {
       if (archives && (done === 0 || random.chance(0.03))) {
-        this.told.push('-- all rows are archived');
-        await flushAll(this.clients.root, generator.tables.map((t) => `${this.name}.${t.name}`));
+        await this.archive();
       }
       if (random.chance(0.08)) {
         await this.define([generator.fill(random.pick(generator.tables))]);
