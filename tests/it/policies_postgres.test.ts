@@ -95,7 +95,8 @@ class Round {
   }
 
   private async archive(): Promise<void> {
-    const { results } = await this.send('root', this.generator.tables.map((t) => `STORAGE FLUSH TABLE ${t.name}`).join(';'));
+    const flushes = this.generator.tables.map((t) => `STORAGE FLUSH TABLE ${t.name}`);
+    const { results } = await this.send('root', flushes.join(';'));
     const ids = results.flatMap(({ message }) => /FL-\w+/.exec(message!) ?? []);
     for (const id of ids) {
       const sql = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
@@ -163,7 +164,7 @@ class Round {
   }
 }
 
-test('random statements under random policies do what they do in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+test('statements under random policies do what they do in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
   const random = seeded('policies', 1);
   const [postgres, server] =
     await Promise.all([Postgres.start(), Server.start({ config: { 'storage.durability': 'async' } })]);

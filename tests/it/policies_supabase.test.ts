@@ -96,7 +96,8 @@ reads('by the provider of single sign-on', `create policy "View organization set
   as restrictive using ( provider = (select auth.jwt()#>>'{amr,0,provider}') );
   create policy "all" on organization_settings using (true)`, '1', '', '');
 reads('by the setting', `create policy "own" on todos
-  using ( user_id = (nullif(current_setting('request.jwt.claims', true), '')::jsonb ->> 'sub')::uuid );`, '1', '2,3', '');
+  using ( user_id = (nullif(current_setting('request.jwt.claims', true), '')::jsonb ->> 'sub')::uuid );`,
+'1', '2,3', '');
 
 test('writing one\'s own', async () => {
   await define(`${table('profiles')}

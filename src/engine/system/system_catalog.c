@@ -1,6 +1,6 @@
 /* Relations that the catalog answers: namespaces, tables, schema versions, columns, indexes, policies, storages,
- * types. A reference to one of them may be inside a listing (SHOW TABLES ...), which every role may ask for: what is not for
- * every role is left out by the session's own. */
+ * types. A reference to one of them may be inside a listing (SHOW TABLES ...), which every role may ask for: what
+ * is not for every role is left out by the session's own. */
 #include "engine/archive/archive.h"
 #include "engine/system/system_internal.h"
 

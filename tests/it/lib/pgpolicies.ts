@@ -164,7 +164,7 @@ export class PolicyGenerator {
   // ---- policies ----
 
   policies({ name }: Table): string[] {
-    const commands = [...this.one(() => ['ALL'], () => ['ALL', 'SELECT'], () => ['SELECT', 'INSERT', 'UPDATE', 'DELETE']),
+    const commands = [...this.random.pick([['ALL'], ['ALL', 'SELECT'], ['SELECT', 'INSERT', 'UPDATE', 'DELETE']]),
       ...this.some(0, 3, () => this.random.pick(['ALL', 'SELECT', 'INSERT', 'UPDATE', 'DELETE']))];
     const condition = () => (this.random.chance(0.12) ? 'TRUE' : this.condition([name], 2));
     return [`ALTER TABLE ${name} ENABLE ROW LEVEL SECURITY`, ...commands.map((command, i) => {
@@ -208,7 +208,7 @@ export class PolicyGenerator {
         sql: `SELECT ${name}.stamp, o.stamp FROM ${name} ${this.random.pick(['', 'LEFT', 'FULL'])} JOIN ${other} o ` +
           `ON o.room = ${this.number(name)}${where}`,
       }),
-      () => ({ sql: `WITH w AS (SELECT stamp FROM ${name}${where}) SELECT stamp FROM w UNION SELECT n FROM ${other}` }));
+      () => ({ sql: `WITH w AS (SELECT stamp FROM ${name}${where}) SELECT * FROM w UNION SELECT n FROM ${other}` }));
   }
   private returning({ name }: Table): string {
     return this.maybe(0.35, () => ` RETURNING ${this.random.pick([`${name}.stamp, ${name}.who, ${name}.n`, '1'])}`);
