@@ -95,8 +95,9 @@ class Round {
   }
 
   private async archive(): Promise<void> {
-    const flushes = this.generator.tables.map((t) => `STORAGE FLUSH TABLE ${t.name}`);
-    const { results } = await this.send('root', flushes.join(';'));
+    const flushes = this.generator.tables.map((t) => `STORAGE FLUSH TABLE ${this.name}.${t.name}`);
+    const { results, error } = await this.send('root', flushes.join(';'));
+    assert.equal(error?.message, undefined);
     const ids = results.flatMap(({ message }) => /FL-\w+/.exec(message!) ?? []);
     for (const id of ids) {
       const sql = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
@@ -186,6 +187,7 @@ test('statements under random policies do what they do in PostgreSQL', { skip: P
     }
   }));
   console.log(seen);
+  assert.ok(seen.archived > 0 || total < 1500, 'no rows were archived');
   for (const what of ['found', 'written', 'refused'] as const) {
     assert.ok(seen[what] > total / 20, `too few statements have ${what} anything`);
   }
