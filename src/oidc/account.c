@@ -11,10 +11,13 @@
 
 #include <openssl/sha.h>
 
+/* In lower case only: in upper case it would be another account, and yet equal in a UUID column. */
 static bool is_uuid(struct kl_slice s) {
     bool is = s.len == 36;
     for (size_t i = 0; is && i < s.len; i++) {
-        is = i == 8 || i == 13 || i == 18 || i == 23 ? s.ptr[i] == '-' : kl_hex_value(s.ptr[i]) >= 0;
+        is = i == 8 || i == 13 || i == 18 || i == 23
+                 ? s.ptr[i] == '-'
+                 : kl_hex_value(s.ptr[i]) >= 0 && !(s.ptr[i] >= 'A' && s.ptr[i] <= 'F');
     }
     return is;
 }
