@@ -119,6 +119,33 @@ static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const stru
     return hash;
 }
 
+/* A JSON string has its quotes, so it is equal to no text: such a policy would silently let nothing through, or with <>
+ * everything. PostgreSQL has no such operator. */
+static enum kl_rc refuse_text_beside_json(const struct kl_plan *plan, const struct kl_expr *e, struct kl_err *err) {
+    if (e == NULL) {
+        return KL_OK;
+    }
+    bool compares = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_DISTINCT || e->kind == KL_EXPR_KIND_IN;
+    bool has_text = false, has_json = false;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        KL_TRY(refuse_text_beside_json(plan, e->args[i], err));
+        has_text = has_text || (compares && e->args[i]->type.id == KL_T_TEXT);
+        has_json = has_json || (compares && e->args[i]->type.id == KL_T_JSON);
+    }
+    if (has_text && has_json) {
+        kl_fail(err, KL_E_TYPE, "a policy cannot compare text with JSON");
+        kl_err_hint(err, "-> gives JSON, with its quotes; ->> gives text: auth.jwt() ->> 'email'.");
+        return KL_E_TYPE;
+    }
+    if (e->kind == KL_EXPR_KIND_SUBQUERY) {
+        const struct kl_subquery *q = plan->subqueries[e->index];
+        KL_TRY(refuse_text_beside_json(plan, q->fixed, err));
+        KL_TRY(refuse_text_beside_json(plan, q->rest, err));
+        KL_TRY(refuse_text_beside_json(plan, q->value, err));
+    }
+    return KL_OK;
+}
+
 static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
     const struct kl_policy *p, uint64_t *ret_names, struct kl_err *err) {
     const char *texts[] = {p->using, p->check};
@@ -129,6 +156,7 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         struct kl_expr *test = NULL;
         KL_TRY(texts[i][0] != '\0' ? bind_text(&s, texts[i], &test, err) : KL_OK);
+        KL_TRY(refuse_text_beside_json(plan, test, err));
         *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);
     }
     for (size_t i = 0; i < plan->n_subqueries; i++) {
