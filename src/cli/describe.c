@@ -223,6 +223,10 @@ static void put_options(struct kl_buf *out, const json_t *options) {
                seconds = json_integer_value(json_object_get(policy, "interval_seconds")),
                hours = json_integer_value(json_object_get(options, "deleted_retention_hours")),
                ttl = json_integer_value(json_object_get(options, "ttl_seconds"));
+    const char *scope = json_string_value(json_object_get(options, "scope"));
+    if (scope != NULL && strcmp(scope, "SHARED") == 0) {
+        kl_buf_puts(out, ", shared");
+    }
     if (ttl > 0) {
         kl_buf_printf(out, ", rows live for %lld s", (long long)ttl);
     }
