@@ -291,10 +291,10 @@ static enum kl_rc check_as(struct binding *b) {
     if (!dml || !as || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
         return KL_OK;
     }
-    return kl_fail(b->err, KL_E_EXEC,
-        "EXECUTE AS USER is not allowed on SHARED tables (table '%.*s'). AS USER impersonation is "
-        "only supported for USER and STREAM tables.",
+    kl_fail(b->err, KL_E_EXEC, "EXECUTE AS USER is not allowed on SHARED tables (table '%.*s') that have no policies",
         KL_FMT(p->table->qualified));
+    kl_err_hint(b->err, "CREATE POLICY says which of its rows users may write.");
+    return KL_E_EXEC;
 }
 
 /* Planned as written, so that conditions are shown with the values that they have. The role that counts is that of

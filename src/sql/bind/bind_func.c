@@ -199,7 +199,10 @@ enum kl_rc kl_sql__bind_call(
         return kl_fail_at(err, KL_E_INVALID_SQL, at, "%.*s(*) is not an aggregate function", KL_FMT(name));
     }
     if (!kl_expr_has_function(name)) { /* maybe an aggregate: its arguments would be misread */
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "the function %.*s() has no native form", KL_FMT(name));
+        kl_fail_at(err, KL_E_UNSUPPORTED, at, "the function %.*s() has no native form", KL_FMT(name));
+        kl_err_hint(err, "It does not exist, or is for queries alone. There are no functions of your own: in a "
+                         "policy, write the subquery in its place.");
+        return KL_E_UNSUPPORTED;
     }
     b->uses |= kl_sql__func_uses(name, f->n_args);
     PgQuery__Node **given;

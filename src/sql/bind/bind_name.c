@@ -43,7 +43,7 @@ static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, str
     return t || (ns.len != CUT_AT && name.len != CUT_AT) ? t : find_cut(cat, ns, name);
 }
 
-/* Of a name without a namespace: it may be in another one. */
+/* Of a name without a namespace, or with PostgreSQL's "public": it may be in another one. */
 static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
@@ -84,8 +84,11 @@ enum kl_rc kl_sql__find_table(
     }
     if (!t) {
         kl_fail_at(err, KL_E_NOT_FOUND, name->position, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(name->name));
-        if (name->ns.len == 0) {
+        if (name->ns.len == 0 || kl_slice_ieq_str(ns, "public")) {
             hint_namespace(ctx, name->name, err);
+        } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
+            kl_err_hint(err, "The caller is auth.uid() and auth.email(). Administrators find accounts in "
+                             "system.users; for what users may know of each other, make a table of profiles.");
         }
         if (err != NULL && err->hint[0] == '\0') {
             hint_similar(ctx, ns, name->name, err);
@@ -111,9 +114,9 @@ static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, str
     }
     if (kl_table_is_shared(t)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "Cannot subscribe to shared table '%.*s': access level '%s' requires elevated "
-            "privileges.",
-            KL_FMT(t->qualified), kl_access_name(t->options.access));
+            "Cannot subscribe to shared table '%.*s': access level '%s' requires elevated privileges.%s",
+            KL_FMT(t->qualified), kl_access_name(t->options.access),
+            kl_table_is_for_admins(t) ? "" : " It is closed to users until a policy is in force: CREATE POLICY.");
     }
     return KL_E_PERMISSION_DENIED; /* the reason is in err */
 }

@@ -66,7 +66,7 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
         }
     }
     if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return refuse(p, "an array column");
+        return kl_sql__refuse_here(p, "an array column", "A JSON column holds a list.");
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
     if (rc == KL_OK && ret->id == KL_T_INTERVAL) {

@@ -116,10 +116,14 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
     KL_TRY(take_condition(p, "with check", &policy->check));
     KL_TRY(kl_sql__need_end(p));
     if (policy->commands == KL_POLICY_INSERT && policy->using[0] != '\0') {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "only WITH CHECK expression allowed for INSERT");
+        kl_fail(p->err, KL_E_INVALID_SQL, "only WITH CHECK expression allowed for INSERT");
+        kl_err_hint(p->err, "USING is for rows that are there, WITH CHECK for rows that are written.");
+        return KL_E_INVALID_SQL;
     }
     if (!(policy->commands & (KL_POLICY_INSERT | KL_POLICY_UPDATE)) && policy->check[0] != '\0') {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "WITH CHECK cannot be applied to SELECT or DELETE");
+        kl_fail(p->err, KL_E_INVALID_SQL, "WITH CHECK cannot be applied to SELECT or DELETE");
+        kl_err_hint(p->err, "USING is for rows that are there, WITH CHECK for rows that are written.");
+        return KL_E_INVALID_SQL;
     }
     p->plan->alter->policy = policy;
     return kl_sql_check_policy(p->ctx, p->plan->table, policy, &names, p->err);
@@ -151,6 +155,11 @@ enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p) {
         KL_TRY(policy.restrictive ? KL_OK : kl_sql__need(p, "permissive"));
     }
     KL_TRY(kl_sql__take(p, "for") ? take_command(p, &policy) : KL_OK);
+    if (p->tok.punct == ',') {
+        enum kl_rc rc = kl_sql__syntax_error(p);
+        kl_err_hint(p->err, "A policy is FOR one command, or FOR ALL: make one for each.");
+        return rc;
+    }
     return take_clauses(p, policy);
 }
 

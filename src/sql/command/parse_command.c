@@ -90,6 +90,28 @@ static const struct {
     {"analyze", "ANALYZE", ANYONE},
 };
 
+/* Refuses a statement by its name, and says what takes its place. */
+static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
+    static const char rights[] = "Rights come from an account's role, and from CREATE POLICY: leave it out.",
+                      feed[] = "Every table can be followed by a live query as it is: leave it out.";
+    static const struct {
+        const char *name, *hint;
+    } instead[] = {{"CREATE DATABASE", "A namespace takes its place: CREATE NAMESPACE"},
+        {"CREATE TYPE", "For an enum take a TEXT column with CHECK (name IN ('a', 'b'))."},
+        {"CREATE FUNCTION", "In a policy, write the function's subquery in its place: it reads past the policies of "
+                            "its tables. Several statements go into a transaction."},
+        {"CREATE TRIGGER", "A topic hands each change to a worker of yours, after its commit: CREATE TOPIC."},
+        {"CREATE EXTENSION", "UUIDs, vectors and text search are built in: leave it out."}, {"GRANT", rights},
+        {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}};
+    enum kl_rc rc = kl_sql__unavailable(err, name);
+    for (size_t i = 0; i < KL_LEN(instead); i++) {
+        if (strcmp(name, instead[i].name) == 0) {
+            kl_err_hint(err, "%s", instead[i].hint);
+        }
+    }
+    return rc;
+}
+
 /* "create  function f ..." as "CREATE FUNCTION": the first words, for a statement that PostgreSQL
  * knows and we do not. */
 static enum kl_rc name_unknown(struct kl_parser *p) {
@@ -112,14 +134,10 @@ static enum kl_rc name_unknown(struct kl_parser *p) {
             break;
         }
         kl_sql__advance(&start);
+        kl_sql__take(&start, "or replace");
     }
     name[n] = '\0';
-    if (strcmp(name, "CREATE DATABASE") == 0) {
-        kl_sql__unavailable(p->err, name);
-        kl_err_hint(p->err, "A namespace takes its place: CREATE NAMESPACE");
-        return KL_E_UNSUPPORTED;
-    }
-    return kl_sql__unavailable(p->err, n > 0 ? name : "this statement");
+    return refuse_statement(n > 0 ? name : "this statement", p->err);
 }
 
 static enum kl_rc parse_other(struct kl_parser *p) {
@@ -134,7 +152,7 @@ static enum kl_rc parse_other(struct kl_parser *p) {
             }
             return strcmp(absent[i].name, "CREATE MATERIALIZED VIEW") == 0
                        ? kl_fail(p->err, KL_E_UNSUPPORTED, "MATERIALIZED VIEWS are not supported yet")
-                       : kl_sql__unavailable(p->err, absent[i].name);
+                       : refuse_statement(absent[i].name, p->err);
         }
     }
     /* Not ours: PostgreSQL's parser says where it stops being SQL. */

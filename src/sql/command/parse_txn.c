@@ -132,7 +132,9 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
     if (known == KL_LEN(fixed)) {
         enum kl_rc rc = kl_fail_at(
             p->err, KL_E_UNSUPPORTED, at, "SET %.*s is not available in this version", KL_FMT(kl_slice_head(name, 60)));
-        kl_err_hint(p->err, "What can be set is statement_timeout.");
+        bool is_caller = kl_slice_eq_str(name, "role") || kl_slice_eq(kl_slice_head(name, 11), KL_S("request.jwt"));
+        kl_err_hint(p->err, is_caller ? "EXECUTE AS USER 'alice' (SELECT ..) runs a statement with that user's rights."
+                                      : "What can be set is statement_timeout.");
         return rc;
     }
     for (size_t v = 0; v < KL_LEN(fixed[known].values) && fixed[known].values[v]; v++) {
@@ -279,6 +281,9 @@ enum kl_rc kl_sql__parse_set(struct kl_parser *p) {
         kl_sql__take(p, "session");
     }
     KL_TRY(set_name(p, &special));
+    if (kl_slice_eq_str(p->plan->name, "role")) { /* no = follows */
+        return set_fixed(p, p->plan->name, KL_S(""), at);
+    }
     if (!special && !kl_sql__take_op(p, "=") && !kl_sql__take(p, "to")) {
         return kl_sql__syntax_error(p);
     }

@@ -54,6 +54,9 @@ enum kl_rc kl_guard_check(const struct kl_guard *g, bool is_old, struct kl_eval 
                 "has to let it through as well.");
         } else if (g->n_parts == 0) {
             kl_err_hint(err, "The table has no policy FOR %s.", kl_policy_command_name(g->command));
+        } else {
+            kl_err_hint(err, "No policy FOR %s lets this user write this row. SHOW POLICIES ON %s lists them.",
+                kl_policy_command_name(g->command), g->table->qualified.ptr);
         }
         return KL_E_PERMISSION_DENIED;
     }

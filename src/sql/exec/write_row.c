@@ -113,9 +113,15 @@ static enum kl_rc missing_columns(const struct kl_plan *plan, const bool *given,
     struct kl_val *vals, struct kl_err *err) {
     const struct kl_table *t = plan->table;
     for (size_t col = 0; col < t->n_cols; col++) {
-        if (!given[col]) {
-            KL_TRY(kl_sql_eval_default(&t->cols[col], default_of(plan, col), ev, &vals[col], err));
+        enum kl_rc rc =
+            given[col] ? KL_OK : kl_sql_eval_default(&t->cols[col], default_of(plan, col), ev, &vals[col], err);
+        if (rc == KL_E_TYPE && t->cols[col].type.id == KL_T_UUID) {
+            kl_err_hint(err,
+                "It is the default of column %s. The id of an account that CREATE USER has made is its "
+                "name: give the column a value, or make it TEXT.",
+                t->cols[col].name);
         }
+        KL_TRY(rc);
         KL_TRY(not_null(&t->cols[col], &vals[col], number, err));
     }
     return KL_OK;

@@ -142,7 +142,9 @@ enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, stru
     b->plan->kind = KL_PLAN_UPDATE;
     KL_TRY(open_target(b, s->relation, "update", &dml, err));
     if (b->table->type == KL_TABLE_STREAM) {
-        return kl_fail(err, KL_E_EXEC, "UPDATE not supported for STREAM tables");
+        kl_fail(err, KL_E_EXEC, "UPDATE not supported for STREAM tables");
+        kl_err_hint(err, "INSERT the row again: it takes the place of the older one with its primary key.");
+        return KL_E_EXEC;
     }
     return bind_change(b, &parts, dml, err);
 }

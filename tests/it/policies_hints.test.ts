@@ -1,0 +1,49 @@
+// What people try who know PostgreSQL's or Supabase's way is refused with what to do instead.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Server } from './lib/server.js';
+
+const policy = (rest: string) => `CREATE POLICY p ON b.cards ${rest}`;
+const asAnn = (sql: string) => `EXECUTE AS USER 'ann' (${sql})`;
+const mistakes: [sql: string, hint: RegExp][] = [
+  ['CREATE TABLE b.t (tags TEXT[])', /JSON column/],
+  ["CREATE TYPE mood AS ENUM ('a')", /CHECK/],
+  ["CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", /subquery/],
+  ['GRANT SELECT ON b.cards TO authenticated', /CREATE POLICY/],
+  ['ALTER PUBLICATION p ADD TABLE b.cards', /live query/],
+  ['SET ROLE authenticated', /EXECUTE AS USER/],
+  ["SET LOCAL request.jwt.claims = '{}'", /EXECUTE AS USER/],
+  ['SELECT * FROM auth.users', /profiles/],
+  ['SELECT * FROM public.cards', /There is b\.cards/],
+  [policy('FOR SELECT, UPDATE USING (TRUE)'), /one for each/],
+  [policy('FOR INSERT USING (TRUE)'), /WITH CHECK for rows that are written/],
+  [policy('USING (is_member(id))'), /no functions of your own/],
+  [policy("USING (title <> auth.jwt() -> 'email')"), /->> gives text/],
+  [policy("USING (id IN (SELECT id FROM cards WHERE title = auth.jwt() -> 'email'))"), /->> gives text/],
+  ["EXECUTE AS USER 'ann@example.org' (SELECT 1)", /id, not the address/],
+  [asAnn('INSERT INTO b.cards (id) VALUES (1)'), /default of column owner/],
+  [asAnn('INSERT INTO b.cards (id, owner) VALUES (1, NULL)'), /No policy FOR INSERT .* SHOW POLICIES ON b\.cards/],
+  [asAnn("INSERT INTO b.here VALUES ('ann')"), /CREATE POLICY/],
+  ["UPDATE b.here SET who = 'ben' WHERE TRUE", /INSERT the row again/],
+];
+
+let server: Server;
+before(async () => {
+  server = await Server.start();
+  await server.root().all(`CREATE USER 'ann';
+    CREATE TABLE b.cards (id INT PRIMARY KEY, owner UUID DEFAULT auth.uid(), title TEXT);
+    CREATE POLICY own ON b.cards USING (owner = auth.uid());
+    CREATE TABLE b.here (who TEXT PRIMARY KEY) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 30)`);
+});
+after(() => server.stop());
+
+for (const [sql, hint] of mistakes) {
+  test(sql, async () => {
+    const error = await server.root().fail(sql);
+    assert.match(error.hint ?? '', hint, error.message);
+  });
+}
+
+test('a policy compares JSON with JSON, and text with text', async () => {
+  await server.root().ok(policy(`USING (auth.jwt() -> 'is_anonymous' = 'false' AND title = auth.jwt() ->> 'email')`));
+});
