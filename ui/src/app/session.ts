@@ -147,7 +147,7 @@ export function isAdmin(): boolean {
   return value.state === 'in' && (value.user.role === 'dba' || value.user.role === 'system');
 }
 
-/** The least role: it writes rows of its own, makes no tables, and only reads shared ones. */
+/** The least role: it writes rows of its own, makes no tables, and has of shared ones what policies open. */
 export function isUser(): boolean {
   const { value } = session;
   return value.state === 'in' && value.user.role === 'user';

@@ -17,7 +17,7 @@ interface NewColumn {
 export const kinds = {
   user: 'Each user has rows of their own',
   public: 'Everybody reads the same rows',
-  private: 'Only services and admins see them',
+  private: 'Shared, closed until a policy opens rows',
   stream: 'Each user’s own, gone after a minute',
 };
 export type Kind = keyof typeof kinds;
