@@ -81,7 +81,7 @@ describe('tokens', () => {
     const uuid = randomUUID();
     assert.equal(await whoIs(ofTwo(uuid)), uuid);
     const upper = `A${uuid.slice(1).toUpperCase()}`; // auth.uid() would be equal to another account's UUID
-    assert.equal(await whoIs(ofTwo(upper)), `two:${upper}`);
+    assert.equal(await whoIs(ofTwo(upper)), `no_2:${upper}`);
     const odd = await Promise.all(['../root', 'a\nb', 'x'.repeat(255)].map((sub) => whoIs(as(one.token(sub)))));
     assert.equal(new Set(odd).size, 3);
     odd.forEach((id) => assert.match(id as string, /^one~[0-9a-f]{64}$/));
