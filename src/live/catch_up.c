@@ -8,6 +8,7 @@
  *   - more changes arrived during a load than are kept  kl_live__load_lose
  *   - a load's snapshot grew too old                    break_off_load
  *   - a commit changes the sets of its policies         KL_LIVE__SETS_CHANGED, from guarded.c
+ *   - its policies take long for a changed row          KL_LIVE__LOST, from match_changes.c
  *   - its table was altered                             kl_live__sub_table_altered
  *
  * To catch up it takes a slot among the loads of its loop, then a sync point at the writer, then the load reads.

@@ -124,9 +124,10 @@ struct kl_live__row {
 /* Whether the row matches the filter. */
 enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_live__row *row, struct kl_arena *arena,
     bool *ret, struct kl_err *err);
-/* Whether it passes the guard, which comes before the filter. vals: by column. */
+/* Whether it passes the guard, which comes before the filter. vals: by column. until NULL: on the writer, and
+ * KL_E_COSTLY when that takes long. */
 enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
-    struct kl_arena *arena, bool *ret, struct kl_err *err);
+    const struct kl_until *until, struct kl_arena *arena, bool *ret, struct kl_err *err);
 /* Whether a row of the subquery's table belongs into its set. KL_E_AGAIN: that depends on sets that are not there. */
 enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,
     struct kl_sets *sets, const struct kl_live__row *row, struct kl_arena *arena, bool *ret);

@@ -11,7 +11,8 @@
 #include "live/reader.h"
 
 static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const struct kl_val *vals, bool *ret) {
-    return kl_live__guard_test(ld->group->query, sets, vals, &ld->arena, ret, &ld->err);
+    const struct kl_until until = {.cancelled = &ld->cancelled};
+    return kl_live__guard_test(ld->group->query, sets, vals, &until, &ld->arena, ret, &ld->err);
 }
 
 /* ---- can changes be told? ---- */

@@ -56,13 +56,18 @@ static void forget_events(struct kl_live__registry *r) {
 
 /* ---- matching ---- */
 
+/* KL_E_DECLINED: its policies take too long for the writer. */
 static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__row *row,
     bool *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     *ret = row->vals != NULL;
     if (*ret && g->query->plan->guard != NULL) {
-        KL_TRY(kl_live__guard_test(
-            g->query, g->guarded != NULL ? g->guarded->active : NULL, row->vals, &r->arena, ret, err));
+        struct kl_sets *sets = g->guarded != NULL ? g->guarded->active : NULL;
+        enum kl_rc rc = kl_live__guard_test(g->query, sets, row->vals, NULL, &r->arena, ret, err);
+        if (rc != KL_OK) {
+            kl_arena_rewind(&r->arena, mark);
+            return rc == KL_E_COSTLY ? KL_E_DECLINED : rc;
+        }
     }
     KL_TRY(*ret ? kl_live__query_test(g->query, row, &r->arena, ret, err) : KL_OK);
     kl_arena_rewind(&r->arena, mark);
@@ -72,7 +77,7 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
 static void match_group(struct kl_live__registry *r, struct kl_live__versions *v, struct kl_live__group *g) {
     struct kl_err err;
     bool was = false, is = false;
-    if (g->subquery > 0 || (g->guarded != NULL && g->lost)) { /* a watcher; or its sets do not hold */
+    if (g->subquery > 0 || (g->query->plan->guard != NULL && g->lost)) { /* a watcher; or it goes on from storage */
         return;
     }
     kl_live__decode_versions(&r->arena, v, g->query->plan->table);
@@ -83,6 +88,10 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     kl_err_clear(&err);
     enum kl_rc rc = test_row(r, g, &v->new_row, &is, &err);
     rc = rc == KL_OK ? test_row(r, g, &v->old, &was, &err) : rc;
+    if (rc == KL_E_DECLINED) { /* the row may be a stranger's, and must not end the subscription: a load decides */
+        kl_live__batch_lose(r, g, v->change->seq);
+        return;
+    }
     if (rc != KL_OK) {
         kl_err_prefix(&err, "the filter failed on a changed row");
         kl_live__batch_error(r, g, kl_live__error_code(rc), err.msg);

@@ -252,9 +252,10 @@ enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_l
 }
 
 enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
-    struct kl_arena *arena, bool *ret, struct kl_err *err) {
+    const struct kl_until *until, struct kl_arena *arena, bool *ret, struct kl_err *err) {
     struct kl_live__evaluation x;
     kl_live__evaluation_init(&x, q, sets, arena);
+    x.steps = until != NULL ? kl_steps_until(*until) : x.steps;
     x.ev.row = vals;
     return kl_guard_test(q->plan->guard, &x.ev, ret, err);
 }

@@ -95,6 +95,29 @@ test('who joins sees the rows appear, who is removed sees them go, as ordinary e
   copies.forEach((copy) => copy.disconnect());
 });
 
+test('a row for which policies take long ends no subscription, seen or hidden', async () => {
+  const root = server.root();
+  const crowded = '(SELECT count(*) FROM members m WHERE m.room = messages.room) > 1';
+  for (const policy of [`${crowded} AND ${mine}`, "body::JSON ->> 'to' = CURRENT_USER()"]) {
+    await makeTables(root, policy);
+    await root.ok(`INSERT INTO t.members (user_id, room) SELECT 'u' || i, 1 + i % 2 FROM generate_series(1, 6000) g(i)
+      UNION ALL SELECT 'alice', 1`);
+    const copy = await watch(users[0], 'SELECT id FROM t.messages');
+    const body = (to: string) => `'{"x":"' || repeat('x', 900000) || '","to":"${to}"}'`;
+    for (const [sql, told] of [
+      [`INSERT INTO t.messages (id, room, body) VALUES (1, 2, ${body('bob')})`, []],
+      [`INSERT INTO t.messages (id, room, body) VALUES (2, 1, ${body('alice')})`, ['insert 2']],
+      ["UPDATE t.messages SET sender = 'carol' WHERE TRUE", ['update 2']],
+      [`UPDATE t.messages SET room = 2, body = ${body('bob')} WHERE id = 2`, ['resync']],
+    ] as const) {
+      await root.ok(sql);
+      assert.deepEqual([await news(copy), copy.error], [told, undefined]);
+    }
+    assert.equal(copy.rows.size, 0);
+    copy.disconnect();
+  }
+});
+
 test('a resume tells changes of its own rooms alone, and who was removed meanwhile keeps nothing', async () => {
   const root = server.root();
   await makeTables(root);
