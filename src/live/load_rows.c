@@ -171,9 +171,10 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
 
 /* ---- CHANGES ---- */
 
-/* Of a row that was deleted while nobody listened, and that compaction has dropped since, only the key is left. */
-static enum kl_live__change deletion(const struct kl_live__reader *r) {
-    return r->origin > 0 ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
+/* Of a row that was deleted while nobody listened, and that compaction has dropped since, only the key is left. Whom
+ * policies bind is never told more: a cursor can be made up, to read what others have deleted. */
+static enum kl_live__change deletion(const struct kl_live__load *ld, const struct kl_live__reader *r) {
+    return r->origin > 0 && ld->group->query->plan->guard == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
 }
 
 /* What a version means to a client that resumes, unless it comes as a row of a batch. */
@@ -182,14 +183,14 @@ static enum kl_live__change resumed_change(
     if (r->origin > ld->maybe_from) {
         return KL_LIVE__NOTHING;
     }
-    return r->row.deleted ? deletion(r) : match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
+    return r->row.deleted ? deletion(ld, r) : match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
 }
 
 static enum kl_live__change caught_up_change(
     const struct kl_live__load *ld, const struct kl_live__reader *r, bool match) {
     bool known = r->origin <= ld->from;
     if (r->row.deleted) {
-        return known ? deletion(r) : KL_LIVE__NOTHING;
+        return known ? deletion(ld, r) : KL_LIVE__NOTHING;
     }
     return match ? (known ? KL_LIVE__UPDATE : KL_LIVE__INSERT) : known ? KL_LIVE__DELETE_KEY : KL_LIVE__NOTHING;
 }

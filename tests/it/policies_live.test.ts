@@ -5,7 +5,7 @@ import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { Copy, canonical, type KeyMode } from './lib/copy.js';
 import { Client } from './lib/http.js';
-import { scaled, seeded, type Random } from './lib/random.js';
+import { eventually, scaled, seeded, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket, type Change, type SubscribeOptions } from './lib/ws.js';
 
@@ -140,6 +140,21 @@ test('a resume tells changes of its own rooms alone, and who was removed meanwhi
   assert.deepEqual(await away(`DELETE FROM t.members WHERE user_id = 'alice'`), ['resync']);
   assert.equal(copy.rows.size, 0);
   copy.disconnect();
+});
+
+test('a cursor from before a deletion does not bring the row to light', async () => {
+  const root = server.root();
+  await makeTables(root, 'TRUE');
+  await eventually(async () => { // a cursor from the millisecond of a definition would get all rows
+    const seq = await root.value("INSERT INTO t.messages (id, body) VALUES (1, 'canary') RETURNING _seq");
+    await root.ok('DELETE FROM t.messages WHERE id = 1');
+    const socket = await Socket.open(users[0]);
+    socket.subscribe('w', 'SELECT * FROM t.messages', { from: String(seq) });
+    await sync(socket);
+    socket.drop();
+    assert.doesNotMatch(JSON.stringify(socket.messages), /canary/);
+    assert.ok(socket.messages.some((m) => m.change_type === 'delete'));
+  });
 });
 
 test('a resume under a policy that reads claims gets all rows: the last login may have had others', async () => {
