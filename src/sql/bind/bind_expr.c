@@ -1,7 +1,7 @@
 /* Scalar expressions of PostgreSQL's tree into our own. What has no native form is
  * KL_E_UNSUPPORTED; the caller then turns to DuckDB or refuses. Recursion is bounded by the guard
  * in front of the parser (scan_guard.c). */
-#include "sql/bind/policy.h"
+#include "sql/bind/binder.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -338,7 +338,7 @@ static enum kl_rc bind_any(
     const PgQuery__Node *r = e->rexpr;
     bool in = kl_slice_eq_str(op_name(e), all ? "<>" : "=");
     PgQuery__SubLink link;
-    if (b->bind_link && kl_sql__array_as_link(e, &link)) {
+    if (b->bind_link && kl_pg__array_as_link(e, &link)) {
         return b->bind_link(b, &link, ret, err);
     }
     if (r && in && r->node_case != PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {

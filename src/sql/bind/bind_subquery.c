@@ -515,25 +515,10 @@ static enum kl_rc bind_link(
     }
 }
 
-bool kl_sql__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret) {
-    bool any = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP_ANY;
-    if ((!any && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_OP_ALL) ||
-        e->rexpr->node_case != PG_QUERY__NODE__NODE_SUB_LINK ||
-        e->rexpr->sub_link->sub_link_type != PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK) {
-        return false;
-    }
-    *ret = *e->rexpr->sub_link;
-    ret->sub_link_type = any ? PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK : PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
-    ret->testexpr = e->lexpr;
-    ret->oper_name = e->name;
-    ret->n_oper_name = e->n_name;
-    return true;
-}
-
 enum kl_rc kl_sql__policy_condition(
     struct kl_policy_scope *s, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     PgQuery__SubLink link;
-    if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR && kl_sql__array_as_link(n->a_expr, &link) &&
+    if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR && kl_pg__array_as_link(n->a_expr, &link) &&
         link.sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK) {
         return bind_some(s, &link, KL_EXPR_IS_TRUE, ret, err);
     }

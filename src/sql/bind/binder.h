@@ -237,6 +237,8 @@ bool kl_pg__is_default(const PgQuery__Node *n);        /* DEFAULT; NULL too */
 bool kl_pg__is_count(const PgQuery__Node *n);          /* count(..), which is never NULL */
 /* Whether it is, or has in it, what `is` knows; not in subqueries. NULL: no. */
 bool kl_pg__any(const PgQuery__Node *n, bool (*is)(const PgQuery__Node *n));
+/* x = ANY (ARRAY(SELECT ..)) as x = ANY (SELECT ..), ALL likewise. False: e is something else. */
+bool kl_pg__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret);
 /* text @@ query, else NULL */
 const PgQuery__AExpr *kl_pg__search(const PgQuery__Node *n);
 /* * or t.*; *ret_ref, which may be missing: the column reference, NULL when it is none. */

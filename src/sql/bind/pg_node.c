@@ -313,3 +313,18 @@ bool kl_pg__reads_files(const PgQuery__FuncCall *f, enum kl_data_format *ret_for
     }
     return false;
 }
+
+bool kl_pg__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret) {
+    bool any = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP_ANY;
+    if ((!any && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_OP_ALL) ||
+        e->rexpr->node_case != PG_QUERY__NODE__NODE_SUB_LINK ||
+        e->rexpr->sub_link->sub_link_type != PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK) {
+        return false;
+    }
+    *ret = *e->rexpr->sub_link;
+    ret->sub_link_type = any ? PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK : PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
+    ret->testexpr = e->lexpr;
+    ret->oper_name = e->name;
+    ret->n_oper_name = e->n_name;
+    return true;
+}
