@@ -682,7 +682,7 @@ static void test_what_is_refused(void **state) {
         {"SELECT getenv('HOME')", KL_E_UNSUPPORTED, "getenv"},
         {"SELECT GetEnv('HOME')", KL_E_UNSUPPORTED, "getenv"},
         {"SELECT \"GETENV\"('HOME')", KL_E_UNSUPPORTED, NULL},
-        {"SELECT current_setting('x')", KL_E_UNSUPPORTED, NULL},
+        {"SELECT main.current_setting('x')", KL_E_UNSUPPORTED, NULL},
         {"SELECT system.main.abs(1)", KL_E_UNSUPPORTED, NULL},
         {"SELECT main.abs(1)", KL_E_UNSUPPORTED, NULL},
         {"SELECT * FROM duckdb_settings()", KL_E_UNSUPPORTED, NULL},
