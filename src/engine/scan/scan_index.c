@@ -62,11 +62,12 @@ static struct kl_type col_type(const struct builder *b, size_t i) {
 /* The value of `expr` in the type of column i. KL_E_END: it is NULL. KL_E_NOT_FOUND: it is outside of the type. */
 static enum kl_rc eval_value(struct builder *b, const struct kl_expr *expr, size_t i, struct kl_val *ret) {
     struct kl_val v;
-    KL_TRY(kl_expr_eval(expr, b->ev, &v, b->err));
+    enum kl_rc rc = kl_expr_eval(expr, b->ev, &v, b->err);
+    KL_TRY(expr->flags & KL_EXPR_SUBQUERY ? kl_guard_hide_cause(rc, b->table, b->err) : rc);
     if (v.null) {
         return KL_E_END;
     }
-    enum kl_rc rc = kl_val_cast(&v, col_type(b, i), KL_CAST_EXPLICIT, b->ev->arena, ret, NULL);
+    rc = kl_val_cast(&v, col_type(b, i), KL_CAST_EXPLICIT, b->ev->arena, ret, NULL);
     return rc == KL_OK ? KL_OK : KL_E_NOT_FOUND;
 }
 

@@ -1,15 +1,20 @@
 /* Tests rows against guards. See subquery.h. */
 #include "sql/exec/subquery.h"
 
-static enum kl_rc test_condition(
-    const struct kl_guard *g, const struct kl_expr *test, struct kl_eval *ev, bool *ret, struct kl_err *err) {
-    enum kl_rc rc = kl_expr_test_row(test, ev, ret, err);
+enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct kl_err *err) {
+    /* To a scan the first means "no such row", to a request the second "try another executor". */
+    rc = rc == KL_E_NOT_FOUND || rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
-        kl_err_clear(err); /* its message may quote a value of a row that the caller must not see */
-        kl_fail(err, rc, "a policy of table %s cannot be evaluated for some row", g->table->qualified.ptr);
+        kl_err_clear(err);
+        kl_fail(err, rc, "a policy cannot be evaluated for some row of table %s", t->qualified.ptr);
         kl_err_hint(err, "An administrator sees the cause in a SELECT that has the policy's condition as its WHERE.");
     }
     return rc;
+}
+
+static enum kl_rc test_condition(
+    const struct kl_guard *g, const struct kl_expr *test, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    return kl_guard_hide_cause(kl_expr_test_row(test, ev, ret, err), g->table, err);
 }
 
 enum kl_rc kl_guard_test(const struct kl_guard *g, struct kl_eval *ev, bool *ret, struct kl_err *err) {

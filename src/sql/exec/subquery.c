@@ -52,14 +52,15 @@ static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t most, st
 }
 
 enum kl_rc kl_subquery_set(struct kl_eval *ev, unsigned index, const struct kl_set **ret, struct kl_err *err) {
+    const struct kl_table *t = ev->subqueries->plan->subqueries[index]->table;
     enum kl_rc rc = known_set(ev->subqueries, index) == NULL ? read_set(ev, index, UINT64_MAX, err) : KL_OK;
     *ret = known_set(ev->subqueries, index);
     if (rc == KL_E_TOO_LARGE) {
         kl_fail(err, rc, "a subquery of a policy finds too many rows of table %s to keep them in memory (at most %d)",
-            ev->subqueries->plan->subqueries[index]->table->qualified.ptr, KL_SET_ROWS_MAX);
+            t->qualified.ptr, KL_SET_ROWS_MAX);
         kl_err_hint(err, "Give it a condition that narrows them to the caller's, as user_id = CURRENT_USER() does.");
     }
-    return rc;
+    return kl_guard_hide_cause(rc, t, err);
 }
 
 enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, struct kl_err *err) {

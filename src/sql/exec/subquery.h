@@ -64,6 +64,9 @@ enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, 
 enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
 
 /* ---- guards (guard.c) ---- */
+/* Around every evaluation of a policy or of a part of one, over rows of t: the message of a failure may quote a value
+ * that the caller must not see, and is replaced. */
+enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct kl_err *err);
 /* Whether the row in ev->row, of which g->cols are filled, passes g and those behind it. g NULL: it does. An error of
  * a condition does not repeat the row's values. */
 enum kl_rc kl_guard_test(const struct kl_guard *g, struct kl_eval *ev, bool *ret, struct kl_err *err);
