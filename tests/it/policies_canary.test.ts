@@ -110,7 +110,7 @@ before(async () => {
       FROM generate_series(1, ${half}) g(i);
     DELETE FROM c.posts WHERE id = 5`);
   alone = await answers();
-  assert.equal(alone.filter((text) => text.includes('"sqlstate"')).length, 8, alone.join('\n'));
+  assert.equal(alone.filter((text) => text.includes('"sqlstate"')).length, 10, alone.join('\n'));
   // Hidden rows are the newest, the greatest, the nearest and the best matches.
   await root.all(`INSERT INTO c.posts SELECT 7770000 + i, 9, 'canary ' || i, 'garden garden canary', ${point(0.3)}
       FROM generate_series(1, ${half}) g(i);

@@ -49,6 +49,10 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
         /* Deleted rows that are still kept. Only the native executor can read them. */
         b.tombstones = true;
         KL_TRY(kl_sql__bind_select(&b, s, err));
+        if (plan->guard != NULL) { /* who joins a room would read what was deleted before */
+            return kl_fail(err, KL_E_PERMISSION_DENIED, "policies open no deleted rows of table %s: leave _deleted out",
+                b.table->qualified.ptr);
+        }
         enum kl_table_type type = b.table->type;
         return type == KL_TABLE_USER || type == KL_TABLE_SHARED
                    ? KL_OK
