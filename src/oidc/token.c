@@ -75,6 +75,23 @@ static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) 
     return is_good && email.len <= KL_EMAIL_MAX && kl_utf8_valid(email) ? email : KL_SLICE_NONE;
 }
 
+/* Anybody can name another's address at some providers, and a policy would believe it. */
+static enum kl_rc drop_email(struct kl_slice *claims, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_buf kept = {0};
+    struct kl_json_walk w;
+    struct kl_slice name, value;
+    kl_buf_putc(&kept, '{');
+    for (bool is_object = kl_json_walk(&w, *claims, true); is_object && kl_json_next(&w, &name, &value);) {
+        if (!kl_json_string_is(name, KL_S("email"))) {
+            kl_buf_printf(&kept, "%s%.*s:%.*s", kept.len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
+        }
+    }
+    kl_buf_putc(&kept, '}');
+    *claims = kept.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&kept));
+    kl_buf_deinit(&kept);
+    return claims->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
 enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,
     const struct kl_oidc__expected *expected, struct kl_arena *arena, struct kl_oidc_identity *ret,
     struct kl_err *err) {
@@ -91,6 +108,9 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
     }
     KL_TRY(kl_oidc__account_id(p->c.name, who.subject, arena, &who.token.subject, err));
     who.token.email = email_of(jwt->claims, arena);
+    if (who.token.email.len == 0 && kl_json_member(jwt->claims, KL_S("email")).ptr) {
+        KL_TRY(drop_email(&who.claims, arena, err));
+    }
     unsigned char digest[SHA256_DIGEST_LENGTH];
     struct kl_buf session = kl_buf_on(who.token.session, sizeof who.token.session);
     SHA256((const unsigned char *)jwt->text.ptr, jwt->text.len, digest);

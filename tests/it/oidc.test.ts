@@ -75,6 +75,10 @@ describe('tokens', () => {
     const me = await fetch(`${server.url}/v1/api/auth/me`, { headers: { authorization: `Bearer ${token}` } });
     const { user } = await me.json() as { user: { id: string; email: string | null } };
     assert.deepEqual([user.id, user.email ?? null], ['one:eve', null]);
+    const seen = "SELECT auth.email(), auth.jwt() ->> 'email', auth.jwt() ->> 'sub'";
+    assert.deepEqual(await as(token).rows(seen), [[null, null, 'eve']]);
+    const verified = as(one.token('eve', { email: 'eve@example.org', email_verified: true }));
+    assert.equal(await verified.value('SELECT auth.email()'), 'eve@example.org');
   });
 
   test('ids: a UUID stays, what cannot be an id is hashed', async () => {
