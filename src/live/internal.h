@@ -290,6 +290,7 @@ struct kl_live__sub {
     _Atomic uint64_t run_us;              /* of the query pool: its loads, and its share of the runs of its query */
     uint32_t created_cs;                  /* times are hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
+    uint32_t sets_kb;      /* that count against its user's limit */
     _Atomic uint8_t state; /* enum kl_live__state; kl_live__sub_move changes it */
     uint8_t flags;         /* KL_LIVE__SUB_... */
     uint8_t tasks;         /* that refer to it: sync points, loads, waiting for a slot */
@@ -321,7 +322,9 @@ struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl
 void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f); /* a change; takes the reference */
 void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ack);
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g);
-bool kl_live__sub_count(struct kl_live__sub *s);         /* false: its user has as many as allowed */
+bool kl_live__sub_count(struct kl_live__sub *s); /* false: its user has as many as allowed */
+/* Its sets have this size now. KL_E_TOO_LARGE: with those of its user's other subscriptions, they are too large. */
+enum kl_rc kl_live__sub_count_sets(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
 void kl_live__sub_watch_flushes(struct kl_live__sub *s); /* it hears when rows move to a storage: flush_events.c */
 void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice text); /* code NULL: without a word */
 void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err);
@@ -727,6 +730,7 @@ struct kl_live {
     pthread_mutex_t lock;
     struct kl_live__hub *_Atomic hubs; /* newest first; added under lock, never removed */
     struct kl_map per_user;            /* guarded by lock: user -> number of subscriptions */
+    struct kl_map sets_kb;             /* guarded by lock: user -> size of the sets of these */
 };
 static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->started_ns) / 10000000);

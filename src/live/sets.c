@@ -28,6 +28,9 @@ static void run_back(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
     kl_live__hub_begin(p->hub);
+    if (p->rc == KL_OK && p->sub->state != KL_LIVE__ENDED) {
+        p->rc = kl_live__sub_count_sets(p->sub, p->sets->bytes, &r->err);
+    }
     r->done(p, &r->err);
     kl_live__sub_release(p->sub);
     kl_live__group_unhold(p->group);

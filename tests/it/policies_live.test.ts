@@ -157,6 +157,31 @@ test('a cursor from before a deletion does not bring the row to light', async ()
   });
 });
 
+test('the sets of one user have a limit together', async () => {
+  const root = server.root();
+  await makeTables(root);
+  await root.ok('ALTER TABLE t.members ADD COLUMN note TEXT');
+  await root.ok(`ALTER POLICY p ON t.messages
+    USING (room IN (SELECT room FROM members WHERE user_id = CURRENT_USER() AND note > ''))`);
+  for (let room = 0; room < 28; room++) {
+    await root.ok(`INSERT INTO t.members (user_id, room, note) VALUES ('alice', ${room}, repeat('x', 1000000))`);
+  }
+  const [socket, other] = await Promise.all([Socket.open(users[0]), Socket.open(users[1])]);
+  const answer = async (to: Socket, id: string) => {
+    const from = to.messages.length;
+    to.subscribe(id, 'SELECT * FROM t.messages');
+    return JSON.stringify(await to.find((m) => m.subscription_id === id, from, 30_000));
+  };
+  for (const id of ['a', 'b', 'c', 'd']) {
+    assert.match(await answer(socket, id), /subscription_ack/);
+  }
+  assert.match(await answer(socket, 'e'), /may take 128 MB/);
+  assert.match(await answer(other, 'e'), /subscription_ack/);
+  socket.unsubscribe('a');
+  assert.match(await answer(socket, 'f'), /subscription_ack/);
+  await Promise.all([socket.close(), other.close()]);
+});
+
 test('a resume under a policy that reads claims gets all rows: the last login may have had others', async () => {
   const root = server.root();
   await makeTables(root, "sender = current_setting('request.jwt.claims', true)::json ->> 'sub'");

@@ -74,6 +74,7 @@ static enum kl_rc add_row(struct kl_sets *s, struct kl_set *set, size_t *cap, co
         if (!kl_val_dup(&s->arena, &row[i], &set->rows[set->n * set->width + i])) {
             return KL_E_TOO_LARGE;
         }
+        s->bytes += sizeof(*row) + kl_val_borrowed(&row[i]);
     }
     set->n++;
     return KL_OK;

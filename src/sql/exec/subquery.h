@@ -21,6 +21,7 @@ struct kl_set {
 struct kl_sets {
     _Atomic uint32_t refs;
     struct kl_arena arena;
+    size_t bytes; /* of all rows, with their texts */
     size_t n;
     struct kl_set of[];
 };
