@@ -62,7 +62,7 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
     kl_arena_reset(&ld->arena);
     choose_columns(ld, r);
     kl_live__evaluation_init(&r->evaluation, q, NULL, &ld->arena);
-    r->evaluation.ev.steps = NULL;
+    r->evaluation.steps = kl_steps_until((struct kl_until){.cancelled = &ld->cancelled}); /* also among hidden rows */
     kl_guarding_init(&r->guarding, ld->live->engine, q->plan, &r->evaluation.ev);
     r->guarding.subqueries.open = NULL;
     r->guarding.subqueries.sets = kl_sets_ref(read.sets);
