@@ -37,7 +37,9 @@ static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t
     struct history *h = find_history(r, t->id);
     int64_t last = 0;
     if (h == NULL || h->version != t->version) {
+        bool has_watchers = h != NULL && h->has_watchers;
         h = kl_xcalloc(1, sizeof(*h) + t->n_cols * sizeof(h->changed[0]));
+        h->has_watchers = has_watchers;
         h->version = t->version;
         h->since = kl_engine_cursor(r->live->engine, KL_TABLE_SHARED);
         free(kl_map_put(&r->histories, table_key(&t->id), h));
