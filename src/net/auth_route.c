@@ -148,6 +148,18 @@ bool kl_net__admit_login(struct kl_net__request *r) {
     return false;
 }
 
+bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl_msg_shape *shape, void *ret) {
+    struct kl_err err = {0};
+    if (!kl_net__admit_login(r)) {
+        return false;
+    }
+    enum kl_rc rc = kl_net__read_json(r, limit, shape, ret, &err);
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &err);
+    }
+    return rc == KL_OK;
+}
+
 /* ---- endpoints ---- */
 
 static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_request *m) {
@@ -168,12 +180,7 @@ static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_
 void kl_net__auth_login(struct kl_net__request *r) {
     struct kl_msg_login_request m;
     struct kl_err err = {0};
-    if (!kl_net__admit_login(r)) {
-        return;
-    }
-    enum kl_rc rc = kl_net__read_json(r, BODY_MAX, kl_msg_shape_login_request(), &m, &err);
-    if (rc != KL_OK) {
-        kl_net__respond_failure(r, rc, &err);
+    if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_login_request(), &m)) {
         return;
     }
     if (m.code.len) {

@@ -648,6 +648,8 @@ void kl_net__auth_setup(struct kl_net__request *r);
 void kl_net__auth_status(struct kl_net__request *r);
 /* Begins a request that counts as an attempt to log in. False: it has answered. */
 bool kl_net__admit_login(struct kl_net__request *r);
+/* The same, and reads its JSON body. The texts stay while the request is held. */
+bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl_msg_shape *shape, void *ret);
 /* Gives r->auth to the engine. Without a `done` of its own it is answered as its kind is. */
 void kl_net__submit_auth(struct kl_net__request *r);
 /* Sets the cookies of a login that has succeeded. The answer borrows from op and ret_user. */

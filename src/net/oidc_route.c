@@ -4,19 +4,6 @@
 
 #define BODY_MAX 16384
 
-/* False: it has answered. The texts stay while the request is held. */
-static bool read_body(struct kl_net__request *r, const struct kl_msg_shape *shape, void *ret) {
-    struct kl_err err = {0};
-    if (!kl_net__admit_login(r)) {
-        return false;
-    }
-    enum kl_rc rc = kl_net__read_json(r, BODY_MAX, shape, ret, &err);
-    if (rc != KL_OK) {
-        kl_net__respond_failure(r, rc, &err);
-    }
-    return rc == KL_OK;
-}
-
 /* False: its client has gone, or was told of the error. */
 static bool take_back(struct kl_net__request *r, const struct kl_oidc_job *job) {
     if (!kl_net__request_release(r) || !kl_net__serving(r)) {
@@ -38,7 +25,7 @@ static void respond_address(struct kl_net__introduction *in) {
 
 void kl_net__auth_authorize(struct kl_net__request *r) {
     struct kl_msg_authorize_request m;
-    if (!read_body(r, kl_msg_shape_authorize_request(), &m)) {
+    if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_authorize_request(), &m)) {
         return;
     }
     struct kl_oidc_job *job = &kl_net__introduction_new(r->loop, respond_address, r)->job;
@@ -67,7 +54,7 @@ static void log_in_vouched(struct kl_net__introduction *in) {
 
 void kl_net__auth_exchange(struct kl_net__request *r) {
     struct kl_msg_exchange_request m;
-    if (!read_body(r, kl_msg_shape_exchange_request(), &m)) {
+    if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_exchange_request(), &m)) {
         return;
     }
     struct kl_oidc_job *job = &kl_net__introduction_new(r->loop, log_in_vouched, r)->job;

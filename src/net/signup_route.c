@@ -96,24 +96,11 @@ static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *
     kl_engine_signup(r->loop->engine, op);
 }
 
-/* False: it has answered. */
-static bool read_request(struct kl_net__request *r, const struct kl_msg_shape *shape, void *ret) {
-    struct kl_err err = {0};
-    if (!kl_net__admit_login(r)) {
-        return false;
-    }
-    enum kl_rc rc = kl_net__read_json(r, BODY_MAX, shape, ret, &err);
-    if (rc != KL_OK) {
-        kl_net__respond_failure(r, rc, &err);
-    }
-    return rc == KL_OK;
-}
-
 /* A token that is refused fails the request: with a new account its user would lose the rows of the old one. */
 void kl_net__auth_signup(struct kl_net__request *r) {
     struct kl_msg_signup_request m;
     struct kl_net__identity who = {0};
-    if (!read_request(r, kl_msg_shape_signup_request(), &m)) {
+    if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m)) {
         return;
     }
     if (r->headers.authorization.len > 0) {
@@ -137,21 +124,21 @@ void kl_net__auth_anonymous(struct kl_net__request *r) {
 
 void kl_net__auth_confirm(struct kl_net__request *r) {
     struct kl_msg_confirm_request m;
-    if (read_request(r, kl_msg_shape_confirm_request(), &m)) {
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_confirm_request(), &m)) {
         submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token});
     }
 }
 
 void kl_net__auth_recover(struct kl_net__request *r) {
     struct kl_msg_recover_request m;
-    if (read_request(r, kl_msg_shape_recover_request(), &m)) {
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_recover_request(), &m)) {
         submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RECOVER, .email = m.email});
     }
 }
 
 void kl_net__auth_reset(struct kl_net__request *r) {
     struct kl_msg_reset_request m;
-    if (read_request(r, kl_msg_shape_reset_request(), &m)) {
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_reset_request(), &m)) {
         submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RESET, .token = m.token, .password = m.password});
     }
 }
