@@ -13,7 +13,7 @@
  *
  * To catch up it takes a slot among the loads of its loop, then a sync point at the writer, then the load reads.
  * Waiting for a slot holds no snapshot. */
-#include "live/internal.h"
+#include "live/load.h"
 
 #include <stdio.h>
 #include <stdlib.h>

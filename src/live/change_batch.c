@@ -3,7 +3,7 @@
  *
  * A loop that is max_backlog_bytes behind gets no more changes. Each of its groups that would have got one is told so
  * once, and the subscriptions go on from storage. So do those of a partition that a very large commit has changed. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 static void add_event(struct kl_live__registry *r, const struct kl_live__event *e) {
     struct kl_live__hub *h = e->group->hub;

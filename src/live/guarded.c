@@ -9,7 +9,7 @@
  * client has an older one that was not; and to send the key of every hidden row would give them away. So the writer
  * notes when an UPDATE last changed each column. While none has changed what the policies read, a row is as visible as
  * it always was. Else the client gets all its rows again. A history begins with the first guarded subscription. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 struct history {
     uint32_t version; /* of the table */

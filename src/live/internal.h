@@ -21,6 +21,8 @@
  * - A query is *guarded* when policies decide which rows it has. Their subqueries are answered from *sets*, which the
  *   subscription holds in memory; it has a group of its own then (sets.c, guarded.c).
  *
+ * Loads are declared in load.h, what a writer keeps in registry.h.
+ *
  * Files call only those in lines below their own. What travels up is a posted task or a callback of the caller:
  *
  *     live
@@ -433,96 +435,6 @@ bool kl_live__post(struct kl_live *l, struct kl_shard_call *call);
 void kl_live__sets_read(
     struct kl_live__sync_point *p, void (*done)(struct kl_live__sync_point *p, const struct kl_err *err));
 
-/* ---- loads (load.c: between loop and query pool; load_rows.c: what is read) ---- */
-enum kl_live__load_mode {
-    KL_LIVE__LOAD_FULL,    /* acknowledgement, then every matching row in batches */
-    KL_LIVE__LOAD_RESUME,  /* the same for rows since `from`; deletions and rows outside the filter as changes */
-    KL_LIVE__LOAD_CATCH_UP /* no acknowledgement: everything since the cursor as changes, in order of _seq */
-};
-enum kl_live__load_phase {
-    KL_LIVE__PREPARE,
-    KL_LIVE__ROWS,
-    KL_LIVE__MIXED,
-    KL_LIVE__LEFT_CHANGED, /* this and the next two: load_sets.c */
-    KL_LIVE__LEFT,
-    KL_LIVE__ENTERED,
-    KL_LIVE__CHANGES,
-    KL_LIVE__DONE
-};
-/* The rows on the query's access path (reader.c). */
-struct kl_live__found {
-    bool is_known;
-    const struct kl_sets *sets; /* with which they were found */
-    enum kl_rc rc;
-    int64_t *seqs;
-    size_t n;
-};
-struct kl_live__load {
-    union {
-        struct kl_task task;  /* to the loop */
-        struct kl_turn place; /* to the pool: begins with the same task */
-    };
-    struct kl_live *live;
-    struct kl_live__hub *hub;
-    struct kl_live__sub *sub;     /* the pool reads only what is constant: id, options */
-    struct kl_live__group *group; /* held */
-    struct kl_snapshot *snap;
-    _Atomic bool cancelled;
-    void (*done)(struct kl_live__load *ld); /* on the loop, once; frees the load and releases the subscription */
-    /* whoever has it, loop or pool */
-    enum kl_live__load_mode mode;
-    enum kl_live__load_phase phase;
-    int64_t from, upto;            /* the client knows everything up to `from`; boundary of the snapshot */
-    int64_t maybe_from;            /* the client may know everything up to here: above `from` if that was rounded */
-    int64_t snap_due_ms;           /* when the snapshot is too old */
-    int64_t cursor;                /* _seq after which the phase continues */
-    int64_t batch_size, last_rows; /* last_rows -1: all */
-    uint32_t batch_num;
-    bool new_columns; /* a catch-up begins with an acknowledgement that tells of them */
-    bool resync;
-    bool continues; /* a load that was broken off, with a new snapshot */
-    bool acked;     /* the acknowledgement is out, or none is due */
-    int64_t first_due_ms;
-    struct kl_sets *sets, *old_sets; /* at the snapshot; at `from`, NULL when not known. Counted; equal ones are one */
-    int64_t rows_moved, sets_moved;  /* as in its sync point */
-    struct kl_live__found found;
-    struct kl_live__frames page; /* read and not queued for the client yet */
-    size_t page_bytes;
-    uint64_t n_rows, run_us; /* of the steps that the loop has not counted yet */
-    enum kl_rc rc;
-    struct kl_err err;
-    /* pool */
-    struct kl_arena arena;
-    struct kl_buf rows, text, event; /* of the batch; of the message; of the change in it */
-    struct kl_live__frames pending;  /* MIXED: changes that wait for the batch before them */
-    /* loop */
-    struct kl_live__frames kept;       /* changes that arrived meanwhile */
-    bool lost;                         /* some were not kept */
-    bool waits;                        /* for its client: stands in hub->waiting_loads */
-    bool has_slot;                     /* among the loads of its loop */
-    struct kl_live__load *prev, *next; /* in hub->waiting_loads */
-};
-/* Reads for p->sub from the snapshot of p, in the query pool. The subscription's slot goes to the load. */
-void kl_live__load_start(
-    struct kl_live__sync_point *p, enum kl_live__load_mode mode, int64_t from, void (*done)(struct kl_live__load *ld));
-void kl_live__load_keep(struct kl_live__load *ld, struct kl_frame *f); /* a change that arrives meanwhile */
-void kl_live__load_lose(struct kl_live__load *ld);                     /* changes can not be kept: storage has them */
-void kl_live__load_continue(struct kl_live__load *ld);                 /* if it waits for its client */
-void kl_live__load_cancel(struct kl_live__load *ld);                   /* its subscription has ended */
-void kl_live__load_free(struct kl_live__load *ld);
-/* One step, in the pool: until a page is full, the snapshot is old, or the phase is over. */
-enum kl_rc kl_live__load_read(struct kl_live__load *ld);
-static inline bool kl_live__load_tells_sets(const struct kl_live__load *ld) {
-    return ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED;
-}
-static inline bool kl_live__load_is_old(const struct kl_live__load *ld) {
-    return kl_clock_mono_ms() >= ld->snap_due_ms;
-}
-static inline bool kl_live__load_page_full(const struct kl_live__load *ld) {
-    return ld->page.bytes >= ld->page_bytes || kl_live__load_is_old(ld) ||
-           atomic_load_explicit(&ld->cancelled, memory_order_relaxed);
-}
-
 /* ---- re-run queries (rerun.c); on the loop ---- */
 /* One partition that such a query reads, as its writer knows it. */
 struct kl_live__watch {
@@ -627,93 +539,6 @@ void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__part
 void kl_live__batches_begin(struct kl_live__registry *r);
 void kl_live__batches_post(struct kl_live__registry *r);
 void kl_live__deliver(struct kl_task *t); /* live->deliver */
-
-/* ---- registry (registry.c): the groups of one writer, by what their filters require; on the writer ---- */
-/* Intervals over the order of a column's values, each of a group (intervals.c). */
-struct kl_live__intervals {
-    struct kl_live__interval_block *blocks;
-    uint32_t n_blocks; /* 0: there is none */
-};
-void kl_live__intervals_deinit(struct kl_live__intervals *t);
-void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t hi, struct kl_live__group *g);
-void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, struct kl_live__group *g);
-/* Visits those that contain `at`. */
-void kl_live__intervals_find(
-    const struct kl_live__intervals *t, uint64_t at, void (*visit)(void *ctx, struct kl_live__group *g), void *ctx);
-/* A number that orders values of one type as kl_val_cmp does; different values may get the same. */
-uint64_t kl_live__value_order(const struct kl_val *v);
-
-struct kl_live__eq_col {
-    uint16_t col;
-    uint32_t n_groups;
-};
-struct kl_live__interval_col {
-    uint16_t col;
-    struct kl_live__intervals intervals;
-};
-/* A partition that somebody listens to. */
-struct kl_live__partition {
-    struct kl_live__map_link link; /* in registry->parts */
-    uint32_t table_id;
-    uint32_t n_listeners;           /* groups and watches */
-    int64_t last_seq;               /* of its newest change */
-    struct kl_live__intervals rest; /* groups whose filters require nothing of a column: each contains every value */
-    struct kl_live__watch *watches; /* of re-run queries */
-    struct kl_live__eq_col *eq;
-    struct kl_live__interval_col *range;
-    uint16_t n_eq, n_range, user_len;
-    char user[];
-};
-struct kl_live__registry {
-    struct kl_live *live;
-    struct kl_live__map parts;       /* by table and user */
-    struct kl_live__map eq;          /* groups, by partition, column and value, or by query */
-    struct kl_live__map in;          /* the further values of IN lists */
-    _Atomic uint64_t n_listeners;    /* written by the writer */
-    struct kl_live__group **matches; /* what kl_live__registry_find.. found for the change at hand */
-    size_t n_matches, cap_matches;
-    struct kl_map histories; /* table id -> see guarded.c */
-    uint32_t change_no;
-    uint64_t commit_no;
-    int64_t committed_ns;
-    struct kl_live__change_batch **batches; /* by hub->index: being filled; NULL: none */
-    size_t n_batches;
-    /* scratch memory of the change or call at hand, and the events that were encoded for it */
-    struct kl_arena arena;
-    struct kl_buf text;
-    struct kl_live__encoded {
-        const struct kl_plan *plan;
-        int kind;
-        struct kl_frame *event;
-    } encoded[4];
-    size_t n_encoded;
-};
-void kl_live__registry_init(struct kl_live__registry *r, struct kl_live *l);
-void kl_live__registry_deinit(struct kl_live__registry *r); /* and the groups in it */
-struct kl_live__registry *kl_live__registry_of(struct kl_live *l, uint16_t shard);
-struct kl_live__partition *kl_live__registry_partition(
-    struct kl_live__registry *r, uint32_t table, struct kl_slice user); /* NULL */
-/* An equal group of the same loop if there is one; else registers g and returns it. */
-struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct kl_live__group *g);
-void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group *g);
-void kl_live__registry_watch(struct kl_live__registry *r, struct kl_live__watch *w);
-void kl_live__registry_unwatch(struct kl_live__registry *r, struct kl_live__watch *w);
-/* Makes them g->guarded->active, by which the group may stand elsewhere. */
-void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets);
-/* Each fills r->matches, in which a group or watcher stands once: those that may match a version of the row, all of a
- * table, all of a partition. */
-void kl_live__registry_find_versions(
-    struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
-void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table);
-void kl_live__registry_find_partition(struct kl_live__registry *r, const struct kl_live__partition *p);
-
-/* ---- guarded queries (guarded.c); on the writer ---- */
-/* After the group has joined: decides whether p->sets hold, and tells p what has moved. */
-void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p);
-/* Before the changes of a commit are matched. */
-void kl_live__guarded_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n);
-bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table);
-void kl_live__forget_history(struct kl_live__registry *r, uint32_t table);
 
 /* ---- the whole (live.c) ---- */
 struct kl_live {

@@ -1,7 +1,7 @@
 /* Intervals, each of a group, sorted by (lower end, group) in blocks of at most 1024. A list holds the lowest lower
  * end and the highest upper end of each block, so a search reads only blocks that can have a match. Among a million
  * intervals that do not overlap it reads one block, and a list that fits into the processor's cache. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 #define BLOCK_MAX 1024
 

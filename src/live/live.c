@@ -1,5 +1,5 @@
 /* Live queries as a whole: made, wired to the engine, counted and freed. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {
     struct kl_live *l = kl_xcalloc(1, sizeof(*l));

@@ -13,7 +13,7 @@
  * starts another one, with a new snapshot, that continues where this one stopped.
  *
  * load_rows.c decides what is read. */
-#include "live/internal.h"
+#include "live/load.h"
 
 #include <stdlib.h>
 

@@ -9,7 +9,7 @@
  *     matches  -        delete
  *
  * The message is encoded once for each plan and kind, without the subscription's id, which the loop adds. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 

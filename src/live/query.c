@@ -3,7 +3,7 @@
  * The loop of the subscription binds a query. It is constant from then on, so the writer and the query pool read it
  * without a lock. One allocation holds the values, the texts that they borrow, and the user and the claims if the
  * result depends on them. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 #include <stdlib.h>
 

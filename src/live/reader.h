@@ -2,7 +2,7 @@
 #ifndef KL_LIVE_READER_H
 #define KL_LIVE_READER_H
 
-#include "live/internal.h"
+#include "live/load.h"
 
 /* Which rows, in the order of _seq. */
 struct kl_live__read {

@@ -9,7 +9,7 @@
  * Every group stands in the hash map once, by its value or by a hash of its whole query, so that an equal query of the
  * same loop is found and shared. The further values of an IN list stand in a map of their own. A membership in a policy
  * counts as such a list, of the values in the group's set. Watchers (guarded.c) stand here as groups do. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
 #define FEW_LISTENERS 8 /* who can read what a large commit has changed; more are told, which holds up the writer */

@@ -20,7 +20,7 @@
  * again ("resync").
  *
  * The group is held by whatever the query waits for: timer, queue, run, and replies of writers. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 #include "live/result.h"
 

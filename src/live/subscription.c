@@ -10,7 +10,7 @@
  * A client knows every change up to some _seq and none after it. While its subscription is LIVE, that is the newest
  * change that was sent; else it is `cursor`, from which storage is read. catch_up.c decides when a subscription
  * moves. */
-#include "live/internal.h"
+#include "live/load.h"
 
 #include <stdlib.h>
 

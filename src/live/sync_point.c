@@ -8,7 +8,7 @@
  *
  * The writer counts the members of a group. When nobody on the loop holds the group any more, the loop tells the writer
  * how many have left, and frees the group once the writer agrees that no member is on its way. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 #include <stdlib.h>
 

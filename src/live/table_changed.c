@@ -3,7 +3,7 @@
  *
  * Plans are bound to one version of a table. The writer ends the groups of older versions, and the loops bind their
  * queries again (kl_live__sub_table_altered). Re-run queries find out when they run. */
-#include "live/internal.h"
+#include "live/registry.h"
 
 #include <stdio.h>
 

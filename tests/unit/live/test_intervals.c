@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "live/internal.h"
+#include "live/registry.h"
 #include "../base/seeded.h"
 
 #include <stdlib.h>
