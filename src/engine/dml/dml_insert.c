@@ -125,7 +125,7 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
 
 /* ---- one row ---- */
 
-/* A user takes the place of such rows only as he could have written himself. */
+/* In a stream a row replaces the one with its key. That one has to pass the guard of INSERT too. */
 static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     struct kl__dml *d = in->d;
     struct kl__stream_row old;
