@@ -77,6 +77,7 @@ soak: build ## random statements for SOAK_SECONDS (3600), simulated clusters, a 
 	@scripts/build.sh release sim
 	@build/release/tests/sim/sim --seconds $$(($(SOAK_SECONDS) / 20))
 	@KL_IT_SEED=random KL_POLICY_STATEMENTS=20000 node_modules/.bin/tsx --test tests/it/policies_postgres.test.ts
+	@KL_IT_SCALE=20 node_modules/.bin/tsx --test tests/it/policies_live.test.ts
 	@KL_SOAK_SECONDS=$(SOAK_SECONDS) node_modules/.bin/tsx --test tests/it/soak.test.ts sdk/test/chat_restarts.test.ts
 
 soak-cluster: ## the tests of a cluster at full size: an hour or two, and 50 GB of disk; as root, for small disks

@@ -2,10 +2,11 @@
 // the user stored.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { flush } from './lib/cold.js';
+import { filesWith } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
 import { eventually, sleep } from './lib/random.js';
@@ -20,16 +21,6 @@ interface Canary { bytes: Buffer; word: string }
 const canary = (): Canary => ({ bytes: randomBytes(96), word: `canary${randomBytes(12).toString('hex')}` });
 const literal = (c: Canary) => `X'${c.bytes.toString('hex')}'`;
 
-function filesWith(dir: string, found: (content: Buffer) => boolean): string[] {
-  const names = readdirSync(dir, { recursive: true }) as string[];
-  return names.filter((name) => {
-    try {
-      return statSync(join(dir, name)).isFile() && found(readFileSync(join(dir, name)));
-    } catch {
-      return false; // gone meanwhile
-    }
-  });
-}
 // The middle of the bytes: a format may cut them at an end.
 const holding = (dir: string, c: Canary) =>
   filesWith(dir, (content) => content.includes(c.bytes.subarray(16, 48)) || content.includes(c.word));

@@ -1,11 +1,11 @@
 // Accounts that people make for themselves, and those that a service account makes for them.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { ended, jobOf } from './lib/cold.js';
+import { filesWith } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -221,9 +221,7 @@ describe('where addresses are confirmed', () => {
     const guest = await granted(server, 'anonymous');
     await granted(server, 'signup', { email: pending, password }, bearer(guest.access_token));
     const token = await lastToken(server, pending);
-    const holding = () => (readdirSync(server.dataDir, { recursive: true }) as string[])
-      .map((name) => join(server.dataDir, name))
-      .filter((path) => statSync(path).isFile() && readFileSync(path).includes('canary-'));
+    const holding = () => filesWith(server.dataDir, (content) => content.includes('canary-'));
     assert.notDeepEqual(holding(), []);
     for (const { id } of [user, guest.user]) {
       await runJob(root, `DROP USER '${id}' IMMEDIATELY`);

@@ -1,7 +1,7 @@
 // Statements with files, and downloads, as a client without an SDK sends them.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { readdirSync, statSync, existsSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync, existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { assertAnswerDescribed } from './described.js';
 import type { Client, Reply } from './http.js';
@@ -78,4 +78,16 @@ export async function download(
 export function filesBelow(folder: string): string[] {
   return existsSync(folder) ? (readdirSync(folder, { recursive: true }) as string[])
     .filter((path) => statSync(join(folder, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
+}
+
+/** Names of the files below dir whose content is found. */
+export function filesWith(dir: string, found: (content: Buffer) => boolean): string[] {
+  const names = readdirSync(dir, { recursive: true }) as string[];
+  return names.filter((name) => {
+    try {
+      return statSync(join(dir, name)).isFile() && found(readFileSync(join(dir, name)));
+    } catch {
+      return false; // gone meanwhile
+    }
+  });
 }
