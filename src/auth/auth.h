@@ -17,6 +17,12 @@ const char *kl_role_name(enum kl_role r); /* "dba" */
 bool kl_role_parse(struct kl_slice s, enum kl_role *ret);
 static inline bool kl_role_is_admin(enum kl_role r) { return r >= KL_ROLE_DBA; }
 
+/* A connection that speaks PostgreSQL's protocol. It outlives its requests, and changes only between them. */
+struct kl_connection {
+    int32_t id;               /* what pg_backend_pid() gives */
+    struct kl_slice database; /* the name that the client asked for */
+};
+
 /* The caller of a statement. Slices are borrowed for the life of the request. */
 struct kl_session {
     struct kl_slice user;  /* effective: of EXECUTE AS USER inside it */
@@ -27,6 +33,7 @@ struct kl_session {
     struct kl_slice request_id, client_ip;
     struct kl_slice claims; /* of `user`, as a JSON object: what auth.jwt() gives. Empty: none are known */
     bool acts_for_all;      /* a service account that is known not to be bound to names */
+    const struct kl_connection *connection; /* NULL: over HTTP or a WebSocket */
 };
 
 /* ---- users ---- */
