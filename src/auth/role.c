@@ -108,7 +108,7 @@ enum kl_rc kl_auth_may_create(enum kl_role role, enum kl_table_type type, enum k
 }
 
 enum kl_rc kl_auth_may_use_namespace(enum kl_role role, struct kl_slice ns, struct kl_err *err) {
-    if (role >= KL_ROLE_DBA || !kl_slice_eq(ns, KL_S("dba"))) {
+    if (role >= KL_ROLE_DBA || !kl_slice_ieq_str(ns, "dba")) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_PERMISSION_DENIED, "Insufficient privileges to create tables in namespace 'dba'");

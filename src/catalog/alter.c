@@ -292,7 +292,8 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
     if (kl_slice_eq_str(alter->new_name, n->spec.name)) {
         return KL_OK;
     }
-    if (kl_catalog__name_taken(kl_catalog__base(n->catalog), NULL, kl_slice_str(n->spec.ns), alter->new_name)) {
+    if (!kl_slice_ieq_str(alter->new_name, n->spec.name) &&
+        kl_catalog__name_taken(kl_catalog__base(n->catalog), NULL, kl_slice_str(n->spec.ns), alter->new_name)) {
         return kl_fail(
             err, KL_E_EXISTS, "Already exists: Table %s.%.*s already exists", n->spec.ns, KL_FMT(alter->new_name));
     }
@@ -312,7 +313,7 @@ static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alte
     KL_TRY(kl_catalog__room(&n->spec, 0, 0, n->arena, err));
     struct kl_table *t = &n->spec;
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (kl_slice_eq_str(alter->column, t->checks[i].name)) {
+        if (kl_slice_ieq_str(alter->column, t->checks[i].name)) {
             t->n_checks--;
             memmove(&t->checks[i], &t->checks[i + 1], (t->n_checks - i) * sizeof(*t->checks));
             n->changed = true;

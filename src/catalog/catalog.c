@@ -329,7 +329,8 @@ static void forget_record(struct kl_cat *cat, struct kl_slice key) {
 }
 
 static void drop_record(struct kl_cat *cat, enum kl_meta_kind kind, struct kl_slice id) {
-    if (kind == KL_META_NAMESPACE && kl_cat_namespace(cat, id)) {
+    const struct kl_namespace *ns = kind == KL_META_NAMESPACE ? kl_cat_namespace(cat, id) : NULL;
+    if (ns != NULL && kl_slice_eq_str(id, ns->name)) { /* else the same commit has made it anew, spelled otherwise */
         kl_catalog__cat_del_ns(cat, id);
     } else if (kind == KL_META_STORAGE && kl_cat_storage(cat, id)) {
         kl_catalog__cat_del_storage(cat, id);

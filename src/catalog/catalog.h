@@ -10,7 +10,7 @@
  * System relations (system.*, information_schema.*) are tables of type SYSTEM in every snapshot: their columns stand in
  * catalog/system_tables.def, their rows come from whoever knows them.
  *
- * Identifiers are stored folded to lower case. Names: 1..64 bytes of [A-Za-z0-9_], no leading digit or underscore, not
+ * Names keep their spelling and are found in any. They have 1..64 bytes of [A-Za-z0-9_], no leading digit, and are not
  * reserved. */
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
@@ -320,6 +320,11 @@ uint64_t kl_catalog_version(struct kl_catalog *c); /* of the newest snapshot; on
 struct kl_table *kl_cat_table(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name); /* borrowed; NULL */
 struct kl_table *kl_cat_table_by_id(const struct kl_cat *cat, uint32_t id);
 const struct kl_namespace *kl_cat_namespace(const struct kl_cat *cat, struct kl_slice name);
+/* The stored name of the namespace that a statement means by `written`, or `written` if there is none. "public" means
+ * "default", unless an older version has made a namespace of that name. Borrowed from either. */
+struct kl_slice kl_cat_resolve_namespace(const struct kl_cat *cat, struct kl_slice written);
+/* A stored name as PostgreSQL's clients see it: "public" for the namespace that this word means. */
+const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns);
 /* The index of that name in the namespace; *ret_table is its table (borrowed). NULL. */
 const struct kl_index *kl_cat_index(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table);
@@ -341,8 +346,7 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
 /* Whether they are one name to PostgreSQL's parser, which folds case and cuts after 63 bytes; a name here has up to
  * 64. */
 bool kl_name_same(struct kl_slice a, struct kl_slice b);
-/* Makes a name of an index or constraint of what holds the name of a column: lower case, with _ for what cannot stand
- * in it. */
+/* Makes a name of an index or constraint of what holds the name of a column: with _ for what cannot stand in it. */
 void kl_name_make_plain(char *text);
 /* Whether the word is a name only in quotes: "order". */
 bool kl_name_is_keyword(struct kl_slice word);
@@ -437,7 +441,8 @@ enum kl_rc kl_cat_reload(struct kl_catalog *c, const struct kl_map *keys, struct
 enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, int64_t now_us, struct kl_err *err);
 enum kl_rc kl_cat_set_namespace_options(
     struct kl_catalog *c, struct kl_slice name, struct kl_slice json, struct kl_err *err);
-enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err); /* with its tables */
+enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err);  /* with its tables */
+enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err); /* them alone */
 enum kl_rc kl_cat_create_table(
     struct kl_catalog *c, const struct kl_table_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
 /* ret_version: the table's version afterwards; unchanged when nothing had to change. */

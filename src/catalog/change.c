@@ -92,7 +92,8 @@ enum kl_rc kl_cat_set_namespace_options(
         kl_buf_deinit(&text);
         return kl_fail(err, KL_E_TOO_LARGE, "Namespace options are larger than %u bytes", KL_CATALOG_NS_OPTIONS_MAX);
     }
-    kl_catalog__store_namespace(c, kl_catalog__ns_new(name, kl_buf_view(&text), old->created_us, old->n_tables));
+    kl_catalog__store_namespace(
+        c, kl_catalog__ns_new(kl_slice_str(old->name), kl_buf_view(&text), old->created_us, old->n_tables));
     kl_buf_deinit(&text);
     return KL_OK;
 }
@@ -111,28 +112,36 @@ void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t) {
     kl_catalog__cat_del_topic(kl_catalog__draft(c), t);
 }
 
-enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
+enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns;
     KL_TRY(find_namespace(c, name, &ns, err));
-    if (kl_slice_eq(name, KL_S("default")) || kl_slice_eq(name, KL_S("dba"))) {
-        return kl_fail(err, KL_E_EXEC, "Namespace '%.*s' is reserved and cannot be dropped", KL_FMT(name));
-    }
     struct kl_cat *draft = kl_catalog__draft(c);
     for (size_t i = draft->n_tables; i-- > 0;) {
         struct kl_table *t = draft->tables[i];
-        if (kl_slice_eq_str(name, t->ns)) {
+        if (kl_slice_ieq_str(name, t->ns)) {
             drop_table(c, t);
         }
     }
     for (size_t i = draft->n_topics; i-- > 0;) {
-        if (kl_slice_eq_str(name, draft->topics[i]->ns)) {
+        if (kl_slice_ieq_str(name, draft->topics[i]->ns)) {
             kl_cat_drop_topic(c, draft->topics[i]);
         }
     }
+    return KL_OK;
+}
+
+enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
+    const struct kl_namespace *ns;
+    KL_TRY(find_namespace(c, name, &ns, err));
     struct kl_catalog__key key;
-    kl_catalog__key(&key, KL_META_NAMESPACE, name);
+    kl_catalog__key(&key, KL_META_NAMESPACE, kl_slice_str(ns->name));
+    name = kl_slice_from(kl_catalog__key_view(&key), 1); /* as it is spelled; `ns` goes with the first table */
+    if (kl_slice_eq(name, KL_S("default")) || kl_slice_eq(name, KL_S("dba"))) {
+        return kl_fail(err, KL_E_EXEC, "Namespace '%.*s' is reserved and cannot be dropped", KL_FMT(name));
+    }
+    KL_TRY(kl_cat_empty_namespace(c, name, err));
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
-    kl_catalog__cat_del_ns(draft, name);
+    kl_catalog__cat_del_ns(kl_catalog__draft(c), name);
     return KL_OK;
 }
 
@@ -185,8 +194,9 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
 
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
     struct kl_buf rec;
-    struct kl_table *t;
-    KL_TRY(kl_catalog__table_make(spec, &rec, &t, err));
+    struct kl_table *t, spelled = kl_catalog__spec(spec);
+    spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
+    KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
     kl_catalog__store_table(c, t, kl_buf_view(&rec));
     kl_buf_deinit(&rec);
     return KL_OK;

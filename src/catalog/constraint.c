@@ -19,7 +19,7 @@
 
 static bool index_named(const struct kl_table *t, struct kl_slice name) {
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (kl_slice_eq_str(name, t->indexes[i].name)) {
+        if (kl_slice_ieq_str(name, t->indexes[i].name)) {
             return true;
         }
     }
@@ -28,7 +28,7 @@ static bool index_named(const struct kl_table *t, struct kl_slice name) {
 
 static bool check_named(const struct kl_table *t, struct kl_slice name) {
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (kl_slice_eq_str(name, t->checks[i].name)) {
+        if (kl_slice_ieq_str(name, t->checks[i].name)) {
             return true;
         }
     }
@@ -39,7 +39,7 @@ static bool check_named(const struct kl_table *t, struct kl_slice name) {
 static bool table_cut_alike(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     for (size_t i = 0; name.len >= NAME_MAX_LEN && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (kl_slice_eq_str(ns, t->ns) && kl_name_same(name, kl_slice_str(t->name))) {
+        if (kl_slice_ieq_str(ns, t->ns) && kl_name_same(name, kl_slice_str(t->name))) {
             return true;
         }
     }
@@ -51,7 +51,7 @@ bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t;
     return kl_cat_table(cat, ns, name) || table_cut_alike(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
-           (spec && (kl_slice_eq_str(name, spec->name) || index_named(spec, name)));
+           (spec && (kl_slice_ieq_str(name, spec->name) || index_named(spec, name)));
 }
 
 /* The longer part is cut first until all fits, so that both stay recognisable. */

@@ -64,7 +64,7 @@ enum kl_rc kl_cat_copy_namespace(
     if (old == NULL) {
         KL_TRY(kl_name_check("namespace", name, err));
     }
-    KL_TRY(kl_catalog__ns_decode(name, record, &ns, err));
+    KL_TRY(kl_catalog__ns_decode(old != NULL ? kl_slice_str(old->name) : name, record, &ns, err));
     ns->pub.n_tables = old != NULL ? old->n_tables : 0;
     kl_catalog__store_namespace(c, ns);
     return KL_OK;
@@ -164,6 +164,7 @@ static enum kl_rc put_copy(struct kl_catalog *c, struct kl_topic *t, struct kl_r
         }
     }
     spec.sources = sources;
+    spec.ns = kl_cat_namespace(kl_catalog__base(c), ns)->name;
     KL_TRY(names->failed ? kl_fail(err, KL_E_CORRUPT, "The definition of topic %s is damaged", t->qualified.ptr)
                          : kl_cat_take_ids(c, 1, &spec.id, err));
     return kl_catalog__store_topic(c, &spec, err);

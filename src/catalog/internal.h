@@ -94,6 +94,9 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
 enum kl_rc kl_catalog__table_make(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err);
 
+/* ---- names.c ---- */
+int kl_catalog__name_cmp(const char *a, struct kl_slice b); /* as if both were in lower case */
+
 /* ---- snapshot.c ---- */
 struct kl_catalog__ns *kl_catalog__ns_new(
     struct kl_slice name, struct kl_slice options_json, int64_t created_us, uint32_t n_tables);

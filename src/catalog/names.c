@@ -62,6 +62,16 @@ bool kl_name_same(struct kl_slice a, struct kl_slice b) {
     return kl_slice_ieq(kl_slice_head(a, PARSED_BYTES), kl_slice_head(b, PARSED_BYTES));
 }
 
+static int fold(char c) { return (unsigned char)(c >= 'A' && c <= 'Z' ? c + 32 : c); }
+
+int kl_catalog__name_cmp(const char *a, struct kl_slice b) {
+    size_t i = 0;
+    while (i < b.len && a[i] != '\0' && fold(a[i]) == fold(b.ptr[i])) {
+        i++;
+    }
+    return i == b.len ? a[i] != '\0' : a[i] == '\0' ? -1 : fold(a[i]) - fold(b.ptr[i]);
+}
+
 enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *err) {
     if (name.len == 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot be empty");
@@ -72,11 +82,10 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     if (strcmp(what, "column") == 0 && listed(reserved_columns, KL_LEN(reserved_columns), name)) {
         return kl_fail(err, KL_E_INVALID_SQL, "Column name '%.*s' is reserved and cannot be used", KL_FMT(name));
     }
-    if (name.ptr[0] == '_') {
-        return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with underscore (reserved for system columns)");
-    }
     if (strcmp(what, "column") == 0) {
-        return check_text(name, err);
+        return name.ptr[0] == '_'
+                   ? kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with underscore (reserved for system columns)")
+                   : check_text(name, err);
     }
     if (is_digit(name.ptr[0])) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with a number");
@@ -90,7 +99,7 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
 
 void kl_name_make_plain(char *text) {
     for (; *text; text++) {
-        *text = *text >= 'A' && *text <= 'Z' ? (char)(*text + 32) : is_word(*text) ? *text : '_';
+        *text = is_word(*text) ? *text : '_';
     }
 }
 

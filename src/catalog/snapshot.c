@@ -39,19 +39,19 @@ static size_t find_ns(const struct kl_cat *cat, struct kl_slice name, bool *ret_
     size_t lo = 0, hi = cat->n_ns;
     while (lo < hi) {
         size_t mid = lo + (hi - lo) / 2;
-        if (kl_slice_cmp(kl_slice_str(cat->ns[mid]->pub.name), name) < 0) {
+        if (kl_catalog__name_cmp(cat->ns[mid]->pub.name, name) < 0) {
             lo = mid + 1;
         } else {
             hi = mid;
         }
     }
-    *ret_found = lo < cat->n_ns && kl_slice_eq_str(name, cat->ns[lo]->pub.name);
+    *ret_found = lo < cat->n_ns && kl_slice_ieq_str(name, cat->ns[lo]->pub.name);
     return lo;
 }
 
 static int cmp_table(const struct kl_table *t, struct kl_slice ns, struct kl_slice name) {
-    int c = kl_slice_cmp(kl_slice_str(t->ns), ns);
-    return c ? c : kl_slice_cmp(kl_slice_str(t->name), name);
+    int c = kl_catalog__name_cmp(t->ns, ns);
+    return c ? c : kl_catalog__name_cmp(t->name, name);
 }
 
 static size_t find_table(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, bool *ret_found) {
@@ -89,7 +89,7 @@ static struct kl_slice newest_name(struct kl_slice name) {
     static const char *const names[][2] = {
         {"live_queries", "live"}, {"storage_locations", "storages"}, {"table_schemas", "schemas"}};
     for (size_t i = 0; i < KL_LEN(names); i++) {
-        if (kl_slice_eq_str(name, names[i][0])) {
+        if (kl_slice_ieq_str(name, names[i][0])) {
             return kl_slice_str(names[i][1]);
         }
     }
@@ -98,7 +98,7 @@ static struct kl_slice newest_name(struct kl_slice name) {
 
 struct kl_table *kl_cat_table(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     bool found;
-    size_t i = find_table(cat, ns, kl_slice_eq_str(ns, "system") ? newest_name(name) : name, &found);
+    size_t i = find_table(cat, ns, kl_slice_ieq_str(ns, "system") ? newest_name(name) : name, &found);
     return found ? cat->tables[i] : NULL;
 }
 
@@ -112,6 +112,15 @@ const struct kl_namespace *kl_cat_namespace(const struct kl_cat *cat, struct kl_
     bool found;
     size_t i = find_ns(cat, name, &found);
     return found ? &cat->ns[i]->pub : NULL;
+}
+
+struct kl_slice kl_cat_resolve_namespace(const struct kl_cat *cat, struct kl_slice written) {
+    const struct kl_namespace *ns = kl_cat_namespace(cat, written);
+    return ns != NULL ? kl_slice_str(ns->name) : kl_slice_ieq_str(written, "public") ? KL_S("default") : written;
+}
+
+const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns) {
+    return strcmp(ns, "default") == 0 && kl_cat_namespace(cat, KL_S("public")) == NULL ? "public" : ns;
 }
 
 uint64_t kl_cat_version(const struct kl_cat *cat) { return cat->version; }
@@ -132,10 +141,10 @@ const struct kl_index *kl_cat_index(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table) {
     bool found;
     for (size_t i = find_table(cat, ns, KL_SLICE_NONE, &found);
-         i < cat->n_tables && kl_slice_eq_str(ns, cat->tables[i]->ns); i++) {
+         i < cat->n_tables && kl_slice_ieq_str(ns, cat->tables[i]->ns); i++) {
         struct kl_table *t = cat->tables[i];
         for (size_t j = 0; j < t->n_indexes; j++) {
-            if (kl_slice_eq_str(name, t->indexes[j].name)) {
+            if (kl_slice_ieq_str(name, t->indexes[j].name)) {
                 *ret_table = t;
                 return &t->indexes[j];
             }

@@ -37,7 +37,7 @@ static bool is_circle(const struct kl_cat *cat, struct kl_slice ns, struct kl_sl
     for (size_t i = 0; dead_letter != NULL && i <= TOPICS_MAX; i++) {
         struct kl_slice to_ns, to_name;
         split_name(dead_letter, &to_ns, &to_name);
-        if (kl_slice_eq(to_ns, ns) && kl_slice_eq(to_name, name)) {
+        if (kl_slice_ieq(to_ns, ns) && kl_slice_ieq(to_name, name)) {
             return true;
         }
         const struct kl_topic *next = kl_cat_topic(cat, to_ns, to_name);
@@ -55,7 +55,7 @@ enum kl_rc kl_cat_check_dead_letters(
             continue;
         }
         split_name(t->options.dead_letter, &to_ns, &to_name);
-        if (kl_slice_eq(to_ns, ns) && (name.len == 0 || kl_slice_eq(to_name, name))) {
+        if (kl_slice_ieq(to_ns, ns) && (name.len == 0 || kl_slice_ieq(to_name, name))) {
             return kl_fail(err, KL_E_EXEC,
                 "Topic '%s' gets the dead letters of '%.*s': ALTER TOPIC %.*s SET (dead_letter = '') first",
                 t->options.dead_letter, KL_FMT(t->qualified), KL_FMT(t->qualified));

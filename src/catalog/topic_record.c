@@ -118,8 +118,8 @@ enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_
 /* ---- snapshots ---- */
 
 static int compare_topic(const struct kl_topic *t, struct kl_slice ns, struct kl_slice name) {
-    int c = kl_slice_cmp(kl_slice_str(t->ns), ns);
-    return c ? c : kl_slice_cmp(kl_slice_str(t->name), name);
+    int c = kl_catalog__name_cmp(t->ns, ns);
+    return c ? c : kl_catalog__name_cmp(t->name, name);
 }
 
 static size_t find_topic(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, bool *ret_found) {

@@ -85,7 +85,7 @@ static void take_pattern(struct kl_slice name, struct pattern *ret) {
     }
 }
 
-static bool is_named(struct kl_slice name, const char *text) { return name.len == 0 || kl_slice_eq_str(name, text); }
+static bool is_named(struct kl_slice name, const char *text) { return name.len == 0 || kl_slice_ieq_str(name, text); }
 
 /* \dt NAME: the tables of a namespace, and those that are called so. */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest) {

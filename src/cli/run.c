@@ -146,7 +146,7 @@ static bool agrees_to_drop(struct kl_cli *cli, struct kl_slice sql) {
         return true;
     }
     kl_buf_puts(&text, "SELECT count(*) AS tables, coalesce(sum(rows), 0)::BIGINT AS rows FROM system.table_stats "
-                       "WHERE namespace_id = lower(btrim(");
+                       "WHERE lower(namespace_id) = lower(btrim(");
     kl_text_to_sql(name, &text);
     kl_buf_puts(&text, ", '\"'))");
     if (kl_cli__query(cli, kl_buf_view(&text), &reply, &err) == KL_OK && !reply.failed) {

@@ -44,7 +44,7 @@ static bool is_wanted(const struct kl_cli *cli, const char *ns) {
             return false;
         }
     }
-    return only == NULL || strcmp(ns, only) == 0;
+    return only == NULL || strcasecmp(ns, only) == 0;
 }
 
 static void free_table(struct kl_types_table *t) {

@@ -88,7 +88,7 @@ struct kl__backup_subject kl__backup_subject(const struct kl__job *job);
 /* Whether a backup is being written to the path, or will be: a restore from there waits for it. */
 bool kl__backup_under_way(struct kl_engine *e, const char *path);
 static inline bool kl__backup_wants(struct kl_slice ns, const char *name) {
-    return ns.len == 0 || kl_slice_eq_str(ns, name);
+    return ns.len == 0 || kl_slice_ieq_str(ns, name);
 }
 
 /* ---- in a storage (backup_storage.c) ---- */

@@ -97,7 +97,7 @@ static enum kl_rc need_namespace(const struct kl_backup *b, const char *path, st
     const struct kl_backup_about *a = kl_backup_about(b);
     bool found = ns.len == 0;
     for (size_t i = 0; !found && i < a->n_holds; i++) {
-        found = kl_slice_eq_str(ns, a->holds[i]);
+        found = kl_slice_ieq_str(ns, a->holds[i]);
     }
     return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "The backup in %s has no namespace '%.*s'", path, KL_FMT(ns));
 }

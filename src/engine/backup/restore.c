@@ -21,7 +21,7 @@ static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *
 
 static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)ctx, struct job, run);
-    bool all = j->ns.len == 0, wanted = all || kl_slice_eq(d->name, j->ns);
+    bool all = j->ns.len == 0, wanted = all || kl_slice_ieq(d->name, j->ns);
     struct kl__restore_list *list;
     switch (d->kind) {
     case KL__BACKUP_NAMESPACE:
@@ -60,7 +60,7 @@ static enum kl_rc drop_tables(struct job *j, struct kl_catalog *catalog, struct 
 
 static bool is_restored(const struct job *j, const char *ns) {
     for (size_t i = 0; i < j->namespaces.n; i++) {
-        if (kl_slice_eq_str(j->namespaces.items[i].name, ns)) {
+        if (kl_slice_ieq_str(j->namespaces.items[i].name, ns)) {
             return true;
         }
     }

@@ -57,7 +57,7 @@ static void read_subject(struct job *j, const char *at) {
 static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
     const struct job *j = KL_CONTAINER_OF(run, const struct job, run);
     if (j->name.len > 0) {
-        return kl_slice_eq_str(j->ns, t->ns) && kl_slice_eq_str(j->name, t->name);
+        return kl_slice_ieq_str(j->ns, t->ns) && kl_slice_ieq_str(j->name, t->name);
     }
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     const struct kl_table *now = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));

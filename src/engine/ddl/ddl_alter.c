@@ -419,7 +419,7 @@ static enum kl_rc drop_unique(
 
 static const struct kl_index *named_unique(const struct kl_table *t, const struct kl_alter *a) {
     for (size_t i = 0; a->op == KL_ALTER_DROP_CHECK && i < t->n_indexes; i++) {
-        if (t->indexes[i].constraint && kl_slice_eq_str(a->column, t->indexes[i].name)) {
+        if (t->indexes[i].constraint && kl_slice_ieq_str(a->column, t->indexes[i].name)) {
             return &t->indexes[i];
         }
     }
@@ -500,7 +500,7 @@ static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, con
         return p->if_exists && kl_table_col(t, a->column) < 0;
     case KL_ALTER_DROP_CHECK:
         for (size_t i = 0; i < t->n_checks; i++) {
-            if (kl_slice_eq_str(a->column, t->checks[i].name)) {
+            if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
                 return false;
             }
         }

@@ -6,6 +6,10 @@
 
 enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
+    if (kl_slice_eq_str(kl_cat_resolve_namespace(kl__writer_current()->cat, p->name), "default")) {
+        kl__ddl_say(d, "Namespace '%.*s' already exists: it is another name of 'default'", KL_FMT(p->name));
+        return KL_E_UNCHANGED;
+    }
     enum kl_rc rc = kl_cat_create_namespace(d->catalog, p->name, kl_clock_wall_us(), err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_say(d, "Namespace '%.*s' already exists", KL_FMT(p->name));
@@ -45,7 +49,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     KL_TRY(p->only_empty ? check_is_empty(kl__writer_current()->cat, p->name, err) : KL_OK);
     KL_TRY(kl_cat_check_dead_letters(kl__writer_current()->cat, p->name, KL_SLICE_NONE, err));
-    enum kl_rc rc = kl_cat_drop_namespace(d->catalog, p->name, err);
+    enum kl_rc rc = (p->truncate ? kl_cat_empty_namespace : kl_cat_drop_namespace)(d->catalog, p->name, err);
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
         kl__ddl_say(d, "Namespace '%.*s' does not exist", KL_FMT(p->name));
         return KL_E_UNCHANGED;

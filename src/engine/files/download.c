@@ -29,7 +29,7 @@ static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
 }
 
 static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a, struct kl_err *err) {
-    const struct kl_table *t = s->table = kl_cat_table(s->cat, a->ns, a->table);
+    const struct kl_table *t = s->table = kl_cat_table(s->cat, kl_cat_resolve_namespace(s->cat, a->ns), a->table);
     if (t == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Table '%.*s:%.*s' not found", KL_FMT(a->ns), KL_FMT(a->table));
     }

@@ -190,6 +190,12 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 
 static bool changes_definitions(const struct kl_plan *p) { return kl_plan_is_write(p) && !kl__is_dml(p); }
 
+/* Whether an earlier definition of the request may be what a statement lacks. A new one gives a name; one that alters or
+ * drops gives other columns and types too. Inside a transaction any error can wait, as it takes all back. */
+static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
+    return inside || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
+}
+
 /* Whether a transaction is open behind the statement, as far as the text tells. */
 static bool is_inside(bool inside, const struct kl_plan *p) {
     return p->kind == KL_PLAN_BEGIN || (inside && p->kind != KL_PLAN_COMMIT && p->kind != KL_PLAN_ROLLBACK);
@@ -257,7 +263,7 @@ static enum kl_rc split_parts(struct kl__run *r) {
 /* Everything before the first effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
-    bool ddl_before = false, inside = r->open != NULL || r->x->transaction;
+    bool ddl_before = false, altered_before = false, inside = r->open != NULL || r->x->transaction;
     KL_TRY(split_parts(r));
     for (size_t i = 0; i < r->x->n_parts; i++) {
         KL_TRY(kl_sql_check_params(r->x->parts[i].sql, r->x->parts[i].n_params, r->err));
@@ -266,9 +272,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; rc == KL_OK && i < r->n; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
-        /* An earlier statement may make what is missing. Inside a transaction it may mend anything: what is wrong when
-         * the statement's turn comes takes all back. */
-        if (ddl_before && (rc == KL_E_NOT_FOUND || (inside && rc != KL_OK))) {
+        if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside)) {
             rc = KL_OK;
             continue;
         }
@@ -280,6 +284,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
             r->x->session.ns = s->bound.plan->name;
         }
         ddl_before = ddl_before || changes_definitions(s->bound.plan);
+        altered_before = altered_before || (changes_definitions(s->bound.plan) && s->bound.plan->table != NULL) ||
+                         s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
         inside = is_inside(inside, s->bound.plan);
     }
     r->x->session.ns = ns;

@@ -19,7 +19,7 @@ uint32_t kl__topic_partition(int given, bool upto) {
 enum kl_rc kl__topic_find(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_topic **ret, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(c);
-    *ret = kl_cat_topic(cat, ns, name);
+    *ret = kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), name);
     if (*ret != NULL) {
         kl_topic_ref(*ret);
     }
@@ -32,7 +32,7 @@ enum kl_rc kl__topic_may_use(
     struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_slice acts_for;
-    if (!kl_slice_eq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_eq_str(name, KL__MAILS_TOPIC)) {
+    if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_ieq_str(name, KL__MAILS_TOPIC)) {
         return KL_OK;
     }
     kl_arena_init(&arena, 0);

@@ -6,13 +6,15 @@
 
 /* ---- relations and columns ---- */
 struct kl_rel_name {
-    struct kl_slice catalog, ns, name; /* catalog and ns may be empty */
+    struct kl_slice ns, name; /* ns may be empty. A database in front of it is this one, whatever its name */
     int position;
 };
 /* Finds a table; unqualified names are looked up in the session's namespace. KL_E_NOT_FOUND "Table
  * not found: ns.t". No permission check. */
 enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
+/* Whether the namespace of a qualified column is the table's. */
+bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written);
 /* Both, for everything that a SELECT names. */
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);

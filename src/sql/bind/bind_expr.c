@@ -94,8 +94,7 @@ static bool names_relation(const struct kl_binder *b, const struct kl_slice *q, 
     if (n == 1) {
         return b->has_alias ? kl_slice_ieq(q[0], b->alias) : kl_slice_ieq_str(q[0], name);
     }
-    return !b->has_alias && kl_slice_ieq_str(q[n - 1], name) && kl_slice_ieq_str(q[n - 2], b->table->ns) &&
-           (n == 2 || kl_slice_ieq(q[0], KL_S("kalam")));
+    return !b->has_alias && kl_slice_ieq_str(q[n - 1], name) && kl_sql__is_in_namespace(b->ctx, b->table, q[n - 2]);
 }
 
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err) {

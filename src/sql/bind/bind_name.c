@@ -1,5 +1,5 @@
-/* Names: relations, columns, and what a result column is called. Names are found in upper and lower case; columns keep
- * the spelling that they were given in quotes, everything else is stored in lower case. */
+/* Names: relations, columns, and what a result column is called. Names keep the spelling that they were given in quotes,
+ * and are found in any. */
 #include "sql/bind/binder.h"
 
 #define MAX_DEPTH 512 /* of names inside names */
@@ -33,14 +33,12 @@ static struct kl_table *find_cut(const struct kl_cat *cat, struct kl_slice ns, s
 }
 
 static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
-    char ns_buf[160], name_buf[160];
-    if (ns.len > 128 || name.len > 128) {
-        return NULL;
-    }
-    ns = lower(ns, ns_buf, sizeof(ns_buf));
-    name = lower(name, name_buf, sizeof(name_buf));
     struct kl_table *t = kl_cat_table(cat, ns, name);
     return t || (ns.len != CUT_AT && name.len != CUT_AT) ? t : find_cut(cat, ns, name);
+}
+
+bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written) {
+    return kl_name_same(ctx != NULL ? kl_cat_resolve_namespace(ctx->cat, written) : written, kl_slice_str(t->ns));
 }
 
 /* Of a name without a namespace, or with PostgreSQL's "public": it may be in another one. */
@@ -71,12 +69,7 @@ static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struc
 
 enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
-    struct kl_slice ns = name->ns.len > 0 ? name->ns : ctx->session->ns;
-    if (name->catalog.len > 0 && !kl_slice_ieq(name->catalog, KL_S("kalam"))) {
-        return kl_fail_at(err, KL_E_INVALID_SQL, name->position,
-            "cross-database references are not implemented: \"%.*s.%.*s.%.*s\"", KL_FMT(name->catalog), KL_FMT(ns),
-            KL_FMT(name->name));
-    }
+    struct kl_slice ns = kl_cat_resolve_namespace(ctx->cat, name->ns.len > 0 ? name->ns : ctx->session->ns);
     struct kl_table *t = lookup(ctx->cat, ns, name->name);
     if (!t && kl_slice_ieq_str(name->name, "pg_policies") &&
         (name->ns.len == 0 || kl_slice_ieq_str(ns, "pg_catalog"))) {
@@ -84,7 +77,7 @@ enum kl_rc kl_sql__find_table(
     }
     if (!t) {
         kl_fail_at(err, KL_E_NOT_FOUND, name->position, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(name->name));
-        if (name->ns.len == 0 || kl_slice_ieq_str(ns, "public")) {
+        if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
             hint_namespace(ctx, name->name, err);
         } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
             kl_err_hint(err, "The caller is auth.uid() and auth.email(). Administrators find accounts in "

@@ -78,15 +78,17 @@ static enum kl_rc find_table(
 }
 
 /* Whether the reference is to a column of this table. alias: empty when it has none. */
-static bool names_table(const struct kl_table *t, struct kl_slice alias, const PgQuery__ColumnRef *ref) {
+static bool names_table(
+    const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice alias, const PgQuery__ColumnRef *ref) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
     const char *rel = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
     const char *ns = ref->n_fields > 2 ? kl_pg__string(ref->fields[ref->n_fields - 3]) : NULL;
     if (rel == NULL) {
         return name == NULL || kl_sql__column(t, kl_slice_str(name)) != KL_COL_NONE;
     }
-    return alias.len > 0 ? ns == NULL && kl_slice_ieq_str(alias, rel)
-                         : kl_pg__same_name(rel, t->name) && (ns == NULL || kl_pg__same_name(ns, t->ns));
+    return alias.len > 0
+               ? ns == NULL && kl_slice_ieq_str(alias, rel)
+               : kl_pg__same_name(rel, t->name) && (ns == NULL || kl_sql__is_in_namespace(ctx, t, kl_slice_str(ns)));
 }
 
 static bool has_parameter(const struct kl_expr *e) {
@@ -116,12 +118,13 @@ static enum kl_rc bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     struct kl_policy_scope *s = scope_of(b), *owner = s;
     int col;
-    for (; owner != NULL && !names_table(owner->b.table, owner->b.alias, ref); owner = owner->outer) {
+    for (; owner != NULL && !names_table(owner->b.ctx, owner->b.table, owner->b.alias, ref); owner = owner->outer) {
         for (size_t i = 0; i < owner->n_later; i++) {
             const PgQuery__Alias *alias = owner->later[i]->alias;
             struct kl_table *t;
             KL_TRY(find_table(owner, owner->later[i], &t, err));
-            KL_TRY(names_table(t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref) ? KL_E_DECLINED : KL_OK);
+            KL_TRY(names_table(s->b.ctx, t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref) ? KL_E_DECLINED
+                                                                                                        : KL_OK);
         }
     }
     owner = owner != NULL ? owner : s; /* which says what is wrong */

@@ -71,8 +71,6 @@ enum kl_rc kl_sql__binder_scope(
 }
 
 struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__RangeVar *v) {
-    return (struct kl_rel_name){.catalog = kl_pg__slice(v->catalogname),
-        .ns = kl_pg__slice(v->schemaname),
-        .name = kl_pg__slice(v->relname),
-        .position = kl_sql__at(b, v->location)};
+    return (struct kl_rel_name){
+        .ns = kl_pg__slice(v->schemaname), .name = kl_pg__slice(v->relname), .position = kl_sql__at(b, v->location)};
 }

@@ -59,7 +59,7 @@ static bool at_constraint(const struct kl_parser *p) {
 
 static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (kl_sql__take(p, "constraint")) {
-        KL_TRY(kl_sql__take_name(p, &a->new_name));
+        KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
         KL_TRY(kl_name_check("constraint", a->new_name, p->err));
     }
     if (kl_sql__take(p, "check")) {
@@ -139,12 +139,12 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     KL_TRY(refuse_cascade(p, "CONSTRAINT"));
     a->op = KL_ALTER_DROP_CHECK;
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (kl_slice_eq_str(a->column, t->checks[i].name)) {
+        if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
             return KL_OK;
         }
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (t->indexes[i].constraint && kl_slice_eq_str(a->column, t->indexes[i].name)) {
+        if (t->indexes[i].constraint && kl_slice_ieq_str(a->column, t->indexes[i].name)) {
             kl_sql__start_plan(p, KL_PLAN_DROP_INDEX);
             p->plan->index_id = t->indexes[i].id;
             return KL_OK;
@@ -152,7 +152,7 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     }
     char key[80];
     snprintf(key, sizeof(key), "%s_pkey", t->name);
-    if (t->n_pk > 0 && kl_slice_eq_str(a->column, key)) {
+    if (t->n_pk > 0 && kl_slice_ieq_str(a->column, key)) {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "dropping a PRIMARY KEY is not available");
     }
     return p->plan->if_exists
@@ -192,7 +192,7 @@ static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_
     bool column = kl_sql__take(p, "column");
     if (!column && kl_sql__take(p, "to")) {
         KL_TRY(kl_sql__refuse_keyword(p));
-        KL_TRY(kl_sql__take_name(p, &a->new_name));
+        KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
         if (p->tok.punct == '.') {
             enum kl_rc rc = kl_sql__syntax_error(p);
             kl_err_hint(p->err, "A table stays in its namespace: give the new name alone.");
@@ -443,7 +443,7 @@ static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
                : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
 }
 
-/* [[kalam.]ns.]table.column */
+/* [[database.]ns.]table.column */
 static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name, struct kl_alter *a, int *ret_at) {
     struct kl_slice parts[4];
     int at[4];
@@ -458,9 +458,6 @@ static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name
     if (n < 2) {
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, at[0], "COMMENT ON COLUMN needs table.column or namespace.table.column");
-    }
-    if (n == 4 && !kl_slice_eq_str(parts[0], "kalam")) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at[0], "improper qualified name (too many dotted names)");
     }
     *name = (struct kl_table_name){
         .ns = n > 2 ? parts[n - 3] : p->ctx->session->ns, .name = parts[n - 2], .position = at[0]};

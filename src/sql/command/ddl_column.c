@@ -342,7 +342,7 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
     while (!column_ends(p)) {
         struct kl_slice label = KL_SLICE_NONE;
         if (kl_sql__take(p, "constraint")) {
-            KL_TRY(kl_sql__take_name(p, &label));
+            KL_TRY(kl_sql__take_spelled_name(p, &label));
             KL_TRY(kl_name_check("constraint", label, p->err));
         }
         KL_TRY(constraint(p, ret, label, &nulls));

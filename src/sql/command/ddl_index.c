@@ -232,7 +232,7 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     if (!kl_sql__at_word(p, "on") || p->plan->if_not_exists) {
         KL_TRY(kl_sql__refuse_keyword(p));
-        KL_TRY(kl_sql__take_name(p, &def.name));
+        KL_TRY(kl_sql__take_spelled_name(p, &def.name));
         if (p->tok.punct == '.') {
             enum kl_rc rc = kl_sql__syntax_error(p);
             kl_err_hint(p->err, "An index is made in the namespace of its table.");

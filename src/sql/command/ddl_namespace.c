@@ -10,7 +10,7 @@ enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_CREATE_NAMESPACE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__at_word(p, "user") ? KL_OK : kl_sql__refuse_keyword(p));
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
+    KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     KL_TRY(kl_sql__need_end(p));
     return kl_name_check("namespace", p->plan->name, p->err);
 }
@@ -19,11 +19,14 @@ static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
     KL_TRY(admin(p));
     kl_sql__start_plan(p, KL_PLAN_DROP_NAMESPACE);
     p->plan->if_exists = kl_sql__take(p, "if exists");
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
+    KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     if (p->tok.punct == ',') {
         return kl_sql__refuse_here(p, "DROP SCHEMA of several schemas", "Write one DROP SCHEMA each.");
     }
     p->plan->only_empty = !kl_sql__take(p, "cascade") && (kl_sql__take(p, "restrict") || only_empty);
+    bool is_public = kl_cat_namespace(p->ctx->cat, p->plan->name) == NULL && kl_slice_ieq_str(p->plan->name, "public");
+    p->plan->truncate = is_public && only_empty; /* tools reset a database so; `default` itself stays */
+    KL_TRY(kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, p->plan->name), &p->plan->name, p->err));
     return kl_sql__need_end(p);
 }
 
@@ -80,7 +83,7 @@ static enum kl_rc options(struct kl_parser *p, struct kl_buf *out) {
 enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p) {
     KL_TRY(admin(p));
     kl_sql__start_plan(p, KL_PLAN_ALTER_NAMESPACE);
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
+    KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
     if (!kl_sql__take(p, "set options")) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "Expected SET OPTIONS clause");
     }
@@ -98,7 +101,7 @@ enum kl_rc kl_sql__parse_use(struct kl_parser *p) {
         *p = before; /* USE namespace: a namespace of that name */
     }
     int at = kl_sql__here(p);
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
+    KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
     KL_TRY(kl_sql__need_end(p));
     if (!kl_cat_namespace(p->ctx->cat, p->plan->name)) {
         return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(p->plan->name));

@@ -108,7 +108,7 @@ static enum kl_rc table_unique(struct kl_parser *p, struct columns *c, struct kl
 
 static bool check_name_taken(const struct columns *c, struct kl_slice name) {
     for (size_t i = 0; i < c->n_checks; i++) {
-        if (kl_slice_eq(c->checks[i].name, name)) {
+        if (kl_slice_ieq(c->checks[i].name, name)) {
             return true;
         }
     }
@@ -168,7 +168,7 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
     bool named = kl_sql__take(p, "constraint");
     *ret_is = true;
     if (named) {
-        KL_TRY(kl_sql__take_name(p, &name));
+        KL_TRY(kl_sql__take_spelled_name(p, &name));
         KL_TRY(kl_name_check("constraint", name, p->err));
     }
     if (kl_sql__take(p, "primary key")) {
@@ -318,7 +318,7 @@ static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c
     for (size_t i = 0; i < c->n_uniques; i++) {
         for (size_t k = 0; k < i + c->n_checks && c->uniques[i].name.len > 0; k++) {
             struct kl_slice other = k < i ? c->uniques[k].name : c->checks[k - i].name;
-            if (kl_slice_eq(other, c->uniques[i].name)) {
+            if (kl_slice_ieq(other, c->uniques[i].name)) {
                 return kl_sql__bad_table(
                     p, c->unique_at[i], "constraint \"%.*s\" is given twice", KL_FMT(c->uniques[i].name));
             }

@@ -61,7 +61,8 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     KL_TRY(p->plan->n_columns > 0 ? kl_sql__write_out_stars(p, &text) : KL_OK);
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
     p->plan->create = def;
-    KL_TRY(kl_sql__plan_dup(p->plan, p->ctx->session->ns, &def->view_ns, p->err));
+    KL_TRY(
+        kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns), &def->view_ns, p->err));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 

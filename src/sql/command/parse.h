@@ -36,6 +36,9 @@ enum kl_rc kl_sql__need_end(struct kl_parser *p);
 enum kl_rc kl_sql__syntax_error(struct kl_parser *p); /* at the current token, in PostgreSQL's words */
 /* Values; all copied into the plan's arena. */
 enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret); /* an identifier, folded */
+/* The same as it is written where it is in quotes: for what gets this name. */
+enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret);
+enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret); /* see kl_cat_resolve_namespace */
 /* The name of something that is made here begins: a word that is a name in quotes only is refused. */
 enum kl_rc kl_sql__refuse_keyword(struct kl_parser *p);
 /* The name that a column gets: as written where it is in quotes. */
@@ -46,7 +49,7 @@ enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret);
 enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret); /* either; identifiers as written */
 enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min, int64_t max, int64_t *ret);
 struct kl_table_name {
-    struct kl_slice ns, name; /* ns: the session's when not given */
+    struct kl_slice ns, name; /* as the catalog spells them, if it has them. ns: the session's when not given */
     int position;
 };
 enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret);

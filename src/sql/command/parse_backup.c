@@ -9,7 +9,7 @@
 
 enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
     int at = kl_sql__here(p);
-    KL_TRY(kl_sql__take_name(p, &p->plan->name));
+    KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
     struct kl_slice name = p->plan->name;
     if (kl_namespace_is_system(name)) {
         return kl_fail_at(

@@ -37,13 +37,13 @@ static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
 }
 
 static enum kl_rc all_tables(struct kl_parser *p) {
-    struct kl_slice ns = p->ctx->session->ns;
+    struct kl_slice ns = kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns);
     int at = kl_sql__here(p);
     kl_sql__take(p, "tables");
     if (kl_sql__take(p, "in")) {
         kl_sql__take(p, "namespace");
         at = kl_sql__here(p);
-        KL_TRY(kl_sql__take_name(p, &ns));
+        KL_TRY(kl_sql__take_namespace(p, &ns));
     }
     KL_TRY(kl_sql__need_end(p));
     if (kl_cat_namespace(p->ctx->cat, ns) == NULL) {

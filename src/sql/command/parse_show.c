@@ -31,7 +31,7 @@ static enum kl_rc show_tables(struct kl_parser *p) {
     }
     kl_sql__take(p, "namespace");
     int at = kl_sql__here(p);
-    KL_TRY(kl_sql__take_name(p, &ns));
+    KL_TRY(kl_sql__take_namespace(p, &ns));
     if (!kl_cat_namespace(p->ctx->cat, ns)) {
         return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(ns));
     }
@@ -132,7 +132,7 @@ static enum kl_rc show_columns(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__take_table(p, &name));
     if (kl_sql__take(p, "from") || kl_sql__take(p, "in")) {
-        KL_TRY(kl_sql__take_name(p, &name.ns));
+        KL_TRY(kl_sql__take_namespace(p, &name.ns));
     }
     KL_TRY(kl_sql__need_end(p));
     KL_TRY(kl_sql__known_table(p, &name, &t));

@@ -95,14 +95,23 @@ enum kl_rc kl_sql__refuse_keyword(struct kl_parser *p) {
     return KL_E_INVALID_SQL;
 }
 
-enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
+enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret) {
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
         return kl_sql__syntax_error(p);
     }
-    KL_TRY(kl_sql__refuse_keyword(p));
     *ret = kl_sql__spelled_name(&p->tok, p->arena);
     kl_sql__advance(p);
     return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
+}
+
+enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
+    KL_TRY(kl_sql__refuse_keyword(p));
+    return kl_sql__take_spelled_name(p, ret);
+}
+
+enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret) {
+    KL_TRY(kl_sql__take_spelled_name(p, ret));
+    return kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, *ret), ret, p->err);
 }
 
 enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret) {
@@ -176,21 +185,18 @@ enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min
 
 enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret) {
     ret->position = kl_sql__here(p);
-    ret->ns = KL_SLICE_NONE;
-    KL_TRY(kl_sql__take_name(p, &ret->name));
-    for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) {
-        if (i == 1 && !kl_slice_eq_str(ret->ns, "kalam")) {
-            return kl_fail_at(
-                p->err, KL_E_INVALID_SQL, ret->position, "improper qualified name (too many dotted names)");
-        }
+    ret->ns = p->ctx->session->ns;
+    KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
+    for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) { /* the database has whatever name a client gives it */
         ret->ns = ret->name;
-        KL_TRY(kl_sql__take_name(p, &ret->name));
+        KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     }
-    if (!ret->ns.ptr) {
-        ret->ns = kl_arena_dup(p->arena, p->ctx->session->ns);
-        return ret->ns.ptr ? KL_OK : kl_sql__no_room(p->err);
+    ret->ns = kl_arena_dup(p->arena, kl_cat_resolve_namespace(p->ctx->cat, ret->ns));
+    const struct kl_table *t = ret->ns.ptr ? kl_cat_table(p->ctx->cat, ret->ns, ret->name) : NULL;
+    if (t != NULL && kl_slice_ieq_str(ret->name, t->name)) {
+        ret->name = kl_arena_dup(p->arena, kl_slice_str(t->name));
     }
-    return KL_OK;
+    return ret->ns.ptr && ret->name.ptr ? KL_OK : kl_sql__no_room(p->err);
 }
 
 void kl_sql__start_plan(struct kl_parser *p, enum kl_plan_kind kind) { p->plan->kind = kind; }

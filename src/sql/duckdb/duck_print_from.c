@@ -82,10 +82,8 @@ static enum kl_rc fill_scan(struct kl_dp *p, struct kl_table *t, struct kl_plan_
 }
 
 static enum kl_rc find_table(struct kl_dp *p, const PgQuery__RangeVar *r, struct kl_table **ret) {
-    struct kl_rel_name name = {.catalog = kl_pg__slice(r->catalogname),
-        .ns = kl_pg__slice(r->schemaname),
-        .name = kl_pg__slice(r->relname),
-        .position = kl_dp__pos(r->location)};
+    struct kl_rel_name name = {
+        .ns = kl_pg__slice(r->schemaname), .name = kl_pg__slice(r->relname), .position = kl_dp__pos(r->location)};
     enum kl_rc rc = kl_sql__readable_table(p->ctx, &name, ret, p->err);
     if (rc != KL_OK && p->err) {
         p->err->position = name.position;

@@ -137,8 +137,8 @@ static enum kl_rc find_name(struct kl_dp *p, const char *name, int at, const str
 }
 
 /* ns.table.column names a table that has no alias. */
-static bool is_in(const struct kl_dp_rel *r, const char *ns) {
-    return !ns || (!r->aliased && r->table && strcmp(r->table->ns, ns) == 0);
+static bool is_in(const struct kl_dp *p, const struct kl_dp_rel *r, const char *ns) {
+    return !ns || (!r->aliased && r->table && kl_sql__is_in_namespace(p->ctx, r->table, kl_slice_str(ns)));
 }
 
 /* The innermost of that name. An alias may differ from another one in case alone, and else be written in any. */
@@ -147,7 +147,7 @@ static const struct kl_dp_rel *find_rel(struct kl_dp *p, const PgQuery__ColumnRe
     for (const struct kl_dp_scope *s = p->scope; s; s = s->outer) {
         for (const struct kl_dp_rel *r = s->rels; r; r = r->next) {
             bool same = exact ? strcmp(r->alias, name) == 0 : kl_pg__same_name(r->alias, name);
-            if (same && is_in(r, ns)) {
+            if (same && is_in(p, r, ns)) {
                 reached(p, s);
                 return r;
             }

@@ -363,7 +363,7 @@ struct kl_plan {
     struct kl_table *table; /* counted; NULL when there is no single table */
     bool if_exists, if_not_exists;
     bool only_empty; /* DROP NAMESPACE: not with tables, views or topics in it */
-    bool truncate;   /* DELETE that was written as TRUNCATE */
+    bool truncate;   /* DELETE that was written as TRUNCATE; DROP SCHEMA public, which empties it */
     bool replace, with_data, read_only, extended, force;
     struct kl_slice name; /* namespace, live id ... */
     struct kl_slice text; /* options JSON ... */

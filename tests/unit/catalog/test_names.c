@@ -24,7 +24,7 @@ static void names(void **state) {
     check("table", long64, NULL);
     check("table", "", "Name cannot be empty");
     check("table", long65, "Name is too long (65 characters, max 64)");
-    check("table", "_x", "Name cannot start with underscore (reserved for system columns)");
+    check("table", "_x", NULL);
     check("table", "1x", "Name cannot start with a number");
     check("table", "a b", "Name cannot contain spaces");
     check("table", "a-b", "Name 'a-b' contains invalid characters (only alphanumeric and underscore allowed)");

@@ -40,7 +40,6 @@ static void names(void **state) {
     FAILS_AT("SELECT x.id FROM app.messages", KL_E_EXEC, "missing FROM-clause entry", 8);
     FAILS_AT("SELECT id FROM app.nope", KL_E_NOT_FOUND, "Table not found: app.nope", 16);
     FAILS("SELECT id FROM nope", KL_E_NOT_FOUND, "Table not found: default.nope");
-    FAILS("SELECT id FROM other.app.messages", KL_E_INVALID_SQL, "cross-database references");
     FAILS_AT("SELECT id", KL_E_EXEC, "column \"id\" does not exist", 8);
     FAILS("SELECT *", KL_E_INVALID_SQL, "SELECT * with no tables");
     db.session.ns = KL_S("app");

@@ -29,7 +29,6 @@ static void namespaces(void **state) {
     RUN("create namespace Docs ;");
     assert_non_null(kl_cat_namespace(db.cat, KL_S("docs")));
     FAILS("CREATE NAMESPACE chat", KL_E_EXISTS, "Namespace 'chat' already exists");
-    FAILS("CREATE NAMESPACE _x", KL_E_INVALID_SQL, "underscore");
     FAILS("CREATE NAMESPACE system", KL_E_INVALID_SQL, "reserved");
     RUN("ALTER NAMESPACE chat SET OPTIONS (a = 'x\"y', 'B' = 12, c = true, d = -1.5)");
     assert_string_equal(

@@ -717,7 +717,6 @@ static void test_what_is_refused(void **state) {
         {"SELECT B'101'", KL_E_UNSUPPORTED, NULL},
         {"SELECT x.y.z.w FROM t", KL_E_EXEC, NULL},
         {"SELECT other.t.id FROM t", KL_E_EXEC, "missing FROM-clause entry"},
-        {"SELECT * FROM db.app.t", KL_E_INVALID_SQL, "cross-database"},
         {"SELECT $1", KL_E_INVALID_PARAMETER, "$1"},
         {"SELECT xmlelement(name x)", KL_E_UNSUPPORTED, NULL},
         {"SELECT id FROM t ORDER BY id USING <", KL_E_UNSUPPORTED, NULL},

@@ -186,7 +186,6 @@ static void indexes(void **state) {
     FAILS("CREATE INDEX ON app.m (a,b,c,d,e,f,g,h,i)", KL_E_INVALID_SQL, "at most 8 columns");
     FAILS("CREATE INDEX app.i ON app.m (room)", KL_E_INVALID_SQL, "at or near \".\"");
     HINT("namespace of its table");
-    FAILS("CREATE INDEX _i ON app.m (room)", KL_E_INVALID_SQL, "underscore");
     FAILS("CREATE INDEX IF NOT EXISTS ON app.m (room)", KL_E_INVALID_SQL, "");
     FAILS("CREATE INDEX i ON app.nope (room)", KL_E_NOT_FOUND, "Table not found: app.nope");
     FAILS("CREATE INDEX i ON app.s (k)", KL_E_UNSUPPORTED, "STREAM");
@@ -502,7 +501,6 @@ static void comments(void **state) {
     FAILS_AT("COMMENT ON COLUMN app.m.nope IS 'x'", KL_E_EXEC, "column \"nope\"", 25);
     FAILS("COMMENT ON COLUMN app.m._seq IS 'x'", KL_E_INVALID_SQL, "system column");
     FAILS("COMMENT ON COLUMN room IS 'x'", KL_E_INVALID_SQL, "needs table.column");
-    FAILS("COMMENT ON COLUMN x.app.m.room IS 'x'", KL_E_INVALID_SQL, "too many dotted names");
     FAILS("COMMENT ON INDEX x IS 'x'", KL_E_UNSUPPORTED, "COMMENT ON anything but");
     FAILS("COMMENT ON TABLE app.m IS x", KL_E_INVALID_SQL, "at or near \"x\"");
     FAILS("COMMENT ON TABLE app.m", KL_E_INVALID_SQL, "end of input");

@@ -64,7 +64,7 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
   const [told, setTold] = useState<Told>();
   const stays = useRef(false);
   const ours = tables.value?.filter((one) => !isSystem(one) && /user|shared|stream/.test(one.kind)) ?? [];
-  const table = ours.find((one) => nameOf(one) === name.toLowerCase());
+  const table = ours.find((one) => nameOf(one).toLowerCase() === name.toLowerCase());
   const unknown = chosen && table && match(chosen, table).unknown;
   const sql = chosen && /^[^.]+\.[^.]+$/.test(name) && unknown === undefined
     ? toSql(chosen, name, kind, table) : undefined;

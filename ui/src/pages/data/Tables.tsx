@@ -9,7 +9,7 @@ import { nameOf } from './place.js';
 
 export function Tables({ open }: { open?: Table }) {
   const [typed, setTyped] = useState('');
-  const found = tables.value?.filter((table) => nameOf(table).includes(typed.toLowerCase()));
+  const found = tables.value?.filter((table) => nameOf(table).toLowerCase().includes(typed.toLowerCase()));
   return (
     <nav class="tree" aria-label="Tables">
       <Filter label="Find a table" value={typed} set={setTyped} />
