@@ -51,11 +51,11 @@ static void on_signup_done(struct kl_signup_op *op) {
     }
     if (op->kind == KL_SIGNUP_EMAIL) {
         kl_msg_put_signup_response(&r->out,
-            &(struct kl_msg_signup_response){.message = KL_S("A mail is on its way. Open its link, then log in.")});
+            &(struct kl_msg_signup_response){.message = KL_S("A mail is on its way. Open its link to finish.")});
     } else {
-        const char *message = op->kind == KL_SIGNUP_CONFIRM ? "The address is confirmed. Log in to go on."
-                                                            : "If this address has an account, a mail is on its way.";
-        kl_msg_put_message_response(&r->out, &(struct kl_msg_message_response){.message = kl_slice_str(message)});
+        kl_msg_put_message_response(
+            &r->out, &(struct kl_msg_message_response){
+                         .message = KL_S("If this address has an account, a mail is on its way.")});
     }
     kl_net__respond_json(r, 200);
 }
@@ -125,7 +125,7 @@ void kl_net__auth_anonymous(struct kl_net__request *r) {
 void kl_net__auth_confirm(struct kl_net__request *r) {
     struct kl_msg_confirm_request m;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_confirm_request(), &m)) {
-        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token});
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token, .password = m.password});
     }
 }
 

@@ -70,7 +70,7 @@ test('links in mails confirm an address and reset a password', async (t) => {
   const tokenOf = (mail: number, kind: string) => eventually(() =>
     new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1], 30_000);
 
-  await granted(server, 'confirm', { token: await tokenOf(0, 'confirm') });
+  await granted(server, 'confirm', { token: await tokenOf(0, 'confirm'), password });
   assert.match(received[0].head, /^From: app@example.org\nTo: ann@example.org\nSubject: /);
   await granted(server, 'recover', { email });
   await granted(server, 'reset', { token: await tokenOf(1, 'reset'), password: 'Another-One-8!' });

@@ -58,8 +58,7 @@ describe('where addresses are confirmed', () => {
 
   async function signUp(email: string): Promise<Session> {
     await granted(server, 'signup', { email, password });
-    await granted(server, 'confirm', { token: await lastToken(server, email) });
-    return await granted(server, 'login', { email, password });
+    return await granted(server, 'confirm', { token: await lastToken(server, email), password });
   }
   async function resetToken(email: string): Promise<string> {
     await granted(server, 'recover', { email });
@@ -77,13 +76,22 @@ describe('where addresses are confirmed', () => {
     assert.match(mail.user_id, UUID);
     const forged = mail.token.slice(0, -1) + (mail.token.endsWith('0') ? '1' : '0');
     for (const token of [forged, mail.token.slice(0, 32), 'x'.repeat(64), '']) {
-      await refused(ask(server, 'confirm', { token }), 400, 'invalid_token');
+      await refused(ask(server, 'confirm', { token, password }), 400, 'invalid_token');
     }
     await refused(ask(server, 'reset', { token: mail.token, password }), 400, 'invalid_token');
-    const answers = await Promise.all([1, 2, 3, 4].map(() => ask(server, 'confirm', { token: mail.token })));
+    const answers = await Promise.all([1, 2, 3, 4].map(() => ask(server, 'confirm', { token: mail.token, password })));
     assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 400, 400, 400]);
     const { user } = await granted(server, 'login', { email, password });
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
+  });
+
+  test("the owner of an address cannot complete a stranger's sign-up by opening its mail", async () => {
+    const email = 'victim@example.org';
+    await granted(server, 'signup', { email, password: another });
+    const token = await lastToken(server, email);
+    assert.equal((await ask(server, 'confirm', { token })).http, 400);
+    await refused(ask(server, 'confirm', { token, password }), 401, 'wrong_password');
+    await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
   });
 
   test('what is no address, a weak password and a role are refused', async () => {
@@ -106,7 +114,7 @@ describe('where addresses are confirmed', () => {
     assert.deepEqual(await ask(server, 'signup', { email, password: another }),
       await ask(server, 'signup', { email: 'not-bob@example.org', password: another }));
     assert.deepEqual((await mailsTo(server, email)).map(({ type }) => type), ['confirm', 'exists']);
-    await refused(ask(server, 'confirm', { token: await lastToken(server, email) }), 400, 'invalid_token');
+    await refused(ask(server, 'confirm', { token: await lastToken(server, email), password }), 400, 'invalid_token');
     await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
     assert.deepEqual(
       await ask(server, 'recover', { email }), await ask(server, 'recover', { email: 'nobody@example.org' }));
@@ -142,7 +150,8 @@ describe('where addresses are confirmed', () => {
     await granted(server, 'signup', { email: 'late@example.org', password });
     later(61);
     await refused(ask(server, 'reset', { token: second, password }), 400, 'invalid_token');
-    await refused(ask(server, 'confirm', { token: await lastToken(server, 'late@example.org') }), 400, 'invalid_token');
+    await refused(ask(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
+      400, 'invalid_token');
     const third = await resetToken(email);
     later(59);
     await granted(server, 'reset', { token: third, password });
@@ -185,9 +194,9 @@ describe('where addresses are confirmed', () => {
     assert.equal((await ask(server, 'signup', { email, password }, bearer('no.such.token'))).http, 401);
     await granted(server, 'signup', { email, password }, bearer(guest.access_token));
     await granted(server, 'signup', { email: 'finn2@example.org', password }, bearer(guest.access_token));
-    await granted(server, 'confirm', { token: await lastToken(server, email) });
+    await granted(server, 'confirm', { token: await lastToken(server, email), password });
     const token = await lastToken(server, 'finn2@example.org');
-    await refused(ask(server, 'confirm', { token }), 400, 'invalid_token');
+    await refused(ask(server, 'confirm', { token, password }), 400, 'invalid_token');
     const finn = await granted(server, 'login', { email, password });
     assert.deepEqual([finn.user.id, finn.user.is_anonymous], [guest.user.id, undefined]);
     assert.deepEqual(await clientOf(server, finn).rows('SELECT id FROM notes'), [[7]]);
@@ -227,7 +236,7 @@ describe('where addresses are confirmed', () => {
       await runJob(root, `DROP USER '${id}' IMMEDIATELY`);
     }
     await eventually(() => assert.deepEqual(holding(), []));
-    await refused(ask(server, 'confirm', { token }), 400, 'invalid_token');
+    await refused(ask(server, 'confirm', { token, password }), 400, 'invalid_token');
     assert.notEqual((await signUp(email)).user.id, user.id);
   });
 });
@@ -341,7 +350,7 @@ test('in a cluster every server takes every step, and a token outlives its leade
   const guest = await granted(one, 'anonymous');
   await clientOf(two, guest).ok('INSERT INTO notes VALUES (7)');
   await granted(two, 'signup', { email, password }, bearer(guest.access_token));
-  await granted(one, 'confirm', { token: await lastToken(two, email) });
+  await granted(one, 'confirm', { token: await lastToken(two, email), password });
   await granted(two, 'recover', { email });
   await assertSameData(nodes);
 

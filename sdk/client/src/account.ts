@@ -30,8 +30,8 @@ export interface AccountCalls {
   login(account?: { email: string; password: string } | { user: string; password: string }): Promise<LoginResponse>;
   /** Makes an anonymous user, unless somebody is logged in already. */
   loginAnonymously(): Promise<LoginResponse>;
-  /** Completes a sign-up with the token of its mail. Logs nobody in. */
-  confirmEmail(token: string): Promise<void>;
+  /** Completes a sign-up with the token of its mail and its password, and logs in. */
+  confirmEmail(token: string, password: string): Promise<LoginResponse>;
   /** Asks for a mail with a token for `resetPassword`. */
   forgotPassword(email: string): Promise<void>;
   /** Logs in with a new password, and ends the user's other sessions. */
@@ -159,10 +159,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
       login: async (account) => enter(await ask('login', account ?? {}, { repeatable: servers.others > 0 })),
       loginAnonymously: async () => current() ?? (becomingAnonymous ??= ask('anonymous')
         .then((made) => current() ?? enter(made)).finally(() => (becomingAnonymous = undefined))),
-      async confirmEmail(token) {
-        await ask('confirm', { token });
-        await (current()?.user.is_anonymous && refresh(session!).catch(() => undefined));
-      },
+      confirmEmail: async (token, password) => enter(await ask('confirm', { token, password })),
       forgotPassword: async (email) => void (await ask('recover', { email }, { repeatable: servers.others > 0 })),
       resetPassword: async (token, password) => enter(await ask('reset', { token, password })),
       changePassword: async (old_password, new_password) =>

@@ -262,6 +262,8 @@ export interface SignupResponse {
 export interface ConfirmRequest {
   /** From the mail. */
   token: string;
+  /** That of the sign-up. */
+  password: string;
 }
 
 /** A forgotten password. */
@@ -962,8 +964,8 @@ export interface Endpoints {
   'POST /v1/api/auth/signup': { request: SignupRequest; answer: SignupResponse; error: ErrorResponse };
   /** Makes an anonymous user and logs it in. */
   'POST /v1/api/auth/anonymous': { request: undefined; answer: LoginResponse; error: ErrorResponse };
-  /** Completes a sign-up with the token of its mail. */
-  'POST /v1/api/auth/confirm': { request: ConfirmRequest; answer: MessageResponse; error: ErrorResponse };
+  /** Completes a sign-up with the token of its mail and its password, and logs in. */
+  'POST /v1/api/auth/confirm': { request: ConfirmRequest; answer: LoginResponse; error: ErrorResponse };
   /** Asks for the mail with which a forgotten password is reset. */
   'POST /v1/api/auth/recover': { request: RecoverRequest; answer: MessageResponse; error: ErrorResponse };
   /** Sets a password with the token of that mail, ends all earlier tokens, and logs in. */

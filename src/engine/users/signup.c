@@ -18,10 +18,11 @@ struct signup {
     struct kl__cmd cmd;
     struct kl__hash_job job;
     struct kl_signup_op *op;
-    char hash[64];        /* of the new password */
-    char new_id[37];      /* for the user that it may make */
-    struct kl_slice user; /* whose account it has changed or made */
-    bool changes_user;    /* that user was there before */
+    char hash[64];         /* of the new password */
+    struct kl_slice asked; /* hash of the password that a confirmation has to bring */
+    char new_id[37];       /* for the user that it may make */
+    struct kl_slice user;  /* whose account it has changed or made */
+    bool changes_user;     /* that user was there before */
     int64_t now_us;
 };
 
@@ -225,8 +226,7 @@ static void finish_signup(struct kl_task *task) {
             e->o.listener.user_changed(e->o.listener.ctx, x->user);
         }
     }
-    /* A stranger may have signed up with this address: its owner must not be led into the stranger's account. */
-    op->user = op->kind == KL_SIGNUP_CONFIRM ? KL_SLICE_NONE : x->user;
+    op->user = x->user;
     op->done(op);
 }
 
@@ -241,10 +241,22 @@ static void fail_signup(struct signup *x, enum kl_rc rc) {
 
 /* ---- before the commit ---- */
 
-static void hash_new_password(struct kl__hash_job *j) {
+/* A stranger can sign up with any address. Its owner, who opens the mail, must not complete the stranger's account. */
+static enum kl_rc verify_password(struct signup *x, int cost) {
+    return kl_password_verify(x->asked, x->op->password, cost)
+               ? KL_OK
+               : refuse_signup(x, KL_E_INVALID_CREDENTIALS, "wrong_password",
+                     "This is not the password of the sign-up that caused the mail: try again, or sign up anew");
+}
+
+static void hash_password(struct kl__hash_job *j) {
     struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
     int cost = x->cmd.engine->o.passwords.bcrypt_cost;
-    enum kl_rc rc = j->rc == KL_OK ? kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err) : j->rc;
+    enum kl_rc rc = j->rc;
+    if (rc == KL_OK) {
+        rc = x->op->kind == KL_SIGNUP_CONFIRM ? verify_password(x, cost)
+                                              : kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
+    }
     rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
     if (rc != KL_OK) {
         fail_signup(x, rc);
@@ -270,10 +282,11 @@ static enum kl_rc check_signup(struct signup *x) {
         op->email = kl_email_lower(op->email, op->arena);
         KL_TRY(op->email.ptr != NULL ? KL_OK : kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory"));
     }
-    if (op->kind == KL_SIGNUP_RESET) { /* a wrong token costs no hash */
-        struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
+    if (op->kind == KL_SIGNUP_RESET || op->kind == KL_SIGNUP_CONFIRM) { /* a wrong token costs no hash */
+        struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
         enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
         KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
+        x->asked = t.password_hash;
     }
     return KL_OK;
 }
@@ -283,14 +296,14 @@ static enum kl_rc start_signup(struct signup *x) {
     const struct kl_signup_op *op = x->op;
     struct kl_err err;
     KL_TRY(check_signup(x));
-    if (op->kind != KL_SIGNUP_EMAIL && op->kind != KL_SIGNUP_RESET) {
+    if (op->kind == KL_SIGNUP_ANONYMOUS || op->kind == KL_SIGNUP_RECOVER) {
         return kl__cmd_post(&x->cmd);
     }
-    if (kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
+    if (op->kind != KL_SIGNUP_CONFIRM && kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
         return refuse_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
     }
     x->job = (struct kl__hash_job){
-        .run = hash_new_password, .cancelled = op->cancelled, .asker = kl_guesses_address(e->guesses, op->address)};
+        .run = hash_password, .cancelled = op->cancelled, .asker = kl_guesses_address(e->guesses, op->address)};
     return kl__hashing_post(e->hashing, &x->job);
 }
 

@@ -7,7 +7,7 @@
 enum kl_signup_kind {
     KL_SIGNUP_ANONYMOUS, /* makes an anonymous user */
     KL_SIGNUP_EMAIL,     /* email, password, perhaps `user` */
-    KL_SIGNUP_CONFIRM,   /* token */
+    KL_SIGNUP_CONFIRM,   /* token, and the password of its sign-up */
     KL_SIGNUP_RECOVER,   /* email: asks for the mail with which a password is reset */
     KL_SIGNUP_RESET,     /* token, password */
 };
