@@ -9,6 +9,7 @@
  *   - a load's snapshot grew too old                    break_off_load
  *   - a commit changes the sets of its policies         KL_LIVE__SETS_CHANGED, from guarded.c
  *   - its policies take long for a changed row          KL_LIVE__LOST, from match_changes.c
+ *   - its user has had his share of the writer's time   the same
  *   - its table was altered                             kl_live__sub_table_altered
  *
  * To catch up it takes a slot among the loads of its loop, then a sync point at the writer, then the load reads.
@@ -160,7 +161,7 @@ static bool rebind_query(struct kl_live__sub *s) {
         if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(q) && !is_same_result(old->plan, q->plan)) {
             s->flags |= KL_LIVE__SUB_NEW_COLUMNS;
         }
-        kl_live__sub_set_group(s, kl_live__group_new(c->hub, q));
+        kl_live__sub_set_group(s, kl_live__group_new(s, q));
         return true;
     }
     kl_live__query_free(q);
@@ -285,7 +286,7 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
             .cols = plan->desc, .n_cols = plan->n_cols, .plan = s->group->query->plan, .last_seq = p->upto};
         kl_live__sub_send_ack(s, &ack);
         kl_live__sub_move(s, KL_LIVE__LIVE);
-        kl_live__hub_free_slot(p->hub);
+        kl_live__hub_free_slot(p->hub, p->sub);
         if (s->group->guarded != NULL) {
             replace_sets(&s->group->guarded->told, p->sets);
             set_cursor(s, p->upto);
@@ -328,7 +329,7 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
         kl_live__sync_point_post(s, has_rows(s), on_synced);
         return;
     }
-    kl_live__hub_free_slot(p->hub);
+    kl_live__hub_free_slot(p->hub, p->sub);
     if (stays && p->rc == KL_E_STALE_PLAN) { /* an index has gone */
         kl_live__sub_table_altered(s, s->cursor);
     } else if (stays) {
@@ -358,7 +359,7 @@ static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *
         start_sending(s, p);
         return;
     }
-    kl_live__hub_free_slot(p->hub);
+    kl_live__hub_free_slot(p->hub, p->sub);
     if (!altered && ++s->tries > TRIES_MAX) {
         kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
             KL_S("Subscription registration failed: the schema of the table keeps changing, try again"));
@@ -369,7 +370,7 @@ static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *
 
 static void on_synced(struct kl_live__sync_point *p) {
     if (p->sub->state == KL_LIVE__ENDED) {
-        kl_live__hub_free_slot(p->hub);
+        kl_live__hub_free_slot(p->hub, p->sub);
     } else {
         take_sync_point(p->sub, p);
     }

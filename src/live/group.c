@@ -7,9 +7,11 @@
 
 #include <stdlib.h>
 
-struct kl_live__group *kl_live__group_new(struct kl_live__hub *h, struct kl_live__query *q) {
+struct kl_live__group *kl_live__group_new(const struct kl_live__sub *s, struct kl_live__query *q) {
+    struct kl_live__hub *h = s->client->hub;
     struct kl_live__group *g = kl_xcalloc(1, sizeof(*g));
     g->hub = h;
+    g->lane = s->lane;
     g->query = q;
     size_t n = q->plan->n_subqueries;
     if (n > 0) {

@@ -7,7 +7,7 @@
  * call of its own, but by that task.
  *
  * Slots for loads. A loop runs 32 loads at a time; after a restart, when every client comes back at once, the others
- * wait here without a snapshot. */
+ * wait here without a snapshot. Users take turns, and none holds all slots. */
 #include "live/internal.h"
 
 #include <stdlib.h>
@@ -15,6 +15,7 @@
 #define PLANS_MAX 1024
 #define WAKES_AT_ONCE 32
 #define LOADS_MAX 32
+#define LANE_LOADS_MAX 24
 
 /* ---- telling connections ---- */
 
@@ -93,24 +94,45 @@ void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c) {
 
 /* ---- slots for loads ---- */
 
+static bool take_slot(struct kl_live__hub *h, struct kl_live__lane *lane) {
+    if (h->n_loads == LOADS_MAX || lane->n_loads == LANE_LOADS_MAX) {
+        return false;
+    }
+    h->n_loads++;
+    lane->n_loads++;
+    return true;
+}
+
 bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void (*ready)(struct kl_live__sub *s)) {
-    if (h->n_loads < LOADS_MAX) {
-        h->n_loads++;
+    struct kl_live__lane *lane = &h->lanes[s->lane];
+    if (take_slot(h, lane)) {
         return true;
     }
-    reuse_room(h->slot_waiters, sizeof(*h->slot_waiters), &h->first_slot_waiter, &h->n_slot_waiters);
-    KL_GROW(h->slot_waiters, h->cap_slot_waiters, h->n_slot_waiters + 1);
-    h->slot_waiters[h->n_slot_waiters++] = (struct kl_live__slot_waiter){s, ready};
+    struct kl_live__slot_waiter *w = kl_xmalloc(sizeof(*w));
+    *w = (struct kl_live__slot_waiter){.sub = s, .ready = ready};
+    *(lane->first != NULL ? &lane->last->next : &lane->first) = w;
+    lane->last = w;
+    h->n_slot_waiters++;
     s->tasks++;
     return false;
 }
 
-void kl_live__hub_free_slot(struct kl_live__hub *h) {
-    KL_ASSERT(h->n_loads > 0);
+void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s) {
+    KL_ASSERT(h->lanes[s->lane].n_loads > 0);
+    h->lanes[s->lane].n_loads--;
     h->n_loads--;
-    while (h->first_slot_waiter < h->n_slot_waiters && h->n_loads < LOADS_MAX) {
-        struct kl_live__slot_waiter w = h->slot_waiters[h->first_slot_waiter++];
-        w.ready(w.sub);
+    for (unsigned passed = 0; h->n_slot_waiters > 0 && h->n_loads < LOADS_MAX && passed < KL_LIVE__LANES;) {
+        passed++;
+        h->last_lane = (h->last_lane + 1) % KL_LIVE__LANES;
+        struct kl_live__lane *lane = &h->lanes[h->last_lane];
+        if (lane->first != NULL && lane->n_loads < LANE_LOADS_MAX) {
+            struct kl_live__slot_waiter w = *lane->first;
+            free(lane->first);
+            lane->first = w.next;
+            h->n_slot_waiters--;
+            passed = 0;
+            w.ready(w.sub);
+        }
     }
 }
 
@@ -150,7 +172,6 @@ void kl_live__hub_free(struct kl_live__hub *h) {
         free(q);
     }
     free(h->to_wake);
-    free(h->slot_waiters);
     free(h->flush_subs);
     kl_plan_cache_free(h->plans);
     kl_buf_deinit(&h->text);

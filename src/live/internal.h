@@ -42,6 +42,7 @@
 #include <stdlib.h>
 
 #define KL_LIVE__SUB_ID_MAX 256
+#define KL_LIVE__LANES 256                       /* users are told apart by a hash below it: kl_live__sub.lane */
 #define KL_LIVE__QUERY_MAX 65536                 /* bytes of one subscription's SQL: the loop parses it */
 #define KL_LIVE__BATCH_BYTES ((size_t)512 << 10) /* a snapshot batch ends here even with fewer rows than asked for */
 
@@ -298,6 +299,7 @@ struct kl_live__sub {
     uint8_t tasks;         /* that refer to it: sync points, loads, waiting for a slot */
     uint8_t tries;
     uint16_t id_len, as_len;
+    uint8_t lane;  /* constant: of its user, whose subscriptions share a part of the writer's time and of the slots */
     bool snapshot; /* constant: the client wants the rows first */
     char id[];     /* then the user that it acts as */
 };
@@ -378,6 +380,7 @@ struct kl_live__group {
     uint32_t joins;    /* writer: members that joined, less those that left as far as it was told */
     bool lost;         /* writer: the loop is too far behind; until the next sync point nothing more is sent */
     bool leaving;      /* loop: the writer is asked whether it can forget the group */
+    uint8_t lane;      /* constant: of the subscription that it was made for */
     uint16_t subquery; /* constant. 0: it is a group; else a watcher, of this subquery of the plan, from 1 */
     struct kl_live__guarded *guarded; /* constant, owned; NULL: the plan has no subqueries */
     /* loop: called when nobody holds the group. NULL: free it */
@@ -394,7 +397,7 @@ struct kl_live__guarded {
     struct kl_live__group watchers[]; /* one for each subquery */
 };
 struct kl_live__group *kl_live__group_new(
-    struct kl_live__hub *h, struct kl_live__query *q); /* owns q; nobody holds it */
+    const struct kl_live__sub *s, struct kl_live__query *q); /* owns q; nobody holds it */
 void kl_live__group_free(struct kl_live__group *g);
 void kl_live__group_hold(struct kl_live__group *g);
 void kl_live__group_unhold(struct kl_live__group *g);
@@ -456,8 +459,13 @@ void kl_live__reruns_free(struct kl_live__hub *h);              /* at the end: n
 
 /* ---- hubs (hub.c): what the subscriptions of one loop share ---- */
 struct kl_live__slot_waiter {
+    struct kl_live__slot_waiter *next;
     struct kl_live__sub *sub;
     void (*ready)(struct kl_live__sub *s);
+};
+struct kl_live__lane {
+    struct kl_live__slot_waiter *first, *last; /* owned */
+    unsigned n_loads;
 };
 struct kl_live__hub {
     struct kl_live *live;
@@ -474,9 +482,9 @@ struct kl_live__hub {
     bool working; /* between hub_begin and hub_end */
     struct kl_live__queued *spare;
     size_t n_spare;
-    struct kl_live__slot_waiter *slot_waiters;
-    size_t first_slot_waiter, n_slot_waiters, cap_slot_waiters;
-    unsigned n_loads;
+    struct kl_live__lane lanes[KL_LIVE__LANES];
+    size_t n_slot_waiters;
+    unsigned n_loads, last_lane;
     struct kl_live__load *waiting_loads; /* they wait for their clients and hold a snapshot */
     struct kl_delayed sweep;             /* breaks off those whose snapshots are old */
     bool sweeping;                       /* `sweep` is posted */
@@ -502,7 +510,7 @@ void kl_live__hub_end(struct kl_live__hub *h);
 void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c); /* c has output */
 /* A slot for a load of s: true: there is one. False: `ready` is called when there is one, and releases s. */
 bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void (*ready)(struct kl_live__sub *s));
-void kl_live__hub_free_slot(struct kl_live__hub *h);
+void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s);
 
 /* ---- change batches: from a writer (change_batch.c) to a loop (deliver.c) ---- */
 enum kl_live__event_kind {

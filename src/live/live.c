@@ -62,8 +62,12 @@ static void free_hub(struct kl_live__hub *h) {
     while (h->clients != NULL) {
         kl_live_client_close(h->clients);
     }
-    while (h->first_slot_waiter < h->n_slot_waiters) {
-        kl_live__sub_release(h->slot_waiters[h->first_slot_waiter++].sub);
+    for (size_t i = 0; i < KL_LIVE__LANES; i++) {
+        for (struct kl_live__slot_waiter *w = h->lanes[i].first, *next; w != NULL; w = next) {
+            next = w->next;
+            kl_live__sub_release(w->sub);
+            free(w);
+        }
     }
     kl_live__reruns_free(h);
     kl_live__hub_free(h);

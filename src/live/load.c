@@ -78,7 +78,7 @@ static void post_to_pool(struct kl_live__load *ld) {
 static void free_slot(struct kl_live__load *ld) {
     if (ld->has_slot) {
         ld->has_slot = false;
-        kl_live__hub_free_slot(ld->hub);
+        kl_live__hub_free_slot(ld->hub, ld->sub);
     }
 }
 

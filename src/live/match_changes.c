@@ -8,8 +8,15 @@
  *     matches  matches  update
  *     matches  -        delete
  *
- * The message is encoded once for each plan and kind, without the subscription's id, which the loop adds. */
+ * The message is encoded once for each plan and kind, without the subscription's id, which the loop adds.
+ *
+ * The filters of one user get a fifth of the writer's time, and 25 ms at once (a leaky bucket). Past that his
+ * subscriptions fall behind, and catch up in the query pool, where users take turns. */
 #include "live/registry.h"
+
+#define TIME_SHARE 5
+#define BURST_NS (25 * 1000000)
+#define TEST_NS_MAX 1000000 /* charged for one row: more is a thread that did not run */
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 
@@ -74,10 +81,23 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
     return KL_OK;
 }
 
+static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
+    const struct kl_live__versions *v, bool *ret_was, bool *ret_is, struct kl_err *err) {
+    int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();
+    if (*paid_until_ns - began_ns > TIME_SHARE * BURST_NS) {
+        return KL_E_DECLINED;
+    }
+    enum kl_rc rc = test_row(r, g, &v->new_row, ret_is, err);
+    rc = rc == KL_OK ? test_row(r, g, &v->old, ret_was, err) : rc;
+    int64_t took_ns = KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX);
+    *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
+    return rc;
+}
+
 static void match_group(struct kl_live__registry *r, struct kl_live__versions *v, struct kl_live__group *g) {
     struct kl_err err;
     bool was = false, is = false;
-    if (g->subquery > 0 || (g->query->plan->guard != NULL && g->lost)) { /* a watcher; or it goes on from storage */
+    if (g->subquery > 0 || g->lost) { /* a watcher; or it goes on from storage */
         return;
     }
     kl_live__decode_versions(&r->arena, v, g->query->plan->table);
@@ -86,8 +106,7 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
         return;
     }
     kl_err_clear(&err);
-    enum kl_rc rc = test_row(r, g, &v->new_row, &is, &err);
-    rc = rc == KL_OK ? test_row(r, g, &v->old, &was, &err) : rc;
+    enum kl_rc rc = test_versions(r, g, v, &was, &is, &err);
     if (rc == KL_E_DECLINED) { /* the row may be a stranger's, and must not end the subscription: a load decides */
         kl_live__batch_lose(r, g, v->change->seq);
         return;

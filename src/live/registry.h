@@ -47,7 +47,8 @@ struct kl_live__registry {
     _Atomic uint64_t n_listeners;    /* written by the writer */
     struct kl_live__group **matches; /* what kl_live__registry_find.. found for the change at hand */
     size_t n_matches, cap_matches;
-    struct kl_map histories; /* table id -> see guarded.c */
+    struct kl_map histories;               /* table id -> see guarded.c */
+    int64_t paid_until_ns[KL_LIVE__LANES]; /* see match_changes.c */
     uint32_t change_no;
     uint64_t commit_no;
     int64_t committed_ns;

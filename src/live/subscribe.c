@@ -34,6 +34,7 @@ static struct kl_live__sub *make_sub(struct kl_live_client *c, const struct kl_l
     if (as.len > 0) {
         memcpy(s->id + req->id.len, as.ptr, as.len);
     }
+    s->lane = (uint8_t)(kl_slice_hash(as.len > 0 ? as : kl_live__client_user(c)) % KL_LIVE__LANES);
     s->link.hash = (uint32_t)kl_slice_hash(req->id);
     if (given) {
         s->options = kl_xmalloc(sizeof(*s->options));
@@ -159,7 +160,7 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
         kl_live__sub_free(s);
         return;
     }
-    kl_live__sub_set_group(s, kl_live__group_new(c->hub, q));
+    kl_live__sub_set_group(s, kl_live__group_new(s, q));
     add_to_client(s);
     if (req->flushes) {
         kl_live__sub_watch_flushes(s);

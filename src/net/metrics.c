@@ -278,7 +278,7 @@ static const struct metric metrics[] = {
     {"live_subscriptions", GAUGE, "Subscriptions of live queries.", AT(live.subscriptions)},
     {"live_clients", GAUGE, "Connections that are authenticated for live queries.", AT(live.clients)},
     {"live_deliveries_total", COUNTER, "Changes given to subscriptions.", AT(live.delivered)},
-    {"live_catch_ups_total", COUNTER, "Subscriptions that went on from storage because their client read too slowly.",
+    {"live_catch_ups_total", COUNTER, "Subscriptions that went on from storage because they had fallen behind.",
         AT(live.dropped_to_catch_up)},
     {"live_resyncs_total", COUNTER, "Resumes that needed a full snapshot.", AT(live.resyncs)},
     {"live_event_latency_seconds", DURATIONS, "From a commit until its events were given to the sockets.",

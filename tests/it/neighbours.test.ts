@@ -60,6 +60,27 @@ test('a live query with a costly filter', async () => {
   await socket.close();
 });
 
+test('hundreds of live queries whose filters are each just cheap enough', async () => {
+  const root = all.server.root();
+  await root.message(
+    "CREATE TABLE n.news (id INT PRIMARY KEY, text TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')");
+  const socket = await Socket.open(all.bad);
+  for (let i = 0; i < 300; i++) {
+    socket.subscribe(`s${i}`, `SELECT id FROM n.news WHERE md5(repeat(text, 20)) = '${i}' OR id = ${-1 - i}`);
+    await socket.find((m) => m.subscription_id === `s${i}`);
+  }
+  await all.beside('many filters', async (late) => {
+    for (let id = 0; !late(); id++) {
+      await root.ok(`INSERT INTO n.news VALUES (${id}, '${'a'.repeat(1000)}')`);
+    }
+    await root.ok("INSERT INTO n.news VALUES (-1, 'last')");
+  });
+  await socket.find((m) => m.subscription_id === 's0' && JSON.stringify(m).includes('"id":-1'));
+  const metrics = await fetch(`${all.server.url}/metrics`);
+  assert.match(await metrics.text(), /live_catch_ups_total [1-9]/, 'the writer has tested all filters itself');
+  await socket.close();
+});
+
 test('transactions with a heavy join', async () => {
   await all.bad.ok("INSERT INTO n.docs (id, doc) SELECT i, '{}' FROM generate_series(1, 20000) AS g(i)");
   await all.beside(
