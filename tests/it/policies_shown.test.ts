@@ -146,3 +146,25 @@ test('backups carry them, and a table that is restored by itself opens nothing',
   assert.deepEqual([await seen('s.posts'), await seen('s.news')], ['1', '1']);
   await ann.fail("INSERT INTO s.members VALUES ('ann', 2)", 'PERMISSION_DENIED');
 });
+
+test('the restore of a namespace breaks no policy of another, and a bound service mends none', async () => {
+  await root.all('CREATE NAMESPACE lists; CREATE NAMESPACE docs; CREATE TABLE lists.other (id INT PRIMARY KEY)');
+  await job("BACKUP DATABASE lists TO 'before'");
+  await root.all(`CREATE TABLE lists.readers (who TEXT PRIMARY KEY); INSERT INTO lists.readers VALUES ('ann');
+    CREATE TABLE docs.pages (id INT PRIMARY KEY); INSERT INTO docs.pages VALUES (1);
+    CREATE POLICY readers ON docs.pages USING (auth.uid() IN (SELECT who FROM lists.readers))`);
+  await job("BACKUP DATABASE TO 'after'");
+  const failed = await ended(root, jobOf(await root.message("RESTORE DATABASE lists FROM 'before'"))!);
+  assert.match(Object.values(failed).join(), /failed.*policy "readers" on table docs.pages/);
+  await job("RESTORE DATABASE lists FROM 'after'");
+  assert.equal(await seen('docs.pages'), '1');
+
+  await root.all('DROP TABLE docs.pages; DROP TABLE lists.readers');
+  await job("RESTORE DATABASE docs FROM 'after'");
+  await server.createUser('acme', 'service');
+  await root.ok("ALTER USER 'acme' FOR 'acme-%'");
+  const service = await server.login('acme');
+  const again = 'CREATE TABLE lists.readers (who TEXT PRIMARY KEY)';
+  assert.match((await service.sql(again)).error!.message, /policy "readers"/);
+  await root.ok(again);
+});

@@ -36,6 +36,9 @@ struct kl__ddl_change {
  * KL_SHARD_META that was posted with kl_engine_call. Blocks for the commit, and for the other writers when they are to
  * stand still. Afterwards every writer sees the new snapshot before its next batch. */
 enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err);
+/* After tables were made, altered or dropped in the draft: KL_E_EXEC when a policy no longer means what it did
+ * (ddl_policy.c). by NULL: an administrator. */
+enum kl_rc kl__ddl_check_policies(struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err);
 
 /* Makes what accounts need in the store, and logs when it cannot. Waits for the metadata writer. */
 void kl__prepare_accounts(struct kl_engine *e);

@@ -478,7 +478,9 @@ static enum kl_rc change_table(
         say_unchanged(d, t, a);
         return KL_E_UNCHANGED;
     }
-    KL_TRY(a->op != KL_ALTER_POLICY && kl_table_is_shared(t) ? kl__ddl_check_policies(d, err) : KL_OK);
+    KL_TRY(a->op != KL_ALTER_POLICY && kl_table_is_shared(t)
+               ? kl__ddl_check_policies(d->catalog, &d->stmt->session, err)
+               : KL_OK);
     const char *notice = d->stmt->bound.plan->notice;
     struct kl_buf what;
     kl_buf_init(&what, 1024);

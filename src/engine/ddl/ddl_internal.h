@@ -49,7 +49,5 @@ void kl__ddl_clear_topic(struct kl__ddl *d);
 
 /* ---- ddl_storage.c ---- */
 void kl__ddl_storage_start(struct kl__ddl *d);
-/* After a table was altered or dropped: KL_E_EXEC when a policy no longer means what it did (ddl_policy.c). */
-enum kl_rc kl__ddl_check_policies(struct kl__ddl *d, struct kl_err *err);
 
 #endif

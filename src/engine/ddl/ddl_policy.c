@@ -3,16 +3,16 @@
  * policy true for everybody. */
 #include "engine/ddl/ddl_internal.h"
 
-static enum kl_rc check_policy(struct kl__ddl *d, const struct kl_table *before, const struct kl_table *after,
-    const struct kl_policy *p, struct kl_err *err) {
+static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_session *by, const struct kl_table *before,
+    const struct kl_table *after, const struct kl_policy *p, struct kl_err *err) {
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
     struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat, .session = &admin};
     uint64_t was, is;
-    if (kl_sql_check_policy(&ctx, before, p, &was, NULL) != KL_OK) {
-        return KL_OK; /* it is broken already, by the restore of one table; this change may mend it */
-    }
-    ctx.cat = kl_catalog_draft(d->catalog);
-    if (kl_sql_check_policy(&ctx, after, p, &is, NULL) == KL_OK && is == was) {
+    bool was_whole = kl_sql_check_policy(&ctx, before, p, &was, NULL) == KL_OK;
+    ctx.cat = kl_catalog_draft(catalog);
+    bool is_whole = kl_sql_check_policy(&ctx, after, p, &is, NULL) == KL_OK;
+    /* A restore may have broken it. Whoever mends it decides what it lets through. */
+    if (was_whole ? is_whole && is == was : !is_whole || by == NULL || kl_auth_passes_policies(by)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_EXEC, "cannot make this change because policy \"%s\" on table %s depends on what it changes",
@@ -21,13 +21,13 @@ static enum kl_rc check_policy(struct kl__ddl *d, const struct kl_table *before,
     return KL_E_EXEC;
 }
 
-enum kl_rc kl__ddl_check_policies(struct kl__ddl *d, struct kl_err *err) {
-    const struct kl_cat *draft = kl_catalog_draft(d->catalog);
+enum kl_rc kl__ddl_check_policies(struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err) {
+    const struct kl_cat *draft = kl_catalog_draft(catalog);
     for (size_t i = 0; i < kl_cat_n_tables(draft); i++) {
         const struct kl_table *t = kl_cat_table_at(draft, i);
         const struct kl_table *before = t->n_policies > 0 ? kl_cat_table_by_id(kl__writer_current()->cat, t->id) : NULL;
         for (size_t k = 0; before != NULL && k < t->n_policies; k++) {
-            KL_TRY(check_policy(d, before, t, &t->policies[k], err));
+            KL_TRY(check_policy(catalog, by, before, t, &t->policies[k], err));
         }
     }
     return KL_OK;

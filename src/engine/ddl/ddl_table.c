@@ -55,7 +55,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(kl__ddl_check_policies(d, err));
+    KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     kl__ddl_say(d, "Namespace '%.*s' dropped successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }
@@ -85,6 +85,9 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     KL_TRY(kl__ddl_check_expressions(d, def->ns, def->name, err));
+    if (!kl_auth_passes_policies(&d->stmt->session) && def->type == KL_TABLE_SHARED) {
+        KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    }
     char also[160] = "";
     if (made) {
         snprintf(also, sizeof(also), ". Notice: namespace '%.*s' was created, too", KL_FMT(def->ns));
@@ -114,6 +117,6 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
     kl__ddl_say(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
-    KL_TRY(kl__ddl_check_policies(d, err));
+    KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     return kl__ddl_audit(d, "");
 }

@@ -99,13 +99,13 @@ enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan
 
 static uint64_t mix(uint64_t hash, uint64_t value) { return (hash ^ value) * 0x9E3779B97F4A7C15u + 1; }
 
-/* Adds each column that e names, by its id. */
+/* Adds each column that e names by its id, and each table by its name: a restored one has another id. */
 static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const struct kl_table *t, const int16_t *slots,
     const struct kl_expr *e) {
     if (e == NULL) {
         return hash;
     }
-    hash = e->kind == KL_EXPR_KIND_SLOT ? mix(hash, (uint64_t)t->id << 32 | t->cols[slots[e->index]].id) : hash;
+    hash = e->kind == KL_EXPR_KIND_SLOT ? mix(hash, t->cols[slots[e->index]].id) : hash;
     for (uint32_t i = 0; i < e->n_args; i++) {
         hash = hash_names(mix(hash, i), plan, t, slots, e->args[i]);
     }
@@ -113,7 +113,7 @@ static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const stru
         const struct kl_subquery *q = plan->subqueries[e->index];
         const struct kl_expr *inner[] = {q->fixed, q->rest, q->value};
         for (size_t i = 0; i < KL_LEN(inner); i++) {
-            hash = hash_names(mix(hash, q->table->id), plan, q->table, q->slots, inner[i]);
+            hash = hash_names(mix(hash, kl_slice_hash(q->table->qualified)), plan, q->table, q->slots, inner[i]);
         }
     }
     return hash;
