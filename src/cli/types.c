@@ -228,7 +228,9 @@ static void drop_known_types(struct kl_types *t) {
 static enum kl_rc tidy_queries(struct kl_types *t, struct kl_err *err) {
     size_t n = 0;
     drop_known_types(t);
-    qsort(t->queries, t->n_queries, sizeof(*t->queries), by_text);
+    if (t->n_queries > 0) {
+        qsort(t->queries, t->n_queries, sizeof(*t->queries), by_text);
+    }
     for (size_t i = 0; i < t->n_queries; i++) {
         if (n > 0 && by_text(&t->queries[n - 1], &t->queries[i]) == 0) {
             free_query(&t->queries[i]);
