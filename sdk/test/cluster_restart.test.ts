@@ -84,7 +84,7 @@ function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
       await (n % 2 ? client.insert('app.questions', { n })
         : client.transaction((tx) => tx.insert('app.questions', { n })));
       assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
-      await sleep(50 + PAUSE_MS); // the worker keeps up
+      await sleep(50 + PAUSE_MS); // paces the load; nothing is waited for
     }),
     async testify() {
       await Promise.race([work, eventually(async () =>

@@ -178,11 +178,6 @@ static enum kl_rc ask_graph(struct search *s, const struct kl_scan *scan, struct
 
 /* ---- HYBRID: what has the words, and the nearest ---- */
 
-static int compare_seqs(const void *a, const void *b) {
-    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
-    return (x > y) - (x < y);
-}
-
 /* What one of the two indexes does not know yet belongs to the tail. */
 static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl_err *err) {
@@ -197,7 +192,7 @@ static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, con
     if (words.n > 0) {
         memcpy(seqs + s->found.n, words.seqs, words.n * sizeof(*seqs));
     }
-    qsort(seqs, all, sizeof(*seqs), compare_seqs);
+    qsort(seqs, all, sizeof(*seqs), kl__compare_seqs);
     for (size_t i = 0; i < all && seqs[i] <= upto; i++) {
         if (n == 0 || seqs[n - 1] != seqs[i]) {
             seqs[n++] = seqs[i];

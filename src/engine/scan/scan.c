@@ -155,11 +155,6 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
 
 #define PATH_SEQS_MAX 1000000
 
-static int compare_seqs(const void *a, const void *b) {
-    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
-    return (x > y) - (x < y);
-}
-
 enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, int64_t **ret, size_t *ret_n) {
     static const int16_t slots[] = {KL_COL_SEQ};
@@ -186,7 +181,7 @@ enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, 
     }
     source->close(source);
     if (rc == KL_E_END && *ret_n > 1) {
-        qsort(*ret, *ret_n, sizeof(**ret), compare_seqs);
+        qsort(*ret, *ret_n, sizeof(**ret), kl__compare_seqs);
     }
     return rc == KL_E_END ? KL_OK : rc;
 }

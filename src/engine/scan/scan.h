@@ -169,4 +169,10 @@ struct kl__rows_pos {
 };
 const struct kl_val *kl__rows_next(const struct kl__rows *r, struct kl__rows_pos *pos);
 
+/* For qsort and bsearch. */
+static inline int kl__compare_seqs(const void *a, const void *b) {
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x > y) - (x < y);
+}
+
 #endif
