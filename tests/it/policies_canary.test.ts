@@ -2,10 +2,11 @@
 // answers are the same before such rows are there and afterwards, so that no count, rank or error tells of them either.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { startOneOrThree } from './lib/cluster.js';
 import { ended, flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
-import { Server } from './lib/server.js';
+import type { Server } from './lib/server.js';
 import { unzip } from './lib/zip.js';
 
 const canary = /canary|\b777\d{4}\b/i; // the word, or the id of a hidden row
@@ -68,7 +69,7 @@ const searches = [
   `SELECT id, title FROM c.posts ORDER BY HYBRID(body @@ 'canary garden', e <-> ${near}) LIMIT 10`,
 ];
 
-let server: Server, root: Client, ann: Client;
+let servers: Server[], server: Server, root: Client, ann: Client;
 let alone: string[];
 
 async function answer(sql: string): Promise<string> {
@@ -97,7 +98,7 @@ const point = (spread: number) =>
   `('[' || concat_ws(',', ${[3, 7, 11].map((k) => `0.5 + ${spread} * sin(i * ${k}::float8)`)}) || ']')::embedding(3)`;
 
 before(async () => {
-  server = await Server.start();
+  [server] = servers = await startOneOrThree();
   [root, ann] = [server.root(), await server.createUser('ann')];
   await root.all(`CREATE NAMESPACE c;
     CREATE TABLE c.members (who TEXT, room INT, PRIMARY KEY (who, room));
@@ -116,7 +117,7 @@ before(async () => {
       FROM generate_series(1, ${half}) g(i);
     DELETE FROM c.posts WHERE id = 7770003`);
 });
-after(() => server.stop());
+after(() => Promise.all(servers.map((s) => s.stop())));
 
 test('who passes by the policies finds the canary', async () => {
   for (const sql of [queries[0], ...searches.filter((search) => !search.includes('::int'))]) {

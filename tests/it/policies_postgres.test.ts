@@ -1,16 +1,17 @@
 // Row-level security beside PostgreSQL 15: random policies and statements (lib/pgpolicies.ts), as several users, have
 // to give the same rows, counts and SQLSTATEs, and leave the same tables.
 //
-// KL_IT_SEED repeats a run, KL_POLICY_STATEMENTS says how long it is. Skipped where there is no PostgreSQL.
+// KL_IT_SEED repeats a run, KL_POLICY_STATEMENTS says how long it is, KL_IT_NODES=3 gives each user another server of
+// a cluster. Skipped where there is no PostgreSQL.
 import assert from 'node:assert/strict';
 import { request } from 'node:http';
 import { test } from 'node:test';
+import { startOneOrThree } from './lib/cluster.js';
 import type { Client, Reply } from './lib/http.js';
 import type { Answer } from './lib/open.js';
 import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
 import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from './lib/pgpolicies.js';
 import { eventually, Random, scaled, seeded } from './lib/random.js';
-import { Server } from './lib/server.js';
 
 const total = Number(process.env.KL_POLICY_STATEMENTS ?? scaled(1500));
 const perRound = 50;
@@ -167,12 +168,12 @@ class Round {
 
 test('statements under random policies do what they do in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
   const random = seeded('policies', 1);
-  const [postgres, server] =
-    await Promise.all([Postgres.start(), Server.start({ config: { 'storage.durability': 'async' } })]);
-  t.after(() => Promise.all([postgres.stop(), server.stop()]));
-  const clients: Record<string, Client> = { root: server.root() };
-  for (const user of users) {
-    clients[user] = await server.createUser(user);
+  const [postgres, servers] =
+    await Promise.all([Postgres.start(), startOneOrThree({ config: { 'storage.durability': 'async' } })]);
+  t.after(() => Promise.all([postgres, ...servers].map((s) => s.stop())));
+  const clients: Record<string, Client> = { root: servers[0].root() };
+  for (const [i, user] of users.entries()) {
+    clients[user] = await servers[i % servers.length].createUser(user);
   }
   await (await postgres.connect()).ok(`CREATE ROLE root SUPERUSER; CREATE ROLE anon; CREATE ROLE authenticated;
     ${users.map((user) => `CREATE ROLE ${user} IN ROLE authenticated;`).join('')}

@@ -106,3 +106,13 @@ export async function startAnother(
   const own = { 'auth.jwt_secret': SECRET, 'cluster.node_id': id, 'cluster.rpc_addr': rpc, 'cluster.peers': [peer] };
   return { node: await Server.start({ ...options, port, config: { ...own, ...options.config } }), rpc };
 }
+
+/** One server with these options; with KL_IT_NODES=3 a cluster, whose leader is the last. */
+export async function startOneOrThree(options: StartOptions = {}): Promise<Server[]> {
+  if (process.env.KL_IT_NODES !== '3') {
+    return [await Server.start(options)];
+  }
+  const nodes = await startCluster();
+  const leader = await findLeader(nodes);
+  return [...nodes.filter((n) => n !== leader), leader];
+}
