@@ -98,6 +98,12 @@ struct kl_duck_query {
     /* Flags of the result's columns (enum kl_col_flag); not looked at when their number differs. */
     const uint8_t *flags;
     size_t n_flags;
+    /* Columns of the result as far as the caller knows them. One that comes out with the same type takes from it what
+     * PostgreSQL's clients see. They are found by name unless they are all there in order. */
+    const struct kl_sink_col *known;
+    size_t n_known;
+    bool known_in_order;
+    bool columns_only; /* the sink's `begin` refuses the result: where possible nothing runs */
 };
 /* Runs to the end; rows go to the sink with the types of types.h. DuckDB's errors become ours:
  * KL_E_EXEC with its message cleaned of internals (no kl_scan_n, no file names), conversion and

@@ -4,6 +4,7 @@
 #define KL_DUCK_INTERNAL_H
 
 #include "duck/duck.h"
+#include "types/pg_type.h"
 #include <duckdb.h>
 
 /* ---- lib.c ---- */
@@ -16,6 +17,8 @@
     X(create_config) X(set_config) X(destroy_config) X(open_ext) X(close)       \
     X(connect) X(disconnect) X(interrupt) X(free) X(query) X(destroy_result) X(result_error)       \
     X(prepare) X(destroy_prepare) X(prepare_error) X(nparams) X(param_logical_type)                \
+    X(prepared_statement_column_count) X(prepared_statement_column_name)                           \
+    X(prepared_statement_column_type) X(prepared_statement_column_logical_type)                    \
     X(execute_prepared_streaming) X(fetch_chunk)                                                   \
     X(column_count) X(column_name) X(column_logical_type)                                          \
     X(bind_null) X(bind_boolean) X(bind_int16) X(bind_int32) X(bind_int64) X(bind_float)           \

@@ -21,6 +21,36 @@ struct run {
     struct kl_arena arena;
 };
 
+static struct kl_type known_type(const struct kl_duck_query *q, struct kl_slice name, size_t i, size_t n) {
+    if (q->known_in_order && q->n_known == n) {
+        return q->known[i].type;
+    }
+    struct kl_type found = KL_TYPE(NULL);
+    size_t count = 0;
+    for (size_t k = 0; k < q->n_known; k++) {
+        if (kl_slice_ieq(q->known[k].name, name)) {
+            found = q->known[k].type;
+            count++;
+        }
+    }
+    return count == 1 ? found : KL_TYPE(NULL);
+}
+
+/* Column i of n. */
+static struct kl_sink_col result_column(
+    const struct kl_duck_query *q, const char *name, struct kl_type type, size_t i, size_t n) {
+    struct kl_sink_col c = {.name = kl_slice_str(name), .type = type, .flags = q->n_flags == n ? q->flags[i] : 0};
+    struct kl_type known = known_type(q, c.name, i, n);
+    bool is_list = kl_pg_is_array(type) && known.id == KL_T_JSON && known.pg != KL_PG_DEFAULT;
+    if (is_list || (known.id == type.id && type.pg == KL_PG_DEFAULT && known.scale == type.scale)) {
+        c.type.pg = known.pg;
+        c.type.dim = type.id == KL_T_TEXT ? known.dim : type.dim;
+    } else if (known.id == KL_T_FILE) {
+        c.type.pg = kl_pg_type_id(known);
+    }
+    return c;
+}
+
 static void run_alloc(struct run *r, const struct kl_duck_query *q) {
     r->n_cols = kl_dk.column_count(&r->result);
     r->readers = kl_xcalloc(r->n_cols + 1, sizeof(*r->readers));
@@ -29,11 +59,7 @@ static void run_alloc(struct run *r, const struct kl_duck_query *q) {
     r->row = kl_xcalloc(r->n_cols + 1, sizeof(*r->row));
     for (size_t i = 0; i < r->n_cols; i++) {
         kl_duck__reader_init(&r->readers[i], kl_dk.column_logical_type(&r->result, i));
-        r->cols[i] = (struct kl_sink_col){
-            .name = kl_slice_str(kl_dk.column_name(&r->result, i)),
-            .type = r->readers[i].type,
-            .flags = q->n_flags == r->n_cols ? q->flags[i] : 0,
-        };
+        r->cols[i] = result_column(q, kl_dk.column_name(&r->result, i), r->readers[i].type, i, r->n_cols);
     }
 }
 
@@ -141,12 +167,36 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
     return rc;
 }
 
+/* DuckDB knows no columns of a statement that has a parameter of unknown type. */
+static bool knows_columns(duckdb_prepared_statement stmt) {
+    return kl_dk.prepared_statement_column_type(stmt, 0) != DUCKDB_TYPE_INVALID;
+}
+
+static enum kl_rc send_columns(
+    duckdb_prepared_statement stmt, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
+    size_t n = kl_dk.prepared_statement_column_count(stmt);
+    kl_autofree struct kl_sink_col *cols = kl_xcalloc(n + 1, sizeof(*cols));
+    for (size_t i = 0; i < n; i++) {
+        duckdb_logical_type t = kl_dk.prepared_statement_column_logical_type(stmt, i);
+        cols[i] = result_column(q, kl_dk.prepared_statement_column_name(stmt, i), kl_duck__type_of(t), i, n);
+        kl_dk.destroy_logical_type(&t);
+    }
+    enum kl_rc rc = sink->begin(sink, cols, n, err);
+    for (size_t i = 0; i < n; i++) {
+        kl_dk.free((void *)cols[i].name.ptr);
+    }
+    return rc;
+}
+
 static enum kl_rc run_query(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
     KL_TRY(kl_duck__check(d, err));
     struct kl_duck_plan *plan = NULL;
     if (q->plan_id) {
         KL_TRY(kl_duck__prepare(d, q, &plan, err));
+        if (q->columns_only && knows_columns(plan->stmt)) {
+            return send_columns(plan->stmt, q, sink, err);
+        }
         KL_TRY(kl_duck__bind_params(plan, q, err));
     }
     return execute(d, plan, sink, err);

@@ -99,6 +99,13 @@ static struct kl_type array_type(duckdb_logical_type t) {
     return (struct kl_type){.id = KL_T_EMBEDDING, .dim = (uint16_t)size};
 }
 
+static struct kl_type list_type(duckdb_logical_type t) {
+    duckdb_logical_type child = kl_dk.list_type_child_type(t);
+    uint8_t element = kl_pg_type_id(kl_duck__type_of(child));
+    kl_dk.destroy_logical_type(&child);
+    return (struct kl_type){.id = KL_T_TEXT, .pg = element | KL_PG_ARRAY};
+}
+
 struct kl_type kl_duck__type_of(duckdb_logical_type t) {
     switch (kl_dk.get_type_id(t)) {
     case DUCKDB_TYPE_BOOLEAN:
@@ -145,6 +152,10 @@ struct kl_type kl_duck__type_of(duckdb_logical_type t) {
         return KL_TYPE(UUID);
     case DUCKDB_TYPE_ARRAY:
         return array_type(t);
+    case DUCKDB_TYPE_LIST:
+        return list_type(t);
+    case DUCKDB_TYPE_INTERVAL:
+        return (struct kl_type){.id = KL_T_TEXT, .pg = KL_PG_INTERVAL};
     default:
         return KL_TYPE(TEXT);
     }

@@ -6,6 +6,7 @@
 #include "engine/backup/backup.h"
 #include "engine/ddl/ddl.h"
 #include "engine/request/copy.h"
+#include "engine/request/describe.h"
 #include "engine/request/elsewhere.h"
 #include "engine/request/once.h"
 
@@ -321,14 +322,22 @@ static void run_bound(struct kl__run *r) {
 
 /* All are bound, or none will run. */
 static void begin_statements(struct kl__run *r) {
+    if (r->x->describe != NULL) {
+        kl__describe_start(r);
+        return;
+    }
     r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
     kl__run_with_others(r, run_bound);
+}
+
+static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
+    return r->x->describe != NULL ? kl__describe_prepare(r, cache) : kl__run_prepare(r, cache);
 }
 
 static void prepare_in_pool(struct kl__run *r) {
     struct kl__worker *w = kl_pool_thread_state();
     r->rc = kl_until_check(&r->ctx.until, r->err);
-    r->rc = r->rc == KL_OK ? kl__run_prepare(r, w->cache) : r->rc;
+    r->rc = r->rc == KL_OK ? prepare(r, w->cache) : r->rc;
     kl__run_to_loop(r, begin_statements);
 }
 
@@ -342,7 +351,7 @@ static void begin_request(struct kl__run *r) {
         }
         kl_fail(r->err, r->rc, "the server is overloaded, try again");
     } else if (r->rc == KL_OK) {
-        r->rc = kl__run_prepare(r, r->l->cache);
+        r->rc = prepare(r, r->l->cache);
     }
     begin_statements(r);
 }

@@ -23,6 +23,8 @@
  * text. */
 enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const struct kl_val *params, size_t n_params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err);
+/* Whether it is one of KalamDB's own statements, also inside EXECUTE AS USER: not a query, no change of rows. */
+bool kl_sql_is_command(struct kl_slice stmt);
 /* The name inside EXECUTE AS USER 'name' (...), without binding, so that the caller can make the session it runs with:
  * ret_user.ptr NULL when the statement is none. The name may be a parameter. ret_inner is the wrapped statement. */
 enum kl_rc kl_sql_execute_as(struct kl_slice stmt, struct kl_params params, struct kl_arena *arena,

@@ -58,6 +58,15 @@ static enum form form_of(struct kl_slice stmt) {
     return FORM_COMMAND;
 }
 
+bool kl_sql_is_command(struct kl_slice stmt) {
+    const char *open = form_of(stmt) == FORM_WRAPPED ? memchr(stmt.ptr, '(', stmt.len) : NULL;
+    enum form form = form_of(open ? kl_slice_from(stmt, (size_t)(open - stmt.ptr)) : stmt);
+    return form == FORM_COMMAND || form == FORM_LIVE || form == FORM_WRAPPED;
+}
+
+/* On PostgreSQL's door `*` has the declared columns alone, and integer literals are INT. */
+static bool is_as_postgres(const struct kl_sql_ctx *ctx) { return ctx->session->connection && !ctx->live; }
+
 /* Gives the values of `rows` rows their derived ones. vals has room for `spare` more behind n_vals.
  */
 static enum kl_rc finish(
@@ -116,7 +125,7 @@ static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl
 
 static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     struct kl_query_input in = {.plain = true, .n_types = (unsigned)b->n_params};
-    struct kl_type *types = KL_ARENA_ARRAY(b->arena, struct kl_type, b->n_params + 1);
+    struct kl_type *types = KL_ARENA_ARRAY(b->arena, struct kl_type, 2 * b->n_params + 1);
     char *text;
     if (!types) {
         return kl_sql__no_room(b->err);
@@ -127,6 +136,8 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     KL_TRY(kl_sql__plain_text(b->stmt, b->arena, &text, b->err));
     in.text = text;
     in.types = types;
+    in.declared = in.narrow = is_as_postgres(b->ctx);
+    in.inferred = b->ctx->inferred ? types + b->n_params : NULL;
     enum kl_rc rc = kl_sql__bind_query(b->ctx, &in, ret, b->err);
     if (rc != KL_OK && b->err && b->err->position > 0) {
         b->err->position = kl_sql__written_position(b->stmt, b->err->position);
@@ -160,6 +171,9 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
             kl_sql__cache_put(cache, version, key, plan);
         }
     }
+    for (unsigned i = 0; b->ctx->inferred && plan->inferred && i < b->n_params; i++) {
+        kl_expr_note_type(b->ctx->inferred, i, plan->inferred[i]);
+    }
     struct kl_val *vals = KL_ARENA_ARRAY(b->arena, struct kl_val, b->n_params + plan->n_derived + 1);
     enum kl_rc rc = KL_E_TOO_LARGE;
     if (vals) {
@@ -184,6 +198,7 @@ static enum kl_rc new_shape_plan(struct binding *b, const struct kl_shape *shape
     KL_TRY(kl_sql__shape_text(shape, b->arena, &text, &types, b->err));
     in.text = text;
     in.types = types;
+    in.declared = in.narrow = is_as_postgres(b->ctx);
     return kl_sql__bind_query(b->ctx, &in, ret, b->err);
 }
 
@@ -222,6 +237,7 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
         .params = b->params,
         .n_params = b->n_params,
         .arena = b->arena,
+        .narrow = is_as_postgres(b->ctx),
         .literals = b->ctx->live};
     struct kl_shape shape;
     bool new_shape = false;
@@ -244,7 +260,8 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     size_t n = KL_MIN(ctx->session->ns.len, cap - 3);
     buf[0] = (char)((kl_auth_passes_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
-    buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor);
+    buf[1] =
+        (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) + (ctx->inferred ? 8 : 0));
     if (n > 0) {
         memcpy(buf + 2, ctx->session->ns.ptr, n);
     }
@@ -331,7 +348,7 @@ static enum kl_rc bind_any(struct binding *b) {
     char buf[160];
     switch (form_of(b->stmt)) {
     case FORM_SHAPE:
-        return bind_by_shape(b, key_prefix(b->ctx, buf, sizeof(buf)));
+        return (b->ctx->inferred ? bind_plain : bind_by_shape)(b, key_prefix(b->ctx, buf, sizeof(buf)));
     case FORM_PLAIN:
         return bind_plain(b, key_prefix(b->ctx, buf, sizeof(buf)));
     case FORM_WRAPPED:

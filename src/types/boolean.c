@@ -34,11 +34,22 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return kl_types__parse_explicit(c, ret);
 }
 
+static void to_binary(const struct kl_val *v, struct kl_buf *out) { kl_buf_u8(out, v->b); }
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    (void)t, (void)arena, (void)err;
+    *ret = kl_val_bool(kl_read_u8(r) != 0);
+    return KL_OK;
+}
+
 const struct kl_type_ops kl_types__BOOLEAN = {.name = "boolean",
     .spellings = "boolean|bool",
     .is_key = true,
     .letter = "b",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_text,
     .to_sql = to_sql,

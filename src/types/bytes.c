@@ -114,11 +114,20 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
                                    : kl_types__parse_explicit(c, ret);
 }
 
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    (void)arena, (void)err;
+    *ret = kl_val_str(t.id, kl_types__read_rest(r));
+    return KL_OK;
+}
+
 const struct kl_type_ops kl_types__BYTES = {.name = "bytes",
     .spellings = "bytes|bytea|binary|varbinary|blob",
     .is_key = true,
     .letter = "B",
     .parse = parse,
+    .to_binary = kl_types__put_slice,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,

@@ -304,10 +304,65 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return KL_OK;
 }
 
+/* u16 count of groups | i16 the first group's power of 10,000 | u16 sign | u16 scale | a u16 for each four digits */
+enum { SIGN_PLUS = 0, SIGN_MINUS = 0x4000, SIGN_NAN = 0xc000, SIGN_INFINITY = 0xd000, SIGN_MINUS_INFINITY = 0xf000 };
+
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    uint16_t groups[KL_DEC_DIGITS / 4 + 3]; /* the lowest first */
+    __int128 unscaled = kl_val_dec(v);
+    unsigned __int128 rest = unscaled < 0 ? -(unsigned __int128)unscaled : (unsigned __int128)unscaled;
+    int n = 0, first = 0, digits = v->scale % 4 ? v->scale % 4 : 4; /* of the lowest group, which zeros fill up */
+    for (; rest > 0; digits = 4) {
+        groups[n++] = (uint16_t)(rest % kl_types__pow10(digits) * kl_types__pow10(4 - digits));
+        rest /= kl_types__pow10(digits);
+    }
+    while (first < n && groups[first] == 0) {
+        first++;
+    }
+    kl_buf_be16(out, (uint16_t)(n - first));
+    kl_buf_be16(out, (uint16_t)(n == 0 ? 0 : n - (v->scale + 3) / 4 - 1));
+    kl_buf_be16(out, unscaled < 0 ? SIGN_MINUS : SIGN_PLUS);
+    kl_buf_be16(out, v->scale);
+    while (n > first) {
+        kl_buf_be16(out, groups[--n]);
+    }
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    int n = kl_read_be16(r), weight = (int16_t)kl_read_be16(r), sign = kl_read_be16(r), scale = kl_read_be16(r);
+    unsigned __int128 sum = 0;
+    if (sign == SIGN_NAN || sign == SIGN_INFINITY || sign == SIGN_MINUS_INFINITY) {
+        return kl_fail(err, KL_E_TYPE, "cannot convert %s to decimal", sign == SIGN_NAN ? "NaN" : "infinity");
+    }
+    if ((sign != SIGN_PLUS && sign != SIGN_MINUS) || r->end - r->ptr != 2 * n) {
+        return kl_types__bad_binary(t.id, err);
+    }
+    bool fits = scale <= KL_DEC_DIGITS;
+    for (int i = 0; i < n && fits; i++) {
+        unsigned group = kl_read_be16(r);
+        int zeros = 4 * (weight - i) + scale; /* behind the group; below 0: digits past the scale, which are cut */
+        if (group > 9999) {
+            return kl_types__bad_binary(t.id, err);
+        }
+        if (group > 0 && zeros > -4) {
+            fits = zeros + kl_types__dec_digits(group) <= KL_DEC_DIGITS;
+            sum += !fits ? 0 : zeros < 0 ? group / kl_types__pow10(-zeros) : group * kl_types__pow10(zeros);
+        }
+    }
+    if (!fits) {
+        return overflow(t, err);
+    }
+    const struct kl_val v = kl_val_decimal(sign == SIGN_MINUS ? -(__int128)sum : (__int128)sum, (uint8_t)scale);
+    return kl_val_cast(&v, t, KL_CAST_ASSIGN, arena, ret, err);
+}
+
 const struct kl_type_ops kl_types__DECIMAL = {.name = "decimal",
     .spellings = "decimal|numeric|dec",
     .is_key = true,
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_sql = to_sql,
     .cast = cast};

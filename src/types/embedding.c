@@ -120,9 +120,41 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return KL_OK;
 }
 
+/* As pgvector has it: u16 dimensions | u16 0 | a float4 each */
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    kl_buf_be16(out, (uint16_t)(v->len / sizeof(float)));
+    kl_buf_be16(out, 0);
+    for (uint32_t i = 0; i < v->len / sizeof(float); i++) {
+        kl_types__put_float(kl_types__embedding_at(v, i), out);
+    }
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    size_t n = kl_read_be16(r);
+    if (kl_read_be16(r) != 0 || n == 0 || n > DIMENSIONS_MAX || (size_t)(r->end - r->ptr) != n * sizeof(float)) {
+        return kl_types__bad_binary(t.id, err);
+    }
+    float *out = kl_arena_alloc(arena, n * sizeof(float));
+    if (!out) {
+        return kl_types__no_budget(err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        out[i] = kl_types__read_float(r);
+        if (!isfinite(out[i])) {
+            return kl_fail(err, KL_E_TYPE,
+                "invalid input syntax for type embedding: element %zu has to be a finite number", i + 1);
+        }
+    }
+    const struct kl_val v = kl_val_str(KL_T_EMBEDDING, kl_slice(out, n * sizeof(float)));
+    return kl_val_cast(&v, t, KL_CAST_ASSIGN, arena, ret, err);
+}
+
 const struct kl_type_ops kl_types__EMBEDDING = {.name = "embedding",
     .spellings = "embedding|vector",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,

@@ -330,11 +330,45 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return KL_OK;
 }
 
+void kl_types__put_float(float f, struct kl_buf *out) {
+    uint32_t bits;
+    memcpy(&bits, &f, sizeof(bits));
+    kl_buf_be32(out, bits);
+}
+
+float kl_types__read_float(struct kl_reader *r) {
+    uint32_t bits = kl_read_be32(r);
+    float f;
+    memcpy(&f, &bits, sizeof(f));
+    return f;
+}
+
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    uint64_t bits;
+    memcpy(&bits, &v->d, sizeof(bits));
+    v->type == KL_T_FLOAT ? kl_types__put_float((float)v->d, out) : kl_buf_be64(out, bits);
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    (void)arena, (void)err;
+    *ret = (struct kl_val){.type = t.id};
+    if (t.id == KL_T_FLOAT) {
+        ret->d = kl_types__read_float(r);
+    } else {
+        uint64_t bits = kl_read_be64(r);
+        memcpy(&ret->d, &bits, sizeof(bits));
+    }
+    return KL_OK;
+}
+
 const struct kl_type_ops kl_types__FLOAT = {.name = "float",
     .spellings = "float|real|float4",
     .is_key = true,
     .letter = "f",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = float_to_text,
     .to_json = float_to_json,
     .to_sql = float_to_sql,
@@ -345,6 +379,8 @@ const struct kl_type_ops kl_types__DOUBLE = {.name = "double",
     .is_key = true,
     .letter = "d",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = double_to_text,
     .to_json = double_to_json,
     .to_sql = double_to_sql,

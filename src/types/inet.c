@@ -105,5 +105,37 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
-const struct kl_type_ops kl_types__INET = {
-    .name = "inet", .spellings = "inet", .is_key = true, .letter = "A", .parse = parse, .to_text = to_text};
+/* u8 family | u8 length of the mask | u8 whether it is a cidr | u8 size | the address */
+enum { FAMILY_V4 = 2, FAMILY_V6 = 3 };
+
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    struct kl_inet a;
+    kl_inet_of(v, &a);
+    const uint8_t head[] = {a.size == 4 ? FAMILY_V4 : FAMILY_V6, a.bits, 0, a.size};
+    kl_buf_append(out, head, sizeof(head));
+    kl_buf_append(out, a.address, a.size);
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    uint8_t family = kl_read_u8(r);
+    struct kl_inet a = {.bits = kl_read_u8(r)};
+    kl_read_u8(r);
+    a.size = kl_read_u8(r);
+    struct kl_slice address = kl_read_bytes(r, a.size);
+    bool known = (family == FAMILY_V4 && a.size == 4) || (family == FAMILY_V6 && a.size == 16);
+    if (r->failed || !known || a.bits > a.size * 8) {
+        return kl_types__bad_binary(t.id, err);
+    }
+    memcpy(a.address, address.ptr, a.size);
+    return kl_inet_val(&a, arena, ret, err);
+}
+
+const struct kl_type_ops kl_types__INET = {.name = "inet",
+    .spellings = "inet",
+    .is_key = true,
+    .letter = "A",
+    .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
+    .to_text = to_text};

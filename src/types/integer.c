@@ -108,11 +108,28 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return KL_OK;
 }
 
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    v->type == KL_T_SMALLINT ? kl_buf_be16(out, (uint16_t)v->i)
+    : v->type == KL_T_INT    ? kl_buf_be32(out, (uint32_t)v->i)
+                             : kl_buf_be64(out, (uint64_t)v->i);
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    (void)arena, (void)err;
+    *ret = kl_val_int(t.id, t.id == KL_T_SMALLINT ? (int16_t)kl_read_be16(r)
+                            : t.id == KL_T_INT    ? (int32_t)kl_read_be32(r)
+                                                  : (int64_t)kl_read_be64(r));
+    return KL_OK;
+}
+
 const struct kl_type_ops kl_types__SMALLINT = {.name = "smallint",
     .spellings = "smallint|int2",
     .is_key = true,
     .letter = "S",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_text,
     .to_sql = to_sql,
@@ -123,6 +140,8 @@ const struct kl_type_ops kl_types__INT = {.name = "integer",
     .is_key = true,
     .letter = "I",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_text,
     .to_sql = to_sql,
@@ -134,6 +153,8 @@ const struct kl_type_ops kl_types__BIGINT = {.name = "bigint",
     .is_key = true,
     .letter = "i",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = bigint_to_json,
     .to_sql = to_sql,

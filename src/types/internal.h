@@ -17,6 +17,7 @@
 extern const struct kl_type_ops kl_types__NULL, kl_types__INTERVAL;
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err);
 enum kl_rc kl_types__bad_range(uint8_t id, struct kl_slice text, struct kl_err *err);
+enum kl_rc kl_types__bad_binary(uint8_t id, struct kl_err *err);
 enum kl_rc kl_types__out_of_range(uint8_t id, struct kl_err *err); /* "bigint out of range" */
 enum kl_rc kl_types__no_budget(struct kl_err *err);
 static inline bool kl_types__is_digit(char c) { return (unsigned)(c - '0') <= 9; }
@@ -42,6 +43,9 @@ enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_va
 enum kl_rc kl_types__cast_text(const struct kl_types__cast *c, struct kl_val *ret);    /* to its text */
 void kl_types__cast_sql(const struct kl_val *v, const char *type, struct kl_buf *out); /* CAST('text' AS type) */
 void kl_types__put_slice(const struct kl_val *v, struct kl_buf *out);
+static inline struct kl_slice kl_types__read_rest(struct kl_reader *r) {
+    return kl_read_bytes(r, (size_t)(r->end - r->ptr));
+}
 /* A value with a copy of these bytes. */
 enum kl_rc kl_types__bytes_of(
     uint8_t id, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
@@ -52,6 +56,8 @@ enum kl_rc kl_types__float_parse(uint8_t id, struct kl_slice text, double *ret, 
 /* Shortest text that reads back, laid out as PostgreSQL does. No NUL; 32 bytes are enough. */
 size_t kl_types__double_text(double d, char *out);
 size_t kl_types__float_text(float f, char *out);
+void kl_types__put_float(float f, struct kl_buf *out); /* its bits, big-endian */
+float kl_types__read_float(struct kl_reader *r);
 size_t kl_types__i64_text(int64_t v, char *out);
 /* The first `precision` (at most 17) digits of a >= 0 without trailing zeros: d1.d2d3... times
  * 10^exp. Returns their count. */

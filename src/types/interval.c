@@ -404,10 +404,28 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return kl_types__parse_explicit(c, ret);
 }
 
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    kl_buf_be64(out, (uint64_t)v->iv.us);
+    kl_buf_be32(out, (uint32_t)v->iv.days);
+    kl_buf_be32(out, (uint32_t)v->iv.months);
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    (void)arena, (void)err;
+    *ret = (struct kl_val){.type = t.id};
+    ret->iv.us = (int64_t)kl_read_be64(r);
+    ret->iv.days = (int32_t)kl_read_be32(r);
+    ret->iv.months = (int32_t)kl_read_be32(r);
+    return KL_OK;
+}
+
 const struct kl_type_ops kl_types__INTERVAL = {.name = "interval",
     .spellings = "interval",
     .letter = "m",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_sql = to_sql,
     .cast = cast};

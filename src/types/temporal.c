@@ -59,11 +59,35 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return kl_types__parse_explicit(c, ret);
 }
 
+/* PostgreSQL counts from 2000-01-01. */
+static int64_t binary_epoch(uint8_t id) {
+    const int64_t days = 10957;
+    return id == KL_T_TIME ? 0 : id == KL_T_DATE ? days : days * KL_US_PER_DAY;
+}
+
+static void to_binary(const struct kl_val *v, struct kl_buf *out) {
+    v->type == KL_T_DATE ? kl_buf_be32(out, (uint32_t)(v->i - binary_epoch(v->type)))
+                         : kl_buf_be64(out, (uint64_t)(v->i - binary_epoch(v->type)));
+}
+
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    int64_t i = t.id == KL_T_DATE ? (int32_t)kl_read_be32(r) : (int64_t)kl_read_be64(r);
+    (void)arena;
+    if (__builtin_add_overflow(i, binary_epoch(t.id), &i) || !kl_temporal_fits(t.id, i)) {
+        return kl_types__out_of_range(t.id, err);
+    }
+    *ret = kl_val_int(t.id, i);
+    return KL_OK;
+}
+
 const struct kl_type_ops kl_types__TIMESTAMP = {.name = "timestamp",
     .spellings = "timestamp|timestamp with time zone|timestamp without time zone",
     .is_key = true,
     .letter = "s",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,
@@ -74,6 +98,8 @@ const struct kl_type_ops kl_types__DATETIME = {.name = "datetime",
     .is_key = true,
     .letter = "z",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,
@@ -84,6 +110,8 @@ const struct kl_type_ops kl_types__DATE = {.name = "date",
     .is_key = true,
     .letter = "D",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,
@@ -94,6 +122,8 @@ const struct kl_type_ops kl_types__TIME = {.name = "time",
     .is_key = true,
     .letter = "T",
     .parse = parse,
+    .to_binary = to_binary,
+    .from_binary = from_binary,
     .to_text = to_text,
     .to_json = to_json,
     .to_sql = to_sql,

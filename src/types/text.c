@@ -59,6 +59,11 @@ static enum kl_rc cast_file(const struct kl_types__cast *c, struct kl_val *ret) 
     return kl_type_is_text(c->v->type) ? kl_types__parse_text(c, ret) : kl_types__refuse(c);
 }
 
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    return parse(t, kl_types__read_rest(r), arena, ret, err);
+}
+
 /* Any other single word that ends in "text" or "string" is TEXT too (type_names.c). */
 const struct kl_type_ops kl_types__TEXT = {.name = "text",
     .spellings = "text|string|varchar|character varying|char varying|character|char|bpchar|nvarchar|nchar|"
@@ -66,6 +71,8 @@ const struct kl_type_ops kl_types__TEXT = {.name = "text",
     .is_key = true,
     .letter = "t",
     .parse = parse,
+    .to_binary = kl_types__put_slice,
+    .from_binary = from_binary,
     .to_text = kl_types__put_slice,
     .to_json = to_json,
     .to_sql = to_sql,
@@ -75,6 +82,8 @@ const struct kl_type_ops kl_types__JSON = {.name = "json",
     .spellings = "json|jsonb",
     .letter = "j",
     .parse = parse,
+    .to_binary = kl_types__put_slice,
+    .from_binary = from_binary,
     .to_text = kl_types__put_slice,
     .to_json = to_json,
     .to_sql = json_to_sql,
@@ -83,6 +92,8 @@ const struct kl_type_ops kl_types__JSON = {.name = "json",
 const struct kl_type_ops kl_types__FILE = {.name = "file",
     .spellings = "file",
     .parse = parse,
+    .to_binary = kl_types__put_slice,
+    .from_binary = from_binary,
     .to_text = kl_types__put_slice,
     .to_json = to_json,
     .to_sql = to_sql,

@@ -31,6 +31,10 @@ enum kl_rc kl_types__bad_range(uint8_t id, struct kl_slice text, struct kl_err *
         cut.len < text.len ? "..." : "", kl_type_ops(id)->name);
 }
 
+enum kl_rc kl_types__bad_binary(uint8_t id, struct kl_err *err) {
+    return kl_fail(err, KL_E_TYPE, "incorrect binary data format for type %s", kl_type_ops(id)->name);
+}
+
 enum kl_rc kl_types__out_of_range(uint8_t id, struct kl_err *err) {
     return kl_fail(err, KL_E_TYPE, "%s out of range", kl_type_ops(id)->name);
 }

@@ -23,6 +23,7 @@ struct kl_type {
     uint8_t id;        /* enum kl_type_id */
     uint8_t precision; /* DECIMAL 1..38; 0 in expressions: any scale */
     uint8_t scale;     /* DECIMAL 0..precision */
+    uint8_t pg;        /* what PostgreSQL's clients see it as: pg_type.h */
     uint16_t dim;      /* EMBEDDING 1..8192; 0 in expressions: any */
 };
 #define KL_TYPE(name) ((struct kl_type){.id = KL_T_##name})
@@ -107,6 +108,10 @@ struct kl_type_ops {
     void (*to_text)(const struct kl_val *v, struct kl_buf *out);
     void (*to_json)(const struct kl_val *v, struct kl_buf *out); /* NULL: its text in quotes */
     void (*to_sql)(const struct kl_val *v, struct kl_buf *out);  /* NULL: CAST('text' AS TYPE) */
+    /* PostgreSQL's binary form. from_binary leaves a reader that has failed, or is not at its end, to its caller. */
+    void (*to_binary)(const struct kl_val *v, struct kl_buf *out);
+    enum kl_rc (*from_binary)(
+        struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     /* From another type. NULL: from TEXT alone, which is read. */
     enum kl_rc (*cast)(const struct kl_types__cast *c, struct kl_val *ret);
 };
@@ -164,6 +169,10 @@ void kl_val_to_json(const struct kl_val *v, struct kl_buf *out);
 void kl_val_to_sql(const struct kl_val *v, struct kl_buf *out);
 void kl_text_to_sql(struct kl_slice text, struct kl_buf *out);
 void kl_name_to_sql(struct kl_slice name, struct kl_buf *out); /* "a ""b""" */
+
+/* Reads what a type's to_binary writes; any bytes may come. The result borrows from `bytes` or `arena`. */
+enum kl_rc kl_val_from_binary(
+    struct kl_type t, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 
 /* ---- conversions ---- */
 enum kl_cast { KL_CAST_ASSIGN, KL_CAST_EXPLICIT };

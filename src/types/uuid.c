@@ -48,5 +48,18 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_append(out, text, n);
 }
 
-const struct kl_type_ops kl_types__UUID = {
-    .name = "uuid", .spellings = "uuid", .is_key = true, .letter = "u", .parse = parse, .to_text = to_text};
+static enum kl_rc from_binary(
+    struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    (void)arena, (void)err;
+    *ret = kl_val_str(t.id, kl_read_bytes(r, 16));
+    return KL_OK;
+}
+
+const struct kl_type_ops kl_types__UUID = {.name = "uuid",
+    .spellings = "uuid",
+    .is_key = true,
+    .letter = "u",
+    .parse = parse,
+    .to_binary = kl_types__put_slice,
+    .from_binary = from_binary,
+    .to_text = to_text};

@@ -77,6 +77,25 @@ void kl_val_to_sql(const struct kl_val *v, struct kl_buf *out) {
     }
 }
 
+/* ---- PostgreSQL's binary form ---- */
+
+enum kl_rc kl_val_from_binary(
+    struct kl_type t, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_type_ops *ops = kl_type_ops(t.id);
+    struct kl_reader r;
+    struct kl_val v;
+    if (!ops->from_binary || bytes.len > UINT32_MAX) {
+        return kl_types__bad_binary(t.id, err);
+    }
+    kl_reader_init(&r, bytes);
+    KL_TRY(ops->from_binary(t, &r, arena, &v, err));
+    if (r.failed || r.ptr != r.end) {
+        return kl_types__bad_binary(t.id, err);
+    }
+    *ret = v;
+    return KL_OK;
+}
+
 /* ---- casts ---- */
 
 enum kl_rc kl_types__refuse(const struct kl_types__cast *c) {

@@ -1,6 +1,6 @@
 file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/tmp)
 add_compile_definitions(KL_SOURCE_DIR="${CMAKE_SOURCE_DIR}")
-foreach(folder base os websocket http blob types copy text messages store cluster log file catalog auth duck cold sql topic engine live net client cli)
+foreach(folder base os websocket http blob types copy text messages store cluster log file catalog auth duck cold sql topic engine live pg net client cli)
     if(TARGET kl_${folder})
         kl_unit_tests(${folder} DEPS ${folder})
     endif()

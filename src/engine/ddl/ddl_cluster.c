@@ -32,12 +32,8 @@ static struct kl_val number(uint64_t n) { return kl_val_i64((int64_t)n); }
 static struct kl_val optional_number(uint64_t n) { return n > 0 ? number(n) : kl_val_null(KL_T_BIGINT); }
 
 static enum kl_rc answer_outcomes(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
-    const struct kl_sink_col cols[] = {{KL_S("action"), KL_TYPE(TEXT), 0}, {KL_S("group_id"), KL_TYPE(TEXT), 0},
-        {KL_S("success"), KL_TYPE(BOOLEAN), 0}, {KL_S("error"), KL_TYPE(TEXT), 0},
-        {KL_S("snapshot_index"), KL_TYPE(BIGINT), 0}, {KL_S("target_node_id"), KL_TYPE(BIGINT), 0},
-        {KL_S("upto"), KL_TYPE(BIGINT), 0}, {KL_S("snapshots_dir"), KL_TYPE(TEXT), 0}};
     struct kl_sink *sink = d->run->x->sink;
-    KL_TRY(sink->begin(sink, cols, KL_LEN(cols), err));
+    KL_TRY(kl__begin_own_rows(d->run, sink, err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_text(KL_S(GROUP)),
             kl_val_bool(o->err.rc == KL_OK), optional_text(o->err.msg), optional_number(o->index), kl_val_i64(o->node),
@@ -49,13 +45,8 @@ static enum kl_rc answer_outcomes(struct kl__ddl *d, const struct outcome *list,
 }
 
 static enum kl_rc answer_cleared(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
-    const struct kl_sink_col cols[] = {{KL_S("action"), KL_TYPE(TEXT), 0}, {KL_S("snapshots_dir"), KL_TYPE(TEXT), 0},
-        {KL_S("snapshots_dir_exists"), KL_TYPE(BOOLEAN), 0}, {KL_S("total_snapshots_found"), KL_TYPE(BIGINT), 0},
-        {KL_S("total_size_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("snapshots_cleared"), KL_TYPE(BIGINT), 0},
-        {KL_S("cleared_size_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("error_count"), KL_TYPE(BIGINT), 0},
-        {KL_S("error"), KL_TYPE(TEXT), 0}, {KL_S("node_id"), KL_TYPE(BIGINT), 0}};
     struct kl_sink *sink = d->run->x->sink;
-    KL_TRY(sink->begin(sink, cols, KL_LEN(cols), err));
+    KL_TRY(kl__begin_own_rows(d->run, sink, err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_cleared *c = &o->cleared;
         const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), optional_text(o->folder),
@@ -194,9 +185,6 @@ static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err
 }
 
 static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struct kl_err *err) {
-    const struct kl_sink_col cols[] = {{KL_S("action"), KL_TYPE(TEXT), 0}, {KL_S("node_id"), KL_TYPE(BIGINT), 0},
-        {KL_S("rpc_addr"), KL_TYPE(TEXT), 0}, {KL_S("api_addr"), KL_TYPE(TEXT), 0},
-        {KL_S("rebalance_requested"), KL_TYPE(BOOLEAN), 0}};
     const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_i64(p->node),
         optional_text(p->rpc_addr), optional_text(p->api_addr), kl_val_bool(true)}; /* once it is active */
     struct kl_cluster *c = d->run->e->cluster;
@@ -205,7 +193,7 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
         return fail_alone(err);
     }
     KL_TRY(kl_cluster_add(c, &(struct kl_cluster_peer){p->node, p->rpc_addr, p->api_addr}, err));
-    KL_TRY(sink->begin(sink, cols, KL_LEN(cols), err));
+    KL_TRY(kl__begin_own_rows(d->run, sink, err));
     KL_TRY(sink->row(sink, vals, err));
     sink->end(sink, 1);
     return KL_OK;

@@ -141,14 +141,8 @@ static enum kl_rc prepare_altered(struct kl__ddl *d, const struct kl_storage *ol
 
 /* ---- STORAGE CHECK ---- */
 
-static enum kl_rc send_check(
-    struct kl_sink *to, const struct kl_plan *plan, const struct kl_blob_probe *p, bool files, struct kl_err *err) {
-    const struct kl_sink_col cols[] = {{KL_S("storage_id"), KL_TYPE(TEXT), 0}, {KL_S("status"), KL_TYPE(TEXT), 0},
-        {KL_S("readable"), KL_TYPE(BOOLEAN), 0}, {KL_S("writable"), KL_TYPE(BOOLEAN), 0},
-        {KL_S("listable"), KL_TYPE(BOOLEAN), 0}, {KL_S("deletable"), KL_TYPE(BOOLEAN), 0},
-        {KL_S("latency_ms"), KL_TYPE(BIGINT), 0}, {KL_S("total_bytes"), KL_TYPE(BIGINT), 0},
-        {KL_S("used_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("error"), KL_TYPE(TEXT), 0},
-        {KL_S("tested_at"), KL_TYPE(TIMESTAMP), 0}};
+static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan, const struct kl_blob_probe *p,
+    bool files, struct kl_err *err) {
     bool space = plan->extended && p->space_known;
     bool all = files && p->readable && p->writable && p->listable && p->deletable,
          any = p->readable || p->writable || p->listable || p->deletable;
@@ -161,7 +155,8 @@ static enum kl_rc send_check(
         space ? kl_val_i64((int64_t)p->used_bytes) : kl_val_null(KL_T_BIGINT),
         p->error[0] != '\0' ? kl_val_text(kl_slice_str(p->error)) : kl_val_null(KL_T_TEXT),
         kl_val_int(KL_T_TIMESTAMP, kl_clock_wall_us())};
-    KL_TRY(to->begin(to, cols, KL_LEN(cols), err));
+    struct kl_sink *to = r->x->sink;
+    KL_TRY(kl__begin_own_rows(r, to, err));
     KL_TRY(to->row(to, vals, err));
     to->end(to, 1);
     return KL_OK;
@@ -200,7 +195,7 @@ static enum kl_rc check_storage(struct kl__ddl *d, const struct kl_storage *old,
     }
     kl__timer_hurry(d->run->e, kl__storage_health_check); /* system.problems follows */
     bool files = !plan->extended || p.error[0] != '\0' || check_files(d, old, &p);
-    return send_check(d->run->x->sink, plan, &p, files, err);
+    return send_check(d->run, plan, &p, files, err);
 }
 
 /* ---- DROP STORAGE ----

@@ -3,6 +3,7 @@
  * The names and types of a query's columns are what its executor says before the first row. The query runs in the query
  * pool with every table read as empty and stops at that point. */
 #include "engine/ddl/ddl_internal.h"
+#include "types/pg_type.h"
 
 #include <stdlib.h>
 
@@ -44,6 +45,7 @@ enum kl_rc kl__ddl_columns(
         *c = (struct kl_column_def){.name = folded ? fold_name(arena, name) : kl_arena_dup(arena, name),
             .type = cols[i].type,
             .nullable = true};
+        c->type.pg = KL_PG_DEFAULT; /* the catalog does not keep it */
         KL_TRY(kl_table_fit_type(&c->type, folded, c->name, err));
     }
     if (p->n_columns > kept) {

@@ -364,7 +364,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .arena = &w->scratch,
             .steps = &x->ctx->steps},
     };
-    x->affected = 0;
+    x->affected = x->unchanged = 0;
     w->engine->writes++;
     bool guarded = plan->guard != NULL || plan->write->insert_guard != NULL;
     KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));

@@ -41,8 +41,8 @@ struct kl__write {
     int64_t unseen_seq; /* rows with this _seq or above were written by the same statement, which does not see them; 0:
                            none */
     struct kl_sets
-        *sets;         /* of all subqueries of its guards, read in the query pool; NULL: the writer looks up; owned */
-    uint64_t affected; /* out */
+        *sets; /* of all subqueries of its guards, read in the query pool; NULL: the writer looks up; owned */
+    uint64_t affected, unchanged;  /* out: rows written, and rows that an update left as they were */
     struct kl__refusals *refusals; /* out; NULL: a row that cannot go in fails the statement */
     /* Adds to the batch what has to be committed with the rows, or NULL. */
     enum kl_rc (*keep)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);

@@ -118,6 +118,7 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
     } else if (chosen) {
+        d->cmd->unchanged++;
         KL_TRY(kl_guard_check(d->cmd->bound->plan->write->update_guard, false, &ev, d->err));
     }
     return chosen ? kl__dml_return(d, in->vals) : KL_OK;

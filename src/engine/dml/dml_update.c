@@ -248,6 +248,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     if (changed) {
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
+        d->cmd->unchanged++;
         KL_TRY(kl_guard_check(d->cmd->bound->plan->write->update_guard, false, &d->ev, d->err));
     }
     return kl__dml_return(d, vals);

@@ -163,6 +163,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cat = keeps ? newest_catalog(r->l) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .executor = r->executor,
+        .inferred = r->inferred,
     };
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
@@ -248,13 +249,13 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
 }
 
 /* The statements of every part, one after the other. */
-static enum kl_rc split_parts(struct kl__run *r) {
+enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts) {
     struct kl_stmt_text *texts;
     size_t n, number = 0;
-    for (size_t i = 0; i < r->x->n_parts; i++) {
-        KL_TRY(kl_sql_split(r->x->parts[i].sql, r->x->arena, &texts, &n, r->err));
+    for (size_t i = 0; i < n_parts; i++) {
+        KL_TRY(kl_sql_split(parts[i].sql, r->x->arena, &texts, &n, r->err));
         for (size_t k = 0; k < n; k++) {
-            KL_TRY(add_text(r, (struct kl__stmt){.text = texts[k], .part = &r->x->parts[i], .number = ++number}));
+            KL_TRY(add_text(r, (struct kl__stmt){.text = texts[k], .part = &parts[i], .number = ++number}));
         }
     }
     return KL_OK;
@@ -264,8 +265,8 @@ static enum kl_rc split_parts(struct kl__run *r) {
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
     bool ddl_before = false, altered_before = false, inside = r->open != NULL || r->x->transaction;
-    KL_TRY(split_parts(r));
-    for (size_t i = 0; i < r->x->n_parts; i++) {
+    KL_TRY(kl__run_split(r, r->x->parts, r->x->n_parts));
+    for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) { /* Bind has counted them */
         KL_TRY(kl_sql_check_params(r->x->parts[i].sql, r->x->parts[i].n_params, r->err));
     }
     enum kl_rc rc = KL_OK;

@@ -140,10 +140,10 @@ static enum kl_rc explain_policies(
 
 /* ---- the answer ---- */
 
-static enum kl_rc send_lines(struct kl_sink *sink, struct kl_slice text, struct kl_err *err) {
-    static const struct kl_sink_col col = {KL_S("plan"), KL_TYPE(TEXT), KL_COL_NOT_NULL};
+static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, struct kl_err *err) {
+    struct kl_sink *sink = r->x->sink;
     uint64_t n = 0;
-    KL_TRY(sink->begin(sink, &col, 1, err));
+    KL_TRY(kl__begin_own_rows(r, sink, err));
     while (text.len > 0) {
         const char *end = memchr(text.ptr, '\n', text.len);
         size_t len = end ? (size_t)(end - text.ptr) : text.len;
@@ -157,7 +157,7 @@ static enum kl_rc send_lines(struct kl_sink *sink, struct kl_slice text, struct 
 }
 
 static enum kl_rc answer_lines(struct kl__run *r, struct kl_buf *text, struct kl_err *err) {
-    return text->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_lines(r->x->sink, kl_buf_view(text), err);
+    return text->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_lines(r, kl_buf_view(text), err);
 }
 
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {

@@ -187,7 +187,7 @@ static void end_view(struct kl__run *r) {
  * the catalog. Transactions have asked for all their statements. KL_E_COSTLY: the catalog is being changed, and a loop
  * does not wait for that. */
 static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
-    if (r->writer != NULL || r->snap != NULL) {
+    if (r->writer != NULL || r->snap != NULL || r->no_rows) {
         return KL_OK;
     }
     if (r->here && p->catalog_version != kl_catalog_version(r->e->o.catalog)) {
@@ -418,6 +418,10 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .ids = r->e->o.ids,
         .flags = p->flags,
         .n_flags = p->n_flags,
+        .known = p->known,
+        .n_known = p->n_known,
+        .known_in_order = p->known_in_order,
+        .columns_only = r->no_rows,
     };
     enum kl_rc rc = kl_duck_run(duck, &q, to, err);
     if (d->files != NULL) {
@@ -434,7 +438,7 @@ static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct
     struct limited limited;
     struct kl__read_view view;
     bool may_wait = false;
-    for (size_t i = 0; i < p->n_scans && r->writer == NULL && r->snap == NULL; i++) {
+    for (size_t i = 0; i < p->n_scans && r->writer == NULL && r->snap == NULL && !r->no_rows; i++) {
         may_wait |= wants_memory(r, p->scans[i].table, &p->scans[i].access, false);
     }
     begin_view(r, may_wait, &view);

@@ -25,6 +25,18 @@ struct kl_feed {
     void *reader;
 };
 
+/* What a statement would answer, and what it takes. */
+struct kl_description {
+    /* in: the types that the client gives, KL_T_NULL where the statement decides; there may be fewer than it has.
+     * out: the types of all its parameters, in the request's arena */
+    const struct kl_type *params;
+    size_t n_params;
+    /* out */
+    bool has_rows;
+    const struct kl_sink_col *cols; /* in the request's arena */
+    size_t n_cols;
+};
+
 struct kl_exec {
     /* in */
     struct kl_session session; /* user, role, actor, ns ...; USE changes ns for later statements */
@@ -35,7 +47,9 @@ struct kl_exec {
      * back, and the request fails. */
     bool keep_transaction;
     struct kl_slice transaction_id; /* in: the one to go on in, or empty; out: the one that is open, or empty */
-    struct kl_feed *feed;           /* for the only statement, which is a COPY; NULL: nothing follows */
+    /* The only statement is described, not run: its part has no params, and the sink is not called. NULL: it runs. */
+    struct kl_description *describe;
+    struct kl_feed *feed; /* for the only statement, which is a COPY; NULL: nothing follows */
     /* The request happens once: sent again under this key within a day, it is answered as the first time. Then the
      * other two are called, on whatever thread it is. Empty: it happens as often as it comes. */
     struct kl_slice once_key;
@@ -69,6 +83,8 @@ struct kl_exec {
     void *run;
 };
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x);
+/* PostgreSQL's command tag of the statement whose sink function `end` or `message` runs: "INSERT 0 3", "DROP TABLE". */
+void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out);
 /* The error of a request for which kl_cluster_when_read has failed. */
 enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err);
 #define KL_TRANSACTION_LOST "The transaction is lost with the server that had it: begin it again"

@@ -115,7 +115,7 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     if (r->err->msg[0] == '\0') {
         kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded, try again" : kl_rc_name(rc));
     }
-    if (r->stmts[r->n - 1].number > 1) {
+    if (r->stmts[r->n - 1].number > 1 && r->x->session.connection == NULL) {
         kl_err_prefix(r->err, "Statement %zu failed", s->number);
     }
     kl__run_keep_failed(r, s);

@@ -54,6 +54,7 @@ struct kl__run {
     struct kl_catalog_state defined; /* COMMIT under way of definitions; else zero */
     struct kl__once *once;           /* the request happens once (once.h); NULL: it does not matter */
     enum kl_executor executor;       /* that statements are bound for */
+    struct kl_type *inferred;        /* as in struct kl_sql_ctx */
     int64_t timeout_ms;              /* of a statement; 0: none */
     bool timeout_given;              /* by SET: else COPY .. TO STORAGE takes as long as its rows do */
     /* the statement under way */
@@ -124,6 +125,8 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 enum kl_rc kl__run_check_limits(struct kl__run *r); /* on texts and parameters */
 /* Whether binding takes so long that it is done in the query pool. */
 bool kl__binds_long(const struct kl__run *r);
+/* Fills r->stmts. */
+enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts);
 /* Splits the request and binds every statement: what is wrong with any is found before the first has an effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache);
 /* Binds a statement (again) against the newest catalog, in the request's namespace of the moment. */
@@ -156,6 +159,13 @@ enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__w
 /* EXPLAIN (explain.c): on the loop; with ANALYZE in the query pool. */
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
 enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err);
+/* The columns of one of KalamDB's own statements, and of EXPLAIN; n 0: it has none, or its plan has them (columns.c). */
+struct kl__columns {
+    const struct kl_sink_col *list;
+    size_t n;
+};
+struct kl__columns kl__own_columns(const struct kl_bound *b);
+enum kl_rc kl__begin_own_rows(const struct kl__run *r, struct kl_sink *to, struct kl_err *err); /* of statement r->i */
 /* Statements that answer with rows of their own (show.c). */
 enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *err); /* in the query pool */

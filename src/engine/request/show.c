@@ -6,9 +6,9 @@
 
 #include <stdio.h>
 
-static enum kl_rc send_one_row(
-    struct kl_sink *sink, const struct kl_sink_col *cols, const struct kl_val *vals, size_t n, struct kl_err *err) {
-    KL_TRY(sink->begin(sink, cols, n, err));
+static enum kl_rc send_one_row(const struct kl__run *r, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_sink *sink = r->x->sink;
+    KL_TRY(kl__begin_own_rows(r, sink, err));
     KL_TRY(sink->row(sink, vals, err));
     sink->end(sink, 1);
     return KL_OK;
@@ -45,13 +45,10 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
         }
     }
     kl_buf_puts(&json, "}}");
-    const struct kl_sink_col cols[] = {{KL_S("status"), KL_TYPE(TEXT), 0}, {KL_S("ws_url"), KL_TYPE(TEXT), 0},
-        {KL_S("subscription"), KL_TYPE(JSON), 0}, {KL_S("message"), KL_TYPE(TEXT), 0}};
     const struct kl_val vals[] = {kl_val_text(KL_S("subscription_required")), kl_val_text(KL_S("/v1/ws")),
         kl_val_str(KL_T_JSON, kl_buf_view(&json)),
         kl_val_text(KL_S("Send the subscription in a subscribe message over the WebSocket"))};
-    enum kl_rc rc = json.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                                : send_one_row(r->x->sink, cols, vals, KL_LEN(cols), err);
+    enum kl_rc rc = json.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_one_row(r, vals, err);
     kl_buf_deinit(&json);
     return rc;
 }
@@ -87,19 +84,12 @@ enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *
         KL_TRY(kl__partition_measure(r->e, t, user, &size, err));
     }
     kl__table_options_json(r->e, t, &options);
-    const struct kl_sink_col cols[] = {{KL_S("table_name"), KL_TYPE(TEXT), 0}, {KL_S("namespace"), KL_TYPE(TEXT), 0},
-        {KL_S("schema_version"), KL_TYPE(INT), 0}, {KL_S("logical_rows"), KL_TYPE(BIGINT), 0},
-        {KL_S("flushed_segments"), KL_TYPE(BIGINT), 0}, {KL_S("active_streams"), KL_TYPE(BIGINT), 0},
-        {KL_S("memory_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("hot_rows"), KL_TYPE(BIGINT), 0},
-        {KL_S("cold_rows"), KL_TYPE(BIGINT), 0}, {KL_S("hot_bytes"), KL_TYPE(BIGINT), 0},
-        {KL_S("cold_bytes"), KL_TYPE(BIGINT), 0}, {KL_S("options"), KL_TYPE(JSON), 0}};
     const struct kl_val vals[] = {kl_val_text(kl_slice_str(t->name)), kl_val_text(kl_slice_str(t->ns)),
         kl_val_int(KL_T_INT, t->version), kl_val_i64((int64_t)rows), kl_val_i64((int64_t)segments),
         kl_val_i64(t->type == KL_TABLE_STREAM && rows > 0), kl_val_i64((int64_t)bytes),
         kl_val_i64((int64_t)size.hot_rows), kl_val_i64((int64_t)size.cold_rows), kl_val_i64((int64_t)size.hot_bytes),
         kl_val_i64((int64_t)size.cold_bytes), kl_val_str(KL_T_JSON, kl_buf_view(&options))};
-    enum kl_rc rc = options.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                                   : send_one_row(r->x->sink, cols, vals, KL_LEN(cols), err);
+    enum kl_rc rc = options.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_one_row(r, vals, err);
     kl_buf_deinit(&options);
     return rc;
 }

@@ -90,10 +90,6 @@ void kl_engine_exec_unread(struct kl_engine_loop *l, struct kl_exec *x) {
 }
 
 static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, struct kl_topic *t, struct kl_err *err) {
-    static const struct kl_sink_col cols[] = {{KL_S("topic_id"), KL_TYPE(TEXT), 0},
-        {KL_S("partition_id"), KL_TYPE(INT), 0}, {KL_S("offset"), KL_TYPE(BIGINT), 0}, {KL_S("key"), KL_TYPE(TEXT), 0},
-        {KL_S("payload"), KL_TYPE(BYTES), 0}, {KL_S("timestamp_ms"), KL_TYPE(BIGINT), 0},
-        {KL_S("user_id"), KL_TYPE(TEXT), 0}, {KL_S("op"), KL_TYPE(TEXT), 0}, {KL_S("delivery_count"), KL_TYPE(INT), 0}};
     struct kl_consume c = {.topic = t,
         .group = p->group,
         .consumer = kl__consumer_id(p->consumer, r->ctx.session),
@@ -107,7 +103,7 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
     KL_TRY(check_group(r, r->stmts[r->i].bound.plan, &acts_for, err));
     KL_TRY(p->group.len > 0 ? begin_lending(r, p, &a.lent, err) : KL_OK);
     a.rows = kl__rows_new(r->ctx.charge);
-    enum kl_rc rc = a.rows->sink.begin(&a.rows->sink, cols, KL_LEN(cols), err);
+    enum kl_rc rc = kl__begin_own_rows(r, &a.rows->sink, err);
     rc = rc == KL_OK ? kl__consume(r->e, &c, acts_for, add_message, &a, err) : rc;
     rc = rc == KL_OK ? kl__rows_send(a.rows, r->x->sink, err) : rc;
     kl__rows_free(a.rows);
@@ -135,12 +131,11 @@ struct kl__topic_stmt {
 };
 
 /* A row for each partition that the statement is about and the group has begun in. */
-static enum kl_rc send_positions(struct kl_sink *to, const struct kl_topic_op *op, uint32_t first,
+static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_op *op, uint32_t first,
     const struct kl_topic_position *at, uint32_t n, struct kl_err *err) {
-    static const struct kl_sink_col cols[] = {{KL_S("topic"), KL_TYPE(TEXT), 0}, {KL_S("group_id"), KL_TYPE(TEXT), 0},
-        {KL_S("partition"), KL_TYPE(INT), 0}, {KL_S("committed_offset"), KL_TYPE(BIGINT), 0}};
     uint32_t n_rows = 0;
-    KL_TRY(to->begin(to, cols, KL_LEN(cols), err));
+    struct kl_sink *to = r->x->sink;
+    KL_TRY(kl__begin_own_rows(r, to, err));
     for (uint32_t i = 0; i < n; i++) {
         const struct kl_val vals[] = {kl_val_text(op->topic->qualified), kl_val_text(op->group),
             kl_val_int(KL_T_INT, first + i), kl_val_i64((int64_t)at[i].acknowledged - 1)};
@@ -174,14 +169,12 @@ static enum kl_rc answer_ack(struct kl__run *r, const struct kl_topic_op *op, ui
             (unsigned long long)op->offset);
         return KL_OK;
     }
-    return send_positions(r->x->sink, op, first, at, n, err);
+    return send_positions(r, op, first, at, n, err);
 }
 
 static enum kl_rc answer_publish(struct kl__run *r, const struct kl_topic_op *told, struct kl_err *err) {
-    static const struct kl_sink_col cols[] = {
-        {KL_S("partition_id"), KL_TYPE(INT), 0}, {KL_S("offset"), KL_TYPE(BIGINT), 0}};
     const struct kl_val vals[] = {kl_val_int(KL_T_INT, told->partition), kl_val_i64((int64_t)told->offset)};
-    KL_TRY(r->x->sink->begin(r->x->sink, cols, KL_LEN(cols), err));
+    KL_TRY(kl__begin_own_rows(r, r->x->sink, err));
     KL_TRY(r->x->sink->row(r->x->sink, vals, err));
     r->x->sink->end(r->x->sink, 1);
     return KL_OK;

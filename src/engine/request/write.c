@@ -42,7 +42,8 @@ enum kl_rc kl__write_answer(
         return kl__answer_rows(x->returning, ws, r->x->sink, err);
     }
     const char *verb = p->kind == KL_PLAN_INSERT ? "Inserted" : p->kind == KL_PLAN_UPDATE ? "Updated" : "Deleted";
-    kl__run_message(r, x->affected, "%s %llu row(s)", verb, (unsigned long long)x->affected);
+    uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0); /* PostgreSQL counts matches */
+    kl__run_message(r, n, "%s %llu row(s)", verb, (unsigned long long)n);
     return KL_OK;
 }
 

@@ -53,8 +53,10 @@ struct kl_query_input {
     const struct kl_type *types;
     unsigned n_types;
     bool plain, internal;
-    bool unordered; /* rows may come in any order unless the statement says one */
-    bool declared;  /* its rows do not go straight to a client: * is without _seq and _deleted */
+    bool unordered;           /* rows may come in any order unless the statement says one */
+    bool declared;            /* its rows do not go straight to a client: * is without _seq and _deleted */
+    bool narrow;              /* integer literals are INT where they fit */
+    struct kl_type *inferred; /* n_types, as in struct kl_sql_ctx; or NULL */
 };
 
 #endif

@@ -17,7 +17,7 @@ static enum kl_rc number_const(
         return kl_fail_at(
             err, KL_E_TYPE, kl_sql__at(b, location), "number \"%.*s\" has more than 38 digits", KL_FMT(s));
     }
-    return kl_expr_const(&b->eb, v, ret, err);
+    return kl_expr_const(&b->eb, b->narrow ? kl_sql__narrowed(v) : v, ret, err);
 }
 
 static enum kl_rc bit_const(
@@ -39,7 +39,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
     }
     switch (c->val_case) {
     case PG_QUERY__A__CONST__VAL_IVAL:
-        return kl_expr_const(&b->eb, kl_val_i64(c->ival->ival), ret, err);
+        return kl_expr_const(&b->eb, kl_val_int(b->narrow ? KL_T_INT : KL_T_BIGINT, c->ival->ival), ret, err);
     case PG_QUERY__A__CONST__VAL_FVAL:
         return number_const(b, c->fval->fval, c->location, ret, err);
     case PG_QUERY__A__CONST__VAL_BOOLVAL:
@@ -68,7 +68,10 @@ static enum kl_rc bind_param(
         return kl_fail_at(err, KL_E_INVALID_PARAMETER, kl_sql__at(b, p->location),
             "Parameter $%d has no value (%u given)", p->number, b->n_types);
     }
-    return kl_expr_param(&b->eb, (unsigned)p->number - 1, b->types[p->number - 1], ret, err);
+    unsigned i = (unsigned)p->number - 1;
+    const struct kl_type *met = b->eb.inferred && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
+    bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL; /* by an earlier use */
+    return kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err);
 }
 
 /* ---- columns ---- */
@@ -610,7 +613,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     if (!n) {
         return unsupported(b, -1, err, "this expression");
     }
-    if (b->column_type && is_predicate(n)) { /* only the type is asked for */
+    if (b->column_type && n != b->examined && is_predicate(n)) { /* only the type is asked for */
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
     }
     switch (n->node_case) {

@@ -16,6 +16,19 @@ static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
     return KL_OK;
 }
 
+enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
+    const char *open = memchr(name.ptr, '(', name.len);
+    uint8_t pg = kl_pg_type_named(open ? kl_slice(name.ptr, (size_t)(open - name.ptr)) : name);
+    if (pg == KL_PG_OID || pg == KL_PG_NAME || pg == KL_PG_VOID) {
+        *ret = kl_pg_type(pg);
+        return KL_OK;
+    }
+    KL_TRY(kl_type_parse(name, ret, err));
+    bool other = pg != kl_pg_type_id(*ret) || (pg == KL_PG_NUMERIC && open);
+    ret->pg = other && kl_pg_types[pg].ours == ret->id ? pg : KL_PG_DEFAULT;
+    return KL_OK;
+}
+
 static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struct kl_type *ret, struct kl_err *err) {
     const PgQuery__Node *last = n->n_names > 0 ? n->names[n->n_names - 1] : NULL;
     if (!last || last->node_case != PG_QUERY__NODE__NODE_STRING || n->n_array_bounds > 0 || n->setof) {
@@ -30,7 +43,7 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
     if (write_mods(n, text) != KL_OK) {
         return kl_fail(err, KL_E_UNSUPPORTED, "this type modifier is not supported");
     }
-    return kl_type_parse(kl_buf_view(text), ret, err);
+    return kl_sql__cast_type(kl_buf_view(text), ret, err);
 }
 
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {

@@ -34,9 +34,10 @@ void kl_sql__binder_init(
         .types = in->types,
         .n_types = in->n_types,
         .plain = in->plain,
-        .internal = in->internal};
-    b->eb =
-        (struct kl_expr_builder){.arena = &plan->arena, .derive = derive, .derive_ctx = b, .given_params = in->plain};
+        .internal = in->internal,
+        .narrow = in->narrow};
+    b->eb = (struct kl_expr_builder){
+        .arena = &plan->arena, .derive = derive, .derive_ctx = b, .given_params = in->plain, .inferred = in->inferred};
     plan->n_values = in->n_types;
 }
 

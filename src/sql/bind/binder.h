@@ -7,6 +7,7 @@
 #include "sql/func/func.h"
 #include "sql/plan/guard.h"
 #include "sql/plan/shape.h"
+#include "types/pg_type.h"
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>
 
@@ -18,7 +19,7 @@ struct kl_binder {
     struct kl_expr_builder eb;
     const struct kl_type *types; /* of $1.. */
     unsigned n_types;
-    bool plain, internal;
+    bool plain, internal, narrow; /* as in struct kl_query_input */
     /* the relation in scope; table NULL: none */
     struct kl_table *table;
     struct kl_slice alias; /* empty: known by its own name */
@@ -41,7 +42,8 @@ struct kl_binder {
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
     struct kl_type (*link_type)(const void *ctx, const PgQuery__SubLink *s); /* likewise of a scalar subquery */
     const void *column_ctx;
-    bool reads_columns; /* a column of the relation was named */
+    const PgQuery__Node *examined; /* a condition whose operands are bound all the same; or NULL */
+    bool reads_columns;            /* a column of the relation was named */
     /* Set inside a policy, which has subqueries and names columns of outer tables (bind_subquery.c). */
     enum kl_rc (*bind_column)(
         struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
@@ -80,6 +82,8 @@ PgQuery__AExprKind kl_sql__kind_of(const char *op);
 enum kl_rc kl_sql__bind_condition(
     struct kl_binder *b, const PgQuery__Node *n, const char *what, struct kl_expr **ret, struct kl_err *err);
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
+/* The type of a cast, by its name with modifiers: also what PostgreSQL's clients see it as. */
+enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);
 /* Column of the relation in scope that a reference names; KL_E_UNSUPPORTED for t.* and whole rows.
  */

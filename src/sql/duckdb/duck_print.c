@@ -122,6 +122,7 @@ static enum kl_rc check_values(struct kl_dp *p, const PgQuery__SelectStmt *s) {
 /* NULLs and texts of open type are what the other rows have. */
 static enum kl_rc value(struct kl_dp *p, PgQuery__Node *n, struct kl_type t) {
     const char *text = kl_pg__text_const(n);
+    kl_dp__expect(p, n, t);
     bool other = t.id != KL_T_NULL && !kl_type_is_text(t.id);
     bool open = kl_pg__is_null(n) ? t.id != KL_T_NULL : other && kl_dp__open_param(p, n);
     return other && text                  ? kl_dp__literal(p, t, text, kl_pg__location(n))
@@ -462,6 +463,23 @@ static enum kl_rc select_in_scope(struct kl_dp *p, PgQuery__SelectStmt *s) {
     return KL_OK;
 }
 
+/* What the printer knows of the statement's columns. */
+static enum kl_rc keep_columns(struct kl_dp *p, struct kl_plan_duck *duck) {
+    size_t n = p->narrow && p->told ? p->told->n : 0;
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(p->arena, struct kl_sink_col, n + 1);
+    if (!cols) {
+        return kl_dp__nomem(p);
+    }
+    for (size_t i = 0; i < n; i++) {
+        cols[i].type = p->told->cols[i].type;
+        KL_TRY(kl_sql__plan_dup(p->plan, kl_pg__slice(p->told->cols[i].name), &cols[i].name, p->err));
+    }
+    duck->known = cols;
+    duck->n_known = n;
+    duck->known_in_order = kl_dp__is_counted(p->told);
+    return KL_OK;
+}
+
 static enum kl_rc finish(struct kl_dp *p, struct kl_buf *text, struct kl_plan *plan) {
     struct kl_plan_duck *duck = KL_ARENA_NEW(&plan->arena, struct kl_plan_duck);
     if (!duck) {
@@ -484,6 +502,7 @@ static enum kl_rc finish(struct kl_dp *p, struct kl_buf *text, struct kl_plan *p
         duck->files = files;
         duck->n_files = p->n_files;
     }
+    KL_TRY(keep_columns(p, duck));
     duck->flags = p->flags;
     duck->n_flags = p->n_flags;
     duck->limit = p->limit;
@@ -511,6 +530,9 @@ enum kl_rc kl_sql__duck_print(const struct kl_sql_ctx *ctx, PgQuery__SelectStmt 
         .n_params = in->n_types,
         .plain = in->plain,
         .declared = in->declared,
+        .narrow = in->narrow,
+        .inferred = in->inferred,
+        .want_cols = in->narrow,
         .arena = &plan->arena,
         .err = err,
         .out = &text,

@@ -224,7 +224,7 @@ void kl_dp__widened(struct kl_dp *p, struct kl_slice query, const struct kl_dp_c
 
 /* Printed into nothing, on a copy of the printer. What is asked on the way is remembered, so that a
  * subquery inside others is printed once more for each of them, not twice as often. */
-static struct kl_type learn(const struct kl_dp *p, const PgQuery__SubLink *s) {
+struct kl_type kl_dp__query_type(const struct kl_dp *p, const PgQuery__SubLink *s) {
     struct kl_dp dry = *p;
     struct kl_buf text;
     struct kl_arena arena;
@@ -257,7 +257,7 @@ struct kl_type kl_dp__link_type(const struct kl_dp *p, const PgQuery__SubLink *s
     if (!link) {
         return KL_TYPE(NULL);
     }
-    *link = (struct kl_dp_link){.node = s, .type = learn(p, s)};
+    *link = (struct kl_dp_link){.node = s, .type = kl_dp__query_type(p, s)};
     link->next = *p->links;
     *p->links = link;
     return link->type;

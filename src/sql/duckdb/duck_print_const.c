@@ -8,6 +8,11 @@
 
 #include <stdio.h>
 
+static void integer(struct kl_dp *p, int64_t i) {
+    kl_buf_printf(
+        p->out, "CAST(%lld AS %s)", (long long)i, p->narrow && kl_int_fits(KL_T_INT, i) ? "INTEGER" : "BIGINT");
+}
+
 /* Digits with a point, an exponent or too many for 64 bits, as the scanner takes them. */
 static enum kl_rc number(struct kl_dp *p, const char *text, int32_t location) {
     struct kl_slice s = kl_slice_str(text);
@@ -17,7 +22,7 @@ static enum kl_rc number(struct kl_dp *p, const char *text, int32_t location) {
         return kl_fail_at(p->err, KL_E_TYPE, kl_dp__pos(location), "number \"%s\" has more than 38 digits", text);
     }
     if (v.type == KL_T_BIGINT) {
-        kl_buf_printf(p->out, "CAST(%lld AS BIGINT)", (long long)v.i);
+        integer(p, v.i);
         return KL_OK;
     }
     if (v.type == KL_T_DOUBLE) {
@@ -56,7 +61,7 @@ enum kl_rc kl_dp__const(struct kl_dp *p, PgQuery__AConst *c) {
     }
     switch (c->val_case) {
     case PG_QUERY__A__CONST__VAL_IVAL:
-        kl_buf_printf(p->out, "CAST(%d AS BIGINT)", c->ival->ival);
+        integer(p, c->ival->ival);
         return KL_OK;
     case PG_QUERY__A__CONST__VAL_FVAL:
         return number(p, c->fval->fval, c->location);
@@ -69,7 +74,7 @@ enum kl_rc kl_dp__const(struct kl_dp *p, PgQuery__AConst *c) {
     case PG_QUERY__A__CONST__VAL_BSVAL:
         return bit_string(p, c->bsval->bsval, c->location);
     default:
-        kl_dp__puts(p, "CAST(0 AS BIGINT)");
+        integer(p, 0);
         return KL_OK; /* an Integer of 0 is not written into the message */
     }
 }
@@ -132,7 +137,7 @@ enum kl_rc kl_dp__type(struct kl_dp *p, PgQuery__TypeName *t, struct kl_type *re
         return KL_OK;
     }
     KL_TRY(spelled(p, t, name, sizeof(name)));
-    enum kl_rc rc = kl_type_parse(kl_slice_str(name), ret, p->err);
+    enum kl_rc rc = kl_sql__cast_type(kl_slice_str(name), ret, p->err);
     if (rc != KL_OK && p->err) {
         p->err->position = kl_dp__pos(t->location);
     }

@@ -223,6 +223,9 @@ static enum kl_rc meeting(struct kl_dp *p, PgQuery__Node *n) {
 }
 
 enum kl_rc kl_dp__node(struct kl_dp *p, PgQuery__Node *n) {
+    if (p->inferred) {
+        kl_dp__infer_params(p, n);
+    }
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_A_CONST:
         return kl_dp__const(p, n->a_const);

@@ -189,6 +189,7 @@ enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinal
     struct function fn;
     KL_TRY(find_function(p, f, &fn));
     *ret_name = fn.name;
+    kl_dp__expect_args(p, f);
     bool each = fn.kind == F_SPECIAL && fn.special == kl_dp__call_json_each;
     bool keys = fn.kind == F_SPECIAL && strstr(fn.name, "_object_keys") != NULL;
     /* The way to write a search once: FROM t, to_tsquery('words') q WHERE v @@ q. */

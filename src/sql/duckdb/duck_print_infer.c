@@ -77,9 +77,13 @@ static struct kl_type link_hook(const void *ctx, const PgQuery__SubLink *s) { re
 /* The native binder knows the type of whatever it can evaluate; it needs the columns' types for
  * that, not rows. */
 static enum kl_rc bind_for_type(
-    const struct kl_dp *p, const PgQuery__Node *n, struct kl_type *ret, struct kl_err *err) {
+    const struct kl_dp *p, const PgQuery__Node *n, bool operands, struct kl_type *ret, struct kl_err *err) {
     struct kl_plan scratch = {0};
-    struct kl_query_input in = {.plain = true, .types = p->param_types, .n_types = (unsigned)p->n_params};
+    struct kl_query_input in = {.plain = true,
+        .types = p->param_types,
+        .n_types = (unsigned)p->n_params,
+        .narrow = p->narrow,
+        .inferred = p->inferred};
     struct kl_binder b;
     struct kl_expr *e;
     kl_arena_init(&scratch.arena, KL_MIN(*p->infer_budget, INFER_BYTES));
@@ -88,6 +92,7 @@ static enum kl_rc bind_for_type(
     b.column_type = column_hook;
     b.link_type = link_hook;
     b.column_ctx = p;
+    b.examined = operands ? n : NULL;
     b.collect_aggs = true;
     b.where = p->scope && p->scope->select ? p->scope->select->where_clause : NULL;
     enum kl_rc rc = kl_sql__bind_expr(&b, n, &e, err);
@@ -105,7 +110,15 @@ struct kl_type kl_dp__infer(const struct kl_dp *p, const PgQuery__Node *n) {
     if (!n || *p->infer_budget <= INFER_BYTES) {
         return t;
     }
-    return bind_for_type(p, n, &t, &err) == KL_OK ? t : KL_TYPE(NULL);
+    return bind_for_type(p, n, false, &t, &err) == KL_OK ? t : KL_TYPE(NULL);
+}
+
+void kl_dp__infer_operands(const struct kl_dp *p, const PgQuery__Node *n) {
+    struct kl_type t;
+    struct kl_err err = {0};
+    if (*p->infer_budget > INFER_BYTES) {
+        (void)!bind_for_type(p, n, true, &t, &err);
+    }
 }
 
 struct kl_type kl_dp__infer_op(const struct kl_dp *p, PgQuery__AExpr *e) {

@@ -93,6 +93,7 @@ struct kl_dp {
     int64_t changed_us;   /* when the newest schema of what was read so far was made */
     const struct kl_type *param_types;
     size_t n_params;
+    struct kl_type *inferred; /* see struct kl_query_input */
     struct kl_arena *arena;
     struct kl_err *err;
     struct kl_buf *out;
@@ -112,7 +113,7 @@ struct kl_dp {
     const struct kl_dp_cols *told; /* by the last one that was asked; NULL: nothing is known */
     bool plain;                    /* literals stand in the text */
     bool trying;                   /* to learn a type: the text is thrown away */
-    bool declared;                 /* see struct kl_query_input */
+    bool declared, narrow;         /* see struct kl_query_input */
     unsigned limit, offset;        /* see struct kl_plan_duck */
     size_t *infer_budget;          /* bytes that questions for types may still take */
     /* The dispatchers: the families of printers name neither each other nor these. */
@@ -167,6 +168,10 @@ const char *kl_dp__output_name(const struct kl_dp *p, const PgQuery__ResTarget *
 struct kl_type kl_dp__infer(const struct kl_dp *p, const PgQuery__Node *n);
 struct kl_type kl_dp__infer_op(const struct kl_dp *p, PgQuery__AExpr *e);
 struct kl_type kl_dp__infer_call(const struct kl_dp *p, PgQuery__FuncCall *f);
+/* Binds an expression, also a condition, for the types that its open parameters meet. */
+void kl_dp__infer_operands(const struct kl_dp *p, const PgQuery__Node *n);
+/* The type of the only column of any subquery. */
+struct kl_type kl_dp__query_type(const struct kl_dp *p, const PgQuery__SubLink *s);
 /* The type of a scalar subquery below, which is printed for that. */
 struct kl_type kl_dp__link_type(const struct kl_dp *p, const PgQuery__SubLink *s);
 /* A NULL or a text that takes the type of what it meets. */
@@ -193,6 +198,11 @@ bool kl_dp__is_cramped(struct kl_type t);
 bool kl_dp__any_cramped(const struct kl_dp_cols *cols); /* accepts NULL */
 /* The text of a query in parentheses, its cramped columns cast. */
 void kl_dp__widened(struct kl_dp *p, struct kl_slice query, const struct kl_dp_cols *cols);
+
+/* ---- duck_print_params.c: with p->inferred ---- */
+void kl_dp__expect(const struct kl_dp *p, const PgQuery__Node *n, struct kl_type t); /* where n is an open parameter */
+void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f); /* of a function that DuckDB alone has */
+void kl_dp__infer_params(const struct kl_dp *p, const PgQuery__Node *n);    /* those that are operands of n */
 
 /* ---- duck_natives.c: functions of func.def that DuckDB runs ---- */
 /* A letter that stands for one type: the type, KL_T_NULL for any other letter. */

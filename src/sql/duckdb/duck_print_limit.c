@@ -10,6 +10,7 @@
 
 /* An error when it is negative. */
 static enum kl_rc checked(struct kl_dp *p, PgQuery__Node *n, bool is_limit) {
+    kl_dp__expect(p, n, KL_TYPE(BIGINT));
     return kl_dp__print(p, "kl_limit(CAST(%e AS BIGINT), %s)", n, is_limit ? "TRUE" : "FALSE");
 }
 

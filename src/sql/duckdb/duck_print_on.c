@@ -240,6 +240,7 @@ enum kl_rc kl_dp__rows_condition(struct kl_dp *p, PgQuery__Node *n, const char *
 
 enum kl_rc kl_dp__condition(struct kl_dp *p, PgQuery__Node *n, const char *what) {
     struct kl_type t = kl_dp__infer(p, n);
+    kl_dp__expect(p, n, KL_TYPE(BOOLEAN));
     if (t.id != KL_T_NULL && t.id != KL_T_BOOLEAN) {
         return kl_fail_at(p->err, KL_E_TYPE, kl_dp__pos(kl_pg__leftmost(n)),
             "argument of %s must be type boolean, not type %s", what, kl_type_ops(t.id)->name);

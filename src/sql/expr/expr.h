@@ -41,10 +41,15 @@ struct kl_expr_builder {
      * and gets its index among the statement's values. Set by the binder. */
     enum kl_rc (*derive)(void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err);
     void *derive_ctx;
-    bool given_params;       /* parameters are the caller's, not literals: beside a text a number becomes one */
-    unsigned depth;          /* nesting so far; at most 512: KL_E_INVALID_SQL */
-    struct kl_steps folding; /* of what is evaluated while building; brief */
+    bool given_params;        /* parameters are the caller's, not literals: beside a text a number becomes one */
+    struct kl_type *inferred; /* by parameter: the type that an untyped one has met first. NULL: nobody asks */
+    unsigned depth;           /* nesting so far; at most 512: KL_E_INVALID_SQL */
+    struct kl_steps folding;  /* of what is evaluated while building; brief */
 };
+/* Notes the type of a parameter in such a list, unless it has one. A parameter has no length and no scale. */
+void kl_expr_note_type(struct kl_type *inferred, unsigned param, struct kl_type t);
+/* The same where e is an untyped parameter, and the builder has the list. */
+void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t);
 enum kl_rc kl_expr_const(struct kl_expr_builder *b, struct kl_val v, struct kl_expr **ret, struct kl_err *err);
 /* type: that of the value that will come (KL_T_NULL for an untyped string: kl_val with KL_VAL_UNKNOWN). */
 enum kl_rc kl_expr_param(

@@ -119,9 +119,22 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     return KL_OK;
 }
 
+void kl_expr_note_type(struct kl_type *inferred, unsigned param, struct kl_type t) {
+    if (inferred[param].id == KL_T_NULL && t.id != KL_T_NULL) {
+        inferred[param] = (struct kl_type){.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0};
+    }
+}
+
+void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) {
+    if (b->inferred && e && e->kind == KL_EXPR_KIND_PARAM && kl_expr__is_unknown(e)) {
+        kl_expr_note_type(b->inferred, e->index, t);
+    }
+}
+
 /* An untyped parameter that meets a type. */
 static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, bool exact, int position,
     struct kl_expr **ret, struct kl_err *err) {
+    kl_expr_expect(b, e, to);
     if (to.id == KL_T_TEXT) {
         return kl_expr_param(b, e->index, to, ret, err);
     }
@@ -190,6 +203,19 @@ static bool castable(struct kl_type from, struct kl_type to) {
     return (f == KL_T_TIME && t == KL_T_INTERVAL) || (f == KL_T_INTERVAL && t == KL_T_TIME);
 }
 
+/* The same expression, which clients see as another type. It needs no cast, so an index still serves it. */
+static enum kl_rc shown_as(struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
+    struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
+    if (!copy) {
+        return kl_sql__no_room(err);
+    }
+    *copy = **e;
+    copy->type.pg = to.pg;
+    copy->type.dim = to.dim;
+    *e = copy;
+    return KL_OK;
+}
+
 enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err) {
     if (to.id == KL_T_NULL) {
@@ -205,7 +231,7 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
     bool dynamic = to.id == KL_T_DECIMAL && arg->kind != KL_EXPR_KIND_SLOT;
     if (same_type(arg->type, to) && !dynamic) {
         *ret = arg;
-        return KL_OK;
+        return arg->type.pg == to.pg && arg->type.dim == to.dim ? KL_OK : shown_as(b, to, ret, err);
     }
     if (!castable(arg->type, to)) {
         return kl_fail_at(err, KL_E_TYPE, position, "cannot cast type %s to %s", kl_type_ops(arg->type.id)->name,

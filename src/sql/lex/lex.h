@@ -70,6 +70,11 @@ static inline bool kl_sql__tok_is(const struct kl_tok *t, char punct) {
 enum kl_rc kl_sql__string(const struct kl_tok *t, struct kl_arena *arena, struct kl_slice *ret);
 /* INT or NUMBER: BIGINT when it fits, else DECIMAL; KL_E_TYPE beyond 38 digits. */
 enum kl_rc kl_sql__number(struct kl_slice text, bool negative, struct kl_val *ret);
+/* PostgreSQL's type of an integer literal: INT where it fits. Other values stay. */
+static inline struct kl_val kl_sql__narrowed(struct kl_val v) {
+    v.type = v.type == KL_T_BIGINT && kl_int_fits(KL_T_INT, v.i) ? KL_T_INT : v.type;
+    return v;
+}
 /* BYTES: X'DEAD'. KL_E_INVALID_SQL for an odd or a wrong digit. */
 enum kl_rc kl_sql__bytes(struct kl_slice hex, struct kl_arena *arena, struct kl_val *ret);
 /* WORD or IDENT as a name: folded to lower case, doubled quotes undone. ptr NULL when the arena is
@@ -133,6 +138,8 @@ struct kl_params {
 };
 /* n values are given: KL_E_INVALID_PARAMETER when the text has no place for the last. */
 enum kl_rc kl_sql_check_params(struct kl_slice sql, size_t n, struct kl_err *err);
+/* The highest n of a $n outside quotes and comments; above UINT16_MAX it is not exact. */
+size_t kl_sql_count_params(struct kl_slice sql);
 /* Adds a hint to the error of a statement that has parameters written in another way. */
 void kl_sql__hint_params(struct kl_slice stmt, struct kl_params params, struct kl_err *err);
 

@@ -30,7 +30,17 @@ enum kl_rc kl_sql_check_params(struct kl_slice sql, size_t n, struct kl_err *err
     return KL_E_INVALID_PARAMETER;
 }
 
-/* ---- one value, where a statement of KalamDB's own takes a text ---- */
+size_t kl_sql_count_params(struct kl_slice sql) {
+    struct kl_lexer scan;
+    struct kl_tok t;
+    size_t highest = 0;
+    kl_sql__scan_init(&scan, sql.len > 0 && memchr(sql.ptr, '$', sql.len) != NULL ? sql : KL_SLICE_NONE);
+    do {
+        kl_sql__scan(&scan, &t);
+        highest = t.kind == KL_TOK_PARAM ? KL_MAX(highest, number_at(t.text, 0)) : highest;
+    } while (t.kind != KL_TOK_END && t.kind != KL_TOK_BAD);
+    return highest;
+}
 
 /* ---- hints ---- */
 

@@ -262,6 +262,9 @@ struct kl_plan_duck {
     bool limited; /* the statement as a whole has a LIMIT */
     const uint8_t *flags; /* of the result's columns that are columns of tables; NULL: none known */
     size_t n_flags;
+    const struct kl_sink_col *known; /* as in struct kl_duck_query */
+    size_t n_known;
+    bool known_in_order;
 };
 struct kl_plan_user {
     struct kl_slice id, password, email, auth_data;
@@ -409,6 +412,7 @@ struct kl_plan {
         unsigned from;
         struct kl_type to;
     } * derived;
+    const struct kl_type *inferred; /* n_values, when it was bound with kl_sql_ctx.inferred */
     struct kl_arena arena;
 };
 void kl_plan_ref(struct kl_plan *p);
@@ -441,6 +445,9 @@ struct kl_sql_ctx {
     enum kl_executor
         executor; /* NATIVE: a statement that needs DuckDB is KL_E_UNSUPPORTED; DUCKDB: every SELECT goes there */
     bool live;    /* kl_sql_bind_live sets it: what is read is subscribed to */
+    /* One for each parameter, or NULL. Those that are KL_T_NULL get the type that the parameter meets, if there is one.
+     * The plan is not for running then. */
+    struct kl_type *inferred;
 };
 
 enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE, KL_EXPLAIN_POLICIES /* and ANALYZE */ };

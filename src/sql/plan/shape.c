@@ -138,7 +138,7 @@ static enum outcome emit_marker(struct shaper *s, const struct kl_val *v, bool o
     *out++ = MARK_VALUE;
     if (open) {
         *out++ = 'o';
-    } else if (v->null || (v->flags & KL_VAL_UNKNOWN) || v->type == KL_T_NULL) {
+    } else if (kl_sql__param_type(v).id == KL_T_NULL) {
         *out++ = 's';
     } else if (v->type == KL_T_DECIMAL) {
         *out++ = 'd';
@@ -159,7 +159,7 @@ static enum outcome emit_marker(struct shaper *s, const struct kl_val *v, bool o
 }
 
 struct kl_type kl_sql__param_type(const struct kl_val *v) {
-    if (v->null || (v->flags & KL_VAL_UNKNOWN)) {
+    if ((v->flags & KL_VAL_UNKNOWN) || (v->null && v->type == KL_T_EMBEDDING)) {
         return KL_TYPE(NULL);
     }
     struct kl_type t = {.id = v->type};
@@ -320,7 +320,9 @@ static enum kl_rc literal(struct shaper *s, const struct kl_tok *t, bool negativ
     case KL_TOK_BYTES:
         return kl_sql__bytes(kl_sql__tok_body(t), s->in->arena, ret);
     default:
-        return kl_sql__number(t->text, negative, ret);
+        KL_TRY(kl_sql__number(t->text, negative, ret));
+        *ret = s->in->narrow ? kl_sql__narrowed(*ret) : *ret;
+        return KL_OK;
     }
 }
 

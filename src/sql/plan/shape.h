@@ -5,7 +5,7 @@
  * tokens would run together, no comments. A value is a marker:
  *
  *     0x01 o        open: a whole cell of an INSERT, of any type, cast when the row is made
- *     0x01 s        a quoted literal, a string or NULL parameter: its type is still open
+ *     0x01 s        a quoted literal, a string or untyped NULL parameter: its type is still open
  *     0x01 i f b x t   BIGINT, DOUBLE, BOOLEAN, BYTES, TEXT
  *     0x01 d P S    DECIMAL; P: 1 up to 18 digits, 2 up to 38; S: 0x20 + scale
  *     0x01 T N      another type; N: 0x20 + its number
@@ -42,6 +42,7 @@ struct kl_shape_input {
     const struct kl_val *params;
     size_t n_params;
     struct kl_arena *arena;
+    bool narrow;   /* integer literals are INT where they fit */
     bool literals; /* also where the values stood: of a statement without a VALUES list */
 };
 /* KL_E_INVALID_PARAMETER: a $n without value. KL_E_TOO_LARGE: the arena's budget. */

@@ -49,13 +49,13 @@ static enum kl_rc bind_native(
             : parts->set ? "FROM"
                          : "USING");
     }
-    struct kl_expr *filter;
+    struct kl_expr *filter = NULL;
     enum kl_rc rc = parts->set ? kl_sql__bind_set_exprs(b, parts->set, parts->n_set, &dml->set_exprs, err) : KL_OK;
     if (rc == KL_E_UNSUPPORTED) {
         kl_err_prefix(err, "SET of UPDATE");
     }
     KL_TRY(rc);
-    rc = kl_sql__bind_condition(b, parts->where, "WHERE", &filter, err);
+    rc = parts->where ? kl_sql__bind_condition(b, parts->where, "WHERE", &filter, err) : KL_OK;
     if (rc == KL_E_UNSUPPORTED) {
         kl_err_prefix(err, "WHERE of %s", parts->verb);
     }
@@ -97,7 +97,7 @@ static enum kl_rc mark_defaults(
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_err native = {0};
-    if (!parts->where) {
+    if (!parts->where && !b->ctx->session->connection) {
         kl_fail(err, KL_E_INVALID_SQL, "%s requires a WHERE clause", parts->verb);
         kl_err_hint(err, "Every row is meant? Say so with WHERE TRUE.");
         return KL_E_INVALID_SQL;

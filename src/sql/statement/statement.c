@@ -35,6 +35,11 @@ enum kl_rc kl_sql__bind_query(
                         ? bind_node(ctx, in, tree->stmts[0]->stmt, plan, err)
                         : kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     pg_query__parse_result__free_unpacked(tree, NULL);
+    if (rc == KL_OK && in->inferred) {
+        struct kl_slice kept;
+        rc = kl_sql__plan_dup(plan, kl_slice(in->inferred, in->n_types * sizeof(*in->inferred)), &kept, err);
+        plan->inferred = (const void *)kept.ptr;
+    }
     if (rc != KL_OK) {
         kl_plan_unref(plan);
         return rc;

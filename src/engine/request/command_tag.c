@@ -1,0 +1,87 @@
+/* PostgreSQL's command tags. A statement that counts rows has the tag of its plan. Every other one has its first words,
+ * in PostgreSQL's spelling: drivers and ORMs compare them. */
+#include "engine/request/run.h"
+
+static bool is_one_of(struct kl_slice word, const char *const *list, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        if (kl_slice_ieq_str(word, list[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void put_word(struct kl_slice word, struct kl_buf *out) {
+    static const char *const spellings[][2] = {{"abort", "ROLLBACK"}, {"desc", "DESCRIBE"}, {"end", "COMMIT"},
+        {"namespace", "SCHEMA"}, {"start", "START TRANSACTION"}, {"truncate", "TRUNCATE TABLE"}, {"user", "ROLE"}};
+    for (size_t i = 0; i < KL_LEN(spellings); i++) {
+        if (kl_slice_ieq_str(word, spellings[i][0])) {
+            kl_buf_puts(out, spellings[i][1]);
+            return;
+        }
+    }
+    for (size_t i = 0; i < KL_MIN(word.len, (size_t)32); i++) {
+        kl_buf_putc(out, word.ptr[i] >= 'a' && word.ptr[i] <= 'z' ? (char)(word.ptr[i] - 32) : word.ptr[i]);
+    }
+}
+
+/* CREATE UNIQUE INDEX is CREATE INDEX. */
+static void put_words(struct kl_slice text, struct kl_buf *out) {
+    static const char *const verbs[] = {"create", "alter", "drop"};
+    static const char *const adjectives[] = {
+        "or", "replace", "unique", "global", "local", "temp", "temporary", "unlogged", "shared", "stream", "vector"};
+    struct kl_lexer scan;
+    struct kl_tok t, next;
+    kl_sql__scan_init(&scan, text);
+    kl_sql__scan(&scan, &t);
+    put_word(t.text, out);
+    if (!is_one_of(t.text, verbs, KL_LEN(verbs))) {
+        return;
+    }
+    do {
+        kl_sql__scan(&scan, &t);
+    } while (is_one_of(t.text, adjectives, KL_LEN(adjectives)));
+    kl_sql__scan(&scan, &next);
+    kl_buf_putc(out, ' ');
+    put_word(kl_slice_ieq_str(next.text, "table") ? next.text : t.text, out);
+}
+
+/* NULL: it has no count. */
+static const char *counted_tag(const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    switch (s->is_bound && s->bound.explain == KL_EXPLAIN_NONE ? p->kind : KL_PLAN_SET) {
+    case KL_PLAN_SELECT:
+    case KL_PLAN_DUCK:
+        return kl_sql_is_command(s->inner) ? NULL : "SELECT";
+    case KL_PLAN_CREATE_TABLE_AS:
+        return p->with_data ? "SELECT" : NULL;
+    case KL_PLAN_INSERT:
+        return "INSERT 0";
+    case KL_PLAN_UPDATE:
+        return "UPDATE";
+    case KL_PLAN_DELETE:
+        return p->truncate ? NULL : "DELETE";
+    case KL_PLAN_COPY:
+    case KL_PLAN_COPY_TO:
+        return "COPY";
+    default:
+        return NULL;
+    }
+}
+
+void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out) {
+    const struct kl__run *r = x->run;
+    size_t i = x->statement;
+    while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) { /* the last of its steps */
+        i++;
+    }
+    const struct kl__stmt *s = &r->stmts[i];
+    const char *tag = counted_tag(s);
+    if (tag != NULL) {
+        kl_buf_puts(out, tag);
+        kl_buf_putc(out, ' ');
+        kl_buf_u64(out, row_count);
+    } else {
+        put_words(s->inner.len > 0 ? s->inner : s->text.text, out);
+    }
+}

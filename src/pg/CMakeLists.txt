@@ -1,0 +1,1 @@
+kl_library(pg DEPS engine sql types base)
