@@ -221,7 +221,7 @@ const catalogue: Record<string, Provoked> = {
     { sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
       message: /Column 'v' of table e\.t cannot become INT: the value 'x' does not fit/ },
     { sql: 'UPDATE e.t SET id = 2 WHERE id = 1',
-      message: /UPDATE cannot modify primary key column 'id'$/, at: 'id = 2' },
+      message: /UPDATE cannot modify primary key column 'id'$/ },
   ],
   TYPE: [
     { sql: "SELECT id FROM e.t WHERE n @@ 'x'", message: /^operator does not exist: integer @@ unknown$/, at: '@@',

@@ -196,7 +196,11 @@ static enum kl_rc assign(const struct kl_column *c, struct kl_eval *ev, struct k
     bool *changed, struct kl_err *err) {
     KL_TRY(to_column(c, ev, &v, err));
     KL_TRY(not_null(c, &v, 0, err));
-    *changed |= !kl_val_same(val, &v);
+    bool same = kl_val_same(val, &v);
+    if (c->pk_pos > 0 && !same) { /* ORMs write whole rows back, with the keys that they have */
+        return kl_fail(err, KL_E_EXEC, "UPDATE cannot modify primary key column '%s'", c->name);
+    }
+    *changed |= !same;
     *val = v;
     return KL_OK;
 }

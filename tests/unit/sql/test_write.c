@@ -390,7 +390,7 @@ static void conflicts(void **state) {
     REFUSED("INSERT INTO app.kv (k, note) VALUES ('q', 'zz') ON CONFLICT (note) DO UPDATE SET k = "
             "EXCLUDED.k",
         KL_E_EXEC, "UPDATE cannot modify primary key column 'k'");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('b') ON CONFLICT (k) DO UPDATE SET k = EXCLUDED.note", KL_E_EXEC,
+    REFUSED("INSERT INTO app.kv (k) VALUES ('b') ON CONFLICT (k) DO UPDATE SET k = kv.note", KL_E_EXEC,
         "UPDATE cannot modify primary key column 'k'");
     REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (v) DO NOTHING", KL_E_INVALID_SQL,
         "there is no unique or exclusion constraint matching the ON CONFLICT specification");
@@ -614,8 +614,6 @@ static void query_refusals(void **state) {
     tables();
     AUTO_REFUSED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
     AUTO_REFUSED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
-    AUTO_REFUSED("UPDATE app.kv SET k = s.name FROM app.src s WHERE true", KL_E_EXEC,
-        "UPDATE cannot modify primary key column 'k'");
     AUTO_REFUSED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
         "missing FROM-clause entry for table \"s\"");
     assert_string_equal(db.err.hint, "RETURNING names columns of the table that is changed");
