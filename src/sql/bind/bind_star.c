@@ -220,10 +220,12 @@ static enum kl_rc item_columns(
         const PgQuery__Node *call = f->n_functions == 1 && f->functions[0]->node_case == PG_QUERY__NODE__NODE_LIST
                                         ? f->functions[0]->list->items[0]
                                         : NULL;
-        bool files =
-            call && call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && kl_pg__reads_files(call->func_call, NULL);
-        b->any_width |= files;
-        if (!a || a->n_colnames > 1 || files) {
+        const PgQuery__FuncCall *fn =
+            call && call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? call->func_call : NULL;
+        bool arrays = fn && fn->n_args > 1 && kl_slice_eq_str(kl_sql__func_name(fn), "unnest");
+        if (!a || a->n_colnames > 1 || f->ordinality || f->n_coldeflist || arrays ||
+            (fn && kl_pg__reads_files(fn, NULL))) {
+            b->any_width = true;
             return unknown_columns(err);
         }
         const char *name = a->n_colnames ? a->colnames[0]->string->sval : a->aliasname;

@@ -30,7 +30,7 @@ struct kl_binder {
     bool deleted_is_false;  /* _deleted is the constant false (writers see live rows only) */
     bool tombstones;        /* rows that are deleted come too */
     bool excluded;          /* EXCLUDED is in scope too: its columns are the slots behind _seq */
-    bool any_width;         /* a * stands for the columns of files, which only DuckDB knows */
+    bool any_width;         /* a * stands for the columns of a function, which only DuckDB knows */
     const char *no_columns; /* set: where columns may not be named, for the message */
     struct kl_agg *aggs;    /* met so far */
     size_t n_aggs;

@@ -189,6 +189,7 @@ static enum kl_rc select_core(struct kl_dp *p, PgQuery__SelectStmt *s, bool want
     if (s->n_group_clause) {
         kl_dp__puts(p, " GROUP BY ");
         KL_TRY(kl_dp__group_items(p, s->group_clause, s->n_group_clause, false));
+        KL_TRY(kl_dp__group_dependents(p, s));
     }
     if (s->having_clause) {
         kl_dp__puts(p, " HAVING ");

@@ -189,11 +189,22 @@ static enum kl_rc indirection(struct kl_dp *p, PgQuery__AIndirection *a) {
     return KL_OK;
 }
 
+/* A text beside an array is one of the same type. The array is printed once more for that. */
+static enum kl_rc as_array(struct kl_dp *p, PgQuery__Node *text, PgQuery__Node *array) {
+    kl_dp__puts(p, "cast_to_type(");
+    KL_TRY(kl_dp__array_text(p, text, KL_TYPE(TEXT)));
+    return kl_dp__print(p, ", %e)", array);
+}
+
 static enum kl_rc decimal_list(struct kl_dp *p, PgQuery__Node **items, size_t n, struct kl_type t) {
+    bool array = n == 2 && kl_dp__is_array(items[0]) && kl_dp__is_open(p, items[1]) && !kl_pg__is_null(items[1]) &&
+                 p->nullifs < KL_DP_MAX_DOUBLED;
+    p->nullifs += array;
     for (size_t i = 0; i < n; i++) {
         kl_dp__puts(p, i ? ", " : "");
-        KL_TRY(as_decimal(p, items[i], t));
+        KL_TRY(array && i == 1 ? as_array(p, items[i], items[0]) : as_decimal(p, items[i], t));
     }
+    p->nullifs -= array;
     kl_dp__puts(p, ")");
     return KL_OK;
 }

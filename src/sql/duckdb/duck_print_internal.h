@@ -160,6 +160,8 @@ void kl_dp__rel_name(struct kl_dp *p, const struct kl_dp_rel *r);
 /* An error when it is known that there is no such column, or more than one. ret_rel: what has it, NULL when DuckDB has
  * to find that out. */
 enum kl_rc kl_dp__find_column(struct kl_dp *p, const PgQuery__ColumnRef *c, const struct kl_dp_rel **ret_rel);
+/* Whether n is a column that r has, and that no other relation of the SELECT may have. Its number, or -1. */
+int kl_dp__column_of(const struct kl_dp *p, const struct kl_dp_rel *r, const PgQuery__Node *n);
 /* The name of an output column. That of a plain column is spelled as its table has it. */
 const char *kl_dp__output_name(const struct kl_dp *p, const PgQuery__ResTarget *t);
 
@@ -271,6 +273,8 @@ enum kl_rc kl_dp__rows_condition(struct kl_dp *p, PgQuery__Node *n, const char *
 bool kl_dp__is_asked(const struct kl_dp *p, const void *what);
 bool kl_dp__is_true(const PgQuery__Node *n); /* the constant */
 bool kl_dp__has_subquery(const PgQuery__Node *n);
+/* Asks `is` of every message of a tree, until it says yes. */
+bool kl_dp__has(const ProtobufCMessage *m, bool (*is)(const ProtobufCMessage *m, void *arg), void *arg);
 
 /* ---- duck_print_order.c ---- */
 /* 1 in ORDER BY and GROUP BY is the first output column, not a number. */
@@ -278,6 +282,8 @@ enum kl_rc kl_dp__sort_key(struct kl_dp *p, PgQuery__Node *n);
 /* positions: a number is an output column's; else, inside aggregates and windows, it is a number. */
 enum kl_rc kl_dp__order_by(struct kl_dp *p, PgQuery__Node **items, size_t n, bool positions);
 enum kl_rc kl_dp__group_items(struct kl_dp *p, PgQuery__Node **items, size_t n, bool in_set);
+/* After the items of GROUP BY: the columns that a primary key among them determines. */
+enum kl_rc kl_dp__group_dependents(struct kl_dp *p, const PgQuery__SelectStmt *s);
 enum kl_rc kl_dp__window(struct kl_dp *p, PgQuery__WindowDef *w); /* the part in parentheses */
 enum kl_rc kl_dp__window_clause(struct kl_dp *p, PgQuery__SelectStmt *s);
 
@@ -327,6 +333,7 @@ enum kl_rc kl_dp__sub_link(struct kl_dp *p, PgQuery__SubLink *s);
 enum kl_rc kl_dp__row_beside(struct kl_dp *p, PgQuery__RowExpr *row, const char *op, PgQuery__SubLink *s);
 
 /* ---- duck_print_op.c, duck_print_expr.c ---- */
+bool kl_dp__is_array(const PgQuery__Node *n); /* as far as its form tells */
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e);
 enum kl_rc kl_dp__column_ref(struct kl_dp *p, PgQuery__ColumnRef *c); /* or the * of a select list */
 enum kl_rc kl_dp__node(struct kl_dp *p, PgQuery__Node *n);            /* the dispatcher: call kl_dp__expr */

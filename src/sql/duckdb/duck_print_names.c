@@ -179,3 +179,18 @@ enum kl_rc kl_dp__find_column(struct kl_dp *p, const PgQuery__ColumnRef *c, cons
            : name    ? find_name(p, name, kl_dp__pos(c->location), ret_rel)
                      : KL_OK;
 }
+
+int kl_dp__column_of(const struct kl_dp *p, const struct kl_dp_rel *r, const PgQuery__Node *n) {
+    const PgQuery__ColumnRef *c = n && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF ? n->column_ref : NULL;
+    const char *name = c ? kl_pg__string(c->fields[c->n_fields - 1]) : NULL;
+    const char *rel = name && c->n_fields > 1 ? kl_pg__string(c->fields[c->n_fields - 2]) : NULL;
+    if (!name || (rel && !kl_pg__same_name(r->alias, rel))) {
+        return -1;
+    }
+    for (const struct kl_dp_rel *other = p->scope->rels; other; other = other->next) {
+        if (other != r && (rel ? kl_pg__same_name(other->alias, rel) : has_column(other, name) != NO)) {
+            return -1;
+        }
+    }
+    return kl_table_col(r->table, kl_slice_str(name));
+}

@@ -14,11 +14,15 @@
 
 /* ---- what reads columns ---- */
 
-enum sought { COLUMNS, SUBQUERIES };
+struct sought {
+    bool (*is)(const ProtobufCMessage *m, void *arg);
+    void *arg;
+};
 
-static bool has(const ProtobufCMessage *m, enum sought what, unsigned depth);
+static bool has(const ProtobufCMessage *m, struct sought what, unsigned depth);
 
-static bool field_has(const ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, enum sought what, unsigned depth) {
+static bool field_has(
+    const ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, struct sought what, unsigned depth) {
     const char *base = (const char *)m + f->offset;
     if (f->type != PROTOBUF_C_TYPE_MESSAGE) {
         return false;
@@ -38,13 +42,11 @@ static bool field_has(const ProtobufCMessage *m, const ProtobufCFieldDescriptor 
     return there && has(*(const ProtobufCMessage *const *)base, what, depth + 1);
 }
 
-/* A subquery counts as one that does. */
-static bool has(const ProtobufCMessage *m, enum sought what, unsigned depth) {
+static bool has(const ProtobufCMessage *m, struct sought what, unsigned depth) {
     if (!m) {
         return false;
     }
-    if (depth > MAX_WALK || m->descriptor == &pg_query__sub_link__descriptor ||
-        (what == COLUMNS && m->descriptor == &pg_query__column_ref__descriptor)) {
+    if (depth > MAX_WALK || what.is(m, what.arg)) {
         return true;
     }
     for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
@@ -55,9 +57,22 @@ static bool has(const ProtobufCMessage *m, enum sought what, unsigned depth) {
     return false;
 }
 
-static bool reads(const PgQuery__Node *n) { return has(&n->base, COLUMNS, 0); }
+bool kl_dp__has(const ProtobufCMessage *m, bool (*is)(const ProtobufCMessage *m, void *arg), void *arg) {
+    return has(m, (struct sought){is, arg}, 0);
+}
 
-bool kl_dp__has_subquery(const PgQuery__Node *n) { return has(&n->base, SUBQUERIES, 0); }
+static bool is_subquery(const ProtobufCMessage *m, void *arg) {
+    return m->descriptor == &pg_query__sub_link__descriptor;
+}
+
+/* A subquery counts as one. */
+static bool is_column(const ProtobufCMessage *m, void *arg) {
+    return m->descriptor == &pg_query__column_ref__descriptor || is_subquery(m, arg);
+}
+
+static bool reads(const PgQuery__Node *n) { return kl_dp__has(&n->base, is_column, NULL); }
+
+bool kl_dp__has_subquery(const PgQuery__Node *n) { return kl_dp__has(&n->base, is_subquery, NULL); }
 
 /* ---- parts ---- */
 

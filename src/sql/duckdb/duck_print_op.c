@@ -157,7 +157,7 @@ static struct kl_type joined_with(struct kl_dp *p, PgQuery__Node *n) {
     return t.id == KL_T_TEXT || t.id == KL_T_BYTES ? t : KL_TYPE(NULL);
 }
 
-static bool is_array(const PgQuery__Node *n) {
+bool kl_dp__is_array(const PgQuery__Node *n) {
     static const char *const makers[] = {"array_agg", "string_to_array", "regexp_split_to_array", "array_append",
         "array_prepend", "array_cat", "array_remove"};
     const PgQuery__Node *last;
@@ -171,7 +171,7 @@ static bool is_array(const PgQuery__Node *n) {
     case PG_QUERY__NODE__NODE_A_EXPR: /* || of one */
         return n->a_expr->lexpr && n->a_expr->rexpr && n->a_expr->n_name == 1 &&
                strcmp(kl_pg__string(n->a_expr->name[0]), "||") == 0 &&
-               (is_array(n->a_expr->lexpr) || is_array(n->a_expr->rexpr));
+               (kl_dp__is_array(n->a_expr->lexpr) || kl_dp__is_array(n->a_expr->rexpr));
     case PG_QUERY__NODE__NODE_FUNC_CALL:
         last = n->func_call->funcname[n->func_call->n_funcname - 1];
         for (size_t i = 0; i < KL_LEN(makers); i++) {
@@ -213,7 +213,7 @@ static PgQuery__AExpr *join_in(const PgQuery__Node *n) {
 /* Whether x makes a text of `text || x`. */
 static bool joins_text(const struct kl_dp *p, const PgQuery__Node *x) {
     struct kl_type t = kl_dp__infer(p, x);
-    return !is_array(x) && !kl_expr__is_tsvector(t) && t.id != KL_T_JSON && t.id != KL_T_BYTES;
+    return !kl_dp__is_array(x) && !kl_expr__is_tsvector(t) && t.id != KL_T_JSON && t.id != KL_T_BYTES;
 }
 
 static enum kl_rc join_texts(struct kl_dp *p, PgQuery__Node **texts, size_t n, PgQuery__Node *text) {
@@ -269,7 +269,7 @@ static enum kl_rc concat(struct kl_dp *p, PgQuery__AExpr *e) {
     if (done) {
         return KL_OK;
     }
-    bool l = is_array(e->lexpr), r = is_array(e->rexpr);
+    bool l = kl_dp__is_array(e->lexpr), r = kl_dp__is_array(e->rexpr);
     if (l || r) {
         return join_arrays(p, e, l, r);
     }
@@ -338,15 +338,19 @@ static enum kl_rc regex(struct kl_dp *p, PgQuery__AExpr *e, bool negate, bool fo
 static enum kl_rc json(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
     PgQuery__Node *args[KL_DUCK_NATIVE_ARGS] = {e->lexpr, e->rexpr};
     size_t n = 2;
-    if (e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
-        PgQuery__AArrayExpr *keys = e->rexpr->a_array_expr;
-        bool any = strcmp(name, "?|") == 0, all = strcmp(name, "?&") == 0;
-        if ((!any && !all) || keys->n_elements == 0 || keys->n_elements >= KL_DUCK_NATIVE_ARGS) {
-            return kl_dp__no_operator(p, name, e->location);
-        }
+    bool any = strcmp(name, "?|") == 0, all = strcmp(name, "?&") == 0;
+    const PgQuery__AArrayExpr *keys =
+        e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? e->rexpr->a_array_expr : NULL;
+    if (keys && (any || all) && keys->n_elements > 0 && keys->n_elements < KL_DUCK_NATIVE_ARGS) {
         memcpy(args + 1, keys->elements, keys->n_elements * sizeof(*args));
         n = keys->n_elements + 1;
         name = any ? "?|*" : "?&*";
+    } else if (kl_dp__is_array(e->rexpr) &&
+               (any || all || name[0] == '#')) { /* the function reads an array from JSON */
+        args[1] = kl_pg__cast_node(p->arena, e->rexpr, "json");
+        KL_TRY(args[1] ? KL_OK : kl_dp__nomem(p));
+    } else if (keys) {
+        return kl_dp__no_operator(p, name, e->location);
     }
     return kl_dp__native(p, name, args, n, e->location);
 }

@@ -92,6 +92,82 @@ static enum kl_rc group_item(struct kl_dp *p, PgQuery__Node *n, bool in_set) {
     return kl_dp__sort_key(p, n);
 }
 
+/* ---- GROUP BY a primary key ----
+ * The key determines the other columns of its table, so PostgreSQL lets the SELECT name them. DuckDB does not: those
+ * that are named join the list, which changes no group. */
+
+static bool groups_by_key(const struct kl_dp *p, const PgQuery__SelectStmt *s, const struct kl_dp_rel *r) {
+    const struct kl_table *t = r->table;
+    if (!t || r->renamed || t->n_pk == 0 || (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED)) {
+        return false;
+    }
+    size_t before_star = 0; /* output columns whose positions are known */
+    while (before_star < s->n_target_list && !kl_pg__is_star(s->target_list[before_star]->res_target->val, NULL)) {
+        before_star++;
+    }
+    unsigned grouped = 0;
+    for (size_t i = 0; i < s->n_group_clause; i++) {
+        const PgQuery__Node *n = s->group_clause[i];
+        size_t position = kl_pg__is_integer(n) && n->a_const->ival ? (size_t)n->a_const->ival->ival : 0;
+        n = position > 0 && position <= before_star ? s->target_list[position - 1]->res_target->val : n;
+        int col = kl_dp__column_of(p, r, n);
+        grouped |= col >= 0 && t->cols[col].pk_pos > 0 ? 1u << (t->cols[col].pk_pos - 1) : 0;
+    }
+    return grouped == (1u << t->n_pk) - 1;
+}
+
+struct named_columns {
+    const struct kl_dp_rel *rel;
+    bool *named;
+};
+
+/* True, which ends the walk, when all columns are named: by a star, or by the table's name for its row. */
+static bool note_column(const ProtobufCMessage *m, void *arg) {
+    struct named_columns *n = arg;
+    if (m->descriptor != &pg_query__column_ref__descriptor) {
+        return false;
+    }
+    const PgQuery__ColumnRef *c = (const PgQuery__ColumnRef *)m;
+    const char *name = kl_pg__string(c->fields[c->n_fields - 1]);
+    const char *rel = c->n_fields > 1 ? kl_pg__string(c->fields[c->n_fields - 2]) : NULL;
+    if (rel && !kl_pg__same_name(rel, n->rel->alias)) {
+        return false;
+    }
+    int col = name ? kl_table_col(n->rel->table, kl_slice_str(name)) : -1;
+    if (col >= 0) {
+        n->named[col] = true;
+    }
+    return !name || (!rel && kl_pg__same_name(name, n->rel->alias));
+}
+
+enum kl_rc kl_dp__group_dependents(struct kl_dp *p, const PgQuery__SelectStmt *s) {
+    PgQuery__SelectStmt after_grouping = *s;
+    after_grouping.n_from_clause = 0;
+    after_grouping.where_clause = NULL;
+    after_grouping.with_clause = NULL;
+    for (const struct kl_dp_rel *r = p->scope->rels; r; r = r->next) {
+        if (!groups_by_key(p, s, r)) {
+            continue;
+        }
+        struct named_columns n = {r, KL_ARENA_ARRAY(p->arena, bool, r->table->n_cols)};
+        if (!n.named) {
+            return kl_dp__nomem(p);
+        }
+        bool all = kl_dp__has(&after_grouping.base, note_column, &n);
+        for (size_t i = 0; i < r->table->n_cols; i++) {
+            if ((all || n.named[i]) && r->table->cols[i].pk_pos == 0) {
+                kl_dp__puts(p, ", ");
+                kl_dp__rel_name(p, r);
+                kl_dp__puts(p, ".");
+                kl_dp__ident(p, r->table->cols[i].name);
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- windows ---- */
+
 /* PostgreSQL's FRAMEOPTION_* bits. */
 enum {
     FRAME_NONDEFAULT = 0x1,

@@ -178,54 +178,15 @@ enum kl_rc kl_func__json_array_length(KL_FUNC_ARGS) {
 
 /* ---- paths: {a,1,"b c"} ---- */
 
-static enum kl_rc bad_array(const struct kl_val *v, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
-}
-
-/* One element of an array's text, unquoted into the arena. */
-static bool read_element(struct kl_slice *s, struct kl_arena *arena, struct kl_slice *ret) {
-    if (s->len > 0 && *s->ptr == '"') {
-        char *out = kl_arena_alloc(arena, s->len);
-        size_t n = 0, i = 1;
-        for (; out && i < s->len && s->ptr[i] != '"'; i++) {
-            i += s->ptr[i] == '\\' && i + 1 < s->len;
-            out[n++] = s->ptr[i];
-        }
-        if (!out || i >= s->len) {
-            return false;
-        }
-        *ret = kl_slice(out, n);
-        *s = kl_slice_trim(kl_slice_from(*s, i + 1));
-        return true;
-    }
-    size_t n = 0;
-    while (n < s->len && s->ptr[n] != ',' && s->ptr[n] != '{' && s->ptr[n] != '"') {
-        n++;
-    }
-    *ret = kl_slice_trim(kl_slice(s->ptr, n));
-    *s = kl_slice_from(*s, n);
-    return ret->len > 0;
-}
-
 enum kl_rc kl_func__read_path(
     const struct kl_val *v, struct kl_arena *arena, struct kl_json_path *ret, struct kl_err *err) {
-    struct kl_slice s = kl_slice_trim(kl_val_slice(v));
-    ret->n = 0;
-    if (s.len < 2 || s.ptr[0] != '{' || s.ptr[s.len - 1] != '}') {
-        return bad_array(v, err);
+    struct kl_array a;
+    if (!kl_sql__read_array(kl_val_slice(v), arena, &a) || a.n > KL_JSON_MAX_PATH) {
+        return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
     }
-    s = kl_slice_trim(kl_slice(s.ptr + 1, s.len - 2));
-    while (s.len > 0) {
-        if (ret->n == KL_JSON_MAX_PATH || !read_element(&s, arena, &ret->steps[ret->n++])) {
-            return bad_array(v, err);
-        }
-        if (s.len == 0) {
-            break;
-        }
-        if (*s.ptr != ',' || s.len == 1) {
-            return bad_array(v, err);
-        }
-        s = kl_slice_trim(kl_slice_from(s, 1));
+    ret->n = a.n;
+    for (size_t i = 0; i < a.n; i++) {
+        ret->steps[i] = a.vals[i].null ? KL_S("NULL") : kl_val_slice(&a.vals[i]);
     }
     return KL_OK;
 }
