@@ -19,8 +19,9 @@ static inline bool kl_role_is_admin(enum kl_role r) { return r >= KL_ROLE_DBA; }
 
 /* A connection that speaks PostgreSQL's protocol. It outlives its requests, and changes only between them. */
 struct kl_connection {
-    int32_t id;               /* what pg_backend_pid() gives */
-    struct kl_slice database; /* the name that the client asked for */
+    int32_t id;                   /* what pg_backend_pid() gives */
+    struct kl_slice database;     /* the name that the client asked for */
+    struct kl_settings *settings; /* sql/settings/settings.h; its statements may change them */
 };
 
 /* The caller of a statement. Slices are borrowed for the life of the request. */
@@ -43,7 +44,7 @@ struct kl_user {
     struct kl_slice id;
     enum kl_role role;
     enum kl_auth_type auth_type;
-    struct kl_slice password_hash; /* "$2b$..."; empty: cannot log in with a password */
+    struct kl_slice password_hash; /* "$2b$...", perhaps with a SCRAM verifier; empty: cannot log in with a password */
     struct kl_slice email;         /* empty: none */
     struct kl_slice auth_data;     /* JSON, empty: none */
     struct kl_slice storage_id;    /* where archived rows of tables with USE_USER_STORAGE go; empty: to the table's */
@@ -124,9 +125,25 @@ struct kl_password_policy {
     bool takes_short;          /* CREATE and ALTER USER take a shorter one, with a notice */
 };
 enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err);
-enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[64], struct kl_err *err);
+#define KL_PASSWORD_HASH_MAX 192 /* bytes, with its NUL */
+enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASSWORD_HASH_MAX], struct kl_err *err);
 /* Constant time in the comparison; false for an empty or malformed hash after the same work as a real one. */
 bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash);
+
+/* ---- SCRAM-SHA-256 ---- (scram.c; any thread) */
+#define KL_SCRAM_ITERATIONS 4096
+struct kl_scram {
+    uint8_t salt[16], stored_key[32], server_key[32];
+};
+/* Appends a verifier to a bcrypt hash that has none; kl_password_hash does so itself. Takes some milliseconds. */
+void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]);
+bool kl_scram_of(struct kl_slice hash, struct kl_scram *ret); /* false: it has none */
+/* One that no password opens. Its salt is the same for a name at all times and servers, as that of a real one is. */
+struct kl_tokens;
+void kl_scram_mock(struct kl_tokens *t, struct kl_slice user, struct kl_scram *ret);
+/* exchange: the AuthMessage of RFC 5802. The signature proves the server to the client. */
+bool kl_scram_verify(
+    const struct kl_scram *v, struct kl_slice exchange, const uint8_t proof[32], uint8_t ret_signature[32]);
 
 /* ---- wrong passwords ---- (guesses.c; any thread) address: of whom limits are for, or empty for who has logged in;
  * account: as it was given */

@@ -93,7 +93,7 @@ static bool gensalt(int cost, char ret[CRYPT_GENSALT_OUTPUT_SIZE]) {
         "$2b$", (unsigned long)cost, (const char *)noise, sizeof(noise), ret, CRYPT_GENSALT_OUTPUT_SIZE);
 }
 
-enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[64], struct kl_err *err) {
+enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASSWORD_HASH_MAX], struct kl_err *err) {
     char setting[CRYPT_GENSALT_OUTPUT_SIZE];
     if (cost < BCRYPT_COST_MIN || cost > BCRYPT_COST_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "bcrypt cost must be %d to %d", BCRYPT_COST_MIN, BCRYPT_COST_MAX);
@@ -105,6 +105,7 @@ enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[64], st
     if (!gensalt(cost, setting) || !bcrypt(setting, password, ret)) {
         return kl_fail(err, KL_E_INTERNAL, "The password could not be hashed");
     }
+    kl_scram_add(password, ret);
     return KL_OK;
 }
 
@@ -120,6 +121,7 @@ static bool is_bcrypt_hash(struct kl_slice h) {
 
 bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash) {
     char setting[64], got[64];
+    hash = kl_scram_of(hash, &(struct kl_scram){0}) ? kl_slice_head(hash, BCRYPT_HASH_LEN) : hash;
     bool real = is_bcrypt_hash(hash);
     if (real) {
         memcpy(setting, hash.ptr, hash.len);

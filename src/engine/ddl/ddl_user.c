@@ -14,8 +14,8 @@ struct user_stmt {
     struct kl__cmd cmd;
     struct kl__run *run;
     struct kl__stmt *stmt;
-    char hash[64];     /* of the new password */
-    char old_hash[64]; /* that the old password was compared with; empty: it was not asked for */
+    char hash[KL_PASSWORD_HASH_MAX];     /* of the new password */
+    char old_hash[KL_PASSWORD_HASH_MAX]; /* that the old password was compared with; empty: it was not asked for */
     char message[400];
     bool is_short;      /* the new password */
     bool ends_sessions; /* the user's tokens become invalid */

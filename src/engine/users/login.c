@@ -21,7 +21,7 @@ struct op_run {
     struct kl_engine_loop *l;
     struct kl_engine *e;
     struct kl__hash_job job;
-    char hash[64], root_hash[64];
+    char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
     struct kl_token_claims claims[2]; /* of the tokens that were presented */
     size_t n_claims;
     int64_t used_s;   /* REFRESH: when the token was used first */
@@ -106,19 +106,28 @@ static enum kl_rc keep_login(struct op_run *r, struct kl__shard *s, int64_t open
     return kl_login_put(r->e->o.tokens, s->batch, &l, &r->cmd.err);
 }
 
+/* Logins of administrators stand in the audit log. */
+static bool audit_of_login(
+    const struct kl_auth_op *op, const struct kl_user *u, struct kl_arena *arena, struct kl__audit_entry *ret) {
+    const char *target = kl_arena_printf(arena, "user:%.*s", KL_FMT(u->id));
+    *ret = (struct kl__audit_entry){.actor = u->id,
+        .action = KL_S("LOGIN"),
+        .target = kl_slice_str(target),
+        .details = kl_slice_str(op->proof),
+        .ip = op->client_ip,
+        .subject = u->id};
+    return u->role >= KL_ROLE_DBA && target != NULL;
+}
+
 static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
     struct kl_user u;
     KL_TRY(kl_user_get_in_batch(s->batch, r->op->user, arena, &u, &r->cmd.err));
     u.last_login_us = r->now_us;
-    /* Logins of administrators stand in the audit log. */
-    const char *target = kl_arena_printf(arena, "user:%.*s", KL_FMT(u.id));
-    if (u.role >= KL_ROLE_DBA && target != NULL) {
-        struct kl__audit_entry e = {.actor = u.id,
-            .action = KL_S("LOGIN"),
-            .target = kl_slice_str(target),
-            .details = kl_slice_str(r->op->proof),
-            .ip = r->op->client_ip,
-            .subject = u.id};
+    if (r->hash[0] != '\0' && kl_slice_eq(u.password_hash, r->op->record.password_hash)) {
+        u.password_hash = kl_slice_str(r->hash); /* the same, with a verifier */
+    }
+    struct kl__audit_entry e;
+    if (audit_of_login(r->op, &u, arena, &e)) {
         kl__audit(s->batch, &e);
     }
     kl_user_put(s->batch, &u);
@@ -209,8 +218,15 @@ static void op_applied(struct kl_task *t) {
     answer_op(r);
 }
 
-/* KL_OK: `applied` follows on the loop. */
+/* KL_OK: `applied` follows on the loop. KL_E_END: a login without tokens needs no leader, and is done. */
 static enum kl_rc to_writer(struct op_run *r) {
+    struct kl__audit_entry e;
+    if (r->op->bare && r->e->follows) {
+        if (audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
+            kl__audit_post(r->e, &e);
+        }
+        return KL_E_END;
+    }
     r->cmd = (struct kl__cmd){
         .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_op, .finish = op_applied};
     enum kl_rc rc = kl__cmd_post(&r->cmd);
@@ -219,13 +235,31 @@ static enum kl_rc to_writer(struct op_run *r) {
 
 /* ---- where passwords are hashed ---- */
 
-enum kl_rc kl__password_verify(
-    struct kl_engine *e, const struct kl__attempt *a, struct kl_slice hash, unsigned *ret_wait_s, struct kl_err *err) {
+static enum kl_rc may_guess(
+    struct kl_engine *e, const struct kl__attempt *a, unsigned *ret_wait_s, struct kl_err *err) {
     *ret_wait_s = kl_guesses_wait(e->guesses, a->address, a->account, kl_clock_mono_ns());
     if (*ret_wait_s > 0) {
         return kl_fail(err, KL_E_RATE_LIMIT, "Too many wrong passwords. Try again in %u second%s.", *ret_wait_s,
             *ret_wait_s == 1 ? "" : "s");
     }
+    return KL_OK;
+}
+
+enum kl_rc kl_engine_count_guess(
+    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool right, struct kl_err *err) {
+    unsigned wait_s;
+    KL_TRY(may_guess(e, &(struct kl__attempt){.address = address, .account = account}, &wait_s, err));
+    if (right) {
+        kl_guesses_right(e->guesses, address, account);
+    } else {
+        kl_guesses_wrong(e->guesses, address, account, kl_clock_mono_ns());
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__password_verify(
+    struct kl_engine *e, const struct kl__attempt *a, struct kl_slice hash, unsigned *ret_wait_s, struct kl_err *err) {
+    KL_TRY(may_guess(e, a, ret_wait_s, err));
     if (!kl_password_verify(hash, a->password, e->o.passwords.bcrypt_cost)) {
         kl_guesses_wrong(e->guesses, a->address, a->account, kl_clock_mono_ns());
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, INVALID);
@@ -251,6 +285,10 @@ static enum kl_rc check_login(struct op_run *r) {
     }
     struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
     rc = kl__password_verify(r->e, &a, exists ? u->password_hash : KL_SLICE_NONE, &op->retry_s, &err);
+    if (rc == KL_OK && !kl_scram_of(u->password_hash, &(struct kl_scram){0})) {
+        snprintf(r->hash, sizeof(r->hash), "%.*s", KL_FMT(u->password_hash));
+        kl_scram_add(op->password, r->hash);
+    }
     if (rc != KL_OK && open && !op->loopback) {
         return refuse_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "Remote access denied: root has no password");
     }
@@ -459,7 +497,7 @@ bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->has
 struct root_password {
     struct kl__hash_job job;
     struct kl__cmd cmd;
-    char hash[64];
+    char hash[KL_PASSWORD_HASH_MAX];
     struct kl_slice password;
 };
 

@@ -18,11 +18,11 @@ struct signup {
     struct kl__cmd cmd;
     struct kl__hash_job job;
     struct kl_signup_op *op;
-    char hash[64];         /* of the new password */
-    struct kl_slice asked; /* hash of the password that a confirmation has to bring */
-    char new_id[37];       /* for the user that it may make */
-    struct kl_slice user;  /* whose account it has changed or made */
-    bool changes_user;     /* that user was there before */
+    char hash[KL_PASSWORD_HASH_MAX]; /* of the new password */
+    struct kl_slice asked;           /* hash of the password that a confirmation has to bring */
+    char new_id[37];                 /* for the user that it may make */
+    struct kl_slice user;            /* whose account it has changed or made */
+    bool changes_user;               /* that user was there before */
     int64_t now_us;
 };
 

@@ -35,6 +35,10 @@ struct kl_auth_op {
     void *run_;
 };
 void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op);
+/* Of a password that the caller has checked itself. KL_E_RATE_LIMIT after too many wrong ones: then the caller must not
+ * show whether this one was right. Any thread. */
+enum kl_rc kl_engine_count_guess(
+    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool right, struct kl_err *err);
 /* root has no password yet and no other admin exists. */
 bool kl_engine_needs_setup(struct kl_engine *e);
 /* Gives root his first password, when he has none. It takes a second; logins wait for it, and the engine is not ready

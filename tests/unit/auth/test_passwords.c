@@ -42,7 +42,7 @@ static void policy(void **state) {
 }
 
 static void hash_and_verify(void **state) {
-    char hash[64], other[64];
+    char hash[KL_PASSWORD_HASH_MAX], other[KL_PASSWORD_HASH_MAX];
     char p72[72], p71[72];
     memset(p72, 'x', 72);
     memcpy(p71, p72, 72);
@@ -95,7 +95,7 @@ static void no_hash_no_entry(void **state) {
 
 /* An account without a password takes as long to refuse as one with a password. */
 static void same_work(void **state) {
-    char hash[64];
+    char hash[KL_PASSWORD_HASH_MAX];
     kl_clock_set_ops(NULL);
     OK(kl_password_hash(8, KL_S("x"), hash, &world.err));
     int64_t start = kl_clock_mono_ns();

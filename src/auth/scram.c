@@ -1,0 +1,73 @@
+/* Verifiers of SCRAM-SHA-256 (RFC 5802, RFC 7677), with which PostgreSQL's clients log in.
+ *
+ * A verifier stands behind the bcrypt hash in a user's password_hash, so that it goes wherever the hash goes:
+ *
+ *     $2b$12$<53 characters> " scram:4096:" base64(salt 16 | StoredKey 32 | ServerKey 32)
+ *
+ * The password's bytes are taken as they are. Clients normalise it first (SASLprep), which changes none that is ASCII
+ * or in Unicode's form NFKC. */
+#include "auth/internal.h"
+
+#include <openssl/crypto.h>
+#include <openssl/evp.h>
+#include <openssl/hmac.h>
+#include <openssl/sha.h>
+
+#define MARK " scram:4096:"
+_Static_assert(KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored form");
+
+static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
+    KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)(text.ptr ? text.ptr : ""), text.len, ret, NULL) != NULL);
+}
+
+void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
+    struct kl_scram v;
+    uint8_t salted[32], client_key[32];
+    kl_random_bytes(v.salt, sizeof v.salt);
+    KL_ASSERT(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v.salt, sizeof v.salt,
+                  KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
+    hmac(salted, KL_S("Client Key"), client_key);
+    SHA256(client_key, sizeof client_key, v.stored_key);
+    hmac(salted, KL_S("Server Key"), v.server_key);
+    OPENSSL_cleanse(salted, sizeof salted);
+    OPENSSL_cleanse(client_key, sizeof client_key);
+    struct kl_buf out = kl_buf_on(hash, KL_PASSWORD_HASH_MAX);
+    out.len = strlen(hash);
+    kl_buf_puts(&out, MARK);
+    kl_base64_encode(&out, kl_slice(&v, sizeof v), false);
+    KL_ASSERT(!out.failed);
+    hash[out.len] = '\0';
+}
+
+bool kl_scram_of(struct kl_slice hash, struct kl_scram *ret) {
+    const char *at = hash.len > 0 ? memmem(hash.ptr, hash.len, MARK, strlen(MARK)) : NULL;
+    char room[KL_PASSWORD_HASH_MAX];
+    struct kl_buf raw = kl_buf_on(room, sizeof room);
+    if (at == NULL || !kl_base64_decode(&raw, kl_slice_from(hash, (size_t)(at - hash.ptr) + strlen(MARK)), false) ||
+        raw.len != sizeof *ret) {
+        return false;
+    }
+    memcpy(ret, room, sizeof *ret);
+    return true;
+}
+
+void kl_scram_mock(struct kl_tokens *t, struct kl_slice user, struct kl_scram *ret) {
+    uint8_t key[32], previous[32], salt[32];
+    kl_tokens_derive(t, "scram salts of unknown users", key, previous);
+    hmac(key, user, salt);
+    kl_random_bytes(ret, sizeof *ret);
+    memcpy(ret->salt, salt, sizeof ret->salt);
+}
+
+bool kl_scram_verify(
+    const struct kl_scram *v, struct kl_slice exchange, const uint8_t proof[32], uint8_t ret_signature[32]) {
+    uint8_t client_key[32], stored_key[32];
+    hmac(v->stored_key, exchange, client_key);
+    for (size_t i = 0; i < sizeof client_key; i++) {
+        client_key[i] ^= proof[i];
+    }
+    SHA256(client_key, sizeof client_key, stored_key);
+    OPENSSL_cleanse(client_key, sizeof client_key);
+    hmac(v->server_key, exchange, ret_signature);
+    return CRYPTO_memcmp(stored_key, v->stored_key, sizeof stored_key) == 0;
+}
