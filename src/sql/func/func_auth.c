@@ -1,5 +1,6 @@
-/* Who asks, under the names that policies written for Supabase use. */
+/* Who asks, under the names that policies written for Supabase use; and the settings of the caller's connection. */
 #include "sql/func/family.h"
+#include "sql/settings/settings.h"
 
 /* NULL for a caller without an account. */
 static const struct kl_session *caller(const struct kl_eval *ev) {
@@ -44,6 +45,10 @@ static enum kl_rc claim_text(struct kl_eval *ev, struct kl_slice name, struct kl
 
 enum kl_rc kl_func__auth_email(KL_FUNC_ARGS) { return claim_text(ev, KL_S("email"), ret, err); }
 
+static struct kl_settings *settings_of(const struct kl_eval *ev) {
+    return ev->session != NULL && ev->session->connection != NULL ? ev->session->connection->settings : NULL;
+}
+
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     const struct kl_slice name = kl_val_slice(&args[0]), one = KL_S("request.jwt.claim.");
     if (kl_slice_ieq_str(name, "request.jwt.claims")) {
@@ -54,7 +59,27 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
         return claim_text(ev, kl_slice_from(name, one.len), ret, err);
     }
     bool missing_ok = e->n_args > 1 && args[1].b;
-    return missing_ok ? KL_OK
-                      : kl_fail(err, KL_E_NOT_FOUND, "unrecognized configuration parameter \"%.*s\"",
-                            KL_FMT(kl_utf8_cut(name, 100)));
+    struct kl_slice value;
+    enum kl_rc rc = kl_settings_get(settings_of(ev), name, ev->arena, &value, err);
+    if (rc == KL_OK) {
+        *ret = kl_val_text(value);
+    }
+    return rc == KL_E_NOT_FOUND && missing_ok ? KL_OK : rc;
+}
+
+enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
+    struct kl_settings *settings = settings_of(ev);
+    if (settings == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "set_config needs a connection of PostgreSQL's protocol");
+    }
+    if (args[0].null) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "SET requires parameter name");
+    }
+    struct kl_slice name = kl_val_slice(&args[0]);
+    struct kl_slice value = args[1].null ? KL_SLICE_NONE : args[1].len > 0 ? kl_val_slice(&args[1]) : KL_S("");
+    KL_TRY(kl_settings_set(
+        settings, name, value, !args[2].null && args[2].b ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));
+    KL_TRY(kl_settings_get(settings, name, ev->arena, &value, err));
+    *ret = kl_val_text(value);
+    return KL_OK;
 }

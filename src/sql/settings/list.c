@@ -1,0 +1,192 @@
+/* Which settings there are, and which values each takes.
+ *
+ * A value that would change what the server answers is either honoured or refused. Settings that only tune PostgreSQL
+ * are accepted, since tools send them unasked; their description says that they have no effect. */
+#include "sql/settings/settings.h"
+
+#define REPORTED KL_SETTING_REPORTED
+#define FIXED KL_SETTING_FIXED
+#define TEXT KL_SETTING_TEXT
+#define BOOL KL_SETTING_BOOL
+#define ENUM KL_SETTING_ENUM
+#define INTEGER KL_SETTING_INTEGER
+#define DURATION KL_SETTING_DURATION
+#define LEVELS "read committed|serializable|repeatable read|read uncommitted"
+#define NO_EFFECT "Accepted for tools that set it; it has no effect."
+
+const struct kl_setting_def kl_setting_list[] = {
+    {"application_name", "", TEXT, REPORTED, NULL, "The name of the client's program, shown in pg_stat_activity."},
+    {"bytea_output", "hex", ENUM, 0, "hex", "How bytes are written as text."},
+    {"check_function_bodies", "on", BOOL, 0, NULL, NO_EFFECT},
+    {"client_encoding", "UTF8", TEXT, REPORTED, "UTF8|SQL_ASCII", "The client's character set."},
+    {"client_min_messages", "notice", ENUM, 0, "debug5|debug4|debug3|debug2|debug1|debug|log|info|notice|warning|error",
+        "The lowest severity that is sent to the client."},
+    {"DateStyle", "ISO, MDY", TEXT, REPORTED, "ISO, MDY|ISO, YMD", "How dates are written."},
+    {"default_table_access_method", "heap", TEXT, 0, "heap", NO_EFFECT},
+    {"default_tablespace", "", TEXT, 0, NULL, NO_EFFECT},
+    {"default_transaction_deferrable", "off", BOOL, 0, NULL, NO_EFFECT},
+    {"default_transaction_isolation", "read committed", ENUM, 0, LEVELS, "The isolation level of new transactions."},
+    {"default_transaction_read_only", "off", BOOL, REPORTED, NULL, "Whether new transactions may only read."},
+    {"default_with_oids", "off", BOOL, 0, "off", NO_EFFECT},
+    {"escape_string_warning", "on", BOOL, 0, NULL, NO_EFFECT},
+    {"extra_float_digits", "1", INTEGER, 0, "1|2|3", "Floats are written with the shortest digits that are exact."},
+    {"idle_in_transaction_session_timeout", "0", DURATION, 0, NULL,
+        "Ends the connection when it is idle in a transaction for so long; 0: never."},
+    {"idle_session_timeout", "0", DURATION, 0, NULL,
+        "Ends the connection when it is idle outside a transaction for so long; 0: never."},
+    {"in_hot_standby", "off", BOOL, REPORTED | FIXED, NULL, "Every server of a cluster takes writes."},
+    {"integer_datetimes", "on", BOOL, REPORTED | FIXED, NULL, "Times are whole microseconds."},
+    {"IntervalStyle", "postgres", ENUM, REPORTED, "postgres", "How intervals are written."},
+    {"is_superuser", "off", BOOL, REPORTED | FIXED, NULL, "Whether the user has the role dba or system."},
+    {"jit", "off", BOOL, 0, NULL, NO_EFFECT},
+    {"lc_collate", "C", TEXT, FIXED, NULL, "Text is sorted by its bytes."},
+    {"lc_ctype", "C.UTF-8", TEXT, FIXED, NULL, "Letters are those of Unicode."},
+    {"lc_messages", "C", TEXT, 0, NULL, NO_EFFECT},
+    {"lock_timeout", "0", DURATION, 0, NULL, "The longest wait for a row that another transaction has changed."},
+    {"maintenance_work_mem", "64MB", TEXT, 0, NULL, NO_EFFECT},
+    {"max_identifier_length", "63", INTEGER, FIXED, NULL, "The longest name, in bytes."},
+    {"max_index_keys", "32", INTEGER, FIXED, NULL, "For drivers that ask."},
+    {"password_encryption", "scram-sha-256", ENUM, 0, "scram-sha-256", "How passwords are checked."},
+    {"role", "none", TEXT, 0, NULL, "The user whose statements these are, as with EXECUTE AS USER."},
+    {"row_security", "on", BOOL, 0, NULL, "Has no effect: policies always hold."},
+    {"search_path", "\"$user\", public", TEXT, KL_SETTING_NAMES, NULL,
+        "Unqualified names are in the first of these namespaces that exists."},
+    {"server_encoding", "UTF8", TEXT, REPORTED | FIXED, NULL, "The server's character set."},
+    {"server_version", "15.0", TEXT, REPORTED | FIXED, NULL, "The version of PostgreSQL whose SQL is spoken."},
+    {"server_version_num", "150000", INTEGER, FIXED, NULL, "The same as a number."},
+    {"session_authorization", "", TEXT, REPORTED | FIXED, NULL, "The user who has logged in."},
+    {"standard_conforming_strings", "on", BOOL, REPORTED, "on", "A backslash in '...' is a backslash."},
+    {"statement_timeout", "0", DURATION, 0, NULL,
+        "The longest time of a statement; 0: none. Only dba and system can go beyond the server's own limit."},
+    {"synchronous_commit", "on", ENUM, 0, "on|off|local|remote_write|remote_apply", NO_EFFECT},
+    {"TimeZone", "UTC", TEXT, REPORTED, "UTC|Etc/UTC|GMT|Etc/GMT", "The zone in which times are read and written."},
+    {"transaction_deferrable", "off", BOOL, KL_SETTING_TRANSACTION, NULL, NO_EFFECT},
+    {"transaction_isolation", "read committed", ENUM, KL_SETTING_TRANSACTION, LEVELS,
+        "The isolation level of this transaction."},
+    {"transaction_read_only", "off", BOOL, KL_SETTING_TRANSACTION, NULL, "Whether this transaction may only read."},
+    {"work_mem", "4MB", TEXT, 0, NULL, NO_EFFECT},
+    {"xmloption", "content", ENUM, 0, "content|document", NO_EFFECT},
+};
+const size_t kl_setting_count = KL_LEN(kl_setting_list);
+
+const struct kl_setting_def *kl_setting_find(struct kl_slice name) {
+    for (size_t i = 0; i < kl_setting_count && name.len > 0; i++) {
+        const char *known = kl_setting_list[i].name;
+        if ((known[0] | 32) == (name.ptr[0] | 32) && kl_slice_ieq_str(name, known)) {
+            return &kl_setting_list[i];
+        }
+    }
+    return NULL;
+}
+
+/* ---- values ---- */
+
+static const struct {
+    const char *name;
+    int64_t ms;
+} units[] = {{"d", 86400000}, {"h", 3600000}, {"min", 60000}, {"s", 1000}, {"ms", 1}};
+
+/* -1: it is no duration. A part of a millisecond counts as a whole one, since 0 means no limit. */
+int64_t kl_setting_ms(struct kl_slice value) {
+    size_t digits = 0;
+    int64_t n;
+    while (digits < value.len && value.ptr[digits] >= '0' && value.ptr[digits] <= '9') {
+        digits++;
+    }
+    if (digits > 10 || !kl_parse_i64(kl_slice_head(value, digits), &n)) {
+        return -1;
+    }
+    struct kl_slice unit = kl_slice_trim(kl_slice_from(value, digits));
+    int64_t ms = unit.len == 0 ? n : kl_slice_eq_str(unit, "us") ? (n + 999) / 1000 : -1;
+    for (size_t i = 0; i < KL_LEN(units); i++) {
+        ms = kl_slice_eq_str(unit, units[i].name) ? n * units[i].ms : ms;
+    }
+    return ms <= INT32_MAX ? ms : -1;
+}
+
+static void put_duration(int64_t ms, struct kl_buf *out) {
+    size_t i = 0;
+    while (ms % units[i].ms != 0) {
+        i++;
+    }
+    kl_buf_printf(out, "%lld%s", (long long)(ms / units[i].ms), ms > 0 ? units[i].name : "");
+}
+
+/* Case, blanks, quotes, '-' and '_' do not count: asyncpg sends 'utf-8' with its quotes. */
+static bool is_same(struct kl_slice a, struct kl_slice b) {
+    for (size_t i = 0, k = 0;; i++, k++) {
+        while (i < a.len && strchr(" '-_", a.ptr[i]) != NULL) {
+            i++;
+        }
+        while (k < b.len && strchr(" '-_", b.ptr[k]) != NULL) {
+            k++;
+        }
+        if (i == a.len || k == b.len || !kl_slice_ieq(kl_slice(a.ptr + i, 1), kl_slice(b.ptr + k, 1))) {
+            return i == a.len && k == b.len;
+        }
+    }
+}
+
+/* As the list spells it; ptr NULL: it is not in the list. */
+static struct kl_slice find_in(const char *list, struct kl_slice value) {
+    for (size_t n; *list != '\0'; list += n + (list[n] == '|')) {
+        n = strcspn(list, "|");
+        if (is_same(kl_slice(list, n), value)) {
+            return kl_slice(list, n);
+        }
+    }
+    return KL_SLICE_NONE;
+}
+
+static struct kl_slice usual_spelling(const struct kl_setting_def *d, struct kl_slice value) {
+    static const struct {
+        const char *setting; /* NULL: every BOOL */
+        const char *others, *usual;
+    } spellings[] = {
+        {NULL, "on|true|yes|1|t|y", "on"},
+        {NULL, "off|false|no|0|f|n", "off"},
+        {"client_encoding", "unicode", "UTF8"},
+        {"DateStyle", "ISO|MDY|ISO, US|MDY, ISO", "ISO, MDY"},
+        {"TimeZone", "Z|Zulu|UCT|Universal|Etc/Universal|0|+0|00:00|+00|+00:00|UTC0|GMT0|GMT+0|GMT+00:00", "UTC"},
+    };
+    for (size_t i = 0; i < KL_LEN(spellings); i++) {
+        bool applies = spellings[i].setting ? strcmp(spellings[i].setting, d->name) == 0 : d->type == BOOL;
+        if (applies && find_in(spellings[i].others, value).ptr != NULL) {
+            return kl_slice_str(spellings[i].usual);
+        }
+    }
+    return value;
+}
+
+static enum kl_rc refuse_value(const struct kl_setting_def *d, struct kl_slice value, struct kl_err *err) {
+    enum kl_rc rc = kl_fail(err, KL_E_INVALID_INPUT, "invalid value for parameter \"%s\": \"%.*s\"", d->name,
+        KL_FMT(kl_utf8_cut(value, 80)));
+    if (strcmp(d->name, "TimeZone") == 0) {
+        kl_err_hint(err, "Sessions are in UTC. For local time write: created_at AT TIME ZONE 'Europe/Paris'.");
+    } else if (d->type == DURATION) {
+        kl_err_hint(err, "It takes milliseconds, or a text like '5s' or '2min'.");
+    } else {
+        kl_err_hint(err, "Available values: %s.", d->values != NULL ? d->values : "on|off");
+    }
+    return rc;
+}
+
+enum kl_rc kl_setting__check(
+    const struct kl_setting_def *d, struct kl_slice value, struct kl_buf *out, struct kl_err *err) {
+    if (d->type == DURATION) {
+        int64_t ms = kl_setting_ms(kl_slice_trim(value));
+        if (ms < 0) {
+            return refuse_value(d, value, err);
+        }
+        put_duration(ms, out);
+        return KL_OK;
+    }
+    const char *values = d->values != NULL ? d->values : d->type == BOOL ? "on|off" : NULL;
+    bool negative = d->type != TEXT && value.len > 0 && value.ptr[0] == '-';
+    struct kl_slice known = values != NULL ? find_in(values, usual_spelling(d, value)) : value;
+    if (values != NULL && (known.ptr == NULL || negative)) {
+        return refuse_value(d, value, err);
+    }
+    kl_buf_slice(out, known);
+    return KL_OK;
+}

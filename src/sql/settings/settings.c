@@ -1,0 +1,263 @@
+/* A connection's settings are a list of changes, of which the newest one of a name counts.
+ *
+ *     | server and start | committed | of the transaction under way |
+ *                                    ^ n_kept
+ *
+ * A rollback cuts the list. A commit drops local changes and those that later ones hide. */
+#include "sql/settings/settings.h"
+
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define NAME_MAX_BYTES 128
+#define CHANGES_MAX 1000
+#define BYTES_MAX ((size_t)64 << 10)
+
+struct change {
+    char *name; /* followed by its NUL and the value, in one allocation */
+    const char *value;
+    enum kl_setting_scope scope;
+};
+
+struct kl_settings {
+    pthread_mutex_t lock; /* guards all but `version` */
+    struct change *changes;
+    size_t n, cap, n_kept, bytes;
+    _Atomic uint64_t version;
+};
+
+struct kl_settings *kl_settings_new(void) {
+    struct kl_settings *s = kl_xcalloc(1, sizeof *s);
+    pthread_mutex_init(&s->lock, NULL);
+    return s;
+}
+
+static void free_change(struct kl_settings *s, struct change *c) {
+    s->bytes -= strlen(c->name) + strlen(c->value);
+    free(c->name);
+}
+
+static void cut(struct kl_settings *s, size_t n) {
+    while (s->n > n) {
+        free_change(s, &s->changes[--s->n]);
+        s->version++;
+    }
+}
+
+void kl_settings_free(struct kl_settings *s) {
+    if (s != NULL) {
+        cut(s, 0);
+        pthread_mutex_destroy(&s->lock);
+        free(s->changes);
+        free(s);
+    }
+}
+
+uint64_t kl_settings_version(const struct kl_settings *s) { return s->version; }
+
+/* ---- reading ---- */
+
+/* The newest one up to this scope; NULL: there is none. */
+static const char *changed_value(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope most) {
+    for (size_t i = s != NULL ? s->n : 0; i-- > 0;) {
+        if (s->changes[i].scope <= most && kl_slice_ieq_str(name, s->changes[i].name)) {
+            return s->changes[i].value;
+        }
+    }
+    return NULL;
+}
+
+static const char *value_of(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope most) {
+    const struct kl_setting_def *d = kl_setting_find(name);
+    const char *value = changed_value(s, name, most);
+    if (value == NULL && d != NULL && (d->flags & KL_SETTING_TRANSACTION)) {
+        char other[NAME_MAX_BYTES];
+        snprintf(other, sizeof other, "default_%s", d->name);
+        value = changed_value(s, kl_slice_str(other), KL_SETTING_LOCAL);
+    }
+    return value != NULL ? value : d != NULL ? d->initial : NULL;
+}
+
+static enum kl_rc unknown(struct kl_slice name, struct kl_err *err) {
+    return kl_fail(
+        err, KL_E_NOT_FOUND, "unrecognized configuration parameter \"%.*s\"", KL_FMT(kl_utf8_cut(name, 100)));
+}
+
+enum kl_rc kl_settings_get(
+    struct kl_settings *s, struct kl_slice name, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+    if (s != NULL) {
+        pthread_mutex_lock(&s->lock);
+    }
+    const char *value = value_of(s, name, KL_SETTING_LOCAL);
+    struct kl_slice copy = value != NULL ? kl_arena_dup(arena, kl_slice_str(value)) : KL_SLICE_NONE;
+    if (s != NULL) {
+        pthread_mutex_unlock(&s->lock);
+    }
+    if (copy.ptr == NULL) {
+        return value == NULL ? unknown(name, err)
+                             : kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    }
+    *ret = copy;
+    return KL_OK;
+}
+
+/* ---- changing ---- */
+
+static bool has_room(const struct kl_settings *s, size_t bytes) {
+    return s->n < CHANGES_MAX && s->bytes + bytes <= BYTES_MAX;
+}
+
+static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice value, enum kl_setting_scope scope) {
+    char *both = kl_xprintf("%.*s%c%.*s", KL_FMT(name), '=', KL_FMT(value));
+    both[name.len] = '\0';
+    KL_GROW(s->changes, s->cap, s->n + 1);
+    s->changes[s->n++] = (struct change){both, both + name.len + 1, scope};
+    s->bytes += name.len + value.len;
+    s->version++;
+}
+
+static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
+    enum kl_setting_scope scope, struct kl_err *err) {
+    if (value.ptr == NULL) {
+        const char *start = value_of(s, name, KL_SETTING_START);
+        value = kl_slice_str(start != NULL ? start : "");
+    }
+    const struct change *last = s->n > s->n_kept ? &s->changes[s->n - 1] : NULL;
+    if (last != NULL && last->scope == scope && kl_slice_ieq_str(name, last->name) &&
+        kl_slice_eq_str(value, last->value)) { /* set_config for every row of a query */
+        return KL_OK;
+    }
+    if (!has_room(s, name.len + value.len)) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "too many settings: a connection and its transaction hold at most %d changes of %zu bytes together",
+            CHANGES_MAX, BYTES_MAX);
+    }
+    append(s, name, value, scope);
+    s->n_kept = scope <= KL_SETTING_START ? s->n : s->n_kept;
+    return KL_OK;
+}
+
+static bool is_text(struct kl_slice s) { return s.len == 0 || (kl_utf8_valid(s) && !memchr(s.ptr, 0, s.len)); }
+
+static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *d, bool by_server, struct kl_err *err) {
+    if (d == NULL && (name.len < 3 || name.len > NAME_MAX_BYTES || !memchr(name.ptr, '.', name.len))) {
+        return unknown(name, err);
+    }
+    bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt"); /* they come from the token alone */
+    if (is_claim || (d != NULL && (d->flags & KL_SETTING_FIXED) && !by_server)) {
+        return kl_fail(err, KL_E_EXEC, "parameter \"%.*s\" cannot be changed", KL_FMT(name));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
+    enum kl_setting_scope scope, struct kl_err *err) {
+    const struct kl_setting_def *d = kl_setting_find(name);
+    char room[KL_SETTING_VALUE_MAX + 1];
+    struct kl_buf usual = kl_buf_on(room, sizeof room);
+    if (!is_text(name) || !is_text(value) || value.len > KL_SETTING_VALUE_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "a setting is UTF-8 text of at most %d bytes", KL_SETTING_VALUE_MAX);
+    }
+    KL_TRY(check_name(name, d, scope == KL_SETTING_SERVER, err));
+    if (d != NULL && value.ptr != NULL) {
+        KL_TRY(kl_setting__check(d, value, &usual, err));
+        value = kl_buf_view(&usual);
+    }
+    pthread_mutex_lock(&s->lock);
+    enum kl_rc rc = change(s, name, value, d && (d->flags & KL_SETTING_TRANSACTION) ? KL_SETTING_LOCAL : scope, err);
+    pthread_mutex_unlock(&s->lock);
+    return rc;
+}
+
+enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    pthread_mutex_lock(&s->lock);
+    for (size_t i = 0, n = s->n; i < n && rc == KL_OK; i++) {
+        struct kl_slice name = kl_slice_str(s->changes[i].name);
+        const struct kl_setting_def *d = kl_setting_find(name);
+        bool stays = d != NULL && ((d->flags & KL_SETTING_TRANSACTION) || strcmp(d->name, "role") == 0);
+        bool is_newest = changed_value(s, name, KL_SETTING_LOCAL) == s->changes[i].value;
+        if (s->changes[i].scope > KL_SETTING_START && is_newest && !stays) {
+            rc = change(s, name, KL_SLICE_NONE, KL_SETTING_SESSION, err);
+        }
+    }
+    pthread_mutex_unlock(&s->lock);
+    return rc;
+}
+
+/* ---- transactions ---- */
+
+size_t kl_settings_mark(struct kl_settings *s) {
+    pthread_mutex_lock(&s->lock);
+    size_t mark = s->n - s->n_kept;
+    pthread_mutex_unlock(&s->lock);
+    return mark;
+}
+
+void kl_settings_roll_back(struct kl_settings *s, size_t mark) {
+    pthread_mutex_lock(&s->lock);
+    cut(s, s->n_kept + mark);
+    pthread_mutex_unlock(&s->lock);
+}
+
+static bool is_hidden(const struct kl_settings *s, size_t i) {
+    for (size_t k = KL_MAX(i + 1, s->n_kept); k < s->n; k++) {
+        if (s->changes[k].scope == KL_SETTING_SESSION &&
+            kl_slice_ieq_str(kl_slice_str(s->changes[i].name), s->changes[k].name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl_settings_commit(struct kl_settings *s) {
+    pthread_mutex_lock(&s->lock);
+    if (s->n > s->n_kept) {
+        size_t n = 0;
+        for (size_t i = 0; i < s->n; i++) {
+            struct change c = s->changes[i];
+            if (c.scope == KL_SETTING_LOCAL || (c.scope == KL_SETTING_SESSION && is_hidden(s, i))) {
+                free_change(s, &c);
+            } else {
+                s->changes[n++] = c;
+            }
+        }
+        s->n = s->n_kept = n;
+        s->version++;
+    }
+    pthread_mutex_unlock(&s->lock);
+}
+
+/* ---- between servers: varint n_kept, then for each change u8 scope | s name | s value ---- */
+
+void kl_settings_encode(struct kl_settings *s, struct kl_buf *out) {
+    pthread_mutex_lock(&s->lock);
+    kl_buf_varint(out, s->n_kept);
+    for (size_t i = 0; i < s->n; i++) {
+        kl_buf_u8(out, (uint8_t)s->changes[i].scope);
+        kl_buf_lstr(out, kl_slice_str(s->changes[i].name));
+        kl_buf_lstr(out, kl_slice_str(s->changes[i].value));
+    }
+    pthread_mutex_unlock(&s->lock);
+}
+
+bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
+    struct kl_reader r;
+    kl_reader_init(&r, bytes);
+    uint64_t n_kept = kl_read_varint(&r);
+    pthread_mutex_lock(&s->lock);
+    cut(s, 0);
+    while (!r.failed && r.ptr != r.end) {
+        uint8_t scope = kl_read_u8(&r);
+        struct kl_slice name = kl_read_lstr(&r), value = kl_read_lstr(&r);
+        r.failed |= scope > KL_SETTING_LOCAL || !is_text(name) || !is_text(value) || !has_room(s, name.len + value.len);
+        if (!r.failed) {
+            append(s, name, value, (enum kl_setting_scope)scope);
+        }
+    }
+    s->n_kept = KL_MIN((size_t)n_kept, s->n);
+    pthread_mutex_unlock(&s->lock);
+    return !r.failed;
+}
