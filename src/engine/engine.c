@@ -109,6 +109,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->erased = kl__erased_new();
     e->txns = kl__running_list_new();
     e->queries = kl__running_list_new();
+    e->connections = kl__connections_new();
     e->open_txns = kl__open_list_new();
     e->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
     e->hashing = kl__hashing_new();
@@ -209,6 +210,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__erased_free(e->erased);
     kl__running_list_free(e->txns);
     kl__running_list_free(e->queries);
+    kl__connections_free(e->connections);
     kl_budget_free(e->long_writes);
     kl__hashing_free(e->hashing);
     kl_guesses_free(e->guesses);

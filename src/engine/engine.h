@@ -21,6 +21,7 @@
 #include "cluster/cluster.h"
 #include "engine/backup/verify.h"
 #include "engine/files/files.h"
+#include "engine/jobs/connections.h"
 #include "engine/request/request.h"
 #include "engine/scan/guard.h"
 #include "engine/system/system.h"

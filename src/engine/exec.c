@@ -248,6 +248,7 @@ static void run_statements(struct kl__run *r) {
     while (r->i < r->n) {
         struct kl__stmt *s = &r->stmts[r->i];
         enum kl_rc rc = r->x->cancelled ? KL_E_CANCELLED : bind_if_stale(r, s);
+        rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
         if (rc != KL_OK) {
             kl__run_fail(r, rc);
             return;

@@ -149,6 +149,10 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     kl_err_clear(r->err);
     const struct kl_params params = {s->part->params, s->part->n_params};
     KL_TRY(kl_sql_execute_as(s->text.text, params, r->x->arena, &target, &inner, r->err));
+    if (r->x->role.len > 0) {
+        KL_TRY(kl_engine_may_record(r->e, r->err));
+        KL_TRY(kl_engine_act_as(r->e, &s->session, r->x->role, r->x->arena, r->err));
+    }
     if (target.ptr != NULL) {
         s->inner = inner;
         KL_TRY(kl_engine_may_record(r->e, r->err));

@@ -37,6 +37,15 @@ struct kl_description {
     size_t n_cols;
 };
 
+/* A transaction that the caller has begun without a statement. It needs keep_transaction. */
+struct kl_exec_block {
+    bool begun;
+    bool implicit;       /* without a BEGIN of the client's: a statement that no transaction takes may run by itself */
+    bool read_committed; /* else serializable */
+    bool read_only;      /* also when none has begun */
+    int64_t lock_timeout_ms; /* 0: a wait for a row ends with the statement's time */
+};
+
 struct kl_exec {
     /* in */
     struct kl_session session; /* user, role, actor, ns ...; USE changes ns for later statements */
@@ -50,6 +59,10 @@ struct kl_exec {
     /* The only statement is described, not run: its part has no params, and the sink is not called. NULL: it runs. */
     struct kl_description *describe;
     struct kl_feed *feed; /* for the only statement, which is a COPY; NULL: nothing follows */
+    struct kl_exec_block block;
+    struct kl_slice role; /* every statement runs as inside EXECUTE AS USER; empty: as the session's user */
+    bool sets_timeout;    /* of statements, in place of the server's */
+    int64_t timeout_ms;   /* then; 0: none */
     /* The request happens once: sent again under this key within a day, it is answered as the first time. Then the
      * other two are called, on whatever thread it is. Empty: it happens as often as it comes. */
     struct kl_slice once_key;

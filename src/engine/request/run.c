@@ -28,7 +28,8 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
     r->query.cancelled = &x->cancelled;
     r->executor = r->e->o.executor;
-    r->timeout_ms = r->e->o.statement_timeout_ms;
+    r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->e->o.statement_timeout_ms;
+    r->timeout_given = x->sets_timeout;
     r->ctx = (struct kl__context){
         .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .brings_files = x->brings_files};
     x->run = r;
@@ -168,7 +169,7 @@ static bool changes_nothing(enum kl_plan_kind k) {
 
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     struct kl__audit_entry e;
-    bool wrapped = s->inner.ptr != s->text.text.ptr; /* EXECUTE AS USER */
+    bool wrapped = s->inner.ptr != s->text.text.ptr || r->x->role.len > 0; /* EXECUTE AS USER */
     if (wrapped) {
         kl_engine_acted(r->e, &s->session, s->bound.plan->kind, r->x->arena);
     }

@@ -16,7 +16,7 @@ static const char lost[] =
 
 void kl__open_start(struct kl__run *r) {
     struct kl_exec *x = r->x;
-    r->rc = kl__open_begin(r->e, x->session.actor, &r->open, r->err);
+    r->rc = kl__open_begin(r->e, x->session.actor, false, &r->open, r->err);
     if (r->rc == KL_OK) {
         r->open->read_only = r->stmts[r->i].bound.plan->read_only;
         x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
@@ -31,7 +31,7 @@ void kl__open_start(struct kl__run *r) {
 
 /* The request has no BEGIN: its first statement is bound again, and runs inside. */
 void kl__open_start_whole(struct kl__run *r) {
-    r->rc = kl__open_begin(r->e, r->x->session.actor, &r->open, r->err);
+    r->rc = kl__open_begin(r->e, r->x->session.actor, false, &r->open, r->err);
     r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
     kl__run_resume(r);
 }

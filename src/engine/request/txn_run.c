@@ -1,10 +1,13 @@
 /* The statements of a transaction, one after the other: on a writer, or in the query pool in the transaction's
  * workspace, which notes what they read. */
 #include "engine/request/txn.h"
+#include "engine/txn/open.h"
 
 #define MAX_BYTES ((size_t)100 << 20) /* what one transaction may write */
 
 /* ---- what the commit will depend on ---- */
+
+static bool is_read_committed(const struct kl__txn *x) { return x->run->open != NULL && x->run->open->read_committed; }
 
 static bool reads_by_key(const struct kl_plan *p) { return p->access.pk != NULL && kl__txn_keeps_rows(p->table); }
 
@@ -85,7 +88,7 @@ static enum kl_rc run_write(
     if (rc == KL_E_CONFLICT) { /* nobody else writes here */
         rc = kl_fail(err, KL_E_INTERNAL, "a row changed inside its own transaction");
     }
-    if (rc == KL_OK && x->ws != NULL) {
+    if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
         rc = note_write(x, &write, &w->scratch, err);
     }
     rc = rc == KL_OK ? answer_write(x, s, &write, err) : rc;
@@ -96,7 +99,8 @@ static enum kl_rc run_write(
 
 static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
     KL_TRY(kl__read(x->run, &s->bound, x->run->x->sink, q, err));
-    enum kl_rc rc = x->ws != NULL ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
+    bool counts = x->ws != NULL && (!is_read_committed(x) || kl__locks_rows(s));
+    enum kl_rc rc = counts ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
     kl_arena_reset(&q->scratch);
     return rc;
 }

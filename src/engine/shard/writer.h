@@ -254,6 +254,7 @@ struct kl_engine {
     struct kl__running_list *txns;
     struct kl__open_list *open_txns; /* see txn/open.h */
     struct kl__running_list *queries;
+    struct kl__connections *connections;
     struct kl_budget *long_writes; /* memory of all that runs beside the writers */
     struct kl__hashing *hashing;   /* threads that hash passwords */
     struct kl_guesses *guesses;    /* wrong passwords, by address and account */

@@ -117,13 +117,15 @@ bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id) {
     return kl_uuid_parse(id, uuid) && memcmp(uuid + MARK_AT, &mark, sizeof(mark)) != 0;
 }
 
-enum kl_rc kl__open_begin(struct kl_engine *e, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err) {
+enum kl_rc kl__open_begin(
+    struct kl_engine *e, struct kl_slice actor, bool of_connection, struct kl__open_txn **ret, struct kl_err *err) {
     struct kl__open_list *l = e->open_txns;
     struct kl__open_txn *t = kl_xcalloc(1, sizeof(*t)), *old = NULL;
     uint8_t uuid[16];
     size_t n = 0;
     t->e = e;
     t->taken = true;
+    t->of_connection = of_connection;
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->o.ids, uuid);
@@ -137,15 +139,15 @@ enum kl_rc kl__open_begin(struct kl_engine *e, struct kl_slice actor, struct kl_
     t->entry.is_kept = true;
     pthread_mutex_lock(&l->lock);
     struct kl__open_txn *first = kl_map_get(&l->users, actor);
-    for (const struct kl__open_txn *i = first; i != NULL; i = i->next) {
-        n++;
+    for (const struct kl__open_txn *i = first; i != NULL && !of_connection; i = i->next) {
+        n += !i->of_connection;
     }
     if (n >= e->o.max_open_transactions) {
         old = take_out(l, actor, has_timed_out, NULL);
         first = kl_map_get(&l->users, actor);
         n -= old != NULL;
     }
-    bool room = n < e->o.max_open_transactions;
+    bool room = of_connection || n < e->o.max_open_transactions;
     if (room) {
         t->next = first;
         put_first(l, actor, t);

@@ -1,0 +1,65 @@
+/* Statements whose caller has begun a transaction by itself (struct kl_exec_block). The engine opens one of its own
+ * (txn/open.h) when the first of them needs it. */
+#include "engine/request/txn.h"
+#include "engine/txn/open.h"
+
+static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK; }
+
+bool kl__locks_rows(const struct kl__stmt *s) {
+    static const char *const strengths[] = {"update", "share", "no", "key"};
+    struct kl_lexer scan;
+    struct kl_tok t;
+    kl_sql__scan_init(&scan, s->inner);
+    for (bool after_for = false; kl_sql__scan(&scan, &t), t.kind != KL_TOK_END;) {
+        for (size_t i = 0; after_for && i < KL_LEN(strengths); i++) {
+            if (kl_slice_ieq_str(t.text, strengths[i])) {
+                return true;
+            }
+        }
+        after_for = t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "for");
+    }
+    return false;
+}
+
+static bool can_be_taken_back(const struct kl_plan *p) {
+    return kl__is_definition(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
+           ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__txn_keeps_rows(p->table));
+}
+
+static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    if (s->bound.explain != KL_EXPLAIN_NONE) {
+        return false;
+    }
+    if (is_query(p) && s->step == NULL) {
+        return !b->read_committed || kl__locks_rows(s);
+    }
+    if (s->step != NULL || can_be_taken_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
+        return true;
+    }
+    return !b->implicit && kl_plan_is_write(p); /* which the transaction refuses, and says why */
+}
+
+enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl_exec *x = r->x;
+    const struct kl_plan *p = s->bound.plan;
+    if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
+        const char *verb = p->kind == KL_PLAN_INSERT   ? "INSERT"
+                           : p->kind == KL_PLAN_UPDATE ? "UPDATE"
+                           : p->kind == KL_PLAN_DELETE ? "DELETE"
+                                                       : kl_plan_kind_name(p->kind);
+        return kl_fail(r->err, KL_E_EXEC, "cannot execute %s in a read-only transaction", verb);
+    }
+    if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
+        return KL_OK;
+    }
+    KL_TRY(r->e->follows ? kl__fail_not_leader(r->e, r->err) : KL_OK);
+    KL_TRY(kl__open_begin(r->e, x->session.actor, true, &r->open, r->err));
+    r->open->read_committed = x->block.read_committed;
+    x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
+    if (x->transaction_id.ptr == NULL) {
+        kl__run_end_open(r);
+        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    }
+    return KL_OK;
+}
