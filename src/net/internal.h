@@ -58,6 +58,7 @@ struct kl_net__conn {
     struct kl_net__link link;     /* loop->conns */
     struct kl_net__link answered; /* loop->answered */
     h2o_socket_cb read;           /* h2o's */
+    h2o_socket_cb first_read;     /* what reads after the first byte has shown HTTP */
     struct kl_net__body body;
     int linger; /* the connection once more, when it must outlive its last answer; else -1 */
     struct kl_net__loop *loop;
@@ -73,6 +74,7 @@ struct kl_net__counts {
     _Atomic uint64_t accepted, refused; /* connections */
     _Atomic uint64_t requests, ended;   /* ended: answered, or their client has gone */
     _Atomic uint64_t forwarded, forward_failures, moved;
+    _Atomic uint64_t pg_statements, pg_errors, pg_refused;
     _Atomic uint64_t responses[KL_NET_CLASSES];
     _Atomic uint64_t errors[KL_E_COUNT_];
     struct kl_histogram duration_ns;
@@ -127,6 +129,9 @@ struct kl_net__loop {
     int64_t move_again_ms, share_again_ms; /* move.c: the next time that all are asked, or some */
     struct kl_delayed forward_watch;       /* forward.c */
     bool watches_forwards;
+    struct kl_net__link pgs; /* pg_door.c: connections of PostgreSQL's protocol */
+    struct kl_delayed pg_tick;
+    bool pg_ticks;
     struct kl_net__counts counts;
 };
 
@@ -173,7 +178,7 @@ struct kl_net {
     pthread_mutex_t lock;
     pthread_cond_t stopped;
     unsigned n_stopped; /* guarded by lock: loops that stopped and have answered what they accepted */
-    _Atomic uint64_t connections, n_websockets;
+    _Atomic uint64_t connections, n_websockets, n_postgres;
     _Atomic int64_t moved_by_ms; /* when clients should have left this server, which stops; 0: it goes on */
     _Atomic uint64_t n_moving;   /* WebSockets whose clients know other servers */
     _Atomic uint64_t connections_peak, websockets_peak;
@@ -182,11 +187,13 @@ struct kl_net {
     struct kl_pool *scraper;               /* one thread, which writes what /metrics answers */
     struct kl_pool *provisions;            /* waits for accounts to be made: introduce.c */
     struct kl_net__ui ui;
+    struct kl_net__certificate *certificate; /* pg_tls.c; NULL: none */
 };
 
 /* ==== stats.c ==== */
 /* One more; the peak follows. Any thread. */
 void kl_net__count_up(_Atomic uint64_t *count, _Atomic uint64_t *peak);
+void kl_net__uncount_address(_Atomic uint32_t *same_address); /* of struct kl_net__conn; accepts NULL */
 
 /* ==== request.c: a request, and what its sender says ==== */
 /* Headers that are looked at for most requests, found in one pass; ptr NULL when absent. */
@@ -428,6 +435,8 @@ struct kl_net__login {
     uint8_t user_len;
     char user[]; /* then the claims */
 };
+/* generation: of the tokens, when `who` was known to hold. free() it. */
+struct kl_net__login *kl_net__login_of(const struct kl_net__identity *who, uint64_t generation);
 /* Checks a token. free() it. */
 enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err);
@@ -516,18 +525,22 @@ struct kl_net__transport_ops {
     void (*input)(struct kl_net__transport *w, const char *bytes, size_t n); /* gone after the call */
     void (*writable)(struct kl_net__transport *w); /* more can be sent; also without being waited for */
     void (*gone)(struct kl_net__transport *w);     /* nothing will come any more, or reach the peer */
+    bool answers; /* its clients wait for answers, which carry the acknowledgements: none is sent by itself */
 };
 struct kl_net__transport {
     struct kl_net__loop *loop; /* this and ops: set before it is opened */
     const struct kl_net__transport_ops *ops;
     struct kl_net__relay *relay; /* NULL: we have the descriptor ourselves */
     int fd;
-    bool waiting;
+    bool waiting, paused;
 };
 enum kl_rc kl_net__transports_new(struct kl_net__loop *l, struct kl_err *err);
 void kl_net__transports_close(struct kl_net__loop *l); /* its memory goes after the loop */
 /* Takes the socket; what it has read already stays with the caller. */
 void kl_net__transport_open(struct kl_net__transport *w, h2o_socket_t *sock);
+/* The same while h2o still has the socket, which it has to close next. False: no descriptor is left. */
+bool kl_net__transport_share(struct kl_net__transport *w, h2o_socket_t *sock);
+void kl_net__transport_read(struct kl_net__transport *w, bool read); /* whether `input` is called; of a shared one */
 void kl_net__transport_close(struct kl_net__transport *w);
 /* As many bytes as go at once, 0 or more; -1: nothing will any more. */
 ssize_t kl_net__transport_send(struct kl_net__transport *w, struct iovec *iov, size_t n);
@@ -621,6 +634,11 @@ void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move);
 void kl_net__ws_stop_all(struct kl_net__loop *l);
 void kl_net__ws_hang_up(struct kl_net__loop *l); /* those that have nothing more to send */
 void kl_net__ws_free_all(struct kl_net__loop *l);
+
+/* ==== pg_door.c: PostgreSQL's protocol; net/pg.h has the rest ==== */
+void kl_net__pg_open(struct kl_net__conn *from); /* with what h2o has read; h2o closes its socket next */
+void kl_net__pg_look(struct kl_net__loop *l);    /* ends the sessions whose time has come, or whose server stops */
+void kl_net__pg_free_all(struct kl_net__loop *l);
 
 /* ==== endpoints: each answers the request ==== */
 void kl_net__ws_upgrade(struct kl_net__request *r);

@@ -11,6 +11,19 @@
 
 #define TOKEN_MAX 8192
 
+struct kl_net__login *kl_net__login_of(const struct kl_net__identity *who, uint64_t generation) {
+    struct kl_net__login *login = kl_xmalloc(sizeof *login + who->user.len + who->claims.len);
+    *login = (struct kl_net__login){.generation = generation,
+        .claims_generation = generation,
+        .expires_s = who->expires_s,
+        .grant = who->grant,
+        .claims_len = (uint16_t)who->claims.len,
+        .user_len = (uint8_t)who->user.len};
+    memcpy(login->user, who->user.ptr, who->user.len);
+    memcpy(login->user + who->user.len, who->claims.ptr, who->claims.len);
+    return login;
+}
+
 enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err) {
     struct kl_net__identity who;
@@ -26,16 +39,7 @@ enum kl_rc kl_net__login_new(
         rc = kl_fail(err, KL_E_TOKEN_EXPIRED, "Token expired");
     }
     if (rc == KL_OK) {
-        struct kl_net__login *login = kl_xmalloc(sizeof *login + who.user.len + who.claims.len);
-        *login = (struct kl_net__login){.generation = generation,
-            .claims_generation = generation,
-            .expires_s = who.expires_s,
-            .grant = who.grant,
-            .claims_len = (uint16_t)who.claims.len,
-            .user_len = (uint8_t)who.user.len};
-        memcpy(login->user, who.user.ptr, who.user.len);
-        memcpy(login->user + who.user.len, who.claims.ptr, who.claims.len);
-        *ret = login;
+        *ret = kl_net__login_of(&who, generation);
     }
     kl_arena_deinit(&arena);
     return rc;

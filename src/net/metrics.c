@@ -60,7 +60,9 @@ static void put_build(struct kl_buf *b, const char *name, const struct figures *
 
 static void put_connections(struct kl_buf *b, const char *name, const struct figures *f) {
     uint64_t all = f->net.connections, websockets = KL_MIN(f->net.websockets, all);
-    put_value(b, name, "{protocol=\"http\"}", all - websockets);
+    uint64_t postgres = KL_MIN(f->net.postgres, all - websockets);
+    put_value(b, name, "{protocol=\"http\"}", all - websockets - postgres);
+    put_value(b, name, "{protocol=\"postgres\"}", postgres);
     put_value(b, name, "{protocol=\"websocket\"}", websockets);
 }
 
@@ -226,6 +228,10 @@ static const struct metric metrics[] = {
     {"connections_accepted_total", COUNTER, "Connections taken.", AT(net.accepted)},
     {"connections_refused_total", COUNTER, "Connections closed at once, above performance.max_connections.",
         AT(net.refused)},
+    {"postgres_statements_total", COUNTER, "Statements that PostgreSQL's clients had the engine run.",
+        AT(net.pg_statements)},
+    {"postgres_errors_total", COUNTER, "Those that failed, or could not be prepared.", AT(net.pg_errors)},
+    {"postgres_refused_logins_total", COUNTER, "Logins of such clients that were refused.", AT(net.pg_refused)},
     {"http_requests_total", COUNTER, "Requests that arrived, upgrades to WebSocket among them.", AT(net.requests)},
     {"http_requests_in_progress", GAUGE, "Requests without an answer yet, this one among them.", AT(net.in_progress)},
     {"http_responses_total", COUNTER, "Answers by class of status; 1xx are upgrades to WebSocket.", BY(put_responses)},

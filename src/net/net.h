@@ -1,4 +1,4 @@
-/* HTTP and WebSocket server. The only folder that includes h2o.h.
+/* HTTP and WebSocket server, and the door for PostgreSQL's clients. The only folder that includes h2o.h.
  *
  * One struct kl_net serves all loops: each has its own listener (SO_REUSEPORT), h2o context,
  * authentication cache and rate-limit table. */
@@ -15,6 +15,13 @@ struct kl_net_cors {
     bool any_origin, credentials;
     const char *methods, *headers, *expose; /* comma lists */
     uint32_t max_age_s;
+};
+struct kl_net_postgres {
+    bool enabled;
+    const char *tls_cert, *tls_key;    /* paths; empty: no TLS */
+    bool require_tls;                  /* of other machines */
+    uint32_t max_connections_per_user; /* 0: no limit */
+    int64_t statement_timeout_ms;      /* the engine's */
 };
 struct kl_net_options {
     struct kl_engine *engine;
@@ -43,6 +50,7 @@ struct kl_net_options {
     const char *const *trusted_proxies; /* addresses or CIDR ranges */
     size_t n_trusted_proxies;
     struct kl_net_cors cors;
+    struct kl_net_postgres postgres;
     const char *public_origin; /* or NULL */
     bool ui;                   /* serve the Admin UI */
     const char *ui_path;       /* a folder with its files, or NULL: those in the binary */
@@ -75,8 +83,10 @@ struct kl_net_stats {
     uint64_t connections_peak, websockets_peak; /* the most at a time since the start */
     uint64_t accepted, refused;                 /* connections; refused: for want of room */
     uint64_t requests, in_progress, overloads;
-    uint64_t forwarded, forward_failures; /* requests that the leader has answered; has not */
-    uint64_t moved;                       /* times that a client was asked to go to another server */
+    uint64_t forwarded, forward_failures;          /* requests that the leader has answered; has not */
+    uint64_t moved;                                /* times that a client was asked to go to another server */
+    uint64_t postgres;                             /* open connections of that protocol; they are connections too */
+    uint64_t pg_statements, pg_errors, pg_refused; /* refused: logins */
     uint64_t responses[KL_NET_CLASSES];
     uint64_t errors[KL_E_COUNT_];        /* answered over HTTP */
     struct kl_histogram_sum duration_ns; /* of requests that were answered, but for waits for messages */

@@ -7,7 +7,7 @@
  * Ending: stop (listeners closed, WebSockets told to go, keep-alive off) -> the engine finishes
  * what was accepted, its answers are sent -> finish (idle connections see end of file; loops end
  * when every connection is gone or time is up) -> free. */
-#include "net/internal.h"
+#include "net/pg.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -57,18 +57,12 @@ static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint
     return true;
 }
 
-static void uncount_address(_Atomic uint32_t *same_address) {
-    if (same_address) {
-        atomic_fetch_sub_explicit(same_address, 1, memory_order_relaxed);
-    }
-}
-
 static void on_conn_closed(void *data) {
     struct kl_net__conn *c = data;
     if (c->linger >= 0) {
         kl_net__linger(c->loop, c->linger);
     }
-    uncount_address(c->same_address);
+    kl_net__uncount_address(c->same_address);
     kl_net__list_del(&c->answered);
     kl_net__list_del(&c->link);
     atomic_fetch_sub_explicit(&c->loop->net->connections, 1, memory_order_relaxed);
@@ -82,6 +76,21 @@ static bool peer_of(uv_tcp_t *tcp, struct kl_ip *ret) {
     int len = sizeof sa;
     return uv_tcp_getpeername(tcp, (struct sockaddr *)&sa, &len) == 0 &&
            kl_ip_from_sockaddr((struct sockaddr *)&sa, ret);
+}
+
+/* A message of PostgreSQL's protocol begins with its length, of which the first byte is 0. h2o closes its end of such a
+ * connection when it is told of an error. */
+static void on_first_read(h2o_socket_t *sock, const char *err) {
+    struct kl_net__conn *c = sock->on_close.data;
+    if (!err && sock->input->size == 0) {
+        return;
+    }
+    sock->_cb.read = c->first_read;
+    if (!err && sock->input->bytes[0] == '\0' && c->loop->net->o.postgres.enabled) {
+        kl_net__pg_open(c);
+        err = h2o_socket_error_closed;
+    }
+    sock->_cb.read(sock, err);
 }
 
 static void on_connection(uv_stream_t *listener, int status) {
@@ -125,6 +134,8 @@ static void on_connection(uv_stream_t *listener, int status) {
     now.tv_usec = (suseconds_t)(ms % 1000 * 1000);
     h2o_http1_accept(&l->accept, sock, now);
     kl_net__body_watch(c);
+    c->first_read = sock->_cb.read;
+    sock->_cb.read = on_first_read;
 }
 
 /* ---- listening ---- */
@@ -288,6 +299,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     kl_net__list_init(&l->sending);
     kl_net__list_init(&l->upstreams);
     kl_net__list_init(&l->calls);
+    kl_net__list_init(&l->pgs);
     l->loop = kl_loop_new(i);
     if (!l->loop) {
         return kl_fail(err, KL_E_NOMEM, "no resources left for a network loop");
@@ -340,6 +352,9 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     kl_net_set_root_token(n, o->root_token);
     init_config(n);
     enum kl_rc rc = parse_proxies(n, err);
+    if (rc == KL_OK && o->postgres.enabled) {
+        rc = kl_net__certificate_new(&n->o, &n->certificate, err);
+    }
     if (rc == KL_OK && o->ui) {
         rc = kl_net__ui_init(&n->ui, o->ui_path, err);
     }
@@ -387,6 +402,7 @@ static void on_stop(struct kl_task *t) {
         l->listening = false;
         uv_close((uv_handle_t *)&l->listener, NULL);
         kl_net__ws_stop_all(l);
+        kl_net__pg_look(l);
         kl_net__upstreams_close(l);
     }
     if (l->n_requests == 0) {
@@ -453,7 +469,7 @@ static void on_finish_timer(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     bool late = kl_clock_mono_ms() >= l->finish_at_ms;
     kl_net__ws_hang_up(l);
-    if ((l->conns.next != &l->conns || l->n_websockets) && !late) {
+    if ((l->conns.next != &l->conns || l->n_websockets || l->pgs.next != &l->pgs) && !late) {
         hang_up(l);
         return;
     }
@@ -483,6 +499,7 @@ static void free_loop(struct kl_net__loop *l) {
         return;
     }
     kl_net__ws_free_all(l);
+    kl_net__pg_free_all(l);
     if (l->listening) {
         uv_close((uv_handle_t *)&l->listener, NULL);
     }
@@ -518,6 +535,7 @@ void kl_net_free(struct kl_net *n) {
     }
     h2o_config_dispose(&n->config);
     SSL_CTX_free(n->tls);
+    kl_net__certificate_free(n->certificate);
     kl_login_codes_free(n->codes);
     kl_budget_free(n->staging);
     kl_limiter_free(n->requests);

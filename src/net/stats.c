@@ -3,6 +3,12 @@
 
 #include <stdio.h>
 
+void kl_net__uncount_address(_Atomic uint32_t *same_address) {
+    if (same_address) {
+        atomic_fetch_sub_explicit(same_address, 1, memory_order_relaxed);
+    }
+}
+
 void kl_net__count_up(_Atomic uint64_t *count, _Atomic uint64_t *peak) {
     uint64_t now = atomic_fetch_add_explicit(count, 1, memory_order_relaxed) + 1;
     uint64_t before = atomic_load_explicit(peak, memory_order_relaxed);
@@ -18,6 +24,9 @@ static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
     ret->accepted += atomic_load(&c->accepted);
     ret->forwarded += atomic_load(&c->forwarded);
     ret->forward_failures += atomic_load(&c->forward_failures);
+    ret->pg_statements += atomic_load(&c->pg_statements);
+    ret->pg_errors += atomic_load(&c->pg_errors);
+    ret->pg_refused += atomic_load(&c->pg_refused);
     ret->moved += atomic_load(&c->moved);
     ret->refused += atomic_load(&c->refused);
     for (size_t i = 0; i < KL_NET_CLASSES; i++) {
@@ -34,6 +43,7 @@ static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
 void kl_net_stats(struct kl_net *n, struct kl_net_stats *ret) {
     *ret = (struct kl_net_stats){.connections = atomic_load(&n->connections),
         .websockets = atomic_load(&n->n_websockets),
+        .postgres = atomic_load(&n->n_postgres),
         .connections_peak = atomic_load(&n->connections_peak),
         .websockets_peak = atomic_load(&n->websockets_peak)};
     for (unsigned i = 0; i < n->n_loops; i++) {

@@ -49,9 +49,11 @@ static void acknowledge(int fd) {
 
 static void read_some(struct kl_net__transport *w) {
     struct kl_net__transports *all = w->loop->transports;
-    ssize_t n = recv(w->fd, all->input, sizeof all->input, 0);
+    ssize_t n = w->paused ? 0 : recv(w->fd, all->input, sizeof all->input, 0); /* paused: it has hung up */
     if (n > 0) {
-        acknowledge(w->fd);
+        if (!w->ops->answers) {
+            acknowledge(w->fd);
+        }
         w->ops->input(w, all->input, (size_t)n);
     } else if (n == 0 || (errno != EAGAIN && errno != EINTR)) {
         w->ops->gone(w);
@@ -66,8 +68,9 @@ static void on_events(uv_poll_t *poll, int status, int events) {
     (void)events;
     all->end = batch + KL_MAX(n, 0);
     for (all->at = batch; all->at < all->end; all->at++) {
-        if (all->at->data.ptr && (all->at->events & ~(uint32_t)EPOLLOUT)) {
-            read_some(all->at->data.ptr);
+        struct kl_net__transport *from = all->at->data.ptr;
+        if (from && (all->at->events & ~(uint32_t)(from->paused ? EPOLLOUT | EPOLLIN : EPOLLOUT))) {
+            read_some(from);
         }
         if (all->at->data.ptr && (all->at->events & EPOLLOUT)) {
             struct kl_net__transport *w = all->at->data.ptr;
@@ -78,14 +81,11 @@ static void on_events(uv_poll_t *poll, int status, int events) {
 }
 
 static bool watch(struct kl_net__transport *w, int how) {
-    struct epoll_event e = {.events = EPOLLIN | (w->waiting ? EPOLLOUT : 0u), .data.ptr = w};
+    struct epoll_event e = {.events = (w->paused ? EPOLLRDHUP : EPOLLIN) | (w->waiting ? EPOLLOUT : 0u), .data.ptr = w};
     return epoll_ctl(w->loop->transports->epoll, how, w->fd, &e) == 0;
 }
 
-static bool take_over(struct kl_net__transport *w, h2o_socket_t *sock) {
-    if (sock->ssl || kl_fault("net.take_over")) {
-        return false;
-    }
+static bool share(struct kl_net__transport *w, h2o_socket_t *sock) {
     w->fd = fcntl(h2o_socket_get_fd(sock), F_DUPFD_CLOEXEC, 0);
     if (w->fd < 0) {
         return false;
@@ -96,7 +96,6 @@ static bool take_over(struct kl_net__transport *w, h2o_socket_t *sock) {
     }
     /* still one connection, though h2o has one less */
     atomic_fetch_add_explicit(&w->loop->net->connections, 1, memory_order_relaxed);
-    h2o_socket_close(sock);
     return true;
 }
 
@@ -166,14 +165,28 @@ static void watch_peer(int fd) {
 
 void kl_net__transport_open(struct kl_net__transport *w, h2o_socket_t *sock) {
     w->fd = -1;
-    w->waiting = false;
+    w->waiting = w->paused = false;
     w->relay = NULL;
     watch_peer(h2o_socket_get_fd(sock));
-    if (!take_over(w, sock)) {
+    if (!sock->ssl && !kl_fault("net.take_over") && share(w, sock)) {
+        h2o_socket_close(sock);
+    } else {
         w->relay = kl_xmalloc(sizeof *w->relay);
         *w->relay = (struct kl_net__relay){.sock = sock};
         sock->data = w;
         h2o_socket_read_start(sock, on_relay_read);
+    }
+}
+
+bool kl_net__transport_share(struct kl_net__transport *w, h2o_socket_t *sock) {
+    watch_peer(h2o_socket_get_fd(sock));
+    return share(w, sock);
+}
+
+void kl_net__transport_read(struct kl_net__transport *w, bool read) {
+    if (w->paused == read) {
+        w->paused = !read;
+        KL_ASSERT(!w->relay && watch(w, EPOLL_CTL_MOD));
     }
 }
 

@@ -191,7 +191,7 @@ static void on_writable(struct kl_net__transport *w) {
 
 static void on_gone(struct kl_net__transport *w) { destroy(ws_of(w)); }
 
-static const struct kl_net__transport_ops transport_ops = {on_input, on_writable, on_gone};
+static const struct kl_net__transport_ops transport_ops = {.input = on_input, .writable = on_writable, .gone = on_gone};
 
 static void on_frames_ready(void *ctx) {
     struct kl_net__ws *ws = ctx;

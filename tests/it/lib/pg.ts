@@ -198,7 +198,7 @@ export class Postgres {
     }
     throw new Error(`PostgreSQL is not ready after 30 s: ${log}`);
   }
-  private get socket(): string {
+  get socket(): string {
     return join(this.dir, '.s.PGSQL.5432');
   }
 

@@ -1,0 +1,246 @@
+/* Who may come in by PostgreSQL's door. The server has to choose how it asks before it has seen a password:
+ *
+ *     the user name `token`              in clear: the password is a token, and the session is that token's user
+ *     an account without a verifier      in clear: its password, from which the verifier is made then, or its token
+ *     root without a password            in clear: the local root token
+ *     everybody else                     SCRAM; for a name that has no password, against a verifier that nothing opens
+ *
+ * Nothing is asked for in clear unless TLS or the loopback interface carries it. */
+#include "net/pg.h"
+
+#include <stdlib.h>
+
+#define TOKEN_USER "token"
+#define ARENA_BYTES ((size_t)1 << 20)
+
+struct kl_net__pg_login {
+    struct kl_net__pg *c;
+    struct kl_arena arena;
+    struct kl_pg_login asked;
+    struct kl_user account; /* whose verifier was offered; no id: none */
+    bool fresh, introduced;
+    struct kl_task task;
+    struct kl_auth_op op;
+};
+
+void kl_net__pg_login_free(struct kl_net__pg *c) {
+    if (c->logging_in != NULL) {
+        kl_arena_deinit(&c->logging_in->arena);
+        free(c->logging_in);
+        c->logging_in = NULL;
+    }
+}
+
+/* Each of the three ends the session's wait, after which the connection may be gone. */
+static void refuse(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
+    struct kl_net__loop *l = c->loop;
+    kl_count(&l->counts.pg_refused, 1);
+    kl_pg_refuse(c->session, rc, err);
+    kl_net__loop_release(l);
+}
+
+static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
+    struct kl_net__loop *l = c->loop;
+    uint8_t room[64];
+    kl_pg_challenge(c->session, verifier, c->tls != NULL ? kl_net__tls_binding(c->tls, room) : KL_SLICE_NONE);
+    kl_net__loop_release(l);
+}
+
+static void admit(struct kl_net__pg *c) {
+    struct kl_net__loop *l = c->loop;
+    const struct kl_net_options *o = &l->net->o;
+    struct kl_activity *a = kl_pg_activity(c->session);
+    struct kl_err err;
+    a->user = kl_net__login_user(c->login);
+    a->client_ip = kl_slice_str(c->ip_text);
+    enum kl_rc rc = kl_engine_connect(o->engine, a, o->postgres.max_connections_per_user, &err);
+    if (rc != KL_OK) {
+        refuse(c, rc, &err);
+        return;
+    }
+    c->listed = true;
+    kl_net__uncount_address(c->same_address);
+    c->same_address = NULL;
+    kl_net__pg_login_free(c);
+    kl_pg_accept(c->session, &(struct kl_session){.user = a->user,
+                                 .role = (enum kl_role)c->login->grant.role,
+                                 .client_ip = a->client_ip,
+                                 .claims = kl_net__login_claims(c->login),
+                                 .acts_for_all = c->login->grant.acts_for_all});
+    kl_net__loop_release(l);
+}
+
+static void refuse_password(struct kl_net__pg_login *in) {
+    struct kl_err err;
+    kl_fail(&err, KL_E_INVALID_CREDENTIALS, "password authentication failed for user \"%.*s\"",
+        KL_FMT(kl_utf8_cut(in->asked.user, KL_USER_ID_MAX)));
+    refuse(in->c, KL_E_INVALID_CREDENTIALS, &err);
+}
+
+/* ---- how to ask ---- */
+
+static void choose_challenge(struct kl_task *t) {
+    struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
+    struct kl_net__pg *c = in->c;
+    const struct kl_net_options *o = &c->loop->net->o;
+    struct kl_scram verifier;
+    struct kl_user u;
+    struct kl_err err;
+    bool is_private = c->tls != NULL || c->local, by_token = kl_slice_eq_str(in->asked.user, TOKEN_USER);
+    if (!in->fresh) {
+        refuse(c, kl_engine_not_fresh(o->engine, false, &err), &err);
+        return;
+    }
+    if (by_token && !is_private) {
+        kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "a token is not sent over a network in clear");
+        kl_err_hint(&err, "Connect with TLS: the server needs postgres.tls_cert and postgres.tls_key for it.");
+        refuse(c, KL_E_REMOTE_ACCESS_DENIED, &err);
+        return;
+    }
+    kl_scram_mock(o->tokens, in->asked.user, &verifier); /* for everybody, so that it takes the same time */
+    bool exists = kl_user_get(o->store, in->asked.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
+    bool has_verifier = exists && kl_scram_of(u.password_hash, &verifier);
+    bool has_other = exists && (u.password_hash.len > 0 || (c->local && kl_slice_eq_str(u.id, "root")));
+    in->account = has_verifier ? u : (struct kl_user){0};
+    challenge(c, by_token || (!has_verifier && has_other && is_private) ? NULL : &verifier);
+}
+
+void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
+    struct kl_net__pg *c = ctx;
+    const struct kl_net_options *o = &c->loop->net->o;
+    struct kl_net__pg_login *in = c->logging_in = kl_xcalloc(1, sizeof *in);
+    struct kl_err err;
+    kl_arena_init(&in->arena, ARENA_BYTES);
+    in->c = c;
+    in->asked.user = user;
+    in->task.run = choose_challenge;
+    kl_net__loop_hold(c->loop);
+    if (o->postgres.require_tls && c->tls == NULL && !c->local) {
+        refuse(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
+    } else if (!kl_engine_is_ready(o->engine)) {
+        refuse(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
+    } else if ((in->fresh = kl_net__loop_is_fresh(c->loop))) {
+        choose_challenge(&in->task);
+    } else {
+        kl_cluster_when_read(kl_engine_cluster(o->engine), c->loop->loop, &in->task, false, &in->fresh);
+    }
+}
+
+/* ---- passwords ---- */
+
+/* The login is that of the account as it was when its password was checked, and is compared with the newest one. */
+static void on_checked(struct kl_auth_op *op) {
+    struct kl_net__pg_login *in = op->ctx;
+    struct kl_net__pg *c = in->c;
+    const struct kl_user *u = op->proof != NULL ? &in->account : &op->record;
+    struct kl_net__identity who = {.user = u->id,
+        .grant = {.epoch = u->token_epoch, .role = (uint8_t)u->role, .acts_for_all = kl_user_acts_for_all(u)},
+        .expires_s = INT64_MAX - 1};
+    enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &who.claims, &op->err) : op->rc;
+    if (rc == KL_OK) {
+        c->login = kl_net__login_of(&who, UINT64_MAX);
+        rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_HOLDS ? KL_OK : KL_E_INVALID_CREDENTIALS;
+    }
+    if (rc == KL_OK) {
+        admit(c);
+    } else if (rc == KL_E_INVALID_CREDENTIALS) {
+        refuse_password(in);
+    } else {
+        refuse(c, rc, &op->err);
+    }
+}
+
+/* proof: how the password is known to be right; NULL: it has to be checked. */
+static void ask_engine(struct kl_net__pg_login *in, const char *proof) {
+    struct kl_net__pg *c = in->c;
+    in->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        .user = in->asked.user,
+        .password = in->asked.password,
+        .proof = proof,
+        .bare = true,
+        .loopback = c->local,
+        .client_ip = kl_slice_str(c->ip_text),
+        .address = kl_ip_site(&c->ip),
+        .cancelled = kl_pg_activity(c->session)->cancelled,
+        .arena = &in->arena,
+        .done = on_checked,
+        .ctx = in};
+    kl_engine_auth(c->loop->engine, &in->op);
+}
+
+static void take_scram(struct kl_net__pg_login *in) {
+    struct kl_net__pg *c = in->c;
+    struct kl_err err;
+    bool right = in->asked.proven && in->account.id.len > 0;
+    enum kl_rc rc = kl_engine_count_guess(c->loop->net->o.engine, kl_ip_site(&c->ip), in->asked.user, right, &err);
+    if (rc != KL_OK) {
+        refuse(c, rc, &err);
+    } else if (!right) {
+        refuse_password(in);
+    } else {
+        ask_engine(in, "SCRAM-SHA-256");
+    }
+}
+
+/* ---- tokens ---- */
+
+static void take_token(struct kl_net__pg_login *in);
+
+static void on_introduced(struct kl_net__introduction *introduction) {
+    struct kl_net__pg_login *in = introduction->ctx;
+    if (introduction->job.rc == KL_OK) {
+        take_token(in);
+    } else {
+        refuse(in->c, introduction->job.rc, &introduction->job.err);
+    }
+}
+
+static void take_token(struct kl_net__pg_login *in) {
+    struct kl_net__pg *c = in->c;
+    struct kl_err err;
+    enum kl_rc rc = kl_net__login_new(c->loop, in->asked.password, c->local, &c->login, &err);
+    if (rc != KL_OK && !in->introduced && kl_oidc_is_foreign(c->loop->net->o.oidc, in->asked.password)) {
+        in->introduced = true;
+        kl_net__introduce(c->loop, in->asked.password, on_introduced, in);
+    } else if (rc == KL_OK && (kl_slice_eq_str(in->asked.user, TOKEN_USER) ||
+                                  kl_slice_eq(in->asked.user, kl_net__login_user(c->login)))) {
+        admit(c);
+    } else if (rc == KL_OK || rc == KL_E_INVALID_CREDENTIALS) {
+        refuse_password(in);
+    } else {
+        refuse(c, rc, &err);
+    }
+}
+
+/* No password is as long as a JWT: bcrypt reads 72 bytes. */
+void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
+    struct kl_net__pg *c = ctx;
+    struct kl_net__pg_login *in = c->logging_in;
+    bool is_token = l->password.len > 72 || kl_net__is_root_token(c->loop->net, l->password);
+    struct kl_err err;
+    in->asked = *l;
+    kl_net__loop_hold(c->loop);
+    if (l->password.ptr == NULL) {
+        take_scram(in);
+    } else if (is_token) {
+        take_token(in);
+    } else if (kl_net__admit_auth(c->loop, &c->ip, false)) {
+        ask_engine(in, NULL);
+    } else {
+        refuse(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many logins from this address: try again"), &err);
+    }
+}
+
+/* ---- afterwards ---- */
+
+bool kl_net__pg_check_login(struct kl_net__pg *c) {
+    enum kl_grant_state state = kl_net__login_check(c->loop, c->login);
+    bool expired = c->login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= c->login->expires_s;
+    if (state != KL_GRANT_HOLDS || expired) {
+        kl_pg_end(c->session, "28000",
+            expired                   ? "terminating connection: its token has expired"
+            : state == KL_GRANT_STALE ? "terminating connection: the user's role or password was changed"
+                                      : "terminating connection: its login was ended, or the user was dropped");
+    }
+    return state == KL_GRANT_HOLDS && !expired;
+}

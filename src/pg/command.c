@@ -1,0 +1,127 @@
+/* Who runs a statement: the session itself, if it is in the table below, else the engine. And how its result goes to
+ * the client. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+/* The first one that fits counts. */
+static const struct kl_wire__command commands[] = {
+    {"begin", kl_wire__run_begin, .tag = "BEGIN"},
+    {"start transaction", kl_wire__run_begin, .tag = "START TRANSACTION"},
+    {"commit", kl_wire__run_commit, .tag = "COMMIT", .ends_failed = true},
+    {"end", kl_wire__run_commit, .tag = "COMMIT", .ends_failed = true},
+    {"rollback", kl_wire__run_rollback, .tag = "ROLLBACK", .ends_failed = true},
+    {"abort", kl_wire__run_rollback, .tag = "ROLLBACK", .ends_failed = true},
+    {"savepoint", kl_wire__run_savepoint, .tag = "SAVEPOINT"},
+    {"release", kl_wire__run_release, .tag = "RELEASE"},
+    {"set session characteristics as transaction", kl_wire__run_set_characteristics, .tag = "SET"},
+    {"set", kl_wire__run_set, .tag = "SET", .matches = kl_wire__is_set},
+    {"reset", kl_wire__run_reset, .tag = "RESET"},
+    {"show", kl_wire__run_show, .tag = "SHOW", .matches = kl_wire__is_show, .describe = kl_wire__describe_show},
+    {"discard", kl_wire__run_discard, .tag = "DISCARD"},
+    {"prepare", kl_wire__run_prepare, .tag = "PREPARE"},
+    {"execute", kl_wire__run_execute, .tag = "EXECUTE", .matches = kl_wire__is_execute,
+        .describe = kl_wire__describe_execute},
+    {"deallocate", kl_wire__run_deallocate, .tag = "DEALLOCATE"},
+};
+
+const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql) {
+    struct kl_wire__words first;
+    kl_wire__words_init(&first, s, sql);
+    for (size_t i = 0; i < KL_LEN(commands) && first.tok.kind == KL_TOK_WORD; i++) {
+        const struct kl_wire__command *c = &commands[i];
+        struct kl_wire__words w = first;
+        if ((w.tok.text.ptr[0] | 32) == c->words[0] && kl_wire__take(&w, c->words) && (!c->matches || c->matches(&w))) {
+            return c;
+        }
+    }
+    return NULL;
+}
+
+static struct kl_wire__words words_of(struct kl_pg *s, const struct kl_wire__text *text) {
+    struct kl_wire__words w;
+    kl_wire__words_init(&w, s, text->sql);
+    KL_ASSERT(kl_wire__take(&w, text->command->words));
+    return w;
+}
+
+enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *text) {
+    if (s->transaction.block != KL_WIRE__FAILED || text->sql.len == 0 ||
+        (text->command && text->command->ends_failed)) {
+        return KL_OK;
+    }
+    return kl_wire__fail(s, "25P02", "current transaction is aborted, commands ignored until end of transaction block");
+}
+
+/* A command has no use for parameters; those that the client names are text where it leaves that open. */
+void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
+    const struct kl_wire__command *c = st->text.command;
+    if (c == NULL && st->text.sql.len > 0) {
+        kl_wire__describe(s, st);
+        return;
+    }
+    for (size_t i = 0; i < st->description.n_params; i++) {
+        struct kl_type *t = (struct kl_type *)&st->description.params[i]; /* in the statement's arena */
+        t->id = t->id == KL_T_NULL ? KL_T_TEXT : t->id;
+    }
+    if (c != NULL && c->describe != NULL) {
+        struct kl_wire__words w = words_of(s, &st->text);
+        s->rc = c->describe(&w, &st->arena, &st->description);
+    }
+}
+
+void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p) {
+    const struct kl_wire__command *c = p->text.command;
+    p->has_run = true;
+    if (c == NULL) {
+        kl_wire__exec(s, p);
+        return;
+    }
+    struct kl_wire__words w = words_of(s, &p->text);
+    kl_wire__current(s);
+    strcpy(p->result.tag, c->tag);
+    c->run(&w, p);
+}
+
+/* ---- the result ---- */
+
+/* The count in a tag is that of the rows since the last Execute. */
+static void complete(struct kl_pg *s, struct kl_pg_result *r) {
+    char *count = strrchr(r->tag, ' ');
+    if (r->has_rows && count != NULL && count[1] >= '0' && count[1] <= '9') {
+        struct kl_buf tag = kl_buf_on(r->tag, sizeof r->tag);
+        tag.len = (size_t)(count + 1 - r->tag);
+        kl_buf_u64(&tag, s->rows_sent);
+        r->tag[tag.len] = '\0';
+    }
+    if (r->notice.len > 0) {
+        kl_wire__put_notice(s, r->notice);
+    }
+    kl_wire__put_complete(s, r->tag);
+}
+
+void kl_wire__send_rows(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->portal;
+    struct kl_slice rows = kl_buf_view(&p->result.rows);
+    size_t from = p->sent;
+    if (s->request.x.cancelled && from > 0 && from < rows.len) {
+        s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
+        return;
+    }
+    for (; p->sent < rows.len && s->rows_left > 0 && p->sent - from < KL_WIRE__OUTPUT_BYTES; s->rows_left--) {
+        uint32_t length;
+        memcpy(&length, rows.ptr + p->sent + 1, sizeof length);
+        p->sent += 1 + (size_t)__builtin_bswap32(length);
+        s->rows_sent++;
+    }
+    if (p->sent > from) {
+        kl_buf_append(&s->out, rows.ptr + from, p->sent - from);
+    }
+    if (s->rows_left == 0) { /* also when there are no more, as in PostgreSQL */
+        kl_wire__put_empty(s, 's');
+    } else if (p->sent < rows.len) {
+        kl_wire__then(s, kl_wire__send_rows);
+    } else {
+        complete(s, &p->result);
+    }
+}

@@ -1,0 +1,214 @@
+/* PREPARE, EXECUTE and DEALLOCATE. Their statements have the same names as those of Parse.
+ *
+ * The engine reads what stands in their parentheses, as the list of a SELECT: types as casts of NULL, arguments as
+ * they are. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+/* Appends the items in parentheses, each between `before` and `after`. */
+static enum kl_rc take_list(struct kl_wire__words *w, const char *before, const char *after, struct kl_buf *out) {
+    const char *from = w->tok.text.ptr;
+    kl_buf_puts(out, "SELECT ");
+    for (size_t depth = 1; depth > 0; kl_wire__advance(w)) {
+        char sign = w->tok.punct;
+        depth += (size_t)(sign == '(' || sign == '[');
+        depth -= (size_t)(sign == ')' || sign == ']');
+        bool ends_item = depth == 0 || (depth == 1 && sign == ',');
+        if (w->tok.kind == KL_TOK_END || (ends_item && w->tok.text.ptr == from)) {
+            return kl_wire__syntax_error(w);
+        }
+        if (ends_item) {
+            kl_buf_printf(out, "%s%.*s%s%s", before, (int)(w->tok.text.ptr - from), from, after, depth > 0 ? "," : "");
+            from = w->tok.text.ptr + 1;
+        }
+    }
+    return out->failed ? kl_wire__no_memory(w->s) : KL_OK;
+}
+
+/* What went wrong in a helper has no place in the client's text. */
+static bool helper_failed(struct kl_pg *s) {
+    kl_wire__err(s)->position = 0;
+    return s->rc != KL_OK;
+}
+
+/* ---- PREPARE ---- */
+
+static void add_prepared(struct kl_pg *s) {
+    if (s->rc == KL_OK) {
+        kl_wire__statement_add(s, s->statement);
+        s->statement = NULL;
+    }
+}
+
+static void describe_prepared(struct kl_pg *s) {
+    s->text = s->statement->text;
+    kl_wire__then(s, add_prepared);
+    kl_wire__describe(s, s->statement);
+}
+
+static void take_types(struct kl_pg *s) {
+    if (helper_failed(s)) {
+        return;
+    }
+    const struct kl_pg_result *r = &s->helper->result;
+    struct kl_type *types = KL_ARENA_ARRAY(&s->statement->arena, struct kl_type, r->n_cols);
+    if (types == NULL) {
+        kl_wire__no_memory(s);
+        return;
+    }
+    for (size_t i = 0; i < r->n_cols; i++) {
+        types[i] = r->cols[i].type;
+    }
+    s->statement->description = (struct kl_description){.params = types, .n_params = r->n_cols};
+    describe_prepared(s);
+}
+
+static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *types) {
+    static const char *const verbs[] = {"select", "insert", "update", "delete", "with", "values", "table", "("};
+    struct kl_pg *s = w->s;
+    struct kl_slice name;
+    KL_TRY(kl_wire__take_name(w, &p->arena, &name));
+    if (kl_slice_eq_str(name, "transaction") && w->tok.kind == KL_TOK_STRING) {
+        return kl_wire__fail(s, "0A000", "prepared transactions are not supported");
+    }
+    KL_TRY(kl_wire__take_sign(w, '(') ? take_list(w, "CAST(NULL AS ", ")", types) : KL_OK);
+    bool has_as = kl_wire__take(w, "as"), can = false;
+    for (size_t i = 0; i < KL_LEN(verbs) && has_as; i++) {
+        can = can || kl_slice_ieq_str(w->tok.text, verbs[i]);
+    }
+    if (!can) {
+        return kl_wire__syntax_error(w);
+    }
+    /* From the statement's first word on, so that positions count as in the client's text when it has only this one. */
+    struct kl_wire__statement *st = kl_wire__statement_new(s, name, p->text.sql);
+    if (st == NULL) {
+        return s->rc;
+    }
+    st->text.sql = kl_slice_from(st->text.sent, (size_t)(w->tok.text.ptr - p->text.sql.ptr));
+    kl_wire__statement_unref(s->statement);
+    s->statement = st;
+    return KL_OK;
+}
+
+void kl_wire__run_prepare(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_buf types = {0};
+    if (read_prepare(w, p, &types) == KL_OK) {
+        kl_wire__then(w->s, types.len > 0 ? take_types : describe_prepared);
+        if (types.len > 0) {
+            kl_wire__exec_helper(w->s, kl_buf_view(&types));
+        }
+    }
+    kl_buf_deinit(&types);
+}
+
+/* ---- EXECUTE ---- */
+
+bool kl_wire__is_execute(struct kl_wire__words *w) { return !kl_wire__take(w, "as"); }
+
+enum kl_rc kl_wire__describe_execute(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+    struct kl_pg_result columns = {0};
+    struct kl_slice name;
+    KL_TRY(kl_wire__take_name(w, arena, &name));
+    const struct kl_wire__statement *st = kl_map_get(&w->s->statements, name);
+    if (st == NULL || !st->description.has_rows) {
+        return KL_OK;
+    }
+    kl_wire__result_init(&columns, arena);
+    KL_TRY(columns.sink.begin(&columns.sink, st->description.cols, st->description.n_cols, kl_wire__err(w->s)));
+    ret->has_rows = true;
+    ret->cols = columns.cols;
+    ret->n_cols = columns.n_cols;
+    return KL_OK;
+}
+
+/* From the helper's only row, in which they are text. */
+static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, struct kl_slice row) {
+    const struct kl_description *d = &s->statement->description;
+    struct kl_val *vals = KL_ARENA_ARRAY(&p->arena, struct kl_val, d->n_params + 1);
+    struct kl_reader r;
+    kl_reader_init(&r, kl_arena_dup(&p->arena, row));
+    if (vals == NULL || r.ptr == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    kl_read_bytes(&r, 5);
+    size_t n = kl_read_be16(&r);
+    if (n != d->n_params) {
+        return kl_wire__fail(
+            s, "42601", "wrong number of parameters for prepared statement \"%.*s\"", KL_FMT(s->statement->name));
+    }
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_pg_read_value(d->params[i], false, kl_wire__read_field(&r), &p->arena, &vals[i], kl_wire__err(s)));
+    }
+    p->params = vals;
+    p->param_types = d->params;
+    p->n_params = n;
+    return KL_OK;
+}
+
+static void forget_position(struct kl_pg *s) { helper_failed(s); }
+
+static void run_prepared(struct kl_pg *s, struct kl_slice arguments) {
+    struct kl_wire__portal *p = s->portal;
+    struct kl_wire__text own = p->text;
+    s->rc = read_arguments(s, p, arguments);
+    if (s->rc == KL_OK) {
+        p->text = (struct kl_wire__text){.sql = s->statement->text.sql};
+        kl_wire__then(s, forget_position);
+        kl_wire__exec(s, p);
+        p->text = own;
+    }
+}
+
+static void take_arguments(struct kl_pg *s) {
+    if (!helper_failed(s)) {
+        run_prepared(s, kl_buf_view(&s->helper->result.rows));
+    }
+}
+
+static enum kl_rc read_execute(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *arguments) {
+    struct kl_pg *s = w->s;
+    struct kl_slice name;
+    KL_TRY(kl_wire__take_name(w, &p->arena, &name));
+    KL_TRY(kl_wire__take_sign(w, '(') ? take_list(w, "(", ")", arguments) : KL_OK);
+    KL_TRY(kl_wire__need_end(w));
+    struct kl_wire__statement *st = kl_wire__statement_find(s, name);
+    if (st == NULL) {
+        return s->rc;
+    }
+    if (st->text.command != NULL || st->text.sql.len == 0) {
+        return kl_wire__fail(s, "0A000", "EXECUTE runs queries, INSERT, UPDATE and DELETE");
+    }
+    st->refs++;
+    kl_wire__statement_unref(s->statement);
+    s->statement = st;
+    return KL_OK;
+}
+
+void kl_wire__run_execute(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_buf arguments = {0};
+    enum kl_rc rc = read_execute(w, p, &arguments);
+    if (rc == KL_OK && arguments.len > 0) {
+        kl_wire__then(w->s, take_arguments);
+        kl_wire__exec_helper(w->s, kl_buf_view(&arguments));
+    } else if (rc == KL_OK) {
+        run_prepared(w->s, KL_S(""));
+    }
+    kl_buf_deinit(&arguments);
+}
+
+/* ---- DEALLOCATE ---- */
+
+void kl_wire__run_deallocate(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_slice name;
+    kl_wire__take(w, "prepare");
+    if (kl_wire__take(w, "all")) {
+        strcpy(p->result.tag, "DEALLOCATE ALL");
+        if (kl_wire__need_end(w) == KL_OK) {
+            kl_wire__statements_close(w->s);
+        }
+    } else if (kl_wire__take_name(w, &p->arena, &name) == KL_OK && kl_wire__need_end(w) == KL_OK &&
+               kl_wire__statement_find(w->s, name) != NULL) {
+        kl_wire__statement_close(w->s, name);
+    }
+}

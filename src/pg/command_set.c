@@ -1,0 +1,255 @@
+/* SET, RESET, SHOW and DISCARD. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+/* ---- names and values ---- */
+
+/* Those with a grammar of their own, in SET without = or TO. */
+static const char *take_special_name(struct kl_wire__words *w) {
+    static const struct {
+        const char *words, *name;
+    } special[] = {{"time zone", "TimeZone"}, {"transaction isolation level", "transaction_isolation"},
+        {"session authorization", "session_authorization"}, {"names", "client_encoding"}, {"schema", "search_path"},
+        {"role", "role"}, {"xml option", "xmloption"}};
+    for (size_t i = 0; i < KL_LEN(special); i++) {
+        struct kl_wire__words after = *w;
+        if (kl_wire__take(&after, special[i].words) && after.tok.punct != '.') {
+            *w = after;
+            return special[i].name;
+        }
+    }
+    return NULL;
+}
+
+static enum kl_rc take_setting(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    *ret = kl_slice_str(take_special_name(w));
+    if (ret->ptr != NULL) {
+        return KL_OK;
+    }
+    KL_TRY(kl_wire__take_name(w, arena, ret));
+    while (ret->len < 200 && kl_wire__take_sign(w, '.')) {
+        struct kl_slice part;
+        KL_TRY(kl_wire__take_name(w, arena, &part));
+        *ret = kl_slice_str(kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(part)));
+        KL_TRY(ret->ptr != NULL ? KL_OK : kl_wire__no_memory(w->s));
+    }
+    return KL_OK;
+}
+
+static void put_identifier(struct kl_slice name, struct kl_buf *out) {
+    bool plain = name.len > 0 && !(name.ptr[0] >= '0' && name.ptr[0] <= '9');
+    for (size_t i = 0; i < name.len; i++) {
+        char c = name.ptr[i];
+        plain = plain && ((c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_');
+    }
+    kl_buf_puts(out, plain ? "" : "\"");
+    for (size_t i = 0; i < name.len; i++) {
+        kl_buf_append(out, "\"", name.ptr[i] == '"');
+        kl_buf_putc(out, name.ptr[i]);
+    }
+    kl_buf_puts(out, plain ? "" : "\"");
+}
+
+/* A number, a word or a string. */
+static enum kl_rc take_item(struct kl_wire__words *w, struct kl_arena *arena, bool is_name, struct kl_buf *out) {
+    struct kl_slice item;
+    if (kl_wire__take_sign(w, '-')) {
+        kl_buf_putc(out, '-');
+    } else {
+        kl_wire__take_sign(w, '+');
+    }
+    if (w->tok.kind == KL_TOK_INT || w->tok.kind == KL_TOK_NUMBER) {
+        item = w->tok.text;
+        kl_wire__advance(w);
+    } else if (w->tok.kind == KL_TOK_STRING) {
+        KL_TRY(kl_sql__string(&w->tok, arena, &item) == KL_OK ? KL_OK : kl_wire__syntax_error(w));
+        kl_wire__advance(w);
+    } else {
+        KL_TRY(kl_wire__take_name(w, arena, &item));
+    }
+    if (is_name) {
+        put_identifier(item, out);
+    } else {
+        kl_buf_slice(out, item);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc take_value(
+    struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice name, struct kl_buf *out) {
+    const struct kl_setting_def *d = kl_setting_find(name);
+    bool is_interval = kl_slice_eq_str(name, "TimeZone") && kl_wire__take(w, "interval");
+    KL_TRY(take_item(w, arena, d != NULL && (d->flags & KL_SETTING_NAMES), out));
+    while (!out->failed && kl_wire__take_sign(w, ',')) {
+        kl_buf_puts(out, ", ");
+        KL_TRY(take_item(w, arena, d != NULL && (d->flags & KL_SETTING_NAMES), out));
+    }
+    if (is_interval && !kl_wire__take(w, "hour to minute")) {
+        kl_wire__take(w, "hour");
+    }
+    return out->failed ? kl_wire__fail(w->s, "22023", "a setting has at most %d bytes", KL_SETTING_VALUE_MAX) : KL_OK;
+}
+
+/* ---- SET and RESET ---- */
+
+static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, enum kl_setting_scope scope) {
+    if (kl_slice_ieq_str(name, "session_authorization")) {
+        if (value.ptr != NULL && !kl_slice_eq(value, s->who.user)) {
+            kl_wire__fail(s, "42501", "permission denied to set session authorization");
+            kl_err_hint(kl_wire__err(s), "SET ROLE runs statements as another user.");
+            return;
+        }
+        name = KL_S("role");
+        value = KL_SLICE_NONE;
+    }
+    s->rc = kl_settings_set(s->connection.settings, name, value, scope, kl_wire__err(s));
+    const struct kl_wire__current *c = kl_wire__current(s);
+    const struct kl_wire__transaction *t = &s->transaction;
+    if (s->rc == KL_OK && kl_slice_ieq_str(name, "transaction_isolation") && t->has_run &&
+        t->read_committed != c->read_committed) {
+        kl_wire__fail(s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
+    } else if (s->rc == KL_OK && kl_slice_ieq_str(name, "role") && c->role.len > 0) {
+        kl_wire__exec_helper(s, KL_S("SELECT 1")); /* every statement checks the role; this one says so at once */
+    }
+}
+
+/* SET CONSTRAINTS is the engine's. */
+bool kl_wire__is_set(struct kl_wire__words *w) { return !kl_wire__take(w, "constraints"); }
+
+void kl_wire__run_set(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    struct kl_wire__words after = *w;
+    char room[KL_SETTING_VALUE_MAX + 1];
+    struct kl_buf value = kl_buf_on(room, sizeof room);
+    struct kl_slice name;
+    bool local = kl_wire__take(&after, "local");
+    if ((local || (kl_wire__take(&after, "session") && !kl_slice_ieq_str(after.tok.text, "authorization"))) &&
+        after.tok.punct != '.') {
+        *w = after;
+    }
+    if (kl_wire__take(w, "transaction")) {
+        kl_wire__run_set_transaction(w, p);
+        return;
+    }
+    after = *w;
+    bool is_special = take_special_name(&after) != NULL;
+    if (take_setting(w, &p->arena, &name) != KL_OK) {
+        return;
+    }
+    if (w->tok.kind == KL_TOK_OP && kl_slice_eq_str(w->tok.text, "=-")) { /* one run of signs */
+        kl_buf_putc(&value, '-');
+        kl_wire__advance(w);
+    } else if (!kl_wire__take_sign(w, '=') && !kl_wire__take(w, "to") && !is_special) {
+        kl_wire__syntax_error(w);
+        return;
+    }
+    bool resets = kl_wire__take(w, "default") || (is_special && kl_wire__take(w, "local"));
+    if ((!resets && take_value(w, &p->arena, name, &value) != KL_OK) || kl_wire__need_end(w) != KL_OK) {
+        return;
+    }
+    if (local && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
+        kl_wire__put_warning(s, "25P01", "SET LOCAL can only be used in transaction blocks");
+    }
+    apply(s, name, resets ? KL_SLICE_NONE : kl_buf_view(&value), local ? KL_SETTING_LOCAL : KL_SETTING_SESSION);
+}
+
+void kl_wire__run_reset(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    struct kl_slice name;
+    if (kl_wire__take(w, "all")) {
+        s->rc = kl_wire__need_end(w) == KL_OK ? kl_settings_reset_all(s->connection.settings, kl_wire__err(s)) : s->rc;
+    } else if (take_setting(w, &p->arena, &name) == KL_OK && kl_wire__need_end(w) == KL_OK) {
+        apply(s, name, KL_SLICE_NONE, KL_SETTING_SESSION);
+    }
+}
+
+/* ---- DISCARD ---- */
+
+static void discard_all(struct kl_pg *s) {
+    if (s->transaction.block != KL_WIRE__IDLE) {
+        kl_wire__fail(s, "25001", "DISCARD ALL cannot run inside a transaction block");
+        return;
+    }
+    kl_wire__portals_close(s);
+    kl_wire__statements_close(s);
+    s->rc = kl_settings_reset_all(s->connection.settings, kl_wire__err(s));
+    if (s->rc == KL_OK) {
+        apply(s, KL_S("role"), KL_SLICE_NONE, KL_SETTING_SESSION);
+    }
+}
+
+/* A session has no plans of its own, and no numbers of sequences ahead. */
+void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    static const char *const kinds[] = {"ALL", "PLANS", "SEQUENCES"};
+    size_t i = 0;
+    while (i < KL_LEN(kinds) && !kl_wire__take(w, kinds[i])) {
+        i++;
+    }
+    if (i == KL_LEN(kinds)) {
+        kl_wire__syntax_error(w);
+    } else if (kl_wire__need_end(w) == KL_OK) {
+        snprintf(p->result.tag, sizeof p->result.tag, "DISCARD %s", kinds[i]);
+        if (i == 0) {
+            discard_all(w->s);
+        }
+    }
+}
+
+/* ---- SHOW ---- */
+
+/* SHOW TABLES and the other listings are the engine's. They are in the plural, or have more words. */
+bool kl_wire__is_show(struct kl_wire__words *w) {
+    struct kl_slice first = kl_sql__tok_body(&w->tok);
+    if (take_special_name(w) != NULL || kl_wire__take(w, "all") || kl_setting_find(first) != NULL) {
+        return true;
+    }
+    bool has_underscore = first.len > 0 && memchr(first.ptr, '_', first.len) != NULL;
+    kl_wire__advance(w);
+    return w->tok.punct == '.' || (has_underscore && w->tok.kind == KL_TOK_END);
+}
+
+enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+    static const char *const of_all[] = {"name", "setting", "description"};
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, KL_LEN(of_all));
+    bool all = kl_wire__take(w, "all");
+    if (cols == NULL) {
+        return kl_wire__no_memory(w->s);
+    }
+    for (size_t i = 0; i < KL_LEN(of_all); i++) {
+        cols[i] = (struct kl_sink_col){.name = kl_slice_str(of_all[i]), .type.id = KL_T_TEXT};
+    }
+    KL_TRY(all ? KL_OK : take_setting(w, arena, &cols[0].name));
+    const struct kl_setting_def *d = kl_setting_find(cols[0].name);
+    cols[0].name = d != NULL ? kl_slice_str(d->name) : cols[0].name;
+    ret->has_rows = true;
+    ret->cols = cols;
+    ret->n_cols = all ? KL_LEN(of_all) : 1;
+    return kl_wire__need_end(w);
+}
+
+static enum kl_rc show(struct kl_pg *s, struct kl_wire__portal *p, const struct kl_description *d) {
+    struct kl_sink *sink = &p->result.sink;
+    struct kl_err *err = kl_wire__err(s);
+    struct kl_slice value;
+    KL_TRY(sink->begin(sink, d->cols, d->n_cols, err));
+    if (d->n_cols == 1) {
+        KL_TRY(kl_settings_get(s->connection.settings, d->cols[0].name, &p->arena, &value, err));
+        return sink->row(sink, (struct kl_val[]){kl_val_text(value)}, err);
+    }
+    for (const struct kl_setting_def *one = kl_setting_list; one < kl_setting_list + kl_setting_count; one++) {
+        struct kl_slice name = kl_slice_str(one->name);
+        KL_TRY(kl_settings_get(s->connection.settings, name, &p->arena, &value, err));
+        const struct kl_val row[] = {
+            kl_val_text(name), kl_val_text(value), kl_val_text(kl_slice_str(one->description))};
+        KL_TRY(sink->row(sink, row, err));
+    }
+    return KL_OK;
+}
+
+void kl_wire__run_show(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_description d = {0};
+    if (kl_wire__describe_show(w, &p->arena, &d) == KL_OK) {
+        w->s->rc = show(w->s, p, &d);
+    }
+}

@@ -1,0 +1,223 @@
+/* BEGIN, COMMIT, ROLLBACK, savepoints, SET TRANSACTION. A transaction's modes are local settings. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define NO_TRANSACTION "there is no transaction in progress"
+
+/* ---- modes ---- */
+
+static enum kl_rc set_mode(struct kl_pg *s, const char *prefix, const char *name, const char *value) {
+    char setting[64];
+    snprintf(setting, sizeof setting, "%s%s", prefix, name);
+    return s->rc = kl_settings_set(
+               s->connection.settings, kl_slice_str(setting), kl_slice_str(value), KL_SETTING_SESSION, kl_wire__err(s));
+}
+
+static enum kl_rc take_isolation(struct kl_wire__words *w, const char *prefix) {
+    static const char *const levels[] = {"read committed", "read uncommitted", "repeatable read", "serializable"};
+    const struct kl_wire__transaction *t = &w->s->transaction;
+    for (size_t i = 0; i < KL_LEN(levels); i++) {
+        if (!kl_wire__take(w, levels[i])) {
+            continue;
+        }
+        if (prefix[0] == '\0' && t->has_run && t->read_committed != (i < 2)) {
+            return kl_wire__fail(w->s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
+        }
+        return set_mode(w->s, prefix, "transaction_isolation", levels[i]);
+    }
+    return kl_wire__syntax_error(w);
+}
+
+/* prefix: "default_" for later transactions, empty for this one. */
+static enum kl_rc take_modes(struct kl_wire__words *w, const char *prefix) {
+    static const struct {
+        const char *words, *name, *value;
+    } modes[] = {{"read only", "transaction_read_only", "on"}, {"read write", "transaction_read_only", "off"},
+        {"deferrable", "transaction_deferrable", "on"}, {"not deferrable", "transaction_deferrable", "off"}};
+    for (bool first = true; w->tok.kind != KL_TOK_END; first = false) {
+        size_t i = 0;
+        if (!first) {
+            kl_wire__take_sign(w, ',');
+        }
+        while (i < KL_LEN(modes) && !kl_wire__take(w, modes[i].words)) {
+            i++;
+        }
+        KL_TRY(i < KL_LEN(modes)                     ? set_mode(w->s, prefix, modes[i].name, modes[i].value)
+               : kl_wire__take(w, "isolation level") ? take_isolation(w, prefix)
+                                                     : kl_wire__syntax_error(w));
+    }
+    return KL_OK;
+}
+
+void kl_wire__run_set_transaction(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    if (kl_wire__take(w, "snapshot")) {
+        kl_wire__fail(s, "0A000", "SET TRANSACTION SNAPSHOT is not supported");
+    } else if (take_modes(w, "") == KL_OK && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
+        kl_wire__put_warning(s, "25P01", "SET TRANSACTION can only be used in transaction blocks");
+    }
+}
+
+void kl_wire__run_set_characteristics(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    (void)take_modes(w, "default_");
+}
+
+/* ---- begin and end ---- */
+
+static void take_work(struct kl_wire__words *w) {
+    if (!kl_wire__take(w, "work")) {
+        kl_wire__take(w, "transaction");
+    }
+}
+
+void kl_wire__run_begin(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    take_work(w);
+    if (take_modes(w, "") != KL_OK) {
+        return;
+    }
+    if (s->transaction.block == KL_WIRE__BEGUN) {
+        kl_wire__put_warning(s, "25001", "there is already a transaction in progress");
+    }
+    s->transaction.block = KL_WIRE__BEGUN;
+}
+
+/* AND CHAIN: the modes of the transaction that has ended are the portal's parameters by now. */
+static const char *const chained[] = {"transaction_isolation", "transaction_read_only", "transaction_deferrable"};
+
+static void begin_chained(struct kl_pg *s) {
+    for (size_t i = 0; i < KL_LEN(chained) && s->rc == KL_OK; i++) {
+        set_mode(s, "", chained[i], s->portal->params[i].s);
+    }
+    s->transaction.block = s->rc == KL_OK ? KL_WIRE__BEGUN : KL_WIRE__IDLE;
+}
+
+static enum kl_rc keep_modes(struct kl_pg *s, struct kl_wire__portal *p) {
+    struct kl_val *modes = KL_ARENA_ARRAY(&p->arena, struct kl_val, KL_LEN(chained));
+    for (size_t i = 0; i < KL_LEN(chained); i++) {
+        struct kl_slice value;
+        if (modes == NULL ||
+            kl_settings_get(s->connection.settings, kl_slice_str(chained[i]), &p->arena, &value, NULL) != KL_OK) {
+            return kl_wire__no_memory(s);
+        }
+        modes[i] = kl_val_text(value);
+    }
+    p->params = modes;
+    return KL_OK;
+}
+
+static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p, bool commit) {
+    struct kl_pg *s = w->s;
+    enum kl_wire__block block = s->transaction.block;
+    if (kl_wire__take(w, "prepared")) {
+        kl_wire__fail(s, "0A000", "prepared transactions are not supported");
+        return;
+    }
+    bool chain = !kl_wire__take(w, "and no chain") && kl_wire__take(w, "and chain");
+    if (kl_wire__need_end(w) != KL_OK || (chain && keep_modes(s, p) != KL_OK)) {
+        return;
+    }
+    if (block == KL_WIRE__IDLE && chain) {
+        kl_wire__fail(s, "25P01", "%s AND CHAIN can only be used in transaction blocks", p->result.tag);
+        return;
+    }
+    if (block == KL_WIRE__IDLE) {
+        kl_wire__put_warning(s, "25P01", NO_TRANSACTION);
+    }
+    if (chain) {
+        kl_wire__then(s, begin_chained);
+    }
+    if (commit && block != KL_WIRE__FAILED) {
+        kl_wire__commit(s);
+    } else {
+        strcpy(p->result.tag, "ROLLBACK");
+        kl_wire__roll_back(s);
+    }
+}
+
+void kl_wire__run_commit(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    take_work(w);
+    end_transaction(w, p, true);
+}
+
+/* ---- savepoints: the engine has those of the rows, the session those of the settings ---- */
+
+/* Its name is in s->savepoint for the step that follows. */
+static void run_on_savepoint(
+    struct kl_wire__words *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
+    struct kl_pg *s = w->s;
+    struct kl_wire__words named = *w;
+    if (kl_wire__take(&named, "savepoint") && named.tok.kind != KL_TOK_END) {
+        *w = named;
+    }
+    struct kl_tok name = w->tok;
+    if (kl_wire__take_name(w, &p->arena, &s->savepoint) != KL_OK || kl_wire__need_end(w) != KL_OK) {
+        return;
+    }
+    if (s->transaction.block == KL_WIRE__IDLE) {
+        kl_wire__fail(s, "25P01", "%s can only be used in transaction blocks", verb);
+        return;
+    }
+    s->savepoint = kl_sql__name(&name, &p->arena); /* as the engine compares it */
+    if (s->savepoint.ptr == NULL || s->savepoint.len > 255) {
+        kl_wire__fail(s, "42622", "the name of a savepoint has at most 255 bytes");
+        return;
+    }
+    kl_wire__then(s, next);
+    kl_wire__exec(s, p);
+}
+
+static void add_savepoint(struct kl_pg *s) {
+    if (s->rc == KL_OK) { /* the engine limits their number */
+        struct kl_wire__savepoint *top = kl_xcalloc(1, sizeof *top + s->savepoint.len + 1);
+        top->below = s->transaction.savepoints;
+        top->settings = kl_settings_mark(s->connection.settings);
+        memcpy(top->name, s->savepoint.ptr, s->savepoint.len);
+        s->transaction.savepoints = top;
+    }
+}
+
+/* NULL: the engine has refused. */
+static struct kl_wire__savepoint *find_savepoint(struct kl_pg *s) {
+    struct kl_wire__savepoint *at = s->rc == KL_OK ? s->transaction.savepoints : NULL;
+    while (at != NULL && !kl_slice_eq_str(s->savepoint, at->name)) {
+        at = at->below;
+    }
+    return at;
+}
+
+static void release_savepoint(struct kl_pg *s) {
+    struct kl_wire__savepoint *at = find_savepoint(s);
+    if (at != NULL) {
+        kl_wire__drop_savepoints(s, at->below);
+    }
+}
+
+static void return_to_savepoint(struct kl_pg *s) {
+    struct kl_wire__savepoint *at = find_savepoint(s);
+    if (at != NULL) {
+        kl_wire__drop_savepoints(s, at);
+        kl_settings_roll_back(s->connection.settings, at->settings);
+        s->transaction.block = KL_WIRE__BEGUN;
+        s->transaction.spoiled = false;
+    }
+}
+
+void kl_wire__run_savepoint(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    run_on_savepoint(w, p, "SAVEPOINT", add_savepoint);
+}
+
+void kl_wire__run_release(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    run_on_savepoint(w, p, "RELEASE SAVEPOINT", release_savepoint);
+}
+
+void kl_wire__run_rollback(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    take_work(w);
+    if (kl_wire__take(w, "to")) {
+        run_on_savepoint(w, p, "ROLLBACK TO SAVEPOINT", return_to_savepoint);
+    } else {
+        end_transaction(w, p, false);
+    }
+}

@@ -1,0 +1,260 @@
+/* The extended protocol: Parse, Bind, Describe, Execute, Close. A function here leaves its error in s->rc; session.c
+ * reports it and drops all messages up to the next Sync.
+ *
+ * A statement is described once, at Parse, and runs by its text: the engine's cache has the plan. Bind describes it
+ * again only when definitions have changed, since drivers expect to hear there that its columns are others now. */
+#include "pg/internal.h"
+
+/* ---- Parse ---- */
+
+static enum kl_rc read_types(struct kl_pg *s, struct kl_reader *body, struct kl_wire__statement *st) {
+    size_t n = kl_read_be16(body);
+    struct kl_type *types = KL_ARENA_ARRAY(&st->arena, struct kl_type, n + 1);
+    if (types == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_pg_type_of_oid(kl_read_be32(body), &types[i], kl_wire__err(s)));
+    }
+    st->description = (struct kl_description){.params = types, .n_params = n};
+    return kl_wire__read_end(s, body);
+}
+
+static enum kl_rc find_text(struct kl_pg *s, struct kl_wire__statement *st) {
+    struct kl_stmt_text *list;
+    size_t n;
+    s->text = st->text;
+    KL_TRY(kl_wire__split(s, st->text.sent, &st->arena, &list, &n));
+    if (n > 1) {
+        return kl_wire__fail(s, "42601", "cannot insert multiple commands into a prepared statement");
+    }
+    st->text.sql = n > 0 ? list[0].text : kl_slice_head(st->text.sent, 0);
+    st->text.command = kl_wire__command_of(s, st->text.sql);
+    s->text = st->text;
+    return kl_wire__check_failed(s, &st->text);
+}
+
+static void parsed(struct kl_pg *s) {
+    if (s->rc == KL_OK) {
+        kl_wire__statement_add(s, s->statement);
+        s->statement = NULL;
+        kl_wire__put_empty(s, '1');
+    }
+}
+
+void kl_wire__parse(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice name = kl_wire__read_string(body), sent = kl_wire__read_string(body);
+    if (name.len == 0) {
+        kl_wire__statement_close(s, name);
+    }
+    kl_wire__statement_unref(s->statement);
+    struct kl_wire__statement *st = s->statement = kl_wire__statement_new(s, name, sent);
+    if (st == NULL || (s->rc = read_types(s, body, st)) != KL_OK || (s->rc = find_text(s, st)) != KL_OK) {
+        return;
+    }
+    kl_wire__set_active(s, st->text.sent);
+    kl_wire__then(s, parsed);
+    kl_wire__describe_any(s, st);
+}
+
+/* ---- Bind ---- */
+
+/* None for text, one for all, or one for each. */
+struct formats {
+    struct kl_slice codes;
+    size_t n;
+};
+
+static enum kl_rc read_formats(struct kl_pg *s, struct kl_reader *r, struct formats *ret) {
+    ret->n = kl_read_be16(r);
+    ret->codes = kl_read_bytes(r, 2 * ret->n);
+    if (r->failed) {
+        return kl_wire__read_end(s, r);
+    }
+    for (size_t i = 0; i < ret->n; i++) {
+        int code = (unsigned char)ret->codes.ptr[2 * i] << 8 | (unsigned char)ret->codes.ptr[2 * i + 1];
+        if (code > 1) {
+            return kl_wire__fail(s, "22023", "unsupported format code: %d", (int16_t)code);
+        }
+    }
+    return KL_OK;
+}
+
+static bool is_binary(const struct formats *f, size_t i) { return f->n > 0 && f->codes.ptr[f->n > 1 ? 2 * i + 1 : 1]; }
+
+static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wire__portal *p) {
+    const struct kl_description *d = &p->statement->description;
+    struct formats formats;
+    KL_TRY(read_formats(s, r, &formats));
+    size_t n = kl_read_be16(r);
+    if (formats.n > 1 && formats.n != n) {
+        return kl_wire__fail(s, "08P01", "bind message has %zu parameter formats but %zu parameters", formats.n, n);
+    }
+    if (n != d->n_params) {
+        return kl_wire__fail(s, "08P01",
+            "bind message supplies %zu parameters, but prepared statement \"%.*s\" requires %zu", n,
+            KL_FMT(p->statement->name), d->n_params);
+    }
+    struct kl_val *vals = KL_ARENA_ARRAY(&p->arena, struct kl_val, n + 1);
+    if (vals == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    for (size_t i = 0; i < n; i++) {
+        struct kl_slice bytes = kl_wire__read_field(r);
+        KL_TRY(r->failed ? kl_wire__read_end(s, r)
+                         : kl_pg_read_value(
+                               d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
+    }
+    p->params = vals;
+    p->param_types = d->params;
+    p->n_params = n;
+    return KL_OK;
+}
+
+static enum kl_rc read_result_formats(struct kl_pg *s, struct kl_reader *r, struct kl_wire__portal *p) {
+    const struct kl_description *d = &p->statement->description;
+    struct formats formats;
+    KL_TRY(read_formats(s, r, &formats));
+    if (formats.n > 1 && d->has_rows && formats.n != d->n_cols) {
+        return kl_wire__fail(
+            s, "08P01", "bind message has %zu result formats but query has %zu columns", formats.n, d->n_cols);
+    }
+    bool *binary = KL_ARENA_ARRAY(&p->arena, bool, d->n_cols + 1);
+    if (binary == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    for (size_t i = 0; i < d->n_cols; i++) {
+        binary[i] = is_binary(&formats, i);
+    }
+    p->result.described = true;
+    p->result.has_rows = d->has_rows;
+    p->result.cols = d->cols;
+    p->result.n_cols = d->n_cols;
+    p->result.binary = binary;
+    return kl_wire__read_end(s, r);
+}
+
+static void bind_values(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->portal;
+    struct kl_reader r;
+    kl_reader_init(&r, s->bind);
+    s->rc = s->rc == KL_OK ? read_params(s, &r, p) : s->rc;
+    s->rc = s->rc == KL_OK ? read_result_formats(s, &r, p) : s->rc;
+    if (s->rc == KL_OK) {
+        kl_wire__put_empty(s, '2');
+    } else {
+        s->text = (struct kl_wire__text){0};
+        kl_wire__portal_close(s, p->name);
+    }
+}
+
+void kl_wire__bind(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice name = kl_wire__read_string(body), statement = kl_wire__read_string(body);
+    struct kl_wire__statement *st = body->failed ? NULL : kl_wire__statement_find(s, statement);
+    if (body->failed) {
+        kl_wire__read_end(s, body);
+    }
+    if (st == NULL || kl_wire__check_failed(s, &st->text) != KL_OK ||
+        (s->portal = kl_wire__portal_open(s, name)) == NULL) {
+        return;
+    }
+    struct kl_wire__portal *p = s->portal;
+    st->refs++;
+    p->statement = st;
+    p->text = st->text;
+    s->bind = kl_arena_dup(&p->arena, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
+    if (s->bind.ptr == NULL) {
+        kl_wire__no_memory(s);
+    }
+    kl_wire__then(s, bind_values);
+    if (s->rc == KL_OK && kl_wire__is_stale(s, st)) {
+        kl_wire__set_active(s, st->text.sent);
+        kl_wire__describe(s, st);
+    }
+}
+
+/* ---- Describe and Close ---- */
+
+/* 'S' or 'P'; else 0, with s->rc. */
+static char read_target(struct kl_pg *s, struct kl_reader *body, const char *message, struct kl_slice *ret_name) {
+    char kind = (char)kl_read_u8(body);
+    *ret_name = kl_wire__read_string(body);
+    if (kl_wire__read_end(s, body) == KL_OK && kind != 'S' && kind != 'P') {
+        kl_wire__fail(s, "08P01", "invalid %s message subtype %d", message, kind);
+    }
+    return s->rc == KL_OK ? kind : '\0';
+}
+
+static void put_rows_or_none(
+    struct kl_pg *s, bool has_rows, const struct kl_sink_col *cols, size_t n, const bool *binary) {
+    if (has_rows) {
+        kl_wire__put_columns(s, cols, n, binary);
+    } else {
+        kl_wire__put_empty(s, 'n');
+    }
+}
+
+void kl_wire__describe_message(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice name;
+    char kind = read_target(s, body, "DESCRIBE", &name);
+    const struct kl_wire__portal *p = kind == 'P' ? kl_wire__portal_find(s, name) : NULL;
+    const struct kl_wire__statement *st = kind == 'S' ? kl_wire__statement_find(s, name) : NULL;
+    if (p != NULL && (!p->result.has_rows || kl_wire__check_failed(s, &p->text) == KL_OK)) {
+        put_rows_or_none(s, p->result.has_rows, p->result.cols, p->result.n_cols, p->result.binary);
+    }
+    if (st != NULL && (!st->description.has_rows || kl_wire__check_failed(s, &st->text) == KL_OK)) {
+        const struct kl_description *d = &st->description;
+        size_t at = kl_wire__begin(&s->out, 't');
+        kl_buf_be16(&s->out, (uint16_t)d->n_params);
+        for (size_t i = 0; i < d->n_params; i++) {
+            kl_buf_be32(&s->out, kl_pg_field_of(d->params[i]).oid);
+        }
+        kl_wire__finish(&s->out, at);
+        put_rows_or_none(s, d->has_rows, d->cols, d->n_cols, NULL);
+    }
+}
+
+void kl_wire__close(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice name;
+    char kind = read_target(s, body, "CLOSE", &name);
+    if (kind != '\0') {
+        (kind == 'S' ? kl_wire__statement_close : kl_wire__portal_close)(s, name);
+        kl_wire__put_empty(s, '3');
+    }
+}
+
+/* ---- Execute ---- */
+
+/* A portal that has failed has nothing to give, whatever savepoint the transaction goes back to. */
+static void send_result(struct kl_pg *s) {
+    if (s->rc == KL_OK) {
+        s->rows_left = s->portal->result.has_rows ? s->rows_left : UINT64_MAX;
+        kl_wire__send_rows(s);
+    } else {
+        s->portal->result.has_rows = false;
+    }
+}
+
+void kl_wire__execute(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice name = kl_wire__read_string(body);
+    int32_t most = (int32_t)kl_read_be32(body);
+    struct kl_wire__portal *p = kl_wire__read_end(s, body) == KL_OK ? kl_wire__portal_find(s, name) : NULL;
+    if (p == NULL || kl_wire__check_failed(s, &p->text) != KL_OK) {
+        return;
+    }
+    s->portal = p;
+    s->text = p->text;
+    s->rows_left = most > 0 ? (uint64_t)most : UINT64_MAX;
+    s->rows_sent = 0;
+    kl_wire__set_active(s, p->text.sent);
+    if (p->text.sql.len == 0) {
+        kl_wire__put_empty(s, 'I');
+    } else if (!p->has_run) {
+        kl_wire__then(s, send_result);
+        kl_wire__run(s, p);
+    } else if (p->result.has_rows) {
+        kl_wire__send_rows(s);
+    } else {
+        kl_wire__fail(s, "55000", "portal \"%.*s\" cannot be run", KL_FMT(name));
+    }
+}

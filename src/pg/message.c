@@ -1,0 +1,152 @@
+/* What the server says, and the fields of what it is told. A message is a letter, its length with the length's own four
+ * bytes, and its body; integers are big-endian, strings end with a NUL. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+size_t kl_wire__begin(struct kl_buf *out, char type) {
+    const char head[5] = {type};
+    size_t at = out->len + 1;
+    kl_buf_append(out, head, sizeof head);
+    return at;
+}
+
+void kl_wire__finish(struct kl_buf *out, size_t at) {
+    if (!out->failed) {
+        uint32_t length = __builtin_bswap32((uint32_t)(out->len - at));
+        memcpy(out->data + at, &length, sizeof length);
+    }
+}
+
+/* A NUL inside it would end the field, and make the rest a field of its own. */
+void kl_wire__put_string(struct kl_buf *out, struct kl_slice text) {
+    kl_buf_append(out, text.ptr, text.len > 0 ? strnlen(text.ptr, text.len) : 0);
+    kl_buf_putc(out, '\0');
+}
+
+void kl_wire__put_empty(struct kl_pg *s, char type) { kl_buf_append(&s->out, (char[]){type, 0, 0, 0, 4}, 5); }
+
+void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_t n, const bool *binary) {
+    struct kl_buf *out = &s->out;
+    size_t at = kl_wire__begin(out, 'T');
+    kl_buf_be16(out, (uint16_t)n);
+    for (size_t i = 0; i < n; i++) {
+        struct kl_pg_field field = kl_pg_field_of(cols[i].type);
+        kl_wire__put_string(out, cols[i].name);
+        kl_buf_be32(out, 0); /* table and column that it comes from: not said */
+        kl_buf_be16(out, 0);
+        kl_buf_be32(out, field.oid);
+        kl_buf_be16(out, (uint16_t)field.len);
+        kl_buf_be32(out, (uint32_t)field.modifier);
+        kl_buf_be16(out, binary != NULL && binary[i]);
+    }
+    kl_wire__finish(out, at);
+}
+
+void kl_wire__put_complete(struct kl_pg *s, const char *tag) {
+    size_t at = kl_wire__begin(&s->out, 'C');
+    kl_wire__put_string(&s->out, kl_slice_str(tag));
+    kl_wire__finish(&s->out, at);
+}
+
+/* ---- errors and notices ---- */
+
+/* Messages quote what the client has sent, and drivers take them for UTF-8. */
+static void put_field(struct kl_buf *out, char code, struct kl_slice text) {
+    if (text.len == 0) {
+        return;
+    }
+    kl_buf_putc(out, code);
+    size_t from = out->len;
+    kl_wire__put_string(out, text);
+    for (size_t i = kl_utf8_valid(text) ? out->len : from; i < out->len; i++) {
+        out->data[i] = (unsigned char)out->data[i] < 0x80 ? out->data[i] : '?';
+    }
+}
+
+static void put_report(struct kl_buf *out, char type, const char *severity, const struct kl_pg_error *e) {
+    size_t at = kl_wire__begin(out, type);
+    char position[16];
+    put_field(out, 'S', kl_slice_str(severity));
+    put_field(out, 'V', kl_slice_str(severity));
+    put_field(out, 'C', kl_slice_str(e->sqlstate));
+    put_field(out, 'M', e->message.len > 0 ? e->message : KL_S("the statement has failed"));
+    put_field(out, 'H', e->hint);
+    if (e->position > 0) {
+        put_field(out, 'P', kl_slice(position, (size_t)snprintf(position, sizeof position, "%d", e->position)));
+    }
+    put_field(out, 's', e->schema);
+    put_field(out, 't', e->table);
+    put_field(out, 'c', e->column);
+    put_field(out, 'n', e->constraint);
+    kl_buf_putc(out, '\0');
+    kl_wire__finish(out, at);
+}
+
+void kl_wire__put_error(struct kl_pg *s, const char *severity) {
+    struct kl_err *err = kl_wire__err(s);
+    struct kl_pg_error e;
+    bool has_place = err->position > 0 && (size_t)err->position <= s->text.sql.len + 1 && s->text.sent.len > 0;
+    err->position = has_place ? err->position + (int)(s->text.sql.ptr - s->text.sent.ptr) : 0;
+    kl_pg_error_of(err, s->rc, s->text.sent, &e);
+    e.sqlstate = s->sqlstate != NULL ? s->sqlstate : e.sqlstate;
+    put_report(&s->out, 'E', severity, &e);
+    kl_wire__flush(s);
+    kl_err_clear(err);
+    s->rc = KL_OK;
+    s->sqlstate = NULL;
+}
+
+void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message) {
+    if (s->current.notices) {
+        put_report(&s->out, 'N', "NOTICE", &(struct kl_pg_error){.sqlstate = "00000", .message = message});
+    }
+}
+
+void kl_wire__put_warning(struct kl_pg *s, const char *sqlstate, const char *message) {
+    if (s->current.warnings) {
+        put_report(
+            &s->out, 'N', "WARNING", &(struct kl_pg_error){.sqlstate = sqlstate, .message = kl_slice_str(message)});
+    }
+}
+
+/* The engine may have the session's own error, and is told to give it back soon. */
+void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message) {
+    if (s->phase >= KL_WIRE__ENDING) {
+        return;
+    }
+    if (sqlstate != NULL) {
+        put_report(
+            &s->out, 'E', "FATAL", &(struct kl_pg_error){.sqlstate = sqlstate, .message = kl_slice_str(message)});
+    }
+    kl_wire__flush(s);
+    s->phase = KL_WIRE__ENDING;
+    s->n_steps = 0;
+    s->request.x.cancelled = true;
+}
+
+/* ---- reading ---- */
+
+struct kl_slice kl_wire__read_string(struct kl_reader *r) {
+    const char *end = r->failed || r->ptr == r->end ? NULL : memchr(r->ptr, '\0', (size_t)(r->end - r->ptr));
+    if (end == NULL) {
+        r->failed = true;
+        return KL_S("");
+    }
+    struct kl_slice text = kl_slice(r->ptr, (size_t)(end - r->ptr));
+    r->ptr = end + 1;
+    return text;
+}
+
+struct kl_slice kl_wire__read_field(struct kl_reader *r) {
+    uint32_t length = kl_read_be32(r);
+    if (length == UINT32_MAX) {
+        return KL_SLICE_NONE;
+    }
+    struct kl_slice bytes = kl_read_bytes(r, length);
+    return bytes.len > 0 ? bytes : KL_S("");
+}
+
+enum kl_rc kl_wire__read_end(struct kl_pg *s, const struct kl_reader *r) {
+    return r->failed || r->ptr != r->end ? kl_wire__fail(s, "08P01", "invalid message format") : KL_OK;
+}

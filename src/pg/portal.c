@@ -1,0 +1,165 @@
+/* Prepared statements and portals: their memory, and their names. The user's share of the server's memory pays for
+ * all of them. */
+#include "pg/internal.h"
+
+#include <stdlib.h>
+
+#define NAME_BYTES_MAX 255
+#define STATEMENTS_MAX 10000
+#define PORTALS_MAX 10000
+#define SPARE_BYTES ((size_t)16 << 10) /* of rows, that a portal keeps for its next use */
+
+static void init_arena(struct kl_pg *s, struct kl_arena *a) {
+    kl_arena_init(a, 0);
+    a->charge = &s->charge;
+}
+
+static enum kl_rc check_new(struct kl_pg *s, const struct kl_map *all, struct kl_slice name, bool is_portal) {
+    const char *what = is_portal ? "portal" : "prepared statement";
+    size_t most = is_portal ? PORTALS_MAX : STATEMENTS_MAX;
+    if (name.len > NAME_BYTES_MAX) {
+        return kl_wire__fail(s, "42622", "the name of a %s has at most %d bytes", what, NAME_BYTES_MAX);
+    }
+    if (kl_map_get(all, name) != NULL) {
+        return kl_wire__fail(
+            s, is_portal ? "42P03" : "42P05", "%s \"%.*s\" already exists", is_portal ? "cursor" : what, KL_FMT(name));
+    }
+    return all->count < most ? KL_OK
+                             : kl_wire__fail(s, "54000", "a connection has at most %zu %ss: close some", most, what);
+}
+
+/* ---- statements ---- */
+
+void kl_wire__statement_unref(struct kl_wire__statement *st) {
+    if (st != NULL && --st->refs == 0) {
+        kl_arena_deinit(&st->arena);
+        free(st);
+    }
+}
+
+struct kl_wire__statement *kl_wire__statement_new(struct kl_pg *s, struct kl_slice name, struct kl_slice sent) {
+    if (name.len > 0 && check_new(s, &s->statements, name, false) != KL_OK) {
+        return NULL;
+    }
+    struct kl_wire__statement *st = kl_xcalloc(1, sizeof *st);
+    st->refs = 1;
+    init_arena(s, &st->arena);
+    st->name = kl_arena_dup(&st->arena, name);
+    st->text.sent = st->text.sql = kl_arena_dup(&st->arena, sent);
+    if (st->name.ptr == NULL || st->text.sent.ptr == NULL) {
+        kl_wire__statement_unref(st);
+        kl_wire__no_memory(s);
+        return NULL;
+    }
+    return st;
+}
+
+void kl_wire__statement_add(struct kl_pg *s, struct kl_wire__statement *st) {
+    if (st->name.len > 0) {
+        KL_ASSERT(kl_map_put(&s->statements, st->name, st) == NULL);
+    } else {
+        kl_wire__statement_unref(s->unnamed_statement);
+        s->unnamed_statement = st;
+    }
+}
+
+struct kl_wire__statement *kl_wire__statement_find(struct kl_pg *s, struct kl_slice name) {
+    struct kl_wire__statement *st = name.len > 0 ? kl_map_get(&s->statements, name) : s->unnamed_statement;
+    if (st == NULL && name.len == 0) {
+        kl_wire__fail(s, "26000", "unnamed prepared statement does not exist");
+    } else if (st == NULL) {
+        kl_wire__fail(s, "26000", "prepared statement \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 100)));
+    }
+    return st;
+}
+
+void kl_wire__statement_close(struct kl_pg *s, struct kl_slice name) {
+    kl_wire__statement_unref(name.len > 0 ? kl_map_del(&s->statements, name) : s->unnamed_statement);
+    s->unnamed_statement = name.len > 0 ? s->unnamed_statement : NULL;
+}
+
+void kl_wire__statements_close(struct kl_pg *s) {
+    struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&s->statements, &it)) != NULL;) {
+        kl_wire__statement_unref(e->value);
+    }
+    kl_map_clear(&s->statements);
+}
+
+/* ---- portals ---- */
+
+struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->spare_portal;
+    s->spare_portal = NULL;
+    if (p == NULL) {
+        p = kl_xcalloc(1, sizeof *p);
+        init_arena(s, &p->arena);
+        kl_buf_init(&p->result.rows, s->o.max_result_bytes);
+        p->result.rows.charge = &s->charge;
+    }
+    kl_wire__result_init(&p->result, &p->arena);
+    return p;
+}
+
+/* One is kept, so that a statement that repeats allocates nothing. */
+void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p) {
+    if (p == NULL) {
+        return;
+    }
+    kl_wire__statement_unref(p->statement);
+    if (s->spare_portal != NULL || p->result.rows.cap > SPARE_BYTES || s->phase != KL_WIRE__READY) {
+        kl_buf_deinit(&p->result.rows);
+        kl_arena_deinit(&p->arena);
+        free(p);
+        return;
+    }
+    kl_arena_reset(&p->arena);
+    *p = (struct kl_wire__portal){.arena = p->arena, .result.rows = p->result.rows};
+    s->spare_portal = p;
+}
+
+struct kl_wire__portal *kl_wire__portal_open(struct kl_pg *s, struct kl_slice name) {
+    if (name.len == 0) {
+        kl_wire__portal_close(s, name);
+        return s->unnamed_portal = kl_wire__portal_new(s);
+    }
+    if (check_new(s, &s->portals, name, true) != KL_OK) {
+        return NULL;
+    }
+    struct kl_wire__portal *p = kl_wire__portal_new(s);
+    p->name = kl_arena_dup(&p->arena, name);
+    if (p->name.ptr == NULL) {
+        kl_wire__portal_free(s, p);
+        kl_wire__no_memory(s);
+        return NULL;
+    }
+    kl_map_put(&s->portals, name, p);
+    return p;
+}
+
+struct kl_wire__portal *kl_wire__portal_find(struct kl_pg *s, struct kl_slice name) {
+    struct kl_wire__portal *p = name.len > 0 ? kl_map_get(&s->portals, name) : s->unnamed_portal;
+    if (p == NULL) {
+        kl_wire__fail(s, "34000", "portal \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 100)));
+    }
+    return p;
+}
+
+void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name) {
+    struct kl_wire__portal *p = name.len > 0 ? kl_map_del(&s->portals, name) : s->unnamed_portal;
+    s->unnamed_portal = name.len > 0 ? s->unnamed_portal : NULL;
+    s->portal = s->portal == p ? NULL : s->portal;
+    kl_wire__portal_free(s, p);
+}
+
+void kl_wire__portals_close(struct kl_pg *s) {
+    struct kl_map_entry *e;
+    for (size_t it = 0; s->portals.count > 0 && (e = kl_map_next(&s->portals, &it)) != NULL;) {
+        if (e->value != s->portal) {
+            kl_wire__portal_close(s, ((struct kl_wire__portal *)e->value)->name);
+        }
+    }
+    if (s->unnamed_portal != s->portal) {
+        kl_wire__portal_close(s, KL_SLICE_NONE);
+    }
+}

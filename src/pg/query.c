@@ -1,0 +1,65 @@
+/* The simple Query: a text of any number of statements, each bound when the one before has run. The first error ends
+ * it. */
+#include "pg/internal.h"
+
+static void end_query(struct kl_pg *s) {
+    if (s->rc != KL_OK) {
+        kl_wire__report_error(s);
+    }
+    kl_wire__portal_close(s, KL_SLICE_NONE);
+    kl_arena_reset(&s->query.arena);
+    kl_wire__ready(s);
+}
+
+static void send_result(struct kl_pg *s) {
+    const struct kl_pg_result *r = &s->portal->result;
+    if (s->rc != KL_OK) {
+        return;
+    }
+    if (r->has_rows) {
+        kl_wire__put_columns(s, r->cols, r->n_cols, r->binary);
+    }
+    s->rows_left = UINT64_MAX;
+    s->rows_sent = 0;
+    kl_wire__send_rows(s);
+}
+
+static void next_statement(struct kl_pg *s) {
+    if (s->rc != KL_OK || s->query.i == s->query.n) {
+        end_query(s);
+        return;
+    }
+    struct kl_slice sql = s->query.list[s->query.i++].text;
+    s->text = (struct kl_wire__text){s->query.sent, sql, kl_wire__command_of(s, sql)};
+    s->is_last = s->query.i == s->query.n;
+    kl_wire__then(s, next_statement);
+    if (kl_wire__check_failed(s, &s->text) == KL_OK) {
+        s->portal = kl_wire__portal_open(s, KL_SLICE_NONE);
+        s->portal->text = s->text;
+        kl_wire__then(s, send_result);
+        kl_wire__run(s, s->portal);
+    }
+}
+
+static enum kl_rc split_query(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice sent = kl_wire__read_string(body);
+    KL_TRY(kl_wire__read_end(s, body));
+    s->query.sent = kl_arena_dup(&s->query.arena, sent);
+    if (s->query.sent.ptr == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    s->text = (struct kl_wire__text){.sent = s->query.sent, .sql = s->query.sent};
+    KL_TRY(kl_wire__split(s, s->query.sent, &s->query.arena, &s->query.list, &s->query.n));
+    kl_wire__set_active(s, sent);
+    if (s->query.n == 0) {
+        kl_wire__put_empty(s, 'I');
+    }
+    return KL_OK;
+}
+
+void kl_wire__query(struct kl_pg *s, struct kl_reader *body) {
+    s->query.i = s->query.n = 0;
+    kl_wire__statement_close(s, KL_SLICE_NONE);
+    s->rc = split_query(s, body);
+    next_statement(s);
+}

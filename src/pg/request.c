@@ -1,0 +1,195 @@
+/* A session's statements for the engine: one at a time, each a request of its own.
+ *
+ * BEGIN is the session's business alone. The engine hears with each statement in which kind of transaction it stands,
+ * and opens one when the first statement needs it (struct kl_exec_block). So a transaction that only reads at READ
+ * COMMITTED costs nothing, and runs at any server of a cluster. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+/* USE is SET search_path on this door. */
+static void keep_namespace(struct kl_pg *s, struct kl_slice ns) {
+    char path[80];
+    snprintf(path, sizeof path, "\"%.*s\"", KL_FMT(kl_slice_head(ns, 64)));
+    s->rc = kl_settings_set(
+        s->connection.settings, KL_S("search_path"), kl_slice_str(path), KL_SETTING_SESSION, kl_wire__err(s));
+}
+
+static bool only_touches_rows(const char *tag) {
+    static const char *const verbs[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "COMMIT"};
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        if (strncmp(tag, verbs[i], 6) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void on_done(struct kl_exec *x) {
+    struct kl_pg *s = x->ctx;
+    struct kl_pg_result *result = s->request.result;
+    size_t n = KL_MIN(x->transaction_id.len, sizeof s->transaction.id - 1);
+    if (n > 0) {
+        memmove(s->transaction.id, x->transaction_id.ptr, n);
+    }
+    s->transaction.id[n] = '\0';
+    s->rc = x->rc;
+    s->sqlstate = NULL;
+    s->charge.refused = 0;
+    if (result != NULL) {
+        result->x = NULL;
+        s->changes += !only_touches_rows(result->tag);
+    }
+    if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->who.ns)) {
+        keep_namespace(s, x->session.ns);
+    }
+    kl_wire__resume(s);
+}
+
+/* Keeps the request's error, whose texts are long, and whether the client has cancelled. */
+static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
+    const struct kl_wire__current *c = kl_wire__current(s);
+    const struct kl_wire__transaction *t = &s->transaction;
+    struct kl_pg_request *r = &s->request;
+    struct kl_exec *x = &r->x;
+    kl_arena_reset(&s->arena);
+    s->who.ns = kl_wire__namespace(s);
+    r->part = (struct kl_exec_part){.sql = sql};
+    r->param_types = NULL;
+    r->result = NULL;
+    r->rolls_back = false;
+    x->session = s->who;
+    x->parts = &r->part;
+    x->n_parts = 1;
+    x->keep_transaction = true;
+    x->transaction_id = kl_slice_str(t->id);
+    x->block = (struct kl_exec_block){.begun = t->block != KL_WIRE__IDLE || !s->is_last,
+        .implicit = t->block == KL_WIRE__IDLE,
+        .read_committed = t->has_run ? t->read_committed : c->read_committed,
+        .read_only = c->read_only,
+        .lock_timeout_ms = c->lock_timeout_ms};
+    x->role = c->role;
+    x->sets_timeout = c->statement_timeout_ms != s->o.statement_timeout_ms;
+    x->timeout_ms = c->statement_timeout_ms;
+    x->describe = NULL;
+    x->feed = NULL;
+    x->sink = NULL;
+    x->arena = &s->arena;
+    x->charge = &s->charge;
+    x->done = on_done;
+    x->ctx = s;
+    x->rows = 0;
+    x->rows_so_far = 0;
+    x->lent = NULL;
+    return r;
+}
+
+static void submit(struct kl_pg *s, struct kl_pg_result *result) {
+    if (result != NULL) {
+        result->x = &s->request.x;
+        s->request.x.sink = &result->sink;
+    }
+    s->request.result = result;
+    s->requests++;
+    kl_wire__wait(s);
+    s->o.ops->exec(s->o.ctx, &s->request);
+}
+
+void kl_wire__exec(struct kl_pg *s, struct kl_wire__portal *p) {
+    struct kl_pg_request *r = new_request(s, p->text.sql);
+    r->part.params = p->params;
+    r->part.n_params = p->n_params;
+    r->param_types = p->param_types;
+    r->x.role = p->text.command == NULL ? r->x.role : KL_SLICE_NONE; /* savepoints are not a role's */
+    s->transaction.has_run = true;
+    s->transaction.read_committed = r->x.block.read_committed;
+    submit(s, &p->result);
+}
+
+static struct kl_wire__portal *new_helper(struct kl_pg *s) {
+    kl_wire__portal_free(s, s->helper);
+    return s->helper = kl_wire__portal_new(s);
+}
+
+void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql) {
+    struct kl_wire__portal *p = new_helper(s);
+    struct kl_slice copy = kl_arena_dup(&p->arena, sql);
+    if (copy.ptr == NULL) {
+        kl_wire__no_memory(s);
+        return;
+    }
+    new_request(s, copy)->x.block.begun = false;
+    submit(s, &p->result);
+}
+
+void kl_wire__exec_end(struct kl_pg *s, bool commit) {
+    struct kl_pg_request *r = new_request(s, commit ? KL_S("COMMIT") : KL_S("ROLLBACK"));
+    r->x.role = KL_SLICE_NONE;
+    r->x.block.begun = false;
+    r->rolls_back = !commit;
+    if (!commit) {
+        r->x.cancelled = false;
+    }
+    submit(s, &new_helper(s)->result);
+}
+
+/* ---- describing ---- */
+
+static bool has_same_columns(const struct kl_description *a, const struct kl_description *b) {
+    bool same = a->has_rows == b->has_rows && a->n_cols == b->n_cols;
+    for (size_t i = 0; same && i < a->n_cols; i++) {
+        struct kl_pg_field x = kl_pg_field_of(a->cols[i].type), y = kl_pg_field_of(b->cols[i].type);
+        same = x.oid == y.oid && x.modifier == y.modifier && kl_slice_eq(a->cols[i].name, b->cols[i].name);
+    }
+    return same;
+}
+
+static enum kl_rc keep_description(struct kl_pg *s, struct kl_wire__statement *st, const struct kl_description *d) {
+    struct kl_type *params = KL_ARENA_ARRAY(&st->arena, struct kl_type, d->n_params + 1);
+    struct kl_pg_result columns = {0};
+    if (params == NULL || d->n_params > UINT16_MAX) {
+        return kl_wire__no_memory(s);
+    }
+    for (size_t i = 0; i < d->n_params; i++) {
+        params[i] = d->params[i];
+    }
+    kl_wire__result_init(&columns, &st->arena);
+    KL_TRY(columns.sink.begin(&columns.sink, d->cols, d->n_cols, kl_wire__err(s)));
+    st->description = (struct kl_description){
+        .params = params, .n_params = d->n_params, .has_rows = d->has_rows, .cols = columns.cols, .n_cols = d->n_cols};
+    st->is_described = true;
+    return KL_OK;
+}
+
+static void take_description(struct kl_pg *s) {
+    struct kl_wire__statement *st = s->statement;
+    const struct kl_description *d = &s->request.description;
+    if (s->rc == KL_OK && !st->is_described) {
+        s->rc = keep_description(s, st, d);
+    } else if (s->rc == KL_OK && !has_same_columns(&st->description, d)) {
+        kl_wire__fail(s, "0A000", "cached plan must not change result type");
+    }
+    if (s->rc != KL_OK) {
+        st->catalog_version = UINT64_MAX; /* stale until it is right again */
+    }
+}
+
+void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st) {
+    struct kl_pg_request *r = new_request(s, st->text.sql);
+    st->refs++;
+    kl_wire__statement_unref(s->statement);
+    s->statement = st;
+    st->catalog_version = s->o.ops->catalog_version(s->o.ctx);
+    st->changes = s->changes;
+    r->description = (struct kl_description){.params = st->description.params, .n_params = st->description.n_params};
+    r->x.describe = &r->description;
+    r->x.block.begun = false;
+    kl_wire__then(s, take_description);
+    submit(s, NULL);
+}
+
+bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st) {
+    kl_wire__current(s);
+    return st->text.command == NULL && st->description.has_rows &&
+           (st->changes != s->changes || st->catalog_version != s->o.ops->catalog_version(s->o.ctx));
+}

@@ -1,0 +1,105 @@
+/* The sink that turns a statement's rows into DataRow messages, on whichever thread runs it.
+ *
+ * A result is whole before its first row is sent. So a client that reads slowly, or leaves any number of portals
+ * suspended, holds memory of its user's share, and never a thread or a snapshot. */
+#include "pg/internal.h"
+
+static struct kl_pg_result *result_of(struct kl_sink *sink) { return KL_CONTAINER_OF(sink, struct kl_pg_result, sink); }
+
+static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl_pg_result *r = result_of(sink);
+    kl_buf_clear(&r->rows); /* a statement may be run again, with a newer plan */
+    if (r->described) {
+        return r->has_rows && n == r->n_cols
+                   ? KL_OK
+                   : kl_fail(err, KL_E_UNSUPPORTED, "cached plan must not change result type");
+    }
+    struct kl_sink_col *copy = n <= INT16_MAX ? KL_ARENA_ARRAY(r->arena, struct kl_sink_col, n + 1) : NULL;
+    for (size_t i = 0; i < n && copy != NULL; i++) {
+        copy[i] = cols[i];
+        copy[i].name = kl_arena_dup(r->arena, cols[i].name);
+        copy = copy[i].name.ptr != NULL ? copy : NULL;
+    }
+    if (copy == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the result has more columns than can be sent");
+    }
+    r->has_rows = true;
+    r->cols = copy;
+    r->n_cols = n;
+    return KL_OK;
+}
+
+static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_pg_result *r = result_of(sink);
+    struct kl_buf *out = &r->rows;
+    size_t row = kl_wire__begin(out, 'D');
+    kl_buf_be16(out, (uint16_t)r->n_cols);
+    for (size_t i = 0; i < r->n_cols && !out->failed; i++) {
+        size_t at = out->len;
+        kl_buf_be32(out, UINT32_MAX);
+        if (!vals[i].null) {
+            enum kl_rc rc = kl_pg_write_value(r->cols[i].type, r->binary != NULL && r->binary[i], &vals[i], out, err);
+            KL_TRY(out->failed ? KL_OK : rc);
+        }
+        if (!vals[i].null && !out->failed) {
+            uint32_t length = __builtin_bswap32((uint32_t)(out->len - at - 4));
+            memcpy(out->data + at, &length, sizeof length);
+        }
+    }
+    kl_wire__finish(out, row);
+    if (out->failed) {
+        kl_fail(err, KL_E_TOO_LARGE, "The result is larger than %zu bytes (limits.max_result_bytes)", out->limit);
+        kl_err_hint(err, "Read it in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
+        return KL_E_TOO_LARGE;
+    }
+    if (r->x != NULL) {
+        atomic_store_explicit(&r->x->rows_so_far, r->x->rows_so_far + 1, memory_order_relaxed);
+    }
+    return KL_OK;
+}
+
+static void set_tag(struct kl_sink *sink, uint64_t row_count) {
+    struct kl_pg_result *r = result_of(sink);
+    struct kl_buf tag = kl_buf_on(r->tag, sizeof r->tag);
+    r->x->rows = row_count;
+    kl_engine_command_tag(r->x, row_count, &tag);
+    r->tag[tag.len] = '\0';
+}
+
+static bool contains(struct kl_slice text, const char *part) {
+    return text.len > 0 && memmem(text.ptr, text.len, part, strlen(part)) != NULL;
+}
+
+/* The tag says all of a statement that PostgreSQL has, unless that has done nothing or comes with a warning. KalamDB's
+ * own answer with a sentence, which may name a job. */
+static bool says_more_than_tag(const char *tag, struct kl_slice message) {
+    static const char *const plain[] = {"INSERT", "UPDATE", "DELETE", "SELECT", "TRUNCATE", "COPY", "COMMIT",
+        "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "COMMENT", "GRANT", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
+    static const char *const definitions[] = {"CREATE", "ALTER", "DROP"};
+    struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
+    for (size_t i = 0; i < KL_LEN(plain); i++) {
+        if (kl_slice_eq_str(verb, plain[i])) {
+            return false;
+        }
+    }
+    for (size_t i = 0; i < KL_LEN(definitions); i++) {
+        if (kl_slice_eq_str(verb, definitions[i])) {
+            return contains(message, " exist") || contains(message, "skip") || contains(message, "Notice");
+        }
+    }
+    return true;
+}
+
+static void take_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {
+    struct kl_pg_result *r = result_of(sink);
+    set_tag(sink, row_count);
+    if (says_more_than_tag(r->tag, message)) {
+        r->notice = kl_arena_dup(r->arena, message);
+        r->notice.len = r->notice.ptr != NULL ? r->notice.len : 0;
+    }
+}
+
+void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena) {
+    *r = (struct kl_pg_result){.sink = {begin_rows, put_row, set_tag, take_message}, .arena = arena, .rows = r->rows};
+    kl_buf_clear(&r->rows);
+}

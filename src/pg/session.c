@@ -1,0 +1,253 @@
+/* A session's bytes, and the loop that takes its messages one after the other.
+ *
+ * Answers gather in one buffer. They are due at Sync, at Flush, after an error, or when there are enough: so a batch of
+ * messages is answered with one write. While the client has not read enough of them, the session stands still; while
+ * it stands still, it wants no more than INPUT_BYTES of messages. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define START_BYTES_MAX 10000 /* of a message before the login */
+#define INPUT_BYTES ((size_t)256 << 10)
+#define IDLE_BYTES ((size_t)16 << 10) /* that an empty buffer keeps */
+#define TURN_REQUESTS 64
+
+struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
+    struct kl_pg *s = kl_xcalloc(1, sizeof *s);
+    s->o = *o;
+    s->o.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX); /* what a length can say */
+    kl_buf_init(&s->in, 2 * (o->max_message_bytes + INPUT_BYTES));
+    kl_buf_init(&s->out, 2 * (s->o.max_result_bytes + o->max_message_bytes + KL_WIRE__OUTPUT_BYTES));
+    kl_arena_init(&s->arena, 0);
+    kl_arena_init(&s->query.arena, 0);
+    kl_arena_init(&s->current.arena, 0);
+    s->arena.charge = s->query.arena.charge = &s->charge;
+    s->in.charge = &s->in_charge;
+    s->transaction.block = KL_WIRE__IDLE;
+    s->connection.settings = kl_settings_new();
+    s->activity.connection = &s->connection;
+    s->activity.cancelled = &s->request.x.cancelled;
+    pthread_mutex_init(&s->activity.lock, NULL);
+    return s;
+}
+
+void kl_pg_free(struct kl_pg *s) {
+    if (s == NULL) {
+        return;
+    }
+    KL_ASSERT(!s->waits && !s->runs);
+    s->phase = KL_WIRE__OVER;
+    s->portal = NULL;
+    kl_wire__portals_close(s);
+    kl_wire__portal_free(s, s->helper);
+    kl_wire__portal_free(s, s->spare_portal);
+    kl_wire__statements_close(s);
+    kl_wire__statement_unref(s->unnamed_statement);
+    kl_wire__statement_unref(s->statement);
+    kl_wire__drop_savepoints(s, NULL);
+    kl_map_deinit(&s->portals);
+    kl_map_deinit(&s->statements);
+    kl_arena_deinit(&s->arena);
+    kl_arena_deinit(&s->query.arena);
+    kl_arena_deinit(&s->current.arena);
+    kl_buf_deinit(&s->in);
+    kl_buf_deinit(&s->out);
+    kl_charge_end(&s->charge);
+    kl_charge_end(&s->in_charge);
+    kl_settings_free(s->connection.settings);
+    kl_wire__startup_free(s->startup);
+    pthread_mutex_destroy(&s->activity.lock);
+    free(s);
+}
+
+struct kl_activity *kl_pg_activity(struct kl_pg *s) {
+    return &s->activity;
+}
+
+bool kl_pg_is_over(const struct kl_pg *s) { return s->phase == KL_WIRE__OVER; }
+
+/* ---- bytes ---- */
+
+/* Removes the first n bytes, when that is cheap or they are many. Returns how many it has removed. */
+static size_t drop_front(struct kl_buf *b, size_t n) {
+    if (n == b->len && b->cap > IDLE_BYTES) {
+        struct kl_buf empty = {.limit = b->limit, .charge = b->charge};
+        kl_buf_deinit(b);
+        *b = empty;
+    } else if (n > 0 && n >= b->len - n) {
+        memmove(b->data, b->data + n, b->len - n);
+        b->len -= n;
+    } else {
+        return 0;
+    }
+    return n;
+}
+
+void kl_pg_input(struct kl_pg *s, struct kl_slice bytes) {
+    if (s->phase >= KL_WIRE__ENDING) {
+        return;
+    }
+    kl_buf_slice(&s->in, bytes);
+    if (s->in.failed) {
+        kl_pg_end(s, "53200", "out of memory: this user's connections hold more than their share");
+    }
+}
+
+bool kl_pg_wants_input(const struct kl_pg *s) {
+    size_t enough = s->phase < KL_WIRE__READY ? START_BYTES_MAX + 1 : KL_MAX(INPUT_BYTES, s->in_needed);
+    return s->phase >= KL_WIRE__ENDING || s->in.len - s->in_at < enough;
+}
+
+struct kl_slice kl_pg_output(const struct kl_pg *s) {
+    return s->out_due > s->out_at ? kl_slice(s->out.data + s->out_at, s->out_due - s->out_at) : KL_SLICE_NONE;
+}
+
+void kl_pg_sent(struct kl_pg *s, size_t bytes) {
+    KL_ASSERT(bytes <= s->out_due - s->out_at);
+    s->out_at += bytes;
+    size_t dropped = drop_front(&s->out, s->out_at);
+    s->out_at -= dropped;
+    s->out_due -= dropped;
+}
+
+/* ---- messages ---- */
+
+static void end_extended(struct kl_pg *s) {
+    if (s->rc != KL_OK) {
+        kl_wire__report_error(s);
+        s->skips = true;
+    }
+    s->portal = NULL;
+    s->text = (struct kl_wire__text){0};
+}
+
+static kl_wire__take_message *extended_message(char type) {
+    switch (type) {
+    case 'P':
+        return kl_wire__parse;
+    case 'B':
+        return kl_wire__bind;
+    case 'D':
+        return kl_wire__describe_message;
+    case 'E':
+        return kl_wire__execute;
+    case 'C':
+        return kl_wire__close;
+    default:
+        return NULL;
+    }
+}
+
+/* CopyData, CopyDone and CopyFail outside a COPY are the rest of one that has failed. */
+static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
+    if (type == 'X') {
+        kl_pg_end(s, NULL, NULL);
+    } else if (s->phase != KL_WIRE__READY) {
+        kl_wire__authenticate(s, body);
+    } else if (type == 'S') {
+        kl_wire__ready(s);
+    } else if (s->skips || type == 'd' || type == 'c' || type == 'f') {
+        return;
+    } else if (type == 'H') {
+        kl_wire__flush(s);
+    } else if (type == 'Q') {
+        kl_wire__query(s, body);
+    } else if (type == 'F') {
+        kl_wire__fail(s, "0A000", "the FunctionCall message is not supported: call the function with SELECT");
+        kl_wire__report_error(s);
+        kl_wire__ready(s);
+    } else {
+        kl_wire__then(s, end_extended);
+        extended_message(type)(s, body);
+    }
+}
+
+/* Before its body is there: nothing is kept of a message that will be refused. */
+static bool check_head(struct kl_pg *s, char type, uint32_t length) {
+    size_t most = s->phase == KL_WIRE__READY ? s->o.max_message_bytes : START_BYTES_MAX;
+    const char *types = s->phase == KL_WIRE__READY ? "QPBDECSHXFdcf" : "pX";
+    char message[160];
+    if (s->phase != KL_WIRE__START && (type == '\0' || strchr(types, type) == NULL)) {
+        snprintf(message, sizeof message, "invalid frontend message type %d", (unsigned char)type);
+    } else if (length < (s->phase == KL_WIRE__START ? 8u : 4u) || length > most) {
+        snprintf(message, sizeof message, "invalid message length %u: a message has at most %zu bytes%s", length, most,
+            s->phase == KL_WIRE__READY ? " (rate_limit.request_body_limit_bytes)" : "");
+    } else {
+        return true;
+    }
+    kl_pg_end(s, "08P01", message);
+    return false;
+}
+
+/* False: it is not whole yet.
+ *
+ * An Execute outside a transaction block needs the first byte behind it too. If that is a Sync, the statement is its
+ * own transaction, and takes the engine's short way. No client can miss an answer meanwhile: none is due. */
+static bool take_message(struct kl_pg *s) {
+    size_t has = s->in.len - s->in_at, letter = s->phase != KL_WIRE__START;
+    struct kl_reader r;
+    if (has < letter + 4) {
+        return false;
+    }
+    const char *at = s->in.data + s->in_at;
+    char type = letter ? at[0] : '\0';
+    kl_reader_init(&r, kl_slice(at + letter, 4));
+    size_t length = kl_read_be32(&r);
+    if (!check_head(s, type, (uint32_t)length)) {
+        return true;
+    }
+    bool looks_ahead = type == 'E' && s->transaction.block == KL_WIRE__IDLE && !s->skips;
+    s->in_needed = letter + length + looks_ahead;
+    if (has < s->in_needed) {
+        return false;
+    }
+    s->is_last = looks_ahead && at[letter + length] == 'S';
+    s->in_needed = 0;
+    s->in_at += letter + length;
+    kl_reader_init(&r, kl_slice(at + letter + 4, length - 4));
+    if (s->phase == KL_WIRE__START) {
+        kl_wire__start(s, &r);
+    } else {
+        dispatch(s, type, &r);
+    }
+    return true;
+}
+
+static void be_over(struct kl_pg *s) { s->phase = KL_WIRE__OVER; }
+
+/* False: nothing can be done now. */
+static bool go_on(struct kl_pg *s) {
+    if (s->out.failed) { /* a message in it is cut */
+        kl_buf_clear(&s->out);
+        s->out_at = s->out_due = 0;
+        kl_pg_end(s, NULL, NULL);
+    }
+    if (s->waits || s->phase == KL_WIRE__OVER) {
+        return false;
+    }
+    if (s->phase != KL_WIRE__ENDING && s->out.len - s->out_at >= KL_WIRE__OUTPUT_BYTES) {
+        kl_wire__flush(s);
+        return false;
+    }
+    if (s->n_steps > 0) {
+        s->steps[--s->n_steps](s);
+    } else if (s->phase == KL_WIRE__ENDING) {
+        kl_wire__then(s, be_over);
+        kl_wire__roll_back(s);
+    } else {
+        return take_message(s);
+    }
+    return true;
+}
+
+bool kl_pg_run(struct kl_pg *s) {
+    KL_ASSERT(!s->runs);
+    s->runs = true;
+    s->requests = 0;
+    while (s->requests < TURN_REQUESTS && go_on(s)) {
+    }
+    s->runs = false;
+    s->in_at -= drop_front(&s->in, s->in_at);
+    return s->requests >= TURN_REQUESTS && !s->waits;
+}

@@ -1,0 +1,94 @@
+/* What the settings (sql/settings/) mean to a session. They are read again only when one has changed. */
+#include "pg/internal.h"
+
+#define PATH_MAX_NAMES 32
+
+/* The arena has no limit that settings could reach. */
+static struct kl_slice value_of(struct kl_pg *s, const char *name) {
+    struct kl_slice value;
+    KL_ASSERT(kl_settings_get(s->connection.settings, kl_slice_str(name), &s->current.arena, &value, NULL) == KL_OK);
+    return value;
+}
+
+/* Leaves out what is no namespace of tables. */
+static void read_path(struct kl_wire__current *c, struct kl_slice path) {
+    struct kl_lexer scan;
+    struct kl_tok t;
+    c->path = KL_ARENA_ARRAY(&c->arena, struct kl_slice, PATH_MAX_NAMES);
+    c->n_path = 0;
+    kl_sql__scan_init(&scan, path);
+    for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && c->n_path < PATH_MAX_NAMES; kl_sql__scan(&scan, &t)) {
+        struct kl_slice name = t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT ? kl_sql__name(&t, &c->arena) : KL_S("");
+        if (name.len > 0 && name.len <= 64 && !kl_slice_eq_str(name, "$user") && !kl_slice_eq_str(name, "pg_catalog") &&
+            !kl_slice_eq_str(name, "pg_temp")) {
+            c->path[c->n_path++] = kl_slice_eq_str(name, "public") ? KL_S("default") : name;
+        }
+    }
+}
+
+/* As over HTTP, only administrators may take longer than the server allows. */
+static int64_t allowed_timeout_ms(const struct kl_pg *s, int64_t asked_ms) {
+    int64_t most_ms = s->o.statement_timeout_ms;
+    bool is_free = most_ms == 0 || kl_role_is_admin(s->who.role);
+    return is_free || (asked_ms > 0 && asked_ms < most_ms) ? asked_ms : most_ms;
+}
+
+const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
+    struct kl_wire__current *c = &s->current;
+    uint64_t version = kl_settings_version(s->connection.settings);
+    if (c->version == version) {
+        return c;
+    }
+    c->version = version;
+    kl_arena_reset(&c->arena);
+    struct kl_slice role = value_of(s, "role"), path = value_of(s, "search_path");
+    struct kl_slice level = value_of(s, "transaction_isolation"), messages = value_of(s, "client_min_messages");
+    uint64_t names = kl_slice_hash(role) * 31 + kl_slice_hash(path);
+    s->changes += names != c->names;
+    c->names = names;
+    c->role = kl_slice_eq_str(role, "none") || kl_slice_eq(role, s->who.user) ? KL_SLICE_NONE : role;
+    read_path(c, path);
+    c->read_committed = kl_slice_starts_with(level, KL_S("read "));
+    c->read_only = kl_slice_eq_str(value_of(s, "transaction_read_only"), "on");
+    c->warnings = !kl_slice_eq_str(messages, "error");
+    c->notices = c->warnings && !kl_slice_eq_str(messages, "warning");
+    c->statement_timeout_ms = allowed_timeout_ms(s, kl_setting_ms(value_of(s, "statement_timeout")));
+    c->lock_timeout_ms = kl_setting_ms(value_of(s, "lock_timeout"));
+    c->idle_ms = kl_setting_ms(value_of(s, "idle_session_timeout"));
+    c->idle_in_transaction_ms = kl_setting_ms(value_of(s, "idle_in_transaction_session_timeout"));
+    return c;
+}
+
+/* The last one need not be looked for: it may be one that the transaction has made. */
+struct kl_slice kl_wire__namespace(struct kl_pg *s) {
+    const struct kl_wire__current *c = kl_wire__current(s);
+    for (size_t i = 0; i < c->n_path; i++) {
+        if (i + 1 == c->n_path || s->o.ops->has_namespace(s->o.ctx, c->path[i])) {
+            return c->path[i];
+        }
+    }
+    return KL_S("default");
+}
+
+void kl_wire__report_settings(struct kl_pg *s) {
+    if (s->reported_version == kl_wire__current(s)->version) {
+        return;
+    }
+    bool all = s->reported_version == 0;
+    s->reported_version = s->current.version;
+    for (size_t i = 0, n = 0; i < kl_setting_count; i++) {
+        const struct kl_setting_def *d = &kl_setting_list[i];
+        if (!(d->flags & KL_SETTING_REPORTED)) {
+            continue;
+        }
+        KL_ASSERT(n < KL_LEN(s->reported));
+        struct kl_slice value = value_of(s, d->name);
+        if (all || s->reported[n] != kl_slice_hash(value)) {
+            size_t at = kl_wire__begin(&s->out, 'S');
+            kl_wire__put_string(&s->out, kl_slice_str(d->name));
+            kl_wire__put_string(&s->out, value);
+            kl_wire__finish(&s->out, at);
+        }
+        s->reported[n++] = kl_slice_hash(value);
+    }
+}

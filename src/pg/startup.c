@@ -1,0 +1,378 @@
+/* From a connection's first byte to its login.
+ *
+ *     [GSSENCRequest] [SSLRequest] ─┬─ CancelRequest: the connection ends
+ *                                   └─ StartupMessage ─ find_account ─┬─ SCRAM, two rounds ─┬─ log_in ─ ReadyForQuery
+ *                                                                     └─ password in clear ─┘
+ *
+ * The user is that of the StartupMessage; drivers put anything into SCRAM's own field. A setting of the StartupMessage
+ * that cannot be had is a warning, since pgjdbc sends the JVM's time zone there without asking anybody. */
+#include "pg/internal.h"
+
+#include <openssl/crypto.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define CANCEL_REQUEST 80877102
+#define SSL_REQUEST 80877103
+#define GSSENC_REQUEST 80877104
+#define NONCE_BYTES 18
+#define WARNINGS_MAX 8
+
+enum { AUTH_OK = 0, AUTH_CLEAR = 3, AUTH_SASL = 10, AUTH_SASL_CONTINUE = 11, AUTH_SASL_FINAL = 12 };
+
+struct kl_wire__startup {
+    struct kl_arena arena;
+    bool asked_tls, asked_gss;
+    struct kl_slice message; /* the names and values of the StartupMessage */
+    struct kl_pg_login login;
+    /* SCRAM */
+    struct kl_scram verifier;
+    struct kl_slice binding;  /* the certificate's hash; empty: not offered */
+    struct kl_slice expected; /* how the client's final message has to begin */
+    struct kl_slice exchange; /* the messages so far, as they are signed */
+    uint8_t signature[32];
+};
+
+void kl_wire__startup_free(struct kl_wire__startup *u) {
+    if (u != NULL) {
+        kl_arena_deinit(&u->arena);
+        OPENSSL_cleanse(u, sizeof *u);
+        free(u);
+    }
+}
+
+static void put_authentication(struct kl_pg *s, uint32_t kind, struct kl_slice data) {
+    size_t at = kl_wire__begin(&s->out, 'R');
+    kl_buf_be32(&s->out, kind);
+    kl_buf_slice(&s->out, data);
+    kl_wire__finish(&s->out, at);
+    kl_wire__flush(s);
+}
+
+/* Messages before the login are short, so the arena has room for all. */
+static struct kl_slice keep(struct kl_pg *s, struct kl_slice text) {
+    struct kl_slice copy = kl_arena_dup(&s->startup->arena, text);
+    KL_ASSERT(copy.ptr != NULL);
+    return copy;
+}
+
+/* ---- the first message ---- */
+
+/* False after the last. */
+static bool next_parameter(struct kl_reader *r, struct kl_slice *ret_name, struct kl_slice *ret_value) {
+    *ret_name = kl_wire__read_string(r);
+    *ret_value = ret_name->len > 0 ? kl_wire__read_string(r) : KL_SLICE_NONE;
+    return ret_name->len > 0 && !r->failed;
+}
+
+static bool is_extension(struct kl_slice name) { return kl_slice_starts_with(name, KL_S("_pq_.")); }
+
+/* Says that this is version 3.0, without extensions. */
+static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
+    struct kl_reader r;
+    struct kl_slice name, value;
+    size_t at = kl_wire__begin(&s->out, 'v');
+    kl_buf_be32(&s->out, 3 << 16);
+    kl_buf_be32(&s->out, n_extensions);
+    for (kl_reader_init(&r, s->startup->message); next_parameter(&r, &name, &value);) {
+        if (is_extension(name)) {
+            kl_wire__put_string(&s->out, name);
+        }
+    }
+    kl_wire__finish(&s->out, at);
+}
+
+static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice message) {
+    struct kl_wire__startup *u = s->startup;
+    struct kl_reader r;
+    struct kl_slice name, value, replication = KL_S("0");
+    uint32_t n_extensions = 0;
+    u->message = keep(s, message);
+    for (kl_reader_init(&r, u->message); next_parameter(&r, &name, &value);) {
+        u->login.user = kl_slice_eq_str(name, "user") ? value : u->login.user;
+        s->connection.database = kl_slice_eq_str(name, "database") ? value : s->connection.database;
+        replication = kl_slice_eq_str(name, "replication") ? value : replication;
+        n_extensions += is_extension(name);
+    }
+    if (r.failed || r.ptr != r.end || !kl_utf8_valid(u->message)) {
+        kl_pg_end(s, "08P01", "invalid startup packet layout");
+    } else if (u->login.user.len == 0) {
+        kl_pg_end(s, "28000", "no user name specified in startup packet");
+    } else if (!kl_slice_eq_str(replication, "0") && !kl_slice_eq_str(replication, "false") &&
+               !kl_slice_eq_str(replication, "off") && !kl_slice_eq_str(replication, "no")) {
+        kl_pg_end(s, "0A000", "PostgreSQL's replication is not supported: a topic carries the changes of a table");
+    } else {
+        s->connection.database =
+            kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, 63);
+        if ((version & 0xffff) != 0 || n_extensions > 0) {
+            negotiate(s, n_extensions);
+        }
+        kl_wire__wait(s);
+        s->o.ops->find_account(s->o.ctx, u->login.user);
+    }
+}
+
+/* Bytes that came with the request were sent in clear, perhaps by somebody on the way. */
+static void take_encryption_request(struct kl_pg *s, bool tls) {
+    bool *asked = tls ? &s->startup->asked_tls : &s->startup->asked_gss;
+    if (*asked || s->in_at < s->in.len || s->out_at < s->out.len) {
+        kl_pg_end(s, "08P01", "received unexpected data with a request for encryption");
+    } else if (tls && s->o.ops->start_tls(s->o.ctx)) {
+        s->startup->asked_gss = true;
+    } else {
+        kl_buf_putc(&s->out, 'N');
+        kl_wire__flush(s);
+    }
+    *asked = true;
+}
+
+void kl_wire__start(struct kl_pg *s, struct kl_reader *body) {
+    uint32_t code = kl_read_be32(body);
+    struct kl_slice rest = kl_slice(body->ptr, (size_t)(body->end - body->ptr));
+    if (s->startup == NULL) {
+        s->startup = kl_xcalloc(1, sizeof *s->startup);
+        kl_arena_init(&s->startup->arena, 0);
+    }
+    if ((code == SSL_REQUEST || code == GSSENC_REQUEST) && rest.len == 0) {
+        take_encryption_request(s, code == SSL_REQUEST);
+    } else if (code == CANCEL_REQUEST) {
+        int32_t id = (int32_t)kl_read_be32(body);
+        uint32_t key = kl_read_be32(body);
+        kl_pg_end(s, NULL, NULL);
+        if (rest.len == 8) {
+            s->o.ops->cancel(s->o.ctx, id, key);
+        }
+    } else if (code >> 16 == 3) {
+        take_startup(s, code, rest);
+    } else {
+        kl_pg_end(s, "0A000", "unsupported frontend protocol: the server supports 3.0");
+    }
+}
+
+/* ---- the password ---- */
+
+void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl_slice binding) {
+    if (s->phase == KL_WIRE__START && verifier == NULL) {
+        s->phase = KL_WIRE__PASSWORD;
+        put_authentication(s, AUTH_CLEAR, KL_SLICE_NONE);
+    } else if (s->phase == KL_WIRE__START) {
+        s->phase = KL_WIRE__SCRAM_FIRST;
+        s->startup->verifier = *verifier;
+        s->startup->binding = keep(s, binding);
+        put_authentication(
+            s, AUTH_SASL, binding.len > 0 ? KL_S("SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0") : KL_S("SCRAM-SHA-256\0\0"));
+    }
+    kl_wire__resume(s);
+}
+
+/* "n,,", "y,," or "p=tls-server-end-point,,": whether the client binds to the certificate. "y" says that it would have,
+ * so somebody on the way has removed the offer. Empty: not one that fits. */
+static struct kl_slice header_of(const struct kl_wire__startup *u, struct kl_slice mechanism, struct kl_slice first) {
+    bool offered = u->binding.len > 0, plain = kl_slice_eq_str(mechanism, "SCRAM-SHA-256");
+    struct kl_slice header = offered && kl_slice_eq_str(mechanism, "SCRAM-SHA-256-PLUS")
+                                 ? KL_S("p=tls-server-end-point,,")
+                             : !plain                                             ? KL_SLICE_NONE
+                             : !offered && kl_slice_starts_with(first, KL_S("y")) ? KL_S("y,,")
+                                                                                  : KL_S("n,,");
+    return kl_slice_starts_with(first, header) ? header : KL_SLICE_NONE;
+}
+
+/* Of "n=user,r=nonce[,more]"; empty: there is none. */
+static struct kl_slice nonce_of(struct kl_slice bare) {
+    const char *comma = kl_slice_starts_with(bare, KL_S("n=")) ? memchr(bare.ptr, ',', bare.len) : NULL;
+    struct kl_slice rest = comma != NULL ? kl_slice_from(bare, (size_t)(comma - bare.ptr)) : KL_SLICE_NONE;
+    if (!kl_slice_starts_with(rest, KL_S(",r="))) {
+        return KL_SLICE_NONE;
+    }
+    size_t n = 3;
+    while (n < rest.len && rest.ptr[n] > ' ' && rest.ptr[n] <= '~' && rest.ptr[n] != ',') {
+        n++;
+    }
+    return n == rest.len || rest.ptr[n] == ',' ? kl_slice(rest.ptr + 3, n - 3) : KL_SLICE_NONE;
+}
+
+static void answer_first(struct kl_pg *s, struct kl_slice header, struct kl_slice bare) {
+    struct kl_wire__startup *u = s->startup;
+    struct kl_buf nonce = {0}, text = {0}, bound = {0};
+    uint8_t noise[NONCE_BYTES];
+    kl_random_bytes(noise, sizeof noise);
+    kl_buf_slice(&nonce, nonce_of(bare));
+    kl_base64_encode(&nonce, kl_slice(noise, sizeof noise), false);
+    kl_buf_slice(&text, bare);
+    kl_buf_printf(&text, ",r=%.*s,s=", KL_FMT(kl_buf_view(&nonce)));
+    kl_base64_encode(&text, kl_slice(u->verifier.salt, sizeof u->verifier.salt), false);
+    kl_buf_printf(&text, ",i=%d", KL_SCRAM_ITERATIONS);
+    u->exchange = keep(s, kl_buf_view(&text));
+    put_authentication(s, AUTH_SASL_CONTINUE, kl_slice_from(u->exchange, bare.len + 1));
+    kl_buf_slice(&bound, header);
+    kl_buf_slice(&bound, header.ptr[0] == 'p' ? u->binding : KL_SLICE_NONE);
+    kl_buf_clear(&text);
+    kl_buf_puts(&text, "c=");
+    kl_base64_encode(&text, kl_buf_view(&bound), false);
+    kl_buf_printf(&text, ",r=%.*s,", KL_FMT(kl_buf_view(&nonce)));
+    u->expected = keep(s, kl_buf_view(&text));
+    kl_buf_deinit(&nonce);
+    kl_buf_deinit(&text);
+    kl_buf_deinit(&bound);
+}
+
+static void take_scram_first(struct kl_pg *s, struct kl_reader *body) {
+    struct kl_slice mechanism = kl_wire__read_string(body), first = kl_wire__read_field(body);
+    struct kl_slice header = header_of(s->startup, mechanism, first);
+    if (body->failed || body->ptr != body->end || header.len == 0 ||
+        nonce_of(kl_slice_from(first, header.len)).len == 0) {
+        kl_pg_end(s, "08P01", "malformed SCRAM message, or a mechanism or channel binding that was not offered");
+        return;
+    }
+    answer_first(s, header, kl_slice_from(first, header.len));
+    s->phase = KL_WIRE__SCRAM_FINAL;
+}
+
+static void log_in(struct kl_pg *s) {
+    kl_wire__wait(s);
+    s->o.ops->log_in(s->o.ctx, &s->startup->login);
+}
+
+static void take_scram_final(struct kl_pg *s, struct kl_slice final) {
+    struct kl_wire__startup *u = s->startup;
+    const size_t tail = 47; /* ",p=" and 32 bytes in base64 */
+    char room[64];
+    struct kl_buf proof = kl_buf_on(room, sizeof room), all = {0};
+    size_t n = final.len > tail ? final.len - tail : 0;
+    if (n == 0 || memcmp(final.ptr + n, ",p=", 3) != 0 ||
+        !kl_base64_decode(&proof, kl_slice_from(final, n + 3), false) || proof.len != 32) {
+        kl_pg_end(s, "08P01", "malformed SCRAM message");
+        return;
+    }
+    if (!kl_slice_starts_with(final, u->expected)) {
+        kl_pg_end(s, "28000", "SCRAM nonce or channel binding does not match: does a proxy on the way end TLS?");
+        return;
+    }
+    kl_buf_slice(&all, u->exchange);
+    kl_buf_putc(&all, ',');
+    kl_buf_append(&all, final.ptr, n);
+    u->login.proven = kl_scram_verify(&u->verifier, kl_buf_view(&all), (const uint8_t *)room, u->signature);
+    kl_buf_deinit(&all);
+    log_in(s);
+}
+
+void kl_wire__authenticate(struct kl_pg *s, struct kl_reader *body) {
+    if (s->phase == KL_WIRE__SCRAM_FIRST) {
+        take_scram_first(s, body);
+    } else if (s->phase == KL_WIRE__SCRAM_FINAL) {
+        take_scram_final(s, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
+    } else {
+        struct kl_slice password = kl_wire__read_string(body);
+        s->startup->login.password = keep(s, password);
+        OPENSSL_cleanse((char *)password.ptr, password.len);
+        log_in(s);
+    }
+}
+
+/* ---- the outcome ---- */
+
+static void forget_password(struct kl_pg *s) {
+    struct kl_slice password = s->startup->login.password;
+    if (password.len > 0) {
+        OPENSSL_cleanse((char *)password.ptr, password.len);
+    }
+}
+
+void kl_pg_refuse(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err) {
+    char message[sizeof err->msg + sizeof err->hint + 2];
+    snprintf(message, sizeof message, "%s%s%s", err->msg, err->hint[0] != '\0' ? ". " : "", err->hint);
+    forget_password(s);
+    kl_pg_end(s, kl_err_sqlstate(err, rc), message);
+    kl_wire__resume(s);
+}
+
+static void set_at_start(struct kl_pg *s, struct kl_slice name, struct kl_slice value, unsigned *warnings) {
+    struct kl_err *err = kl_wire__err(s);
+    char message[sizeof err->msg + sizeof err->hint + 40];
+    if (kl_settings_set(s->connection.settings, name, value, KL_SETTING_START, err) != KL_OK &&
+        (*warnings)++ < WARNINGS_MAX) {
+        snprintf(message, sizeof message, "%s: it is left as it is. %s", err->msg, err->hint);
+        kl_wire__put_warning(s, "01000", message);
+    }
+}
+
+/* Words like "-c name=value", "-cname=value" and "--name=value". A backslash takes the next character as it is. */
+static void take_options(struct kl_pg *s, struct kl_slice options, unsigned *warnings) {
+    char *word = (char *)keep(s, options).ptr;
+    for (size_t at = 0; at < options.len; at++) {
+        size_t n = 0;
+        for (; at < options.len && options.ptr[at] != ' '; at++) {
+            at += options.ptr[at] == '\\' && at + 1 < options.len;
+            word[n++] = options.ptr[at];
+        }
+        size_t from = n >= 2 && word[0] == '-' && (word[1] == 'c' || word[1] == '-') ? 2 : 0, end = from;
+        for (; end < n && word[end] != '='; end++) {
+            word[end] = word[end] == '-' ? '_' : word[end];
+        }
+        if (n > from) {
+            size_t value = KL_MIN(end + 1, n);
+            set_at_start(s, kl_slice(word + from, end - from), kl_slice(word + value, n - value), warnings);
+        }
+    }
+}
+
+static void set_by_server(struct kl_pg *s, const char *name, struct kl_slice value) {
+    KL_ASSERT(kl_settings_set(s->connection.settings, kl_slice_str(name), value, KL_SETTING_SERVER, NULL) == KL_OK);
+}
+
+static void take_settings(struct kl_pg *s) {
+    struct kl_reader r;
+    struct kl_slice name, value;
+    unsigned warnings = 0;
+    char timeout[24];
+    snprintf(timeout, sizeof timeout, "%lld", (long long)s->o.statement_timeout_ms);
+    set_by_server(s, "session_authorization", s->who.user);
+    set_by_server(s, "is_superuser", kl_role_is_admin(s->who.role) ? KL_S("on") : KL_S("off"));
+    set_by_server(s, "statement_timeout", kl_slice_str(timeout));
+    kl_wire__current(s);
+    for (kl_reader_init(&r, s->startup->message); next_parameter(&r, &name, &value);) {
+        if (kl_slice_eq_str(name, "options")) {
+            take_options(s, value, &warnings);
+        } else if (!kl_slice_eq_str(name, "user") && !kl_slice_eq_str(name, "database") &&
+                   !kl_slice_eq_str(name, "replication") && !is_extension(name)) {
+            set_at_start(s, name, value, &warnings);
+        }
+    }
+}
+
+static void welcome(struct kl_pg *s) {
+    if (s->startup->login.password.ptr == NULL) {
+        char room[64];
+        struct kl_buf final = kl_buf_on(room, sizeof room);
+        kl_buf_puts(&final, "v=");
+        kl_base64_encode(&final, kl_slice(s->startup->signature, sizeof s->startup->signature), false);
+        put_authentication(s, AUTH_SASL_FINAL, kl_buf_view(&final));
+    }
+    put_authentication(s, AUTH_OK, KL_SLICE_NONE);
+    take_settings(s);
+    kl_wire__report_settings(s);
+    size_t at = kl_wire__begin(&s->out, 'K');
+    kl_buf_be32(&s->out, (uint32_t)s->connection.id);
+    kl_buf_be32(&s->out, s->activity.cancel_key);
+    kl_wire__finish(&s->out, at);
+    kl_wire__ready(s);
+}
+
+void kl_pg_accept(struct kl_pg *s, const struct kl_session *who) {
+    forget_password(s);
+    if (s->phase < KL_WIRE__READY) {
+        s->phase = KL_WIRE__READY;
+        s->who = *who;
+        s->who.actor = who->user;
+        s->who.actor_role = who->role;
+        s->who.connection = &s->connection;
+        snprintf(s->request_id, sizeof s->request_id, "pg-%d", s->connection.id);
+        s->who.request_id = kl_slice_str(s->request_id);
+        if (s->o.budget != NULL) {
+            kl_charge_begin(&s->charge, s->o.budget, who->user);
+            kl_charge_begin(&s->in_charge, s->o.budget, who->user);
+        }
+        kl_wire__then(s, welcome);
+    }
+    kl_wire__resume(s);
+}

@@ -1,0 +1,44 @@
+/* The steps that a session has ahead, its error, and its end. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+void kl_wire__then(struct kl_pg *s, kl_wire__step *step) {
+    KL_ASSERT(s->n_steps < KL_LEN(s->steps));
+    s->steps[s->n_steps++] = step;
+}
+
+void kl_wire__wait(struct kl_pg *s) {
+    KL_ASSERT(!s->waits);
+    s->waits = true;
+}
+
+void kl_wire__resume(struct kl_pg *s) {
+    KL_ASSERT(s->waits);
+    s->waits = false;
+    if (!s->runs) {
+        s->o.ops->wake(s->o.ctx);
+    }
+}
+
+bool kl_pg_waits(const struct kl_pg *s) { return s->waits; }
+
+enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt, ...) {
+    char text[sizeof kl_wire__err(s)->msg * 2];
+    va_list ap;
+    va_start(ap, fmt);
+    vsnprintf(text, sizeof text, fmt, ap);
+    va_end(ap);
+    s->sqlstate = sqlstate;
+    return s->rc = kl_fail(kl_wire__err(s), KL_E_EXEC, "%s", text);
+}
+
+enum kl_rc kl_wire__no_memory(struct kl_pg *s) {
+    if (s->charge.refused == 0) {
+        return kl_wire__fail(s, "54000", "the message is larger than its memory");
+    }
+    s->rc = kl_charge_error(&s->charge, kl_wire__err(s));
+    s->sqlstate = "53200";
+    s->charge.refused = 0;
+    return s->rc;
+}

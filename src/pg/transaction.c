@@ -1,0 +1,146 @@
+/* The transaction of a session, as its client sees it.
+ *
+ *              BEGIN           an error
+ *     IDLE ───────────> BEGUN ──────────> FAILED
+ *      ^                 │  ^  ROLLBACK TO  │
+ *      │                 │  └───────────────┤
+ *      └─────────────────┴──────────────────┘  COMMIT, ROLLBACK
+ *
+ * While it is IDLE, the statements of one Query, or those up to a Sync, are one transaction too. It commits before
+ * ReadyForQuery unless one of them has failed. */
+#include "pg/internal.h"
+
+#include <stdlib.h>
+
+void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *until) {
+    while (s->transaction.savepoints != until) {
+        struct kl_wire__savepoint *top = s->transaction.savepoints;
+        s->transaction.savepoints = top->below;
+        free(top);
+    }
+}
+
+/* Keeps the engine's id: after a COMMIT that has failed early there is still something to roll back. */
+static void end_block(struct kl_pg *s) {
+    struct kl_wire__transaction *t = &s->transaction;
+    kl_wire__drop_savepoints(s, NULL);
+    kl_wire__portals_close(s);
+    t->block = KL_WIRE__IDLE;
+    t->spoiled = t->has_run = false;
+}
+
+static void committed(struct kl_pg *s) {
+    if (s->rc == KL_OK) {
+        kl_settings_commit(s->connection.settings);
+    }
+    end_block(s);
+}
+
+void kl_wire__commit(struct kl_pg *s) {
+    if (s->transaction.id[0] == '\0') {
+        committed(s);
+        return;
+    }
+    kl_wire__then(s, committed);
+    kl_wire__exec_end(s, true);
+}
+
+/* A transaction that the engine cannot be told about ends there when it has been idle for long. */
+static void rolled_back(struct kl_pg *s) {
+    if (s->rc == KL_E_CANCELLED && s->transaction.id[0] != '\0') { /* a cancel request that came late */
+        kl_wire__roll_back(s);
+        return;
+    }
+    s->rc = KL_OK;
+    s->transaction.id[0] = '\0';
+    kl_settings_roll_back(s->connection.settings, 0);
+    end_block(s);
+}
+
+void kl_wire__roll_back(struct kl_pg *s) {
+    if (s->transaction.id[0] == '\0') {
+        rolled_back(s);
+        return;
+    }
+    kl_wire__then(s, rolled_back);
+    kl_wire__exec_end(s, false);
+}
+
+void kl_wire__report_error(struct kl_pg *s) {
+    struct kl_wire__transaction *t = &s->transaction;
+    kl_wire__put_error(s, "ERROR");
+    t->spoiled = true;
+    t->block = t->block == KL_WIRE__IDLE ? KL_WIRE__IDLE : KL_WIRE__FAILED;
+}
+
+/* ---- what pg_stat_activity shows ---- */
+
+void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql) {
+    struct kl_activity *a = &s->activity;
+    struct kl_slice shown = kl_utf8_cut(sql, sizeof a->query);
+    int64_t now_us = kl_clock_wall_us();
+    pthread_mutex_lock(&a->lock);
+    if (a->state != KL_ACTIVITY_ACTIVE) {
+        s->request.x.cancelled = false; /* a cancel request that came while nothing ran */
+    }
+    a->state = KL_ACTIVITY_ACTIVE;
+    a->state_us = a->query_us = now_us;
+    a->transaction_us = a->transaction_us != 0 ? a->transaction_us : now_us;
+    a->query_len = shown.len;
+    memcpy(a->query, shown.ptr != NULL ? shown.ptr : "", shown.len);
+    pthread_mutex_unlock(&a->lock);
+}
+
+static void set_idle(struct kl_pg *s) {
+    struct kl_activity *a = &s->activity;
+    enum kl_wire__block block = s->transaction.block;
+    int64_t now_us = kl_clock_wall_us();
+    pthread_mutex_lock(&a->lock);
+    a->state = block == KL_WIRE__IDLE    ? KL_ACTIVITY_IDLE
+               : block == KL_WIRE__BEGUN ? KL_ACTIVITY_IN_TRANSACTION
+                                         : KL_ACTIVITY_FAILED;
+    a->state_us = now_us;
+    a->transaction_us = block == KL_WIRE__IDLE ? 0 : a->transaction_us;
+    pthread_mutex_unlock(&a->lock);
+}
+
+bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us) {
+    const struct kl_activity *a = &s->activity; /* only this thread changes it */
+    bool inside = a->state != KL_ACTIVITY_IDLE;
+    int64_t most_ms = inside ? s->current.idle_in_transaction_ms : s->current.idle_ms;
+    if (s->phase != KL_WIRE__READY || a->state == KL_ACTIVITY_ACTIVE || most_ms == 0 ||
+        now_us - a->state_us < most_ms * 1000) {
+        return false;
+    }
+    kl_pg_end(s, inside ? "25P03" : "57P05",
+        inside ? "terminating connection due to idle-in-transaction timeout"
+               : "terminating connection due to idle-session timeout");
+    return true;
+}
+
+/* ---- ReadyForQuery ---- */
+
+static void say_ready(struct kl_pg *s) {
+    if (s->rc != KL_OK) { /* of the commit */
+        kl_wire__report_error(s);
+        kl_wire__ready(s);
+        return;
+    }
+    kl_wire__portal_free(s, s->helper);
+    s->helper = NULL;
+    kl_arena_reset(&s->arena);
+    kl_wire__report_settings(s);
+    kl_buf_append(&s->out, (char[]){'Z', 0, 0, 0, 5, (char)s->transaction.block}, 6);
+    kl_wire__flush(s);
+    set_idle(s);
+}
+
+void kl_wire__ready(struct kl_pg *s) {
+    s->skips = false;
+    s->portal = NULL;
+    s->text = (struct kl_wire__text){0};
+    kl_wire__then(s, say_ready);
+    if (s->transaction.block == KL_WIRE__IDLE) {
+        (s->transaction.spoiled ? kl_wire__roll_back : kl_wire__commit)(s);
+    }
+}
