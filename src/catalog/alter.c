@@ -128,6 +128,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
         return kl_fail(err, KL_E_EXEC, "Column '%s' is the last column and cannot be dropped", n->cols[i].name);
     }
     KL_TRY(refuse_used(n, &n->cols[i], "be dropped", err));
+    KL_TRY(kl_catalog__drop_keys_of_column(&n->spec, n->cols[i].id, n->arena, err));
     n->n_cols--;
     memmove(&n->cols[i], &n->cols[i + 1], (n->n_cols - (size_t)i) * sizeof(*n->cols));
     n->changed = true;
@@ -309,6 +310,20 @@ static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter
     return kl_catalog__add_check(n->catalog, &n->spec, &def, n->arena, err);
 }
 
+/* DROP or VALIDATE of a key that the table has. */
+static enum kl_rc change_foreign_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    struct kl_table *t = &n->spec;
+    KL_TRY(kl_catalog__own_foreign_keys(t, n->arena, err));
+    size_t i = (size_t)(kl_table_foreign_key(t, alter->column) - t->foreign_keys);
+    n->changed = alter->op != KL_ALTER_VALIDATE || t->foreign_keys[i].rules.not_valid;
+    t->foreign_keys[i].rules.not_valid = false;
+    if (alter->op != KL_ALTER_VALIDATE) {
+        t->n_foreign_keys--;
+        memmove(&t->foreign_keys[i], &t->foreign_keys[i + 1], (t->n_foreign_keys - i) * sizeof(*t->foreign_keys));
+    }
+    return KL_OK;
+}
+
 static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     KL_TRY(kl_catalog__room(&n->spec, 0, 0, n->arena, err));
     struct kl_table *t = &n->spec;
@@ -388,7 +403,12 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_ADD_CHECK:
         return add_check(n, alter, err);
     case KL_ALTER_DROP_CHECK:
-        return drop_check(n, alter, err);
+        return (kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key : drop_check)(n, alter, err);
+    case KL_ALTER_VALIDATE: /* other constraints are always valid */
+        return kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key(n, alter, err) : KL_OK;
+    case KL_ALTER_ADD_FOREIGN_KEY:
+        n->changed = true;
+        return kl_catalog__add_foreign_key(n->catalog, &n->spec, alter->foreign_key, n->arena, err);
     case KL_ALTER_COMMENT:
         return set_comment(n, alter, err);
     case KL_ALTER_POLICY:
@@ -434,7 +454,7 @@ static enum kl_rc finish(struct kl_catalog *c, struct next_version *n, int64_t n
         versions[spec->n_versions++] = (struct kl_table_version){
             .version = spec->version + 1, .created_us = now_us, .cols = n->cols, .n_cols = n->n_cols};
     }
-    return kl_catalog__store_spec(c, spec, err);
+    return kl_catalog__store_linked(c, spec, err);
 }
 
 enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,

@@ -15,6 +15,7 @@
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
 
+#include "catalog/foreign_key.h"
 #include "log/log.h"
 #include "types/rows.h"
 #include <stdatomic.h>
@@ -204,6 +205,10 @@ struct kl_table {
     size_t n_checks;
     const struct kl_policy *policies; /* in the order of their names */
     size_t n_policies;
+    struct kl_foreign_key *foreign_keys; /* oldest first */
+    size_t n_foreign_keys;
+    const struct kl_qualified *children; /* tables with a foreign key to it, itself too */
+    size_t n_children;
     /* VIEW: the SELECT as written, and the namespace in which its unqualified names are found. cols are its output
      * columns. */
     const char *view_sql, *view_ns;
@@ -370,6 +375,8 @@ struct kl_table_def {
     size_t n_uniques;
     const struct kl_check_def *checks;
     size_t n_checks;
+    const struct kl_foreign_key_def *foreign_keys;
+    size_t n_foreign_keys;
     struct kl_slice comment;
     struct kl_slice owner_column;      /* its name, for options.owner_column; empty: none */
     struct kl_slice view_sql, view_ns; /* VIEW */
@@ -386,9 +393,11 @@ enum kl_alter_op {
     KL_ALTER_DROP_DEFAULT,  /* column */
     KL_ALTER_RENAME_TABLE,  /* new_name */
     KL_ALTER_ADD_CHECK,  /* new_name (empty: one is made up), check: the caller has checked that no row violates it */
-    KL_ALTER_DROP_CHECK, /* column: the constraint's name */
-    KL_ALTER_COMMENT,    /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
-    KL_ALTER_POLICY,     /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
+    KL_ALTER_DROP_CHECK, /* column: the name of a CHECK or a foreign key */
+    KL_ALTER_ADD_FOREIGN_KEY, /* foreign_key: the caller has checked the rows, unless it is NOT VALID */
+    KL_ALTER_VALIDATE,        /* column: the name of a foreign key, whose rows the caller has checked */
+    KL_ALTER_COMMENT, /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
+    KL_ALTER_POLICY,  /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
     KL_ALTER_ROW_SECURITY, /* row_security */
     KL_ALTER_OWNER,        /* column (empty: none), on_erase */
 };
@@ -408,6 +417,7 @@ struct kl_alter {
     struct kl_default def;   /* SET_DEFAULT */
     struct kl_slice check;   /* ADD_CHECK: SQL text */
     struct kl_slice comment; /* COMMENT */
+    const struct kl_foreign_key_def *foreign_key;
     const char *old_policy;
     const struct kl_policy *policy;
     enum kl_row_security row_security;

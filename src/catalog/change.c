@@ -98,11 +98,16 @@ enum kl_rc kl_cat_set_namespace_options(
     return KL_OK;
 }
 
-static void drop_table(struct kl_catalog *c, struct kl_table *t) {
+/* With the foreign keys that reference it. */
+static enum kl_rc drop_table(struct kl_catalog *c, struct kl_table *t, struct kl_err *err) {
     struct kl_catalog__key key;
     kl_catalog__key_table(&key, t->id);
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
+    kl_table_ref(t);
     kl_catalog__cat_del_table(kl_catalog__draft(c), t);
+    enum kl_rc rc = kl_catalog__relink(c, t, err);
+    kl_table_unref(t);
+    return rc;
 }
 
 void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t) {
@@ -119,7 +124,7 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
     for (size_t i = draft->n_tables; i-- > 0;) {
         struct kl_table *t = draft->tables[i];
         if (kl_slice_ieq_str(name, t->ns)) {
-            drop_table(c, t);
+            KL_TRY(drop_table(c, t, err));
         }
     }
     for (size_t i = draft->n_topics; i-- > 0;) {
@@ -182,6 +187,10 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .n_checks = t->n_checks,
         .policies = t->policies,
         .n_policies = t->n_policies,
+        .foreign_keys = t->foreign_keys,
+        .n_foreign_keys = t->n_foreign_keys,
+        .children = t->children,
+        .n_children = t->n_children,
         .view_sql = t->view_sql,
         .view_ns = t->view_ns,
         .created_us = t->created_us,
@@ -197,9 +206,14 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
     KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
-    kl_catalog__store_table(c, t, kl_buf_view(&rec));
+    enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
+    if (rc == KL_OK) {
+        kl_catalog__store_table(c, t, kl_buf_view(&rec));
+    } else {
+        kl_table_unref(t);
+    }
     kl_buf_deinit(&rec);
-    return KL_OK;
+    return rc;
 }
 
 void kl_catalog__store_table(struct kl_catalog *c, struct kl_table *t, struct kl_slice rec) {
@@ -436,7 +450,14 @@ static enum kl_rc fill_table(struct kl_catalog *c, const struct kl_table_def *de
         spec->comment = kl_catalog__text(arena, def->comment);
     }
     KL_TRY(add_constraints(c, def, arena, spec, err));
-    return kl_catalog__store_spec(c, spec, err);
+    KL_TRY(kl_catalog__store_spec(c, spec, err));
+    for (size_t i = 0; i < def->n_foreign_keys; i++) { /* now that it is there: it may reference itself */
+        struct kl_table next = kl_catalog__spec(kl_cat_table_by_id(kl_catalog__base(c), spec->id));
+        KL_TRY(kl_catalog__add_foreign_key(c, &next, &def->foreign_keys[i], arena, err));
+        next.foreign_keys[i].rules.not_valid = false;
+        KL_TRY(kl_catalog__store_linked(c, &next, err));
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_cat_create_table(
@@ -463,6 +484,5 @@ enum kl_rc kl_cat_create_table(
 enum kl_rc kl_cat_drop_table(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl_table *t;
     KL_TRY(kl_catalog__find_table(c, "drop", ns, name, &t, err));
-    drop_table(c, t);
-    return KL_OK;
+    return drop_table(c, t, err);
 }

@@ -32,7 +32,16 @@ static bool check_named(const struct kl_table *t, struct kl_slice name) {
             return true;
         }
     }
-    return false;
+    return kl_table_foreign_key(t, name) != NULL;
+}
+
+enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
+    KL_TRY(kl_name_check("constraint", name, err));
+    if (check_named(t, name) || index_named(t, name)) {
+        return kl_fail(err, KL_E_EXISTS, "Already exists: constraint \"%.*s\" for relation \"%s\" already exists",
+            KL_FMT(name), t->name);
+    }
+    return KL_OK;
 }
 
 /* A table whose name differs in the last of 64 bytes alone: statements could not tell the two. */
@@ -285,11 +294,7 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
     if (def->name.len == 0) {
         k.name = kl_catalog__make_name(kl_catalog__base(c), spec, KL_SLICE_NONE, "check", arena);
     } else {
-        KL_TRY(kl_name_check("constraint", def->name, err));
-        if (check_named(spec, def->name) || index_named(spec, def->name)) {
-            return kl_fail(err, KL_E_EXISTS, "Already exists: constraint \"%.*s\" for relation \"%s\" already exists",
-                KL_FMT(def->name), spec->name);
-        }
+        KL_TRY(kl_catalog__check_constraint_name(spec, def->name, err));
         k.name = kl_catalog__text(arena, def->name);
     }
     k.expr = kl_catalog__text(arena, def->expr);

@@ -134,6 +134,7 @@ enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, con
     spec.ns = as != NULL ? as->ns : spec.ns;
     spec.name = as != NULL ? as->name : spec.name;
     spec.id = first_id;
+    spec.n_foreign_keys = spec.n_children = 0;
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
     enum kl_rc rc = copy_table(c, t, &spec, &arena, err);
     kl_arena_deinit(&arena);

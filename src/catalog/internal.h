@@ -97,6 +97,11 @@ enum kl_rc kl_catalog__table_make(
 /* ---- names.c ---- */
 int kl_catalog__name_cmp(const char *a, struct kl_slice b); /* as if both were in lower case */
 
+/* ---- foreign_key_record.c ---- */
+void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *t);
+enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table *t); /* KL_E_CORRUPT, KL_E_TOO_LARGE */
+enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, const char **ret); /* the same */
+
 /* ---- snapshot.c ---- */
 struct kl_catalog__ns *kl_catalog__ns_new(
     struct kl_slice name, struct kl_slice options_json, int64_t created_us, uint32_t n_tables);
@@ -168,6 +173,25 @@ enum kl_rc kl_catalog__refuse_in_filter(
 bool kl_catalog__check_uses(const char *expr, struct kl_slice column);
 const char *kl_catalog__check_rename(
     const char *expr, struct kl_slice from, struct kl_slice to, struct kl_arena *arena);
+
+/* For a name that a statement gives to a CHECK or a foreign key. KL_E_EXISTS. */
+enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl_slice name, struct kl_err *err);
+
+/* ---- foreign_key.c ---- */
+/* Makes spec->foreign_keys a copy in the arena, with room for one more. */
+enum kl_rc kl_catalog__own_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err);
+/* spec: of a table that the draft has. */
+enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *spec,
+    const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err);
+enum kl_rc kl_catalog__drop_keys_of_column(
+    struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err);
+/* Before a table is stored: whether its keys, and those that reference it, still have their columns and indexes. */
+enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_table *t, struct kl_err *err);
+/* After a table was dropped or renamed, or has gained or lost keys: its parents and children follow. After an error the
+ * change has to be aborted. */
+enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *was, struct kl_err *err);
+/* kl_catalog__store_spec of a table that is there, and that. */
+enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
 
 /* ---- policy.c ---- */
 /* KL_ALTER_POLICY; spec borrows from alter and arena afterwards. */

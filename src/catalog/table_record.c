@@ -16,6 +16,7 @@
  *       u32 id | s name | u8 flags (1 unique, 2 constraint, 4 of a method) | u8 state | i64 created
  *       | v columns, each: v column id | [u8 method | s its options]
  *   | v checks, each: s name | s condition
+ *   | [foreign keys, with flag 64: foreign_key_record.c]
  *   | VIEW: s query | s namespace of its unqualified names
  *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
  *     left out while nothing was said of row security
@@ -28,7 +29,7 @@
 #define FORMAT_INDEXES 2
 #define MEMORY_MAX (16u << 20)
 
-enum table_flag { TABLE_USER_STORAGE = 1, TABLE_COMMENT = 2, TABLE_SHARED_SCOPE = 4, TABLE_OWNER = 8 };
+enum table_flag { TABLE_USER_STORAGE = 1, TABLE_COMMENT = 2, TABLE_SHARED_SCOPE = 4, TABLE_OWNER = 8, TABLE_KEYS = 64 };
 enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_AS_BEFORE = 4 };
 enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4 };
 #define INDEX_OPTIONS_MAX 64
@@ -114,11 +115,14 @@ static void encode_version(
     }
 }
 
+static bool has_keys(const struct kl_table *t) { return t->n_foreign_keys > 0 || t->n_children > 0; }
+
 static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
     kl_buf_u8(out, (uint8_t)o->access);
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
-                       (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0));
+                       (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
+                       (has_keys(t) ? TABLE_KEYS : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -175,6 +179,9 @@ static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_lstr(out, kl_slice_str(t->checks[i].name));
         kl_buf_lstr(out, kl_slice_str(t->checks[i].expr));
     }
+    if (has_keys(t)) {
+        kl_catalog__foreign_keys_encode(out, t);
+    }
     if (t->type == KL_TABLE_VIEW) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
@@ -209,7 +216,8 @@ struct decoder {
     struct kl_table *t;
     struct kl_arena *arena; /* t->arena */
     uint8_t format;         /* of the record */
-    bool full;              /* the arena's budget is gone: not damage */
+    bool has_keys;
+    bool full; /* the arena's budget is gone: not damage */
     /* the columns of the newest version, in an array with room for more */
     struct kl_column *cols;
     size_t n_cols, room;
@@ -456,7 +464,9 @@ static bool decode_options(struct decoder *d) {
         o->owner_column = (uint32_t)decode_number(d, 1, UINT32_MAX);
         o->on_erase = (enum kl_on_erase)decode_number(d, 0, KL_ON_ERASE_KEEP);
     }
-    unsigned known = TABLE_USER_STORAGE | TABLE_COMMENT | (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
+    d->has_keys = flags & TABLE_KEYS;
+    unsigned known = TABLE_USER_STORAGE | TABLE_KEYS | TABLE_COMMENT |
+                     (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
                      (d->t->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
     return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
@@ -584,6 +594,9 @@ static bool decode_rest(struct decoder *d) {
     if (!decode_indexes(d) || !decode_checks(d)) {
         return false;
     }
+    enum kl_rc rc = d->has_keys ? kl_catalog__foreign_keys_decode(&d->r, d->t) : KL_OK;
+    d->full = d->full || rc == KL_E_TOO_LARGE;
+    d->r.failed = d->r.failed || rc != KL_OK;
     if (d->t->type == KL_TABLE_VIEW) {
         d->t->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
         d->t->view_ns = decode_text(d, 64);

@@ -1,6 +1,6 @@
 /* `kalam dump [NAMESPACE]`: SQL that makes the same users, tables, rows, views and topics on an empty server.
  *
- * Rows of a USER table are written as their owner. Policies follow all tables, since they may name later ones.
+ * Rows of a USER table are written as their owner. Policies and foreign keys follow all tables and rows.
  * Topics come last, so that the rows make no messages again. */
 #include "cli/copy.h"
 
@@ -157,13 +157,15 @@ static enum kl_rc put_partitions(struct dump *d, struct kl_slice table, struct k
 
 /* ---- tables and views, in the order in which they were made ---- */
 
-/* Where the policies begin, which are the last statements of a definition. */
+/* Where the policies and foreign keys begin, which are the last statements of a definition. */
 static size_t find_policies(struct kl_slice definition) {
     struct kl_split_part part;
     size_t pos = 0;
     do {
         kl_cli__split_next(definition, &pos, &part);
-        if (kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
+        bool is_key = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
+                      memmem(part.text.ptr, part.text.len, " FOREIGN KEY (", 14) != NULL;
+        if (is_key || kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
             return part.offset;
         }
     } while (part.kind == KL_SPLIT_STATEMENT);

@@ -92,6 +92,10 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     case KL_PLAN_DESCRIBE_HISTORY:
         r->rc = kl_sql_describe_history(p->table, r->x->sink, r->err);
         return true;
+    case KL_PLAN_SET_CONSTRAINTS: /* outside of a transaction it ends with itself */
+        r->rc = KL_OK;
+        kl__run_message(r, 0, "SET CONSTRAINTS");
+        return true;
     case KL_PLAN_SET:
         r->rc = change_setting(r, p);
         return true;

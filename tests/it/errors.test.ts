@@ -252,8 +252,6 @@ const catalogue: Record<string, Provoked> = {
   UNSUPPORTED: [
     { sql: 'VACUUM', message: /^VACUUM is not available in this version$/ },
     { sql: "COPY e.t TO '/tmp/x'", message: /^COPY writes into storages/, at: "'/tmp", hint: /kalam export/ },
-    { sql: 'CREATE TABLE e.x (id INT PRIMARY KEY REFERENCES e.t (id))',
-      message: /^REFERENCES is not available in this version$/, at: 'REFERENCES', hint: /Foreign keys/ },
     { sql: 'SET wibble = 5',
       message: /^SET wibble is not available in this version$/, at: 'wibble', hint: /statement_timeout/ },
     { sql: 'GRANT SELECT ON e.t TO u', message: /^GRANT is not available in this version$/ },

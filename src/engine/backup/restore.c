@@ -46,12 +46,26 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
 
 /* ---- the last step ---- */
 
+/* Rows of the past cannot be parents of rows that stay as they are. */
+static enum kl_rc check_unreferenced(
+    const struct job *j, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
+        if (!kl__backup_wants(j->ns, r.child->ns)) {
+            return kl_fail(err, KL_E_EXEC,
+                "foreign key \"%s\" of table %s references %s: drop it, restore the namespace, and add it again",
+                r.key->name, r.child->qualified.ptr, t->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
 /* Tables and views that are replaced. */
 static enum kl_rc drop_tables(struct job *j, struct kl_catalog *catalog, struct kl_err *err) {
     const struct kl_cat *cat = kl__writer_current()->cat;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (t->type != KL_TABLE_SYSTEM && kl__backup_wants(j->ns, t->ns)) {
+            KL_TRY(check_unreferenced(j, cat, t, err));
             KL_TRY(kl_cat_drop_table(catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
         }
     }
@@ -91,6 +105,9 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
         if (old != NULL) {
             KL_TRY(kl_cat_move_sources(c->engine->o.catalog, old->id, t->id, kl_clock_wall_us(), err));
         }
+    }
+    for (size_t i = 0; i < j->run.n_tables; i++) {
+        KL_TRY(kl_cat_copy_foreign_keys(c->engine->o.catalog, j->run.tables[i].table, j->ns, err));
     }
     return KL_OK;
 }

@@ -110,9 +110,9 @@ bool kl__restore_out_is_full(const struct kl__restore_out *o);                  
 enum kl_rc kl__restore_out_commit(struct kl__restore_out *o, struct kl_err *err); /* all of it; waits for writers */
 
 /* ---- in place (restore_in_place.c) ---- */
-/* The rows of the loaded table take the place of those in the table of its name: of run->user, or SHARED. part: of the
- * job, see kl__restore_mark. */
-enum kl_rc kl__restore_in_place(
-    struct kl__restore_run *run, struct kl_table *loaded, struct kl_slice part, uint64_t *ret_rows, struct kl_err *err);
+/* The rows of the loaded tables take the place of those in the tables of their names, in one commit: of run->user, or
+ * SHARED. are_parts: each is a part of the job, see kl__restore_mark. */
+enum kl_rc kl__restore_in_place(struct kl__restore_run *run, struct kl_table *const *loaded, size_t n, bool are_parts,
+    uint64_t *ret_rows, struct kl_err *err);
 
 #endif

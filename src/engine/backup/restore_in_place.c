@@ -1,11 +1,12 @@
 /* Rows that were loaded take the place of those of a partition, in one commit (txn/txn.h): all old rows
  * are deleted, the loaded ones inserted, files and indexes follow, live queries are told of every change. Topics are
- * not: workers have done before what restored rows would ask for.
+ * not: workers have done before what restored rows would ask for. Foreign keys run no actions, and are checked last.
  *
  * The table keeps its definition. Where it has grown out of that of the backup, a column is known by its id, so that
  * renamed ones find their values, types are converted and new columns read as in old rows. A table that was made anew
  * since, or restored and then changed in another way, takes the columns that have the same name. */
 #include "engine/backup/restore.h"
+#include "engine/dml/foreign_keys.h"
 #include "engine/txn/txn.h"
 #include "engine/users/erasure.h"
 
@@ -18,8 +19,9 @@
 
 struct replace {
     struct kl__restore_run *run;
-    struct kl_table *loaded;
-    struct kl_slice part;
+    struct kl_table *const *all, *loaded; /* loaded: the one under way */
+    size_t n_all;
+    bool are_parts;
     uint64_t rows; /* that were inserted */
     struct kl__write write;
     struct kl__context ctx;
@@ -204,7 +206,6 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
     const struct kl_scope scope = kl_table_scope(t, r->run->user, r->run->engine->user_shards);
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
-    r->rows = 0;
     KL_TRY(run_write(r, &r->remove, err));
     if (t->has_files) {
         KL_TRY(each_loaded_file(r, move_file, err));
@@ -214,8 +215,8 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     KL_TRY(insert_rows(r, err));
     KL_TRY(kl__each_row(r->run->engine, &loaded, take_row, r, err));
     KL_TRY(insert_rows(r, err));
-    kl__restore_mark(r->run, r->shard->batch, r->part, false);
-    return kl__job_last_step(r->run->job) ? KL_OK : kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+    kl__restore_mark(r->run, r->shard->batch, r->are_parts ? t->qualified : KL_SLICE_NONE, false);
+    return KL_OK;
 }
 
 /* ---- one try ---- */
@@ -251,19 +252,36 @@ static enum kl_rc commit(struct replace *r, struct kl_err *err) {
     return r->command.cmd.rc;
 }
 
-static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
+static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
+    kl__write_deinit(&r->write);
+    kl_bound_release(&r->remove);
+    kl_bound_release(&r->insert);
+    kl_map_clear(&r->moved);
+    r->write = (struct kl__write){.ctx = &r->ctx, .bound = &r->insert, .keys = KL__KEYS_NO_ACTIONS};
+    KL_TRY(bind_plans(r, r->w->cat, err));
     struct kl_table *t = r->insert.plan->table;
     const struct kl_scope scope = kl_table_scope(t, r->session.user, r->run->engine->user_shards);
-    KL_TRY(kl__workspace_begin(r->ws, err));
     KL_TRY(kl__workspace_open(r->ws, t, r->session.user, err));
     kl__workspace_reads(r->ws, t, r->session.user);
     r->changed.shard = kl__shard(r->run->engine, scope.shard);
-    r->w = kl__workspace_enter(r->ws);
     r->shard = kl__writer_shard(r->w, scope.shard);
-    enum kl_rc rc = replace_rows(r, err);
+    return replace_rows(r, err);
+}
+
+static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    KL_TRY(kl__workspace_begin(r->ws, err));
+    r->w = kl__workspace_enter(r->ws);
+    r->rows = 0;
+    for (size_t i = 0; rc == KL_OK && i < r->n_all; i++) {
+        r->loaded = r->all[i];
+        rc = replace_table(r, err);
+    }
+    rc = rc == KL_OK ? kl__keys_check_deferred(r->w, &r->ctx, true, err) : rc;
     kl__workspace_leave(r->ws);
     kl__workspace_pause(r->ws);
     KL_TRY(rc);
+    KL_TRY(kl__job_last_step(r->run->job) ? KL_OK : kl_fail(err, KL_E_CANCELLED, "the restore was stopped"));
     KL_TRY(kl__workspace_prepare(r->ws, err));
     return commit(r, err);
 }
@@ -282,8 +300,6 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_E_CONFLICT;
     kl__wait_init(&r->wait);
     for (int i = 1; rc == KL_E_CONFLICT && i <= 2 * HOLD_AFTER; i++) {
-        kl__write_deinit(&r->write);
-        r->write = (struct kl__write){.ctx = &r->ctx, .bound = &r->insert};
         kl__workspace_free(r->ws);
         kl_charge_end(&r->charge);
         kl_charge_begin(&r->charge, r->run->engine->long_writes, r->session.actor);
@@ -306,8 +322,6 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
 }
 
 static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
-    struct kl_engine *e = r->run->engine;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_slice user = r->run->user.len > 0 ? r->run->user : KL_S("root");
     r->session = (struct kl_session){.user = user,
         .role = KL_ROLE_SYSTEM,
@@ -320,19 +334,17 @@ static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
         .until = {.cancelled = r->run->stop}};
     kl_arena_init(&r->arena, ARENA_BYTES);
     kl_arena_init(&r->row, ARENA_BYTES);
-    enum kl_rc rc = bind_plans(r, cat, err);
-    rc = rc == KL_OK ? replace_all(r, err) : rc;
+    enum kl_rc rc = replace_all(r, err);
     kl__write_deinit(&r->write);
     kl_bound_release(&r->remove);
     kl_bound_release(&r->insert);
     kl_map_deinit(&r->moved);
     kl_arena_deinit(&r->arena);
     kl_arena_deinit(&r->row);
-    kl_cat_release(cat);
     return rc;
 }
 
-enum kl_rc kl__restore_in_place(struct kl__restore_run *run, struct kl_table *loaded, struct kl_slice part,
+enum kl_rc kl__restore_in_place(struct kl__restore_run *run, struct kl_table *const *loaded, size_t n, bool are_parts,
     uint64_t *ret_rows, struct kl_err *err) {
     enum kl_rc rc = KL_E_STALE_PLAN;
     if (run->user.len > 0 && kl__is_dropped(run->engine, run->user)) {
@@ -342,8 +354,10 @@ enum kl_rc kl__restore_in_place(struct kl__restore_run *run, struct kl_table *lo
     for (int i = 0; rc == KL_E_STALE_PLAN && i < TRIES; i++) {
         struct replace *r = kl_xcalloc(1, sizeof(*r));
         r->run = run;
-        r->loaded = loaded;
-        r->part = part;
+        r->all = loaded;
+        r->n_all = n;
+        r->loaded = loaded[0];
+        r->are_parts = are_parts;
         rc = try_once(r, err);
         *ret_rows = r->rows;
         free(r);

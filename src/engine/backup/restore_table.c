@@ -1,5 +1,5 @@
 /* RESTORE TABLE: one table, or what one user has in it, out of a backup. RESTORE USER .. FROM: the same for all USER
- * tables that there still are, one after the other, each in a commit of its own.
+ * tables that there still are, one after the other, each in a commit of its own; those with foreign keys in one.
  *
  *   beside    INTO, or the table is gone: the loaded table takes its name, with the definition of the backup
  *   in place  its rows take the place of those of the partition; the table keeps its definition (restore_in_place.c)
@@ -144,19 +144,37 @@ static bool is_in_place(const struct job *j) {
     return j->into_name.len == 0 && there;
 }
 
+static bool has_keys_now(const struct job *j, const struct kl_table *loaded) {
+    struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
+    const struct kl_table *t = kl_cat_table(cat, kl_slice_str(loaded->ns), kl_slice_str(loaded->name));
+    bool has = t != NULL && (t->n_foreign_keys > 0 || t->n_children > 0);
+    kl_cat_release(cat);
+    return has;
+}
+
 static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
     unsigned long long rows = 0;
+    struct kl_table **related = KL_ARENA_ARRAY(&j->run.arena, struct kl_table *, j->run.n_tables);
+    size_t n_related = 0;
+    uint64_t n = 0;
+    KL_TRY(related != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
     for (size_t i = 0; i < j->run.n_tables; i++) {
         struct kl_table *t = j->run.tables[i].table;
         struct kl_slice part = j->name.len == 0 ? t->qualified : KL_SLICE_NONE;
         bool done = false;
         KL_TRY(part.len > 0 ? kl__restore_was_done(&j->run, part, &done, err) : KL_OK);
-        if (!done) {
-            uint64_t n;
+        if (!done && has_keys_now(j, t)) {
+            related[n_related++] = t;
+        } else if (!done) {
             kl__job_say(j->run.job, "Replacing the rows of %s", t->qualified.ptr);
-            KL_TRY(kl__restore_in_place(&j->run, t, part, &n, err));
+            KL_TRY(kl__restore_in_place(&j->run, &t, 1, part.len > 0, &n, err));
             rows += n;
         }
+    }
+    if (n_related > 0) {
+        kl__job_say(j->run.job, "Replacing the rows of %zu table(s) with foreign keys", n_related);
+        KL_TRY(kl__restore_in_place(&j->run, related, n_related, j->name.len == 0, &n, err));
+        rows += n;
     }
     if (j->name.len > 0) {
         kl__job_say(j->run.job, "Restored %llu row(s) of %s", rows, j->run.tables[0].table->qualified.ptr);

@@ -91,6 +91,10 @@ static void run_in_open(struct kl__ddl *d) {
     struct kl__workspace *ws = d->run->open->ws;
     bool looks = p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p) && !kl__workspace_has_made(ws, p->table->id);
     enum kl_rc rc = looks ? kl__workspace_watch(ws, p->table->id, d->run->err) : KL_OK;
+    uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
+    if (rc == KL_OK && parent != 0 && !kl__workspace_has_made(ws, parent)) {
+        rc = kl__workspace_watch(ws, parent, d->run->err);
+    }
     kl__ddl_answer(d, rc == KL_OK ? kl__open_step(d->run, change_in_open, d->run->err) : rc);
 }
 

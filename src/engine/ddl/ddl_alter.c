@@ -31,6 +31,7 @@ struct pass {
     struct kl_val *vals;   /* every column, and _seq */
     unsigned col;
     const struct kl_scope *scope;
+    struct kl__key_check key;
     /* of one row; NULL: they may be as they are */
     enum kl_rc (*look)(struct pass *p, const struct kl_row_view *v, struct kl_err *err);
 };
@@ -91,6 +92,14 @@ static enum kl_rc look_at_check(struct pass *p, const struct kl_row_view *v, str
             p->t->qualified.ptr, fails ? "cannot be evaluated for some row" : "is violated by some row");
     }
     return KL_OK;
+}
+
+static enum kl_rc look_at_key(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
+    struct kl__partition_at at = {.table = p->t, .scope = p->scope, .snap = p->snap};
+    if (p->d->ws != NULL) {
+        kl__workspace_look_at(p->d->ws, &at);
+    }
+    return kl__ddl_key_check_row(p->d, &p->key, &at, v, &p->arena, err);
 }
 
 static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
@@ -224,6 +233,9 @@ static enum kl_rc choose_look(struct pass *p, struct kl_err *err) {
         p->look = look_at_check;
         p->vals = KL_ARENA_ARRAY(p->d->run->x->arena, struct kl_val, p->t->n_cols + 1);
         return p->vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    } else {
+        KL_TRY(kl__ddl_key_check_begin(p->d, &p->key, err));
+        p->look = p->key.cat != NULL ? look_at_key : NULL;
     }
     return KL_OK;
 }
@@ -237,8 +249,8 @@ static enum kl_rc found_any(struct pass *p, const struct kl_row_view *v, struct 
 
 bool kl__ddl_alter_looks(const struct kl_plan *p) {
     enum kl_alter_op op = p->alter->op;
-    return p->table != NULL &&
-           (op == KL_ALTER_SET_NOT_NULL || op == KL_ALTER_TYPE || op == KL_ALTER_ADD_CHECK || needs_none(p->alter));
+    return p->table != NULL && (op == KL_ALTER_SET_NOT_NULL || op == KL_ALTER_TYPE || op == KL_ALTER_ADD_CHECK ||
+                                   op == KL_ALTER_ADD_FOREIGN_KEY || op == KL_ALTER_VALIDATE || needs_none(p->alter));
 }
 
 /* At the rows as the transaction sees them. The commit looks at those that others write from now on (txn/fit.c). */
@@ -267,6 +279,10 @@ static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
     if (p->watching) {
         kl__watch_end(d->run->e, &p->watch);
     }
+    if (p->watching && p->key.cat != NULL) {
+        kl__watch_end(d->run->e, &p->key.watch);
+    }
+    kl_cat_release(p->key.cat);
     return rc;
 }
 
@@ -278,7 +294,7 @@ static void look_first(struct kl__ddl *d) {
     enum kl_rc rc = look_at_rows(p, d->run->err);
     kl_snapshot_release(store, p->snap);
     p->snap = NULL;
-    for (int i = 0; rc == KL_OK && i < LOOKS && n >= FEW_ROWS; i++) {
+    for (int i = 0; rc == KL_OK && p->watching && i < LOOKS && n >= FEW_ROWS; i++) {
         rc = look_at_new(p, &n, d->run->err);
     }
     if (rc == KL_OK) {
@@ -295,6 +311,9 @@ static void begin_watch(struct kl_shard_call *call) {
     struct pass *p = d->ctx;
     kl__writers_pause(w);
     kl__watch_begin(d->run->e, &p->watch, p->t->id);
+    if (p->key.cat != NULL) {
+        kl__watch_begin(d->run->e, &p->key.watch, p->key.reference.parent->id);
+    }
     kl__writers_resume(w);
     p->watching = true;
     kl__ddl_to_pool(d, look_first);
@@ -321,6 +340,10 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     }
     if (rc == KL_OK && (d->ws != NULL || p->look == NULL || p->t->type == KL_TABLE_STREAM)) {
         kl__ddl_to_writer(d, kl__ddl_alter_table);
+        return;
+    }
+    if (rc == KL_OK && p->a->op == KL_ALTER_VALIDATE) {
+        look_first(d);
         return;
     }
     d->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = begin_watch};
@@ -369,6 +392,12 @@ static void describe_change(const struct kl_table *t, const struct kl_alter *a, 
         return;
     case KL_ALTER_ADD_CHECK:
         kl_buf_printf(out, "ADD CONSTRAINT %.*s CHECK", KL_FMT(a->new_name));
+        return;
+    case KL_ALTER_ADD_FOREIGN_KEY:
+        kl_buf_printf(out, "ADD FOREIGN KEY to %.*s", KL_FMT(a->foreign_key->parent));
+        return;
+    case KL_ALTER_VALIDATE:
+        kl_buf_printf(out, "VALIDATE CONSTRAINT %.*s", KL_FMT(a->column));
         return;
     case KL_ALTER_DROP_CHECK:
         kl_buf_printf(out, "DROP CONSTRAINT %.*s", KL_FMT(a->column));
@@ -506,7 +535,7 @@ static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, con
                 return false;
             }
         }
-        return p->if_exists && named_unique(t, a) == NULL;
+        return p->if_exists && named_unique(t, a) == NULL && kl_table_foreign_key(t, a->column) == NULL;
     case KL_ALTER_POLICY:
         return p->if_exists ? kl_table_policy(t, a->old_policy) == NULL
                             : p->if_not_exists && kl_table_policy(t, a->policy->name) != NULL;
@@ -537,8 +566,9 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     struct pass *p = d->ctx;
     size_t n;
     if (p->watching) {
+        KL_TRY(p->key.cat != NULL ? kl__ddl_key_check_end(d, &p->key, err) : KL_OK);
         KL_TRY(look_at_new(p, &n, err));
-    } else if (p->look != NULL && d->ws == NULL) {
+    } else if (p->look != NULL && d->ws == NULL && t->type == KL_TABLE_STREAM) {
         KL_TRY(look_at_stream(p, err));
     }
     KL_TRY(a.op == KL_ALTER_ADD ? check_new_column(p, &a, err) : KL_OK);

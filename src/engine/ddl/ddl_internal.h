@@ -15,6 +15,22 @@ kl__ddl_op kl__ddl_alter_table, kl__ddl_comment;
 /* Whether the CHECK constraints and DEFAULTs of the table that is being made or changed can be read. */
 enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, struct kl_slice table, struct kl_err *err);
 
+/* ---- ddl_foreign_key.c ---- */
+/* ADD FOREIGN KEY and VALIDATE CONSTRAINT, while the rows are checked. */
+struct kl__key_check {
+    struct kl_foreign_key key;
+    struct kl_reference reference;
+    struct kl_cat *cat;     /* counted; NULL: there is nothing to check */
+    struct kl__watch watch; /* of the parent */
+};
+uint32_t kl__ddl_checked_parent(struct kl__ddl *d); /* id of the table whose rows the check rests on, or 0 */
+/* Sets c->cat, which the caller releases, if the statement has rows to check. */
+enum kl_rc kl__ddl_key_check_begin(struct kl__ddl *d, struct kl__key_check *c, struct kl_err *err);
+enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *c, const struct kl__partition_at *at,
+    const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
+/* KL_E_CONFLICT, KL_E_STALE_PLAN: others have changed the parent since the watch began. On the metadata writer. */
+enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, struct kl_err *err);
+
 /* ---- ddl_index.c ---- */
 kl__ddl_op kl__ddl_create_index, kl__ddl_drop_index;
 

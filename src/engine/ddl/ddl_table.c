@@ -113,6 +113,7 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         kl_err_hint(err, "DROP VIEW removes it");
         return KL_E_INVALID_SQL;
     }
+    KL_TRY(p->cascade ? KL_OK : kl_cat_check_unreferenced(kl__writer_current()->cat, t, err));
     kl__cleanup_job_id(t->id, job);
     kl__ddl_say(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);

@@ -6,7 +6,7 @@
  * In the row family there is one live version per row. An update puts the new version at a new _seq, with its lineage,
  * and removes the old key; a delete puts a tombstone at a new _seq and removes the old key and the entries that name
  * it. Entries: one by primary key (dml.c), one in each secondary index (index_entries.c). */
-#include "engine/dml/dml.h"
+#include "engine/dml/foreign_keys.h"
 #include "engine/scan/tiers.h"
 
 #define PK_PLACE_BYTES 9
@@ -269,7 +269,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
     KL_TRY(kl__dml_tell(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));
     d->cmd->affected++;
-    return KL_OK;
+    return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;
 }
 
 /* ---- a statement ---- */
@@ -355,6 +355,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         .t = t,
         .err = err,
         .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
+        .user = x->ctx->session->user,
         .first_seq = kl__writer_first_seq(w),
         .ev = {.params = x->bound->vals,
             .n_params = x->bound->n_vals,
@@ -368,7 +369,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     w->engine->writes++;
     bool guarded = plan->guard != NULL || plan->write->insert_guard != NULL;
     KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));
-    KL_TRY(guarded ? write_guarded(&d) : write_rows(&d));
+    kl__keys_begin(&d);
+    KL_TRY(kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d)));
     return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
 }
 

@@ -31,6 +31,14 @@ struct kl__refusals {
 };
 void kl__refusals_clear(struct kl__refusals *f);
 
+/* When the foreign keys of a statement have to hold. For all but the first, kl__keys_check_deferred follows. */
+enum kl__keys_time {
+    KL__KEYS_NOW,         /* at its end: it is a transaction of its own */
+    KL__KEYS_AS_DECLARED, /* at its end, unless they are deferred */
+    KL__KEYS_LATER,       /* it is one of the steps of a statement */
+    KL__KEYS_NO_ACTIONS,  /* later too, and children stay as they are: rows are being restored */
+};
+
 /* An INSERT, UPDATE or DELETE on its way to a writer. */
 struct kl__write {
     struct kl__cmd cmd;
@@ -42,6 +50,7 @@ struct kl__write {
                            none */
     struct kl_sets
         *sets; /* of all subqueries of its guards, read in the query pool; NULL: the writer looks up; owned */
+    enum kl__keys_time keys;
     uint64_t affected, unchanged;  /* out: rows written, and rows that an update left as they were */
     struct kl__refusals *refusals; /* out; NULL: a row that cannot go in fails the statement */
     /* Adds to the batch what has to be committed with the rows, or NULL. */
@@ -59,7 +68,8 @@ struct kl__dml {
     struct kl__write *cmd;
     struct kl__writer *w;
     struct kl__shard *shard;
-    struct kl_table *t; /* newest version; the plan's has the same */
+    struct kl_table *t;   /* newest version; the plan's has the same */
+    struct kl_slice user; /* of the session */
     struct kl_scope scope;
     struct kl_eval ev;
     struct kl_guarding *guarding; /* NULL: the plan has no guard */
@@ -67,7 +77,9 @@ struct kl__dml {
     struct kl__max_key *max_key;  /* of the partition's keys, or NULL */
     int64_t flush_watermark;      /* of the partition: kl__flush_watermark, once it is known */
     bool flush_watermark_known;
-    size_t bytes; /* of rows that were read and written */
+    size_t bytes;          /* of rows that were read and written */
+    struct kl__keys *keys; /* foreign_keys.c; NULL: the table has none, and is not referenced */
+    bool hides_values;     /* errors show none: a foreign key has led to rows that the caller must not read */
     struct kl_err *err;
 };
 
@@ -123,6 +135,8 @@ void kl__max_key_forget(struct kl__shard *s, struct kl_slice partition);
 /* ---- dml_insert.c, dml_update.c ---- */
 enum kl_rc kl__dml_insert(struct kl__dml *d);
 enum kl_rc kl__dml_update_delete(struct kl__dml *d);
+/* Deletes the row with these bytes; `row` is room for its values. */
+enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row);
 
 /* ---- index_entries.c ---- */
 /* PostgreSQL's error for a key that is taken. */

@@ -1,5 +1,5 @@
 /* INSERT: rows from VALUES or from a query, with ON CONFLICT. */
-#include "engine/dml/dml.h"
+#include "engine/dml/foreign_keys.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -187,6 +187,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     KL_TRY(kl__dml_put_row(d, in->key, in->vals, 0, 0));
     seq = in->vals[d->t->n_cols].i;
     KL_TRY(kl__index_row_added(d, in->vals, seq));
+    KL_TRY(d->keys != NULL ? kl__keys_row(d, NULL, in->vals) : KL_OK);
     KL_TRY(kl__dml_tell(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->w->row), KL_SLICE_NONE));
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);

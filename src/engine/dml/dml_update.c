@@ -3,7 +3,7 @@
  * What is chosen: rows that the native filter passes, reached by key, by index or by a scan; or rows whose _seq a query
  * delivered (UPDATE .. FROM, DELETE .. USING, conditions that only DuckDB evaluates). Such a query ran a moment ago at
  * a snapshot: a row that has a newer version by now ends the command with KL_E_CONFLICT, and the query runs again. */
-#include "engine/dml/dml.h"
+#include "engine/dml/foreign_keys.h"
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
@@ -89,7 +89,8 @@ static bool is_heard(const struct kl__dml *d) {
 static bool deletes_unseen(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_alone &&
-           p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files && !is_heard(d);
+           p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files && d->t->n_children == 0 &&
+           !is_heard(d);
 }
 
 /* An archived row of which `row` has the key: it is not read. */
@@ -263,6 +264,7 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
     if (d->t->n_pk > 0) {
         KL_TRY(kl__dml_drop_key(d, row));
     }
+    KL_TRY(d->keys != NULL ? kl__keys_row(d, row, NULL) : KL_OK);
     return kl__index_row_removed(d, row, x->seq);
 }
 
@@ -285,6 +287,10 @@ static enum kl_rc delete_one(struct kl__dml *d, const struct match *x, struct kl
     KL_TRY(d->t->type != KL_TABLE_STREAM ? delete_stored(d, x, row, seq) : KL_OK);
     d->cmd->affected++;
     return kl__dml_tell(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->w->row), x->bytes);
+}
+
+enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row) {
+    return delete_one(d, &(struct match){.seq = seq, .bytes = bytes}, row);
 }
 
 static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, struct kl_val *row) {

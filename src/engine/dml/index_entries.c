@@ -45,7 +45,7 @@ enum kl_rc kl__index_owner(
 enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
     struct kl_buf names, values;
-    if (d->guarding != NULL) { /* an UPDATE may reach rows whose values its caller must not read */
+    if (d->guarding != NULL || d->hides_values) { /* an UPDATE may reach rows whose values its caller must not read */
         return kl_fail(d->err, KL_E_CONSTRAINT, "duplicate key value violates unique constraint \"%s\"", constraint);
     }
     kl_buf_init(&names, 4096);

@@ -20,6 +20,7 @@
  *
  * A failing statement rolls everything back: the command's save points of all its shards. ROLLBACK does the same and
  * is no error. */
+#include "engine/dml/foreign_keys.h"
 #include "engine/request/once.h"
 #include "engine/request/txn.h"
 
@@ -248,7 +249,8 @@ static void end_transaction(struct kl__run *r) {
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
-        if (x->run->stmts[i].step != NULL || p->kind == KL_PLAN_DUCK || (kl__is_dml(p) && p->write->query != NULL)) {
+        if (x->run->stmts[i].step != NULL || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_SET_CONSTRAINTS ||
+            (kl__is_dml(p) && p->write->query != NULL)) {
             return false;
         }
     }
@@ -362,9 +364,22 @@ static bool open_is_closed(const struct kl__txn_command *c, uint16_t *ret_shard)
     return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct kl__txn, command)->ws, ret_shard);
 }
 
+/* At the newest snapshot. */
+static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
+    enum kl_rc rc = KL_E_STALE_PLAN;
+    for (int i = 0; rc == KL_E_STALE_PLAN && i < KL__STALE_RETRIES; i++) {
+        KL_TRY(kl__workspace_begin(ws, r->err));
+        rc = kl__keys_check_deferred(kl__workspace_enter(ws), &r->ctx, true, r->err);
+        kl__workspace_leave(ws);
+        kl__workspace_pause(ws);
+    }
+    return rc;
+}
+
 static void commit_open(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    enum kl_rc rc = kl__workspace_prepare(x->ws, r->err);
+    enum kl_rc rc = kl__workspace_defers(x->ws) ? check_deferred(r, x->ws) : KL_OK;
+    rc = rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc;
     x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = open_done},
         .shards = x->shards,
         .n_shards = x->n_shards,

@@ -130,7 +130,8 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         kl_err_hint(err, "Take messages before BEGIN, and acknowledge them inside.");
         return KL_E_EXEC;
     }
-    if (!dml && p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK && p->kind != KL_PLAN_USE) {
+    if (!dml && p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK && p->kind != KL_PLAN_USE &&
+        p->kind != KL_PLAN_SET_CONSTRAINTS) {
         if (kl_plan_is_write(p)) {
             bool could = kl__is_definition(p);
             kl_fail(err, KL_E_EXEC,

@@ -1,5 +1,6 @@
 /* The statements of a transaction, one after the other: on a writer, or in the query pool in the transaction's
  * workspace, which notes what they read. */
+#include "engine/dml/foreign_keys.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
@@ -80,6 +81,7 @@ static enum kl_rc run_write(
     struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->e->user_shards);
     kl__write_init(r, &s->bound, &write);
     write.unseen_seq = x->unseen_seq;
+    write.keys = s->step != NULL ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
     enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
@@ -111,6 +113,10 @@ static enum kl_rc run_statement(
     switch (s->bound.plan->kind) {
     case KL_PLAN_USE:
         kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
+        return KL_OK;
+    case KL_PLAN_SET_CONSTRAINTS:
+        KL_TRY(x->ws != NULL ? kl__keys_set_mode(w, &x->run->ctx, s->bound.plan, err) : KL_OK); /* else it only reads */
+        kl__run_message(x->run, 0, "SET CONSTRAINTS");
         return KL_OK;
     case KL_PLAN_SELECT:
     case KL_PLAN_DUCK:
@@ -186,6 +192,10 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         }
         begin_step(x, s);
         KL_TRY(w != NULL && !kl__writer_may_wait(w) ? run_short(x, s, w, err) : run_timed(x, s, w, q, err));
+        if (x->ws != NULL && s->step != NULL && s->place + 1 == s[-(ptrdiff_t)s->place].n_steps) {
+            kl__workspace_mark(x->ws, false);
+            KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
+        }
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
         if (x->entry.bytes > MAX_BYTES) {
             return kl_fail(err, KL_E_TOO_LARGE, "Transaction '%s' exceeded buffer limit of %zu bytes and was aborted",
@@ -193,6 +203,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         }
     }
     r->i = x->to;
+    KL_TRY(x->ws != NULL && r->open == NULL && !x->rollback ? kl__keys_check_deferred(w, &r->ctx, true, err) : KL_OK);
     x->entry.state = x->rollback ? KL__TXN_ROLLING_BACK : KL__TXN_COMMITTING;
     return x->rollback ? KL_E_END : KL_OK;
 }

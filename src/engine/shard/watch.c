@@ -64,7 +64,12 @@ void kl__watch_note(struct kl_engine *e, const struct kl_change *changes, size_t
     pthread_mutex_lock(&e->watches_lock);
     for (struct kl__watch *x = e->watches; x != NULL; x = x->next) {
         for (size_t i = 0; i < n; i++) {
-            if (changes[i].table->id == x->table && changes[i].op != KL_CHANGE_DELETE) {
+            if (changes[i].table->id != x->table) {
+                continue;
+            }
+            x->noted.any_updated |= changes[i].op == KL_CHANGE_UPDATE;
+            x->noted.any_deleted |= changes[i].op == KL_CHANGE_DELETE;
+            if (changes[i].op != KL_CHANGE_DELETE) {
                 note_row(&x->noted, &changes[i]);
             }
         }

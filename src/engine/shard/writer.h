@@ -64,6 +64,12 @@ struct kl__key_read {
     enum kl_cf cf;
     struct kl_slice key, value; /* as the snapshot has it; value.ptr NULL: it has none */
 };
+/* KL__PRIVATE: checks of foreign keys that wait for the commit, and what SET CONSTRAINTS has said (dml/). */
+struct kl__deferred {
+    const struct kl__deferred_check *checks;
+    const struct kl__key_mode *modes;
+};
+struct kl__parent_entry;
 struct kl__writer {
     struct kl_engine *engine;
     enum kl__writer_kind kind;
@@ -74,6 +80,11 @@ struct kl__writer {
     struct kl__key_read *depends; /* KL__PRIVATE; in `drain` */
     /* KL__PRIVATE: a policy has read the row of a SHARED table that has this primary key; key NULL: any of its rows. */
     enum kl_rc (*rests_on)(struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err);
+    /* KL__PRIVATE: a foreign key has looked at the partition. entry: of a parent that has to stay, or NULL. */
+    enum kl_rc (*relates)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+        const struct kl__parent_entry *entry, struct kl_err *err);
+    struct kl__deferred deferred;
+    bool cat_is_ahead; /* KL__PRIVATE: `cat` may have indexes whose entries the snapshot lacks */
     unsigned index;
     pthread_t thread;
     struct kl_mailbox box;
@@ -335,6 +346,7 @@ struct kl__watched {
     char **users;
     size_t n_users, cap_users;
     bool too_many; /* some are missing */
+    bool any_updated, any_deleted;
 };
 struct kl__watch {
     struct kl__watch *next;

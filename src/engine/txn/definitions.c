@@ -30,10 +30,10 @@ static void renew_tables(struct kl__workspace *ws) {
         uint32_t id = p->table->id;
         struct kl_table *now = kl_cat_table_by_id(ws->cat, id);
         struct kl_table *real = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), id) : now;
-        if (now != NULL && now != p->table && (real == p->real || (!p->read && !p->written))) {
+        if (now != NULL && now != p->table && (real == p->real || !kl__txn_rests_on(p))) {
             use_table(ws, p, now);
         }
-        if (real != p->real && !p->read && !p->written) {
+        if (real != p->real && !kl__txn_rests_on(p)) {
             kl_table_unref(p->real);
             p->real = real;
             if (real != NULL) {

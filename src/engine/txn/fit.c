@@ -2,7 +2,7 @@
  *
  * The statement that changes it has looked at all rows that were there (ddl/ddl_alter.c). From before that look until
  * the commit the table is watched, so the commit knows every row that came since. Each has to fit the definition that
- * is being published: types, NOT NULL, CHECK constraints. One that does not is a conflict: the transaction begins anew,
+ * is being published: types, NOT NULL, CHECK, foreign keys. One that does not is a conflict: the transaction begins anew,
  * and its statement says what is wrong. */
 #include "engine/txn/internal.h"
 
@@ -93,7 +93,8 @@ static bool fits(struct fitting *f, struct kl_slice bytes, int64_t seq) {
         good =
             kl_table_get(t, &view, (unsigned)i, &f->arena, &vals[i]) == KL_OK && (t->cols[i].nullable || !vals[i].null);
     }
-    if (!good) {
+    const struct kl_scope scope = kl_table_scope(t, f->session.user, f->ws->e->user_shards);
+    if (!good || !kl__txn_has_parents(f->ws, f->table, &scope, &view, &f->arena)) {
         return false;
     }
     vals[t->n_cols] = kl_val_i64(seq);
@@ -129,13 +130,14 @@ static enum kl_rc look_at_table(struct kl__workspace *ws, struct kl__txn_watch *
     struct fitting f = {
         .ws = ws, .table = kl_cat_table_by_id(ws->cat, x->watch.table), .steps = kl_steps_until((struct kl_until){0})};
     struct kl__watched w = kl__watch_take(ws->e, &x->watch);
-    if (f.table == NULL || w.n == 0) { /* dropped since, or left alone */
+    enum kl_rc rc = f.table != NULL ? kl__txn_look_at_watched_parent(ws, f.table, &w, err) : KL_OK;
+    if (rc != KL_OK || f.table == NULL || w.n == 0) { /* dropped since, or left alone */
         kl__watched_free(&w);
-        return KL_OK;
+        return rc;
     }
     *n += w.n;
     kl_arena_init(&f.arena, SCRATCH_BYTES);
-    enum kl_rc rc = w.too_many ? fail_unfit(f.table, err) : bind_checks(&f, err);
+    rc = w.too_many ? fail_unfit(f.table, err) : bind_checks(&f, err);
     for (size_t i = 0; rc == KL_OK && i < w.n; i++) {
         const struct kl__partition partition = {
             .engine = ws->e, .table = f.table, .scope = kl_table_scope(f.table, w.rows[i].user, ws->e->user_shards)};

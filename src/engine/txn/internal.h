@@ -3,6 +3,7 @@
 #define KL_ENGINE_TXN_INTERNAL_H
 
 #include "engine/archive/archive.h"
+#include "engine/dml/foreign_keys.h"
 #include "engine/scan/tiers.h"
 #include "engine/txn/txn.h"
 
@@ -18,7 +19,13 @@ struct kl__txn_partition {
     int64_t horizon;      /* the same: tombstones up to it may be gone */
     bool read;            /* the transaction rests on all of its rows */
     bool written;         /* a statement that has ended has changed rows */
+    /* related.c */
+    bool related;                             /* a foreign key has looked at its rows */
+    struct kl_map needed_keys, needed_unique; /* entries of parents whose children the transaction has written */
+    bool unique_in_doubt;                     /* others have replaced rows since those were read */
 };
+/* Whether the writes of others to the partition can be a conflict. */
+static inline bool kl__txn_rests_on(const struct kl__txn_partition *p) { return p->read || p->written || p->related; }
 
 /* Versions that the transaction has replaced or deleted, and the first versions of their rows. */
 struct kl__seq_set {
@@ -77,6 +84,21 @@ bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq); /* as of
 enum kl_rc kl__txn_look(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
 /* Notes what was replaced so far, for the looks that follow. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
+
+/* ---- related.c ---- */
+enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+    const struct kl__parent_entry *entry, struct kl_err *err); /* the writer's `relates` */
+/* At a row that others have written to a related partition, and after the last of them. KL_E_CONFLICT. */
+enum kl_rc kl__txn_look_at_related(const struct kl__workspace *ws, struct kl__txn_partition *p,
+    const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
+enum kl_rc kl__txn_look_at_unique_parents(
+    struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err);
+/* For keys that the transaction adds: whether a row of others meets them, and whether a watched parent has kept its
+ * rows (KL_E_CONFLICT). */
+bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, const struct kl_scope *scope,
+    const struct kl_row_view *row, struct kl_arena *arena);
+enum kl_rc kl__txn_look_at_watched_parent(
+    const struct kl__workspace *ws, const struct kl_table *t, const struct kl__watched *w, struct kl_err *err);
 
 /* ---- commit.c ---- */
 /* Replaced versions of the partition that were archived since, up to `upto`, get their marks, which s->batch takes. */

@@ -8,6 +8,7 @@
  *   a row whose first version, or the one before it, was replaced here  always
  *   a live row with a primary key or unique value that is put here      always
  *   another value of a key that it rests on                             always
+ *   a child, or a parent that is gone                                   it makes an orphan: related.c
  *   a watermark, or a horizon of tombstones, past the last look         always: new rows may have been there already
  *
  * tests/unit/engine/test_workspace.c has a case for each, and fails without any one of them. */
@@ -126,7 +127,7 @@ static enum kl_rc look_at_unique(struct look *l, const struct kl__txn_partition 
 }
 
 static enum kl_rc look_at_row(
-    struct look *l, const struct kl__txn_partition *p, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct look *l, struct kl__txn_partition *p, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct kl_row_view view;
     if (p->read) {
         return KL_E_CONFLICT;
@@ -144,6 +145,7 @@ static enum kl_rc look_at_row(
         KL_TRY(look_at_key(l, p, &view, vals, err));
         KL_TRY(look_at_unique(l, p, &view, vals, err));
     }
+    KL_TRY(p->related ? kl__txn_look_at_related(l->ws, p, &view, &l->scratch, err) : KL_OK);
     kl_arena_reset(&l->scratch);
     return KL_OK;
 }
@@ -192,6 +194,7 @@ static enum kl_rc look_at_partition(
     l->own = kl__writer_shard(&l->ws->writer, p->scope.shard)->batch;
     int64_t horizon = kl__gc_horizon(l->ws->e, p->table->id);
     KL_TRY(look_at_rows(l, p, &now, err));
+    KL_TRY(kl__txn_look_at_unique_parents(p, &now, err));
     KL_TRY(look_at_moves(l, p, &now, horizon, err));
     p->horizon = horizon;
     return KL_OK;
@@ -240,7 +243,7 @@ static enum kl_rc look_at_keys(struct look *l, struct kl_snapshot *snap, struct 
 /* Tables that have changed have other rows than can be read here. */
 static enum kl_rc check_tables(const struct kl__workspace *ws, const struct kl_cat *cat) {
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        if ((p->read || p->written) && kl_cat_table_by_id(cat, p->table->id) != p->real) {
+        if (kl__txn_rests_on(p) && kl_cat_table_by_id(cat, p->table->id) != p->real) {
             return KL_E_STALE_PLAN;
         }
     }
@@ -257,7 +260,7 @@ enum kl_rc kl__txn_look(struct kl__workspace *ws, struct kl_snapshot *snap, size
     kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
     for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
         rc = l.changed ? KL_OK : look_for_change(&l, p, snap, err);
-        rc = rc == KL_OK && (p->read || p->written) ? look_at_partition(&l, p, snap, err) : rc;
+        rc = rc == KL_OK && kl__txn_rests_on(p) ? look_at_partition(&l, p, snap, err) : rc;
     }
     rc = rc == KL_OK ? look_at_keys(&l, snap, err) : rc;
     kl_buf_deinit(&l.tmp);

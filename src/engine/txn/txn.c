@@ -26,6 +26,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->writer.engine = e;
     ws->writer.kind = KL__PRIVATE;
     ws->writer.rests_on = rests_on;
+    ws->writer.relates = kl__txn_relate;
     ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
@@ -40,7 +41,9 @@ static void free_workspace(struct kl__workspace *ws) {
         kl_batch_free(ws->shards[i].batch);
         free(ws->shards[i].max_keys);
     }
-    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        kl_map_deinit(&p->needed_keys);
+        kl_map_deinit(&p->needed_unique);
         kl_table_unref(p->table);
         kl_table_unref(p->real);
     }
@@ -91,7 +94,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         int64_t before = p->watermark, now = 0;
         const struct kl__partition partition = kl__txn_partition(ws, p, snap);
-        if (!p->read && !p->written) { /* nothing rests on its rows, so the look has passed over them */
+        if (!kl__txn_rests_on(p)) { /* nothing rests on its rows, so the look has passed over them */
             KL_TRY(kl__txn_see_partition(ws, p, snap, err));
             continue;
         }
@@ -112,6 +115,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     bool first = ws->cat == NULL;
+    uint64_t version = kl_catalog_version(ws->e->o.catalog);
     struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
     enum kl_rc rc = first ? KL_OK : move_to(ws, snap, err);
     rc = rc == KL_OK ? kl__txn_follow(ws, err) : rc;
@@ -120,6 +124,7 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
         return rc;
     }
     ws->snap = snap;
+    ws->writer.cat_is_ahead = kl_cat_version(ws->own != NULL ? kl_catalog_base(ws->own) : ws->cat) != version;
     ws->looked_ms = first ? kl_clock_wall_ms() : ws->looked_ms;
     return KL_OK;
 }
@@ -164,7 +169,7 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
     for (size_t i = 0; i < w->n_own; i++) {
         kl_batch_save_point(ws->shards[i].batch);
     }
-    return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own,
+    return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred,
         ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}};
 }
 
@@ -193,6 +198,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
         i < s->n_shards ? kl_batch_rollback(ws->shards[i].batch) : kl_batch_clear(ws->shards[i].batch);
     }
     w->n_changes = s->n_changes;
+    w->deferred = s->deferred;
     ws->n_noted = 0; /* what was taken back is no conflict any more */
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_cut(w->publisher, s->n_topic_ops);
@@ -233,6 +239,8 @@ bool kl__workspace_is_large(const struct kl__workspace *ws) {
 }
 
 /* ---- the end ---- */
+
+bool kl__workspace_defers(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 
 bool kl__workspace_writes(const struct kl__workspace *ws) {
     return ws->writer.n_changes > 0 || kl_publisher_count(ws->writer.publisher) > 0 || kl__workspace_defines(ws);

@@ -54,6 +54,7 @@ bool kl__workspace_is_large(const struct kl__workspace *ws); /* others should no
 /* Changes can be taken back to a savepoint, the newest one first. What was read stays read. Not while it is entered. */
 struct kl__savepoint {
     size_t n_changes, n_topic_ops, n_shards;
+    struct kl__deferred deferred;
     struct kl_catalog_state definitions; /* zero: it had no own ones */
 };
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
@@ -94,6 +95,7 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err);
  * the commit of the moment. After an error the caller rolls these back. The workspace stays until the commit has ended,
  * as changes have their bytes there; it is good for nothing else any more. */
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
+bool kl__workspace_defers(const struct kl__workspace *ws); /* checks of foreign keys are still to be made */
 /* Whether it has changed anything, rows or topics. */
 bool kl__workspace_writes(const struct kl__workspace *ws);
 /* Shard number i, from 0, of those that it has read or written. False: there are no more. */

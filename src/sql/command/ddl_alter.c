@@ -76,8 +76,11 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
         return kl_sql__refuse_here(
             p, "ADD PRIMARY KEY", "A primary key is declared when the table is created; ADD UNIQUE works.");
     }
-    if (kl_sql__at_word(p, "foreign")) {
-        return kl_sql__refuse_here(p, "FOREIGN KEY", "Foreign keys are not enforced: leave it out.");
+    if (kl_sql__take(p, "foreign key")) {
+        struct kl_foreign_key_def *key = KL_ARENA_NEW(p->arena, struct kl_foreign_key_def);
+        a->op = KL_ALTER_ADD_FOREIGN_KEY;
+        a->foreign_key = key;
+        return key ? kl_sql__take_foreign_key(p, a->new_name, key) : kl_sql__no_room(p->err);
     }
     return kl_sql__at_word(p, "exclude") ? kl_sql__refuse_here(p, "EXCLUDE", NULL) : kl_sql__syntax_error(p);
 }
@@ -100,6 +103,9 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
     }
     if (a->add.pk_pos > 0) {
         return kl_sql__unavailable(p->err, "ADD COLUMN ... PRIMARY KEY");
+    }
+    if (c.references.n_cols > 0) {
+        return kl_sql__unavailable(p->err, "ADD COLUMN ... REFERENCES");
     }
     if (c.unique || c.n_checks > 0) {
         enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN with %s is not available in this version",
@@ -138,6 +144,9 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     KL_TRY(kl_sql__take_name(p, &a->column));
     KL_TRY(refuse_cascade(p, "CONSTRAINT"));
     a->op = KL_ALTER_DROP_CHECK;
+    if (kl_table_foreign_key(t, a->column)) {
+        return KL_OK;
+    }
     for (size_t i = 0; i < t->n_checks; i++) {
         if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
             return KL_OK;
@@ -352,8 +361,8 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
     } known[] = {{"owner to", "ALTER TABLE ... OWNER TO"}, {"enable", "ALTER TABLE ... ENABLE"},
         {"disable", "ALTER TABLE ... DISABLE"}, {"inherit", "ALTER TABLE ... INHERIT"},
         {"attach partition", "ALTER TABLE ... ATTACH PARTITION"},
-        {"detach partition", "ALTER TABLE ... DETACH PARTITION"}, {"validate constraint", "VALIDATE CONSTRAINT"},
-        {"cluster on", "CLUSTER ON"}, {"replica identity", "REPLICA IDENTITY"}, {"reset", "ALTER TABLE ... RESET"},
+        {"detach partition", "ALTER TABLE ... DETACH PARTITION"}, {"cluster on", "CLUSTER ON"},
+        {"replica identity", "REPLICA IDENTITY"}, {"reset", "ALTER TABLE ... RESET"},
         {"force", "ALTER TABLE ... FORCE"}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         struct kl_parser look = *p;
@@ -369,7 +378,7 @@ static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_a
         const char *word;
         enum kl_rc (*take)(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
     } known[] = {{"add", add}, {"drop", drop}, {"rename", rename_any}, {"set", set_any}, {"modify", modify},
-        {"alter", alter_column}};
+        {"alter", alter_column}, {"validate constraint", kl_sql__take_validate}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].take(p, t, a);

@@ -1,5 +1,5 @@
 /* One column of CREATE TABLE or ADD COLUMN: its type as written, then constraints in any order.
- * What would have to be enforced and is not (REFERENCES, generated columns) is refused, never
+ * What would have to be enforced and is not (generated columns) is refused, never
  * ignored. */
 #include "sql/command/parse.h"
 
@@ -293,9 +293,6 @@ static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, 
 }
 
 static enum kl_rc refused_constraint(struct kl_parser *p) {
-    if (kl_sql__at_word(p, "references")) {
-        return kl_sql__refuse_here(p, "REFERENCES", "Foreign keys are not enforced: leave it out.");
-    }
     if (kl_sql__at_word(p, "generated")) {
         return refuse(p, "a generated column");
     }
@@ -325,6 +322,14 @@ static enum kl_rc constraint(
         return kl_sql__constraint_tail(p);
     } else if (kl_sql__take(p, "check")) {
         return column_check(p, c, label);
+    } else if (kl_sql__at_word(p, "references")) {
+        if (c->references.n_cols > 0) {
+            return kl_sql__refuse_here(
+                p, "a second REFERENCES of a column", "Write it as FOREIGN KEY (column) REFERENCES.");
+        }
+        kl_sql__advance(p);
+        c->references = (struct kl_foreign_key_def){.name = label, .n_cols = 1, .cols = {c->def.name}};
+        return kl_sql__take_references(p, &c->references);
     } else {
         return refused_constraint(p);
     }

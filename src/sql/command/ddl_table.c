@@ -15,6 +15,8 @@ struct columns {
     size_t n_uniques;
     struct kl_check_def checks[CHECKS_MAX];
     size_t n_checks;
+    struct kl_foreign_key_def foreign_keys[KL_FOREIGN_KEYS_MAX];
+    size_t n_foreign_keys;
     bool inline_pk, table_pk;
 };
 
@@ -160,6 +162,15 @@ static enum kl_rc table_check(struct kl_parser *p, struct columns *c, struct kl_
     return kl_sql__constraint_tail(p);
 }
 
+static enum kl_rc push_foreign_key(
+    struct kl_parser *p, struct columns *c, const struct kl_foreign_key_def *def, int at) {
+    if (c->n_foreign_keys == KL_FOREIGN_KEYS_MAX) {
+        return kl_sql__bad_table(p, at, "a table may have at most %d foreign keys", KL_FOREIGN_KEYS_MAX);
+    }
+    c->foreign_keys[c->n_foreign_keys++] = *def;
+    return KL_OK;
+}
+
 /* Is this item of the list a constraint of the table, not a column? Words that begin one are names
  * of columns too, unless a bracket follows. */
 static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool *ret_is) {
@@ -184,9 +195,10 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         kl_sql__advance(p);
         return table_check(p, c, name, at);
     }
-    look = *p;
-    if (kl_sql__take(&look, "foreign key")) {
-        return kl_sql__refuse_here(p, "FOREIGN KEY", "Foreign keys are not enforced: leave it out.");
+    if (kl_sql__take(p, "foreign key")) {
+        struct kl_foreign_key_def key;
+        KL_TRY(kl_sql__take_foreign_key(p, name, &key));
+        return push_foreign_key(p, c, &key, at);
     }
     look = *p;
     if (kl_sql__take(&look, "exclude") && (look.tok.punct == '(' || kl_sql__at_word(&look, "using"))) {
@@ -216,7 +228,7 @@ static enum kl_rc column(struct kl_parser *p, struct columns *c) {
     for (size_t i = 0; i < col.n_checks; i++) {
         KL_TRY(push_check(p, c, col.def.name, &col.checks[i], at));
     }
-    return KL_OK;
+    return col.references.n_cols > 0 ? push_foreign_key(p, c, &col.references, at) : KL_OK;
 }
 
 static enum kl_rc column_list(struct kl_parser *p, struct columns *c) {
@@ -343,6 +355,8 @@ static enum kl_rc create_columns(
         .n_cols = cols->n,
         .uniques = cols->uniques,
         .n_uniques = cols->n_uniques,
+        .foreign_keys = cols->foreign_keys,
+        .n_foreign_keys = cols->n_foreign_keys,
         .checks = cols->checks,
         .n_checks = cols->n_checks};
     KL_TRY(check_table(p, def, clauses));
@@ -413,7 +427,8 @@ enum kl_rc kl_sql__take_dropped(
     if (p->tok.punct == ',') {
         return kl_sql__refuse_here(p, several, "Write one statement each.");
     }
-    if (!kl_sql__take(p, "cascade")) {
+    p->plan->cascade = kl_sql__take(p, "cascade");
+    if (!p->plan->cascade) {
         kl_sql__take(p, "restrict");
     }
     KL_TRY(kl_sql__need_end(p));

@@ -135,6 +135,7 @@ struct kl_parsed_column {
     struct kl_slice unique_name;
     struct kl_check_def checks[KL_COLUMN_CHECKS_MAX];
     size_t n_checks;
+    struct kl_foreign_key_def references; /* n_cols 0: it has none */
 };
 enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *ret);
 /* A type as written; ret_serial: a name of the SERIAL family, which brings its default along. */
@@ -183,6 +184,12 @@ enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl
 enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def);
 
+/* ---- ddl_foreign_key.c ---- */
+enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def); /* behind the word */
+enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, struct kl_foreign_key_def *ret);
+enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct kl_alter *a); /* .. CONSTRAINT */
+enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p);
+
 /* ---- ddl_vector_index.c ---- */
 /* What stands behind USING HNSW. */
 enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, struct kl_index_def *def);
@@ -200,7 +207,7 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
 
 /* ---- show_create.c ---- */
 /* The statement that makes the table or view anew, and its indexes and comments. */
-void kl_sql__print_create(const struct kl_table *t, struct kl_buf *out);
+void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out);
 
 /* ---- ddl_sql.c: PostgreSQL's SQL inside our statements ---- */
 /* What stands between brackets, as written. */

@@ -160,7 +160,7 @@ static enum kl_rc show_create(struct kl_parser *p) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "'%.*s' is a system relation: no statement makes it",
             KL_FMT(t->qualified));
     }
-    kl_sql__print_create(t, &ddl);
+    kl_sql__print_create(p->ctx->cat, t, &ddl);
     kl_buf_puts(&sql, "SELECT ");
     kl_text_to_sql(t->qualified, &sql);
     kl_buf_puts(&sql, " AS table_name, ");

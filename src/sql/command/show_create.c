@@ -150,6 +150,37 @@ static void put_indexes(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+static void put_action(struct kl_buf *out, const char *on, enum kl_key_action a) {
+    if (a != KL_KEY_NO_ACTION) {
+        kl_buf_printf(out, " ON %s %s", on, kl_key_action_name(a));
+    }
+}
+
+/* As statements of their own: tables may reference each other. */
+static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        const struct kl_foreign_key *key = &t->foreign_keys[i];
+        struct kl_reference r;
+        if (kl_cat_reference(cat, (struct kl_table *)t, key, &r, NULL) != KL_OK) {
+            continue;
+        }
+        kl_buf_puts(out, ";\nALTER TABLE ");
+        put_table(out, t);
+        kl_buf_puts(out, " ADD CONSTRAINT ");
+        put_name(out, key->name);
+        kl_buf_puts(out, " FOREIGN KEY");
+        put_index_columns(out, t, r.cols, key->n_cols);
+        kl_buf_puts(out, " REFERENCES ");
+        put_table(out, r.parent);
+        put_index_columns(out, r.parent, r.parent_cols, key->n_cols);
+        kl_buf_puts(out, key->rules.match_full ? " MATCH FULL" : "");
+        put_action(out, "UPDATE", key->rules.on_update);
+        put_action(out, "DELETE", key->rules.on_delete);
+        kl_buf_printf(out, "%s%s%s", key->rules.deferrable ? " DEFERRABLE" : "",
+            key->rules.initially_deferred ? " INITIALLY DEFERRED" : "", key->rules.not_valid ? " NOT VALID" : "");
+    }
+}
+
 static void put_policy(struct kl_buf *out, const struct kl_table *t, const struct kl_policy *p) {
     kl_buf_puts(out, ";\nCREATE POLICY ");
     put_name(out, p->name);
@@ -196,7 +227,7 @@ static void put_view(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_printf(out, ") AS %s", t->view_sql);
 }
 
-void kl_sql__print_create(const struct kl_table *t, struct kl_buf *out) {
+void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out) {
     if (t->type == KL_TABLE_VIEW) {
         put_view(out, t);
         put_comments(out, t);
@@ -214,4 +245,5 @@ void kl_sql__print_create(const struct kl_table *t, struct kl_buf *out) {
     put_indexes(out, t);
     put_comments(out, t);
     put_row_security(out, t);
+    put_foreign_keys(out, cat, t);
 }

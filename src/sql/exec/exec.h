@@ -98,5 +98,8 @@ enum kl_rc kl_sql_eval_default(
 /* Values of the point access; false in ret_empty... a NULL key value matches nothing: *ret_none = true. */
 enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_table *t, struct kl_eval *ev,
     struct kl_val *ret_vals, bool *ret_none, struct kl_err *err);
+/* *val becomes v, as a value of the column; sets *changed if that is another one. */
+enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
+    bool *changed, struct kl_err *err);
 
 #endif

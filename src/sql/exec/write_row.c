@@ -192,7 +192,7 @@ enum kl_rc kl_sql_insert_given(const struct kl_bound *b, const struct kl_val *gi
 }
 
 /* ---- new values of a row ---- */
-static enum kl_rc assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
+enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
     bool *changed, struct kl_err *err) {
     KL_TRY(to_column(c, ev, &v, err));
     KL_TRY(not_null(c, &v, 0, err));
@@ -226,7 +226,7 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         } else {
             KL_TRY(kl_expr_eval(a->exprs[i], ev, &v, err));
         }
-        KL_TRY(assign(c, ev, v, &vals[a->cols[i]], &changed, err));
+        KL_TRY(kl_sql_assign(c, ev, v, &vals[a->cols[i]], &changed, err));
     }
     *ret_changed = changed;
     return KL_OK;

@@ -92,6 +92,7 @@ bool kl_plan_is_write(const struct kl_plan *p) {
     case KL_PLAN_EXPORT:
     case KL_PLAN_DESCRIBE_HISTORY:
     case KL_PLAN_SET:
+    case KL_PLAN_SET_CONSTRAINTS:
     case KL_PLAN_COPY_TO:
     case KL_PLAN_CLUSTER:
         return false;
@@ -109,6 +110,7 @@ const char *kl_plan_kind_name(enum kl_plan_kind k) {
         [KL_PLAN_DELETE] = "delete",
         [KL_PLAN_SUBSCRIBE] = "subscribe",
         [KL_PLAN_USE] = "use",
+        [KL_PLAN_SET_CONSTRAINTS] = "set constraints",
         [KL_PLAN_CREATE_TOPIC] = "create topic",
         [KL_PLAN_ALTER_TOPIC] = "alter topic",
         [KL_PLAN_DROP_TOPIC] = "drop topic",

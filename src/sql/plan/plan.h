@@ -73,8 +73,9 @@ enum kl_plan_kind {
     KL_PLAN_COPY, /* copy, table; query: an INSERT whose rows follow the request */
     KL_PLAN_SET, /* name, text: for the rest of the request; statement_timeout: milliseconds in text, empty: the default
                     again. Any other name has the only value that it can have: nothing to do */
-    KL_PLAN_COPY_TO, /* file, query */
-    KL_PLAN_CLUSTER, /* cluster; name: the action, as its answer calls it */
+    KL_PLAN_COPY_TO,         /* file, query */
+    KL_PLAN_CLUSTER,         /* cluster; name: the action, as its answer calls it */
+    KL_PLAN_SET_CONSTRAINTS, /* constraints */
 };
 
 /* What a filter says about one column: the range, or the set, that its values lie in. A scan leaves out files by it,
@@ -355,6 +356,12 @@ struct kl_plan_cluster {
     uint64_t upto;
     const char *rpc_addr, *api_addr;
 };
+/* SET CONSTRAINTS. */
+struct kl_plan_constraints {
+    const struct kl_qualified *keys;
+    size_t n; /* 0: ALL */
+    bool deferred;
+};
 
 struct kl_plan {
     _Atomic uint32_t refs;
@@ -365,6 +372,7 @@ struct kl_plan {
     uint8_t uses;           /* enum kl_plan_uses */
     struct kl_table *table; /* counted; NULL when there is no single table */
     bool if_exists, if_not_exists;
+    bool cascade;    /* DROP: with what depends on it */
     bool only_empty; /* DROP NAMESPACE: not with tables, views or topics in it */
     bool truncate;   /* DELETE that was written as TRUNCATE; DROP SCHEMA public, which empties it */
     bool replace, with_data, read_only, extended, force;
@@ -404,6 +412,7 @@ struct kl_plan {
         struct kl_plan_restore_table *restore_table;
         struct kl_backup_schedule *schedule;
         struct kl_plan_cluster *cluster;
+        struct kl_plan_constraints *constraints;
         enum kl_schedule_change schedule_change;
     };
     /* which values the statement needs: literals and parameters first, then values derived from them by a cast */

@@ -149,8 +149,6 @@ static void create_refusals(void **state) {
     BAD("(a INT) WITH (STORAGE_ID='a b')", "Invalid storage id");
 #undef BAD
     FAILS("CREATE TABLE app.t (a INT) WITH (STORAGE_ID='s3')", KL_E_NOT_FOUND, "Storage 's3' does not exist");
-    FAILS("CREATE TABLE app.t (a INT REFERENCES b)", KL_E_UNSUPPORTED, "REFERENCES");
-    FAILS("CREATE TABLE app.t (a INT, CONSTRAINT x FOREIGN KEY (a) REFERENCES b)", KL_E_UNSUPPORTED, "FOREIGN KEY");
     FAILS("CREATE TABLE app.t (a INT DEFAULT nope())", KL_E_UNSUPPORTED, "DEFAULT of column 'a'");
     FAILS("CREATE TABLE app.t (a INT DEFAULT NOW)", KL_E_INVALID_SQL, "DEFAULT of column 'a'");
     FAILS("CREATE TABLE app.t (a INT DEFAULT 'x')", KL_E_TYPE, "DEFAULT of column 'a': invalid input syntax");

@@ -262,9 +262,6 @@ static void constraints(void **state) {
         "constraint \"c\" is given twice");
     FAILS("CREATE TABLE app.x (a INT CONSTRAINT c CHECK (a > 1), CONSTRAINT c UNIQUE (a))", KL_E_INVALID_SQL,
         "constraint \"c\" is given twice");
-    FAILS_AT("CREATE TABLE app.x (a INT REFERENCES y (id))", KL_E_UNSUPPORTED, "REFERENCES", 27);
-    HINT("not enforced");
-    FAILS("CREATE TABLE app.x (a INT, FOREIGN KEY (a) REFERENCES y)", KL_E_UNSUPPORTED, "FOREIGN");
     FAILS("CREATE TABLE app.x (a INT, EXCLUDE USING gist (a WITH =))", KL_E_UNSUPPORTED, "EXCLUDE");
     FAILS("CREATE TABLE app.x (a INT GENERATED ALWAYS AS (1) STORED)", KL_E_UNSUPPORTED, "generated");
     FAILS("CREATE TABLE app.x (LIKE app.t)", KL_E_UNSUPPORTED, "LIKE");
@@ -465,7 +462,6 @@ static void alters(void **state) {
     FAILS("ALTER TABLE app.m ADD CHECK (nope > 0)", KL_E_EXEC, "\"nope\" does not exist");
     FAILS("ALTER TABLE app.m ADD CHECK (n > 0) NOT VALID", KL_E_UNSUPPORTED, "NOT VALID");
     FAILS("ALTER TABLE app.m ADD PRIMARY KEY (n)", KL_E_UNSUPPORTED, "ADD PRIMARY KEY");
-    FAILS("ALTER TABLE app.m ADD CONSTRAINT x FOREIGN KEY (n) REFERENCES y", KL_E_UNSUPPORTED, "FOREIGN");
     FAILS("ALTER TABLE app.m ADD COLUMN z INT UNIQUE", KL_E_UNSUPPORTED, "ADD COLUMN with UNIQUE");
     HINT("ALTER TABLE app.m ADD UNIQUE");
     FAILS("ALTER TABLE app.m ADD z INT CHECK (z > 1)", KL_E_UNSUPPORTED, "ADD COLUMN with CHECK");

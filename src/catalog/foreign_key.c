@@ -1,0 +1,379 @@
+/* Foreign keys: which ones a table can have, and how the records of child and parent follow each other's changes.
+ *
+ * Thread: reading any; changes the metadata writer, between kl_catalog_begin and publish or abort. */
+#include "catalog/internal.h"
+
+const char *kl_key_action_name(enum kl_key_action a) {
+    static const char *const names[] = {"NO ACTION", "RESTRICT", "CASCADE", "SET NULL", "SET DEFAULT"};
+    return names[a];
+}
+
+static bool is_named(const struct kl_table *t, struct kl_qualified name) {
+    return kl_slice_ieq_str(kl_slice_str(t->ns), name.ns) && kl_slice_ieq_str(kl_slice_str(t->name), name.name);
+}
+
+static struct kl_table *find_table(const struct kl_cat *cat, struct kl_qualified name) {
+    return kl_cat_table(cat, kl_slice_str(name.ns), kl_slice_str(name.name));
+}
+
+const struct kl_foreign_key *kl_table_foreign_key(const struct kl_table *t, struct kl_slice name) {
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        if (kl_slice_ieq_str(name, t->foreign_keys[i].name)) {
+            return &t->foreign_keys[i];
+        }
+    }
+    return NULL;
+}
+
+bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *parent, struct kl_referencing *r) {
+    for (; r->i < parent->n_children; r->i++, r->k = 0) {
+        r->child = find_table(cat, parent->children[r->i]);
+        while (r->child && r->k < r->child->n_foreign_keys) {
+            r->key = &r->child->foreign_keys[r->k++];
+            if (is_named(parent, r->key->parent)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* ---- a key and its two tables ---- */
+
+static bool place_columns(const struct kl_table *t, const uint32_t *ids, size_t n, uint16_t *ret) {
+    for (size_t i = 0; i < n; i++) {
+        size_t at = 0;
+        while (at < t->n_cols && t->cols[at].id != ids[i]) {
+            at++;
+        }
+        if (at == t->n_cols) {
+            return false;
+        }
+        ret[i] = (uint16_t)at;
+    }
+    return true;
+}
+
+/* Whether a unique key of the parent has exactly the referenced columns, in any order. */
+static bool match_unique(struct kl_reference *r, const uint16_t *cols, size_t n) {
+    size_t found = 0;
+    for (size_t i = 0; n == r->key->n_cols && i < n; i++) {
+        for (size_t k = 0; k < n; k++) {
+            if (r->parent_cols[k] == cols[i]) {
+                r->order[i] = (uint8_t)k;
+                found++;
+                break;
+            }
+        }
+    }
+    return found == r->key->n_cols;
+}
+
+static bool find_unique(struct kl_reference *r) {
+    if (match_unique(r, r->parent->pk, r->parent->n_pk)) {
+        return true;
+    }
+    for (size_t i = 0; i < r->parent->n_indexes; i++) {
+        r->index = &r->parent->indexes[i];
+        if (r->index->unique && r->index->state == KL_INDEX_READY &&
+            match_unique(r, r->index->cols, r->index->n_cols)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* False: a column or the unique key is missing. */
+static bool link_tables(
+    struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_reference *ret) {
+    *ret = (struct kl_reference){.key = key, .child = child, .parent = parent};
+    return place_columns(child, key->column_ids, key->n_cols, ret->cols) &&
+           place_columns(parent, key->parent_column_ids, key->n_cols, ret->parent_cols) && find_unique(ret);
+}
+
+enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key,
+    struct kl_reference *ret, struct kl_err *err) {
+    struct kl_table *parent = is_named(child, key->parent) ? child : find_table(cat, key->parent);
+    if (parent && parent->type == child->type && link_tables(child, parent, key, ret)) {
+        return KL_OK;
+    }
+    return kl_fail(
+        err, KL_E_CORRUPT, "Foreign key \"%s\" of table %s references nothing", key->name, child->qualified.ptr);
+}
+
+static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) {
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        const struct kl_column *a = &r->child->cols[r->cols[i]], *b = &r->parent->cols[r->parent_cols[i]];
+        if (a->type.id != b->type.id && !(kl_type_is_integer(a->type.id) && kl_type_is_number(b->type.id))) {
+            return kl_fail(err, KL_E_TYPE,
+                "foreign key constraint \"%s\" cannot be implemented: Key columns \"%s\" and \"%s\" are of "
+                "incompatible types: %s and %s",
+                r->key->name, a->name, b->name, kl_type_ops(a->type.id)->name, kl_type_ops(b->type.id)->name);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- a new key ---- */
+
+/* A key is checked inside one partition, by that partition's writer. */
+static enum kl_rc check_table_types(const struct kl_table *child, const struct kl_table *parent, struct kl_err *err) {
+    if (child->type == parent->type && kl_table_is_stored(child)) {
+        return KL_OK;
+    }
+    const char *why = "a row that all users see would depend on a row that one of them owns";
+    if (child->type == KL_TABLE_STREAM || parent->type == KL_TABLE_STREAM) {
+        why = "rows of a STREAM table expire, and are lost at a restart";
+    } else if (!kl_table_is_stored(parent)) {
+        return kl_fail(err, KL_E_INVALID_SQL, "referenced relation \"%s\" is not a table", parent->name);
+    } else if (child->type == KL_TABLE_USER) {
+        why = "deleting one row there would search the partitions of all users";
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "%s table %s cannot have a foreign key to %s table %s: %s",
+        kl_table_type_name(child->type), child->qualified.ptr, kl_table_type_name(parent->type), parent->qualified.ptr,
+        why);
+    kl_err_hint(err, "A foreign key joins two USER tables or two SHARED tables. Keep the column, without REFERENCES.");
+    return KL_E_UNSUPPORTED;
+}
+
+static enum kl_rc find_columns(
+    const struct kl_table *t, const struct kl_slice *names, size_t n, uint32_t *ret, struct kl_err *err) {
+    for (size_t i = 0; i < n; i++) {
+        int col = kl_table_col(t, names[i]);
+        if (col < 0) {
+            return kl_fail(err, KL_E_NOT_FOUND, "column \"%.*s\" referenced in foreign key constraint does not exist",
+                KL_FMT(kl_slice_head(names[i], 64)));
+        }
+        ret[i] = t->cols[col].id;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc name_key(const struct kl_cat *cat, const struct kl_table *child, const struct kl_foreign_key_def *def,
+    struct kl_arena *arena, const char **ret, struct kl_err *err) {
+    char room[KL_FOREIGN_KEY_COLS_MAX * 72];
+    struct kl_buf columns = kl_buf_on(room, sizeof(room));
+    for (size_t i = 0; i < def->n_cols; i++) {
+        kl_buf_printf(&columns, "%s%s", i ? "_" : "", child->cols[kl_table_col(child, def->cols[i])].name);
+    }
+    KL_TRY(def->name.len > 0 ? kl_catalog__check_constraint_name(child, def->name, err) : KL_OK);
+    *ret = def->name.len > 0 ? kl_catalog__text(arena, def->name)
+                             : kl_catalog__make_name(cat, child, kl_buf_view(&columns), "fkey", arena);
+    return *ret ? KL_OK : kl_catalog__too_large(err);
+}
+
+enum kl_rc kl_cat_make_foreign_key(const struct kl_cat *cat, struct kl_table *child,
+    const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_foreign_key *ret, struct kl_err *err) {
+    struct kl_table *parent = kl_cat_table(cat, def->parent_ns, def->parent);
+    struct kl_reference r;
+    if (!parent) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Not found: Table '%.*s' not found in namespace '%.*s'",
+            KL_FMT(def->parent), KL_FMT(def->parent_ns));
+    }
+    KL_TRY(check_table_types(child, parent, err));
+    if (def->n_parent_cols == 0 && parent->n_pk == 0) {
+        return kl_fail(err, KL_E_INVALID_SQL, "there is no primary key for referenced table \"%s\"", parent->name);
+    }
+    if (def->n_cols != (def->n_parent_cols > 0 ? def->n_parent_cols : parent->n_pk)) {
+        return kl_fail(err, KL_E_INVALID_SQL, "number of referencing and referenced columns for foreign key disagree");
+    }
+    *ret = (struct kl_foreign_key){.parent = {parent->ns, parent->name}, .rules = def->rules, .n_cols = def->n_cols};
+    KL_TRY(find_columns(child, def->cols, def->n_cols, ret->column_ids, err));
+    KL_TRY(find_columns(parent, def->parent_cols, def->n_parent_cols, ret->parent_column_ids, err));
+    for (size_t i = 0; def->n_parent_cols == 0 && i < parent->n_pk; i++) {
+        ret->parent_column_ids[i] = parent->cols[parent->pk[i]].id;
+    }
+    KL_TRY(name_key(cat, child, def, arena, &ret->name, err));
+    if (!link_tables(child, parent, ret, &r)) {
+        return kl_fail(err, KL_E_INVALID_SQL,
+            "there is no unique constraint matching given keys for referenced table \"%s\"", parent->name);
+    }
+    return check_types(&r, err);
+}
+
+enum kl_rc kl_catalog__own_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_foreign_key *keys = KL_ARENA_ARRAY(arena, struct kl_foreign_key, spec->n_foreign_keys + 1);
+    if (!keys) {
+        return kl_catalog__too_large(err);
+    }
+    memcpy(keys, spec->foreign_keys ? spec->foreign_keys : keys, spec->n_foreign_keys * sizeof(*keys));
+    spec->foreign_keys = keys;
+    return KL_OK;
+}
+
+enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *spec,
+    const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog__base(c);
+    if (spec->n_foreign_keys == KL_FOREIGN_KEYS_MAX) {
+        return kl_fail(err, KL_E_EXEC, "A table may have at most %d foreign keys", KL_FOREIGN_KEYS_MAX);
+    }
+    KL_TRY(kl_catalog__own_foreign_keys(spec, arena, err));
+    KL_TRY(kl_cat_make_foreign_key(
+        cat, kl_cat_table_by_id(cat, spec->id), def, arena, &spec->foreign_keys[spec->n_foreign_keys], err));
+    spec->n_foreign_keys++;
+    return KL_OK;
+}
+
+enum kl_rc kl_catalog__drop_keys_of_column(
+    struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err) {
+    size_t kept = 0;
+    KL_TRY(kl_catalog__own_foreign_keys(spec, arena, err));
+    for (size_t i = 0; i < spec->n_foreign_keys; i++) {
+        const struct kl_foreign_key key = spec->foreign_keys[i];
+        bool uses = false;
+        for (size_t k = 0; k < key.n_cols; k++) {
+            uses |= key.column_ids[k] == column_id;
+        }
+        spec->foreign_keys[kept] = key;
+        kept += !uses;
+    }
+    spec->n_foreign_keys = kept;
+    return KL_OK;
+}
+
+/* ---- what keys forbid ---- */
+
+static enum kl_rc check_link(
+    struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_err *err) {
+    struct kl_reference r;
+    if (link_tables(child, parent, key, &r)) {
+        return check_types(&r, err);
+    }
+    kl_fail(err, KL_E_EXEC, "cannot make this change because foreign key \"%s\" of table %s depends on it", key->name,
+        child->qualified.ptr);
+    kl_err_hint(err, "ALTER TABLE %s DROP CONSTRAINT %s first", child->qualified.ptr, key->name);
+    return KL_E_EXEC;
+}
+
+enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_table *t, struct kl_err *err) {
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        const struct kl_foreign_key *key = &t->foreign_keys[i];
+        struct kl_table *parent = is_named(t, key->parent) ? t : find_table(cat, key->parent);
+        KL_TRY(parent ? check_link(t, parent, key, err) : KL_OK); /* none: it is being renamed or dropped */
+    }
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
+        KL_TRY(r.child->id != t->id ? check_link(r.child, t, r.key, err) : KL_OK);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_cat_check_unreferenced(const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
+        if (r.child->id != t->id) {
+            kl_fail(err, KL_E_EXEC,
+                "cannot drop table %s because other objects depend on it: constraint %s on table %s references it",
+                t->name, r.key->name, r.child->name);
+            kl_err_hint(err, "DROP TABLE .. CASCADE drops the constraint too; the rows of %s stay.", r.child->name);
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- the other ends of a table's keys ---- */
+
+static bool references(const struct kl_table *child, const struct kl_table *parent) {
+    for (size_t i = 0; i < child->n_foreign_keys; i++) {
+        if (is_named(parent, child->foreign_keys[i].parent)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The parent is stored even if its list stays the same: see foreign_key.h. */
+static enum kl_rc list_children(
+    struct kl_catalog *c, struct kl_qualified name, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog__base(c);
+    const struct kl_table *parent = find_table(cat, name);
+    if (!parent) {
+        return KL_OK;
+    }
+    struct kl_table spec = kl_catalog__spec(parent);
+    struct kl_qualified *children = KL_ARENA_ARRAY(arena, struct kl_qualified, cat->n_tables);
+    if (!children) {
+        return kl_catalog__too_large(err);
+    }
+    spec.children = children;
+    spec.n_children = 0;
+    for (size_t i = 0; i < cat->n_tables; i++) {
+        if (references(cat->by_id[i], parent)) {
+            children[spec.n_children++] = (struct kl_qualified){cat->by_id[i]->ns, cat->by_id[i]->name};
+        }
+    }
+    return kl_catalog__store_spec(c, &spec, err);
+}
+
+/* Keys to `was` get its new name, or (is NULL) are dropped. */
+static enum kl_rc follow_parent(struct kl_catalog *c, const struct kl_table *child, const struct kl_table *was,
+    const struct kl_table *is, struct kl_err *err) {
+    struct kl_foreign_key keys[KL_FOREIGN_KEYS_MAX];
+    struct kl_table spec = kl_catalog__spec(child);
+    spec.foreign_keys = keys;
+    spec.n_foreign_keys = 0;
+    for (size_t i = 0; i < child->n_foreign_keys; i++) {
+        struct kl_foreign_key key = child->foreign_keys[i];
+        bool follows = is_named(was, key.parent);
+        key.parent = follows && is ? (struct kl_qualified){is->ns, is->name} : key.parent;
+        keys[spec.n_foreign_keys] = key;
+        spec.n_foreign_keys += !follows || is;
+    }
+    return kl_catalog__store_spec(c, &spec, err);
+}
+
+static enum kl_rc relink(struct kl_catalog *c, const struct kl_table *was, const struct kl_table *is,
+    struct kl_arena *arena, struct kl_err *err) {
+    struct kl_cat *draft = kl_catalog__draft(c);
+    bool moved = !is || !is_named(is, (struct kl_qualified){was->ns, was->name});
+    for (size_t i = 0; moved && was->n_children > 0 && i < draft->n_tables; i++) {
+        KL_TRY(references(draft->by_id[i], was) ? follow_parent(c, draft->by_id[i], was, is, err) : KL_OK);
+    }
+    if (!moved && was->n_foreign_keys == is->n_foreign_keys) {
+        return KL_OK;
+    }
+    const struct kl_table *more = is && is->n_foreign_keys > was->n_foreign_keys ? is : was;
+    for (size_t i = 0; i < more->n_foreign_keys; i++) {
+        struct kl_qualified parent = more->foreign_keys[i].parent;
+        struct kl_arena_mark mark = kl_arena_mark(arena);
+        KL_TRY(list_children(
+            c, is && is_named(was, parent) ? (struct kl_qualified){is->ns, is->name} : parent, arena, err));
+        kl_arena_rewind(arena, mark);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *was, struct kl_err *err) {
+    struct kl_table *is = kl_cat_table_by_id(kl_catalog__base(c), was->id);
+    struct kl_arena arena;
+    if (is) {
+        kl_table_ref(is); /* the draft lets it go when it references itself */
+    }
+    kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
+    enum kl_rc rc = relink(c, was, is, &arena, err);
+    kl_arena_deinit(&arena);
+    kl_table_unref(is);
+    return rc;
+}
+
+enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
+    struct kl_table *was = kl_cat_table_by_id(kl_catalog__base(c), spec->id);
+    kl_table_ref(was);
+    enum kl_rc rc = kl_catalog__store_spec(c, spec, err);
+    rc = rc == KL_OK ? kl_catalog__relink(c, was, err) : rc;
+    kl_table_unref(was);
+    return rc;
+}
+
+enum kl_rc kl_cat_copy_foreign_keys(
+    struct kl_catalog *c, const struct kl_table *t, struct kl_slice only, struct kl_err *err) {
+    struct kl_foreign_key keys[KL_FOREIGN_KEYS_MAX];
+    struct kl_table spec = kl_catalog__spec(find_table(kl_catalog__base(c), (struct kl_qualified){t->ns, t->name}));
+    spec.foreign_keys = keys;
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        const struct kl_foreign_key *key = &t->foreign_keys[i];
+        if ((only.len == 0 || kl_slice_ieq_str(only, key->parent.ns)) && find_table(kl_catalog__base(c), key->parent)) {
+            keys[spec.n_foreign_keys++] = *key;
+        }
+    }
+    return spec.n_foreign_keys > 0 ? kl_catalog__store_linked(c, &spec, err) : KL_OK;
+}

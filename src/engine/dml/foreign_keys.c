@@ -1,0 +1,537 @@
+/* The foreign keys of one statement: what its rows leave to do, the actions, the checks. See foreign_keys.h.
+ *
+ * Actions write through the code of UPDATE and DELETE, so indexes, files, live queries and topics follow as always.
+ * Their rows count as the statement's: on a writer it ends with KL_E_COSTLY when they are many. */
+#include "engine/dml/foreign_keys.h"
+
+#include <stdlib.h>
+
+#define ARENA_BYTES ((size_t)512 << 20)
+
+struct values {
+    struct kl__key_value *first, *last;
+};
+
+/* A key that the statement has met. */
+struct link {
+    struct link *next;
+    struct kl_reference r;
+    struct values lost;      /* by parents, since the last wave */
+    struct values restricts; /* lost ones that no child may have, whatever becomes of them later */
+    struct values unchecked;
+};
+
+/* The keys of a table that the statement writes to. */
+struct table_links {
+    struct table_links *next;
+    const struct kl_table *table;
+    struct link **parents, **children;
+    size_t n_children;
+};
+
+struct kl__keys {
+    struct kl_arena arena;
+    struct link *links, *last_link;
+    struct table_links *tables;
+    size_t rows; /* looked at or written */
+};
+
+static enum kl_rc no_room(struct kl__dml *d) {
+    return kl_fail(d->err, KL_E_TOO_LARGE,
+        "the statement reaches more rows through foreign keys than fit into memory; change fewer at a time");
+}
+
+static void append(struct values *list, struct kl__key_value *v) {
+    v->next = NULL;
+    *(list->last != NULL ? &list->last->next : &list->first) = v;
+    list->last = v;
+}
+
+static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *vals, size_t n) {
+    struct kl_val *copy = KL_ARENA_ARRAY(arena, struct kl_val, n);
+    for (size_t i = 0; copy != NULL && i < n; i++) {
+        copy = kl_val_dup(arena, &vals[i], &copy[i]) ? copy : NULL;
+    }
+    return copy;
+}
+
+/* Whether errors must not show values of the table. */
+static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
+    const struct kl_session *s = d->cmd->ctx->session;
+    return kl_auth_is_guarded(s, t) || kl_auth_may_read(kl_auth_role_at(s, t), t, NULL) != KL_OK;
+}
+
+static enum kl_rc fail_broken(
+    const struct kl_reference *r, const struct kl__key_value *v, bool hidden, struct kl_err *err) {
+    return (v->of_child ? kl__fail_no_parent : kl__fail_has_children)(r, hidden ? NULL : v->vals, err);
+}
+
+static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    return is_hidden(d, v->of_child ? r->child : r->parent);
+}
+
+/* ---- the keys of a table ---- */
+
+static enum kl_rc find_link(
+    struct kl__dml *d, struct kl_table *child, const struct kl_foreign_key *key, struct link **ret) {
+    struct kl__keys *k = d->keys;
+    for (*ret = k->links; *ret != NULL; *ret = (*ret)->next) {
+        if ((*ret)->r.key == key) {
+            return KL_OK;
+        }
+    }
+    struct link *l = *ret = KL_ARENA_NEW(&k->arena, struct link);
+    KL_TRY(l != NULL ? kl_cat_reference(d->w->cat, child, key, &l->r, d->err) : no_room(d));
+    *(k->last_link != NULL ? &k->last_link->next : &k->links) = l;
+    k->last_link = l;
+    return KL_OK;
+}
+
+static enum kl_rc find_links(struct kl__dml *d, struct table_links **ret) {
+    struct kl__keys *k = d->keys;
+    size_t n = 0;
+    for (*ret = k->tables; *ret != NULL; *ret = (*ret)->next) {
+        if ((*ret)->table == d->t) {
+            return KL_OK;
+        }
+    }
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, d->t, &r);) {
+        n++;
+    }
+    struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
+    struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, d->t->n_foreign_keys + n + 1);
+    KL_TRY(t != NULL && all != NULL ? KL_OK : no_room(d));
+    *t = (struct table_links){k->tables, d->t, all, all + d->t->n_foreign_keys, 0};
+    for (size_t i = 0; i < d->t->n_foreign_keys; i++) {
+        KL_TRY(find_link(d, d->t, &d->t->foreign_keys[i], &t->parents[i]));
+    }
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, d->t, &r);) {
+        KL_TRY(find_link(d, r.child, r.key, &t->children[t->n_children++]));
+    }
+    k->tables = t;
+    return KL_OK;
+}
+
+/* ---- looking up ---- */
+
+/* Beside the writer: the commit has to look at what others write to the table. entry: of a parent that must stay. */
+static enum kl_rc relate(struct kl__dml *d, struct kl_table *t, const struct kl__parent_entry *entry) {
+    return d->w->kind == KL__PRIVATE ? d->w->relates(d->w, t, d->user, entry, d->err) : KL_OK;
+}
+
+/* KL_E_NOT_FOUND. */
+static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals) {
+    struct kl__parent_entry entry;
+    struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+    bool possible = kl__parent_entry(r, &d->scope, vals, &d->w->scratch, &entry);
+    kl_arena_rewind(&d->w->scratch, mark);
+    KL_TRY(possible ? kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err) : KL_E_NOT_FOUND);
+    return relate(d, r->parent, &entry);
+}
+
+static enum kl_rc each_child(struct kl__dml *d, struct kl__children c) {
+    c.rows = &d->keys->rows;
+    KL_TRY(c.values != NULL ? relate(d, c.reference->child, NULL) : KL_OK);
+    return kl__each_child(d, &c);
+}
+
+/* ---- a row ---- */
+
+static bool key_changes(
+    const struct kl_reference *r, const uint16_t *cols, const struct kl_val *a, const struct kl_val *b) {
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        if (!kl_val_same(&a[cols[i]], &b[cols[i]])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc note_value(struct kl__dml *d, const struct link *l, struct kl__key_value value, struct values *list) {
+    struct kl_arena *arena = &d->keys->arena;
+    struct kl__key_value *v = KL_ARENA_NEW(arena, struct kl__key_value);
+    KL_TRY(v != NULL ? KL_OK : no_room(d));
+    v->of_child = value.of_child;
+    v->vals = copy_values(arena, value.vals, l->r.key->n_cols);
+    v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->r.key->n_cols) : NULL;
+    append(list, v);
+    return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : no_room(d);
+}
+
+static bool is_deferred(const struct kl__writer *w, const struct kl_reference *r) {
+    for (const struct kl__key_mode *m = w->deferred.modes; m != NULL && r->key->rules.deferrable; m = m->next) {
+        if (m->key.name == NULL || (strcmp(m->key.name, r->key->name) == 0 && strcmp(m->key.ns, r->child->ns) == 0)) {
+            return m->deferred;
+        }
+    }
+    return r->key->rules.initially_deferred;
+}
+
+static bool waits(const struct kl__dml *d, const struct kl_reference *r) {
+    return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->w, r));
+}
+
+static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct kl_val *row) {
+    struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
+    const struct kl__key_value value = {.vals = vals, .of_child = true};
+    size_t nulls = kl__key_values(&l->r, l->r.cols, row, vals);
+    if (nulls > 0) {
+        return l->r.key->rules.match_full && nulls < l->r.key->n_cols ? kl__fail_no_parent(&l->r, vals, d->err) : KL_OK;
+    }
+    enum kl_rc rc = find_parent(d, &l->r, vals);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (d->cmd->refusals != NULL && l->r.parent != l->r.child && !waits(d, &l->r)) { /* COPY names the line */
+        return fail_broken(&l->r, &value, hides_value(d, &l->r, &value), d->err);
+    }
+    return note_value(d, l, value, &l->unchecked);
+}
+
+static enum kl_rc parent_lost(
+    struct kl__dml *d, struct link *l, const struct kl_val *old_row, const struct kl_val *row) {
+    struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX], new_vals[KL_FOREIGN_KEY_COLS_MAX];
+    if (kl__key_values(&l->r, l->r.parent_cols, old_row, vals) > 0) {
+        return KL_OK;
+    }
+    if (row != NULL) {
+        kl__key_values(&l->r, l->r.parent_cols, row, new_vals);
+    }
+    return note_value(d, l, (struct kl__key_value){.vals = vals, .new_vals = row != NULL ? new_vals : NULL}, &l->lost);
+}
+
+enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
+    struct table_links *t;
+    if (d->t->n_foreign_keys == 0 && old_vals == NULL) {
+        return KL_OK;
+    }
+    KL_TRY(d->w->cat_is_ahead ? KL_E_STALE_PLAN : find_links(d, &t));
+    for (size_t i = 0; vals != NULL && i < d->t->n_foreign_keys; i++) {
+        struct link *l = t->parents[i];
+        KL_TRY(old_vals == NULL || key_changes(&l->r, l->r.cols, old_vals, vals) ? child_written(d, l, vals) : KL_OK);
+    }
+    for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
+        struct link *l = t->children[i];
+        bool lost = vals == NULL || key_changes(&l->r, l->r.parent_cols, old_vals, vals);
+        KL_TRY(lost ? parent_lost(d, l, old_vals, vals) : KL_OK);
+    }
+    return KL_OK;
+}
+
+/* ---- actions ---- */
+
+static bool may_be_null(const struct kl_reference *r) {
+    bool all = true;
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        all &= r->child->cols[r->cols[i]].nullable;
+    }
+    return all;
+}
+
+/* No key keeps a user from being erased: the reference goes if it can, else its row. */
+static enum kl_key_action action_of(
+    const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    enum kl_key_action a = v->new_vals != NULL ? r->key->rules.on_update : r->key->rules.on_delete;
+    if (d->cmd->ctx->erases && (a != KL_KEY_CASCADE || v->new_vals != NULL)) {
+        return may_be_null(r) ? KL_KEY_SET_NULL : KL_KEY_CASCADE;
+    }
+    return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
+}
+
+/* The child rows of one wave and key, and a statement that writes them. */
+struct acting {
+    struct kl__dml *d;
+    const struct kl_reference *r;
+    struct child_row {
+        struct child_row *next;
+        const struct kl__key_value *value;
+        int64_t seq;
+    } * first, **end;
+    struct kl__dml child;
+    struct kl__write write;
+    struct kl_bound bound;
+    struct kl_plan plan;
+    struct kl_plan_write checks;
+    const struct kl_expr *defaults[KL_FOREIGN_KEY_COLS_MAX];
+    bool is_bound;
+};
+
+static enum kl_rc note_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
+    struct acting *a = ctx;
+    struct child_row *row = KL_ARENA_NEW(&a->d->keys->arena, struct child_row);
+    KL_TRY(row != NULL ? KL_OK : no_room(a->d));
+    *row = (struct child_row){.value = value, .seq = seq};
+    *a->end = row;
+    a->end = &row->next;
+    return KL_OK;
+}
+
+static enum kl_rc bind_expressions(struct acting *a) {
+    const struct kl_table *t = a->r->child;
+    struct kl_arena *arena = &a->d->keys->arena;
+    struct kl_expr *e = NULL;
+    a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
+    KL_TRY(a->checks.checks != NULL ? KL_OK : no_room(a->d));
+    for (size_t i = 0; i < t->n_checks; i++) {
+        KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), arena, &e, a->d->err));
+        a->checks.checks[a->checks.n_checks++] = e;
+    }
+    for (size_t i = 0; i < a->r->key->n_cols; i++) {
+        const struct kl_column *c = &t->cols[a->r->cols[i]];
+        KL_TRY(c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(c, arena, &e, a->d->err) : KL_OK);
+        a->defaults[i] = e;
+    }
+    a->is_bound = true;
+    return KL_OK;
+}
+
+static enum kl_rc set_columns(
+    struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
+    struct kl__dml *d = &a->child;
+    for (size_t i = 0; i < a->r->key->n_cols; i++) {
+        const struct kl_column *c = &d->t->cols[a->r->cols[i]];
+        struct kl_val v = action == KL_KEY_CASCADE ? value->new_vals[i] : kl_val_null(c->type.id);
+        bool changed = false;
+        KL_TRY(action == KL_KEY_SET_DEFAULT ? kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err) : KL_OK);
+        KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->r->cols[i]], &changed, d->err));
+        if (changed && c->pk_pos != 0) {
+            return kl_fail(d->err, KL_E_EXEC, "foreign key \"%s\" cannot modify primary key column '%s' of table %s",
+                a->r->key->name, c->name, d->t->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
+    struct kl__dml *d = &a->child;
+    size_t width = d->t->n_cols + 1;
+    enum kl_key_action action = action_of(a->d, a->r, x->value);
+    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, 2 * width), *vals = row + width;
+    struct kl_row_view view;
+    struct kl_slice bytes;
+    enum kl_rc rc = kl__dml_get_row(d, x->seq, &bytes);
+    KL_TRY(
+        rc != KL_E_NOT_FOUND ? rc : kl_fail(d->err, KL_E_CORRUPT, "an entry of table %s points nowhere", d->t->name));
+    bytes = kl_arena_dup(&d->w->scratch, bytes);
+    KL_TRY(row != NULL && bytes.ptr != NULL ? KL_OK : no_room(d));
+    if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->erases)) {
+        return kl__dml_delete(d, bytes, x->seq, row);
+    }
+    KL_TRY(a->is_bound ? KL_OK : bind_expressions(a));
+    KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
+    memcpy(vals, row, width * sizeof(*row));
+    KL_TRY(set_columns(a, action, x->value, vals));
+    return key_changes(a->r, a->r->cols, row, vals) ? kl__dml_replace(d, bytes, &view, row, vals) : KL_OK;
+}
+
+static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *values) {
+    struct acting a = {.d = d, .r = r, .end = &a.first};
+    KL_TRY(each_child(d, (struct kl__children){.reference = r, .values = values, .visit = note_child, .ctx = &a}));
+    if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
+        return KL_E_COSTLY; /* beside the writer it waits for the partition */
+    }
+    a.plan = (struct kl_plan){.kind = KL_PLAN_UPDATE, .table = r->child, .write = &a.checks};
+    a.bound.plan = &a.plan;
+    a.write = (struct kl__write){.ctx = d->cmd->ctx, .bound = &a.bound, .keys = d->cmd->keys};
+    a.child = (struct kl__dml){.cmd = &a.write,
+        .w = d->w,
+        .shard = d->shard,
+        .t = r->child,
+        .scope = d->scope,
+        .user = d->user,
+        .ev = d->ev,
+        .first_seq = d->first_seq,
+        .bytes = d->bytes,
+        .keys = d->keys,
+        .hides_values = is_hidden(d, r->child),
+        .err = d->err};
+    for (const struct child_row *x = a.first; x != NULL; x = x->next) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
+        KL_TRY(write_child(&a, x));
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    d->bytes = a.child.bytes;
+    return KL_OK;
+}
+
+static enum kl_rc act_on_lost(struct kl__dml *d, struct link *l) {
+    struct values acted = {0};
+    struct kl__key_value *v = l->lost.first;
+    l->lost = (struct values){0};
+    for (struct kl__key_value *next; v != NULL; v = next) {
+        enum kl_key_action action = action_of(d, &l->r, v);
+        next = v->next;
+        /* A default may be the very value that was lost. */
+        KL_TRY(action == KL_KEY_SET_DEFAULT ? note_value(d, l, *v, &l->unchecked) : KL_OK);
+        append(action == KL_KEY_NO_ACTION ? &l->unchecked : action == KL_KEY_RESTRICT ? &l->restricts : &acted, v);
+    }
+    return write_children(d, &l->r, acted.first);
+}
+
+static enum kl_rc run_actions(struct kl__dml *d) {
+    for (bool more = true; more;) {
+        more = false;
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            more |= l->lost.first != NULL;
+            KL_TRY(l->lost.first != NULL ? act_on_lost(d, l) : KL_OK);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- checks ---- */
+
+struct checking {
+    struct kl__dml *d;
+    const struct kl_reference *r;
+    bool may_wait;
+};
+
+/* Only a workspace can keep a check for later. */
+static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    struct kl__writer *w = d->w;
+    KL_TRY(w->kind == KL__PRIVATE ? KL_OK : KL_E_COSTLY);
+    struct kl__deferred_check *c = KL_ARENA_NEW(&w->drain, struct kl__deferred_check);
+    KL_TRY(c != NULL ? KL_OK : no_room(d));
+    *c = (struct kl__deferred_check){.next = w->deferred.checks,
+        .child = r->child->id,
+        .key = kl_arena_dup(&w->drain, kl_slice_str(r->key->name)).ptr,
+        .user = kl_arena_dup(&w->drain, d->user),
+        .value = {.vals = copy_values(&w->drain, v->vals, r->key->n_cols), .of_child = v->of_child},
+        .n_vals = r->key->n_cols,
+        .is_shared = r->child->type == KL_TABLE_SHARED,
+        .hidden = hides_value(d, r, v)};
+    KL_TRY(c->key != NULL && c->user.ptr != NULL && c->value.vals != NULL ? KL_OK : no_room(d));
+    w->deferred.checks = c;
+    return KL_OK;
+}
+
+static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t seq) {
+    const struct checking *c = ctx;
+    (void)seq;
+    return c->may_wait ? defer_check(c->d, c->r, v)
+                       : fail_broken(c->r, v, c->d->hides_values || hides_value(c->d, c->r, v), c->d->err);
+}
+
+static enum kl_rc find_orphans(
+    struct kl__dml *d, const struct kl_reference *r, const struct values *list, bool may_wait) {
+    struct checking c = {d, r, may_wait};
+    return each_child(
+        d, (struct kl__children){
+               .reference = r, .values = list->first, .one_each = true, .visit = found_orphan, .ctx = &c});
+}
+
+/* A value that a child has just got can wait without a search for that child. */
+static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
+    struct values missing = {0};
+    bool may_wait = waits(d, &l->r);
+    KL_TRY(find_orphans(d, &l->r, &l->restricts, false));
+    for (struct kl__key_value *v = l->unchecked.first, *next; v != NULL; v = next) {
+        next = v->next;
+        KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
+        enum kl_rc rc = find_parent(d, &l->r, v->vals);
+        if (rc != KL_E_NOT_FOUND) {
+            KL_TRY(rc);
+        } else if (v->of_child && may_wait) {
+            KL_TRY(defer_check(d, &l->r, v));
+        } else if (v->of_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
+                   d->cmd->bound->plan->insert->conflict == NULL) { /* it has removed no row */
+            return fail_broken(&l->r, v, hides_value(d, &l->r, v), d->err);
+        } else {
+            append(&missing, v);
+        }
+    }
+    return find_orphans(d, &l->r, &missing, may_wait);
+}
+
+/* ---- a statement ---- */
+
+static void begin_keys(struct kl__dml *d) {
+    d->keys = kl_xcalloc(1, sizeof(*d->keys));
+    kl_arena_init(&d->keys->arena, ARENA_BYTES);
+    d->keys->arena.charge = d->w->scratch.charge;
+}
+
+void kl__keys_begin(struct kl__dml *d) {
+    if (d->t->n_foreign_keys > 0 || d->t->n_children > 0) {
+        begin_keys(d);
+    }
+}
+
+enum kl_rc kl__keys_end(struct kl__dml *d, enum kl_rc rc) {
+    if (d->keys == NULL) {
+        return rc;
+    }
+    rc = rc == KL_OK ? run_actions(d) : rc;
+    for (struct link *l = d->keys->links; rc == KL_OK && l != NULL; l = l->next) {
+        rc = check_link(d, l);
+    }
+    kl_arena_deinit(&d->keys->arena);
+    free(d->keys);
+    d->keys = NULL;
+    return rc;
+}
+
+/* ---- a transaction ---- */
+
+static bool same_scope(const struct kl__deferred_check *a, const struct kl__deferred_check *b) {
+    return a->hidden == b->hidden && kl_slice_eq(a->user, b->user) && a->is_shared == b->is_shared;
+}
+
+/* A check whose key has been dropped since is void. */
+static enum kl_rc note_deferred(struct kl__dml *d, const struct kl__deferred_check *c, bool all) {
+    struct kl_table *child = kl_cat_table_by_id(d->w->cat, c->child);
+    const struct kl_foreign_key *key = child != NULL ? kl_table_foreign_key(child, kl_slice_str(c->key)) : NULL;
+    struct link *l;
+    if (key == NULL || key->n_cols != c->n_vals) {
+        return KL_OK;
+    }
+    d->t = child;
+    d->scope = kl_table_scope(child, c->user, d->w->engine->user_shards);
+    d->shard = kl__writer_shard(d->w, d->scope.shard);
+    KL_TRY(find_link(d, child, key, &l));
+    if (!all && is_deferred(d->w, &l->r)) {
+        return KL_OK;
+    }
+    struct values one = {0};
+    KL_TRY(note_value(d, l, c->value, &one));
+    one.first->next = l->unchecked.first; /* the oldest first */
+    l->unchecked.first = one.first;
+    return KL_OK;
+}
+
+enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx, bool all, struct kl_err *err) {
+    struct kl__write write = {.ctx = ctx, .keys = KL__KEYS_NOW};
+    KL_TRY(w->deferred.checks != NULL && w->cat_is_ahead ? KL_E_STALE_PLAN : KL_OK);
+    for (const struct kl__deferred_check *first = w->deferred.checks, *c; first != NULL; first = c) {
+        struct kl__dml d = {.cmd = &write, .w = w, .user = first->user, .hides_values = first->hidden, .err = err};
+        enum kl_rc rc = KL_OK;
+        begin_keys(&d);
+        for (c = first; rc == KL_OK && c != NULL && same_scope(c, first); c = c->next) {
+            rc = note_deferred(&d, c, all);
+        }
+        KL_TRY(kl__keys_end(&d, rc));
+    }
+    w->deferred.checks = all ? NULL : w->deferred.checks;
+    return KL_OK;
+}
+
+enum kl_rc kl__keys_set_mode(
+    struct kl__writer *w, struct kl__context *ctx, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_plan_constraints *c = p->constraints;
+    for (size_t i = 0; i < KL_MAX(c->n, (size_t)1); i++) {
+        struct kl__key_mode *m = KL_ARENA_NEW(&w->drain, struct kl__key_mode);
+        if (m != NULL && c->n > 0) {
+            m->key.ns = kl_arena_dup(&w->drain, kl_slice_str(c->keys[i].ns)).ptr;
+            m->key.name = kl_arena_dup(&w->drain, kl_slice_str(c->keys[i].name)).ptr;
+        }
+        if (m == NULL || (c->n > 0 && (m->key.ns == NULL || m->key.name == NULL))) {
+            return kl_fail(err, KL_E_TOO_LARGE, "the transaction is larger than its memory");
+        }
+        m->deferred = c->deferred;
+        m->next = c->n > 0 ? w->deferred.modes : NULL;
+        w->deferred.modes = m;
+    }
+    return c->deferred ? KL_OK : kl__keys_check_deferred(w, ctx, false, err);
+}

@@ -1,0 +1,144 @@
+/* REFERENCES and FOREIGN KEY, read and written; SET CONSTRAINTS. Whether two tables can have the key is the catalog's
+ * to say. */
+#include "sql/command/parse.h"
+
+#define KEYS_MAX 1024 /* that one SET CONSTRAINTS names */
+
+static enum kl_rc take_columns(struct kl_parser *p, struct kl_slice *ret, size_t *ret_n) {
+    struct kl_key_columns key;
+    KL_TRY(kl_sql__take_key(p, "FOREIGN KEY", &key));
+    memcpy(ret, key.names, key.n * sizeof(*ret));
+    *ret_n = key.n;
+    return KL_OK;
+}
+
+static enum kl_rc take_action(struct kl_parser *p, enum kl_key_action *ret) {
+    static const char *const words[] = {[KL_KEY_NO_ACTION] = "no action",
+        [KL_KEY_RESTRICT] = "restrict",
+        [KL_KEY_CASCADE] = "cascade",
+        [KL_KEY_SET_NULL] = "set null",
+        [KL_KEY_SET_DEFAULT] = "set default"};
+    for (size_t i = 0; i < KL_LEN(words); i++) {
+        if (kl_sql__take(p, words[i])) {
+            *ret = (enum kl_key_action)i;
+            return p->tok.punct == '(' ? kl_sql__refuse_here(p, "SET NULL or SET DEFAULT of some columns", NULL)
+                                       : KL_OK;
+        }
+    }
+    return kl_sql__syntax_error(p);
+}
+
+static enum kl_rc take_rules(struct kl_parser *p, struct kl_key_rules *r) {
+    bool never_deferred = false;
+    int at = kl_sql__here(p);
+    r->match_full = kl_sql__take(p, "match full");
+    if (!r->match_full && !kl_sql__take(p, "match simple") && kl_sql__at_word(p, "match")) {
+        return kl_sql__refuse_here(p, "MATCH PARTIAL", NULL);
+    }
+    for (;;) {
+        if (kl_sql__take(p, "on delete")) {
+            KL_TRY(take_action(p, &r->on_delete));
+        } else if (kl_sql__take(p, "on update")) {
+            KL_TRY(take_action(p, &r->on_update));
+        } else if (kl_sql__take(p, "deferrable")) {
+            r->deferrable = true;
+        } else if (kl_sql__take(p, "not deferrable")) {
+            never_deferred = true;
+        } else if (kl_sql__take(p, "initially deferred")) {
+            r->deferrable = r->initially_deferred = true;
+        } else if (kl_sql__take(p, "not valid")) {
+            r->not_valid = true;
+        } else if (!kl_sql__take(p, "initially immediate")) {
+            break;
+        }
+    }
+    return never_deferred && r->deferrable
+               ? kl_fail_at(p->err, KL_E_INVALID_SQL, at, "constraint declared INITIALLY DEFERRED must be DEFERRABLE")
+               : KL_OK;
+}
+
+/* A key tells which values the parent has, and holds back its deletions: it takes the right to alter the parent. */
+enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def) {
+    struct kl_table_name name;
+    KL_TRY(kl_sql__take_table(p, &name));
+    const struct kl_table *parent = kl_cat_table(p->ctx->cat, name.ns, name.name);
+    KL_TRY(parent && parent->type != KL_TABLE_SYSTEM ? kl_sql__may_alter(p, parent) : KL_OK);
+    def->parent_ns = name.ns;
+    def->parent = name.name;
+    KL_TRY(p->tok.punct == '(' ? take_columns(p, def->parent_cols, &def->n_parent_cols) : KL_OK);
+    return take_rules(p, &def->rules);
+}
+
+enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, struct kl_foreign_key_def *ret) {
+    *ret = (struct kl_foreign_key_def){.name = name};
+    KL_TRY(take_columns(p, ret->cols, &ret->n_cols));
+    KL_TRY(kl_sql__need(p, "references"));
+    return kl_sql__take_references(p, ret);
+}
+
+/* ---- constraints by name ---- */
+
+static bool has_other_constraint(const struct kl_table *t, struct kl_slice name) {
+    bool has = false;
+    for (size_t i = 0; i < t->n_checks; i++) {
+        has |= kl_slice_ieq_str(name, t->checks[i].name);
+    }
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        has |= t->indexes[i].constraint && kl_slice_ieq_str(name, t->indexes[i].name);
+    }
+    return has;
+}
+
+enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+    int at = kl_sql__here(p);
+    a->op = KL_ALTER_VALIDATE;
+    KL_TRY(kl_sql__take_name(p, &a->column));
+    return kl_table_foreign_key(t, a->column) || has_other_constraint(t, a->column)
+               ? KL_OK
+               : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of relation \"%s\" does not exist",
+                     KL_FMT(kl_slice_head(a->column, 64)), t->name);
+}
+
+static enum kl_rc take_constraint(struct kl_parser *p, struct kl_qualified *ret, bool *ret_deferrable) {
+    struct kl_table_name name;
+    KL_TRY(kl_sql__take_table(p, &name));
+    for (size_t i = 0; i < kl_cat_n_tables(p->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
+        const struct kl_foreign_key *key = kl_table_foreign_key(t, name.name);
+        if (kl_slice_ieq_str(name.ns, t->ns) && (key || has_other_constraint(t, name.name))) {
+            ret->ns = kl_arena_dup(p->arena, kl_slice_str(t->ns)).ptr;
+            ret->name = kl_arena_dup(p->arena, key ? kl_slice_str(key->name) : name.name).ptr;
+            *ret_deferrable = key && key->rules.deferrable;
+            return ret->ns && ret->name ? KL_OK : kl_sql__no_room(p->err);
+        }
+    }
+    return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "constraint \"%.*s\" does not exist",
+        KL_FMT(kl_slice_head(name.name, 64)));
+}
+
+enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
+    struct kl_plan_constraints *c = KL_ARENA_NEW(p->arena, struct kl_plan_constraints);
+    struct kl_qualified *keys = KL_ARENA_ARRAY(p->arena, struct kl_qualified, KEYS_MAX);
+    const char *immediate = NULL;
+    if (!c || !keys) {
+        return kl_sql__no_room(p->err);
+    }
+    kl_sql__start_plan(p, KL_PLAN_SET_CONSTRAINTS);
+    p->plan->constraints = c;
+    c->keys = keys;
+    for (bool more = !kl_sql__take(p, "all"); more; more = kl_sql__take_punct(p, ',')) {
+        bool deferrable = false;
+        if (c->n == KEYS_MAX) {
+            return kl_fail(p->err, KL_E_TOO_LARGE, "SET CONSTRAINTS takes at most %d names, or ALL", KEYS_MAX);
+        }
+        KL_TRY(take_constraint(p, &keys[c->n], &deferrable));
+        immediate = deferrable ? immediate : keys[c->n].name;
+        c->n++;
+    }
+    c->deferred = kl_sql__take(p, "deferred");
+    KL_TRY(c->deferred ? KL_OK : kl_sql__need(p, "immediate"));
+    KL_TRY(kl_sql__need_end(p));
+    return c->deferred && immediate
+               ? kl_fail(p->err, KL_E_INVALID_SQL, "constraint \"%s\" is not deferrable", immediate)
+               : KL_OK;
+}
