@@ -28,7 +28,9 @@ for (const hall of listed("src/CMakeLists.txt", /foreach\(folder ([^)]*)\)/)) {
         places.set(`src/${hall}/${inner}`, places.size);
     places.set(`src/${hall}`, places.size);
 }
-const place = (file: string) => places.get(dirname(file));
+// A folder inside an inner one is a part of it.
+const place = (file: string) =>
+    places.get(dirname(file).split("/").slice(0, 3).join("/"));
 
 function files(folder: string): string[] {
     return readdirSync(folder, { withFileTypes: true }).flatMap((e) =>

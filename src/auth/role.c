@@ -8,7 +8,7 @@
  *   read, write SHARED of level DBA                                     x     x
  *   own rows of USER and STREAM                           x      x      x     x
  *   read a view (its query then reads as the caller)      x      x      x     x
- *   information_schema                           x        x      x      x     x
+ *   information_schema, pg_catalog               x        x      x      x     x
  *   system.namespaces                                     x      x      x     x
  *   other system.*, every table of `dba`                                x     x
  *   CREATE, ALTER TABLE (not of level DBA)                       x      x     x
@@ -170,7 +170,7 @@ static enum kl_role least_to_read(const struct kl_table *t) {
                    ? KL_ROLE_ANONYMOUS
                    : KL_ROLE_SERVICE;
     case KL_TABLE_SYSTEM:
-        if (strcmp(t->ns, "information_schema") == 0) {
+        if (strcmp(t->ns, "information_schema") == 0 || strcmp(t->ns, "pg_catalog") == 0) {
             return KL_ROLE_ANONYMOUS;
         }
         return is_for_everyone(t->id) ? KL_ROLE_USER : KL_ROLE_DBA;

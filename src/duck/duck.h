@@ -82,6 +82,9 @@ struct kl_duck_query {
      * closed before kl_duck_run returns. */
     enum kl_rc (*open)(
         void *ctx, size_t scan, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err);
+    /* Answers a function of PostgreSQL's catalog, for the native function that stands for them all; may be NULL. */
+    enum kl_rc (*call_catalog)(
+        void *ctx, const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     void *ctx;
     const struct kl_val *params;
     size_t n_params;

@@ -41,7 +41,8 @@ static struct kl_sink_col result_column(
     const struct kl_duck_query *q, const char *name, struct kl_type type, size_t i, size_t n) {
     struct kl_sink_col c = {.name = kl_slice_str(name), .type = type, .flags = q->n_flags == n ? q->flags[i] : 0};
     struct kl_type known = known_type(q, c.name, i, n);
-    bool is_list = kl_pg_is_array(type) && known.id == KL_T_JSON && known.pg != KL_PG_DEFAULT;
+    bool is_list =
+        kl_pg_is_array(type) && (known.id == KL_T_JSON || known.id == KL_T_NULL) && known.pg != KL_PG_DEFAULT;
     if (is_list || (known.id == type.id && type.pg == KL_PG_DEFAULT && known.scale == type.scale)) {
         c.type.pg = known.pg;
         c.type.dim = type.id == KL_T_TEXT ? known.dim : type.dim;

@@ -233,7 +233,7 @@ static void node(void *ctx, struct kl_engine_node *ret) {
     if (running_net(s) != NULL) {
         kl_net_stats(running_net(s), &net);
     }
-    *ret = (struct kl_engine_node){.uptime_s = uptime_s(s), .cpu_percent = cpu_percent(s)};
+    *ret = (struct kl_engine_node){.uptime_s = uptime_s(s), .started_us = s->started_us, .cpu_percent = cpu_percent(s)};
     kl_process_figures(&p);
     ret->memory_bytes = p.rss_bytes;
     ret->total_memory_bytes = p.machine_bytes;

@@ -32,6 +32,11 @@ uint8_t kl_pg_type_id(struct kl_type t);
 /* By its name in pg_type; KL_PG_DEFAULT: there is none. */
 uint8_t kl_pg_type_named(struct kl_slice name);
 static inline bool kl_pg_is_array(struct kl_type t) { return t.pg & KL_PG_ARRAY; }
+/* A regclass or its like, or an array of them: OIDs that are read and written as names. */
+static inline bool kl_pg_is_reg(struct kl_type t) {
+    unsigned pg = t.pg & ~(unsigned)KL_PG_ARRAY;
+    return (pg >= KL_PG_REGPROC && pg <= KL_PG_REGNAMESPACE) || pg == KL_PG_REGROLE;
+}
 static inline struct kl_type kl_pg_array_of(struct kl_type t) { return kl_pg_type(kl_pg_type_id(t) | KL_PG_ARRAY); }
 static inline struct kl_type kl_pg_element_of(struct kl_type t) { return kl_pg_type(t.pg & ~(unsigned)KL_PG_ARRAY); }
 /* The NULL of a parameter. Texts and arrays take the type of what they meet, as literals do; so do their NULLs. */

@@ -247,7 +247,7 @@ describe('isolation', { concurrency: false }, () => {
       assert.equal((await attempt(alice, sql)).ok, false, sql);
     }
     for (const from of [`'${csv}'`, `"${csv}"`, `"${csv}" x`, "'/etc/passwd'", '"/etc/passwd"',
-      `"${server.dir}/secret.json"`, '"*.parquet"', 'pg_catalog.pg_class', 'pg_class', 'sqlite_master',
+      `"${server.dir}/secret.json"`, '"*.parquet"', 'pg_catalog.duckdb_views', 'sqlite_master',
       'duckdb_tables', 'main.t', 'temp.t', 'memory.main.t', '"kl_scan_1"']) {
       const r = await attempt(alice, `SELECT * FROM ${from}`);
       assert.equal(r.ok, false, `SELECT * FROM ${from}`);

@@ -7,7 +7,7 @@
 #include "engine/request/data_files.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/run.h"
-#include "engine/system/system.h"
+#include "engine/system/pg_catalog/pg_catalog.h"
 
 #include <stdio.h>
 
@@ -291,8 +291,9 @@ struct duck_read {
     struct kl__run *r;
     const struct kl_bound *b;
     struct kl_arena *arena;
-    struct kl__direct direct;     /* sql empty: rows come from scans only */
-    struct kl__data_files *files; /* that it reads or writes in storages; NULL: none */
+    struct kl__direct direct;       /* sql empty: rows come from scans only */
+    struct kl__data_files *files;   /* that it reads or writes in storages; NULL: none */
+    struct kl__pg_catalog *catalog; /* NULL: it reads nothing of PostgreSQL's */
 };
 
 static struct kl__partition place_at(void *ctx, const struct kl_plan_scan *s) {
@@ -326,6 +327,9 @@ static enum kl_rc duck_open(
     for (size_t i = 0; i < n_needed; i++) {
         slots[i] = ps->slots[needed[i]];
     }
+    if (kl_table_is_pg_relation(ps->table) && !d->r->no_rows) {
+        return kl__pg_catalog_scan(d->catalog, ps->table, slots, n_needed, ret, err);
+    }
     struct kl_scan scan = {
         .slots = slots,
         .n_slots = n_needed,
@@ -339,6 +343,12 @@ static enum kl_rc duck_open(
         rc = open_table(d->r, d->b, ps->table, &all, &scan, ret, err);
     }
     return rc;
+}
+
+static enum kl_rc duck_call_catalog(
+    void *ctx, const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    const struct duck_read *d = ctx;
+    return d->r->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
 }
 
 #define MANY_TABLES 32 /* for which no better order of joins is looked for */
@@ -406,6 +416,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .scans = scans,
         .n_scans = d->direct.n_scans,
         .open = duck_open,
+        .call_catalog = d->catalog != NULL ? duck_call_catalog : NULL,
         .ctx = d,
         .params = d->b->vals,
         .n_params = d->b->n_vals,
@@ -423,7 +434,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .known_in_order = p->known_in_order,
         .columns_only = r->no_rows,
     };
-    enum kl_rc rc = kl_duck_run(duck, &q, to, err);
+    enum kl_rc rc = kl_duck_run(duck, &q, d->catalog != NULL ? kl__pg_catalog_result(d->catalog, to) : to, err);
     if (d->files != NULL) {
         return kl__data_files_explain(d->files, rc, err);
     }
@@ -460,7 +471,12 @@ static enum kl_rc read_duck(
     if (b->plan->duck->n_files > 0 && r->files == NULL) {
         KL_TRY(kl__data_files_open(r, b, &d.files, err));
     }
+    if (b->plan->duck->reads_catalog) {
+        struct kl__system_reader by = {r->e, kl__run_catalog(r), r->ctx.session, NULL};
+        d.catalog = kl__pg_catalog_new(&by, &r->ctx.until, r->ctx.charge);
+    }
     enum kl_rc rc = read_at_moment(&d, to, w, err);
+    kl__pg_catalog_free(d.catalog);
     if (d.files != r->files) {
         kl__data_files_close(d.files);
     }

@@ -52,7 +52,7 @@ struct kl_log_line {
 struct kl_engine_node {
     char api_addr[320];
     char hostname[256], os[66], arch[66], uptime[64];
-    int64_t uptime_s;
+    int64_t uptime_s, started_us;
     uint64_t memory_bytes, total_memory_bytes; /* of the process, of the machine */
     uint64_t websockets;
     double cpu_percent;

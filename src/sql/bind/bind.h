@@ -44,6 +44,11 @@ enum kl_rc kl_sql__check_filter(
 enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
     uint64_t *ret_names, struct kl_err *err);
 
+/* The columns that a stored expression names, each once, in the order of the text. ret: has room for all. */
+size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret);
+/* category: as catcode of pg_get_keywords(). */
+void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);
+
 /* ---- a statement that PostgreSQL's parser reads ---- */
 /* A statement that PostgreSQL's parser reads: plan kinds SELECT, DUCK, INSERT, UPDATE, DELETE. text
  * is NUL-terminated. types: of $1..; values are numbered from 1. plain: text is what the caller

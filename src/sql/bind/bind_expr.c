@@ -531,6 +531,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     if (b->column_type) {
         return kl_expr_slot(&b->eb, 0, to, true, ret, err);
     }
+    if (kl_pg_is_reg(to) || to.pg == KL_PG_INT2VECTOR || to.pg == KL_PG_OIDVECTOR) {
+        return unsupported(b, c->location, err, "a cast to a type of pg_catalog");
+    }
     if (to.id == KL_T_INTERVAL && c->type_name->n_typmods > 0) {
         KL_TRY(interval_text(b, c, &arg, err));
     } else {
@@ -615,6 +618,10 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     }
     if (b->column_type && n != b->examined && is_predicate(n)) { /* only the type is asked for */
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
+    }
+    struct kl_type other = b->other_type ? b->other_type(b->column_ctx, n) : KL_TYPE(NULL);
+    if (other.id != KL_T_NULL) {
+        return kl_expr_slot(&b->eb, 0, other, true, ret, err);
     }
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_A_CONST:

@@ -1,5 +1,6 @@
 /* Names: relations, columns, and what a result column is called. Names keep the spelling that they were given in quotes,
  * and are found in any. */
+#include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 
 #define MAX_DEPTH 512 /* of names inside names */
@@ -124,13 +125,29 @@ static struct kl_table *find_given(const struct kl_sql_ctx *ctx, struct kl_slice
     return NULL;
 }
 
+/* A relation of PostgreSQL's, or NULL. A table of the session's namespace hides one of pg_catalog. Over HTTP
+ * information_schema and pg_policies are those of system_tables.def. */
+static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const struct kl_rel_name *name) {
+    bool own = kl_slice_ieq_str(name->ns, "information_schema") || kl_slice_ieq_str(name->name, "pg_policies");
+    if (own && ctx->session->connection == NULL) {
+        return NULL;
+    }
+    if (name->ns.len > 0) {
+        return kl_namespace_is_system(name->ns) ? kl_pg_relation_named(name->ns, name->name) : NULL;
+    }
+    bool may_be = kl_slice_ieq_str(kl_slice_head(name->name, 3), "pg_") &&
+                  !lookup(ctx->cat, kl_cat_resolve_namespace(ctx->cat, ctx->session->ns), name->name);
+    return may_be ? kl_pg_relation_named(KL_S("pg_catalog"), name->name) : NULL;
+}
+
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
     *ret = name->ns.len == 0 ? find_given(ctx, name->name) : NULL;
     if (*ret) {
         return KL_OK;
     }
-    KL_TRY(kl_sql__find_table(ctx, name, ret, err));
+    *ret = find_pg_relation(ctx, name);
+    KL_TRY(*ret ? KL_OK : kl_sql__find_table(ctx, name, ret, err));
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_is_guarded(ctx->session, *ret)) {
         return KL_OK; /* the statement's own, or its policies decide row by row */
     }

@@ -3,6 +3,7 @@
  *
  * Without ORDER BY rows come in primary key order where the table has one: clients page through
  * tables without asking for an order, and get the same answer whatever executor runs it. */
+#include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
@@ -261,6 +262,9 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     KL_TRY(b->internal ? kl_sql__find_table(b->ctx, &name, &t, err) : kl_sql__readable_table(b->ctx, &name, &t, err));
     if (t->type == KL_TABLE_VIEW) {
         return not_native(err, "a view");
+    }
+    if (kl_table_is_pg_relation(t)) {
+        return not_native(err, "a relation of pg_catalog");
     }
     return kl_sql__binder_scope(b, t, v->alias, false, err);
 }

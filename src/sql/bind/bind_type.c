@@ -19,7 +19,19 @@ static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
 enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
     const char *open = memchr(name.ptr, '(', name.len);
     uint8_t pg = kl_pg_type_named(open ? kl_slice(name.ptr, (size_t)(open - name.ptr)) : name);
-    if (pg == KL_PG_OID || pg == KL_PG_NAME || pg == KL_PG_VOID) {
+    static const struct {
+        const char *name;
+        uint8_t pg;
+    } alike[] = {{"regprocedure", KL_PG_REGPROC}, {"regoper", KL_PG_OID}, {"regoperator", KL_PG_OID},
+        {"regcollation", KL_PG_OID}, {"sql_identifier", KL_PG_NAME}, {"character_data", KL_PG_VARCHAR},
+        {"yes_or_no", KL_PG_VARCHAR}, {"cardinal_number", KL_PG_INT4}};
+    for (size_t i = 0; pg == KL_PG_DEFAULT && i < KL_LEN(alike); i++) {
+        if (kl_slice_eq_str(name, alike[i].name)) {
+            *ret = kl_pg_type(alike[i].pg);
+            return KL_OK;
+        }
+    }
+    if (pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN && !open) { /* no column can have these */
         *ret = kl_pg_type(pg);
         return KL_OK;
     }

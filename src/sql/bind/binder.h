@@ -41,6 +41,7 @@ struct kl_binder {
      * of a column, KL_T_NULL when it is not known. Nothing bound so is ever evaluated. */
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
     struct kl_type (*link_type)(const void *ctx, const PgQuery__SubLink *s); /* likewise of a scalar subquery */
+    struct kl_type (*other_type)(const void *ctx, const PgQuery__Node *n);   /* and of what DuckDB alone evaluates */
     const void *column_ctx;
     const PgQuery__Node *examined; /* a condition whose operands are bound all the same; or NULL */
     bool reads_columns;            /* a column of the relation was named */
@@ -103,6 +104,16 @@ enum kl_rc kl_sql__bind_value_function(
     struct kl_binder *b, const PgQuery__SQLValueFunction *f, struct kl_expr **ret, struct kl_err *err);
 bool kl_sql__has_aggregate(const PgQuery__Node *n);             /* as far as native expressions go */
 uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args); /* enum kl_plan_uses */
+
+/* ---- pg_function.c: the lines of func/pg_functions.def ---- */
+struct kl_pg_function {
+    const char *name;
+    size_t min, max;
+    const char *result, *columns, *template; /* NULL where the line has none */
+};
+const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f); /* NULL: it calls none of them */
+const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args);
+size_t kl_sql__pg_function_place(const struct kl_pg_function *fn);
 
 /* ---- bind_search.c ---- */
 /* RANK() and HIGHLIGHT(x) with the search of this WHERE as arguments; every other call is given back. */

@@ -99,6 +99,12 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
     return call.func->fn(&call, &ev, args, ret, err);
 }
 
+static enum kl_rc run_catalog(const struct kl_duck_native *f, const struct kl_duck_query *query,
+    const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    return query && query->call_catalog ? query->call_catalog(query->ctx, args, n, arena, ret, err)
+                                        : kl_fail(err, KL_E_UNSUPPORTED, "pg_catalog cannot be read here");
+}
+
 /* ---- making ---- */
 
 void kl_dp__duck_name(const struct kl_func *f, const char *letters, char *out, size_t size) {
@@ -170,6 +176,14 @@ static void add_each(const struct kl_func *f, size_t n, size_t at, char *letters
 
 static void make(void) {
     natives = kl_xcalloc(MAX_NATIVES, sizeof(*natives));
+    natives[n_natives++] = (struct kl_duck_native){.name = KL_DP_CATALOG_CALL,
+        .args = {KL_TYPE(BIGINT), KL_TYPE(TEXT)},
+        .n_args = 2,
+        .result = KL_TYPE(TEXT),
+        .repeats = true,
+        .takes_null = true,
+        .is_volatile = true,
+        .run = run_catalog};
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
         char letters[KL_LEN(natives->args) + 1];

@@ -73,7 +73,7 @@ static enum kl_rc target(struct kl_dp *p, PgQuery__ResTarget *t, bool wide) {
 }
 
 static enum kl_rc targets(struct kl_dp *p, PgQuery__SelectStmt *s) {
-    if (s->n_target_list == 0 && !p->scope->exists) {
+    if (s->n_target_list == 0 && !p->scope->exists && !(p->scope->outer && p->scope->outer->in_from)) {
         return kl_dp__refuse(p, -1, "SELECT without output columns");
     }
     kl_dp__puts(p, s->n_target_list ? "" : "NULL");
@@ -171,7 +171,7 @@ static enum kl_rc select_core(struct kl_dp *p, PgQuery__SelectStmt *s, bool want
     }
     if (rc == KL_OK) {
         rc = targets(p, s);
-        cols = want ? kl_dp__cols_of_targets(p, s) : NULL;
+        cols = want || (p->reads_catalog && !p->scope->outer) ? kl_dp__cols_of_targets(p, s) : NULL;
         if (!p->scope->outer) {
             kl_dp__flags_of_targets(p, s);
         }
@@ -466,7 +466,7 @@ static enum kl_rc select_in_scope(struct kl_dp *p, PgQuery__SelectStmt *s) {
 
 /* What the printer knows of the statement's columns. */
 static enum kl_rc keep_columns(struct kl_dp *p, struct kl_plan_duck *duck) {
-    size_t n = p->narrow && p->told ? p->told->n : 0;
+    size_t n = (p->narrow || p->reads_catalog) && p->told ? p->told->n : 0;
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->arena, struct kl_sink_col, n + 1);
     if (!cols) {
         return kl_dp__nomem(p);
@@ -504,6 +504,7 @@ static enum kl_rc finish(struct kl_dp *p, struct kl_buf *text, struct kl_plan *p
         duck->n_files = p->n_files;
     }
     KL_TRY(keep_columns(p, duck));
+    duck->reads_catalog = p->reads_catalog;
     duck->flags = p->flags;
     duck->n_flags = p->n_flags;
     duck->limit = p->limit;

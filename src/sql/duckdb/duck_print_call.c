@@ -80,6 +80,8 @@ enum kl_rc kl_dp__expand(struct kl_dp *p, PgQuery__FuncCall *f, const char *temp
             PgQuery__Node *arg = f->args[t[1] - '1'];
             KL_TRY(t[0] == '$' ? kl_dp__arg(p, arg) : kl_dp__expr(p, arg));
             t++;
+        } else if (t[0] == '@') {
+            kl_buf_i64(p->out, kl_dp__first_subscript(p, f->args[*++t - '1']));
         } else if (t[0] == '$' && t[1] == '*') {
             KL_TRY(kl_dp__args(p, f));
             t++;

@@ -62,7 +62,7 @@ static void add_rel(struct kl_dp_cols *c, const struct kl_dp_rel *r, bool wide) 
         c->complete = c->complete && r->cols->complete;
     } else if (r->table && !r->renamed) {
         for (size_t i = 0; i < r->table->n_cols; i++) {
-            add(c, r->table->cols[i].name, r->table->cols[i].type);
+            add(c, r->table->cols[i].name, kl_dp__table_column(r->table, i));
         }
         if (wide && r->table->type != KL_TABLE_SYSTEM && r->table->type != KL_TABLE_VIEW) {
             add(c, "_seq", KL_TYPE(BIGINT));
@@ -251,13 +251,17 @@ struct kl_type kl_dp__link_type(const struct kl_dp *p, const PgQuery__SubLink *s
             return l->type;
         }
     }
-    bool scalar = s->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK;
+    bool array = s->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK;
+    bool scalar = s->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK || (array && p->reads_catalog);
     struct kl_dp_link *link =
         scalar && p->subqueries < KL_DP_MAX_SUBQUERIES ? KL_ARENA_NEW(&p->plan->arena, struct kl_dp_link) : NULL;
     if (!link) {
         return KL_TYPE(NULL);
     }
     *link = (struct kl_dp_link){.node = s, .type = kl_dp__query_type(p, s)};
+    if (array) {
+        link->type = (struct kl_type){.pg = link->type.id != KL_T_NULL ? kl_pg_array_of(link->type).pg : 0};
+    }
     link->next = *p->links;
     *p->links = link;
     return link->type;

@@ -111,7 +111,7 @@ static bool const_int(const PgQuery__Node *n, int *ret) {
 }
 
 static enum kl_rc spelled(struct kl_dp *p, PgQuery__TypeName *t, char *out, size_t size) {
-    size_t first = t->n_names == 2 && strcmp(kl_pg__string(t->names[0]), "pg_catalog") == 0 ? 1 : 0;
+    size_t first = t->n_names == 2 && kl_namespace_is_system(kl_slice_str(kl_pg__string(t->names[0]))) ? 1 : 0;
     if (t->n_names != first + 1 || t->setof) {
         return kl_dp__refuse(p, t->location, "this type");
     }
@@ -299,6 +299,11 @@ enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     if (c->type_name->pct_type) {
         return try_cast(p, c, t, array);
     }
+    bool done;
+    KL_TRY(kl_dp__catalog_cast(p, c, t, array, &done));
+    if (done) {
+        return KL_OK;
+    }
     const char *text = kl_pg__text_const(c->arg);
     if (array && (text || kl_dp__open_param(p, c->arg) || kl_dp__infer(p, c->arg).id == KL_T_TEXT)) {
         return kl_dp__array_text(p, c->arg, t);
@@ -312,7 +317,6 @@ enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     if (!array && kl_type_is_text(t.id) && t.id != KL_T_JSON) {
         return kl_dp__text(p, c->arg);
     }
-    bool done = false;
     KL_TRY(array ? KL_OK : own_cast(p, c, t, &done));
     if (done) {
         return KL_OK;

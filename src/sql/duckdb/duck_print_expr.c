@@ -13,6 +13,9 @@ enum kl_rc kl_dp__column_ref(struct kl_dp *p, PgQuery__ColumnRef *c) {
     if (rel) {
         return kl_dp__row(p, rel, c->location);
     }
+    if (kl_dp__catalog_column(p, c)) {
+        return KL_OK;
+    }
     KL_TRY(kl_dp__find_column(p, c, &rel));
     if (rel) {
         kl_dp__rel_name(p, rel);
@@ -152,12 +155,10 @@ static enum kl_rc value_function(struct kl_dp *p, PgQuery__SQLValueFunction *f) 
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER:
         kl_dp__puts(p, "kl_current_user()");
         return KL_OK;
-    /* Plans are cached per default namespace, so that one may stand in the text. */
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_SCHEMA:
-        kl_dp__string(p, p->ctx->session->ns);
-        return KL_OK;
+        return kl_dp__call_current_schema(p, NULL, "current_schema");
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_CATALOG:
-        kl_dp__puts(p, "'kalam'");
+        kl_dp__catalog_value(p, "current_database");
         return KL_OK;
     default:
         return kl_dp__refuse(p, f->location, "this value function");
@@ -176,13 +177,14 @@ static enum kl_rc indirection(struct kl_dp *p, PgQuery__AIndirection *a) {
         if (n->node_case != PG_QUERY__NODE__NODE_A_INDICES) {
             return kl_dp__refuse(p, -1, "this subscript");
         }
+        const char *shift = i == 0 && kl_dp__first_subscript(p, a->arg) == 0 ? " + 1" : "";
         kl_dp__puts(p, "[");
         if (n->a_indices->lidx) {
-            KL_TRY(kl_dp__expr(p, n->a_indices->lidx));
+            KL_TRY(kl_dp__print(p, "%e%s", n->a_indices->lidx, shift));
         }
         kl_dp__puts(p, n->a_indices->is_slice ? ":" : "");
         if (n->a_indices->uidx) {
-            KL_TRY(kl_dp__expr(p, n->a_indices->uidx));
+            KL_TRY(kl_dp__print(p, "%e%s", n->a_indices->uidx, shift));
         }
         kl_dp__puts(p, "]");
     }

@@ -2,6 +2,7 @@
  * where a name becomes a relation: either a common table expression in scope, or a table of the
  * catalog that the caller may read. */
 #include "sql/duckdb/duck_print_internal.h"
+#include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 
 static enum kl_rc item(struct kl_dp *p, PgQuery__Node *n, bool nested);
@@ -107,6 +108,25 @@ static void print_cte_name(struct kl_dp *p, const struct kl_dp_cte *cte) {
     kl_dp__puts(p, cte->def->n_aliascolnames ? "))" : ")");
 }
 
+static enum kl_rc scan_table(
+    struct kl_dp *p, struct kl_table *t, const char *name, const PgQuery__Alias *alias, int32_t location) {
+    p->changed_us = KL_MAX(p->changed_us, t->versions[t->n_versions - 1].created_us);
+    if (p->n_scans == KL_DUCK_MAX_SCANS) {
+        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(location), "a statement can name at most %d tables",
+            KL_DUCK_MAX_SCANS);
+    }
+    KL_TRY(fill_scan(p, t, &p->scans[p->n_scans]));
+    if (kl_table_is_pg_relation(t)) {
+        kl_dp__catalog_scan(p, t, p->n_scans++);
+    } else {
+        kl_buf_printf(p->out, "kl_scan_%zu()", p->n_scans++);
+    }
+    print_alias(p, name, alias);
+    KL_TRY(add_rel(p, name, alias, t, NULL));
+    p->scope->rels->scan = p->n_scans;
+    return KL_OK;
+}
+
 static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
     bool qualified = r->schemaname && *r->schemaname;
     struct kl_dp_cte *cte = qualified ? NULL : find_cte(p, r->relname);
@@ -127,17 +147,7 @@ static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
         print_alias(p, r->relname, r->alias);
         return add_rel(p, r->relname, r->alias, t, NULL);
     }
-    p->changed_us = KL_MAX(p->changed_us, t->versions[t->n_versions - 1].created_us);
-    if (p->n_scans == KL_DUCK_MAX_SCANS) {
-        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(r->location), "a statement can name at most %d tables",
-            KL_DUCK_MAX_SCANS);
-    }
-    KL_TRY(fill_scan(p, t, &p->scans[p->n_scans]));
-    kl_buf_printf(p->out, "kl_scan_%zu()", p->n_scans++);
-    print_alias(p, r->relname, r->alias);
-    KL_TRY(add_rel(p, r->relname, r->alias, t, NULL));
-    p->scope->rels->scan = p->n_scans;
-    return KL_OK;
+    return scan_table(p, t, r->relname, r->alias, r->location);
 }
 
 static enum kl_rc range_subselect(struct kl_dp *p, PgQuery__RangeSubselect *r) {
@@ -165,6 +175,13 @@ static struct kl_type type_of_rows(const struct kl_dp *p, const PgQuery__FuncCal
     if (strstr(name, "to_tsquery")) {
         return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSQUERY};
     }
+    if (strcmp(name, "unnest") == 0) {
+        return kl_dp__infer_element(p, f->args[0]);
+    }
+    t = kl_dp__infer_call(p, (PgQuery__FuncCall *)f);
+    if (t.id != KL_T_NULL || kl_dp__is_list(t)) {
+        return t;
+    }
     bool texts =
         strstr(name, "_to_table") || strstr(name, "_text") || strstr(name, "_object_keys") || strstr(name, "_each");
     return texts ? KL_TYPE(TEXT) : strstr(name, "_array_elements") ? KL_TYPE(JSON) : KL_TYPE(NULL);
@@ -191,7 +208,13 @@ static struct function_cols columns_of_function(
     }
     for (; strcmp(name, "unnest") == 0 && c.n < f->n_args; c.n++) {
         c.names[c.n] = name;
-        c.types[c.n] = KL_TYPE(NULL);
+        c.types[c.n] = kl_dp__infer_element(p, f->args[c.n]);
+    }
+    const struct kl_pg_function *fn = kl_sql__pg_function(f);
+    char *named = fn && fn->columns && fn->columns[0] ? kl_arena_printf(p->arena, "%s", fn->columns) : NULL;
+    for (size_t i = 0; named && (name = strtok_r(named, " ", &named)); c.n = ++i) {
+        c.names[i] = name;
+        c.types[i] = KL_TYPE(NULL);
     }
     if (r->ordinality) {
         c.names[c.n] = "ordinality";
@@ -203,6 +226,17 @@ static struct function_cols columns_of_function(
     return c;
 }
 
+/* FROM current_schema */
+static enum kl_rc range_value(struct kl_dp *p, PgQuery__Node *n, const PgQuery__Alias *a) {
+    const char *name = a ? a->aliasname : kl_sql__output_name(n);
+    struct kl_type type = kl_dp__infer(p, n);
+    KL_TRY(kl_dp__print(p, "(SELECT %e AS ", n));
+    kl_dp__ident(p, name);
+    kl_dp__puts(p, ")");
+    print_alias(p, name, a);
+    return add_rel(p, name, a, NULL, kl_dp__cols_of(p, &name, &type, 1));
+}
+
 static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
     if (r->is_rowsfrom || r->n_functions != 1) {
         return kl_dp__refuse(p, -1, "ROWS FROM");
@@ -211,6 +245,9 @@ static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
     PgQuery__Node *n = r->functions[0];
     if (n->node_case == PG_QUERY__NODE__NODE_LIST && n->list->n_items > 0) {
         n = n->list->items[0];
+    }
+    if (n->node_case == PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION && !r->ordinality) {
+        return range_value(p, n, r->alias);
     }
     if (n->node_case != PG_QUERY__NODE__NODE_FUNC_CALL) {
         return kl_dp__refuse(p, kl_pg__location(n), "this function in FROM");
@@ -221,6 +258,10 @@ static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
         KL_TRY(kl_dp__files(p, n->func_call, &name));
         print_alias(p, name, a);
         return add_rel(p, name, a, NULL, NULL);
+    }
+    struct kl_table *t = n->func_call->n_args ? NULL : kl_pg_relation_of_function(kl_sql__func_name(n->func_call));
+    if (t && !r->n_coldeflist && !r->ordinality) {
+        return scan_table(p, t, kl_sql__func_name(n->func_call).ptr, a, n->func_call->location);
     }
     if (r->n_coldeflist) {
         const struct kl_dp_cols *cols;
@@ -249,83 +290,49 @@ static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
 
 /* ---- NATURAL ---- */
 /* Printed as USING: DuckDB would join on _seq and _deleted too, which every table has. */
-static bool known_columns(struct kl_dp *p, const PgQuery__Node *n) {
-    if (n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR) {
-        return known_columns(p, n->join_expr->larg) && known_columns(p, n->join_expr->rarg);
-    }
-    if (n->node_case != PG_QUERY__NODE__NODE_RANGE_VAR) {
-        return false;
-    }
-    const PgQuery__RangeVar *r = n->range_var;
-    bool cte = !(r->schemaname && *r->schemaname) && find_cte(p, r->relname);
-    return !cte && !(r->alias && r->alias->n_colnames > 0);
+static size_t n_columns(const struct kl_dp_rel *r) { return r->cols ? r->cols->n : r->table->n_cols; }
+
+static const char *column_at(const struct kl_dp_rel *r, size_t i) {
+    return r->cols ? r->cols->cols[i].name : r->table->cols[i].name;
 }
 
-static const struct kl_table *table_of(struct kl_dp *p, const PgQuery__RangeVar *r) {
-    struct kl_table *t;
-    return find_table(p, r, &t) == KL_OK ? t : NULL; /* it was printed, so it is there */
-}
-
-static bool has_column(struct kl_dp *p, const PgQuery__Node *n, const char *name) {
-    if (n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR) {
-        return has_column(p, n->join_expr->larg, name) || has_column(p, n->join_expr->rarg, name);
-    }
-    const struct kl_table *t = table_of(p, n->range_var);
-    return t && kl_table_col(t, kl_slice_str(name)) >= 0;
-}
-
-#define MAX_SHARED 256
-struct shared {
-    const char *names[MAX_SHARED];
-    size_t n;
-};
-
-static bool listed(const struct shared *s, const char *name) {
-    for (size_t i = 0; i < s->n; i++) {
-        if (kl_pg__same_name(s->names[i], name)) {
-            return true;
+/* Relations are linked last to first: `end` is the one before the first. */
+static bool has_column(const struct kl_dp_rel *r, const struct kl_dp_rel *end, const char *name) {
+    for (; r != end; r = r->next) {
+        for (size_t i = 0; i < n_columns(r); i++) {
+            if (kl_pg__same_name(column_at(r, i), name)) {
+                return true;
+            }
         }
     }
     return false;
 }
 
-/* The columns of `left` that `right` has too; false: too many. */
-static bool shared_columns(struct kl_dp *p, const PgQuery__Node *left, const PgQuery__Node *right, struct shared *ret) {
-    if (left->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR) {
-        return shared_columns(p, left->join_expr->larg, right, ret) &&
-               shared_columns(p, left->join_expr->rarg, right, ret);
-    }
-    const struct kl_table *t = table_of(p, left->range_var);
-    for (size_t i = 0; t && i < t->n_cols; i++) {
-        const char *name = t->cols[i].name;
-        if (!has_column(p, right, name) || listed(ret, name)) {
-            continue;
+/* The columns of the left side, from `left` back to `before`, that the right side has too. Returns how many. */
+static size_t shared_columns(
+    struct kl_dp *p, const struct kl_dp_rel *r, const struct kl_dp_rel *left, const struct kl_dp_rel *before) {
+    size_t n = r->next != before ? shared_columns(p, r->next, left, before) : 0;
+    for (size_t i = 0; i < n_columns(r); i++) {
+        const char *name = column_at(r, i);
+        if (has_column(p->scope->rels, left, name) && !has_column(r->next, before, name)) {
+            kl_dp__puts(p, n++ ? ", " : " USING (");
+            kl_dp__ident(p, name);
         }
-        if (ret->n == MAX_SHARED) {
-            return false;
-        }
-        ret->names[ret->n++] = name;
     }
-    return true;
+    return n;
 }
 
-static enum kl_rc natural_condition(struct kl_dp *p, PgQuery__JoinExpr *j) {
-    struct shared s = {.n = 0};
-    if (!shared_columns(p, j->larg, j->rarg, &s)) {
-        return kl_dp__refuse(p, -1, "NATURAL JOIN of so many columns");
+static enum kl_rc natural_condition(struct kl_dp *p, const struct kl_dp_rel *left, const struct kl_dp_rel *before) {
+    for (const struct kl_dp_rel *r = p->scope->rels; r != before; r = r->next) {
+        if (r->cols ? !kl_dp__is_counted(r->cols) : !r->table || r->renamed) {
+            return kl_dp__refuse(p, -1, "NATURAL JOIN of what has columns that are not known here (USING names them)");
+        }
     }
-    for (size_t i = 0; i < s.n; i++) {
-        kl_dp__puts(p, i ? ", " : " USING (");
-        kl_dp__ident(p, s.names[i]);
-    }
-    kl_dp__puts(p, s.n ? ")" : " ON TRUE");
+    kl_dp__puts(p, shared_columns(p, left, left, before) ? ")" : " ON TRUE");
     return KL_OK;
 }
 
 static enum kl_rc join_condition(struct kl_dp *p, PgQuery__JoinExpr *j) {
-    if (j->is_natural) {
-        return natural_condition(p, j);
-    }
     if (j->n_using_clause) {
         for (size_t i = 0; i < j->n_using_clause; i++) {
             kl_dp__puts(p, i ? ", " : " USING (");
@@ -397,9 +404,6 @@ static enum kl_rc join(struct kl_dp *p, PgQuery__JoinExpr *j) {
     default:
         return kl_dp__refuse(p, -1, "this kind of join");
     }
-    if (j->is_natural && !(known_columns(p, j->larg) && known_columns(p, j->rarg))) {
-        return kl_dp__refuse(p, -1, "NATURAL JOIN of anything but tables (USING names the columns)");
-    }
     struct kl_dp_scope *scope = p->scope;
     struct kl_dp_rel *before = scope->rels;
     bool inner = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_INNER;
@@ -408,6 +412,7 @@ static enum kl_rc join(struct kl_dp *p, PgQuery__JoinExpr *j) {
     scope->optional += left;
     KL_TRY(item(p, j->larg, true));
     scope->optional -= left;
+    const struct kl_dp_rel *last_left = scope->rels;
     kl_dp__puts(p, " ");
     kl_dp__puts(p, kind);
     scope->optional += right;
@@ -421,7 +426,7 @@ static enum kl_rc join(struct kl_dp *p, PgQuery__JoinExpr *j) {
     if (inner && j->quals && scope->optional == 0) {
         KL_TRY(keep_condition(p, j->quals, before));
     }
-    return join_condition(p, j);
+    return j->is_natural ? natural_condition(p, last_left, before) : join_condition(p, j);
 }
 
 static enum kl_rc item_at_depth(struct kl_dp *p, PgQuery__Node *n, bool nested) {

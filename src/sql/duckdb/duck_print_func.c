@@ -74,12 +74,25 @@ static bool returns_rows(const struct function *fn) {
     return rows;
 }
 
+/* All rows of the catalog are as new as the statement: see kl_dp__catalog_column. */
+static bool is_age_of_xid(const struct kl_dp *p, const PgQuery__FuncCall *f) {
+    return p->reads_catalog && f->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(f), "age") &&
+           (kl_type_is_integer(kl_dp__infer(p, f->args[0]).id) ||
+               kl_slice_eq_str(kl_pg__slice(kl_sql__output_name(f->args[0])), "xmin"));
+}
+
 enum kl_rc kl_dp__func(struct kl_dp *p, PgQuery__FuncCall *f) {
     struct function fn;
     const PgQuery__Node *where = p->scope && p->scope->select ? p->scope->select->where_clause : NULL;
     const PgQuery__FuncCall *call;
     KL_TRY(kl_sql__search_call(f, where, p->arena, kl_dp__pos(f->location), &call, p->err));
     f = (PgQuery__FuncCall *)call;
+    if (kl_sql__pg_function(f)) {
+        return kl_dp__catalog_call(p, kl_sql__pg_function(f), f);
+    }
+    if (is_age_of_xid(p, f)) {
+        return kl_dp__expand(p, f, "CAST(#1 * 0 AS INTEGER)");
+    }
     KL_TRY(find_function(p, f, &fn));
     p->plan->uses |= kl_sql__func_uses(kl_slice_str(fn.name), f->n_args);
     p->plan->uses |= returns_rows(&fn) ? KL_USES_SETS : 0;
@@ -123,11 +136,11 @@ static enum kl_rc series_args(struct kl_dp *p, PgQuery__FuncCall *f) {
 }
 
 /* In FROM: row after row, however long it is. */
-static enum kl_rc series_rows(struct kl_dp *p, PgQuery__FuncCall *f) {
+static enum kl_rc series_rows(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinality) {
     KL_TRY(kl_dp__want_args(p, f, 2, 3));
     kl_dp__puts(p, "(SELECT * FROM generate_series(");
     KL_TRY(series_args(p, f));
-    kl_dp__puts(p, "))");
+    kl_dp__puts(p, ordinality ? ") WITH ORDINALITY)" : "))");
     return KL_OK;
 }
 
@@ -141,7 +154,12 @@ static enum kl_rc rows(
     struct kl_dp *p, PgQuery__FuncCall *f, const struct function *fn, bool ordinality, const char *name) {
     kl_dp__puts(p, "(SELECT unnest(");
     KL_TRY(list(p, f, fn));
-    kl_buf_printf(p->out, ") AS %s", name);
+    const struct kl_pg_function *of_catalog = kl_sql__pg_function(f);
+    if (of_catalog && strchr(of_catalog->columns, ' ')) { /* a column for each member of its structs */
+        kl_dp__puts(p, ", max_depth := 2)");
+    } else {
+        kl_buf_printf(p->out, ") AS %s", name);
+    }
     if (ordinality) {
         kl_dp__puts(p, ", generate_subscripts(");
         KL_TRY(list(p, f, fn));
@@ -186,15 +204,20 @@ static enum kl_rc members(struct kl_dp *p, PgQuery__FuncCall *f, const struct fu
 }
 
 enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinality, const char **ret_name) {
+    const struct kl_pg_function *of_catalog = kl_sql__pg_function(f);
     struct function fn;
-    KL_TRY(find_function(p, f, &fn));
+    if (of_catalog) {
+        fn = (struct function){
+            .name = of_catalog->name, .kind = of_catalog->columns ? F_SETOF : F_SCALAR, .print = of_catalog->template};
+    } else {
+        KL_TRY(find_function(p, f, &fn));
+    }
     *ret_name = fn.name;
     kl_dp__expect_args(p, f);
     bool each = fn.kind == F_SPECIAL && fn.special == kl_dp__call_json_each;
     bool keys = fn.kind == F_SPECIAL && strstr(fn.name, "_object_keys") != NULL;
-    /* The way to write a search once: FROM t, to_tsquery('words') q WHERE v @@ q. */
-    bool query = fn.kind == F_NATIVE && strstr(fn.name, "to_tsquery") != NULL;
-    if (!returns_rows(&fn) && !keys && !each && !query) {
+    bool scalar = fn.kind == F_NATIVE || fn.kind == F_SCALAR || fn.kind == F_PRINTED; /* gives one row */
+    if (!returns_rows(&fn) && !keys && !each && !scalar) {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(f->location),
             "function %s(...) in FROM does not exist or is not allowed", fn.name);
     }
@@ -211,11 +234,11 @@ enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinal
     if (fn.kind == F_SETOF || keys) {
         return rows(p, f, &fn, ordinality, "kl_value");
     }
+    if (fn.special == kl_dp__call_generate_series) {
+        return series_rows(p, f, ordinality);
+    }
     if (ordinality) {
         return kl_dp__refuse(p, f->location, "WITH ORDINALITY of this function");
-    }
-    if (fn.special == kl_dp__call_generate_series) {
-        return series_rows(p, f);
     }
     kl_dp__puts(p, "(SELECT ");
     KL_TRY(kl_dp__func(p, f));

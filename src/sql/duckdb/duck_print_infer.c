@@ -3,15 +3,24 @@
  * from PostgreSQL's); not knowing is always correct SQL. */
 #include "sql/duckdb/duck_print_internal.h"
 
+#include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 
 #define INFER_BYTES ((size_t)1 << 20) /* for one question */
+#define LEAST_BYTES ((size_t)256)     /* that one counts as */
 
 /* ---- types ---- */
 
+static struct kl_type list_of(uint8_t pg) { return (struct kl_type){.id = KL_T_NULL, .pg = pg}; }
+
+struct kl_type kl_dp__table_column(const struct kl_table *t, size_t i) {
+    struct kl_type type = t->cols[i].type;
+    return kl_table_is_pg_relation(t) && kl_dp__is_list(type) ? list_of(type.pg) : type;
+}
+
 static struct kl_type column_of(const struct kl_table *t, const char *name) {
     int i = kl_table_col(t, kl_slice_str(name));
-    return i >= 0 ? t->cols[i].type : strcmp(name, "_seq") == 0 ? KL_TYPE(BIGINT) : KL_TYPE(NULL);
+    return i >= 0 ? kl_dp__table_column(t, (size_t)i) : strcmp(name, "_seq") == 0 ? KL_TYPE(BIGINT) : KL_TYPE(NULL);
 }
 
 /* The innermost level that has the name decides. A relation of unknown columns there makes it
@@ -29,12 +38,15 @@ static struct kl_type column_type(const struct kl_dp *p, const char *rel, const 
                 bool row = !rel && r->scalar && strcmp(r->alias, name) == 0;
                 t = kl_dp__cols_find(r->cols, row ? r->cols->cols[0].name : name, &has);
                 if ((has && t.id == KL_T_NULL) || (!has && !r->cols->complete)) {
-                    return KL_TYPE(NULL);
+                    return t;
                 }
             } else if (!r->table || r->renamed) {
                 return KL_TYPE(NULL);
             } else {
                 t = column_of(r->table, name);
+            }
+            if (t.id == KL_T_NULL && kl_dp__is_list(t)) {
+                return t;
             }
             if (t.id != KL_T_NULL && found.id != KL_T_NULL && memcmp(&t, &found, sizeof(t)) != 0) {
                 return KL_TYPE(NULL);
@@ -74,6 +86,92 @@ static struct kl_type column_hook(const void *p, const PgQuery__ColumnRef *c) {
 
 static struct kl_type link_hook(const void *ctx, const PgQuery__SubLink *s) { return kl_dp__link_type(ctx, s); }
 
+/* ---- lists, and what else DuckDB alone evaluates ---- */
+
+static struct kl_type list_with(struct kl_type element) {
+    return element.id == KL_T_NULL ? KL_TYPE(NULL) : list_of(kl_pg_array_of(element).pg);
+}
+
+/* Nothing is known of a decimal's digits, or a vector's. */
+struct kl_type kl_dp__infer_element(const struct kl_dp *p, const PgQuery__Node *list) {
+    struct kl_type t = kl_dp__infer(p, list);
+    t = t.id == KL_T_NULL && kl_dp__is_list(t) ? kl_dp__element_of(t) : KL_TYPE(NULL);
+    return t.id == KL_T_DECIMAL || t.id == KL_T_EMBEDDING ? KL_TYPE(NULL) : t;
+}
+
+int kl_dp__first_subscript(const struct kl_dp *p, const PgQuery__Node *list) {
+    while (list->node_case == PG_QUERY__NODE__NODE_TYPE_CAST && list->type_cast->type_name->n_array_bounds > 0) {
+        list = list->type_cast->arg;
+    }
+    struct kl_type t = p->reads_catalog ? kl_dp__infer(p, list) : KL_TYPE(NULL);
+    return kl_dp__is_list(t) && !kl_pg_is_array(t) ? 0 : 1;
+}
+
+static struct kl_type type_of_call(const struct kl_dp *p, const PgQuery__FuncCall *f) {
+    const struct kl_pg_function *fn = kl_sql__pg_function(f);
+    struct kl_slice name = kl_sql__func_name(f);
+    if (fn && fn->result) {
+        struct kl_type t = kl_pg_relation_type(kl_slice_str(fn->result));
+        return kl_dp__is_list(t) ? list_of(t.pg) : t;
+    }
+    if (kl_slice_eq_str(name, "generate_subscripts")) {
+        return KL_TYPE(INT);
+    }
+    if (kl_slice_eq_str(name, "array_to_string")) {
+        return KL_TYPE(TEXT);
+    }
+    return kl_slice_eq_str(name, "string_to_array") ? list_with(KL_TYPE(TEXT))
+           : f->n_args != 1                         ? KL_TYPE(NULL)
+           : kl_slice_eq_str(name, "unnest")        ? kl_dp__infer_element(p, f->args[0])
+           : kl_slice_eq_str(name, "array_agg")     ? list_with(kl_dp__infer(p, f->args[0]))
+                                                    : KL_TYPE(NULL);
+}
+
+static struct kl_type type_of_cast(const struct kl_dp *p, const PgQuery__TypeCast *c) {
+    struct kl_binder b = {.ctx = p->ctx};
+    PgQuery__TypeName name = *c->type_name;
+    struct kl_type t;
+    name.n_array_bounds = 0;
+    if (kl_sql__bind_type(&b, &name, &t, NULL) != KL_OK) {
+        return KL_TYPE(NULL);
+    }
+    return c->type_name->n_array_bounds > 0 ? list_with(t) : kl_dp__is_list(t) ? list_of(t.pg) : KL_TYPE(NULL);
+}
+
+static struct kl_type other_hook(const void *ctx, const PgQuery__Node *n) {
+    const struct kl_dp *p = ctx;
+    if (n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL) {
+        return type_of_call(p, n->func_call);
+    }
+    if (n->node_case == PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION) {
+        PgQuery__SQLValueFunctionOp op = n->sqlvalue_function->op;
+        bool name = op == PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_SCHEMA ||
+                    op == PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_CATALOG;
+        return name ? kl_pg_type(KL_PG_NAME) : KL_TYPE(NULL);
+    }
+    const PgQuery__AIndirection *a = n->node_case == PG_QUERY__NODE__NODE_A_INDIRECTION ? n->a_indirection : NULL;
+    bool subscript = a && a->n_indirection == 1 && a->indirection[0]->node_case == PG_QUERY__NODE__NODE_A_INDICES &&
+                     !a->indirection[0]->a_indices->is_slice;
+    return subscript ? kl_dp__infer_element(p, a->arg) : KL_TYPE(NULL);
+}
+
+/* KL_T_NULL without `pg` where n is not known to be a list. */
+static struct kl_type list_type(const struct kl_dp *p, const PgQuery__Node *n) {
+    struct kl_type t = KL_TYPE(NULL);
+    if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
+        t = column_hook(p, n->column_ref);
+    } else if (n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        t = type_of_cast(p, n->type_cast);
+    } else if (n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL) {
+        t = type_of_call(p, n->func_call);
+    } else if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK) {
+        t = kl_dp__link_type(p, n->sub_link);
+    }
+    return t.id == KL_T_NULL ? t : KL_TYPE(NULL);
+}
+
+/* ---- expressions ---- */
+
 /* The native binder knows the type of whatever it can evaluate; it needs the columns' types for
  * that, not rows. */
 static enum kl_rc bind_for_type(
@@ -91,6 +189,7 @@ static enum kl_rc bind_for_type(
     b.eb.derive = NULL;
     b.column_type = column_hook;
     b.link_type = link_hook;
+    b.other_type = other_hook;
     b.column_ctx = p;
     b.examined = operands ? n : NULL;
     b.collect_aggs = true;
@@ -99,7 +198,7 @@ static enum kl_rc bind_for_type(
     if (rc == KL_OK) {
         *ret = kl_expr_type(e);
     }
-    *p->infer_budget -= KL_MIN(*p->infer_budget - 1, scratch.arena.used);
+    *p->infer_budget -= KL_MIN(*p->infer_budget - 1, KL_MAX(scratch.arena.used, LEAST_BYTES));
     kl_arena_deinit(&scratch.arena);
     return rc;
 }
@@ -110,7 +209,8 @@ struct kl_type kl_dp__infer(const struct kl_dp *p, const PgQuery__Node *n) {
     if (!n || *p->infer_budget <= INFER_BYTES) {
         return t;
     }
-    return bind_for_type(p, n, false, &t, &err) == KL_OK ? t : KL_TYPE(NULL);
+    bool known = bind_for_type(p, n, false, &t, &err) == KL_OK && t.id != KL_T_NULL;
+    return known && t.pg != KL_PG_INT2VECTOR && t.pg != KL_PG_OIDVECTOR ? t : list_type(p, n);
 }
 
 void kl_dp__infer_operands(const struct kl_dp *p, const PgQuery__Node *n) {

@@ -112,6 +112,7 @@ struct kl_dp {
     bool exists;                   /* the next SELECT is that of EXISTS */
     const struct kl_dp_cols *told; /* by the last one that was asked; NULL: nothing is known */
     bool plain;                    /* literals stand in the text */
+    bool reads_catalog;            /* see struct kl_plan_duck */
     bool trying;                   /* to learn a type: the text is thrown away */
     bool declared, narrow;         /* see struct kl_query_input */
     unsigned limit, offset;        /* see struct kl_plan_duck */
@@ -176,6 +177,16 @@ void kl_dp__infer_operands(const struct kl_dp *p, const PgQuery__Node *n);
 struct kl_type kl_dp__query_type(const struct kl_dp *p, const PgQuery__SubLink *s);
 /* The type of a scalar subquery below, which is printed for that. */
 struct kl_type kl_dp__link_type(const struct kl_dp *p, const PgQuery__SubLink *s);
+/* A list has the type KL_T_NULL, as all that the native binder does not know. Its `pg` may say of what it is. */
+static inline bool kl_dp__is_list(struct kl_type t) {
+    return kl_pg_is_array(t) || t.pg == KL_PG_INT2VECTOR || t.pg == KL_PG_OIDVECTOR;
+}
+static inline struct kl_type kl_dp__element_of(struct kl_type t) {
+    return kl_pg_is_array(t) ? kl_pg_element_of(t) : kl_pg_type(t.pg == KL_PG_INT2VECTOR ? KL_PG_INT2 : KL_PG_OID);
+}
+struct kl_type kl_dp__table_column(const struct kl_table *t, size_t i);
+struct kl_type kl_dp__infer_element(const struct kl_dp *p, const PgQuery__Node *list);
+int kl_dp__first_subscript(const struct kl_dp *p, const PgQuery__Node *list); /* 0 or 1 */
 /* A NULL or a text that takes the type of what it meets. */
 bool kl_dp__is_open(const struct kl_dp *p, const PgQuery__Node *n);
 /* Whether * has the _seq and _deleted of tables: where its rows go to the client as they are. */
@@ -233,6 +244,16 @@ enum kl_rc kl_dp__type(struct kl_dp *p, PgQuery__TypeName *t, struct kl_type *re
 enum kl_rc kl_dp__json(struct kl_dp *p, PgQuery__Node *n); /* as JSON */
 /* The path to one key or index of a JSON value. */
 enum kl_rc kl_dp__json_key(struct kl_dp *p, PgQuery__Node *n);
+
+/* ---- duck_print_catalog.c ---- */
+#define KL_DP_CATALOG_CALL "kl_catalog" /* in DuckDB: takes the place of a function, then its arguments as texts */
+enum kl_rc kl_dp__catalog_call(struct kl_dp *p, const struct kl_pg_function *fn, PgQuery__FuncCall *f);
+void kl_dp__catalog_value(struct kl_dp *p, const char *name); /* of a function without arguments */
+enum kl_rc kl_dp__catalog_text(struct kl_dp *p, PgQuery__Node *n, struct kl_type t); /* of a regclass, or a list */
+/* *ret_done: it is a cast to or from one of the catalog's types, and was printed. */
+enum kl_rc kl_dp__catalog_cast(struct kl_dp *p, PgQuery__TypeCast *c, struct kl_type to, bool array, bool *ret_done);
+void kl_dp__catalog_scan(struct kl_dp *p, const struct kl_table *t, size_t scan);
+bool kl_dp__catalog_column(struct kl_dp *p, const PgQuery__ColumnRef *c); /* xmin, tableoid; false: it is neither */
 
 /* ---- duck_print_whole.c: whole rows as values ---- */
 /* The relation whose row `t` or `t.*` is; NULL: of none, or not known. */

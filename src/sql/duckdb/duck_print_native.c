@@ -39,12 +39,18 @@ static bool resolve(const char *name, const struct kl_type *types, size_t n, str
 /* DuckDB writes a DECIMAL(3, 3) as .500 */
 static bool lacks_zero(struct kl_type t) { return t.id == KL_T_DECIMAL && t.precision == t.scale; }
 
+static bool has_catalog_text(struct kl_type t) { return t.id == KL_T_NULL ? kl_dp__is_list(t) : kl_pg_is_reg(t); }
+
 bool kl_dp__has_own_text(struct kl_type t) {
-    return t.id == KL_T_DOUBLE || t.id == KL_T_FLOAT || t.id == KL_T_BYTES || t.id == KL_T_INTERVAL || lacks_zero(t);
+    return has_catalog_text(t) || t.id == KL_T_DOUBLE || t.id == KL_T_FLOAT || t.id == KL_T_BYTES ||
+           t.id == KL_T_INTERVAL || lacks_zero(t);
 }
 
 enum kl_rc kl_dp__text(struct kl_dp *p, PgQuery__Node *n) {
     struct kl_type t = kl_dp__infer(p, n);
+    if (has_catalog_text(t)) {
+        return kl_dp__catalog_text(p, n, t);
+    }
     bool bare = lacks_zero(t);
     if (!bare && kl_dp__has_own_text(t)) {
         return kl_dp__native(p, "::text", &n, 1, kl_pg__location(n));

@@ -185,6 +185,11 @@ bool kl_dp__is_array(const PgQuery__Node *n) {
     }
 }
 
+static bool is_list(const struct kl_dp *p, const PgQuery__Node *n) {
+    struct kl_type t = kl_dp__infer(p, n);
+    return kl_dp__is_array(n) || (t.id == KL_T_NULL && kl_dp__is_list(t));
+}
+
 /* An array and another one, or an element. Beside an array a text of open type is one. */
 static enum kl_rc join_arrays(struct kl_dp *p, PgQuery__AExpr *e, bool l, bool r) {
     PgQuery__Node *sides[] = {e->lexpr, e->rexpr}, *array = l ? e->lexpr : e->rexpr;
@@ -269,7 +274,7 @@ static enum kl_rc concat(struct kl_dp *p, PgQuery__AExpr *e) {
     if (done) {
         return KL_OK;
     }
-    bool l = kl_dp__is_array(e->lexpr), r = kl_dp__is_array(e->rexpr);
+    bool l = is_list(p, e->lexpr), r = is_list(p, e->rexpr);
     if (l || r) {
         return join_arrays(p, e, l, r);
     }
@@ -542,7 +547,7 @@ static enum kl_rc any_element(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
     return KL_OK;
 }
 
-/* x = ANY ('{1,2}'), without a subquery: it may stand where none can. */
+/* x = ANY ('{1,2}'), without a subquery: it may stand where none can. t KL_T_NULL: the array is a list already. */
 static enum kl_rc in_array_text(struct kl_dp *p, PgQuery__AExpr *e, struct kl_type t, bool negate) {
     static const char *const parts[] = {"(CASE WHEN len(", ") = 0 THEN FALSE ELSE list_contains(", ", ",
         ") OR CASE WHEN ", " IS NULL OR list_count(", ") < len(", ") THEN NULL ELSE FALSE END END)"};
@@ -551,7 +556,9 @@ static enum kl_rc in_array_text(struct kl_dp *p, PgQuery__AExpr *e, struct kl_ty
     for (size_t i = 0; i < KL_LEN(parts); i++) {
         kl_dp__puts(p, parts[i]);
         if (what[i]) {
-            KL_TRY(what[i] == 'a' ? kl_dp__array_text(p, e->rexpr, t) : kl_dp__expr(p, e->lexpr));
+            KL_TRY(what[i] == 'x'      ? kl_dp__expr(p, e->lexpr)
+                   : t.id == KL_T_NULL ? kl_dp__expr(p, e->rexpr)
+                                       : kl_dp__array_text(p, e->rexpr, t));
         }
     }
     kl_dp__puts(p, ")");
@@ -576,6 +583,9 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
     struct kl_type t = kl_dp__infer(p, e->lexpr);
     if (in && open && t.id != KL_T_NULL) {
         return in_array_text(p, e, t, all);
+    }
+    if (in && p->reads_catalog && !open && !kl_dp__has_subquery(e->rexpr) && !kl_dp__is_open(p, e->lexpr)) {
+        return in_array_text(p, e, KL_TYPE(NULL), all);
     }
     KL_TRY(kl_dp__print(p, "(%e %s %s(SELECT unnest(", e->lexpr, cmp, word));
     if (open) {

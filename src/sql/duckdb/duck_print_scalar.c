@@ -258,7 +258,10 @@ enum kl_rc kl_dp__call_typeof(struct kl_dp *p, PgQuery__FuncCall *f, const char 
 
 /* Plans are cached per default namespace, so that one may stand in the text. */
 enum kl_rc kl_dp__call_current_schema(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
-    kl_dp__string(p, p->ctx->session->ns);
+    struct kl_slice written = p->ctx->session->ns;
+    const struct kl_namespace *ns = kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, written));
+    bool postgres = ns && p->ctx->session->connection;
+    kl_dp__string(p, postgres ? kl_slice_str(kl_cat_schema_name(p->ctx->cat, ns->name)) : written);
     return KL_OK;
 }
 

@@ -27,6 +27,8 @@ struct kl_type kl_func__type(char letter);
  * is). */
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);
 
+/* A name as quote_ident() gives it: in quotes only where it needs them. */
+void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out);
 /* An offset in microseconds east of Greenwich; false: not UTC and no offset. */
 bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us);
 /* The elements of a text that holds an array, of open type; false: it holds none, or arrays of arrays, or the arena is

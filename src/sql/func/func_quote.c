@@ -40,7 +40,7 @@ static bool is_keyword(struct kl_slice s) {
     return false;
 }
 
-static void put_ident(struct kl_buf *out, struct kl_slice s) {
+void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out) {
     bool plain = s.len > 0 && !(s.ptr[0] >= '0' && s.ptr[0] <= '9') && !is_keyword(s);
     for (size_t i = 0; i < s.len && plain; i++) {
         char c = s.ptr[i];
@@ -71,7 +71,7 @@ enum kl_rc kl_func__quote_nullable(KL_FUNC_ARGS) {
 enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
-    put_ident(&out, kl_val_slice(&args[0]));
+    kl_sql_quote_ident(kl_val_slice(&args[0]), &out);
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
@@ -184,7 +184,7 @@ static enum kl_rc put_directive(
     if (d->kind == 'L') {
         v->null ? kl_buf_puts(&cell, "NULL") : put_literal(&cell, kl_buf_view(&text));
     } else if (d->kind == 'I') {
-        put_ident(&cell, kl_buf_view(&text));
+        kl_sql_quote_ident(kl_buf_view(&text), &cell);
     } else {
         kl_buf_slice(&cell, kl_buf_view(&text));
     }

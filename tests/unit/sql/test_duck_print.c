@@ -439,9 +439,9 @@ static void test_expressions(void **state) {
         {"SELECT y FROM t WHERE y = '\\xDEAD'::bytea", NULL, NULL, "\\xdead;"},
         {"SELECT ARRAY[1, 2, 3], (ARRAY[1, 2, 3])[2], (ARRAY[1, 2, 3])[1:2], ROW(1, 'a')", "array,array,array,row",
             NULL, "[1,2,3]|2|[1,2]|{\"f1\":1,\"f2\":\"a\"};"},
-        {"SELECT current_user, session_user, current_role, current_schema, current_catalog",
-            "current_user,session_user,current_role,current_schema,current_catalog", NULL,
-            "alice|alice|user|app|kalam;"},
+        {"SELECT current_user, session_user, current_role, current_schema",
+            "current_user,session_user,current_role,current_schema", NULL,
+            "alice|alice|user|app;"},
         {"SELECT now(), current_timestamp, current_date, localtimestamp", NULL, "DATETIME,DATETIME,DATE,TIMESTAMP",
             "2024-01-01 00:00:00+00|2024-01-01 00:00:00+00|2024-01-01|2024-01-01 00:00:00;"},
         {"SELECT t FROM (SELECT 1 AS a, 2 AS b) t", "t", NULL, "{\"a\":1,\"b\":2};"},
@@ -692,7 +692,6 @@ static void test_what_is_refused(void **state) {
         {"SELECT * FROM kl_scan_0()", KL_E_UNSUPPORTED, NULL},
         {"SELECT kl_now()", KL_E_UNSUPPORTED, NULL},
         {"SELECT error('x')", KL_E_UNSUPPORTED, NULL},
-        {"SELECT set_config('a', 'b', false)", KL_E_UNSUPPORTED, NULL},
         {"SELECT pg_sleep(10)", KL_E_UNSUPPORTED, NULL},
         {"SELECT pg_read_file('x')", KL_E_UNSUPPORTED, NULL},
         {"SELECT abs(VARIADIC ARRAY[1])", KL_E_UNSUPPORTED, NULL},
@@ -703,7 +702,7 @@ static void test_what_is_refused(void **state) {
         {"SELECT count() FROM t", KL_E_UNSUPPORTED, NULL},
         {"SELECT row_number()", KL_E_INVALID_SQL, "OVER"},
         {"SELECT lower(s) OVER () FROM t", KL_E_UNSUPPORTED, NULL},
-        {"SELECT * FROM lower('x')", KL_E_UNSUPPORTED, NULL},
+        {"SELECT * FROM sum(1)", KL_E_UNSUPPORTED, NULL},
         {"SELECT 1 INTO x", KL_E_UNSUPPORTED, NULL},
         {"SELECT * FROM t TABLESAMPLE SYSTEM (10)", KL_E_UNSUPPORTED, "TABLESAMPLE"},
         {"SELECT s COLLATE \"de_DE\" FROM t", KL_E_UNSUPPORTED, "COLLATE"},
@@ -712,7 +711,6 @@ static void test_what_is_refused(void **state) {
         {"SELECT 1 OPERATOR(main.+) 1", KL_E_UNSUPPORTED, NULL},
         {"SELECT 'x'::int", KL_E_TYPE, NULL},
         {"SELECT '2024-02-30'::date", KL_E_TYPE, NULL},
-        {"SELECT 1::regclass", KL_E_UNSUPPORTED, NULL},
         {"SELECT 1::main.mytype", KL_E_UNSUPPORTED, NULL},
         {"SELECT B'101'", KL_E_UNSUPPORTED, NULL},
         {"SELECT x.y.z.w FROM t", KL_E_EXEC, NULL},
@@ -725,9 +723,6 @@ static void test_what_is_refused(void **state) {
     };
     failures = 0;
     for (size_t i = 0; i < KL_LEN(list); i++) {
-        if (strstr(list[i].sql, "regclass")) {
-            continue; /* the code is that of the type parser */
-        }
         refused(list[i].sql, list[i].rc, list[i].part);
     }
     assert_int_equal(failures, 0);

@@ -1,0 +1,102 @@
+/* The tables of pg_relations.h, made at first use. */
+#include "catalog/pg_relations.h"
+
+#include "types/pg_type.h"
+
+#include <pthread.h>
+
+#define FIRST_STANDARD_OID 13001
+
+static const struct definition {
+    const char *ns, *name, *columns;
+    uint32_t oid;
+    char kind;
+} definitions[] = {
+#define TABLE(name, oid, columns) {"pg_catalog", #name, columns, oid, 'r'},
+#define VIEW(name, oid, columns) {"pg_catalog", #name, columns, oid, 'v'},
+#define FUNCTION(name, columns) {"pg_catalog", #name, columns, 0, 0},
+#define STANDARD(name, columns) {"information_schema", #name, columns, 0, 'v'},
+#include "catalog/pg_catalog.def"
+#include "catalog/pg_information_schema.def"
+};
+
+static struct kl_pg_relation relations[KL_LEN(definitions)];
+
+struct kl_type kl_pg_relation_type(struct kl_slice spelling) {
+    bool array = spelling.ptr[spelling.len - 1] == ']';
+    struct kl_slice name = kl_slice_head(spelling, spelling.len - (array ? 2 : 0));
+    uint8_t id = kl_pg_type_named(name);
+    KL_ASSERT(id != KL_PG_DEFAULT);
+    return kl_pg_type(id | (array ? KL_PG_ARRAY : 0));
+}
+
+/* The columns' names point into a copy of the list, which stays. */
+static void read_columns(const struct definition *d, struct kl_table_version *v) {
+    char *rest = kl_xstrdup(d->columns);
+    size_t cap = 0;
+    for (char *name; (name = strtok_r(rest, " ,", &rest)) != NULL;) {
+        struct kl_type type = kl_pg_relation_type(kl_slice_str(strtok_r(rest, " ,", &rest)));
+        bool has_zero = kl_type_is_number(type.id) || type.id == KL_T_BOOLEAN || type.pg == KL_PG_CHAR;
+        KL_GROW(v->cols, cap, v->n_cols + 1);
+        uint16_t place = (uint16_t)++v->n_cols;
+        v->cols[place - 1] = (struct kl_column){.id = place,
+            .ordinal = place,
+            .name = name,
+            .type = type,
+            .nullable = d->kind != 'r' || !has_zero,
+            .def.value = kl_val_null(type.id),
+            .missing = kl_val_null(type.id)};
+    }
+}
+
+static void make_relations(void) {
+    uint32_t standard_oid = FIRST_STANDARD_OID;
+    for (uint32_t i = 0; i < KL_LEN(definitions); i++) {
+        const struct definition *d = &definitions[i];
+        struct kl_pg_relation *r = &relations[i];
+        r->oid = d->oid != 0 || d->kind == 0 ? d->oid : standard_oid++;
+        r->kind = d->kind;
+        r->version.version = 1;
+        read_columns(d, &r->version);
+        r->table = (struct kl_table){.refs = 1,
+            .id = KL_PG_TABLE_BASE + i,
+            .type = KL_TABLE_SYSTEM,
+            .ns = d->ns,
+            .name = d->name,
+            .qualified = kl_slice_str(kl_xprintf("%s.%s", d->ns, d->name)),
+            .options = {.access = KL_ACCESS_DBA, .storage_id = ""},
+            .versions = &r->version,
+            .n_versions = 1,
+            .version = 1,
+            .cols = r->version.cols,
+            .n_cols = r->version.n_cols};
+    }
+}
+
+size_t kl_pg_n_relations(void) { return KL_LEN(definitions); }
+
+struct kl_pg_relation *kl_pg_relation_at(size_t i) {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, make_relations);
+    return &relations[i];
+}
+
+static struct kl_table *find_relation(struct kl_slice ns, struct kl_slice name, bool function) {
+    for (size_t i = 0; i < KL_LEN(definitions); i++) {
+        const struct definition *d = &definitions[i];
+        if (kl_slice_ieq_str(name, d->name) && kl_slice_ieq_str(ns, d->ns) && (d->kind == 0) == function) {
+            return &kl_pg_relation_at(i)->table;
+        }
+    }
+    return NULL;
+}
+
+struct kl_table *kl_pg_relation_named(struct kl_slice ns, struct kl_slice name) {
+    return find_relation(ns, name, false);
+}
+
+struct kl_table *kl_pg_relation_of_function(struct kl_slice name) {
+    bool settings = kl_slice_eq_str(name, "pg_show_all_settings");
+    bool view = settings || kl_slice_eq_str(name, "pg_available_extensions");
+    return find_relation(KL_S("pg_catalog"), settings ? KL_S("pg_settings") : name, !view);
+}

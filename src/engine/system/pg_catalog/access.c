@@ -1,0 +1,51 @@
+/* Our roles and policies as PostgreSQL's privileges, and the sizes that a caller may know. */
+#include "engine/system/pg_catalog/internal.h"
+
+static bool has_policy(const struct kl_session *s, const struct kl_table *t, unsigned command) {
+    for (size_t i = 0; i < t->n_policies; i++) {
+        if (!t->policies[i].restrictive && kl_auth_policy_applies(s, &t->policies[i], command)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool kl__pg_may(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege what) {
+    static const unsigned commands[] = {[KL__PG_INSERT] = KL_POLICY_INSERT,
+        [KL__PG_UPDATE] = KL_POLICY_UPDATE,
+        [KL__PG_DELETE] = KL_POLICY_DELETE,
+        [KL__PG_TRUNCATE] = 0};
+    if (what == KL__PG_SELECT) {
+        return kl_auth_may_query(s, t);
+    }
+    if (what == KL__PG_ALTER) {
+        return t->type != KL_TABLE_SYSTEM && kl_auth_may_alter(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+    }
+    return kl_auth_is_guarded(s, t) ? has_policy(s, t, commands[what])
+                                    : kl_auth_may_write(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+}
+
+struct kl_session kl__pg_session_of(const struct kl__pg_object *role) {
+    return (struct kl_session){.role = role->account.role, .acts_for_all = role->account.acts_for_all};
+}
+
+const struct kl__pg_object *kl__pg_group_of(const struct kl__pg_catalog *c, const struct kl__pg_object *role) {
+    const struct kl__pg_object *group = c->first[KL__PG_ROLE];
+    while (group->account.role != KL_MIN(role->account.role, KL_ROLE_DBA)) {
+        group = group->next;
+    }
+    return group;
+}
+
+/* Of a USER table the caller's own partition. Where policies hide rows, their number is hidden too. */
+enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct kl__pg_size *ret, struct kl_err *err) {
+    struct kl__partition_size size;
+    *ret = (struct kl__pg_size){-1, -1};
+    if (!kl_table_is_stored(t) || kl_auth_is_guarded(c->session, t)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_until_check(c->until, err));
+    KL_TRY(kl__partition_measure(c->engine, t, c->session->user, &size, err));
+    *ret = (struct kl__pg_size){(int64_t)(size.hot_rows + size.cold_rows), (int64_t)(size.hot_bytes + size.cold_bytes)};
+    return KL_OK;
+}

@@ -1,0 +1,227 @@
+/* information_schema with PostgreSQL's columns and spellings. */
+#include "engine/system/pg_catalog/internal.h"
+
+#define TEXT_BYTES_MAX 1073741824 /* what PostgreSQL says of a text without a length */
+
+static const char *yes_or_no(bool yes) { return yes ? "YES" : "NO"; }
+
+static void set_table(struct kl__pg_rows *r, const struct kl__pg_object *table) {
+    SET(r, COL(table_catalog, r->c->database), COL(table_schema, table->schema->name), COL(table_name, table->name));
+}
+
+static void table_row(struct kl__pg_rows *r, const struct kl__pg_object *table) {
+    kl__pg_new_row(r);
+    set_table(r, table);
+}
+
+static void constraint_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    ROW(r, COL(constraint_catalog, r->c->database), COL(constraint_schema, o->schema->name),
+        COL(constraint_name, o->name));
+}
+
+static enum kl_rc fill_catalog_name(struct kl__pg_rows *r, struct kl_err *err) {
+    ROW(r, COL(catalog_name, r->c->database));
+    return KL_OK;
+}
+
+static enum kl_rc fill_schemata(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_SCHEMA) {
+        ROW(r, COL(catalog_name, r->c->database), COL(schema_name, o->name), COL(schema_owner, KL__PG_OWNER));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (kl__pg_is_table(o)) {
+            table_row(r, o);
+            SET(r, COL(table_type, o->letter == 'v' ? "VIEW" : "BASE TABLE"),
+                COL(is_insertable_into, yes_or_no(o->letter == 'r' && kl__pg_is_made(o))), COL(is_typed, "NO"));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter != 'v') {
+            continue;
+        }
+        if (o->table->type == KL_TABLE_VIEW && kl__pg_sees_views(r->c)) {
+            kl__pg_write_view(o->table, &r->text);
+        }
+        table_row(r, o);
+        SET(r, COL(view_definition, kl__pg_take_text(r)), COL(check_option, "NONE"), COL(is_updatable, "NO"),
+            COL(is_insertable_into, "NO"), COL(is_trigger_updatable, "NO"), COL(is_trigger_deletable, "NO"),
+            COL(is_trigger_insertable_into, "NO"));
+    }
+    return KL_OK;
+}
+
+/* ---- columns ---- */
+
+static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
+    const struct kl_pg_type *info = &kl_pg_types[t.type->builtin];
+    uint8_t id = t.type->builtin;
+    if (id == KL_PG_INT2 || id == KL_PG_INT4 || id == KL_PG_INT8) {
+        SET(r, COL(numeric_precision, info->len * 8), COL(numeric_precision_radix, 2), COL(numeric_scale, 0));
+    } else if (id == KL_PG_FLOAT4 || id == KL_PG_FLOAT8) {
+        SET(r, COL(numeric_precision, id == KL_PG_FLOAT4 ? 24 : 53), COL(numeric_precision_radix, 2));
+    } else if (id == KL_PG_NUMERIC && t.modifier >= 0) {
+        SET(r, COL(numeric_precision, (t.modifier - 4) >> 16), COL(numeric_precision_radix, 10),
+            COL(numeric_scale, (t.modifier - 4) & 0xffff));
+    } else if (id == KL_PG_NUMERIC) {
+        SET(r, COL(numeric_precision_radix, 10));
+    } else if (info->category == 'D' || info->category == 'T') {
+        SET(r, COL(datetime_precision, id == KL_PG_DATE ? 0 : t.modifier >= 0 ? t.modifier : 6));
+    } else if (info->category == 'S' && t.modifier >= 0) {
+        SET(r, COL(character_maximum_length, t.modifier - 4), COL(character_octet_length, (t.modifier - 4) * 4));
+    } else if (info->category == 'S' && id != KL_PG_NAME) {
+        SET(r, COL(character_octet_length, TEXT_BYTES_MAX));
+    }
+}
+
+static void set_type(struct kl__pg_rows *r, struct kl__pg_column_type t) {
+    if (t.type->element != NULL || kl__pg_is_made(t.type)) {
+        kl_buf_puts(&r->text, t.type->element != NULL ? "ARRAY" : "USER-DEFINED");
+    } else {
+        set_precision(r, t);
+        kl__pg_write_type(r->c, t.type, -1, &r->text);
+    }
+    SET(r, COL(data_type, kl__pg_take_text(r)), COL(udt_catalog, r->c->database), COL(udt_schema, t.type->schema->name),
+        COL(udt_name, t.type->name));
+}
+
+static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table, const struct kl_column *col) {
+    int attnum = kl__pg_attnum(table->table, col);
+    table_row(r, table);
+    if (kl__pg_has_default(col)) {
+        kl__pg_write_default(r->c, &(struct kl__pg_object){.relation = table, .column = col}, &r->text);
+    }
+    SET(r, COL(column_name, col->name), COL(ordinal_position, attnum), COL(column_default, kl__pg_take_text(r)),
+        COL(is_nullable, yes_or_no(table->letter == 'v' || (col->nullable && col->pk_pos == 0))));
+    set_type(r, kl__pg_type_of(r->c, col));
+    kl_buf_i64(&r->text, attnum);
+    SET(r, COL(dtd_identifier, kl__pg_take_text(r)), COL(is_self_referencing, "NO"), COL(is_identity, "NO"),
+        COL(identity_cycle, "NO"), COL(is_generated, "NEVER"),
+        COL(is_updatable, yes_or_no(table->letter == 'r' && kl__pg_is_made(table))));
+}
+
+static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
+            column_row(r, o, &o->table->cols[i]);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- constraints ---- */
+
+static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        const char *type = o->letter == 'p'   ? "PRIMARY KEY"
+                           : o->letter == 'u' ? "UNIQUE"
+                           : o->letter == 'f' ? "FOREIGN KEY"
+                                              : "CHECK";
+        constraint_row(r, o);
+        set_table(r, o->relation);
+        SET(r, COL(constraint_type, type), COL(is_deferrable, "NO"), COL(initially_deferred, "NO"),
+            COL(enforced, "YES"), COL(nulls_distinct, o->letter == 'u' ? "YES" : NULL));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_key_columns(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        for (size_t i = 0; o->letter != 'c' && i < o->n_cols; i++) {
+            constraint_row(r, o);
+            set_table(r, o->relation);
+            SET(r, COL(column_name, o->table->cols[o->cols[i]].name), COL(ordinal_position, i + 1));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_used_columns(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        for (size_t i = 0; i < o->n_cols; i++) {
+            constraint_row(r, o);
+            set_table(r, o->relation);
+            SET(r, COL(column_name, o->table->cols[o->cols[i]].name));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_used_tables(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        if (o->letter != 'c') {
+            constraint_row(r, o);
+            set_table(r, o->relation);
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_checks(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        if (o->letter == 'c') {
+            kl_buf_printf(&r->text, "((%s))", o->check->expr);
+            constraint_row(r, o);
+            SET(r, COL(check_clause, kl__pg_take_text(r)));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- privileges, character sets ---- */
+
+static enum kl_rc fill_privileges(struct kl__pg_rows *r, struct kl_err *err) {
+    static const char *const names[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE"};
+    const struct kl_session *s = r->c->session;
+    struct kl_val caller = kl__pg_copy(r, s->user);
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        for (unsigned what = 0; kl__pg_is_table(o) && what < KL_LEN(names); what++) {
+            if (kl__pg_may(s, o->table, what)) {
+                table_row(r, o);
+                SET(r, COL(privilege_type, names[what]), COL(is_grantable, "NO"),
+                    COL(with_hierarchy, yes_or_no(what == KL__PG_SELECT)), COL(grantor, KL__PG_OWNER),
+                    COL(grantee, caller));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_enabled_roles(struct kl__pg_rows *r, struct kl_err *err) {
+    const struct kl__pg_object *self = kl__pg_by_name(r->c, KL__PG_ROLE, NULL, r->c->session->user);
+    if (self != NULL) {
+        ROW(r, COL(role_name, self->name));
+        ROW(r, COL(role_name, kl__pg_group_of(r->c, self)->name));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_character_sets(struct kl__pg_rows *r, struct kl_err *err) {
+    ROW(r, COL(character_set_name, "UTF8"), COL(character_repertoire, "UCS"), COL(form_of_use, "UTF8"),
+        COL(default_collate_catalog, r->c->database));
+    return KL_OK;
+}
+
+static enum kl_rc fill_collations(struct kl__pg_rows *r, struct kl_err *err) {
+    static const char *const names[] = {"default", "C", "POSIX"};
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        ROW(r, COL(collation_catalog, r->c->database), COL(collation_schema, "pg_catalog"),
+            COL(collation_name, names[i]), COL(pad_attribute, "NO PAD"));
+    }
+    return KL_OK;
+}
+
+const struct kl__pg_filler kl__pg_of_standard[] = {{"information_schema_catalog_name", fill_catalog_name},
+    {"schemata", fill_schemata}, {"tables", fill_tables}, {"views", fill_views}, {"columns", fill_columns},
+    {"table_constraints", fill_constraints}, {"key_column_usage", fill_key_columns},
+    {"constraint_column_usage", fill_used_columns}, {"constraint_table_usage", fill_used_tables},
+    {"check_constraints", fill_checks}, {"table_privileges", fill_privileges}, {"role_table_grants", fill_privileges},
+    {"enabled_roles", fill_enabled_roles}, {"character_sets", fill_character_sets}, {"collations", fill_collations},
+    {NULL}};

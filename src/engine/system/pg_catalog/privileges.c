@@ -1,0 +1,98 @@
+/* has_table_privilege and its like: ([role,] object, 'privilege, privilege') is true when any of them is held. Only
+ * roles that the caller sees can be asked about. */
+#include "engine/system/pg_catalog/internal.h"
+
+struct privilege {
+    const char *name; /* NULL ends a list */
+    bool held;
+};
+
+/* n: the number of arguments without a role. */
+static enum kl_rc role_asked(struct kl__pg_call *f, size_t n, struct kl_session *ret) {
+    const struct kl__pg_object *role = NULL;
+    *ret = *f->c->session;
+    if (f->n > n && kl_slice_eq_str(kl_val_slice(&f->args[0]), "public")) {
+        *ret = (struct kl_session){.role = KL_ROLE_ANONYMOUS};
+    } else if (f->n > n) {
+        KL_TRY(kl__pg_argument(f, 0, KL__PG_ROLE, &role));
+    }
+    *ret = role != NULL ? kl__pg_session_of(role) : *ret;
+    return KL_OK;
+}
+
+/* There is no GRANT, so nothing is held WITH GRANT OPTION. */
+static enum kl_rc holds_any(struct kl__pg_call *f, const struct privilege *known) {
+    struct kl_slice rest = kl_val_slice(&f->args[f->n - 1]);
+    bool held = false;
+    for (const char *comma = ""; comma != NULL;) {
+        comma = rest.len > 0 ? memchr(rest.ptr, ',', rest.len) : NULL;
+        struct kl_slice item = kl_slice_trim(comma != NULL ? kl_slice_head(rest, (size_t)(comma - rest.ptr)) : rest);
+        const char *blank = item.len > 0 ? memchr(item.ptr, ' ', item.len) : NULL;
+        struct kl_slice name = blank != NULL ? kl_slice_head(item, (size_t)(blank - item.ptr)) : item;
+        const struct privilege *p = known;
+        while (p->name != NULL && !kl_slice_ieq_str(name, p->name)) {
+            p++;
+        }
+        if (p->name == NULL) {
+            return kl_fail(f->err, KL_E_INVALID_PARAMETER, "unrecognized privilege type: \"%.*s\"",
+                KL_FMT(kl_utf8_cut(item, 100)));
+        }
+        held |= p->held && blank == NULL;
+        rest = comma != NULL ? kl_slice_from(rest, (size_t)(comma - rest.ptr) + 1) : rest;
+    }
+    return kl__pg_answer(f, held);
+}
+
+static enum kl_rc on_table(struct kl__pg_call *f, size_t n) {
+    struct kl_session s;
+    const struct kl__pg_object *o;
+    KL_TRY(role_asked(f, n, &s));
+    KL_TRY(kl__pg_argument(f, f->n - n, KL__PG_CLASS, &o));
+    if (o == NULL) {
+        return KL_OK;
+    }
+    const struct kl_table *t = o->table;
+    return holds_any(f,
+        (struct privilege[]){{"select", kl__pg_may(&s, t, KL__PG_SELECT)}, {"insert", kl__pg_may(&s, t, KL__PG_INSERT)},
+            {"update", kl__pg_may(&s, t, KL__PG_UPDATE)}, {"delete", kl__pg_may(&s, t, KL__PG_DELETE)},
+            {"truncate", kl__pg_may(&s, t, KL__PG_TRUNCATE)}, {"references", kl__pg_may(&s, t, KL__PG_ALTER)},
+            {"trigger", false}, {"rule", false}, {"usage", kl__pg_may(&s, t, KL__PG_INSERT)}, {NULL}});
+}
+
+enum kl_rc kl__pg_call_table_privilege(struct kl__pg_call *f) { return on_table(f, 2); }
+
+/* Columns have the privileges of their table. */
+enum kl_rc kl__pg_call_column_privilege(struct kl__pg_call *f) { return on_table(f, 3); }
+
+enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
+    struct kl_session s;
+    const struct kl__pg_object *o;
+    KL_TRY(role_asked(f, 2, &s));
+    KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_SCHEMA, &o));
+    if (o == NULL) {
+        return KL_OK;
+    }
+    struct kl_slice name = kl_slice_str(o->name);
+    bool uses = kl_auth_may_use_namespace(s.role, name, NULL) == KL_OK;
+    bool creates = uses && !kl_namespace_is_system(name) &&
+                   kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
+    return holds_any(f, (struct privilege[]){{"usage", uses}, {"create", creates}, {NULL}});
+}
+
+enum kl_rc kl__pg_call_database_privilege(struct kl__pg_call *f) {
+    struct kl_session s;
+    KL_TRY(role_asked(f, 2, &s));
+    bool temporary = kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
+    return holds_any(
+        f, (struct privilege[]){{"connect", true}, {"create", kl_auth_may(s.role, KL_MAY_NAMESPACE_DDL, NULL) == KL_OK},
+               {"temp", temporary}, {"temporary", temporary}, {NULL}});
+}
+
+enum kl_rc kl__pg_call_has_role(struct kl__pg_call *f) {
+    const struct kl__pg_object *role, *member = kl__pg_by_name(f->c, KL__PG_ROLE, NULL, f->c->session->user);
+    KL_TRY(f->n == 3 ? kl__pg_argument(f, 0, KL__PG_ROLE, &member) : KL_OK);
+    KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_ROLE, &role));
+    bool is = member != NULL &&
+              (member == role || kl_role_is_admin(member->account.role) || kl__pg_group_of(f->c, member) == role);
+    return holds_any(f, (struct privilege[]){{"member", is}, {"usage", is}, {NULL}});
+}

@@ -1,0 +1,77 @@
+/* What the catalog's relations and functions need of SQL: the list of pg_functions.def, keywords, names in a text. */
+#include "sql/bind/binder.h"
+
+#include <ctype.h>
+
+static const struct kl_pg_function functions[] = {
+#define CALL(name, min, max, result, fn) {#name, min, max, result, NULL, NULL},
+#define MACRO(name, min, max, result, template) {#name, min, max, result, NULL, template},
+#define ROWS(name, min, max, columns, template) {#name, min, max, NULL, columns, template},
+#include "sql/func/pg_functions.def"
+};
+
+const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args) {
+    for (size_t i = 0; name && i < KL_LEN(functions); i++) {
+        if (strcmp(functions[i].name, name) == 0 && n_args >= functions[i].min && n_args <= functions[i].max) {
+            return &functions[i];
+        }
+    }
+    return NULL;
+}
+
+const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f) {
+    const char *schema = f->n_funcname == 2 ? kl_pg__string(f->funcname[0]) : NULL;
+    const char *last = f->n_funcname > 0 ? kl_pg__string(f->funcname[f->n_funcname - 1]) : NULL;
+    bool standard = schema && strcmp(schema, "information_schema") == 0 && last && last[0] == '_';
+    return kl_sql__pg_function_named(standard ? last : kl_sql__func_name(f).ptr, f->n_args);
+}
+
+size_t kl_sql__pg_function_place(const struct kl_pg_function *fn) { return (size_t)(fn - functions); }
+
+/* The parser's library has no list of its keywords, but one of its tokens, "ABORT_P", and a scanner that tells which
+ * of these words are keywords. */
+void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx) {
+    const ProtobufCEnumDescriptor *tokens = &pg_query__token__descriptor;
+    struct kl_buf words = {0};
+    for (unsigned i = 0; i < tokens->n_values; i++) {
+        for (const char *c = tokens->values[i].name; *c != '\0' && strcmp(c, "_P") != 0; c++) {
+            kl_buf_putc(&words, (char)tolower((unsigned char)*c));
+        }
+        kl_buf_putc(&words, ' ');
+    }
+    kl_buf_putc(&words, '\0');
+    PgQueryScanResult r = pg_query_scan(words.failed ? "" : words.data);
+    PgQuery__ScanResult *scan = pg_query__scan_result__unpack(NULL, r.pbuf.len, (const uint8_t *)r.pbuf.data);
+    for (size_t i = 0; scan && i < scan->n_tokens; i++) {
+        const PgQuery__ScanToken *t = scan->tokens[i];
+        if (t->keyword_kind != PG_QUERY__KEYWORD_KIND__NO_KEYWORD && (int)t->token == tokens->values[i].value) {
+            visit(ctx, kl_slice(words.data + t->start, (size_t)(t->end - t->start)), " UCTR"[t->keyword_kind]);
+        }
+    }
+    pg_query__scan_result__free_unpacked(scan, NULL);
+    pg_query_free_scan_result(r);
+    kl_buf_deinit(&words);
+}
+
+size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret) {
+    struct kl_lexer s;
+    struct kl_tok tok;
+    size_t n = 0;
+    bool is_type = false;
+    kl_sql__scan_init(&s, expr);
+    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END; kl_sql__scan(&s, &tok)) {
+        struct kl_lexer ahead = s;
+        bool name = (tok.kind == KL_TOK_WORD || tok.kind == KL_TOK_IDENT) && !is_type;
+        int col = name && !kl_sql__scan_punct(&ahead, '(')
+                      ? kl_table_col(t, tok.kind == KL_TOK_WORD ? tok.text : kl_sql__tok_body(&tok))
+                      : -1;
+        for (size_t i = 0; i < n && col >= 0; i++) {
+            col = ret[i] == col ? -1 : col;
+        }
+        if (col >= 0) {
+            ret[n++] = (uint16_t)col;
+        }
+        is_type = kl_slice_eq_str(tok.text, "::") || kl_slice_ieq_str(tok.text, "as");
+    }
+    return n;
+}
