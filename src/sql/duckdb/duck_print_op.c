@@ -384,7 +384,7 @@ static enum kl_rc unary_op(struct kl_dp *p, PgQuery__AExpr *e, const char *name)
     return kl_dp__no_operator(p, name, e->location);
 }
 
-/* json - key, and json || json; an open text beside one is another. */
+/* json - key, json || json and comparisons; an open text beside one is another. */
 static bool is_json_pair(struct kl_dp *p, PgQuery__AExpr *e, bool minus) {
     bool l = kl_dp__infer(p, e->lexpr).id == KL_T_JSON;
     bool r = kl_dp__infer(p, e->rexpr).id == KL_T_JSON;
@@ -400,13 +400,18 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
     if (two && is_json_pair(p, e, name[0] == '-')) {
         return json(p, e, name[0] == '-' ? "-" : ":json_concat");
     }
-    if (kl_dp__is_row_pair(e->lexpr, e->rexpr) && kl_dp__comparison(e->name, e->n_name)) {
-        return kl_dp__rows(p, e->lexpr->row_expr, kl_dp__comparison(e->name, e->n_name), e->rexpr->row_expr);
+    const char *comparison = kl_dp__comparison(e->name, e->n_name);
+    if (comparison && kl_dp__is_row_pair(e->lexpr, e->rexpr)) {
+        return kl_dp__rows(p, e->lexpr->row_expr, comparison, e->rexpr->row_expr);
     }
     if (e->lexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR && e->rexpr->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
-        e->rexpr->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK &&
-        kl_dp__comparison(e->name, e->n_name)) {
-        return kl_dp__row_beside(p, e->lexpr->row_expr, kl_dp__comparison(e->name, e->n_name), e->rexpr->sub_link);
+        e->rexpr->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK && comparison) {
+        return kl_dp__row_beside(p, e->lexpr->row_expr, comparison, e->rexpr->sub_link);
+    }
+    if (comparison && is_json_pair(p, e, false)) {
+        kl_dp__puts(p, "(");
+        KL_TRY(json(p, e, ":json_compare"));
+        return kl_dp__print(p, " %s 0)", comparison);
     }
     for (size_t i = 0; name && i < KL_LEN(operators); i++) {
         const struct operator* o = & operators[i];

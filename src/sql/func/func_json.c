@@ -2,6 +2,8 @@
  * what a path does not reach is NULL, as is a value of another kind than the one asked for. */
 #include "sql/func/family.h"
 
+#include <stdlib.h>
+
 #define COMPARISON_COST 30 /* steps of kl_eval_charge */
 
 /* ptr NULL: nothing there. */
@@ -290,33 +292,38 @@ static void too_much(struct matching *m) {
 
 static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool top);
 
-static bool same_scalar(struct matching *m, struct kl_slice a, struct kl_slice b) {
-    enum kl_json_kind kind = kl_json_kind(a);
-    struct kl_slice x, y;
-    if (kind != kl_json_kind(b)) {
-        return false;
+static int order_numbers(struct kl_slice x, struct kl_slice y) {
+    struct kl_val u = {0}, v = {0};
+    __int128 p, q;
+    uint8_t digits;
+    if (kl_dec_parse(x, &p, &u.scale, &digits) == KL_OK && kl_dec_parse(y, &q, &v.scale, &digits) == KL_OK) {
+        u = kl_val_decimal(p, u.scale);
+        v = kl_val_decimal(q, v.scale);
+        return kl_val_cmp(&u, &v);
     }
-    if (kind == KL_JSON_STRING) {
+    return kl_parse_double(x, &u.d) && kl_parse_double(y, &v.d) ? (u.d > v.d) - (u.d < v.d) : kl_slice_cmp(x, y);
+}
+
+/* Of two scalars, or of two values of different kinds. */
+static int order_scalars(struct matching *m, struct kl_slice a, struct kl_slice b) {
+    static const int rank[] = {[KL_JSON_NULL] = 1,
+        [KL_JSON_STRING] = 2,
+        [KL_JSON_NUMBER] = 3,
+        [KL_JSON_FALSE] = 4,
+        [KL_JSON_TRUE] = 5,
+        [KL_JSON_ARRAY] = 6,
+        [KL_JSON_OBJECT] = 7};
+    enum kl_json_kind kind = kl_json_kind(a), other = kl_json_kind(b);
+    struct kl_slice x, y;
+    if (kind == KL_JSON_STRING && other == kind) {
         if (kl_json_unquote(a, m->arena, &x, NULL) != KL_OK || kl_json_unquote(b, m->arena, &y, NULL) != KL_OK) {
             too_much(m);
-            return false;
+            return 1;
         }
-        return kl_slice_eq(x, y);
+        return kl_slice_cmp(x, y);
     }
-    if (kind == KL_JSON_NUMBER) {
-        struct kl_val u = {0}, v = {0};
-        __int128 p, q;
-        uint8_t digits;
-        x = kl_slice_trim(a);
-        y = kl_slice_trim(b);
-        if (kl_dec_parse(x, &p, &u.scale, &digits) == KL_OK && kl_dec_parse(y, &q, &v.scale, &digits) == KL_OK) {
-            u = kl_val_decimal(p, u.scale);
-            v = kl_val_decimal(q, v.scale);
-            return kl_val_cmp(&u, &v) == 0;
-        }
-        return kl_parse_double(x, &u.d) && kl_parse_double(y, &v.d) && u.d == v.d;
-    }
-    return true;
+    return kind == KL_JSON_NUMBER && other == kind ? order_numbers(kl_slice_trim(a), kl_slice_trim(b))
+                                                   : rank[kind] - rank[other];
 }
 
 static bool some_element_holds(struct matching *m, struct kl_slice array, struct kl_slice b) {
@@ -378,7 +385,7 @@ static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool
     } else if (top && x == KL_JSON_ARRAY && !kl_func__is_container(b)) {
         result = some_element_holds(m, a, b);
     } else {
-        result = !kl_func__is_container(a) && !kl_func__is_container(b) && same_scalar(m, a, b);
+        result = !kl_func__is_container(a) && !kl_func__is_container(b) && order_scalars(m, a, b) == 0;
     }
     m->depth--;
     return result;
@@ -396,3 +403,65 @@ static enum kl_rc contains(
 enum kl_rc kl_func__json_holds(KL_FUNC_ARGS) { return contains(ev, &args[0], &args[1], ret, err); }
 
 enum kl_rc kl_func__json_is_held(KL_FUNC_ARGS) { return contains(ev, &args[1], &args[0], ret, err); }
+
+/* ---- order, as that of PostgreSQL's jsonb ---- */
+
+struct part {
+    struct kl_slice key, value; /* an element has no key */
+};
+
+static int order_keys(const void *a, const void *b) {
+    struct kl_slice x = ((const struct part *)a)->key, y = ((const struct part *)b)->key;
+    return x.len != y.len ? (x.len > y.len) - (x.len < y.len) : kl_slice_cmp(x, y);
+}
+
+/* The n elements of an array, or the members of an object in the order of their keys. NULL: no room. */
+static struct part *parts_of(struct matching *m, struct kl_slice json, size_t n) {
+    struct part *parts = KL_ARENA_ARRAY(m->arena, struct part, n + 1);
+    bool object = kl_json_kind(json) == KL_JSON_OBJECT;
+    struct kl_json_walk w;
+    struct kl_slice key;
+    kl_json_walk(&w, json, object);
+    for (size_t i = 0; parts && i < n && kl_json_next(&w, &key, &parts[i].value); i++) {
+        if (object && kl_json_unquote(key, m->arena, &parts[i].key, NULL) != KL_OK) {
+            return NULL;
+        }
+    }
+    if (parts && object) {
+        qsort(parts, n, sizeof(*parts), order_keys);
+    }
+    return parts;
+}
+
+/* The longer container is the greater one; of two as long, the first part that differs decides. */
+static int order_values(struct matching *m, struct kl_slice a, struct kl_slice b) {
+    if (!kl_func__is_container(a) || kl_json_kind(a) != kl_json_kind(b)) {
+        return order_scalars(m, a, b);
+    }
+    m->rc = kl_eval_charge(m->ev, a.len + b.len, m->err);
+    int64_t n = kl_json_length(a), other = kl_json_length(b);
+    if (m->rc != KL_OK || n != other) {
+        return n < other ? -1 : 1;
+    }
+    struct part *x = parts_of(m, a, (size_t)n), *y = parts_of(m, b, (size_t)n);
+    if (!x || !y || m->depth > KL_JSON_MAX_DEPTH) {
+        too_much(m);
+        return 1;
+    }
+    int order = 0;
+    m->depth++;
+    for (int64_t i = 0; i < n && order == 0; i++) {
+        order = kl_slice_cmp(x[i].key, y[i].key);
+        order = order ? order : order_values(m, x[i].value, y[i].value);
+    }
+    m->depth--;
+    return order;
+}
+
+enum kl_rc kl_func__json_compare(KL_FUNC_ARGS) {
+    struct matching m = {.ev = ev, .arena = ev->arena, .err = err};
+    KL_TRY(kl_func__check_json(&args[0], err));
+    KL_TRY(kl_func__check_json(&args[1], err));
+    *ret = kl_val_int(KL_T_INT, order_values(&m, kl_val_slice(&args[0]), kl_val_slice(&args[1])));
+    return m.rc;
+}

@@ -35,7 +35,7 @@ static const char *function_of(struct kl_slice text, bool binary) {
     return NULL;
 }
 
-static bool joins_json(const struct kl_expr *l, const struct kl_expr *r) {
+static bool is_json_pair(const struct kl_expr *l, const struct kl_expr *r) {
     bool l_json = l->type.id == KL_T_JSON, r_json = r->type.id == KL_T_JSON;
     return (l_json && (r_json || kl_expr__is_unknown(r))) || (r_json && kl_expr__is_unknown(l));
 }
@@ -65,7 +65,7 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_PLUS:
         return kl_expr__arith(b, op, left, right, position, ret, err);
     case KL_OP_CONCAT:
-        if (joins_json(left, right)) {
+        if (is_json_pair(left, right)) {
             return call_operator(b, ":json_concat", left, right, position, ret, err);
         }
         if (kl_expr__is_tsvector(left->type) && kl_expr__is_tsvector(right->type)) {
@@ -78,6 +78,10 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_LE:
     case KL_OP_GT:
     case KL_OP_GE:
+        if (is_json_pair(left, right)) { /* by their values, not their texts */
+            KL_TRY(call_operator(b, ":json_compare", left, right, position, &left, err));
+            KL_TRY(kl_expr_const(b, kl_val_i64(0), &right, err));
+        }
         return kl_expr__compare(b, op, left, right, position, ret, err);
     case KL_OP_LIKE:
     case KL_OP_NOT_LIKE:
