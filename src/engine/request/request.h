@@ -37,13 +37,13 @@ struct kl_description {
     size_t n_cols;
 };
 
-/* A transaction that the caller has begun without a statement. It needs keep_transaction. */
+/* A transaction that the caller has begun without a statement. It needs keep_transaction. At READ COMMITTED a request
+ * may end with KL_E_DECLINED: another transaction has locked a row, nothing was done, and it has to be sent again. */
 struct kl_exec_block {
     bool begun;
     bool implicit;       /* without a BEGIN of the client's: a statement that no transaction takes may run by itself */
     bool read_committed; /* else serializable */
     bool read_only;      /* also when none has begun */
-    int64_t lock_timeout_ms; /* 0: a wait for a row ends with the statement's time */
 };
 
 struct kl_exec {

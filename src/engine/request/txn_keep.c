@@ -82,7 +82,7 @@ enum kl_rc kl__run_leave_open(struct kl__run *r, enum kl_rc rc) {
         }
         return rc;
     }
-    if (rc != KL_OK) {
+    if (rc != KL_OK && rc != KL_E_DECLINED) { /* that one waits for a row, and is sent again */
         t->state = KL__OPEN_FAILED;
         t->entry.state = KL__TXN_FAILED;
     }

@@ -50,7 +50,7 @@ static enum kl_rc begin_statement(struct kl__open_txn *t, struct kl_err *err) {
     return explain_lost(kl__workspace_begin(t->ws, err), err);
 }
 
-enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err) {
+static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks, struct kl_err *err) {
     struct kl__workspace *ws = r->open->ws;
     KL_TRY(begin_statement(r->open, err));
     struct kl__savepoint before = kl__workspace_save(ws);
@@ -63,10 +63,18 @@ enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_er
     kl__workspace_leave(ws);
     kl__workspace_mark(ws, false);
     r->snap = NULL;
+    rc = rc == KL_OK && locks ? kl__lock_changes(&r->open->locker, ws, err) : rc;
+    if (rc == KL_E_DECLINED && locks) {
+        kl__locks_retract(&r->open->locker, ws);
+    }
     rc = rc == KL_OK ? kl__open_charge(r->open, err) : rc;
     (rc == KL_OK ? kl__workspace_forget : kl__workspace_restore)(ws, &before);
     kl__workspace_pause(ws);
     return rc;
+}
+
+enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err) {
+    return run_step(r, step, false, err);
 }
 
 static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
@@ -83,7 +91,7 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
 static void statement_done(struct kl__run *r);
 
 static void run_in_pool(struct kl__run *r) {
-    r->rc = kl__open_step(r, run_statement, r->err);
+    r->rc = run_step(r, run_statement, r->open->read_committed, r->err);
     kl__run_to_loop(r, statement_done);
 }
 
@@ -109,6 +117,7 @@ static void statement_done(struct kl__run *r) {
 
 /* KL_OK: the pool has it. */
 static enum kl_rc start_in_pool(struct kl__run *r) {
+    KL_TRY(kl__locks_begin(&r->open->locker, r->open->ws));
     size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->i, r->i + n);
     if (x == NULL) {

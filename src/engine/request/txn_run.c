@@ -12,6 +12,14 @@ static bool is_read_committed(const struct kl__txn *x) { return x->run->open != 
 
 static bool reads_by_key(const struct kl_plan *p) { return p->access.pk != NULL && kl__txn_keeps_rows(p->table); }
 
+/* SELECT .. FOR UPDATE; key NULL: of a query that may find any row. Only who may change every row holds up others. */
+static enum kl_rc lock_read(struct kl__txn *x, const struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
+    const struct kl_session *s = x->run->ctx.session;
+    bool locks = is_read_committed(x) && kl__txn_keeps_rows(t) && !kl_auth_is_guarded(s, t) &&
+                 kl_auth_may_write(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+    return locks ? kl__lock_row(&x->run->open->locker, t, s->user, key, err) : KL_OK;
+}
+
 static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl_val key[KL_PK_COLS_MAX];
@@ -19,6 +27,7 @@ static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct k
     bool none;
     kl__eval_init(x->run, b, scratch, &ev);
     KL_TRY(kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, err));
+    KL_TRY(none ? KL_OK : lock_read(x, p->table, key, err));
     enum kl_rc rc = none ? KL_OK : kl__workspace_reads_key(x->ws, p->table, x->run->ctx.session->user, key, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -40,6 +49,7 @@ static enum kl_rc note_read(struct kl__txn *x, const struct kl_bound *b, struct 
     if (b->plan->kind == KL_PLAN_SELECT && reads_by_key(b->plan)) {
         return note_key(x, b, scratch, err);
     }
+    KL_TRY(lock_read(x, b->plan->table, NULL, err));
     note_query(x, b->plan);
     return KL_OK;
 }

@@ -8,12 +8,14 @@
 struct kl__open_list {
     pthread_mutex_t lock;
     struct kl_map users; /* who began it -> struct kl__open_txn; guarded by lock */
+    struct kl__locks *row_locks;
 };
 
 struct kl__open_list *kl__open_list_new(void) {
     struct kl__open_list *l = kl_xcalloc(1, sizeof(*l));
     pthread_mutex_init(&l->lock, NULL);
     kl_map_init(&l->users);
+    l->row_locks = kl__locks_new();
     return l;
 }
 
@@ -33,6 +35,7 @@ void kl__open_drop_changes(struct kl__open_txn *t) {
         kl__workspace_forget(t->ws, &s->at);
     }
     drop_savepoints(t, NULL);
+    kl__locks_release(&t->locker);
     kl__workspace_free(t->ws);
     t->ws = NULL;
     kl_charge_end(&t->charge);
@@ -63,6 +66,7 @@ void kl__open_list_free(struct kl__open_list *l) {
         free_all(user->value);
     }
     kl_map_deinit(&l->users);
+    kl__locks_free(l->row_locks);
     pthread_mutex_destroy(&l->lock);
     free(l);
 }
@@ -126,6 +130,7 @@ enum kl_rc kl__open_begin(
     t->e = e;
     t->taken = true;
     t->of_connection = of_connection;
+    t->locker.locks = l->row_locks;
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->o.ids, uuid);
@@ -184,6 +189,7 @@ enum kl_rc kl__open_take(
         rc = kl_fail(err, KL_E_OVERLOADED, "another request is running in transaction '%s', try again", t->id);
     } else {
         t->taken = true;
+        t->locker.idle_since_ns = 0;
         *ret = t;
     }
     pthread_mutex_unlock(&l->lock);
@@ -203,7 +209,7 @@ void kl__open_give_back(struct kl__open_txn *t) {
     pthread_mutex_lock(&l->lock);
     bool unwanted = t->unwanted;
     t->taken = unwanted;
-    t->idle_since_ns = kl_clock_mono_ns();
+    t->locker.idle_since_ns = t->idle_since_ns = kl_clock_mono_ns();
     pthread_mutex_unlock(&l->lock);
     if (unwanted) {
         kl__open_end(t);
@@ -265,6 +271,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
     t->state = KL__OPEN;
+    t->locker.awaited = 0; /* the statement that waited has failed */
     return kl__open_charge(t, err);
 }
 

@@ -16,7 +16,7 @@
 #define KL_ENGINE_TXN_OPEN_H
 
 #include "engine/jobs/running.h"
-#include "engine/txn/txn.h"
+#include "engine/txn/locks.h"
 
 #define KL__SAVEPOINTS_MAX 1000 /* of one */
 
@@ -38,7 +38,8 @@ struct kl__open_txn {
     _Atomic enum kl__open_state state; /* set by who has it, or the sweep; read by all that ask for it */
     bool read_only;
     bool of_connection;
-    bool read_committed; /* it rests on the rows that it writes or locks, not on those that it reads */
+    bool read_committed;      /* it rests on the rows that it writes or locks, not on those that it reads */
+    struct kl__locker locker; /* then */
     int64_t idle_since_ns;
     struct kl__open_txn *timed_out; /* list of kl__open_sweep */
     struct kl__workspace *ws;       /* NULL: nothing is left of its changes */
@@ -52,8 +53,8 @@ struct kl__open_list;
 struct kl__open_list *kl__open_list_new(void);
 void kl__open_list_free(struct kl__open_list *l); /* rolls all back; accepts NULL */
 
-/* KL_E_RATE_LIMIT: the user has too many. Those of connections do not count: a connection has one, and they have a limit
- * of their own. */
+/* KL_E_RATE_LIMIT: the user has too many. Those of connections do not count: a connection has one, and they have a
+ * limit of their own. */
 enum kl_rc kl__open_begin(
     struct kl_engine *e, struct kl_slice actor, bool of_connection, struct kl__open_txn **ret, struct kl_err *err);
 /* KL_E_NOT_FOUND: it has ended, or is somebody else's. KL_E_EXEC: it was idle for too long. KL_E_OVERLOADED: another

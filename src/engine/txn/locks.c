@@ -1,0 +1,157 @@
+/* See locks.h. A lock is a hash of table, partition and primary key. */
+#include "engine/txn/locks.h"
+#include "engine/txn/internal.h"
+
+#include <stdlib.h>
+#include <xxhash.h>
+
+#define STRIPES 8192
+#define CHAIN_MAX 100 /* waiters that are followed in search of a deadlock */
+#define SCRATCH_BYTES ((size_t)64 << 20)
+
+struct kl__locks {
+    uint64_t seed;
+    _Atomic uint64_t releases;  /* transactions that have given up their locks */
+    pthread_mutex_t lock;       /* guards the rest */
+    struct kl_map holders;      /* lock -> struct kl__locker */
+    uint64_t released[STRIPES]; /* `releases` when a lock of this stripe was given up last */
+};
+
+struct kl__locks *kl__locks_new(void) {
+    struct kl__locks *l = kl_xcalloc(1, sizeof(*l));
+    kl_random_bytes(&l->seed, sizeof(l->seed));
+    pthread_mutex_init(&l->lock, NULL);
+    return l;
+}
+
+void kl__locks_free(struct kl__locks *l) {
+    kl_map_deinit(&l->holders);
+    pthread_mutex_destroy(&l->lock);
+    free(l);
+}
+
+/* ---- with the mutex held ---- */
+
+/* NULL: the lock is free, or as good as free. */
+static struct kl__locker *holder_of(const struct kl__locks *l, uint64_t id) {
+    struct kl__locker *holder = id != 0 ? kl_map_get(&l->holders, kl_slice(&id, sizeof(id))) : NULL;
+    int64_t idle_since_ns = holder != NULL ? holder->idle_since_ns : 0;
+    return idle_since_ns != 0 && kl_clock_mono_ns() - idle_since_ns > KL__LOCK_IDLE_MS * 1000000LL ? NULL : holder;
+}
+
+static enum kl_rc await(struct kl__locker *me, uint64_t id, struct kl_err *err) {
+    const struct kl__locker *at = holder_of(me->locks, id);
+    for (size_t i = 0; at != NULL && at != me && i < CHAIN_MAX; i++) {
+        at = holder_of(me->locks, at->awaited);
+    }
+    me->awaited = at != me ? id : 0;
+    return at != me ? KL_E_DECLINED
+                    : kl_fail(err, KL_E_CONFLICT, "deadlock detected: transactions wait for each other's rows");
+}
+
+static enum kl_rc take(struct kl__locker *me, uint64_t id, struct kl_err *err) {
+    struct kl__locks *l = me->locks;
+    struct kl__locker *holder = holder_of(l, id);
+    if (holder != NULL) {
+        return holder == me ? KL_OK : await(me, id, err);
+    }
+    kl_map_put(&l->holders, kl_slice(&id, sizeof(id)), me);
+    KL_GROW(me->held, me->cap, me->n_held + 1);
+    me->held[me->n_held++] = id;
+    return l->released[id % STRIPES] > me->releases ? KL_E_DECLINED : KL_OK; /* its snapshot may lack that commit */
+}
+
+/* ---- a statement ---- */
+
+enum kl_rc kl__locks_begin(struct kl__locker *me, const struct kl__workspace *ws) {
+    if (me->awaited != 0) {
+        pthread_mutex_lock(&me->locks->lock);
+        me->awaited = holder_of(me->locks, me->awaited) != NULL ? me->awaited : 0;
+        pthread_mutex_unlock(&me->locks->lock);
+    }
+    me->releases = me->locks->releases;
+    me->n_changes = ws->writer.n_changes;
+    me->depends = ws->writer.depends;
+    return me->awaited != 0 ? KL_E_DECLINED : KL_OK;
+}
+
+static enum kl_rc lock_name(struct kl__locker *me, struct kl_slice name, struct kl_err *err) {
+    uint64_t id = XXH3_64bits_withSeed(name.ptr, name.len, me->locks->seed) | UINT64_C(1) << 63; /* never 0 */
+    pthread_mutex_lock(&me->locks->lock);
+    enum kl_rc rc = me->n_held < KL__LOCKS_MAX ? take(me, id, err) : KL_OK;
+    pthread_mutex_unlock(&me->locks->lock);
+    return rc;
+}
+
+enum kl_rc kl__lock_row(struct kl__locker *me, const struct kl_table *t, struct kl_slice user, const struct kl_val *key,
+    struct kl_err *err) {
+    struct kl_buf name = {0};
+    kl_buf_le32(&name, t->id);
+    kl_buf_lstr(&name, t->type == KL_TABLE_SHARED ? KL_SLICE_NONE : user);
+    bool named = key == NULL || kl_pk_encode(key, t->n_pk, &name, NULL) == KL_OK; /* else no row has such a key */
+    enum kl_rc rc = named ? lock_name(me, kl_buf_view(&name), err) : KL_OK;
+    kl_buf_deinit(&name);
+    return rc;
+}
+
+/* A row without a primary key is known by its first version, and a new one to nobody else. */
+static enum kl_rc lock_change(
+    struct kl__locker *me, const struct kl_change *c, struct kl_arena *scratch, struct kl_err *err) {
+    const struct kl_table *t = c->table;
+    struct kl_val key[KL_PK_COLS_MAX];
+    struct kl_row_view view;
+    bool is_new = c->old_row.len == 0;
+    if (t->n_pk == 0 && (is_new || c->prev_seq >= KL_OWN_SEQ)) {
+        return KL_OK;
+    }
+    bool readable =
+        kl_table_open_row(t, is_new ? c->new_row : c->old_row, is_new ? c->seq : c->prev_seq, &view) == KL_OK;
+    if (readable && t->n_pk == 0) {
+        int64_t first = view.head.origin_seq != 0 ? view.head.origin_seq : c->prev_seq;
+        return lock_name(me, kl_slice(&first, sizeof(first)), err);
+    }
+    for (size_t i = 0; readable && i < t->n_pk; i++) {
+        readable = kl_table_get(t, &view, t->pk[i], scratch, &key[i]) == KL_OK;
+    }
+    return readable ? kl__lock_row(me, t, c->user, key, err) : KL_OK;
+}
+
+enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *ws, struct kl_err *err) {
+    const struct kl__writer *w = &ws->writer;
+    struct kl_arena scratch;
+    enum kl_rc rc = KL_OK;
+    kl_arena_init(&scratch, SCRATCH_BYTES);
+    for (size_t i = me->n_changes; i < w->n_changes && me->n_held < KL__LOCKS_MAX; i++) {
+        enum kl_rc one = lock_change(me, &w->changes[i], &scratch, err);
+        rc = one != KL_OK ? one : rc;
+        if (one == KL_E_CONFLICT || me->awaited != 0) { /* else it takes all, so that it runs again only once */
+            break;
+        }
+        kl_arena_reset(&scratch);
+    }
+    kl_arena_deinit(&scratch);
+    return rc;
+}
+
+void kl__locks_retract(const struct kl__locker *me, struct kl__workspace *ws) { ws->writer.depends = me->depends; }
+
+void kl__locks_release(struct kl__locker *me) {
+    struct kl__locks *l = me->locks;
+    me->awaited = 0;
+    if (me->n_held == 0) {
+        return;
+    }
+    pthread_mutex_lock(&l->lock);
+    uint64_t now = ++l->releases;
+    for (size_t i = 0; i < me->n_held; i++) {
+        struct kl_slice id = kl_slice(&me->held[i], sizeof(me->held[i]));
+        if (kl_map_get(&l->holders, id) == me) {
+            kl_map_del(&l->holders, id);
+        }
+        l->released[me->held[i] % STRIPES] = now;
+    }
+    pthread_mutex_unlock(&l->lock);
+    free(me->held);
+    me->held = NULL;
+    me->n_held = me->cap = 0;
+}
