@@ -105,7 +105,9 @@ enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASS
     if (!gensalt(cost, setting) || !bcrypt(setting, password, ret)) {
         return kl_fail(err, KL_E_INTERNAL, "The password could not be hashed");
     }
-    kl_scram_add(password, ret);
+    if (!kl_fault("auth.no_verifier")) { /* as releases did that had none */
+        kl_scram_add(password, ret);
+    }
     return KL_OK;
 }
 

@@ -74,7 +74,7 @@ struct kl_net__counts {
     _Atomic uint64_t accepted, refused; /* connections */
     _Atomic uint64_t requests, ended;   /* ended: answered, or their client has gone */
     _Atomic uint64_t forwarded, forward_failures, moved;
-    _Atomic uint64_t pg_statements, pg_errors, pg_refused;
+    _Atomic uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels;
     _Atomic uint64_t responses[KL_NET_CLASSES];
     _Atomic uint64_t errors[KL_E_COUNT_];
     struct kl_histogram duration_ns;
@@ -188,6 +188,8 @@ struct kl_net {
     struct kl_pool *provisions;            /* waits for accounts to be made: introduce.c */
     struct kl_net__ui ui;
     struct kl_net__certificate *certificate; /* pg_tls.c; NULL: none */
+    struct kl_net__pg_relay *relay;          /* pg_relay.c; NULL without a cluster */
+    struct kl_limiter *prepares;             /* Parse messages: as many again as queries */
 };
 
 /* ==== stats.c ==== */

@@ -232,6 +232,8 @@ static const struct metric metrics[] = {
         AT(net.pg_statements)},
     {"postgres_errors_total", COUNTER, "Those that failed, or could not be prepared.", AT(net.pg_errors)},
     {"postgres_refused_logins_total", COUNTER, "Logins of such clients that were refused.", AT(net.pg_refused)},
+    {"postgres_refused_cancels_total", COUNTER, "Cancel requests that were not looked at: too many of one address.",
+        AT(net.pg_refused_cancels)},
     {"http_requests_total", COUNTER, "Requests that arrived, upgrades to WebSocket among them.", AT(net.requests)},
     {"http_requests_in_progress", GAUGE, "Requests without an answer yet, this one among them.", AT(net.in_progress)},
     {"http_responses_total", COUNTER, "Answers by class of status; 1xx are upgrades to WebSocket.", BY(put_responses)},

@@ -18,8 +18,9 @@ struct kl_net_cors {
 };
 struct kl_net_postgres {
     bool enabled;
-    const char *tls_cert, *tls_key;    /* paths; empty: no TLS */
-    bool require_tls;                  /* of other machines */
+    const char *tls_cert, *tls_key; /* paths; empty: no TLS */
+    bool require_tls;               /* of other machines */
+    uint32_t auth_timeout_s;
     uint32_t max_connections_per_user; /* 0: no limit */
     int64_t statement_timeout_ms;      /* the engine's */
 };
@@ -83,10 +84,10 @@ struct kl_net_stats {
     uint64_t connections_peak, websockets_peak; /* the most at a time since the start */
     uint64_t accepted, refused;                 /* connections; refused: for want of room */
     uint64_t requests, in_progress, overloads;
-    uint64_t forwarded, forward_failures;          /* requests that the leader has answered; has not */
-    uint64_t moved;                                /* times that a client was asked to go to another server */
-    uint64_t postgres;                             /* open connections of that protocol; they are connections too */
-    uint64_t pg_statements, pg_errors, pg_refused; /* refused: logins */
+    uint64_t forwarded, forward_failures; /* requests that the leader has answered; has not */
+    uint64_t moved;                       /* times that a client was asked to go to another server */
+    uint64_t postgres;                    /* open connections of that protocol; they are connections too */
+    uint64_t pg_statements, pg_errors, pg_refused, pg_refused_cancels; /* refused: logins */
     uint64_t responses[KL_NET_CLASSES];
     uint64_t errors[KL_E_COUNT_];        /* answered over HTTP */
     struct kl_histogram_sum duration_ns; /* of requests that were answered, but for waits for messages */

@@ -45,9 +45,24 @@ struct kl_net__pg {
     struct kl_pg_request *request;
     void (*done)(struct kl_exec *x); /* the session's, as the next */
     void *done_ctx;
+    char transaction[40];              /* the id that it is sent with */
+    struct kl_description description; /* as it came, like the next */
+    struct kl_slice ns;
     struct kl_delayed later;
     int64_t leader_by_ms; /* until when it looks for a leader; 0: it has not yet */
+    int64_t locked_ms;    /* since when it waits for a row; 0: it has not yet */
+    struct kl_turn relaying;
+    uint16_t relayed_to; /* the node that has it; 0: none */
 };
+
+/* ==== pg_relay.c: in a cluster ==== */
+void kl_net__pg_relay_start(struct kl_net *n); /* just before the loops run */
+void kl_net__pg_relay_free(struct kl_net *n);
+uint16_t kl_net__pg_relay_target(const struct kl_net *n); /* the leader; 0: this server, or none that is heard */
+void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader); /* its statement, in place of kl_engine_exec */
+void kl_net__pg_relay_stop(struct kl_net__pg *c); /* tells the leader if that statement was cancelled */
+void kl_net__pg_relay_cancel(
+    const struct kl_net *n, int32_t id, uint32_t key); /* to the server that has the connection */
 
 /* ==== pg_login.c ==== */
 void kl_net__pg_find_account(void *ctx, struct kl_slice user);

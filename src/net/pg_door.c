@@ -2,13 +2,13 @@
  * transport and a session of src/pg/, and looks at the time.
  *
  * Whatever happens to a connection ends in settle(), which lets its session run, sends, and frees it at last. A client
- * that has gone leaves its session behind until the statement under way has ended and its transaction is rolled back. */
+ * that has gone leaves its session behind until the statement under way has ended and its transaction is rolled
+ * back. */
 #include "net/pg.h"
 
 #include <stdlib.h>
 
 #define TICK_MS 200
-#define LOGIN_MS 10000
 #define STOP_PATIENCE_MS 10000 /* for a statement, as over HTTP */
 #define LAST_WORDS_MS 1000     /* that a client has to take its FATAL error */
 
@@ -154,7 +154,7 @@ static bool look_at(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
         close_transport(c);
     } else if (l->phase != KL_NET_SERVING && now_ms - l->stopping_ns / 1000000 > STOP_PATIENCE_MS) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_STOPS);
-    } else if (!c->listed && now_ms - c->opened_ms > LOGIN_MS) {
+    } else if (!c->listed && now_ms - c->opened_ms > (int64_t)l->net->o.postgres.auth_timeout_s * 1000) {
         kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
     } else {
         return l->phase != KL_NET_SERVING ||
@@ -168,6 +168,7 @@ void kl_net__pg_look(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
         next = at->next;
+        kl_net__pg_relay_stop(c);
         if (look_at(c, now_ms, now_us)) {
             settle(c);
         }

@@ -1,12 +1,15 @@
 /* The statements of a PostgreSQL connection on their way to the engine, and requests to cancel them.
  *
- * They count against their user's rate like requests over HTTP. One that is past it waits instead of failing: no driver
- * would try it again, and its transaction would be lost. */
+ * A statement that has done nothing is tried again here, since no driver would do it:
+ *
+ *     its user is past the rate of queries      until there is room
+ *     another transaction has locked a row      until that ends, or statement_timeout or lock_timeout does
+ *     this server does not lead its cluster     at the leader (pg_relay.c), which it waits for a while */
 #include "net/pg.h"
 
 #define RATE_WAIT_MS 10
-
-static struct kl_net__pg *connection_of(struct kl_task *t) { return KL_CONTAINER_OF(t, struct kl_net__pg, later.task); }
+#define LOCK_WAIT_MS 8 /* between two looks, at most */
+#define LEADER_WAIT_MS 50
 
 /* The connection may be gone after it. */
 static void finish(struct kl_net__pg *c) {
@@ -21,8 +24,56 @@ static void finish(struct kl_net__pg *c) {
 }
 
 static void fail(struct kl_net__pg *c, enum kl_rc rc) {
-    c->request->x.rc = kl_until_fail(rc, &c->request->x.err);
+    c->request->sqlstate[0] = '\0';
+    c->request->x.rc = rc;
     finish(c);
+}
+
+/* The request has the id that it is to be sent with again. */
+static void keep_transaction(struct kl_net__pg *c) {
+    struct kl_exec *x = &c->request->x;
+    size_t n = KL_MIN(x->transaction_id.len, sizeof c->transaction - 1);
+    memmove(c->transaction, n > 0 ? x->transaction_id.ptr : "", n);
+    c->transaction[n] = '\0';
+    x->transaction_id = kl_slice(c->transaction, n);
+}
+
+static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
+    struct kl_pg_request *r = c->request;
+    r->description = c->description;
+    r->x.session.ns = c->ns;
+    r->sqlstate[0] = '\0';
+    kl_arena_reset(r->x.arena);
+    kl_loop_post_later(c->loop->loop, &c->later, delay_ms);
+}
+
+static void wait_for_lock(struct kl_net__pg *c) {
+    struct kl_pg_request *r = c->request;
+    int64_t now_ms = kl_clock_mono_ms();
+    c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
+    int64_t waited_ms = now_ms - c->locked_ms;
+    keep_transaction(c);
+    if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms) {
+        fail(c, kl_fail(&r->x.err, KL_E_TIMEOUT, "canceling statement due to lock timeout"));
+    } else if (r->x.timeout_ms > 0 && waited_ms >= r->x.timeout_ms) {
+        fail(c, kl_until_fail(KL_E_TIMEOUT, &r->x.err));
+    } else {
+        try_again(c, KL_MIN(1 + waited_ms / 4, LOCK_WAIT_MS));
+    }
+}
+
+/* A server that does not lead has forgotten the transaction's id: without it the statement would begin a new one. */
+static void wait_for_leader(struct kl_net__pg *c) {
+    struct kl_exec *x = &c->request->x;
+    int64_t now_ms = kl_clock_mono_ms();
+    bool is_first = c->leader_by_ms == 0;
+    c->leader_by_ms = is_first ? now_ms + c->loop->net->o.leader_timeout_ms : c->leader_by_ms;
+    x->transaction_id = kl_slice_str(c->transaction);
+    if (now_ms <= c->leader_by_ms) {
+        try_again(c, is_first ? 0 : LEADER_WAIT_MS);
+    } else {
+        fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again"));
+    }
 }
 
 static void on_done(struct kl_exec *x) {
@@ -30,7 +81,15 @@ static void on_done(struct kl_exec *x) {
     if (x->rc != KL_OK && x->lent != NULL) {
         kl_engine_exec_unread(c->loop->engine, x);
     }
-    finish(c);
+    if (x->rc == KL_E_DECLINED) {
+        wait_for_lock(c);
+    } else if (x->rc == KL_E_NOT_LEADER) {
+        wait_for_leader(c);
+    } else if (x->rc == KL_E_NOT_FOUND && c->request->commits && x->transaction_id.len == 0) { /* it was sent once */
+        fail(c, kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST));
+    } else {
+        finish(c);
+    }
 }
 
 /* The server has waited for the commits of its cluster, which may have ended the login. */
@@ -39,37 +98,54 @@ static enum kl_rc check_caller(struct kl_exec *x) {
     return c->request->rolls_back || kl_net__pg_check_login(c) ? KL_OK : kl_until_fail(KL_E_CANCELLED, &x->err);
 }
 
+/* A statement counts once, and the end of a transaction not at all. */
 static bool is_within_rate(struct kl_net__pg *c) {
     const struct kl_net *n = c->loop->net;
-    return n->o.max_queries_per_sec == 0 ||
-           kl_limiter_take(n->queries, kl_net__login_user(c->login), kl_clock_mono_ns());
+    const struct kl_pg_request *r = c->request;
+    return n->o.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 || c->leader_by_ms != 0 ||
+           kl_limiter_take(r->x.describe != NULL ? n->prepares : n->queries, r->x.session.user, kl_clock_mono_ns());
+}
+
+static bool is_for_leader(const struct kl_net__pg *c) {
+    const struct kl_pg_request *r = c->request;
+    struct kl_slice verb = kl_slice_head(r->part.sql, 6);
+    bool writes =
+        kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") || kl_slice_ieq_str(verb, "delete");
+    return c->leader_by_ms != 0 || c->transaction[0] != '\0' || (writes && r->x.describe == NULL);
 }
 
 static void start(struct kl_task *t) {
-    struct kl_net__pg *c = connection_of(t);
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, later.task);
     struct kl_pg_request *r = c->request;
+    const struct kl_net *n = c->loop->net;
     if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_STOPS);
     }
+    uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
     if (!r->rolls_back && (!kl_net__pg_check_login(c) || r->x.cancelled)) {
-        fail(c, KL_E_CANCELLED);
-    } else if (r->rolls_back || is_within_rate(c)) {
-        kl_engine_exec(c->loop->engine, &r->x);
-    } else {
+        fail(c, kl_until_fail(KL_E_CANCELLED, &r->x.err));
+    } else if (!is_within_rate(c)) {
         kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);
+    } else if (leader != 0) {
+        kl_net__pg_relay_send(c, leader);
+    } else {
+        kl_engine_exec(c->loop->engine, &r->x);
     }
 }
 
 void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
     struct kl_net__pg *c = ctx;
     c->request = r;
+    c->description = r->description;
+    c->ns = r->x.session.ns;
     c->done = r->x.done;
     c->done_ctx = r->x.ctx;
-    c->leader_by_ms = 0;
+    c->leader_by_ms = c->locked_ms = 0;
     c->later.task.run = start;
     r->x.done = on_done;
     r->x.check_caller = check_caller;
     r->x.ctx = c;
+    keep_transaction(c);
     kl_net__loop_hold(c->loop);
     start(&c->later.task);
 }
@@ -77,7 +153,10 @@ void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
 /* A key has 32 bits, so each request counts as an attempt to log in, also from this machine. */
 void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key) {
     struct kl_net__pg *c = ctx;
-    if (kl_net__admit_auth(c->loop, &c->ip, false)) {
-        kl_engine_cancel(c->loop->net->o.engine, id, key);
+    const struct kl_net *n = c->loop->net;
+    if (!kl_net__admit_auth(c->loop, &c->ip, false)) {
+        kl_count(&c->loop->counts.pg_refused_cancels, 1);
+    } else if (!kl_engine_cancel(n->o.engine, id, key)) {
+        kl_net__pg_relay_cancel(n, id, key);
     }
 }

@@ -347,6 +347,7 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     n->auths = limiter(o->max_auth_per_ip_per_sec);
     n->signups = limiter(o->max_signups_per_ip_per_hour);
     n->queries = limiter(o->max_queries_per_sec);
+    n->prepares = limiter(o->max_queries_per_sec);
     n->provisions = kl_pool_new(&(struct kl_pool_options){.name = "accounts", .threads = 8, .capacity = 4096});
     n->scraper = kl_pool_new(&(struct kl_pool_options){.name = "metrics", .threads = 1, .capacity = SCRAPES_MAX});
     kl_net_set_root_token(n, o->root_token);
@@ -383,6 +384,7 @@ bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0
 
 /* None runs on the caller's thread: the main one's stack is smaller than kl_thread_stacks says. */
 void kl_net_run(struct kl_net *n) {
+    kl_net__pg_relay_start(n);
     for (unsigned i = 0; i < n->n_loops; i++) {
         KL_ASSERT(kl_loop_start(n->loops[i].loop) == KL_OK);
     }
@@ -528,6 +530,7 @@ void kl_net_free(struct kl_net *n) {
     if (!n) {
         return;
     }
+    kl_net__pg_relay_free(n);
     kl_pool_free(n->scraper);
     kl_pool_free(n->provisions);
     for (unsigned i = 0; i < n->n_loops; i++) {
@@ -542,6 +545,7 @@ void kl_net_free(struct kl_net *n) {
     kl_limiter_free(n->auths);
     kl_limiter_free(n->signups);
     kl_limiter_free(n->queries);
+    kl_limiter_free(n->prepares);
     pthread_mutex_destroy(&n->lock);
     pthread_cond_destroy(&n->stopped);
     kl_net__ui_deinit(&n->ui);

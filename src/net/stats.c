@@ -27,6 +27,7 @@ static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
     ret->pg_statements += atomic_load(&c->pg_statements);
     ret->pg_errors += atomic_load(&c->pg_errors);
     ret->pg_refused += atomic_load(&c->pg_refused);
+    ret->pg_refused_cancels += atomic_load(&c->pg_refused_cancels);
     ret->moved += atomic_load(&c->moved);
     ret->refused += atomic_load(&c->refused);
     for (size_t i = 0; i < KL_NET_CLASSES; i++) {

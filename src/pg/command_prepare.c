@@ -141,7 +141,6 @@ static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, str
         KL_TRY(kl_pg_read_value(d->params[i], false, kl_wire__read_field(&r), &p->arena, &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
-    p->param_types = d->params;
     p->n_params = n;
     return KL_OK;
 }

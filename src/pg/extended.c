@@ -106,7 +106,6 @@ static enum kl_rc read_params(struct kl_pg *s, struct kl_reader *r, struct kl_wi
                                d->params[i], is_binary(&formats, i), bytes, &p->arena, &vals[i], kl_wire__err(s)));
     }
     p->params = vals;
-    p->param_types = d->params;
     p->n_params = n;
     return KL_OK;
 }

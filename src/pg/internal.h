@@ -1,8 +1,8 @@
 /* Shared inside pg/. The functions stand by file, from the ground up: a file calls only those above it.
  *
- * Work that may have to wait is a chain of steps. A function pushes the step that shall follow (kl_wire__then) and calls
- * what it needs, which may push steps of its own. session.c takes the newest step whenever the session does not wait
- * and its client has read enough. A step finds the outcome of what came before it in s->rc. */
+ * Work that may have to wait is a chain of steps. A function pushes the step that shall follow (kl_wire__then) and
+ * calls what it needs, which may push steps of its own. session.c takes the newest step whenever the session does not
+ * wait and its client has read enough. A step finds the outcome of what came before it in s->rc. */
 #ifndef KL_PG_INTERNAL_H
 #define KL_PG_INTERNAL_H
 
@@ -25,7 +25,8 @@ struct kl_wire__text {
 /* A prepared statement. Portals keep it alive after its name is gone. */
 struct kl_wire__statement {
     unsigned refs;
-    struct kl_arena arena;
+    struct kl_arena arena; /* has its texts and description, until it gets a name */
+    struct kl_buf packed;  /* has them then */
     struct kl_slice name;
     struct kl_wire__text text;
     struct kl_description description;
@@ -40,7 +41,6 @@ struct kl_wire__portal {
     struct kl_wire__statement *statement; /* NULL: of a simple Query */
     struct kl_wire__text text;
     const struct kl_val *params;
-    const struct kl_type *param_types;
     size_t n_params;
     bool has_run;
     struct kl_pg_result result;

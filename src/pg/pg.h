@@ -32,11 +32,28 @@ struct kl_pg_result {
 struct kl_pg_request {
     struct kl_exec x;
     struct kl_exec_part part;
-    const struct kl_type *param_types; /* of part.params */
     struct kl_description description; /* when x.describe is set */
     struct kl_pg_result *result;       /* else */
-    bool rolls_back;                   /* it only ends a transaction, and has to run whatever became of the login */
+    bool commits, rolls_back;          /* it only ends a transaction. A rollback runs whatever became of the login */
+    int64_t lock_timeout_ms;           /* 0: it waits for a row as long as x.timeout_ms allows */
+    char sqlstate[6];                  /* out: of an error that another server has worded; else empty */
 };
+
+/* ---- a request at the leader of a cluster (relay.c); any thread ---- */
+struct kl_pg_relayed {
+    struct kl_pg_request request; /* ready to run, but for x.done */
+    struct kl_pg_result result;
+    struct kl_connection connection;
+    struct kl_arena texts, arena;
+    struct kl_charge charge;
+};
+void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out);
+/* NULL: it is damaged. */
+struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes);
+void kl_pg_relayed_free(struct kl_pg_relayed *p);
+void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out);
+/* Leaves r as if the engine had run it. False: the answer is damaged, or there is no memory for it. */
+bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes);
 
 /* ---- a session ---- */
 struct kl_pg;

@@ -33,6 +33,7 @@ static enum kl_rc check_new(struct kl_pg *s, const struct kl_map *all, struct kl
 void kl_wire__statement_unref(struct kl_wire__statement *st) {
     if (st != NULL && --st->refs == 0) {
         kl_arena_deinit(&st->arena);
+        kl_buf_deinit(&st->packed);
         free(st);
     }
 }
@@ -54,8 +55,45 @@ struct kl_wire__statement *kl_wire__statement_new(struct kl_pg *s, struct kl_sli
     return st;
 }
 
+static struct kl_slice pack(struct kl_buf *to, struct kl_slice bytes) {
+    struct kl_slice copy = kl_slice(to->data + to->len, bytes.len);
+    kl_buf_slice(to, bytes);
+    return copy;
+}
+
+/* A pool of connections keeps thousands of statements, and an arena is many times the size of one. */
+static void pack_statement(struct kl_wire__statement *st) {
+    struct kl_description *d = &st->description;
+    struct kl_slice cols = kl_slice(d->cols, d->n_cols * sizeof *d->cols);
+    struct kl_slice params = kl_slice(d->params, d->n_params * sizeof *d->params);
+    struct kl_buf *to = &st->packed;
+    size_t bytes = cols.len + params.len + st->name.len + st->text.sent.len;
+    size_t sql_at = (size_t)(st->text.sql.ptr - st->text.sent.ptr);
+    for (size_t i = 0; i < d->n_cols; i++) {
+        bytes += d->cols[i].name.len;
+    }
+    to->charge = st->arena.charge;
+    if (!kl_buf_reserve(to, bytes)) {
+        to->charge->refused = 0; /* it stays in its arena */
+        return;
+    }
+    struct kl_sink_col *packed = (struct kl_sink_col *)(void *)to->data;
+    pack(to, cols);
+    d->cols = packed;
+    d->params = (const void *)pack(to, params).ptr;
+    for (size_t i = 0; i < d->n_cols; i++) {
+        packed[i].name = pack(to, packed[i].name);
+    }
+    st->name = pack(to, st->name);
+    st->text.sent = pack(to, st->text.sent);
+    st->text.sql.ptr = st->text.sent.ptr + sql_at;
+    kl_arena_deinit(&st->arena);
+}
+
 void kl_wire__statement_add(struct kl_pg *s, struct kl_wire__statement *st) {
+    s->text = (struct kl_wire__text){0};
     if (st->name.len > 0) {
+        pack_statement(st);
         KL_ASSERT(kl_map_put(&s->statements, st->name, st) == NULL);
     } else {
         kl_wire__statement_unref(s->unnamed_statement);

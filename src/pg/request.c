@@ -34,7 +34,7 @@ static void on_done(struct kl_exec *x) {
     }
     s->transaction.id[n] = '\0';
     s->rc = x->rc;
-    s->sqlstate = NULL;
+    s->sqlstate = x->rc != KL_OK && s->request.sqlstate[0] != '\0' ? s->request.sqlstate : NULL;
     s->charge.refused = 0;
     if (result != NULL) {
         result->x = NULL;
@@ -55,9 +55,10 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     kl_arena_reset(&s->arena);
     s->who.ns = kl_wire__namespace(s);
     r->part = (struct kl_exec_part){.sql = sql};
-    r->param_types = NULL;
     r->result = NULL;
-    r->rolls_back = false;
+    r->commits = r->rolls_back = false;
+    r->lock_timeout_ms = c->lock_timeout_ms;
+    r->sqlstate[0] = '\0';
     x->session = s->who;
     x->parts = &r->part;
     x->n_parts = 1;
@@ -66,8 +67,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     x->block = (struct kl_exec_block){.begun = t->block != KL_WIRE__IDLE || !s->is_last,
         .implicit = t->block == KL_WIRE__IDLE,
         .read_committed = t->has_run ? t->read_committed : c->read_committed,
-        .read_only = c->read_only,
-        .lock_timeout_ms = c->lock_timeout_ms};
+        .read_only = c->read_only};
     x->role = c->role;
     x->sets_timeout = c->statement_timeout_ms != s->o.statement_timeout_ms;
     x->timeout_ms = c->statement_timeout_ms;
@@ -99,7 +99,6 @@ void kl_wire__exec(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_pg_request *r = new_request(s, p->text.sql);
     r->part.params = p->params;
     r->part.n_params = p->n_params;
-    r->param_types = p->param_types;
     r->x.role = p->text.command == NULL ? r->x.role : KL_SLICE_NONE; /* savepoints are not a role's */
     s->transaction.has_run = true;
     s->transaction.read_committed = r->x.block.read_committed;
@@ -126,6 +125,7 @@ void kl_wire__exec_end(struct kl_pg *s, bool commit) {
     struct kl_pg_request *r = new_request(s, commit ? KL_S("COMMIT") : KL_S("ROLLBACK"));
     r->x.role = KL_SLICE_NONE;
     r->x.block.begun = false;
+    r->commits = commit;
     r->rolls_back = !commit;
     if (!commit) {
         r->x.cancelled = false;

@@ -52,6 +52,7 @@ static void rolled_back(struct kl_pg *s) {
         return;
     }
     s->rc = KL_OK;
+    s->sqlstate = NULL;
     s->transaction.id[0] = '\0';
     kl_settings_roll_back(s->connection.settings, 0);
     end_block(s);

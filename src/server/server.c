@@ -310,6 +310,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
             .tls_cert = c->postgres_tls_cert,
             .tls_key = c->postgres_tls_key,
             .require_tls = c->postgres_require_tls,
+            .auth_timeout_s = (uint32_t)c->postgres_auth_timeout_secs,
             .max_connections_per_user = (uint32_t)c->postgres_max_connections_per_user,
             .statement_timeout_ms = c->execution_statement_timeout_ms},
         .strict_ws_origin = c->security_strict_ws_origin_check,

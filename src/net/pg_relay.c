@@ -1,0 +1,282 @@
+/* Statements of PostgreSQL connections that only the leader of the cluster can run.
+ *
+ * The session stays where its client has connected. Each such statement is one question to the leader, over the
+ * members' own connections, which always have TLS (cluster/bulk.h). The leader keeps nothing of the session but its
+ * open transaction, so a change of leader costs a transaction and never a connection.
+ *
+ *     loop ─> pool "pg-relay" ════> a thread of the leader ─> one of its loops ─> its engine
+ *
+ *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request of pg/relay.c
+ *     postgres/stop     u32 connection: ends its statement that runs at the leader
+ *     postgres/cancel   u32 connection | u32 key: a client's cancel request that has come to another server */
+#include "cluster/bulk.h"
+#include "cluster/members.h"
+#include "net/pg.h"
+
+#include <semaphore.h>
+#include <stdlib.h>
+
+#define THREADS 32      /* statements under way from this server; the leader has 128 for all members */
+#define MARGIN_MS 30000 /* beyond a statement's own time */
+#define UNLIMITED_MS (24 * 3600 * 1000LL) /* of one that has none */
+#define NOTE_MS 2000
+#define RESULT_BYTES (KL_PEER_TEXT_MAX - ((size_t)4 << 20))
+
+struct kl_net__pg_relay {
+    struct kl_pool *statements, *notes;
+    pthread_mutex_t lock;  /* guards `running` */
+    struct kl_map running; /* at the leader: connection id -> struct kl_exec */
+};
+
+static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->o.engine); }
+
+static enum kl_rc ask(
+    const struct kl_net *n, struct kl_peer_question q, int64_t ms, struct kl_buf *answer, struct kl_err *err) {
+    q.until = &(struct kl_until){.deadline_ns = kl_clock_mono_ns() + ms * 1000000};
+    return kl_peer_ask(cluster_of(n), &q, answer, err);
+}
+
+/* ---- at the leader ---- */
+
+struct visit {
+    struct kl_task task;
+    struct kl_net__loop *loop;
+    struct kl_exec *x;
+    sem_t ended;
+};
+
+static void end_visit(struct kl_exec *x) {
+    struct visit *v = x->ctx;
+    struct kl_net__loop *l = v->loop;
+    if (x->rc != KL_OK && x->lent != NULL) {
+        kl_engine_exec_unread(l->engine, x);
+    }
+    sem_post(&v->ended);
+    kl_net__loop_release(l);
+}
+
+static void start_visit(struct kl_task *t) {
+    struct visit *v = KL_CONTAINER_OF(t, struct visit, task);
+    kl_net__loop_hold(v->loop);
+    if (v->loop->phase == KL_NET_SERVING) {
+        kl_engine_exec(v->loop->engine, v->x);
+    } else {
+        v->x->rc = kl_fail(&v->x->err, KL_E_NOT_LEADER, "This server does not lead the cluster");
+        end_visit(v->x);
+    }
+}
+
+static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
+    struct kl_net__pg_relay *state = n->relay;
+    struct kl_exec *x = &p->request.x;
+    struct kl_slice id = kl_slice(&p->connection.id, sizeof p->connection.id);
+    struct visit v = {.task.run = start_visit, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .x = x};
+    x->done = end_visit;
+    x->ctx = &v;
+    sem_init(&v.ended, 0, 0);
+    pthread_mutex_lock(&state->lock);
+    kl_map_put(&state->running, id, x);
+    pthread_mutex_unlock(&state->lock);
+    kl_loop_post(v.loop->loop, &v.task);
+    while (sem_wait(&v.ended) != 0) {
+    }
+    pthread_mutex_lock(&state->lock);
+    if (kl_map_get(&state->running, id) == x) {
+        kl_map_del(&state->running, id);
+    }
+    pthread_mutex_unlock(&state->lock);
+    sem_destroy(&v.ended);
+}
+
+/* The other server may not have heard yet that the login has ended. */
+static enum kl_rc answer_run(struct kl_net *n, struct kl_reader *r, struct kl_buf *answer, struct kl_err *err) {
+    bool checks = kl_read_u8(r) != 0;
+    struct kl_slice session = kl_read_bytes(r, 16);
+    struct kl_grant grant = {.epoch = kl_read_le32(r)};
+    struct kl_pg_relayed *p = r->failed ? NULL
+                                        : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)), n->o.budget,
+                                              KL_MIN(n->o.max_result_bytes, RESULT_BYTES));
+    if (p == NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "a message of another server cannot be read");
+    }
+    struct kl_exec *x = &p->request.x;
+    memcpy(grant.session, session.ptr, sizeof grant.session);
+    grant.role = (uint8_t)x->session.role;
+    if (checks && kl_grant_check(n->o.tokens, n->o.store, x->session.user, &grant) != KL_GRANT_HOLDS) {
+        x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection has ended");
+    } else {
+        run_on_loop(n, p);
+    }
+    kl_pg_answer_encode(&p->request, answer);
+    kl_pg_relayed_free(p);
+    return KL_OK;
+}
+
+static enum kl_rc answer_question(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_net *n = ctx;
+    struct kl_reader r;
+    kl_reader_init(&r, question);
+    if (strcmp(rest, "run") == 0) {
+        return answer_run(n, &r, answer, err);
+    }
+    int32_t id = (int32_t)kl_read_le32(&r);
+    if (strcmp(rest, "cancel") == 0) {
+        kl_engine_cancel(n->o.engine, id, kl_read_le32(&r));
+        return KL_OK;
+    }
+    pthread_mutex_lock(&n->relay->lock);
+    struct kl_exec *x = kl_map_get(&n->relay->running, kl_slice(&id, sizeof id));
+    if (x != NULL) {
+        x->cancelled = true;
+    }
+    pthread_mutex_unlock(&n->relay->lock);
+    return KL_OK;
+}
+
+/* ---- notes: nobody waits for them ---- */
+
+struct note {
+    struct kl_task task;
+    const struct kl_net *net;
+    uint16_t node;
+    const char *name;
+    char text[9];
+};
+
+static void send_note(struct kl_task *t) {
+    struct note *note = KL_CONTAINER_OF(t, struct note, task);
+    struct kl_buf answer = {0};
+    struct kl_err err;
+    (void)ask(note->net,
+        (struct kl_peer_question){.node = note->node, .name = note->name, .text = kl_slice(note->text, 8)}, NOTE_MS,
+        &answer, &err);
+    kl_buf_deinit(&answer);
+    free(note);
+}
+
+static void post_note(const struct kl_net *n, uint16_t node, const char *name, int32_t id, uint32_t key) {
+    struct note *note = kl_xmalloc(sizeof *note);
+    *note = (struct note){.task.run = send_note, .net = n, .node = node, .name = name};
+    struct kl_buf text = kl_buf_on(note->text, sizeof note->text);
+    kl_buf_le32(&text, (uint32_t)id);
+    kl_buf_le32(&text, key);
+    if (kl_pool_post(n->relay->notes, &note->task) != KL_OK) {
+        free(note);
+    }
+}
+
+void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key) {
+    struct kl_cluster_state s;
+    if (n->relay == NULL) {
+        return;
+    }
+    kl_cluster_state(cluster_of(n), &s);
+    const struct kl_cluster_member *m = kl_cluster_find(&s, kl_connection_node(id));
+    if (m != NULL && m != &s.members[0] && m->reachable) {
+        post_note(n, m->node, "postgres/cancel", id, key);
+    }
+}
+
+void kl_net__pg_relay_stop(struct kl_net__pg *c) {
+    if (c->relayed_to != 0 && c->request->x.cancelled) {
+        post_note(c->loop->net, c->relayed_to, "postgres/stop", c->request->x.session.connection->id, 0);
+    }
+}
+
+/* ---- at the session's server ---- */
+
+/* What a transaction has done is nowhere before its COMMIT. */
+static void explain_silence(struct kl_pg_request *r, const struct kl_err *problem) {
+    struct kl_exec *x = &r->x;
+    bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);
+    r->sqlstate[0] = '\0';
+    if (x->describe != NULL) {
+        x->rc = KL_E_NOT_LEADER;
+    } else if (in_transaction && !r->commits) {
+        x->rc = kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
+    } else {
+        x->rc = kl_fail(&x->err, KL_E_FORWARD_FAILED,
+            "The leader has not answered (%s): the statement may have been done, or not", problem->msg);
+    }
+}
+
+static void come_back(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
+    kl_count(
+        c->request->x.rc == KL_E_FORWARD_FAILED ? &c->loop->counts.forward_failures : &c->loop->counts.forwarded, 1);
+    c->relayed_to = 0;
+    c->request->x.done(&c->request->x);
+}
+
+/* In the pool. The request is this thread's, as it would be the engine's. */
+static void ask_leader(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
+    struct kl_pg_request *r = c->request;
+    struct kl_buf question = {0}, answer = {0};
+    struct kl_err problem = {0};
+    kl_buf_u8(&question, !r->rolls_back && c->login->expires_s != INT64_MAX);
+    kl_buf_append(&question, c->login->grant.session, sizeof c->login->grant.session);
+    kl_buf_le32(&question, c->login->grant.epoch);
+    kl_pg_request_encode(r, &question);
+    const struct kl_peer_question q = {.node = c->relayed_to, .name = "postgres/run", .text = kl_buf_view(&question)};
+    if (question.failed) {
+        r->x.rc = kl_fail(&r->x.err, KL_E_TOO_LARGE, "the statement is too large to be passed on to the leader");
+    } else if (ask(c->loop->net, q, r->x.timeout_ms > 0 ? r->x.timeout_ms + MARGIN_MS : UNLIMITED_MS, &answer,
+                   &problem) != KL_OK) {
+        explain_silence(r, &problem);
+    } else if (!kl_pg_answer_decode(r, kl_buf_view(&answer))) {
+        kl_fail(&problem, KL_E_TOO_LARGE, "its answer is too large for this server's memory, or cannot be read");
+        explain_silence(r, &problem);
+    }
+    kl_buf_deinit(&question);
+    kl_buf_deinit(&answer);
+    t->run = come_back;
+    kl_loop_post(c->loop->loop, t);
+}
+
+uint16_t kl_net__pg_relay_target(const struct kl_net *n) {
+    struct kl_cluster_state s;
+    if (n->relay == NULL || kl_cluster_may_read(cluster_of(n))) {
+        return 0;
+    }
+    kl_cluster_state(cluster_of(n), &s);
+    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
+    return leader != NULL && leader != &s.members[0] && kl_cluster_is_heard(leader) ? leader->node : 0;
+}
+
+void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader) {
+    struct kl_exec *x = &c->request->x;
+    c->relayed_to = leader;
+    c->relaying = (struct kl_turn){.task.run = ask_leader, .owner = kl_slice_hash(x->session.user)};
+    enum kl_rc rc = kl_pool_post_turn(c->loop->net->relay->statements, &c->relaying);
+    if (rc != KL_OK) {
+        c->relayed_to = 0;
+        x->rc = kl_fail(&x->err, rc, "the server is overloaded, try again");
+        x->done(x);
+    }
+}
+
+/* ---- begin and end ---- */
+
+void kl_net__pg_relay_start(struct kl_net *n) {
+    if (cluster_of(n) == NULL) {
+        return;
+    }
+    struct kl_net__pg_relay *state = n->relay = kl_xcalloc(1, sizeof *state);
+    state->statements = kl_pool_new(&(struct kl_pool_options){
+        .name = "pg-relay", .threads = THREADS, .share = THREADS * 3 / 4, .capacity = n->o.max_connections});
+    state->notes = kl_pool_new(&(struct kl_pool_options){.name = "pg-cancel", .threads = 2, .capacity = 1024});
+    pthread_mutex_init(&state->lock, NULL);
+    kl_peer_serve(cluster_of(n), &(struct kl_peer_source){.kind = "postgres", .answer = answer_question, .ctx = n});
+}
+
+void kl_net__pg_relay_free(struct kl_net *n) {
+    if (n->relay != NULL) {
+        kl_pool_free(n->relay->statements);
+        kl_pool_free(n->relay->notes);
+        kl_map_deinit(&n->relay->running);
+        pthread_mutex_destroy(&n->relay->lock);
+        free(n->relay);
+    }
+}

@@ -1,0 +1,348 @@
+/* A request as bytes, for the leader of a cluster, and its answer. Integers are little-endian; `s` is a LEB128 length
+ * and bytes.
+ *
+ *   request  u8 format 1 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
+ *            | s database | s settings | s transaction | s role to act as | u8 flags | i64 timeout
+ *            | s sql | u16 n | values | describes: u16 n, types; else: u8 described | columns | u8 for each: binary
+ *   answer   u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
+ *            | s settings | after success, describes: u16 n, types, columns; else: columns | s tag | s notice | s rows
+ *   columns  u8 has rows | u16 n | for each: s name, type
+ *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
+ *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
+ *
+ * Rows come back as the DataRow messages that the client gets. Members trust each other: lengths are checked, values
+ * are not. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define FORMAT 1
+
+enum {
+    ACTS_FOR_ALL = 1,
+    BEGUN = 2,
+    IMPLICIT = 4,
+    READ_COMMITTED = 8,
+    READ_ONLY = 16,
+    SETS_TIMEOUT = 32,
+    DESCRIBES = 64
+};
+
+/* What is read is copied into the arena. Without room there, the reader has failed. */
+struct source {
+    struct kl_reader r;
+    struct kl_arena *arena;
+};
+
+static void *read_array(struct source *from, size_t n, size_t size) {
+    void *array = from->r.failed ? NULL : kl_arena_calloc(from->arena, n + 1, size);
+    from->r.failed |= array == NULL;
+    return array;
+}
+
+static struct kl_slice read_text(struct source *from) {
+    struct kl_slice text = kl_arena_dup(from->arena, kl_read_lstr(&from->r));
+    from->r.failed |= text.ptr == NULL;
+    return text.ptr != NULL ? text : KL_S("");
+}
+
+static void read_into(struct source *from, char *to, size_t size) {
+    struct kl_slice text = kl_read_lstr(&from->r);
+    snprintf(to, size, "%.*s", KL_FMT(kl_slice_head(text, size)));
+}
+
+/* ---- types, columns, values ---- */
+
+static void put_type(struct kl_buf *out, struct kl_type t) {
+    kl_buf_append(out, (uint8_t[]){t.id, t.precision, t.scale, t.pg}, 4);
+    kl_buf_le16(out, t.dim);
+}
+
+static struct kl_type read_type(struct kl_reader *r) {
+    struct kl_type t = {.id = kl_read_u8(r)};
+    t.precision = kl_read_u8(r);
+    t.scale = kl_read_u8(r);
+    t.pg = kl_read_u8(r);
+    t.dim = kl_read_le16(r);
+    return t;
+}
+
+static void put_types(struct kl_buf *out, const struct kl_description *d) {
+    kl_buf_le16(out, (uint16_t)d->n_params);
+    for (size_t i = 0; i < d->n_params; i++) {
+        put_type(out, d->params[i]);
+    }
+}
+
+static void read_types(struct source *from, struct kl_description *d) {
+    d->n_params = kl_read_le16(&from->r);
+    struct kl_type *types = read_array(from, d->n_params, sizeof *types);
+    for (size_t i = 0; i < d->n_params && !from->r.failed; i++) {
+        types[i] = read_type(&from->r);
+    }
+    d->params = types;
+}
+
+static void put_columns(struct kl_buf *out, bool has_rows, const struct kl_sink_col *cols, size_t n) {
+    kl_buf_u8(out, has_rows);
+    kl_buf_le16(out, (uint16_t)n);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_lstr(out, cols[i].name);
+        put_type(out, cols[i].type);
+    }
+}
+
+static const struct kl_sink_col *read_columns(struct source *from, bool *ret_has_rows, size_t *ret_n) {
+    *ret_has_rows = kl_read_u8(&from->r) != 0;
+    size_t n = kl_read_le16(&from->r);
+    struct kl_sink_col *cols = read_array(from, n, sizeof *cols);
+    for (size_t i = 0; i < n && !from->r.failed; i++) {
+        cols[i].name = read_text(from);
+        cols[i].type = read_type(&from->r);
+    }
+    *ret_n = from->r.failed ? 0 : n;
+    return cols;
+}
+
+static void put_value(struct kl_buf *out, const struct kl_val *v) {
+    kl_buf_append(out, (uint8_t[]){v->type, v->null, v->scale, v->flags}, 4);
+    if (!v->null && kl_type_repr(v->type) >= KL_REPR_TEXT) {
+        kl_buf_lstr(out, kl_val_slice(v));
+    } else if (!v->null) {
+        kl_buf_append(out, &v->dec, sizeof v->dec);
+    }
+}
+
+static struct kl_val read_value(struct source *from) {
+    struct kl_val v = {.type = kl_read_u8(&from->r)};
+    v.null = kl_read_u8(&from->r) != 0;
+    v.scale = kl_read_u8(&from->r);
+    v.flags = kl_read_u8(&from->r);
+    if (!v.null && kl_type_repr(v.type) >= KL_REPR_TEXT) {
+        struct kl_slice bytes = read_text(from);
+        v.s = bytes.ptr;
+        v.len = (uint32_t)bytes.len;
+    } else if (!v.null) {
+        v.dec.lo = kl_read_le64(&from->r);
+        v.dec.hi = (int64_t)kl_read_le64(&from->r);
+    }
+    return v;
+}
+
+static void put_settings(struct kl_buf *out, const struct kl_exec *x) {
+    struct kl_buf bytes = {0};
+    kl_settings_encode(x->session.connection->settings, &bytes);
+    kl_buf_lstr(out, kl_buf_view(&bytes));
+    kl_buf_deinit(&bytes);
+}
+
+/* ---- the request ---- */
+
+void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
+    const struct kl_exec *x = &r->x;
+    const struct kl_session *s = &x->session;
+    kl_buf_u8(out, FORMAT);
+    kl_buf_lstr(out, s->user);
+    kl_buf_u8(out, (uint8_t)s->role);
+    kl_buf_lstr(out, s->claims);
+    kl_buf_lstr(out, s->client_ip);
+    kl_buf_lstr(out, s->request_id);
+    kl_buf_lstr(out, s->ns);
+    kl_buf_le32(out, (uint32_t)s->connection->id);
+    kl_buf_lstr(out, s->connection->database);
+    put_settings(out, x);
+    kl_buf_lstr(out, x->transaction_id);
+    kl_buf_lstr(out, x->role);
+    kl_buf_u8(out, (uint8_t)(s->acts_for_all * ACTS_FOR_ALL | x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
+                             x->block.read_committed * READ_COMMITTED | x->block.read_only * READ_ONLY |
+                             x->sets_timeout * SETS_TIMEOUT | (x->describe != NULL) * DESCRIBES));
+    kl_buf_le64(out, (uint64_t)x->timeout_ms);
+    kl_buf_lstr(out, r->part.sql);
+    kl_buf_le16(out, (uint16_t)r->part.n_params);
+    out->failed |= r->part.n_params > UINT16_MAX;
+    for (size_t i = 0; i < r->part.n_params; i++) {
+        put_value(out, &r->part.params[i]);
+    }
+    if (x->describe != NULL) {
+        put_types(out, x->describe);
+        return;
+    }
+    size_t n = r->result->described ? r->result->n_cols : 0;
+    kl_buf_u8(out, r->result->described);
+    put_columns(out, r->result->described && r->result->has_rows, r->result->cols, n);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_u8(out, r->result->binary != NULL && r->result->binary[i]);
+    }
+}
+
+static void read_caller(struct source *from, struct kl_pg_relayed *p) {
+    struct kl_session *s = &p->request.x.session;
+    s->user = s->actor = read_text(from);
+    s->role = s->actor_role = (enum kl_role)kl_read_u8(&from->r);
+    s->claims = read_text(from);
+    s->client_ip = read_text(from);
+    s->request_id = read_text(from);
+    s->ns = read_text(from);
+    s->connection = &p->connection;
+    p->connection.id = (int32_t)kl_read_le32(&from->r);
+    p->connection.database = read_text(from);
+    from->r.failed |= !kl_settings_decode(p->connection.settings, kl_read_lstr(&from->r)) || s->role > KL_ROLE_SYSTEM ||
+                      kl_user_id_check(s->user, NULL) != KL_OK;
+}
+
+static void read_statement(struct source *from, struct kl_pg_request *r) {
+    struct kl_exec *x = &r->x;
+    x->transaction_id = read_text(from);
+    x->role = read_text(from);
+    unsigned flags = kl_read_u8(&from->r);
+    x->session.acts_for_all = flags & ACTS_FOR_ALL;
+    x->block = (struct kl_exec_block){.begun = flags & BEGUN,
+        .implicit = flags & IMPLICIT,
+        .read_committed = flags & READ_COMMITTED,
+        .read_only = flags & READ_ONLY};
+    x->sets_timeout = flags & SETS_TIMEOUT;
+    x->describe = flags & DESCRIBES ? &r->description : NULL;
+    x->timeout_ms = (int64_t)kl_read_le64(&from->r);
+    r->part.sql = read_text(from);
+    r->part.n_params = kl_read_le16(&from->r);
+    struct kl_val *vals = read_array(from, r->part.n_params, sizeof *vals);
+    for (size_t i = 0; i < r->part.n_params && !from->r.failed; i++) {
+        vals[i] = read_value(from);
+    }
+    r->part.params = vals;
+}
+
+static void read_promise(struct source *from, struct kl_pg_result *r) {
+    r->described = kl_read_u8(&from->r) != 0;
+    r->cols = read_columns(from, &r->has_rows, &r->n_cols);
+    bool *binary = read_array(from, r->n_cols, sizeof *binary);
+    for (size_t i = 0; i < r->n_cols && !from->r.failed; i++) {
+        binary[i] = kl_read_u8(&from->r) != 0;
+    }
+    r->binary = r->described ? binary : NULL;
+}
+
+struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes) {
+    struct kl_pg_relayed *p = kl_xcalloc(1, sizeof *p);
+    struct kl_pg_request *r = &p->request;
+    struct source from = {.arena = &p->texts};
+    kl_arena_init(&p->texts, 2 * bytes.len + ((size_t)16 << 20));
+    kl_arena_init(&p->arena, 0);
+    kl_buf_init(&p->result.rows, max_result_bytes);
+    kl_wire__result_init(&p->result, &p->arena);
+    p->connection.settings = kl_settings_new();
+    kl_reader_init(&from.r, bytes);
+    from.r.failed |= kl_read_u8(&from.r) != FORMAT;
+    read_caller(&from, p);
+    read_statement(&from, r);
+    if (r->x.describe != NULL) {
+        read_types(&from, r->x.describe);
+    } else {
+        read_promise(&from, &p->result);
+    }
+    if (from.r.failed || from.r.ptr != from.r.end) {
+        kl_pg_relayed_free(p);
+        return NULL;
+    }
+    kl_charge_begin(&p->charge, budget, r->x.session.user);
+    r->x.charge = p->arena.charge = p->result.rows.charge = &p->charge;
+    r->result = &p->result;
+    r->result->x = &r->x;
+    r->x.parts = &r->part;
+    r->x.n_parts = 1;
+    r->x.keep_transaction = r->x.passed_on = true;
+    r->x.sink = &p->result.sink;
+    r->x.arena = &p->arena;
+    return p;
+}
+
+void kl_pg_relayed_free(struct kl_pg_relayed *p) {
+    kl_buf_deinit(&p->result.rows);
+    kl_arena_deinit(&p->arena);
+    kl_charge_end(&p->charge);
+    kl_arena_deinit(&p->texts);
+    kl_settings_free(p->connection.settings);
+    free(p);
+}
+
+/* ---- the answer ---- */
+
+void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out) {
+    const struct kl_exec *x = &r->x;
+    kl_buf_u8(out, FORMAT);
+    kl_buf_lstr(out, kl_slice_str(kl_rc_name(x->rc))); /* its number may differ between releases */
+    kl_buf_lstr(out, kl_slice_str(kl_err_sqlstate(&x->err, x->rc)));
+    kl_buf_le32(out, (uint32_t)x->err.position);
+    kl_buf_lstr(out, kl_slice_str(x->err.msg));
+    kl_buf_lstr(out, kl_slice_str(x->err.hint));
+    kl_buf_lstr(out, x->transaction_id);
+    kl_buf_lstr(out, x->session.ns);
+    put_settings(out, x);
+    if (x->rc == KL_OK && x->describe != NULL) {
+        put_types(out, x->describe);
+        put_columns(out, x->describe->has_rows, x->describe->cols, x->describe->n_cols);
+    } else if (x->rc == KL_OK) {
+        put_columns(out, r->result->has_rows, r->result->cols, r->result->n_cols);
+        kl_buf_lstr(out, kl_slice_str(r->result->tag));
+        kl_buf_lstr(out, r->result->notice);
+        kl_buf_lstr(out, kl_buf_view(&r->result->rows));
+    }
+}
+
+static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
+    struct kl_slice name = kl_read_lstr(&from->r);
+    struct kl_err *err = &r->x.err;
+    int rc = 0;
+    while (rc < KL_E_COUNT_ && !kl_slice_eq_str(name, kl_rc_name((enum kl_rc)rc))) {
+        rc++;
+    }
+    kl_err_clear(err);
+    read_into(from, r->sqlstate, sizeof r->sqlstate);
+    err->position = (int)kl_read_le32(&from->r);
+    read_into(from, err->msg, sizeof err->msg);
+    read_into(from, err->hint, sizeof err->hint);
+    return err->rc = rc < KL_E_COUNT_ ? (enum kl_rc)rc : KL_E_INTERNAL;
+}
+
+/* They are sent by their lengths. */
+static bool are_messages(struct kl_slice rows) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, rows); !r.failed && r.ptr != r.end;) {
+        kl_read_u8(&r);
+        kl_read_bytes(&r, (size_t)kl_read_be32(&r) - 4);
+    }
+    return !r.failed;
+}
+
+static void read_result(struct source *from, struct kl_pg_result *r) {
+    from->arena = r->arena;
+    r->cols = read_columns(from, &r->has_rows, &r->n_cols);
+    read_into(from, r->tag, sizeof r->tag);
+    r->notice = read_text(from);
+    struct kl_slice rows = kl_read_lstr(&from->r);
+    kl_buf_clear(&r->rows);
+    kl_buf_slice(&r->rows, rows);
+    from->r.failed |= r->rows.failed || !are_messages(rows);
+}
+
+bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes) {
+    struct kl_exec *x = &r->x;
+    struct source from = {.arena = x->arena};
+    kl_reader_init(&from.r, bytes);
+    from.r.failed |= kl_read_u8(&from.r) != FORMAT;
+    x->rc = read_error(&from, r);
+    struct kl_slice id = read_text(&from), ns = read_text(&from), settings = kl_read_lstr(&from.r);
+    if (from.r.failed || !kl_settings_decode(x->session.connection->settings, settings)) {
+        return false;
+    }
+    x->transaction_id = id;
+    x->session.ns = ns;
+    if (x->rc == KL_OK && x->describe != NULL) {
+        read_types(&from, x->describe);
+        x->describe->cols = read_columns(&from, &x->describe->has_rows, &x->describe->n_cols);
+    } else if (x->rc == KL_OK) {
+        read_result(&from, r->result);
+    }
+    return !from.r.failed && from.r.ptr == from.r.end;
+}
