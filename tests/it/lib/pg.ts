@@ -142,6 +142,7 @@ export class Postgres {
     readonly dir: string, // with its socket
     private readonly child: ChildProcess,
     readonly version: string,
+    private readonly port: string,
   ) {}
 
   // Why there is no PostgreSQL here; undefined when there is one. `make test` installs it.
@@ -155,7 +156,7 @@ export class Postgres {
   }
 
   // Text compares by bytes, lower() knows Unicode, as here. Nothing has to outlive the test.
-  static async start(): Promise<Postgres> {
+  static async start(more: string[] = []): Promise<Postgres> {
     const bin = binaries()!;
     const who = process.getuid!() === 0 ? owner() : undefined;
     const dir = mkdtempSync('/tmp/kalamdb-pg-'); // short: a socket's path has little room
@@ -173,12 +174,12 @@ export class Postgres {
     }
     const settings = [
       'listen_addresses=', `unix_socket_directories=${dir}`, 'fsync=off', 'timezone=UTC', 'statement_timeout=20s',
-      'jit=off', 'max_parallel_workers_per_gather=0'
+      'jit=off', 'max_parallel_workers_per_gather=0', ...more
     ];
     const child = spawn(join(bin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])],
       { ...options, stdio: ['ignore', 'ignore', 'pipe'] });
     const version = readFileSync(join(data, 'PG_VERSION'), 'utf8').trim();
-    const instance = new Postgres(dir, child, version);
+    const instance = new Postgres(dir, child, version, more.find((s) => s.startsWith('port='))?.slice(5) ?? '5432');
     instances.add(instance);
     await instance.ready();
     return instance;
@@ -199,7 +200,7 @@ export class Postgres {
     throw new Error(`PostgreSQL is not ready after 30 s: ${log}`);
   }
   get socket(): string {
-    return join(this.dir, '.s.PGSQL.5432');
+    return join(this.dir, `.s.PGSQL.${this.port}`);
   }
 
   async connect(): Promise<PgClient> {

@@ -2,9 +2,17 @@
 import { createHash, createHmac, pbkdf2Sync, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createConnection, type Socket } from 'node:net';
+import { networkInterfaces } from 'node:os';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
 
 export const PASSWORD = 'Long-Enough-7!'; // of Server.createUser
+
+/** An address of this machine that the server takes for another machine's. */
+export const remoteAddress =
+  Object.values(networkInterfaces()).flat().find((i) => i!.family === 'IPv4' && !i!.internal)?.address;
+
+export const ENDLESS =
+  'SELECT count(*) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b(i) WHERE md5(i::text) = a::text';
 
 export const int16 = (n: number) => Buffer.from([n >> 8, n]);
 export const int32 = (n: number) => Buffer.from([n >> 24, n >> 16, n >> 8, n]);
@@ -26,7 +34,8 @@ export const parse = (sql: string, name = '', oids: number[] = []) =>
 /** A Buffer goes in binary. */
 export const bind = (values: Value[] = [], statement = '', portal = '', resultFormats: number[] = []) =>
   message('B', text(portal), text(statement), int16(values.length), ...values.map((v) => int16(+Buffer.isBuffer(v))),
-    int16(values.length), ...values.flatMap((v) => (v === null ? [int32(-1)] : [int32(Buffer.from(v).length), Buffer.from(v)])),
+    int16(values.length),
+      ...values.flatMap((v) => (v === null ? [int32(-1)] : [int32(Buffer.from(v).length), Buffer.from(v)])),
     int16(resultFormats.length), ...resultFormats.map(int16));
 export const describe = (kind: 'S' | 'P', name = '') => message('D', Buffer.from(kind), text(name));
 export const execute = (portal = '', rows = 0) => message('E', text(portal), int32(rows));
@@ -86,7 +95,7 @@ export interface Login {
   parameters?: Record<string, string>;
   tls?: boolean;
   binding?: Buffer; // in place of the certificate's hash
-  host?: string;
+  from?: string; // the client's own address
 }
 export type Address = { port: number } | string; // a server, or the path of a Unix socket
 
@@ -103,15 +112,16 @@ export class Wire {
   }
 
   /** Nothing is sent. */
-  static async open(to: Address, host = '127.0.0.1'): Promise<Wire> {
-    const socket = typeof to === 'string' ? createConnection(to) : createConnection({ port: to.port, host, noDelay: true });
+  static async open(to: Address, from?: string): Promise<Wire> {
+    const socket = typeof to === 'string' ? createConnection(to)
+      : createConnection({ port: to.port, host: '127.0.0.1', localAddress: from, noDelay: true });
     await once(socket, 'connect');
     return new Wire(socket);
   }
 
   /** Throws a WireError when it is refused. */
   static async connect(to: Address, login: Login): Promise<Wire> {
-    const wire = await Wire.open(to, login.host);
+    const wire = await Wire.open(to, login.from);
     try {
       await (login.tls ? wire.startTls() : undefined);
       wire.send(startup({ user: login.user, ...login.parameters }));
@@ -211,7 +221,8 @@ export class Wire {
     const hmac = (key: Buffer, data: string) => createHmac('sha256', key).update(data).digest();
     const sha = (data: Buffer) => createHash('sha256').update(data).digest();
     const salted = pbkdf2Sync(login.password ?? PASSWORD, Buffer.from(salt, 'base64'), +rounds, 32, 'sha256');
-    const binding = plus ? (login.binding ?? sha((this.socket as TLSSocket).getPeerCertificate().raw)) : Buffer.alloc(0);
+    const binding =
+      plus ? (login.binding ?? sha((this.socket as TLSSocket).getPeerCertificate().raw)) : Buffer.alloc(0);
     const final = `c=${Buffer.concat([Buffer.from(header), binding]).toString('base64')},r=${nonce}`;
     const exchange = `${bare},${first},${final}`;
     const key = hmac(salted, 'Client Key');

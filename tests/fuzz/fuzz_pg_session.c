@@ -1,0 +1,152 @@
+/* Any bytes as a client of PostgreSQL's protocol, against an owner that lets everybody in and a stand-in for the engine
+ * whose requests go through the codec of a cluster's relay. No crash and no leak; what the server says is whole
+ * messages; no transaction is left open; and it says the same however the bytes are cut and whenever work ends.
+ *
+ * The first byte chooses where the rest begins: bit 0, after a login; bit 1, SCRAM in place of a password. */
+#include "pg/pg.h"
+
+#include <stdlib.h>
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+struct owner {
+    struct kl_pg *session;
+    bool scram, later, in_transaction;
+    struct kl_pg_request *pending;
+    struct kl_buf said;
+};
+
+static bool has(struct kl_slice sql, const char *part) { return memmem(sql.ptr, sql.len, part, strlen(part)) != NULL; }
+
+/* A text with SELECT has three rows, one with "fail" fails, and one with INSERT needs a transaction. */
+static void run_engine(struct owner *o, struct kl_pg_request *r) {
+    static const struct kl_sink_col cols[] = {{.name = {"n", 1}, .type.id = KL_T_INT}};
+    static const struct kl_type params[] = {{.id = KL_T_INT}, {.id = KL_T_TEXT}};
+    struct kl_exec *x = &r->x;
+    struct kl_slice sql = r->part.sql;
+    x->rc = has(sql, "fail") ? kl_fail_at(&x->err, KL_E_EXEC, 3, "it fails") : KL_OK;
+    if (x->describe != NULL) {
+        *x->describe = (struct kl_description){.params = params,
+            .n_params = (size_t)has(sql, "$1") + (size_t)has(sql, "$2"),
+            .has_rows = has(sql, "SELECT"),
+            .cols = cols,
+            .n_cols = has(sql, "SELECT")};
+        return;
+    }
+    KL_ASSERT(o->in_transaction == (x->transaction_id.len > 0));
+    bool ends = kl_slice_eq_str(sql, "COMMIT") || kl_slice_eq_str(sql, "ROLLBACK");
+    o->in_transaction = !ends && (o->in_transaction || (x->block.begun && has(sql, "INSERT")));
+    x->transaction_id = o->in_transaction ? KL_S("t") : KL_SLICE_NONE;
+    strcpy(r->result->tag, "SELECT 3");
+    if (x->rc == KL_OK && has(sql, "SELECT")) {
+        x->rc = x->sink->begin(x->sink, cols, 1, &x->err);
+        for (int i = 0; i < 3 && x->rc == KL_OK; i++) {
+            x->rc = x->sink->row(x->sink, &(struct kl_val){.type = KL_T_INT, .i = i}, &x->err);
+        }
+    }
+}
+
+static void finish(struct owner *o, struct kl_pg_request *r) {
+    struct kl_buf bytes = {0};
+    kl_pg_request_encode(r, &bytes);
+    struct kl_pg_relayed *there = kl_pg_relayed_decode(kl_buf_view(&bytes), NULL, 1 << 16);
+    KL_ASSERT(there != NULL);
+    run_engine(o, &there->request);
+    kl_buf_clear(&bytes);
+    kl_pg_answer_encode(&there->request, &bytes);
+    kl_pg_relayed_free(there);
+    KL_ASSERT(kl_pg_answer_decode(r, kl_buf_view(&bytes)));
+    kl_buf_deinit(&bytes);
+    r->x.done(&r->x);
+}
+
+static void exec(void *ctx, struct kl_pg_request *r) {
+    struct owner *o = ctx;
+    if (o->later) {
+        o->pending = r;
+    } else {
+        finish(o, r);
+    }
+}
+
+static void find_account(void *ctx, struct kl_slice user) {
+    struct owner *o = ctx;
+    kl_pg_challenge(o->session, o->scram ? &(struct kl_scram){0} : NULL, KL_S("certificate"));
+}
+
+static void log_in(void *ctx, const struct kl_pg_login *l) {
+    struct owner *o = ctx;
+    KL_ASSERT(!l->proven);
+    kl_pg_accept(o->session, &(struct kl_session){.user = KL_S("alice"), .role = KL_ROLE_USER});
+}
+
+static bool start_tls(void *ctx) { return false; }
+static void cancel(void *ctx, int32_t id, uint32_t key) {}
+static uint64_t catalog_version(void *ctx) { return 1; }
+static bool has_namespace(void *ctx, struct kl_slice name) { return name.len % 2 == 0; }
+static void wake(void *ctx) {}
+
+static void settle(struct owner *o) {
+    for (bool more = true; more;) {
+        more = kl_pg_run(o->session);
+        struct kl_slice out = kl_pg_output(o->session);
+        struct kl_pg_request *r = o->pending;
+        kl_buf_slice(&o->said, out);
+        kl_pg_sent(o->session, out.len);
+        o->pending = NULL;
+        if (r != NULL) {
+            finish(o, r);
+        }
+        more = more || out.len > 0 || r != NULL;
+    }
+}
+
+static struct kl_buf converse(uint8_t mode, struct kl_slice in, size_t step) {
+    static const struct kl_pg_ops ops = {
+        start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace, wake};
+    struct owner o = {.scram = (mode & 3) == 2, .later = step == 1};
+    o.session = kl_pg_new(
+        &(struct kl_pg_options){.ops = &ops, .ctx = &o, .max_message_bytes = 1 << 16, .max_result_bytes = 1 << 16});
+    if (mode & 1) {
+        kl_pg_input(o.session, KL_S("\0\0\0\x10\0\3\0\0user\0a\0\0p\0\0\0\6x\0"));
+    }
+    for (size_t at = 0; at < in.len; at += step) {
+        kl_pg_input(o.session, kl_slice_head(kl_slice_from(in, at), step));
+        settle(&o);
+    }
+    kl_pg_end(o.session, NULL, NULL);
+    settle(&o);
+    KL_ASSERT(kl_pg_is_over(o.session) && !o.in_transaction);
+    kl_pg_free(o.session);
+    return o.said;
+}
+
+static void check_messages(struct kl_slice said) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, said); r.ptr != r.end;) {
+        uint8_t type = kl_read_u8(&r);
+        struct kl_slice body = kl_read_bytes(&r, (size_t)kl_read_be32(&r) - 4);
+        KL_ASSERT(!r.failed && strchr("RSKZTDCENIst123nvGHdcA", type) != NULL);
+        KL_ASSERT((type != 'E' && type != 'N') || kl_utf8_valid(body));
+    }
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
+    if (size < 2 || size > 1 << 16) {
+        return 0;
+    }
+    struct kl_slice in = kl_slice(data + 1, size - 1);
+    struct kl_buf whole = converse(data[0], in, in.len), cut = converse(data[0], in, 1);
+    if (data[0] & 1) { /* before the login there are nonces, and the one byte that answers a request for TLS */
+        check_messages(kl_buf_view(&whole));
+        KL_ASSERT(kl_slice_eq(kl_buf_view(&whole), kl_buf_view(&cut)));
+    }
+    kl_buf_deinit(&whole);
+    kl_buf_deinit(&cut);
+    struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16);
+    if (relayed != NULL) {
+        (void)kl_pg_answer_decode(&relayed->request, in);
+        kl_pg_relayed_free(relayed);
+    }
+    return 0;
+}

@@ -1,0 +1,90 @@
+// PostgreSQL's clients at the servers of a cluster: any server takes the connection, and keeps it when the leader goes.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.js';
+import { scrape } from './lib/metrics.js';
+import { eventually } from './lib/random.js';
+import type { Server } from './lib/server.js';
+import { ENDLESS, Wire, bind, describe, execute, int32, parse, run, sync } from './lib/wire.js';
+
+const insert = (id: number) => `INSERT INTO t VALUES (${id}, 0)`;
+const ids = async (wire: Wire) => (await wire.rows('SELECT id FROM t ORDER BY id')).flat().join();
+
+let nodes: Server[], leader: Server, followers: Server[];
+const connect = (to: Server) => Wire.connect(to, { user: 'admin' });
+async function findRoles(): Promise<void> {
+  leader = await findLeader(nodes);
+  followers = nodes.filter((n) => n !== leader && n.alive());
+}
+
+before(async () => {
+  nodes = await startCluster();
+  await untilWhole(nodes);
+  await findRoles();
+  await leader.createUser('admin', 'dba');
+  await leader.createUser('alice');
+});
+after(() => Promise.all(nodes.map((n) => n.stop())));
+
+test('at a follower, writes and transactions reach the leader, and reads stay', async () => {
+  const [wire, other] = await Promise.all(followers.map(connect));
+  await wire.rows('BEGIN; CREATE TABLE t (id INT PRIMARY KEY, n INT)');
+  assert.deepEqual(await wire.ask(parse('INSERT INTO t VALUES ($1, $2) RETURNING id, n'), describe('S'),
+    bind([int32(1), '0'], '', '', [1, 0]), execute(), sync),
+  ['1', 't 23,23', 'T id:23,n:23', '2', 'D x00000001,0', 'C INSERT 0 1', 'Z T']);
+  assert.deepEqual(await wire.ask(`SAVEPOINT s; ${insert(1)}`), ['C SAVEPOINT', 'E 23505', 'Z E']);
+  await wire.rows("ROLLBACK TO s; SET app.a = 'here'");
+  await wire.rows("SELECT set_config('app.b', current_setting('app.a') || ' and there', false); COMMIT");
+  assert.equal(await wire.value('SHOW app.b'), 'here and there');
+  assert.deepEqual((await wire.ask(run(insert(2)), run(insert(1)), sync)).slice(-2), ['E 23505', 'Z I']);
+  await wire.rows(insert(3));
+  const forwarded = async () => (await scrape(followers[1].url)).get('cluster_forwarded_total{result="answered"}');
+  const before = await forwarded();
+  await other.rows('BEGIN');
+  assert.equal(await ids(other), '1,3');
+  await other.rows('COMMIT');
+  assert.equal(await forwarded(), before);
+  assert.equal(await other.value('SET ROLE alice; SELECT current_user'), 'alice');
+});
+
+test('transactions at all servers take turns on one row', async () => {
+  const clients = await Promise.all(Array.from({ length: 12 }, (_, i) => connect(nodes[i % 3])));
+  await Promise.all(clients.map(async (wire) => {
+    for (const sql of Array(3).fill(['BEGIN', 'UPDATE t SET n = n + 1 WHERE id = 1', 'COMMIT']).flat()) {
+      await wire.rows(sql);
+    }
+  }));
+  assert.equal(await clients[0].value('SELECT n FROM t WHERE id = 1'), '36');
+});
+
+test('a cancel request at a third server ends a statement that runs at the leader', async () => {
+  const wire = await connect(followers[0]);
+  await wire.rows(`BEGIN; ${insert(4)}`);
+  const answer = wire.ask(ENDLESS);
+  const running = async () => (await leader.root().rows("SELECT 1 FROM system.queries WHERE user_id = 'admin'")).length;
+  await eventually(async () => assert.equal(await running(), 1));
+  await wire.cancel(followers[1]);
+  assert.deepEqual(await answer, ['E 57014', 'Z E']);
+  wire.close();
+  await eventually(async () => assert.deepEqual(await leader.root().rows('SELECT 1 FROM system.transactions'), []));
+});
+
+test('a new leader costs the open transactions, whole, and no connection', async () => {
+  const [there, goesOn, commits] = await Promise.all([leader, followers[0], followers[1]].map(connect));
+  await Promise.all([there, goesOn, commits].map((wire, i) => wire.rows(`BEGIN; ${insert(10 + i)}`)));
+  await makeLeader(followers[0]);
+  await findRoles();
+  assert.deepEqual(await there.ask(insert(13)), ['E 40001', 'Z E']);
+  assert.deepEqual(await goesOn.ask(insert(14)), ['E 40001', 'Z E']);
+  assert.deepEqual(await commits.ask('COMMIT'), ['E 40001', 'Z I']);
+  assert.deepEqual(await there.ask('COMMIT'), ['C ROLLBACK', 'Z I']);
+  await there.rows(`BEGIN; ${insert(15)}; COMMIT`);
+  assert.equal(await ids(commits), '1,3,15');
+
+  await there.rows(`BEGIN; ${insert(16)}`);
+  await leader.kill();
+  assert.deepEqual(await there.ask(insert(17)), ['E 40001', 'Z E']);
+  await findRoles();
+  await there.rows(`ROLLBACK; ${insert(18)}`);
+  assert.equal(await ids(commits), '1,3,15,18');
+});
