@@ -17,11 +17,20 @@ const char *kl_role_name(enum kl_role r); /* "dba" */
 bool kl_role_parse(struct kl_slice s, enum kl_role *ret);
 static inline bool kl_role_is_admin(enum kl_role r) { return r >= KL_ROLE_DBA; }
 
+/* The ids that sequences have given to a client last, for currval() and lastval(). The newest comes first. */
+struct kl_last_ids {
+    struct kl_last_id {
+        uint32_t table, column; /* table 0: none */
+        int64_t value;
+    } of[16];
+};
+
 /* A connection that speaks PostgreSQL's protocol. It outlives its requests, and changes only between them. */
 struct kl_connection {
     int32_t id;                   /* what pg_backend_pid() gives */
     struct kl_slice database;     /* the name that the client asked for */
     struct kl_settings *settings; /* sql/settings/settings.h; its statements may change them */
+    struct kl_last_ids last_ids;  /* the engine's: the request under way writes it */
 };
 
 /* The caller of a statement. Slices are borrowed for the life of the request. */
@@ -35,6 +44,7 @@ struct kl_session {
     struct kl_slice claims; /* of `user`, as a JSON object: what auth.jwt() gives. Empty: none are known */
     bool acts_for_all;      /* a service account that is known not to be bound to names */
     const struct kl_connection *connection; /* NULL: over HTTP or a WebSocket */
+    struct kl_sequence_calls *sequences;    /* of the request that the statement is part of; NULL: of none */
 };
 
 /* ---- users ---- */

@@ -53,12 +53,14 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
         .ordinal = n->spec.next_ordinal,
         .name = kl_arena_dup(n->arena, def->name).ptr,
         .type = def->type,
+        .declared = def->declared,
         .nullable = def->nullable};
     if (!c->name) {
         return kl_catalog__too_large(err);
     }
     KL_TRY(kl_catalog__default_fit(def, n->arena, &c->def, err));
     KL_TRY(kl_val_cast(&alter->missing, def->type, KL_CAST_ASSIGN, n->arena, &c->missing, err));
+    KL_TRY(kl_declared_fit(&c->declared, &c->missing, err));
     n->n_cols++;
     n->spec.next_column_id++;
     n->spec.next_ordinal++;
@@ -118,6 +120,26 @@ static enum kl_rc refuse_used(
     return kl_catalog__refuse_in_filter(n->catalog, t, kl_slice_str(c->name), what, err);
 }
 
+/* Indexes and conditions go with a column of theirs. */
+static enum kl_rc drop_users(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
+    struct kl_table *t = &n->spec;
+    size_t indexes = 0, checks = 0;
+    KL_TRY(kl_catalog__room(t, 0, 0, n->arena, err));
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (!index_uses(&t->indexes[i], c->id)) {
+            t->indexes[indexes++] = t->indexes[i];
+        }
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        if (!kl_catalog__check_uses(t->checks[i].expr, kl_slice_str(c->name))) {
+            t->checks[checks++] = t->checks[i];
+        }
+    }
+    t->n_indexes = indexes;
+    t->n_checks = checks;
+    return KL_OK;
+}
+
 static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));
@@ -127,6 +149,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     if (n->n_cols == 1) {
         return kl_fail(err, KL_E_EXEC, "Column '%s' is the last column and cannot be dropped", n->cols[i].name);
     }
+    KL_TRY(drop_users(n, &n->cols[i], err));
     KL_TRY(refuse_used(n, &n->cols[i], "be dropped", err));
     KL_TRY(kl_catalog__drop_keys_of_column(&n->spec, n->cols[i].id, n->arena, err));
     n->n_cols--;
@@ -181,6 +204,8 @@ bool kl_default_fits(enum kl_default_kind kind, struct kl_type t) {
         return kl_type_is_temporal(t.id) || t.id == KL_T_TEXT;
     case KL_DEFAULT_SNOWFLAKE:
         return t.id == KL_T_BIGINT || t.id == KL_T_TEXT;
+    case KL_DEFAULT_SEQUENCE:
+        return kl_type_is_integer(t.id);
     case KL_DEFAULT_UUID_V7:
         return t.id == KL_T_UUID || t.id == KL_T_TEXT;
     case KL_DEFAULT_ULID:
@@ -248,6 +273,10 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     if (!same_type(c->type, alter->type)) {
         KL_TRY(cast_column(n, c, alter->type, err));
     }
+    const struct kl_declared *d = &alter->declared;
+    n->changed |= c->declared.name != d->name || c->declared.has_modifier != d->has_modifier ||
+                  c->declared.modifier != d->modifier;
+    c->declared = *d;
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
 }
 
@@ -259,6 +288,9 @@ static enum kl_rc set_nullable(
 }
 
 static bool same_default(const struct kl_default *a, const struct kl_default *b) {
+    if (a->kind == KL_DEFAULT_SEQUENCE) {
+        return false; /* its options are given to change it */
+    }
     bool has_value = a->kind == KL_DEFAULT_LITERAL || a->kind == KL_DEFAULT_EXPR;
     if (a->kind != b->kind || !has_value) {
         return a->kind == b->kind;
@@ -339,6 +371,64 @@ static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alte
         err, KL_E_NOT_FOUND, "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(alter->column), t->name);
 }
 
+static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    for (size_t i = 0; i < n->n_cols; i++) {
+        if (n->cols[i].pk_pos) {
+            return kl_fail(err, KL_E_EXEC, "multiple primary keys for table \"%s\" are not allowed", n->spec.name);
+        }
+    }
+    for (size_t k = 0; k < alter->n_key; k++) {
+        int i;
+        KL_TRY(find_user_column(n, "modify", alter->key[k], &i, err));
+        KL_TRY(make_nullable(n, &n->cols[i], false, err));
+        n->cols[i].pk_pos = (uint8_t)(k + 1);
+    }
+    n->changed = true;
+    return kl_catalog__name_key(&n->spec, alter->new_name, n->arena, err);
+}
+
+static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
+    for (size_t i = 0; i < n->n_cols; i++) {
+        n->cols[i].pk_pos = 0;
+    }
+    n->changed = true;
+    return kl_catalog__name_key(&n->spec, KL_SLICE_NONE, n->arena, err);
+}
+
+/* Where the name of an index or a CHECK constraint stands; NULL: there is none. */
+static const char **find_constraint(struct kl_table *t, struct kl_slice name) {
+    for (size_t i = 0; i < t->n_indexes + t->n_checks; i++) {
+        const char **at = i < t->n_indexes ? &t->indexes[i].name : &t->checks[i - t->n_indexes].name;
+        if (kl_slice_ieq_str(name, *at)) {
+            return at;
+        }
+    }
+    return NULL;
+}
+
+static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    struct kl_table *t = &n->spec;
+    struct kl_slice name = alter->new_name;
+    KL_TRY(kl_name_check("constraint", name, err));
+    KL_TRY(kl_catalog__room(t, 0, 0, n->arena, err));
+    const char **at = find_constraint(t, alter->column);
+    if (!at && !kl_slice_ieq_str(alter->column, t->pk_name)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "constraint \"%.*s\" of relation \"%s\" does not exist",
+            KL_FMT(alter->column), t->name);
+    }
+    if (!kl_slice_ieq(name, alter->column) &&
+        (find_constraint(t, name) ||
+            kl_catalog__name_taken(kl_catalog__base(n->catalog), NULL, kl_slice_str(t->ns), name))) {
+        return kl_fail(err, KL_E_EXISTS, "Already exists: relation \"%.*s\" already exists", KL_FMT(name));
+    }
+    n->changed = true;
+    if (!at) {
+        return kl_catalog__name_key(t, name, n->arena, err);
+    }
+    *at = kl_catalog__text(n->arena, name);
+    return *at ? KL_OK : kl_catalog__too_large(err);
+}
+
 static enum kl_rc set_comment(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const char **at = &n->spec.comment;
     if (alter->comment.len > KL_CATALOG_COMMENT_MAX ||
@@ -409,6 +499,12 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_ADD_FOREIGN_KEY:
         n->changed = true;
         return kl_catalog__add_foreign_key(n->catalog, &n->spec, alter->foreign_key, n->arena, err);
+    case KL_ALTER_ADD_KEY:
+        return add_key(n, alter, err);
+    case KL_ALTER_DROP_KEY:
+        return drop_key(n, err);
+    case KL_ALTER_RENAME_CONSTRAINT:
+        return rename_constraint(n, alter, err);
     case KL_ALTER_COMMENT:
         return set_comment(n, alter, err);
     case KL_ALTER_POLICY:
@@ -447,7 +543,7 @@ static enum kl_rc finish(struct kl_catalog *c, struct next_version *n, int64_t n
     }
     memcpy(versions, spec->versions, spec->n_versions * sizeof(*versions));
     spec->versions = versions;
-    spec->updated_us = now_us;
+    spec->updated_us = spec->type == KL_TABLE_VIEW ? spec->updated_us : now_us; /* of a view: when its text was read */
     if (n->same_version) {
         versions[spec->n_versions - 1].cols = n->cols;
     } else {
@@ -461,7 +557,7 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
     const struct kl_alter *alter, int64_t now_us, uint32_t *ret_version, struct kl_err *err) {
     struct kl_table *t;
     KL_TRY(kl_catalog__find_table(c, "alter", ns, name, &t, err));
-    if (t->type == KL_TABLE_VIEW && alter->op != KL_ALTER_COMMENT) {
+    if (t->type == KL_TABLE_VIEW && alter->op != KL_ALTER_COMMENT && alter->op != KL_ALTER_RENAME_TABLE) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "'%s.%s' is a view: change it with CREATE OR REPLACE VIEW", t->ns, t->name);
     }

@@ -65,25 +65,60 @@ enum kl_default_kind {
     KL_DEFAULT_ULID,
     KL_DEFAULT_CURRENT_USER,
     KL_DEFAULT_EXPR,
+    KL_DEFAULT_SEQUENCE,
 };
+/* How a SERIAL or identity column counts. Each partition has a counter of its own: engine/shard/sequence.h. */
+struct kl_sequence {
+    enum kl_sequence_kind { KL_SEQUENCE_SERIAL, KL_SEQUENCE_BY_DEFAULT, KL_SEQUENCE_ALWAYS } kind; /* on disk */
+    int64_t start, step, min;
+    int64_t max;      /* INT64_MAX: as far as the column's type goes */
+    int64_t first;    /* of counters: start, or what RESTART WITH has said */
+    int64_t since_us; /* of its definition or last RESTART: a counter from another moment begins anew */
+};
+int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t); /* its highest value in such a column */
 bool kl_default_fits(enum kl_default_kind kind, struct kl_type t); /* whether what it makes goes into such a column */
 struct kl_default {
     enum kl_default_kind kind;
     struct kl_val
-        value; /* LITERAL: of the column's type (may be NULL). EXPR: the expression as TEXT, evaluated for each row */
+        value; /* LITERAL: of the column's type (may be NULL). EXPR: the expression as TEXT, evaluated for each row.
+                  SEQUENCE: its name as TEXT, "table_column_seq", which the catalog makes */
+    struct kl_sequence sequence; /* SEQUENCE */
 };
+
+/* What the declaration of a column says beyond its type. All zero: nothing. */
+struct kl_declared {
+    enum kl_declared_name { /* on disk */
+        KL_DECLARED_PLAIN,
+        KL_DECLARED_VARCHAR,
+        KL_DECLARED_CHAR,
+        KL_DECLARED_JSON,
+        KL_DECLARED_JSONB
+    } name;
+    bool has_modifier;
+    uint32_t
+        modifier; /* of TEXT: the most characters; of times: digits after the point; of a DECIMAL that asks for more digits than it gets: precision << 16 | scale */
+};
+#define KL_DECLARED_LENGTH_MAX 10485760
+/* Makes a value of the column's type what assignment stores: times are rounded, blanks past the length cut. KL_E_TYPE:
+ * the text is too long. */
+enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct kl_err *err);
+void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out); /* "VARCHAR(30)" */
 
 struct kl_column {
     uint32_t id;      /* never reused within the table */
     uint16_t ordinal; /* 1-based position as declared; survivors of a DROP COLUMN keep theirs */
     const char *name;
     struct kl_type type;
+    struct kl_declared declared;
     bool nullable;
     uint8_t pk_pos; /* 1-based place in the primary key, 0 when it is no part of it */
     struct kl_default def;
     struct kl_val missing; /* what rows written before the column existed read */
     const char *comment;   /* or NULL */
 };
+
+/* Its type as PostgreSQL's clients see it: with `pg`, and the length of a text as `dim`, where that can hold it. */
+struct kl_type kl_column_pg_type(const struct kl_column *c);
 
 /* A secondary index. Its entries live in the index family under its own id; ids come from the counter of table ids. */
 enum kl_index_state {
@@ -199,6 +234,8 @@ struct kl_table {
     bool has_files; /* one of them is a FILE column */
     uint16_t *pk;   /* indexes into cols, in key order */
     size_t n_pk;
+    const char *pk_name; /* of that constraint: "table_pkey", unless has_pk_name */
+    bool has_pk_name;
     struct kl_index *indexes; /* of every state, oldest first */
     size_t n_indexes;
     struct kl_check *checks;
@@ -333,6 +370,9 @@ const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns);
 /* The index of that name in the namespace; *ret_table is its table (borrowed). NULL. */
 const struct kl_index *kl_cat_index(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table);
+/* The column that the sequence of this name fills; the same. */
+const struct kl_column *kl_cat_sequence(
+    const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table);
 /* In name order; system relations included. */
 size_t kl_cat_n_namespaces(const struct kl_cat *cat);
 const struct kl_namespace *kl_cat_namespace_at(const struct kl_cat *cat, size_t i);
@@ -364,6 +404,7 @@ struct kl_column_def {
     bool nullable;
     uint8_t pk_pos;
     struct kl_default def;
+    struct kl_declared declared;
 };
 struct kl_table_def {
     struct kl_slice ns, name;
@@ -378,6 +419,7 @@ struct kl_table_def {
     const struct kl_foreign_key_def *foreign_keys;
     size_t n_foreign_keys;
     struct kl_slice comment;
+    struct kl_slice pk_name;           /* may be empty */
     struct kl_slice owner_column;      /* its name, for options.owner_column; empty: none */
     struct kl_slice view_sql, view_ns; /* VIEW */
 };
@@ -386,7 +428,7 @@ enum kl_alter_op {
     KL_ALTER_DROP,
     KL_ALTER_RENAME,
     KL_ALTER_ACCESS,
-    KL_ALTER_TYPE, /* column, type: the caller has checked that every value casts. Refused for key and index columns */
+    KL_ALTER_TYPE, /* column, type: the caller has checked that every value casts. Key and index columns keep their type, but for `declared` */
     KL_ALTER_SET_NOT_NULL,  /* column: the caller has checked that no row has NULL */
     KL_ALTER_DROP_NOT_NULL, /* column */
     KL_ALTER_SET_DEFAULT,   /* column, def */
@@ -400,15 +442,21 @@ enum kl_alter_op {
     KL_ALTER_POLICY,  /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
     KL_ALTER_ROW_SECURITY, /* row_security */
     KL_ALTER_OWNER,        /* column (empty: none), on_erase */
+    KL_ALTER_ADD_KEY,  /* new_name (may be empty), key: the caller makes the entries of the rows in the same commit */
+    KL_ALTER_DROP_KEY, /* column: the constraint's name. The caller removes them */
+    KL_ALTER_RENAME_CONSTRAINT, /* column: the name of a constraint or an index; new_name */
 };
 struct kl_alter {
     enum kl_alter_op op;
-    struct kl_column_def add; /* ADD. NOT NULL without a default: the caller has checked that the table is empty */
-    struct kl_val missing;    /* ADD: the default evaluated once */
-    struct kl_slice column;   /* DROP, RENAME */
-    struct kl_slice new_name; /* RENAME */
-    enum kl_access access;    /* ACCESS */
-    struct kl_type type;      /* TYPE */
+    struct kl_column_def add;    /* ADD. NOT NULL without a default: the caller has checked that the table is empty */
+    struct kl_val missing;       /* ADD: the default evaluated once */
+    struct kl_slice column;      /* DROP, RENAME */
+    struct kl_slice new_name;    /* RENAME */
+    enum kl_access access;       /* ACCESS */
+    struct kl_type type;         /* TYPE */
+    struct kl_declared declared; /* TYPE */
+    const struct kl_slice *key;  /* ADD_KEY: its columns */
+    size_t n_key;
     enum kl_alter_null {
         KL_ALTER_NULL_KEEP,
         KL_ALTER_NULL_YES,
@@ -647,6 +695,8 @@ enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, con
 /* JSON texts of system.schemas: columns array and options object (docs/wire.md). */
 void kl_table_columns_json(const struct kl_table *t, const struct kl_table_version *v, struct kl_buf *out);
 void kl_table_options_json(const struct kl_table *t, struct kl_buf *out);
+/* A name in quotes where it needs them. */
+void kl_name_print(const char *name, struct kl_buf *out);
 /* The default as DESCRIBE shows it: NOW(), 'x', 42; nothing when there is none. */
 void kl_default_text(const struct kl_default *d, struct kl_buf *out);
 

@@ -181,6 +181,8 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .versions = t->versions,
         .n_versions = t->n_versions,
         .version = t->version,
+        .pk_name = t->pk_name,
+        .has_pk_name = t->has_pk_name,
         .indexes = t->indexes,
         .n_indexes = t->n_indexes,
         .checks = t->checks,
@@ -225,7 +227,8 @@ void kl_catalog__store_table(struct kl_catalog *c, struct kl_table *t, struct kl
 
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err) {
-    *ret = (struct kl_default){.kind = def->def.kind, .value = kl_val_null(def->type.id)};
+    *ret =
+        (struct kl_default){.kind = def->def.kind, .value = kl_val_null(def->type.id), .sequence = def->def.sequence};
     if (def->def.kind == KL_DEFAULT_EXPR) {
         return kl_val_dup(arena, &def->def.value, &ret->value) ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -354,6 +357,7 @@ static enum kl_rc first_version(
             .ordinal = (uint16_t)(i + 1),
             .name = kl_catalog__text(arena, d->name),
             .type = d->type,
+            .declared = d->declared,
             .nullable = d->nullable && d->pk_pos == 0,
             .pk_pos = d->pk_pos,
             .missing = kl_val_null(d->type.id)};
@@ -449,6 +453,7 @@ static enum kl_rc fill_table(struct kl_catalog *c, const struct kl_table_def *de
     if (def->comment.len) {
         spec->comment = kl_catalog__text(arena, def->comment);
     }
+    KL_TRY(kl_catalog__name_key(spec, def->pk_name, arena, err));
     KL_TRY(add_constraints(c, def, arena, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
     for (size_t i = 0; i < def->n_foreign_keys; i++) { /* now that it is there: it may reference itself */

@@ -64,7 +64,7 @@ bool kl_catalog__name_taken(
 }
 
 /* The longer part is cut first until all fits, so that both stay recognisable. */
-static const char *compose(
+const char *kl_catalog__compose_name(
     const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena) {
     char tail[32];
     int n = number ? snprintf(tail, sizeof(tail), "%s%u", label, number) : snprintf(tail, sizeof(tail), "%s", label);
@@ -86,7 +86,7 @@ static const char *compose(
 const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
     const char *label, struct kl_arena *arena) {
     for (unsigned i = 0;; i++) {
-        const char *name = compose(spec->name, middle, label, i, arena);
+        const char *name = kl_catalog__compose_name(spec->name, middle, label, i, arena);
         if (!name) {
             return NULL;
         }
@@ -95,6 +95,15 @@ const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_tabl
             return name;
         }
     }
+}
+
+enum kl_rc kl_catalog__name_key(
+    struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err) {
+    const char *usual = kl_catalog__compose_name(spec->name, KL_SLICE_NONE, "pkey", 0, arena);
+    KL_TRY(name.len > 0 ? kl_name_check("constraint", name, err) : KL_OK);
+    spec->has_pk_name = name.len > 0 && !kl_slice_eq(name, kl_slice_str(usual));
+    spec->pk_name = spec->has_pk_name ? kl_catalog__text(arena, name) : usual;
+    return spec->pk_name ? KL_OK : kl_catalog__too_large(err);
 }
 
 /* ---- room ---- */

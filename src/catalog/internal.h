@@ -94,6 +94,9 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
 enum kl_rc kl_catalog__table_make(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err);
 
+/* ---- declared.c ---- */
+bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t);
+
 /* ---- names.c ---- */
 int kl_catalog__name_cmp(const char *a, struct kl_slice b); /* as if both were in lower case */
 
@@ -154,10 +157,16 @@ enum kl_rc kl_catalog__first_free_id(struct kl_store *s, const struct kl_cat *ca
 /* Whether a table, view or index of the namespace has the name. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name);
+/* table_middle_label, and the number unless it is 0, cut to PostgreSQL's length. NULL: no memory. */
+const char *kl_catalog__compose_name(
+    const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena);
 /* A name as PostgreSQL makes them up: the first of table_middle_label, table_middle_label1 ... that
  * is free; middle may be empty. */
 const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
     const char *label, struct kl_arena *arena);
+/* Gives the primary key its name; empty: table_pkey. */
+enum kl_rc kl_catalog__name_key(
+    struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err);
 /* Room in spec->indexes or spec->checks for n more than there are. */
 enum kl_rc kl_catalog__room(
     struct kl_table *spec, size_t indexes, size_t checks, struct kl_arena *arena, struct kl_err *err);

@@ -153,6 +153,22 @@ const struct kl_index *kl_cat_index(
     return NULL;
 }
 
+const struct kl_column *kl_cat_sequence(
+    const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table) {
+    bool found;
+    for (size_t i = find_table(cat, ns, KL_SLICE_NONE, &found);
+         i < cat->n_tables && kl_slice_ieq_str(ns, cat->tables[i]->ns); i++) {
+        struct kl_table *t = cat->tables[i];
+        for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+            if (c->def.kind == KL_DEFAULT_SEQUENCE && kl_slice_ieq(name, kl_val_slice(&c->def.value))) {
+                *ret_table = t;
+                return c;
+            }
+        }
+    }
+    return NULL;
+}
+
 /* ---- storages ---- */
 
 static size_t find_storage(const struct kl_cat *cat, struct kl_slice id, bool *ret_found) {

@@ -2,16 +2,18 @@
  *
  * table, key 03 id (u32 big-endian)
  *   u8 format 3 (1 ends before the indexes; 1 and 2 have no "as before") | u8 type | s namespace | s name | i64 created
- *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column)
- *   | u32 ttl_seconds | u32 max_buffer | u32 flush_rows | u32 flush_interval_s | u32 deleted_retention_hours
- *   | s storage | [s comment] | [v id of the owner column | u8 on erase]
+ *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column,
+ *   16 has a name for its key) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows | u32 flush_interval_s
+ *   | u32 deleted_retention_hours | s storage | [s comment] | [v id of the owner column | u8 on erase] | [s key's name]
  *   | v system ordinal | v next ordinal | v next column id
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
  *       | each of the others:
  *           v id (ascending) | u8 flags (1 nullable, 2 has comment, 4 alone: the same as in the version before, nothing
- *           follows) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale | u16 dim | u8 place in the
- *           primary key | u8 default kind | [value, for LITERAL; s, for EXPR] | value (`missing`) | [s comment]
+ *           follows; 8 declared) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale | u16 dim
+ *           | u8 place in the primary key | u8 default kind | [value, for LITERAL; s, for EXPR; for SEQUENCE: u8 kind
+ *           | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
+ *           | [u8 declared name | v modifier + 1, or 0]
  *   | v indexes, each:
  *       u32 id | s name | u8 flags (1 unique, 2 constraint, 4 of a method) | u8 state | i64 created
  *       | v columns, each: v column id | [u8 method | s its options]
@@ -29,8 +31,15 @@
 #define FORMAT_INDEXES 2
 #define MEMORY_MAX (16u << 20)
 
-enum table_flag { TABLE_USER_STORAGE = 1, TABLE_COMMENT = 2, TABLE_SHARED_SCOPE = 4, TABLE_OWNER = 8, TABLE_KEYS = 64 };
-enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_AS_BEFORE = 4 };
+enum table_flag {
+    TABLE_USER_STORAGE = 1,
+    TABLE_COMMENT = 2,
+    TABLE_SHARED_SCOPE = 4,
+    TABLE_OWNER = 8,
+    TABLE_KEY_NAME = 16,
+    TABLE_KEYS = 64
+};
+enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_AS_BEFORE = 4, COLUMN_DECLARED = 8 };
 enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4 };
 #define INDEX_OPTIONS_MAX 64
 
@@ -52,7 +61,9 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 /* ---- tables: out ---- */
 
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
-    kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0));
+    bool declared = c->declared.name != KL_DECLARED_PLAIN || c->declared.has_modifier;
+    kl_buf_u8(out,
+        (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) | (declared ? COLUMN_DECLARED : 0));
     kl_buf_varint(out, c->ordinal);
     kl_buf_lstr(out, kl_slice_str(c->name));
     kl_buf_u8(out, c->type.id);
@@ -65,10 +76,21 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
         encode_value(out, &c->def.value);
     } else if (c->def.kind == KL_DEFAULT_EXPR) {
         kl_buf_lstr(out, kl_val_slice(&c->def.value));
+    } else if (c->def.kind == KL_DEFAULT_SEQUENCE) {
+        const struct kl_sequence *s = &c->def.sequence;
+        const int64_t numbers[] = {s->start, s->step, s->min, s->max, s->first, s->since_us};
+        kl_buf_u8(out, (uint8_t)s->kind);
+        for (size_t i = 0; i < KL_LEN(numbers); i++) {
+            kl_buf_le64(out, (uint64_t)numbers[i]);
+        }
     }
     encode_value(out, &c->missing);
     if (c->comment) {
         kl_buf_lstr(out, kl_slice_str(c->comment));
+    }
+    if (declared) {
+        kl_buf_u8(out, (uint8_t)c->declared.name);
+        kl_buf_varint(out, c->declared.has_modifier ? c->declared.modifier + 1 : 0);
     }
 }
 
@@ -122,7 +144,8 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_u8(out, (uint8_t)o->access);
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
                        (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
-                       (has_keys(t) ? TABLE_KEYS : 0));
+(has_keys(t) ? TABLE_KEYS : 0) |
+                       (t->has_pk_name ? TABLE_KEY_NAME : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -135,6 +158,9 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     if (o->owner_column != 0) {
         kl_buf_varint(out, o->owner_column);
         kl_buf_u8(out, (uint8_t)o->on_erase);
+    }
+    if (t->has_pk_name) {
+        kl_buf_lstr(out, kl_slice_str(t->pk_name));
     }
 }
 
@@ -263,6 +289,19 @@ static bool column_type_valid(const struct decoder *d, struct kl_type t) {
     return type_valid(t) || (d->t->type == KL_TABLE_VIEW && interval);
 }
 
+static bool decode_sequence(struct decoder *d, struct kl_column *c) {
+    struct kl_sequence *s = &c->def.sequence;
+    int64_t *numbers[] = {&s->start, &s->step, &s->min, &s->max, &s->first, &s->since_us};
+    s->kind = (enum kl_sequence_kind)decode_number(d, 0, KL_SEQUENCE_ALWAYS);
+    for (size_t i = 0; i < KL_LEN(numbers); i++) {
+        *numbers[i] = (int64_t)kl_read_le64(&d->r);
+    }
+    const char *name = kl_catalog__compose_name(d->t->name, kl_slice_str(c->name), "seq", 0, d->arena);
+    d->full = d->full || !name;
+    c->def.value = kl_val_text(kl_slice_str(name ? name : ""));
+    return kl_type_is_integer(c->type.id) && s->step > 0 && kl_table_is_stored(d->t);
+}
+
 static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column *c) {
     c->nullable = flags & COLUMN_NULLABLE;
     c->ordinal = (uint16_t)decode_number(d, 1, UINT16_MAX);
@@ -273,7 +312,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->type.dim = kl_read_le16(&d->r);
     c->pk_pos = kl_read_u8(&d->r);
     uint8_t kind = kl_read_u8(&d->r);
-    if (d->r.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_EXPR ||
+    if (d->r.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_SEQUENCE ||
         c->pk_pos > KL_PK_COLS_MAX || (c->pk_pos && c->nullable)) {
         return false;
     }
@@ -286,13 +325,20 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
         const char *text = decode_text(d, KL_CATALOG_RECORD_MAX);
         c->def.value = kl_val_text(kl_slice_str(text ? text : ""));
     }
-    if (!decode_value(&d->r, c->type, d->arena, &c->missing)) {
+    if ((kind == KL_DEFAULT_SEQUENCE && !decode_sequence(d, c)) ||
+        !decode_value(&d->r, c->type, d->arena, &c->missing)) {
         return false;
     }
     if (flags & COLUMN_COMMENT) {
         c->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
-    return !d->r.failed && !d->full;
+    if (flags & COLUMN_DECLARED) {
+        c->declared.name = (enum kl_declared_name)decode_number(d, 0, KL_DECLARED_JSONB);
+        uint32_t modifier = (uint32_t)decode_number(d, c->declared.name == KL_DECLARED_PLAIN, UINT32_MAX);
+        c->declared.has_modifier = modifier > 0;
+        c->declared.modifier = modifier - (modifier > 0);
+    }
+    return !d->r.failed && !d->full && kl_catalog__declared_valid(&c->declared, c->type);
 }
 
 /* Where column i of a version is written. Versions share one array for as long as each only adds columns at its end, so
@@ -330,7 +376,7 @@ static bool decode_column(
         memcpy(c, old, sizeof(*c)); /* not by assignment: the encoder compares the padding too */
         return true;
     }
-    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT))) {
+    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_DECLARED))) {
         return false;
     }
     c->id = id;
@@ -465,7 +511,11 @@ static bool decode_options(struct decoder *d) {
         o->on_erase = (enum kl_on_erase)decode_number(d, 0, KL_ON_ERASE_KEEP);
     }
     d->has_keys = flags & TABLE_KEYS;
-    unsigned known = TABLE_USER_STORAGE | TABLE_KEYS | TABLE_COMMENT |
+    d->t->has_pk_name = flags & TABLE_KEY_NAME;
+    d->t->pk_name = d->t->has_pk_name ? decode_text(d, 64)
+                                      : kl_catalog__compose_name(d->t->name, KL_SLICE_NONE, "pkey", 0, d->arena);
+    d->full = d->full || (!d->t->pk_name && !d->r.failed);
+    unsigned known = TABLE_USER_STORAGE | TABLE_KEY_NAME | TABLE_KEYS | TABLE_COMMENT |
                      (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
                      (d->t->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
     return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);

@@ -14,12 +14,26 @@ static const char *function_name(enum kl_default_kind kind) {
         return "ULID";
     case KL_DEFAULT_CURRENT_USER:
         return "CURRENT_USER";
+    case KL_DEFAULT_SEQUENCE:
+        return "NEXTVAL";
     case KL_DEFAULT_NONE:
     case KL_DEFAULT_LITERAL:
     case KL_DEFAULT_EXPR:
         break;
     }
     KL_UNREACHABLE();
+}
+
+void kl_name_print(const char *name, struct kl_buf *out) {
+    bool plain = (name[0] >= 'a' && name[0] <= 'z') || name[0] == '_';
+    for (const char *c = name; *c; c++) {
+        plain &= (*c >= 'a' && *c <= 'z') || (*c >= '0' && *c <= '9') || *c == '_';
+    }
+    if (plain && !kl_name_is_keyword(kl_slice_str(name))) {
+        kl_buf_puts(out, name);
+        return;
+    }
+    kl_name_to_sql(kl_slice_str(name), out);
 }
 
 void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
@@ -32,6 +46,12 @@ void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
     }
     if (d->kind == KL_DEFAULT_EXPR) {
         kl_buf_slice(out, kl_val_slice(&d->value));
+        return;
+    }
+    if (d->kind == KL_DEFAULT_SEQUENCE) {
+        kl_buf_puts(out, "nextval('");
+        kl_name_print(kl_val_slice(&d->value).ptr, out);
+        kl_buf_puts(out, "'::regclass)");
         return;
     }
     kl_buf_puts(out, function_name(d->kind));

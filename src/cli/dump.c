@@ -19,7 +19,9 @@ struct dump {
     struct kl_buf out;
     struct kl_buf policies; /* of the tables written so far */
     struct kl_reply users, tables, topics;
-    size_t n_tables; /* that were written */
+    bool overrides;          /* the table under way has a column that is GENERATED ALWAYS */
+    struct kl_reply serials; /* its columns that count */
+    size_t n_tables;         /* that were written */
 };
 
 /* ---- answers ---- */
@@ -97,18 +99,37 @@ static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type
     kl_buf_deinit(&text);
 }
 
-static void put_head(struct dump *d, const struct kl_copy_pages *p) {
+static void put_owner(struct dump *d, const struct kl_copy_pages *p) {
     if (p->owner != NULL) {
         kl_buf_puts(&d->out, "EXECUTE AS USER ");
         kl_text_to_sql(kl_slice_str(p->owner), &d->out);
         kl_buf_puts(&d->out, " (");
     }
+}
+
+/* Counters go on behind the highest id. */
+static void put_counters(struct dump *d, const struct kl_copy_pages *p, const char *end) {
+    size_t i;
+    json_t *row;
+    EACH_ROW(&d->serials, i, row) {
+        const char *column = text_of(&d->serials, row, "column_name");
+        put_owner(d, p);
+        kl_buf_puts(&d->out, "SELECT setval(pg_get_serial_sequence(");
+        kl_text_to_sql(p->table, &d->out);
+        kl_buf_puts(&d->out, ", ");
+        kl_text_to_sql(kl_slice_str(column), &d->out);
+        kl_buf_printf(&d->out, "), max(\"%s\")) FROM %.*s WHERE \"%s\" > 0%s", column, KL_FMT(p->table), column, end);
+    }
+}
+
+static void put_head(struct dump *d, const struct kl_copy_pages *p) {
+    put_owner(d, p);
     kl_buf_printf(&d->out, "INSERT INTO %.*s (", KL_FMT(p->table));
     for (size_t i = 0; i < p->columns.n; i++) {
         kl_buf_puts(&d->out, i > 0 ? ", " : "");
         kl_name_to_sql(kl_slice_str(p->columns.all[i].name), &d->out);
     }
-    kl_buf_puts(&d->out, ") VALUES");
+    kl_buf_puts(&d->out, d->overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
 }
 
 static enum kl_rc put_rows(struct dump *d, struct kl_copy_pages *p, struct kl_err *err) {
@@ -132,7 +153,10 @@ static enum kl_rc put_rows(struct dump *d, struct kl_copy_pages *p, struct kl_er
         }
         kl_buf_putc(&d->out, ')');
     }
-    kl_buf_puts(&d->out, n > 0 ? end : "");
+    if (n > 0) {
+        kl_buf_puts(&d->out, end);
+        put_counters(d, p, end);
+    }
     return rc == KL_E_END ? flush(d, err) : rc;
 }
 
@@ -181,6 +205,7 @@ static enum kl_rc put_definition(struct dump *d, struct kl_slice table, struct k
         rc = kl_fail(err, KL_E_CORRUPT, "the server does not say how %.*s was made", KL_FMT(table));
     }
     char *definition = kl_xprintf("\n%s;\n", text != NULL ? text : "");
+    d->overrides = strstr(definition, "GENERATED ALWAYS AS IDENTITY") != NULL;
     size_t policies = find_policies(kl_slice_str(definition));
     kl_buf_slice(&d->out, kl_slice(definition, policies));
     kl_buf_puts(&d->policies, definition + policies);
@@ -193,7 +218,7 @@ static enum kl_rc put_definition(struct dump *d, struct kl_slice table, struct k
 static bool is_wanted(const struct dump *d, const char *space) {
     bool servers =
         strcmp(space, "system") == 0 || strcmp(space, "information_schema") == 0 || strcmp(space, "dba") == 0;
-    return d->only != NULL ? strcmp(space, d->only) == 0 : !servers;
+    return d->only != NULL ? strcasecmp(space, d->only) == 0 : !servers;
 }
 
 static enum kl_rc put_table(struct dump *d, const char *space, const char *name, const char *kind, struct kl_err *err) {
@@ -205,12 +230,19 @@ static enum kl_rc put_table(struct dump *d, const char *space, const char *name,
     if (d->file != stdout && isatty(STDERR_FILENO)) {
         fprintf(stderr, "\r\x1b[K%.*s", KL_FMT(kl_buf_view(&table)));
     }
+    char *serials = kl_xprintf("SELECT column_name FROM information_schema.columns WHERE table_schema = '%s' AND "
+                               "table_name = '%s' AND column_default LIKE 'nextval(%%::regclass)'",
+        space, name);
     enum kl_rc rc = put_definition(d, kl_buf_view(&table), err);
+    rc = rc == KL_OK ? ask(d->cli, serials, &d->serials, err) : rc;
     if (rc == KL_OK && strcmp(kind, "shared") == 0) {
         rc = put_partition(d, kl_buf_view(&table), NULL, err);
     } else if (rc == KL_OK && strcmp(kind, "user") == 0) {
         rc = put_partitions(d, kl_buf_view(&table), err);
     }
+    kl_reply_deinit(&d->serials);
+    d->serials = (struct kl_reply){0};
+    free(serials);
     kl_buf_deinit(&table);
     return rc;
 }

@@ -12,6 +12,7 @@
 #include "engine/scan/tiers.h"
 #include "engine/shard/ask.h"
 #include "engine/shard/relay.h"
+#include "engine/shard/sequence.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
@@ -107,6 +108,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     pthread_mutex_init(&e->logged_lock, NULL);
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
+    e->counters = kl__counters_new();
     e->txns = kl__running_list_new();
     e->queries = kl__running_list_new();
     e->connections = kl__connections_new();
@@ -208,6 +210,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl_map_deinit(&e->logged);
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
+    kl__counters_free(e->counters);
     kl__running_list_free(e->txns);
     kl__running_list_free(e->queries);
     kl__connections_free(e->connections);

@@ -80,6 +80,13 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
         kl_err_hint(
             r->err, "%s", r->x->keep_transaction ? "No transaction is open. BEGIN starts one." : KL__ONE_REQUEST);
         return true;
+    case KL_PLAN_LOCK:
+        r->rc = kl_fail(r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", "LOCK TABLE");
+        return true;
+    case KL_PLAN_NOTHING:
+        kl__run_message(r, 0, "%.*s. Notice: %s", KL_FMT(p->name), p->notice);
+        r->rc = KL_OK;
+        return true;
     case KL_PLAN_USE:
         r->rc = use_namespace(r, p->name);
         return true;
@@ -200,7 +207,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
 
 /* ---- one after the other ---- */
 
-/* False: the statement failed, which ends the request. */
+/* False: the statement failed, which ends the request; or it is the last of its pieces, whose commit is under way. */
 static bool end_statement(struct kl__run *r) {
     kl__slow_check(r, &r->stmts[r->i], r->rc);
     if (r->rc != KL_OK) {
@@ -210,6 +217,12 @@ static bool end_statement(struct kl__run *r) {
     if (r->message.len > 0) {
         r->x->sink->message(r->x->sink, 0, r->message); /* may be longer than kl__run_message's */
         r->message = KL_SLICE_NONE;
+    }
+    if (r->gathering != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
+        if (kl__pieces_commit(r)) {
+            return false;
+        }
+        kl__pieces_end(r, true);
     }
     r->i++;
     r->n_final = r->open == NULL ? r->i : r->n_final;
@@ -221,6 +234,12 @@ static bool end_statement(struct kl__run *r) {
 static enum kl_rc bind_if_stale(struct kl__run *r, struct kl__stmt *s) {
     bool stale = !s->is_bound || s->bound.plan->catalog_version != kl_catalog_version(kl__run_catalog(r));
     return stale ? kl__run_bind(r, s, r->l->cache) : KL_OK;
+}
+
+/* A request that is one transaction begins that first. */
+static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
+    bool begins = r->gathering == NULL && (s->n_pieces > 0 || kl__ddl_changes_key(s->bound.plan));
+    return begins && (r->open != NULL || !r->x->transaction) ? kl__pieces_begin(r) : KL_OK;
 }
 
 /* Several statements, or the steps of one, that happen as a whole. */
@@ -253,6 +272,7 @@ static void run_statements(struct kl__run *r) {
         struct kl__stmt *s = &r->stmts[r->i];
         enum kl_rc rc = r->x->cancelled ? KL_E_CANCELLED : bind_if_stale(r, s);
         rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
+        rc = rc == KL_OK ? begin_pieces(r, s) : rc;
         if (rc != KL_OK) {
             kl__run_fail(r, rc);
             return;
@@ -281,6 +301,10 @@ static void run_statements(struct kl__run *r) {
     if (r->open != NULL && r->x->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
         r->i--;
         kl__open_commit(r);
+        return;
+    }
+    if (r->counters.n > 0) {
+        kl__run_store_counters(r);
         return;
     }
     kl__run_end(r, KL_OK);

@@ -8,6 +8,7 @@
 #include "engine/housekeeping.h"
 #include "engine/request/once.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/sequence.h"
 #include "engine/system/system.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
@@ -60,6 +61,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     for (size_t i = 0; i < KL_LEN(sweeps); i++) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }
+    kl__timer_add(e, kl__counters_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);

@@ -14,6 +14,7 @@
 #ifndef KL_SQL_H
 #define KL_SQL_H
 
+#include "sql/bind/bind.h"
 #include "sql/command/command.h"
 #include "sql/duckdb/duck_print.h"
 #include "sql/statement/statement.h"

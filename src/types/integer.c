@@ -147,7 +147,7 @@ const struct kl_type_ops kl_types__INT = {.name = "integer",
     .to_sql = to_sql,
     .cast = cast};
 
-/* A serial column is filled by a snowflake, which needs 64 bits. */
+/* Columns give the narrower serials their own types: sql/command/ddl_column.c. */
 const struct kl_type_ops kl_types__BIGINT = {.name = "bigint",
     .spellings = "bigint|int8|int64|serial|serial4|bigserial|serial8|smallserial|serial2",
     .is_key = true,

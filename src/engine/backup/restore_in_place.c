@@ -75,8 +75,9 @@ static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struc
         r->cols[r->n_cols] = (struct kl_sink_col){.name = kl_slice_str(t->cols[i].name), .type = t->cols[i].type};
         r->from[r->n_cols++] = (uint16_t)at;
     }
-    const char *text = kl_arena_printf(&r->arena, "INSERT INTO \"%s\".\"%s\" (%.*s) SELECT %.*s", t->ns, t->name,
-        KL_FMT(kl_buf_view(&cols)), KL_FMT(kl_buf_view(&vals)));
+    const char *text =
+        kl_arena_printf(&r->arena, "INSERT INTO \"%s\".\"%s\" (%.*s) OVERRIDING SYSTEM VALUE SELECT %.*s", t->ns,
+            t->name, KL_FMT(kl_buf_view(&cols)), KL_FMT(kl_buf_view(&vals)));
     bool failed = cols.failed || vals.failed || text == NULL || r->from == NULL || r->vals == NULL || r->cols == NULL;
     kl_buf_deinit(&cols);
     kl_buf_deinit(&vals);

@@ -66,14 +66,25 @@ static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
 
 /* ---- inside a transaction ---- */
 
+bool kl__ddl_changes_key(const struct kl_plan *p) {
+    return p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
+           (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY);
+}
+
 static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__ddl *d = r->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_cat *cat = kl__workspace_cat(ws);
     enum kl_plan_kind kind = p->kind;
-    (void)err; /* the run's */
     if (!kl__plan_holds(cat, p) || (p->query != NULL && !kl__plan_holds(cat, p->query))) {
         return KL_E_STALE_PLAN;
+    }
+    if (kind == KL_PLAN_LOCK) {
+        KL_TRY(kl__workspace_open(ws, p->table, d->stmt->session.user, err));
+        kl__workspace_reads(ws, p->table, d->stmt->session.user);
+        kl__ddl_say(
+            d, "Table %s locked: the transaction fails if others write to it before its end", p->table->qualified.ptr);
+        return KL_OK;
     }
     d->ws = ws;
     if (operation_of(kind) != NULL) {
@@ -89,11 +100,14 @@ static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, st
 static void run_in_open(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
-    bool looks = p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p) && !kl__workspace_has_made(ws, p->table->id);
-    enum kl_rc rc = looks ? kl__workspace_watch(ws, p->table->id, d->run->err) : KL_OK;
+    bool compares = kl__ddl_changes_key(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
+    bool looks = compares || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p));
+    enum kl_rc rc = looks && !kl__workspace_has_made(ws, p->table->id)
+                        ? kl__workspace_watch(ws, p->table->id, compares, d->run->err)
+                        : KL_OK;
     uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
     if (rc == KL_OK && parent != 0 && !kl__workspace_has_made(ws, parent)) {
-        rc = kl__workspace_watch(ws, parent, d->run->err);
+        rc = kl__workspace_watch(ws, parent, false, d->run->err);
     }
     kl__ddl_answer(d, rc == KL_OK ? kl__open_step(d->run, change_in_open, d->run->err) : rc);
 }

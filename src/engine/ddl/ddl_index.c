@@ -2,7 +2,7 @@
  *
  * Inside a transaction an index is complete at once if it is UNIQUE, or the table is the transaction's own: its entries
  * are among the transaction's changes. Others are filled after the commit, since no row can keep them from being
- * made. */
+ * made. The entries of a primary key that comes or goes are among the changes, too. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/index/vector.h"
 
@@ -13,7 +13,8 @@
 struct entries {
     struct kl__ddl *d;
     struct kl_table *t;
-    const struct kl_index *ix;
+    const struct kl_index *ix; /* NULL: the primary key */
+    bool removes;              /* the entries of that go */
     const struct kl_scope *scope;
     struct kl_arena arena;
     struct entry {
@@ -24,21 +25,40 @@ struct entries {
     size_t n, cap;
 };
 
+static enum kl_rc primary_key(
+    struct entries *e, const struct kl_row_view *view, struct kl_key *ret, struct kl_err *err) {
+    struct kl__writer *w = kl__writer_current();
+    struct kl_val vals[KL_PK_COLS_MAX];
+    for (size_t i = 0; i < e->t->n_pk; i++) {
+        KL_TRY(kl_table_get(e->t, view, e->t->pk[i], &w->scratch, &vals[i]));
+        if (vals[i].null) {
+            return kl_fail(err, KL_E_CONSTRAINT,
+                "Column '%s' of table %s contains NULL values and cannot be a PRIMARY KEY",
+                e->t->cols[e->t->pk[i]].name, e->t->qualified.ptr);
+        }
+    }
+    kl_buf_clear(&w->pk);
+    KL_TRY(kl_pk_encode(vals, e->t->n_pk, &w->pk, err));
+    kl_key_pk(ret, e->scope, e->t->id, kl_buf_view(&w->pk));
+    return KL_OK;
+}
+
 static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct entries *e = ctx;
     struct kl__writer *w = kl__writer_current();
     struct kl_row_view view;
     struct kl_key key;
-    bool sole;
+    bool sole = true;
     struct kl_val *vals = KL_ARENA_ARRAY(&w->scratch, struct kl_val, e->t->n_cols);
     enum kl_rc rc = kl_table_open_row(e->t, bytes, seq, &view);
     if (rc != KL_OK || vals == NULL) {
         return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "a row of table %s cannot be read", e->t->qualified.ptr);
     }
-    for (size_t i = 0; i < e->ix->n_cols; i++) {
+    for (size_t i = 0; e->ix != NULL && i < e->ix->n_cols; i++) {
         KL_TRY(kl_table_get(e->t, &view, e->ix->cols[i], &w->scratch, &vals[e->ix->cols[i]]));
     }
-    KL_TRY(kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &sole, err));
+    KL_TRY(e->ix != NULL ? kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &sole, err)
+                         : primary_key(e, &view, &key, err));
     kl_arena_reset(&w->scratch);
     KL_GROW(e->all, e->cap, e->n + 1);
     e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), sole};
@@ -48,6 +68,23 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
                      "table %s has too many rows for an index inside a transaction; create "
                      "it after COMMIT",
                      e->t->qualified.ptr);
+}
+
+static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct entry *x, struct kl_err *err) {
+    struct kl__writer *w = kl__writer_current();
+    if (e->removes) {
+        kl__key_changing(w, x->key);
+        kl_batch_del(b, KL_CF_PK, x->key);
+        return KL_OK;
+    }
+    /* The store has no entries but those of an earlier key, which this batch has deleted. */
+    if (kl_batch_has(b, KL_CF_PK, x->key) && kl_batch_get(b, KL_CF_PK, x->key, &w->value, err) == KL_OK) {
+        return kl_fail(err, KL_E_CONSTRAINT,
+            "could not create unique index \"%s\": two rows of table %s have the same key", e->t->pk_name,
+            e->t->qualified.ptr);
+    }
+    kl__key_put(b, x->key, x->seq);
+    return KL_OK;
 }
 
 static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct entry *x, struct kl_err *err) {
@@ -70,37 +107,31 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     e->scope = scope;
     e->n = 0;
     kl_arena_reset(&e->arena);
+    KL_TRY(kl__workspace_open(e->d->ws, e->t, scope->user, err));
+    kl__workspace_reads(e->d->ws, e->t, scope->user);
     kl__workspace_look_at(e->d->ws, &at);
     KL_TRY(kl__each_row(e->d->run->e, &at, add_row, e, err));
     struct kl_batch *b = kl__writer_shard(kl__writer_current(), scope->shard)->batch;
     for (size_t i = 0; i < e->n; i++) {
-        KL_TRY(put_entry(e, b, &e->all[i], err));
+        KL_TRY((e->ix != NULL ? put_entry : put_key)(e, b, &e->all[i], err));
     }
     return KL_OK;
 }
 
-/* Of all rows as the transaction sees them. */
-static enum kl_rc put_entries(struct kl__ddl *d, struct kl_table *t, const struct kl_index *ix, struct kl_err *err) {
-    struct entries e = {.d = d, .t = t, .ix = ix};
+/* Of all rows as the transaction sees them. Whoever writes to the table before the commit makes it begin anew. */
+static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
     kl_arena_init(&e.arena, ENTRIES_BYTES);
-    enum kl_rc rc = kl__workspace_each_partition(d->ws, t->id, add_partition, &e, err);
+    enum kl_rc rc = kl__workspace_each_partition(e.d->ws, e.t->id, add_partition, &e, err);
     kl_arena_deinit(&e.arena);
     free(e.all);
     return rc;
 }
 
-/* Whoever writes to the table before the commit makes it begin anew: all its values are compared now. */
-static enum kl_rc rest_on_rows(struct kl__ddl *d, struct kl_table *t, struct kl_err *err) {
-    if (t->type != KL_TABLE_SHARED) {
-        kl_fail(err, KL_E_UNSUPPORTED,
-            "a UNIQUE index or constraint cannot be added to USER table %s inside a transaction that has not made it",
-            t->qualified.ptr);
-        kl_err_hint(err, "Add it before BEGIN or after COMMIT: the rows of all users have to be compared.");
-        return KL_E_UNSUPPORTED;
-    }
-    KL_TRY(kl__workspace_open(d->ws, t, KL_SLICE_NONE, err));
-    kl__workspace_reads(d->ws, t, KL_SLICE_NONE);
-    return KL_OK;
+enum kl_rc kl__ddl_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
+    bool removes = t->n_pk > 0;
+    struct kl_table *keyed =
+        kl_cat_table_by_id(removes ? kl__writer_current()->cat : kl_catalog_draft(d->catalog), t->id);
+    return put_entries((struct entries){.d = d, .t = keyed, .removes = removes}, err);
 }
 
 static enum kl_rc fill_index(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
@@ -110,8 +141,7 @@ static enum kl_rc fill_index(struct kl__ddl *d, uint32_t table, uint32_t index, 
     if (ix->method != KL_INDEX_BTREE || (!made && !ix->unique)) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }
-    KL_TRY(made ? KL_OK : rest_on_rows(d, t, err));
-    KL_TRY(put_entries(d, t, ix, err));
+    KL_TRY(put_entries((struct entries){.d = d, .t = t, .ix = ix}, err));
     return kl_cat_index_ready(d->catalog, table, index, err);
 }
 
@@ -141,7 +171,8 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(rc);
     KL_TRY(d->ws != NULL ? fill_index(d, t->id, d->index_id, err) : KL_OK);
     const struct kl_index *ix = kl_table_index(kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id), d->index_id);
-    kl__ddl_say(d, "Index '%s' created successfully on table %s", ix->name, t->qualified.ptr);
+    kl__ddl_say(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
+        p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
     if (p->text.len > 0) { /* the statement has its own answer */
         kl__ddl_say(d, "%.*s", KL_FMT(p->text));
     }

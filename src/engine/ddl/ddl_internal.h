@@ -34,6 +34,9 @@ enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, str
 /* ---- ddl_index.c ---- */
 kl__ddl_op kl__ddl_create_index, kl__ddl_drop_index;
 
+/* In a transaction that has just given the table a primary key, or taken it: the entries follow. t: as it was. */
+enum kl_rc kl__ddl_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
+
 /* ---- index_build.c ---- */
 /* Fills the index, then answers the statement. */
 void kl__index_build(struct kl__ddl *d, uint32_t table, uint32_t index);
@@ -42,12 +45,13 @@ enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_in
 /* ---- ddl_view.c ---- */
 /* In the query pool: finds the columns of plan->query without reading a row, into d->def. */
 enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err);
-/* The columns of a query's result as those of a table or view. folded: names in lower case, types that a table can
- * have. */
+/* The columns of a query's result as those of a table or view. stored: of a table, with types that it can have. */
 enum kl_rc kl__ddl_columns(
-    struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool folded, struct kl_err *err);
+    struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err);
 void kl__ddl_view_start(struct kl__ddl *d);
 kl__ddl_op kl__ddl_drop_view;
+/* CASCADE, after t or a column of it was dropped: the views go that cannot be read without. */
+enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
 
 /* ---- ddl_ctas.c ---- */
 void kl__ddl_ctas_start(struct kl__ddl *d);

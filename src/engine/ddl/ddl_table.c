@@ -118,6 +118,7 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
     kl__ddl_say(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
+    KL_TRY(p->cascade ? kl__ddl_drop_dependents(d, t, err) : KL_OK);
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     return kl__ddl_audit(d, "");
 }

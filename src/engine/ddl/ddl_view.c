@@ -12,23 +12,15 @@
 struct column_sink {
     struct kl_sink sink;
     struct kl__ddl *d;
-    bool folded, done;
+    bool stored, done;
 };
-
-static struct kl_slice fold_name(struct kl_arena *arena, struct kl_slice name) {
-    char *s = kl_arena_alloc(arena, name.len + 1);
-    for (size_t i = 0; s != NULL && i < name.len; i++) {
-        s[i] = name.ptr[i] >= 'A' && name.ptr[i] <= 'Z' ? (char)(name.ptr[i] - 'A' + 'a') : name.ptr[i];
-    }
-    return kl_slice(s, s != NULL ? name.len : 0);
-}
 
 static bool is_system(struct kl_slice name) {
     return kl_slice_eq_str(name, "_seq") || kl_slice_eq_str(name, "_deleted");
 }
 
 enum kl_rc kl__ddl_columns(
-    struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool folded, struct kl_err *err) {
+    struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_arena *arena = d->run->x->arena;
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
@@ -37,16 +29,14 @@ enum kl_rc kl__ddl_columns(
         return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
     }
     for (size_t i = 0; i < n; i++) {
-        if (folded && is_system(cols[i].name)) {
+        if (stored && is_system(cols[i].name)) {
             continue; /* the new table has its own */
         }
         struct kl_slice name = kept < p->n_columns ? p->columns[kept] : cols[i].name;
         struct kl_column_def *c = &defs[kept++];
-        *c = (struct kl_column_def){.name = folded ? fold_name(arena, name) : kl_arena_dup(arena, name),
-            .type = cols[i].type,
-            .nullable = true};
+        *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
         c->type.pg = KL_PG_DEFAULT; /* the catalog does not keep it */
-        KL_TRY(kl_table_fit_type(&c->type, folded, c->name, err));
+        KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
     }
     if (p->n_columns > kept) {
         return kl_fail(
@@ -59,7 +49,7 @@ enum kl_rc kl__ddl_columns(
 
 static enum kl_rc column_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct column_sink *c = KL_CONTAINER_OF(s, struct column_sink, sink);
-    KL_TRY(kl__ddl_columns(c->d, cols, n, c->folded, err));
+    KL_TRY(kl__ddl_columns(c->d, cols, n, c->stored, err));
     c->done = true;
     return kl_fail(err, KL_E_CANCELLED, "the columns are known");
 }
@@ -80,11 +70,11 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__run *r = d->run;
     struct column_sink c = {
-        .sink = {column_begin, column_row, column_end, NULL}, .d = d, .folded = p->kind == KL_PLAN_CREATE_TABLE_AS};
+        .sink = {column_begin, column_row, column_end, NULL}, .d = d, .stored = p->kind == KL_PLAN_CREATE_TABLE_AS};
     struct kl_bound q;
     d->def = *p->create;
     if (p->query->kind == KL_PLAN_SELECT) {
-        return kl__ddl_columns(d, p->query->select->cols, p->query->select->n_output, c.folded, err);
+        return kl__ddl_columns(d, p->query->select->cols, p->query->select->n_output, c.stored, err);
     }
     KL_TRY(kl_sql_query_values(&d->stmt->bound, p->query, r->x->arena, &q, err));
     r->no_rows = true;
@@ -99,16 +89,16 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
 
 /* ---- CREATE VIEW ---- */
 
-/* A view that was replaced may now be reached by its own query: it is bound once as it would be read. */
-static enum kl_rc try_view(struct kl__ddl *d, struct kl_err *err) {
+/* Binds the view as it would be read. */
+static enum kl_rc try_view(
+    struct kl__ddl *d, struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl__run *r = d->run;
     struct kl_bound b;
-    char *sql = kl_arena_printf(r->x->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+    char *sql = kl_arena_printf(r->x->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
     if (sql == NULL) {
         return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
     }
-    struct kl_sql_ctx ctx = {
-        .cat = kl_catalog_draft(d->catalog), .session = &d->stmt->session, .executor = r->e->o.executor};
+    struct kl_sql_ctx ctx = {.cat = cat, .session = &d->stmt->session, .executor = r->e->o.executor};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->x->arena, &b, err);
     if (rc == KL_OK) {
         kl_bound_release(&b);
@@ -128,7 +118,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(try_view(d, err));
+    KL_TRY(try_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err)); /* it may reach itself now */
     kl__ddl_say(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
     return kl__ddl_audit(d, existed ? "replaced" : "");
 }
@@ -144,6 +134,36 @@ void kl__ddl_view_start(struct kl__ddl *d) {
 }
 
 /* ---- DROP VIEW ---- */
+
+/* Views name what they read, and nothing lists them. Those depend on t that name it, could be read, and cannot now. */
+enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
+    struct kl_cat *before = kl__writer_current()->cat;
+    const struct kl_table **gone =
+        KL_ARENA_ARRAY(d->run->x->arena, const struct kl_table *, kl_cat_n_tables(before) + 1);
+    size_t n = 0;
+    KL_TRY(gone != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    gone[n++] = t;
+    for (size_t k = 0; k < n; k++) {
+        for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
+            const struct kl_table *v = kl_cat_table_at(before, i);
+            struct kl_cat *now = kl_catalog_draft(d->catalog);
+            struct kl_slice ns = kl_slice_str(v->ns), name = kl_slice_str(v->name);
+            struct kl_err ignored;
+            if (v->type != KL_TABLE_VIEW || kl_cat_table_by_id(now, v->id) == NULL ||
+                strcasestr(v->view_sql, gone[k]->name) == NULL || try_view(d, now, ns, name, &ignored) == KL_OK ||
+                try_view(d, before, ns, name, &ignored) != KL_OK) {
+                continue;
+            }
+            if (!kl_role_is_admin(d->stmt->session.role)) {
+                return kl_fail(err, KL_E_PERMISSION_DENIED,
+                    "View %s depends on it: only DBA or System roles can drop views", v->qualified.ptr);
+            }
+            KL_TRY(kl_cat_drop_table(d->catalog, ns, name, err));
+            gone[n++] = v;
+        }
+    }
+    return KL_OK;
+}
 
 enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -161,6 +181,7 @@ enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_INVALID_SQL;
     }
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
+    KL_TRY(p->cascade ? kl__ddl_drop_dependents(d, t, err) : KL_OK);
     kl__ddl_say(d, "View %s dropped successfully", t->qualified.ptr);
     return kl__ddl_audit(d, "");
 }

@@ -72,17 +72,20 @@ enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_k
 }
 
 /* is_new: there was no row with this key, so no cache has one. */
-static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is_new) {
-    char partition[PK_PLACE_BYTES];
+void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq) {
+    char place[PK_PLACE_BYTES] = {1};
     uint64_t be = __builtin_bswap64((uint64_t)seq);
-    partition[0] = 1;
-    memcpy(partition + 1, &be, 8);
+    memcpy(place + 1, &be, 8);
+    kl_batch_put_seq(b, KL_CF_PK, key, kl_slice(place, sizeof(place)), KL_SEQ_IN_VALUE);
+}
+
+static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is_new) {
     if (!is_new) {
         kl__key_changing(d->w, key);
     } else if (d->max_key != NULL) {
         kl__max_key_raise(d->max_key, key);
     }
-    kl_batch_put_seq(d->shard->batch, KL_CF_PK, key, kl_slice(partition, sizeof(partition)), KL_SEQ_IN_VALUE);
+    kl__key_put(d->shard->batch, key, seq);
 }
 
 enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals) {
@@ -357,11 +360,13 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
         .user = x->ctx->session->user,
         .first_seq = kl__writer_first_seq(w),
+        .serials = {kl__dml_next_id},
         .ev = {.params = x->bound->vals,
             .n_params = x->bound->n_vals,
             .session = x->ctx->session,
             .now_us = x->ctx->now_us,
             .ids = w->engine->o.ids,
+            .serials = &d.serials,
             .arena = &w->scratch,
             .steps = &x->ctx->steps},
     };
@@ -370,7 +375,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     bool guarded = plan->guard != NULL || plan->write->insert_guard != NULL;
     KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));
     kl__keys_begin(&d);
-    KL_TRY(kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d)));
+    enum kl_rc rc = kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d));
+    KL_TRY(kl__dml_end_counters(&d, rc));
     return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
 }
 

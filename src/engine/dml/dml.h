@@ -13,10 +13,11 @@ struct kl__context {
     int64_t now_us;   /* NOW(): one instant a statement */
     int64_t begun_ns; /* when the request left its loop */
     struct kl_until until;
-    bool brings_files;        /* of the table as it was when they came */
-    bool erases;              /* files that its rows let go are due at once */
-    struct kl_charge *charge; /* pays for rows that are kept in memory, or NULL */
-    struct kl_steps steps;    /* of the expressions under way */
+    bool brings_files;            /* of the table as it was when they came */
+    bool erases;                  /* files that its rows let go are due at once */
+    struct kl_charge *charge;     /* pays for rows that are kept in memory, or NULL */
+    struct kl_last_ids *last_ids; /* of its client, or NULL */
+    struct kl_steps steps;        /* of the expressions under way */
 };
 
 /* Rows that an INSERT of given rows may leave out when they cannot go in. */
@@ -72,6 +73,7 @@ struct kl__dml {
     struct kl_slice user; /* of the session */
     struct kl_scope scope;
     struct kl_eval ev;
+    struct kl_serials serials;
     struct kl_guarding *guarding; /* NULL: the plan has no guard */
     int64_t first_seq;            /* rows at or above it were written by this statement */
     struct kl__max_key *max_key;  /* of the partition's keys, or NULL */
@@ -118,6 +120,12 @@ enum kl_rc kl__dml_put_row(
  * was. */
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals);
+
+/* ---- serials.c ---- */
+enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err);
+/* After the rows, whose code is rc: the statement's counters go into the batch, or stay with the transaction. */
+enum kl_rc kl__dml_end_counters(struct kl__dml *d, enum kl_rc rc);
+void kl__last_id_note(struct kl_last_ids *last, struct kl_last_id id); /* last may be NULL */
 
 /* ---- max_key.c ---- */
 /* The max key of a partition (its prefix in the pk family), valid until the next call for its shard; NULL: none is
@@ -184,6 +192,9 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
 enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err);
 /* Whether a row names the file; yes after an error. */
 bool kl__file_is_named(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
+
+/* The entry of a row's primary key. */
+void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq);
 
 /* ---- index_entries.c: for others ---- */
 /* ret_sole: the entry's key has no _seq, its value has it (a unique index, no NULL among the columns). */

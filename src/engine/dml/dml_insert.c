@@ -1,7 +1,6 @@
 /* INSERT: rows from VALUES or from a query, with ON CONFLICT. */
 #include "engine/dml/foreign_keys.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
 /* A max_key is looked for when that is less work than looking up each key. */
@@ -22,9 +21,7 @@ struct inserting {
 
 /* Clients know it by its first words. */
 static enum kl_rc key_violation(struct kl__dml *d, const struct kl_val *vals) {
-    char name[128];
-    snprintf(name, sizeof(name), "%s_pkey", d->t->name);
-    enum kl_rc rc = kl__dml_fail_unique(d, name, d->t->pk, d->t->n_pk, vals);
+    enum kl_rc rc = kl__dml_fail_unique(d, d->t->pk_name, d->t->pk, d->t->n_pk, vals);
     kl_err_prefix(d->err, "Primary key violation");
     return rc;
 }
@@ -32,7 +29,8 @@ static enum kl_rc key_violation(struct kl__dml *d, const struct kl_val *vals) {
 /* ---- the row's key ---- */
 
 static bool is_generated(const struct kl_column *c) {
-    return c->def.kind == KL_DEFAULT_SNOWFLAKE || c->def.kind == KL_DEFAULT_UUID_V7 || c->def.kind == KL_DEFAULT_ULID;
+    return c->def.kind == KL_DEFAULT_SNOWFLAKE || c->def.kind == KL_DEFAULT_UUID_V7 || c->def.kind == KL_DEFAULT_ULID ||
+           c->def.kind == KL_DEFAULT_SEQUENCE;
 }
 
 /* The column of the key that the server fills in this row; -1: none. */
@@ -46,8 +44,8 @@ static int generated_part(const struct inserting *in) {
     return -1;
 }
 
-/* The row that has the key already; KL_E_NOT_FOUND, and 0. Ids can be given for times to come, so that one which is
- * generated may be taken: the row gets the next that is free. */
+/* The row that has the key already; KL_E_NOT_FOUND, and 0. Ids can be given ahead of their generator, so that one which
+ * is generated may be taken: the row gets the next that is free. */
 static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     struct kl__dml *d = in->d;
     KL_TRY(kl__dml_key(d, in->vals, in->key));

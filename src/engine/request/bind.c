@@ -145,6 +145,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         s->is_bound = false;
     }
     s->session = r->x->session;
+    s->session.sequences = &r->sequences;
     s->inner = s->text.text;
     kl_err_clear(r->err);
     const struct kl_params params = {s->part->params, s->part->n_params};
@@ -226,12 +227,26 @@ static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
     return KL_OK;
 }
 
-/* As a whole, or in steps. */
+static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
+    struct kl_slice *pieces;
+    KL_TRY(kl_sql_pieces(s.text.text, r->x->arena, &pieces, &s.n_pieces, r->err));
+    for (s.piece = 0; s.piece < s.n_pieces; s.piece++) {
+        s.text.text = pieces[s.piece];
+        KL_TRY(add_statement(r, &s));
+    }
+    return s.n_pieces == 0 ? add_statement(r, &s) : KL_OK;
+}
+
+/* As a whole, in steps or in pieces. */
 static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     struct kl_sql_step *steps;
     struct kl_slice user, inner = s.text.text;
     size_t n = 0;
     char c = (char)(inner.ptr[0] | 0x20);
+    if (c == 'a' || c == 't' || c == 'l' || c == '/' || c == '-' ||
+        (c == 'd' && inner.len > 1 && (inner.ptr[1] | 0x20) == 'r')) {
+        return add_pieces(r, s);
+    }
     if (c == 'e') { /* EXECUTE AS USER may hold one; what is wrong with it is said when it is bound */
         struct kl_err ignored;
         const struct kl_params params = {s.part->params, s.part->n_params};
@@ -277,7 +292,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; rc == KL_OK && i < r->n; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
-        if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside)) {
+        if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside || s->piece > 0)) {
             rc = KL_OK;
             continue;
         }

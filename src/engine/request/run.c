@@ -3,6 +3,7 @@
  *
  * engine/exec.c decides what comes next; statements come back to it through r->go_on. */
 #include "engine/request/once.h"
+#include "engine/shard/sequence.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 
@@ -32,6 +33,9 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->timeout_given = x->sets_timeout;
     r->ctx = (struct kl__context){
         .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .brings_files = x->brings_files};
+    r->sequences.call = kl__sequence_call;
+    r->ctx.last_ids =
+        x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
     x->run = r;
     x->session.actor = x->session.user;
     x->session.actor_role = x->session.role;
@@ -52,6 +56,10 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     if (plans != r->l->plans_counted) {
         r->e->plans += plans - r->l->plans_counted;
         r->l->plans_counted = plans;
+    }
+    kl__counters_release(&r->counters);
+    if (r->gathering != NULL) {
+        kl__pieces_end(r, false);
     }
     rc = r->open != NULL ? kl__run_leave_open(r, rc) : rc;
     rc = rc != KL_OK && r->once != NULL ? kl__once_failed(r, rc) : rc;
@@ -186,7 +194,7 @@ enum kl_rc kl__run_check_audit(struct kl__run *r) {
     for (size_t i = 0; i < r->n; i++) {
         const struct kl__stmt *s = &r->stmts[i];
         enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
-        if (kind == KL_PLAN_CLUSTER && r->e->follows) {
+        if ((kind == KL_PLAN_CLUSTER || (s->is_bound && s->bound.plan->uses & KL_USES_SEQUENCE)) && r->e->follows) {
             return kl__fail_not_leader(r->e, r->err);
         }
         if (changes_nothing(kind) && kind != KL_PLAN_KILL_QUERY && kind != KL_PLAN_KILL_LIVE) {

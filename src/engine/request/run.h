@@ -23,7 +23,9 @@ struct kl__stmt {
     size_t number;                   /* in the request, from 1 */
     /* One of several steps that the statement was taken apart into (sql/statement/data_cte.c); NULL: it is whole */
     const struct kl_sql_step *step;
-    size_t place, n_steps;     /* of the step; how many there are */
+    size_t place, n_steps; /* of the step; how many there are */
+    /* The same for one that was taken apart into statements that run one by one (sql/command/pieces.c); 0: none */
+    size_t piece, n_pieces;
     struct kl_table *given;    /* what its RETURNING answers, for the next steps; counted, or NULL */
     struct kl__rows *rows;     /* the same, once it has run */
     struct kl_slice inner;     /* what is bound: the text, or what EXECUTE AS USER wraps */
@@ -57,6 +59,10 @@ struct kl__run {
     struct kl_type *inferred;        /* as in struct kl_sql_ctx */
     int64_t timeout_ms;              /* of a statement; 0: none */
     bool timeout_given;              /* by SET: else COPY .. TO STORAGE takes as long as its rows do */
+    struct kl_sequence_calls sequences;
+    struct kl__held_counters counters; /* that these have moved outside of an open transaction */
+    struct kl_last_ids last_ids;       /* of a request that has no connection */
+    struct kl__gathering *gathering;   /* of the statement in pieces that is under way, or NULL */
     /* the statement under way */
     struct kl__context ctx;
     int64_t started_ns;
@@ -182,6 +188,19 @@ enum kl_rc kl__write_answer(
 enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);
 /* Starts INSERT, UPDATE or DELETE; ends in r->go_on. On the loop. */
 void kl__write_start(struct kl__run *r);
+
+/* ---- functions of sequences (sequences.c) ---- */
+enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
+/* After the last statement: commits r->counters, and ends the request. On the loop. */
+void kl__run_store_counters(struct kl__run *r);
+
+/* ---- a statement in pieces (pieces.c); on the loop ---- */
+/* Before the first piece: their transaction begins, unless one is open, and their answers are gathered. */
+enum kl_rc kl__pieces_begin(struct kl__run *r);
+/* After the last: commits that transaction, and ends in r->go_on. False: there is none, or it is committed. */
+bool kl__pieces_commit(struct kl__run *r);
+/* Gives their one answer, or takes them back. */
+void kl__pieces_end(struct kl__run *r, bool done);
 
 /* ---- messages (topic.c) ---- */
 /* Starts CONSUME, ACK, NACK, PUBLISH or ALTER TOPIC .. SET GROUP; ends in r->go_on. On the loop. */

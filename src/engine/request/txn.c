@@ -330,7 +330,8 @@ static bool ends_transaction(const struct kl__stmt *s) {
 /* Savepoints, and definitions, which the statements after them need. One that is not bound yet waits for some. */
 static bool runs_alone(const struct kl__stmt *s) {
     enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SAVEPOINT;
-    return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_definition(s->bound.plan);
+    return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_definition(s->bound.plan) ||
+           kind == KL_PLAN_NOTHING || s->n_pieces > 0;
 }
 
 void kl__txn_start_whole(struct kl__run *r) {
@@ -396,7 +397,7 @@ static void commit_open(struct kl__run *r) {
 
 void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char *id) {
     bool whole = r->stmts[r->i].bound.plan->kind != KL_PLAN_COMMIT;
-    size_t at = whole ? r->n : r->i;
+    size_t at = whole ? r->i + 1 : r->i;
     struct kl__txn *x = kl__txn_new(r, at, at);
     if (x == NULL) {
         fail_without_memory(r);

@@ -93,6 +93,7 @@ bool kl__is_definition(const struct kl_plan *p) {
     case KL_PLAN_CREATE_VIEW:
     case KL_PLAN_DROP_VIEW:
     case KL_PLAN_COMMENT:
+    case KL_PLAN_LOCK:
     case KL_PLAN_CREATE_TOPIC:
     case KL_PLAN_DROP_TOPIC:
         return true;

@@ -218,8 +218,9 @@ bool kl__open_defines(const struct kl__run *r, const struct kl__stmt *s) {
 
 bool kl__open_concerns(const struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    bool beside = p->kind == KL_PLAN_USE || p->kind == KL_PLAN_SET || p->kind == KL_PLAN_DESCRIBE ||
-                  s->bound.explain == KL_EXPLAIN_PLAN || (s->bound.explain == KL_EXPLAIN_NONE && reads_system(p));
+    bool beside = p->kind == KL_PLAN_USE || p->kind == KL_PLAN_SET || p->kind == KL_PLAN_NOTHING ||
+                  p->kind == KL_PLAN_DESCRIBE || s->bound.explain == KL_EXPLAIN_PLAN ||
+                  (s->bound.explain == KL_EXPLAIN_NONE && reads_system(p));
     return !beside || r->open->state == KL__OPEN_FAILED;
 }
 

@@ -1,4 +1,5 @@
 /* Ranges of keys that nobody can name any more go in the next commit of their shard. */
+#include "engine/shard/sequence.h"
 #include "engine/shard/writer.h"
 
 struct removal {
@@ -55,5 +56,7 @@ enum kl_rc kl__remove_scope(struct kl_engine *e, const struct kl_scope *scope, s
     for (size_t i = 0; i < KL_LEN(families); i++) {
         all[i] = (struct kl__range){families[i], kl_key_view(&from), kl_key_view(&to)};
     }
-    return kl__remove_ranges(e, scope->shard, all, KL_LEN(all), err);
+    enum kl_rc rc = kl__remove_ranges(e, scope->shard, all, KL_LEN(all), err);
+    kl__counters_forget(e, scope);
+    return rc;
 }

@@ -70,6 +70,11 @@ struct kl__deferred {
     const struct kl__key_mode *modes;
 };
 struct kl__parent_entry;
+/* Counters that were moved, and whose records are still to be written (sequence.h). */
+struct kl__held_counters {
+    struct kl__counter **all;
+    size_t n, cap;
+};
 struct kl__writer {
     struct kl_engine *engine;
     enum kl__writer_kind kind;
@@ -85,6 +90,7 @@ struct kl__writer {
         const struct kl__parent_entry *entry, struct kl_err *err);
     struct kl__deferred deferred;
     bool cat_is_ahead; /* KL__PRIVATE: `cat` may have indexes whose entries the snapshot lacks */
+    struct kl__held_counters counters; /* by the statement under way; KL__PRIVATE: by all so far */
     unsigned index;
     pthread_t thread;
     struct kl_mailbox box;
@@ -262,6 +268,7 @@ struct kl_engine {
     _Atomic int64_t files_missing; /* as that knows; -1: it has not looked yet */
     struct kl__jobs *jobs;
     struct kl__erased *erased;
+    struct kl__counters *counters; /* see sequence.h */
     struct kl__running_list *txns;
     struct kl__open_list *open_txns; /* see txn/open.h */
     struct kl__running_list *queries;

@@ -126,13 +126,9 @@ static void put_indexes(struct kl__sys *r) {
             continue;
         }
         if (t->n_pk > 0) {
-            struct kl_buf name = {0};
-            kl_buf_printf(&name, "%s_pkey", t->name);
-            kl_buf_putc(&name, '\0');
-            index_row(r, t, name.data, t->pk, t->n_pk);
+            index_row(r, t, t->pk_name, t->pk, t->n_pk);
             index_state(r, true, true, KL_INDEX_READY, t->created_us);
             kl__sys_text(r, kl_index_method_name(KL_INDEX_BTREE));
-            kl_buf_deinit(&name);
         }
         for (size_t k = 0; k < t->n_indexes; k++) {
             const struct kl_index *ix = &t->indexes[k];

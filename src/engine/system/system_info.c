@@ -79,12 +79,16 @@ static void column_row(struct kl__sys *r, const struct kl_table *t, const struct
     kl__sys_default(r, c->def);
     kl__sys_text(r, c->nullable ? "YES" : "NO");
     kl__sys_type(r, c->type);
-    put_i32_or_null(r, -1); /* no text or bytes have a length of their own */
-    put_i32_or_null(r, -1);
+    int modifier = c->declared.has_modifier ? (int)c->declared.modifier : -1;
+    put_i32_or_null(r, c->type.id == KL_T_TEXT ? modifier : -1);
+    put_i32_or_null(r, c->type.id == KL_T_TEXT ? 4 * modifier : -1);
     put_i32_or_null(r, n.precision);
     put_i32_or_null(r, n.radix);
     put_i32_or_null(r, n.scale);
-    put_i32_or_null(r, c->type.id == KL_T_DATE ? 0 : kl_type_is_temporal(c->type.id) ? 6 : -1);
+    put_i32_or_null(r, c->type.id == KL_T_DATE            ? 0
+                       : !kl_type_is_temporal(c->type.id) ? -1
+                       : modifier >= 0                    ? modifier
+                                                          : 6);
 }
 
 /* ---- constraints ---- */
@@ -110,8 +114,7 @@ static void key_rows(struct kl__sys *r, const struct kl_table *t, const char *na
 /* Keys of one table: its primary key by PostgreSQL's name for it, and its UNIQUE constraints. Either as constraints or
  * with their columns. */
 static void keys_of(struct kl__sys *r, const struct kl_table *t, bool columns) {
-    char name[200];
-    snprintf(name, sizeof(name), "%s_pkey", t->name);
+    const char *name = t->pk_name;
     if (t->n_pk > 0 && columns) {
         key_rows(r, t, name, t->pk, t->n_pk);
     } else if (t->n_pk > 0) {

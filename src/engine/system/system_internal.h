@@ -44,6 +44,7 @@ struct kl__sys_col {
     uint8_t pk_pos;
     const struct kl_default *def;
     const char *comment;
+    struct kl_declared declared;
 };
 typedef void kl__sys_visit_col(struct kl__sys *r, const struct kl_table *t, const struct kl__sys_col *c);
 void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit);

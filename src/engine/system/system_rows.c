@@ -83,9 +83,9 @@ void kl__sys_default(struct kl__sys *r, const struct kl_default *d) {
 }
 
 static void system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_visit_col *visit) {
-    struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL};
+    struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL, {0}};
     struct kl__sys_col deleted = {
-        "_deleted", t->system_ordinal + 1u, t->system_ordinal + 1u, KL_TYPE(BOOLEAN), false, 0, NULL, NULL};
+        "_deleted", t->system_ordinal + 1u, t->system_ordinal + 1u, KL_TYPE(BOOLEAN), false, 0, NULL, NULL, {0}};
     visit(r, t, &seq);
     visit(r, t, &deleted);
 }
@@ -95,7 +95,8 @@ void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit) {
         const struct kl_table *t = kl_cat_table_at(r->cat, i);
         for (size_t k = 0; k < t->n_cols; k++) {
             const struct kl_column *c = &t->cols[k];
-            struct kl__sys_col v = {c->name, c->id, c->ordinal, c->type, c->nullable, c->pk_pos, &c->def, c->comment};
+            struct kl__sys_col v = {
+                c->name, c->id, c->ordinal, c->type, c->nullable, c->pk_pos, &c->def, c->comment, c->declared};
             visit(r, t, &v);
         }
         if (kl__sys_is_made(t) && t->type != KL_TABLE_VIEW) {

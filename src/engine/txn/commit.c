@@ -7,6 +7,7 @@
  * (kl_bulk_new), and the commit takes these as they are. Their numbers have to be known by then, and still be higher
  * than all that is committed before: they lie some seconds ahead, and the generator skips to them in the commit. Should
  * it have come there already, the operations are copied after all. */
+#include "engine/shard/sequence.h"
 #include "engine/txn/internal.h"
 #include "engine/topics/topics.h"
 
@@ -120,6 +121,15 @@ static enum kl_rc commit_partition(
     return KL_OK;
 }
 
+static void commit_counters(struct kl__workspace *ws, const struct kl__writer *w) {
+    const struct kl_cat *cat = kl__workspace_defines(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
+    for (size_t i = 0; i < ws->writer.counters.n; i++) {
+        struct kl__counter *c = ws->writer.counters.all[i];
+        uint16_t shard = kl__counter_shard(c);
+        kl__counter_store(ws->e, c, cat, kl__shard(ws->e, shard), kl__writer_shard(&ws->writer, shard)->batch);
+    }
+}
+
 /* Live queries, topics and others who have to hear of each row. */
 static bool somebody_wants_rows(const struct kl__workspace *ws, const struct kl__writer *w) {
     const struct kl_engine_listener *l = &ws->e->o.listener;
@@ -170,6 +180,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
         KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
     }
+    commit_counters(ws, w);
     bool wanted = somebody_wants_rows(ws, w);
     bool written = ws->bulks != NULL && kl_snowflake_skip(ws->e->o.ids, &ws->ahead);
     if (written) {

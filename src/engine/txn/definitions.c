@@ -76,6 +76,7 @@ static void forget_rows(struct kl__workspace *ws, const struct kl__txn_partition
     if (now == NULL && p->real == NULL) {
         kl__drop_partition(b, KL_CF_ROW, &p->scope, p->table->id);
         kl__drop_partition(b, KL_CF_PK, &p->scope, p->table->id);
+        kl__drop_partition(b, KL_CF_IDX, &p->scope, p->table->id);
     }
     for (size_t i = 0; i < p->table->n_indexes; i++) {
         uint32_t id = p->table->indexes[i].id;

@@ -13,6 +13,7 @@
 struct kl__txn_watch {
     struct kl__txn_watch *next;
     struct kl__watch watch;
+    bool none; /* no row fits: the transaction has made entries of all that there were */
 };
 
 struct beginning {
@@ -32,10 +33,11 @@ static void run_begin(struct kl_shard_call *call) {
     kl__wait_done(&b->wait);
 }
 
-enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, struct kl_err *err) {
+enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool none, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
-    for (const struct kl__txn_watch *x = ws->watches; x != NULL; x = x->next) {
+    for (struct kl__txn_watch *x = ws->watches; x != NULL; x = x->next) {
         if (x->watch.table == table) {
+            x->none |= none;
             return KL_OK;
         }
     }
@@ -47,6 +49,7 @@ enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, struct 
     enum kl_rc rc = kl_engine_call(ws->e, &b.call);
     if (rc == KL_OK) {
         kl__wait_for(&b.wait);
+        b.watch->none = none;
         b.watch->next = ws->watches;
         ws->watches = b.watch;
     } else {
@@ -90,8 +93,8 @@ static bool fits(struct fitting *f, struct kl_slice bytes, int64_t seq) {
     struct kl_err ignored;
     bool good = vals != NULL && kl_table_open_row(t, bytes, seq, &view) == KL_OK;
     for (size_t i = 0; good && i < t->n_cols; i++) {
-        good =
-            kl_table_get(t, &view, (unsigned)i, &f->arena, &vals[i]) == KL_OK && (t->cols[i].nullable || !vals[i].null);
+        good = kl_table_get(t, &view, (unsigned)i, &f->arena, &vals[i]) == KL_OK &&
+               (t->cols[i].nullable || !vals[i].null) && kl_declared_fit(&t->cols[i].declared, &vals[i], NULL) == KL_OK;
     }
     const struct kl_scope scope = kl_table_scope(t, f->session.user, f->ws->e->user_shards);
     if (!good || !kl__txn_has_parents(f->ws, f->table, &scope, &view, &f->arena)) {
@@ -137,7 +140,7 @@ static enum kl_rc look_at_table(struct kl__workspace *ws, struct kl__txn_watch *
     }
     *n += w.n;
     kl_arena_init(&f.arena, SCRATCH_BYTES);
-    rc = w.too_many ? fail_unfit(f.table, err) : bind_checks(&f, err);
+    rc = w.too_many || x->none ? fail_unfit(f.table, err) : bind_checks(&f, err);
     for (size_t i = 0; rc == KL_OK && i < w.n; i++) {
         const struct kl__partition partition = {
             .engine = ws->e, .table = f.table, .scope = kl_table_scope(f.table, w.rows[i].user, ws->e->user_shards)};

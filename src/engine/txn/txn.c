@@ -1,4 +1,5 @@
 /* The workspace of a transaction: snapshot, private batches, and what was read. See txn.h. */
+#include "engine/shard/sequence.h"
 #include "engine/txn/internal.h"
 
 #include <stdlib.h>
@@ -64,6 +65,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     }
     kl__workspace_pause(ws);
     kl__txn_end_watches(ws);
+    kl__counters_release(&ws->writer.counters);
     if (kl__workspace_is_large(ws)) { /* giving back hundreds of megabytes takes longer than a loop has */
         ws->writer.drain.charge = ws->writer.scratch.charge = NULL;
         ws->freeing.run = run_free;
@@ -243,7 +245,8 @@ bool kl__workspace_is_large(const struct kl__workspace *ws) {
 bool kl__workspace_defers(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 
 bool kl__workspace_writes(const struct kl__workspace *ws) {
-    return ws->writer.n_changes > 0 || kl_publisher_count(ws->writer.publisher) > 0 || kl__workspace_defines(ws);
+    return ws->writer.n_changes > 0 || ws->writer.counters.n > 0 || kl_publisher_count(ws->writer.publisher) > 0 ||
+           kl__workspace_defines(ws);
 }
 
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret) {

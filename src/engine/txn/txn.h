@@ -71,8 +71,8 @@ enum kl_rc kl__workspace_define(
 void kl__workspace_defined(struct kl__workspace *ws, bool keep); /* else nothing has happened */
 bool kl__workspace_defines(const struct kl__workspace *ws);      /* its commit changes the catalog */
 /* Before the statement begins that changes how rows of the table have to be: its commit will look at those that others
- * write from now on. In the query pool; waits for the writers. */
-enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, struct kl_err *err);
+ * write from now on. none: any such row is a conflict. In the query pool; waits for the writers. */
+enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool none, struct kl_err *err);
 /* Whether only the transaction knows the table. */
 bool kl__workspace_has_made(const struct kl__workspace *ws, uint32_t table);
 /* Visits every partition of a table that has rows, as the transaction sees them. */

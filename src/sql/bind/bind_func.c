@@ -73,6 +73,9 @@ static enum kl_rc bind_aggregate(
 /* As func.def says: what is stable there reads the session or the clock. */
 uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint8_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
+    if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval")) {
+        return KL_USES_CHANCE | KL_USES_SEQUENCE;
+    }
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
         bool fits = f->flags & KL_FUNC_SESSION || n_args == kl_func__least_args(f->args);

@@ -38,6 +38,12 @@ static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, str
     return t || (ns.len != CUT_AT && name.len != CUT_AT) ? t : find_cut(cat, ns, name);
 }
 
+struct kl_slice kl_sql_namespace_of(
+    const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns, struct kl_slice name) {
+    (void)name;
+    return kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : s->ns);
+}
+
 bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written) {
     return kl_name_same(ctx != NULL ? kl_cat_resolve_namespace(ctx->cat, written) : written, kl_slice_str(t->ns));
 }
@@ -70,7 +76,7 @@ static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struc
 
 enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
-    struct kl_slice ns = kl_cat_resolve_namespace(ctx->cat, name->ns.len > 0 ? name->ns : ctx->session->ns);
+    struct kl_slice ns = kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name);
     struct kl_table *t = lookup(ctx->cat, ns, name->name);
     if (!t && kl_slice_ieq_str(name->name, "pg_policies") &&
         (name->ns.len == 0 || kl_slice_ieq_str(ns, "pg_catalog"))) {
@@ -189,7 +195,7 @@ struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {
     if (c->pk_pos > 0) {
         flags |= (uint8_t)(KL_COL_PK | KL_COL_NOT_NULL | (t->n_pk == 1 ? KL_COL_UNIQUE : 0));
     }
-    return (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type, .flags = flags};
+    return (struct kl_sink_col){.name = kl_slice_str(c->name), .type = kl_column_pg_type(c), .flags = flags};
 }
 
 enum kl_rc kl_sql__no_column(

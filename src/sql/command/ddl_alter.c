@@ -1,11 +1,10 @@
-/* ALTER TABLE: one operation a statement, and COMMENT ON.
+/* ALTER TABLE: one operation, as several have been taken apart (pieces.c). Also ALTER VIEW .. RENAME TO.
  *
  * What is asked of names here is asked again by the catalog, over the newest tables. IF EXISTS and
  * IF NOT EXISTS go into the plan: whether there is something to do is known when it runs. */
 #include "sql/command/parse.h"
-#include <stdio.h>
 
-static enum kl_rc system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
+enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (name.len > 0 && name.ptr[0] == '_') {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Cannot %s column '%.*s': system column cannot be modified",
             verb, KL_FMT(name));
@@ -22,7 +21,7 @@ static enum kl_rc missing_value(struct kl_parser *p, const struct kl_column_def 
     enum kl_default_kind kind = c->def.kind;
     struct kl_expr *e = NULL;
     struct kl_val v;
-    if (kind == KL_DEFAULT_NONE) {
+    if (kind == KL_DEFAULT_NONE || kind == KL_DEFAULT_SEQUENCE) { /* that one is for a table without rows */
         *ret = kl_val_null(c->type.id);
         return KL_OK;
     }
@@ -57,6 +56,25 @@ static bool at_constraint(const struct kl_parser *p) {
     return false;
 }
 
+static enum kl_rc need_stored(struct kl_parser *p, const struct kl_table *t) {
+    return kl_table_is_stored(t) ? KL_OK : kl_sql__unavailable(p->err, "changing the PRIMARY KEY of a STREAM table");
+}
+
+static enum kl_rc add_key(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
+    struct kl_key_columns *key = KL_ARENA_NEW(p->arena, struct kl_key_columns);
+    KL_TRY(key ? need_stored(p, t) : kl_sql__no_room(p->err));
+    KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", key));
+    for (size_t i = 0; i < key->n; i++) {
+        int col = kl_table_col(t, key->names[i]);
+        KL_TRY(col < 0 ? kl_sql__no_column(t, KL_S(""), key->names[i], key->positions[i], p->err)
+                       : kl_sql__may_index(p, key->names[i], t->cols[col].type, key->positions[i]));
+    }
+    a->op = KL_ALTER_ADD_KEY;
+    a->key = key->names;
+    a->n_key = key->n;
+    return kl_sql__constraint_tail(p);
+}
+
 static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (kl_sql__take(p, "constraint")) {
         KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
@@ -72,9 +90,8 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
     if (kl_sql__take(p, "unique")) {
         return kl_sql__add_unique(p, t, a->new_name);
     }
-    if (kl_sql__at_word(p, "primary")) {
-        return kl_sql__refuse_here(
-            p, "ADD PRIMARY KEY", "A primary key is declared when the table is created; ADD UNIQUE works.");
+    if (kl_sql__take(p, "primary key")) {
+        return add_key(p, t, a);
     }
     if (kl_sql__take(p, "foreign key")) {
         struct kl_foreign_key_def *key = KL_ARENA_NEW(p->arena, struct kl_foreign_key_def);
@@ -97,6 +114,9 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
         return kl_sql__syntax_error(p);
     }
     a->add = c.def;
+    if (t->type == KL_TABLE_STREAM) {
+        kl_sql__without_sequence(p, &a->add);
+    }
     if (a->add.name.len > 0 && a->add.name.ptr[0] == '_') {
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, at, "Cannot add column '%.*s': reserved system column name", KL_FMT(a->add.name));
@@ -108,8 +128,8 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
         return kl_sql__unavailable(p->err, "ADD COLUMN ... REFERENCES");
     }
     if (c.unique || c.n_checks > 0) {
-        enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN with %s is not available in this version",
-            c.unique ? "UNIQUE" : "CHECK");
+        enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
+            "ADD COLUMN IF NOT EXISTS with %s is not available in this version", c.unique ? "UNIQUE" : "CHECK");
         kl_err_hint(p->err, "Add the column, then ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified),
             c.unique ? "UNIQUE" : "CHECK");
         return rc;
@@ -124,17 +144,10 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
 static enum kl_rc known_column(struct kl_parser *p, const struct kl_table *t, const char *verb, struct kl_slice *ret) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_name(p, ret));
-    KL_TRY(system_column(p, *ret, verb, at));
+    KL_TRY(kl_sql__refuse_system_column(p, *ret, verb, at));
     return kl_table_col(t, *ret) >= 0 ? KL_OK
                                       : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Column '%.*s' does not exist",
                                             KL_FMT(kl_slice(ret->ptr, KL_MIN(ret->len, (size_t)64))));
-}
-
-static enum kl_rc refuse_cascade(struct kl_parser *p, const char *what) {
-    if (kl_sql__at_word(p, "cascade") || kl_sql__at_word(p, "restrict")) {
-        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "DROP %s CASCADE/RESTRICT is not supported", what);
-    }
-    return KL_OK;
 }
 
 /* A UNIQUE constraint is its index; a CHECK stands in the table. */
@@ -142,7 +155,7 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     p->plan->if_exists = kl_sql__take(p, "if exists");
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_name(p, &a->column));
-    KL_TRY(refuse_cascade(p, "CONSTRAINT"));
+    kl_sql__take_cascade(p);
     a->op = KL_ALTER_DROP_CHECK;
     if (kl_table_foreign_key(t, a->column)) {
         return KL_OK;
@@ -159,10 +172,9 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
             return KL_OK;
         }
     }
-    char key[80];
-    snprintf(key, sizeof(key), "%s_pkey", t->name);
-    if (t->n_pk > 0 && kl_slice_ieq_str(a->column, key)) {
-        return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "dropping a PRIMARY KEY is not available");
+    if (t->n_pk > 0 && kl_slice_ieq_str(a->column, t->pk_name)) {
+        a->op = KL_ALTER_DROP_KEY;
+        return need_stored(p, t);
     }
     return p->plan->if_exists
                ? KL_OK
@@ -189,12 +201,13 @@ static enum kl_rc drop(struct kl_parser *p, struct kl_table *t, struct kl_alter 
     if (p->plan->if_exists) {
         int at = kl_sql__here(p);
         KL_TRY(kl_sql__take_name(p, &a->column));
-        KL_TRY(system_column(p, a->column, "drop", at));
+        KL_TRY(kl_sql__refuse_system_column(p, a->column, "drop", at));
     } else {
         KL_TRY(known_column(p, t, "drop", &a->column));
     }
     a->op = KL_ALTER_DROP;
-    return refuse_cascade(p, "COLUMN");
+    kl_sql__take_cascade(p);
+    return KL_OK;
 }
 
 static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
@@ -212,7 +225,11 @@ static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_
     }
     struct kl_parser look = *p;
     if (!column && kl_sql__take(&look, "constraint") && !kl_sql__at_word(&look, "to")) {
-        return kl_sql__refuse_here(p, "RENAME CONSTRAINT", NULL);
+        kl_sql__advance(p);
+        a->op = KL_ALTER_RENAME_CONSTRAINT;
+        KL_TRY(kl_sql__take_name(p, &a->column));
+        KL_TRY(kl_sql__need(p, "to"));
+        return kl_sql__take_spelled_name(p, &a->new_name);
     }
     KL_TRY(known_column(p, t, "rename", &a->column));
     KL_TRY(kl_sql__need(p, "to"));
@@ -292,24 +309,41 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
                      p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
+/* USING column, cast to the new type or not; first to TEXT, or not. That is what happens without it. */
+static enum kl_rc take_using(struct kl_parser *p, const struct kl_alter *a) {
+    const struct kl_parser start = *p;
+    struct kl_declared declared;
+    struct kl_type type = a->type;
+    struct kl_slice name;
+    bool serial, bracket = kl_sql__take_punct(p, '('), call = kl_sql__take(p, "cast") && kl_sql__take_punct(p, '(');
+    bool is_cast = kl_sql__take_name(p, &name) == KL_OK && kl_slice_ieq(name, a->column);
+    for (bool first = true; is_cast && (call ? kl_sql__take(p, "as") : kl_sql__take_op(p, "::")); first = false) {
+        is_cast = (first || type.id == KL_T_TEXT) && kl_sql__take_type(p, &type, &declared, &serial) == KL_OK;
+    }
+    is_cast = is_cast && type.id == a->type.id && (!call || kl_sql__take_punct(p, ')')) &&
+              (!bracket || kl_sql__take_punct(p, ')'));
+    if (is_cast && (p->tok.kind == KL_TOK_END || p->tok.punct == ';' || p->tok.punct == ',')) {
+        return KL_OK;
+    }
+    *p = start;
+    return kl_sql__refuse_here(
+        p, "USING with more than a cast of the column", "For another rule add a column and UPDATE it.");
+}
+
 static enum kl_rc new_type(struct kl_parser *p, struct kl_alter *a) {
     bool serial;
     int at = kl_sql__here(p);
     a->op = KL_ALTER_TYPE;
-    KL_TRY(kl_sql__take_type(p, &a->type, &serial));
+    KL_TRY(kl_sql__take_type(p, &a->type, &a->declared, &serial));
     if (serial) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "SERIAL is no type that a column can change to: use BIGINT, and SET DEFAULT "
-            "SNOWFLAKE_ID()");
+            "SERIAL is no type that a column can change to: use INT or BIGINT, and ADD GENERATED BY DEFAULT AS "
+            "IDENTITY");
     }
     if (kl_sql__at_word(p, "collate")) {
         return kl_sql__refuse_here(p, "COLLATE of a column", NULL);
     }
-    return kl_sql__at_word(p, "using")
-               ? kl_sql__refuse_here(p, "ALTER COLUMN ... TYPE ... USING",
-                     "Values are cast as CAST(column AS type) does; for another rule add a column "
-                     "and UPDATE it.")
-               : KL_OK;
+    return kl_sql__take(p, "using") ? take_using(p, a) : KL_OK;
 }
 
 static enum kl_rc modify(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
@@ -349,8 +383,13 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
     if (kl_sql__take(p, "type") || kl_sql__take(p, "set data type")) {
         return new_type(p, a);
     }
-    enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "Unsupported ALTER COLUMN operation");
-    kl_err_hint(p->err, "SET NOT NULL, DROP NOT NULL, SET DEFAULT, DROP DEFAULT, TYPE.");
+    at = kl_sql__here(p);
+    enum kl_rc rc = kl_sql__alter_identity(p, t, column_of(t, a->column), a);
+    if (rc != KL_E_DECLINED) {
+        return rc;
+    }
+    rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "Unsupported ALTER COLUMN operation");
+    kl_err_hint(p->err, "SET NOT NULL, DROP NOT NULL, SET DEFAULT, DROP DEFAULT, TYPE, and what changes an identity.");
     return rc;
 }
 
@@ -396,7 +435,7 @@ static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_a
 static enum kl_rc nothing_more(struct kl_parser *p) {
     if (p->tok.punct == ',') {
         return kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "Only one ALTER TABLE operation is supported per statement");
+            p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "Inside another statement ALTER TABLE takes one operation");
     }
     if (kl_sql__at_word(p, "first") || kl_sql__at_word(p, "after")) {
         return kl_fail_at(
@@ -428,8 +467,13 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         return KL_OK; /* what else it says cannot be judged without the table */
     }
     KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(kl_sql__may_alter(p, t));
-    KL_TRY(kl_sql__need_table(p, t, name.position));
+    struct kl_parser look = *p;
+    if (t->type == KL_TABLE_VIEW && kl_sql__take(&look, "rename to")) {
+        KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
+    } else {
+        KL_TRY(kl_sql__may_alter(p, t));
+        KL_TRY(kl_sql__need_table(p, t, name.position));
+    }
     KL_TRY(operation(p, t, a));
     KL_TRY(nothing_more(p));
     kl_sql__plan_set_table(p->plan, t);
@@ -437,92 +481,4 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         p->plan->alter = a;
     }
     return KL_OK;
-}
-
-/* ---- COMMENT ON ---- */
-static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
-    KL_TRY(kl_sql__need(p, "is"));
-    int at = kl_sql__here(p);
-    if (!kl_sql__take(p, "null")) {
-        KL_TRY(kl_sql__take_string(p, &a->comment));
-    }
-    KL_TRY(kl_sql__need_end(p));
-    return a->comment.len == 0 || !memchr(a->comment.ptr, 0, a->comment.len)
-               ? KL_OK
-               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
-}
-
-/* [[database.]ns.]table.column */
-static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name, struct kl_alter *a, int *ret_at) {
-    struct kl_slice parts[4];
-    int at[4];
-    size_t n = 0;
-    do {
-        if (n == 4) {
-            return kl_sql__syntax_error(p);
-        }
-        at[n] = kl_sql__here(p);
-        KL_TRY(kl_sql__take_name(p, &parts[n++]));
-    } while (kl_sql__take_punct(p, '.'));
-    if (n < 2) {
-        return kl_fail_at(
-            p->err, KL_E_INVALID_SQL, at[0], "COMMENT ON COLUMN needs table.column or namespace.table.column");
-    }
-    *name = (struct kl_table_name){
-        .ns = n > 2 ? parts[n - 3] : p->ctx->session->ns, .name = parts[n - 2], .position = at[0]};
-    a->column = parts[n - 1];
-    *ret_at = at[n - 1];
-    return KL_OK;
-}
-
-static enum kl_rc check_comment(
-    struct kl_parser *p, const struct kl_table *t, bool view, const struct kl_alter *a, const int at[2]) {
-    bool is_view = t->type == KL_TABLE_VIEW;
-    if (is_view) {
-        KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
-    } else {
-        KL_TRY(kl_sql__may_alter(p, t));
-    }
-    if (a->column.len > 0) {
-        KL_TRY(system_column(p, a->column, "modify", at[1]));
-        return kl_table_col(t, a->column) >= 0 ? KL_OK : kl_sql__no_column(t, KL_S(""), a->column, at[1], p->err);
-    }
-    if (view && !is_view) {
-        enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, at[0], "'%.*s' is a table, not a view", KL_FMT(t->qualified));
-        kl_err_hint(p->err, "Use COMMENT ON TABLE.");
-        return rc;
-    }
-    return view ? KL_OK : kl_sql__need_table(p, t, at[0]);
-}
-
-enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
-    struct kl_table_name name;
-    struct kl_table *t;
-    struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
-    int at[2] = {0};
-    bool view = false;
-    if (!a) {
-        return kl_sql__no_room(p->err);
-    }
-    if (p->ctx->session->role < KL_ROLE_SERVICE) {
-        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to comment");
-    }
-    kl_sql__start_plan(p, KL_PLAN_COMMENT);
-    a->op = KL_ALTER_COMMENT;
-    if (kl_sql__take(p, "column")) {
-        KL_TRY(comment_column(p, &name, a, &at[1]));
-    } else if (kl_sql__take(p, "table") || (view = kl_sql__take(p, "view"))) {
-        KL_TRY(kl_sql__take_table(p, &name));
-    } else {
-        return p->tok.kind == KL_TOK_WORD
-                   ? kl_sql__refuse_here(p, "COMMENT ON anything but TABLE, VIEW and COLUMN", NULL)
-                   : kl_sql__syntax_error(p);
-    }
-    at[0] = name.position;
-    KL_TRY(comment_text(p, a));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(check_comment(p, t, view, a, at));
-    kl_sql__plan_set_table(p->plan, t);
-    p->plan->alter = a;
-    return kl_sql__table_label(p, &name, &p->plan->name);
 }

@@ -43,7 +43,63 @@ static bool type_word(struct kl_parser *p) {
     return false;
 }
 
-enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
+static bool is_one_of(struct kl_slice word, const char *const *names) {
+    while (*names && !kl_slice_ieq_str(word, *names)) {
+        names++;
+    }
+    return *names != NULL;
+}
+
+/* What the words of a type say beyond it. `look` is at the first. */
+static enum kl_rc take_declared(struct kl_parser look, const char *end, struct kl_type type, struct kl_declared *d) {
+    static const char *const varying[] = {"varchar", "nvarchar", "varying", NULL};
+    static const char *const fixed[] = {"char", "character", "nchar", NULL};
+    bool has_seconds = kl_type_is_temporal(type.id) && type.id != KL_T_DATE;
+    *d = (struct kl_declared){.name = type.id == KL_T_JSON ? KL_DECLARED_JSON : KL_DECLARED_PLAIN};
+    while (look.tok.kind != KL_TOK_END && look.tok.text.ptr < end) {
+        struct kl_slice word = look.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&look.tok) : look.tok.text;
+        bool is_text = d->name == KL_DECLARED_VARCHAR || d->name == KL_DECLARED_CHAR;
+        int64_t n;
+        if (look.tok.kind == KL_TOK_INT && (is_text || has_seconds)) {
+            KL_TRY(
+                kl_sql__take_count(&look, is_text ? "a length" : "a precision", is_text, KL_DECLARED_LENGTH_MAX, &n));
+            d->has_modifier = true;
+            d->modifier = (uint32_t)(is_text ? n : KL_MIN(n, (int64_t)6));
+            return KL_OK;
+        }
+        if (type.id == KL_T_JSON && kl_slice_ieq_str(word, "jsonb")) {
+            d->name = KL_DECLARED_JSONB;
+        } else if (type.id == KL_T_TEXT && is_one_of(word, fixed)) {
+            *d = (struct kl_declared){KL_DECLARED_CHAR, true, 1};
+        } else if (type.id == KL_T_TEXT && (is_one_of(word, varying) || kl_slice_ieq_str(word, "bpchar"))) {
+            *d = (struct kl_declared){.name = is_one_of(word, varying) ? KL_DECLARED_VARCHAR : KL_DECLARED_CHAR};
+        }
+        kl_sql__advance(&look);
+    }
+    return KL_OK;
+}
+
+/* DECIMAL(65,30) is Prisma's usual one. What has more digits than there are keeps 20 before the point, if it asks for
+ * them. `look` is at the type's name. */
+static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct kl_declared *d) {
+    int64_t precision, scale = 0;
+    look.err = NULL;
+    if ((!kl_sql__take(&look, "decimal") && !kl_sql__take(&look, "numeric")) || !kl_sql__take_punct(&look, '(') ||
+        kl_sql__take_count(&look, "", 39, 1000, &precision) != KL_OK ||
+        (kl_sql__take_punct(&look, ',') && kl_sql__take_count(&look, "", 0, precision, &scale) != KL_OK)) {
+        return false;
+    }
+    int64_t whole = KL_MIN(precision - scale, (int64_t)20);
+    *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)KL_MIN(scale, 38 - whole)};
+    *d = (struct kl_declared){.has_modifier = true, .modifier = (uint32_t)(precision << 16 | scale)};
+    look.plan->notice =
+        "a DECIMAL has 38 digits at most, of which 20 or more stand before the point if it asks for them";
+    return true;
+}
+
+enum kl_rc kl_sql__take_type(
+    struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
+    const struct kl_parser start = *p;
     int at = kl_sql__here(p);
     const char *from = p->tok.text.ptr, *end;
     if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
@@ -56,8 +112,10 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
     if (!national || (p->tok.kind == KL_TOK_WORD && (end = p->tok.text.ptr + p->tok.text.len))) {
         kl_sql__advance(p);
     }
+    bool with_zone = false;
     for (bool more = true; more;) {
         KL_TRY(type_mods(p, &end));
+        with_zone |= kl_sql__at_word(p, "with");
         const char *before = p->tok.text.ptr;
         more = type_word(p);
         if (more) { /* the last byte of the words is just before what comes now, blanks aside */
@@ -67,6 +125,10 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
     }
     if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
         return kl_sql__refuse_here(p, "an array column", "A JSON column holds a list.");
+    }
+    *ret_serial = false;
+    if (is_wide_decimal(start, ret, ret_declared)) {
+        return KL_OK;
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
     if (rc == KL_OK && ret->id == KL_T_INTERVAL) {
@@ -78,12 +140,14 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
         }
         return rc;
     }
-    static const char *const serials[] = {"serial", "serial2", "serial4", "serial8", "bigserial", "smallserial"};
-    *ret_serial = false;
-    for (size_t i = 0; i < KL_LEN(serials); i++) {
-        *ret_serial |= kl_slice_ieq_str(first, serials[i]);
+    static const char *const small[] = {"smallserial", "serial2", NULL}, *const plain[] = {"serial", "serial4", NULL},
+                             *const big[] = {"bigserial", "serial8", NULL};
+    *ret = is_one_of(first, small) ? KL_TYPE(SMALLINT) : is_one_of(first, plain) ? KL_TYPE(INT) : *ret;
+    *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
+    if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->session->connection) { /* HTTP's clients rely on TIMESTAMP */
+        *ret = KL_TYPE(DATETIME);
     }
-    return KL_OK;
+    return take_declared(start, end, *ret, ret_declared);
 }
 
 /* ---- defaults ---- */
@@ -164,6 +228,7 @@ static enum kl_rc check_default(
     static const char *const needs[] = {
         [KL_DEFAULT_NOW] = "NOW() needs a TIMESTAMP, DATETIME, DATE, TIME or TEXT column",
         [KL_DEFAULT_SNOWFLAKE] = "SNOWFLAKE_ID() is a 64-bit number and needs a BIGINT or TEXT column",
+        [KL_DEFAULT_SEQUENCE] = "an identity column is SMALLINT, INT or BIGINT",
         [KL_DEFAULT_UUID_V7] = "UUID_V7() needs a UUID or TEXT column",
         [KL_DEFAULT_ULID] = "ULID() and CURRENT_USER() need a TEXT column",
         [KL_DEFAULT_CURRENT_USER] = "ULID() and CURRENT_USER() need a TEXT column",
@@ -203,6 +268,9 @@ enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret) {
     int at = kl_sql__here(p);
     bool is;
+    if (kl_sql__at_word(p, "nextval")) {
+        return kl_sql__refuse_here(p, "DEFAULT nextval()", "Make the column SERIAL, or GENERATED BY DEFAULT AS IDENTITY.");
+    }
     KL_TRY(simple_default(p, type, ret, &ret->value, &is));
     enum kl_rc rc = is ? KL_OK : kl_sql__take_default_expr(p, type, ret);
     if (rc != KL_OK) {
@@ -224,14 +292,12 @@ enum kl_rc kl_sql__take_default(
 }
 
 /* ---- constraints ---- */
-static bool take_identity(struct kl_parser *p) {
-    return kl_sql__take(p, "generated always as identity") || kl_sql__take(p, "generated by default as identity") ||
-           kl_sql__take(p, "auto_increment") || kl_sql__take(p, "autoincrement") || kl_sql__take(p, "identity");
+/* Other databases' words for an id that the server gives. These are snowflakes, which need 64 bits. */
+static bool take_auto_increment(struct kl_parser *p) {
+    return kl_sql__take(p, "auto_increment") || kl_sql__take(p, "autoincrement") || kl_sql__take(p, "identity");
 }
 
-/* The ids are snowflakes, which need 64 bits. (START WITH 1 ...) is what generators write behind every identity
- * column. */
-static enum kl_rc column_identity(struct kl_parser *p, struct kl_column_def *c) {
+static enum kl_rc column_auto_increment(struct kl_parser *p, struct kl_column_def *c) {
     struct kl_slice options;
     if (c->type.id == KL_T_SMALLINT || c->type.id == KL_T_INT) {
         c->type = KL_TYPE(BIGINT);
@@ -293,9 +359,6 @@ static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, 
 }
 
 static enum kl_rc refused_constraint(struct kl_parser *p) {
-    if (kl_sql__at_word(p, "generated")) {
-        return refuse(p, "a generated column");
-    }
     return kl_sql__at_word(p, "collate") ? refuse(p, "COLLATE of a column") : kl_sql__syntax_error(p);
 }
 
@@ -307,12 +370,17 @@ static enum kl_rc constraint(
         nulls->null = true;
     } else if (kl_sql__take(p, "primary key")) {
         c->def.pk_pos = 1;
+        c->pk_name = label;
         return kl_sql__constraint_tail(p);
     } else if (kl_sql__take(p, "default")) {
         return column_default(p, &c->def);
-    } else if (take_identity(p)) {
+    } else if (take_auto_increment(p)) {
         nulls->not_null = true;
-        return column_identity(p, &c->def);
+        return column_auto_increment(p, &c->def);
+    } else if (kl_sql__at_word(p, "generated")) {
+        nulls->not_null = true;
+        enum kl_rc rc = kl_sql__take_identity(p, c->def.type, &c->def.def);
+        return rc == KL_E_DECLINED ? refuse(p, "a generated column") : rc;
     } else if (kl_sql__take(p, "unique")) {
         if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
             return refuse(p, "UNIQUE NULLS NOT DISTINCT");
@@ -343,7 +411,7 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
     int at = kl_sql__here(p);
     memset(ret, 0, sizeof(*ret));
     KL_TRY(kl_sql__take_new_column(p, &c->name));
-    KL_TRY(kl_sql__take_type(p, &c->type, &serial));
+    KL_TRY(kl_sql__take_type(p, &c->type, &c->declared, &serial));
     while (!column_ends(p)) {
         struct kl_slice label = KL_SLICE_NONE;
         if (kl_sql__take(p, "constraint")) {
@@ -354,7 +422,8 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
     }
     if (serial) {
         nulls.not_null = true;
-        c->def.kind = c->def.kind == KL_DEFAULT_NONE ? KL_DEFAULT_SNOWFLAKE : c->def.kind;
+        c->type = c->def.kind == KL_DEFAULT_SNOWFLAKE ? KL_TYPE(BIGINT) : c->type;
+        c->def = c->def.kind == KL_DEFAULT_NONE ? kl_sql__new_sequence(KL_SEQUENCE_SERIAL) : c->def;
     }
     if (nulls.null && (nulls.not_null || c->pk_pos > 0)) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "conflicting NULL/NOT NULL declarations for column \"%.*s\"",

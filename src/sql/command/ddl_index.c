@@ -2,11 +2,12 @@
  *
  * An index holds its columns in ascending order with NULLs last and can be read from either end. So
  * a DESC (with NULLs first, as PostgreSQL has it) on every column is what a backward scan gives;
- * any other order, expressions, WHERE, INCLUDE and other methods are refused by name. A text index has the words of its
- * columns. */
+ * an index that asks for another order gets this one, and a notice. Expressions, WHERE, INCLUDE and other methods are
+ * refused by name. A text index has the words of its columns. */
 #include "sql/command/parse.h"
 #include "text/text.h"
 
+#define ONE_ORDER "the index is ascending with NULLs last and is read from either end, other orders are sorted"
 #define LATER(p, what) kl_sql__refuse_here(p, what, NULL)
 
 static enum kl_rc may(struct kl_parser *p, const char *what) {
@@ -60,7 +61,6 @@ enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *what, struct kl_key
 /* ---- columns of CREATE INDEX ---- */
 /* ASC | DESC, NULLS FIRST | LAST; ret_down: this column would be read backwards. */
 static enum kl_rc order(struct kl_parser *p, bool *ret_down) {
-    int at = kl_sql__here(p);
     bool down = kl_sql__take(p, "desc");
     if (!down) {
         kl_sql__take(p, "asc");
@@ -68,13 +68,19 @@ static enum kl_rc order(struct kl_parser *p, bool *ret_down) {
     bool first = kl_sql__take(p, "nulls first"), last = !first && kl_sql__take(p, "nulls last");
     *ret_down = down;
     if ((first && !down) || (last && down)) {
-        enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%s in an index is not available in this version",
-            down ? "DESC NULLS LAST" : "NULLS FIRST");
-        kl_err_hint(p->err, "An index is ordered with NULLs last, or read backwards with NULLs "
-                            "first; leave the words out.");
-        return rc;
+        p->plan->notice = ONE_ORDER;
     }
     return KL_OK;
+}
+
+/* Those of btree: texts are ordered by their bytes, so that every index serves patterns. */
+static void take_operator_class(struct kl_parser *p) {
+    static const char *const known[] = {"varchar_pattern_ops", "text_pattern_ops", "bpchar_pattern_ops", "text_ops",
+        "varchar_ops", "bpchar_ops", "int2_ops", "int4_ops", "int8_ops", "float4_ops", "float8_ops", "numeric_ops",
+        "bool_ops", "bytea_ops", "uuid_ops", "date_ops", "time_ops", "timestamp_ops", "timestamptz_ops", "inet_ops",
+        "enum_ops"};
+    for (size_t i = 0; i < KL_LEN(known) && !kl_sql__take(p, known[i]); i++) {
+    }
 }
 
 static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, bool *ret_down) {
@@ -94,16 +100,16 @@ static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, 
         return LATER(p, "COLLATE in an index");
     }
     KL_TRY(push(p, "index", key, name, at));
+    take_operator_class(p);
     KL_TRY(order(p, ret_down));
     if (p->tok.punct != ',' && p->tok.punct != ')' && p->tok.kind == KL_TOK_WORD) {
-        return LATER(p, "an operator class or other option of an index column");
+        return LATER(p, "this operator class or other option of an index column");
     }
     return KL_OK;
 }
 
 static enum kl_rc index_columns(struct kl_parser *p, struct kl_key_columns *key) {
     size_t n_down = 0;
-    int at = kl_sql__here(p);
     *key = (struct kl_key_columns){0};
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
@@ -116,10 +122,7 @@ static enum kl_rc index_columns(struct kl_parser *p, struct kl_key_columns *key)
     } while (kl_sql__take_punct(p, ','));
     KL_TRY(kl_sql__need_punct(p, ')'));
     if (n_down > 0 && n_down < key->n) {
-        enum kl_rc rc = kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, at, "an index with ASC and DESC columns is not available in this version");
-        kl_err_hint(p->err, "Make all columns ascending or all descending.");
-        return rc;
+        p->plan->notice = ONE_ORDER;
     }
     return KL_OK;
 }
@@ -213,6 +216,11 @@ static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
         {"tablespace", "TABLESPACE", NULL}, {"nulls not distinct", "NULLS NOT DISTINCT", NULL}};
     KL_TRY(def->method == KL_INDEX_TEXT ? text_options(p, def) : KL_OK);
     kl_sql__take(p, "nulls distinct");
+    struct kl_parser with = *p;
+    if (kl_sql__take(&with, "with") && kl_sql__take_punct(&with, '(') &&
+        kl_sql__take_storage_parameter(&with) == KL_OK && kl_sql__take_punct(&with, ')')) {
+        *p = with;
+    }
     for (size_t i = 0; i < KL_LEN(refused); i++) {
         struct kl_parser look = *p;
         if (kl_sql__take(&look, refused[i].words)) {
@@ -268,6 +276,47 @@ enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl
     KL_TRY(kl_sql__constraint_tail(p));
     KL_TRY(indexable(p, t, at));
     return kl_sql__plan_index(p, t, &key, (struct kl_index_def){.name = name, .unique = true, .constraint = true});
+}
+
+/* ---- ALTER INDEX .. RENAME TO ---- */
+static struct kl_table *table_of_index(const struct kl_cat *cat, const struct kl_table_name *name) {
+    struct kl_table *t;
+    if (kl_cat_index(cat, name->ns, name->name, &t)) {
+        return t;
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        t = kl_cat_table_at(cat, i);
+        if (t->n_pk > 0 && kl_slice_eq_str(name->ns, t->ns) && kl_slice_ieq_str(name->name, t->pk_name)) {
+            return t;
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
+    KL_TRY(a ? may(p, "alter") : kl_sql__no_room(p->err));
+    kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
+    bool if_exists = kl_sql__take(p, "if exists");
+    KL_TRY(kl_sql__take_table(p, &name));
+    if (!kl_sql__take(p, "rename to")) {
+        return kl_sql__refuse_here(p, "this form of ALTER INDEX", "RENAME TO works.");
+    }
+    KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
+    KL_TRY(kl_sql__need_end(p));
+    KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+    struct kl_table *t = table_of_index(p->ctx->cat, &name);
+    if (!t) {
+        return if_exists ? KL_OK
+                         : kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "index \"%.*s.%.*s\" does not exist",
+                               KL_FMT(name.ns), KL_FMT(name.name));
+    }
+    a->op = KL_ALTER_RENAME_CONSTRAINT;
+    a->column = name.name;
+    p->plan->alter = a;
+    kl_sql__plan_set_table(p->plan, t);
+    return kl_sql__may_alter(p, t);
 }
 
 /* ---- DROP ---- */

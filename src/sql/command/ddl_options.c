@@ -207,6 +207,10 @@ enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, 
 static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice name, text;
     int name_at = kl_sql__here(p);
+    enum kl_rc rc = kl_sql__take_storage_parameter(p);
+    if (rc != KL_E_DECLINED) {
+        return rc;
+    }
     KL_TRY(kl_sql__take_text(p, &name));
     KL_TRY(kl_sql__need_op(p, "="));
     int at = kl_sql__here(p);
@@ -216,7 +220,7 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     if (kl_slice_ieq_str(name, "max_buffer")) {
         return set_buffer(p, c);
     }
-    enum kl_rc rc = kl_sql__take_owner_option(p, name, c);
+    rc = kl_sql__take_owner_option(p, name, c);
     if (rc != KL_E_DECLINED) {
         return rc;
     }

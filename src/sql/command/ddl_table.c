@@ -18,6 +18,7 @@ struct columns {
     struct kl_foreign_key_def foreign_keys[KL_FOREIGN_KEYS_MAX];
     size_t n_foreign_keys;
     bool inline_pk, table_pk;
+    struct kl_slice pk_name;
 };
 
 static struct kl_column_def *find_column(struct columns *c, struct kl_slice name) {
@@ -183,6 +184,7 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         KL_TRY(kl_name_check("constraint", name, p->err));
     }
     if (kl_sql__take(p, "primary key")) {
+        c->pk_name = name;
         return table_key(p, c);
     }
     struct kl_parser look = *p;
@@ -220,6 +222,7 @@ static enum kl_rc column(struct kl_parser *p, struct columns *c) {
         return kl_sql__bad_table(p, at, "Multiple PRIMARY KEY definitions found");
     }
     c->inline_pk |= col.def.pk_pos > 0;
+    c->pk_name = col.def.pk_pos > 0 ? col.pk_name : c->pk_name;
     KL_TRY(push_column(p, c, &col.def, at));
     if (col.unique) {
         struct kl_key_columns key = {.names = {col.def.name}, .positions = {at}, .n = 1};
@@ -351,6 +354,7 @@ static enum kl_rc create_columns(
         .type = clauses->type,
         .options = clauses->options,
         .owner_column = clauses->owner_column,
+        .pk_name = cols->pk_name,
         .cols = cols->list,
         .n_cols = cols->n,
         .uniques = cols->uniques,
@@ -359,6 +363,9 @@ static enum kl_rc create_columns(
         .n_foreign_keys = cols->n_foreign_keys,
         .checks = cols->checks,
         .n_checks = cols->n_checks};
+    for (size_t i = 0; def->type == KL_TABLE_STREAM && i < cols->n; i++) {
+        kl_sql__without_sequence(p, &cols->list[i]);
+    }
     KL_TRY(check_table(p, def, clauses));
     KL_TRY(check_constraints(p, cols));
     if (cols->n == 0) {
@@ -417,8 +424,15 @@ enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type pr
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 
-/* DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. Nothing is bound to any of them: views find what
- * they read by its name. several: what a list of them is called, which is refused. */
+void kl_sql__take_cascade(struct kl_parser *p) {
+    p->plan->cascade = kl_sql__take(p, "cascade");
+    if (!p->plan->cascade) {
+        kl_sql__take(p, "restrict");
+    }
+}
+
+/* DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. several: what a list of them is called, which comes
+ * here only from inside another statement. */
 enum kl_rc kl_sql__take_dropped(
     struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret) {
     kl_sql__start_plan(p, kind);
@@ -427,10 +441,7 @@ enum kl_rc kl_sql__take_dropped(
     if (p->tok.punct == ',') {
         return kl_sql__refuse_here(p, several, "Write one statement each.");
     }
-    p->plan->cascade = kl_sql__take(p, "cascade");
-    if (!p->plan->cascade) {
-        kl_sql__take(p, "restrict");
-    }
+    kl_sql__take_cascade(p);
     KL_TRY(kl_sql__need_end(p));
     return kl_sql__table_label(p, ret, &p->plan->name);
 }

@@ -66,6 +66,7 @@ enum kl_rc kl_sql__table_label(
 enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix /* 0: none */);
 enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p);
+void kl_sql__take_cascade(struct kl_parser *p); /* [CASCADE | RESTRICT] */
 enum kl_rc kl_sql__take_dropped(
     struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret);
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p);
@@ -91,6 +92,7 @@ enum kl_rc kl_sql__parse_rollback(struct kl_parser *p);
 enum kl_rc kl_sql__parse_set(struct kl_parser *p);
 enum kl_rc kl_sql__parse_reset(struct kl_parser *p);
 enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique);
+enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p);
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace);
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p);
@@ -132,14 +134,15 @@ enum kl_header kl_sql__take_header(struct kl_parser *p); /* [true | false | matc
 struct kl_parsed_column {
     struct kl_column_def def;
     bool unique;
-    struct kl_slice unique_name;
+    struct kl_slice unique_name, pk_name;
     struct kl_check_def checks[KL_COLUMN_CHECKS_MAX];
     size_t n_checks;
     struct kl_foreign_key_def references; /* n_cols 0: it has none */
 };
 enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *ret);
 /* A type as written; ret_serial: a name of the SERIAL family, which brings its default along. */
-enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial);
+enum kl_rc kl_sql__take_type(
+    struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial);
 /* What follows DEFAULT, for a column of this name and type. */
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret);
@@ -164,8 +167,30 @@ enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int p
 /* "Invalid CREATE TABLE statement: ..." */
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) KL_PRINTF(3, 4);
 
+/* `_seq` and its like are not changed. verb: "drop". */
+enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
 /* Whether the caller may change the table's definition or its indexes (ddl_policy.c). */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
+
+/* ---- ddl_sequence.c ---- */
+struct kl_default kl_sql__new_sequence(enum kl_sequence_kind kind); /* 1, 2, 3 */
+/* GENERATED .. AS IDENTITY [(options)] for a column of this type. KL_E_DECLINED: something else is next. */
+enum kl_rc kl_sql__take_identity(struct kl_parser *p, struct kl_type type, struct kl_default *ret);
+/* ALTER COLUMN .. ADD GENERATED, SET GENERATED, DROP IDENTITY, RESTART and the like. KL_E_DECLINED. */
+enum kl_rc kl_sql__alter_identity(
+    struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_alter *a);
+/* STREAM rows have no counters: such a column gets snowflakes. */
+void kl_sql__without_sequence(struct kl_parser *p, struct kl_column_def *c);
+enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
+
+/* ---- parse_idle.c: statements of PostgreSQL that have little or nothing to do here ---- */
+enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p);
+enum kl_rc kl_sql__parse_analyze(struct kl_parser *p);
+enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p);
+enum kl_rc kl_sql__parse_lock(struct kl_parser *p);
+/* At the name of a storage parameter, such as fillfactor: takes it with its value, and says so in the notice.
+ * KL_E_DECLINED: it is none. */
+enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p);
 
 /* ---- ddl_index.c ---- */
 struct kl_key_columns {

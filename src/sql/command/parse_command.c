@@ -7,7 +7,7 @@ static enum kl_rc create(struct kl_parser *p) {
     static const struct {
         const char *words;
         enum kl_table_type type;
-    } tables[] = {{"table", 0}, {"user table", KL_TABLE_USER}, {"shared table", KL_TABLE_SHARED},
+    } tables[] = {{"table", 0}, {"unlogged table", 0}, {"user table", KL_TABLE_USER}, {"shared table", KL_TABLE_SHARED},
         {"stream table", KL_TABLE_STREAM}};
     for (size_t i = 0; i < KL_LEN(tables); i++) {
         if (kl_sql__take(p, tables[i].words)) {
@@ -48,7 +48,8 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"create backup schedule", kl_sql__parse_create_schedule}, {"create topic", kl_sql__parse_create_topic},
         {"create policy", kl_sql__parse_create_policy}, {"alter policy", kl_sql__parse_alter_policy},
         {"drop policy", kl_sql__parse_drop_policy}, {"create storage", kl_sql__parse_create_storage},
-        {"create", create}, {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
+        {"create extension", kl_sql__parse_create_extension}, {"create", create},
+        {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
         {"alter shared table", kl_sql__parse_alter_table}, {"alter stream table", kl_sql__parse_alter_table},
         {"alter namespace", kl_sql__parse_alter_namespace}, {"alter storage", kl_sql__parse_alter_storage},
         {"alter backup schedule", kl_sql__parse_alter_schedule}, {"alter topic", kl_sql__parse_alter_topic},
@@ -58,7 +59,10 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"drop schema", kl_sql__parse_drop_schema}, {"drop view", kl_sql__parse_drop_view},
         {"drop index", kl_sql__parse_drop_index}, {"drop storage", kl_sql__parse_drop_storage},
         {"drop backup schedule", kl_sql__parse_drop_schedule}, {"drop topic", kl_sql__parse_drop_topic},
-        {"drop user", kl_sql__parse_drop_user}, {"cluster", kl_sql__parse_cluster}};
+        {"drop user", kl_sql__parse_drop_user}, {"cluster", kl_sql__parse_cluster},
+        {"alter view", kl_sql__parse_alter_table}, {"alter index", kl_sql__parse_alter_index},
+        {"alter sequence", kl_sql__parse_alter_sequence}, {"vacuum", kl_sql__parse_vacuum},
+        {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -80,30 +84,28 @@ static const struct {
     {"create vector index", "a vector index", ANYONE},
     {"drop materialized view", "DROP MATERIALIZED VIEW", KL_MAY_CREATE_VIEW},
     {"refresh materialized view", "REFRESH MATERIALIZED VIEW", KL_MAY_CREATE_VIEW},
-    {"alter view", "ALTER VIEW", KL_MAY_CREATE_VIEW},
-    {"alter index", "ALTER INDEX", ANYONE},
     {"reindex", "REINDEX", ANYONE},
     {"truncate", "TRUNCATE", ANYONE},
     {"merge", "MERGE", ANYONE},
     {"grant", "GRANT", ANYONE},
     {"revoke", "REVOKE", ANYONE},
-    {"vacuum", "VACUUM", ANYONE},
-    {"analyze", "ANALYZE", ANYONE},
 };
 
 /* Refuses a statement by its name, and says what takes its place. */
 static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
     static const char rights[] = "Rights come from an account's role, and from CREATE POLICY: leave it out.",
+                      database[] = "A namespace takes its place: CREATE NAMESPACE. For `prisma migrate dev`, set "
+                                   "shadowDatabaseUrl to a second server.",
                       feed[] = "Every table can be followed by a live query as it is: leave it out.";
     static const struct {
         const char *name, *hint;
-    } instead[] = {{"CREATE DATABASE", "A namespace takes its place: CREATE NAMESPACE"},
+    } instead[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
+        {"CREATE SEQUENCE", "A SERIAL or identity column has one of its own."},
         {"CREATE TYPE", "For an enum take a TEXT column with CHECK (name IN ('a', 'b'))."},
         {"CREATE FUNCTION", "In a policy, write the function's subquery in its place: it reads past the policies of "
                             "its tables. Several statements go into a transaction."},
         {"CREATE TRIGGER", "A topic hands each change to a worker of yours, after its commit: CREATE TOPIC."},
-        {"CREATE EXTENSION", "UUIDs, vectors and text search are built in: leave it out."}, {"GRANT", rights},
-        {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}};
+        {"GRANT", rights}, {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(instead); i++) {
         if (strcmp(name, instead[i].name) == 0) {

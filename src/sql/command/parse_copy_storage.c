@@ -200,7 +200,7 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     if (f->overwrite || f->compression) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "%s is for COPY .. TO", f->overwrite ? "OVERWRITE" : "COMPRESSION");
     }
-    kl_buf_printf(&text, "INSERT INTO %s SELECT ", target);
+    kl_buf_printf(&text, "INSERT INTO %s OVERRIDING SYSTEM VALUE SELECT ", target);
     enum kl_rc rc = put_source(p, t, kl_slice_str(columns), f, &text);
     kl_buf_u8(&text, 0);
     rc = rc == KL_OK ? bind_insert(p, kl_buf_view(&text), name.position) : rc;

@@ -2,17 +2,7 @@
  * they must be; what is the default is left out. */
 #include "sql/command/parse.h"
 
-static void put_name(struct kl_buf *out, const char *name) {
-    bool plain = (name[0] >= 'a' && name[0] <= 'z') || name[0] == '_';
-    for (const char *c = name; *c; c++) {
-        plain &= (*c >= 'a' && *c <= 'z') || (*c >= '0' && *c <= '9') || *c == '_';
-    }
-    if (plain && !kl_name_is_keyword(kl_slice_str(name))) {
-        kl_buf_puts(out, name);
-        return;
-    }
-    kl_name_to_sql(kl_slice_str(name), out);
-}
+static void put_name(struct kl_buf *out, const char *name) { kl_name_print(name, out); }
 
 static void put_table(struct kl_buf *out, const struct kl_table *t) {
     put_name(out, t->ns);
@@ -20,17 +10,34 @@ static void put_table(struct kl_buf *out, const struct kl_table *t) {
     put_name(out, t->name);
 }
 
+static void put_identity(struct kl_buf *out, const struct kl_sequence *s) {
+    kl_buf_printf(out, " GENERATED %s AS IDENTITY", s->kind == KL_SEQUENCE_ALWAYS ? "ALWAYS" : "BY DEFAULT");
+    if (s->start != 1 || s->step != 1 || s->min != 1 || s->max != INT64_MAX) {
+        kl_buf_printf(out, " (START WITH %lld INCREMENT BY %lld MINVALUE %lld", (long long)s->start, (long long)s->step,
+            (long long)s->min);
+        kl_buf_printf(out, s->max != INT64_MAX ? " MAXVALUE %lld)" : ")", (long long)s->max);
+    }
+}
+
 static void put_column(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
     kl_buf_puts(out, "\n  ");
     put_name(out, c->name);
     kl_buf_putc(out, ' ');
-    kl_type_sql_name(c->type, out);
-    if (c->pk_pos > 0 && t->n_pk == 1) {
+    const struct kl_sequence *s = c->def.kind == KL_DEFAULT_SEQUENCE ? &c->def.sequence : NULL;
+    bool serial = s && s->kind == KL_SEQUENCE_SERIAL && s->start == 1 && s->step == 1 && s->max == INT64_MAX;
+    if (serial) {
+        kl_buf_puts(out, c->type.id == KL_T_INT ? "SERIAL" : c->type.id == KL_T_BIGINT ? "BIGSERIAL" : "SMALLSERIAL");
+    } else {
+        kl_declared_text(&c->declared, c->type, out);
+    }
+    if (c->pk_pos > 0 && t->n_pk == 1 && !t->has_pk_name) {
         kl_buf_puts(out, " PRIMARY KEY");
     } else if (!c->nullable && c->pk_pos == 0) {
         kl_buf_puts(out, " NOT NULL");
     }
-    if (c->def.kind != KL_DEFAULT_NONE) {
+    if (s && !serial) {
+        put_identity(out, s);
+    } else if (!s && c->def.kind != KL_DEFAULT_NONE) {
         kl_buf_puts(out, " DEFAULT ");
         kl_default_text(&c->def, out);
     }
@@ -46,8 +53,14 @@ static void put_index_columns(struct kl_buf *out, const struct kl_table *t, cons
 }
 
 static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
-    if (t->n_pk > 1) {
-        kl_buf_puts(out, ",\n  PRIMARY KEY");
+    if (t->n_pk > 1 || t->has_pk_name) {
+        kl_buf_puts(out, ",\n  ");
+        if (t->has_pk_name) {
+            kl_buf_puts(out, "CONSTRAINT ");
+            put_name(out, t->pk_name);
+            kl_buf_putc(out, ' ');
+        }
+        kl_buf_puts(out, "PRIMARY KEY");
         put_index_columns(out, t, t->pk, t->n_pk);
     }
     for (size_t i = 0; i < t->n_indexes; i++) {

@@ -38,6 +38,14 @@ static enum kl_rc not_null(const struct kl_column *c, const struct kl_val *v, si
     return kl_fail(err, KL_E_CONSTRAINT, "NOT NULL constraint violation: column '%s' cannot be NULL", c->name);
 }
 
+static enum kl_rc fit_declared(const struct kl_column *c, struct kl_val *v, struct kl_err *err) {
+    enum kl_rc rc = c->declared.has_modifier ? kl_declared_fit(&c->declared, v, err) : KL_OK;
+    if (rc != KL_OK) {
+        kl_err_hint(err, "It is for column %s.", c->name);
+    }
+    return rc;
+}
+
 static enum kl_rc generated_text(struct kl_eval *ev, const char *text, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_arena_dup(ev->arena, kl_slice_str(text));
     if (!s.ptr) {
@@ -67,6 +75,9 @@ enum kl_rc kl_sql_eval_default(
     case KL_DEFAULT_SNOWFLAKE:
         *ret = kl_val_i64(kl_snowflake_next(ev->ids));
         break;
+    case KL_DEFAULT_SEQUENCE:
+        *ret = kl_val_int(c->type.id, 0);
+        return ev->serials->next(ev->serials, c, &ret->i, err);
     case KL_DEFAULT_UUID_V7:
         kl_uuid_v7(ev->ids, uuid);
         kl_uuid_format(uuid, text);
@@ -123,6 +134,7 @@ static enum kl_rc missing_columns(const struct kl_plan *plan, const bool *given,
         }
         KL_TRY(rc);
         KL_TRY(not_null(&t->cols[col], &vals[col], number, err));
+        KL_TRY(fit_declared(&t->cols[col], &vals[col], err));
     }
     return KL_OK;
 }
@@ -196,6 +208,7 @@ enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct k
     bool *changed, struct kl_err *err) {
     KL_TRY(to_column(c, ev, &v, err));
     KL_TRY(not_null(c, &v, 0, err));
+    KL_TRY(fit_declared(c, &v, err));
     bool same = kl_val_same(val, &v);
     if (c->pk_pos > 0 && !same) { /* ORMs write whole rows back, with the keys that they have */
         return kl_fail(err, KL_E_EXEC, "UPDATE cannot modify primary key column '%s'", c->name);

@@ -11,6 +11,24 @@
 #include "auth/auth.h"
 #include "types/rows.h"
 
+/* Gives the next id to a SERIAL or identity column of the partition that is being written. */
+struct kl_serials {
+    enum kl_rc (*next)(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err);
+};
+/* What nextval(), setval() and currval() do for a request (kl_session.sequences). Any thread. */
+struct kl_sequence_call {
+    enum { KL_NEXTVAL, KL_SETVAL, KL_CURRVAL, KL_LASTVAL, KL_SEQUENCE_OF } op;
+    const struct kl_session *session;
+    struct kl_slice ns, name; /* of the sequence; SEQUENCE_OF: of a table. ns may be empty */
+    struct kl_slice column;   /* SEQUENCE_OF */
+    int64_t value;            /* SETVAL: in; else out */
+    bool is_called;           /* SETVAL: the value is taken */
+    struct kl_buf *text;      /* SEQUENCE_OF, out: the sequence's name; nothing if the column has none */
+};
+struct kl_sequence_calls {
+    enum kl_rc (*call)(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
+};
+
 struct kl_eval {
     const struct kl_val *row;    /* slots of the current row */
     const struct kl_val *params; /* values of the statement, see struct kl_bound */
@@ -18,6 +36,7 @@ struct kl_eval {
     const struct kl_session *session;
     int64_t now_us; /* NOW(): one instant a statement */
     struct kl_snowflake *ids;
+    struct kl_serials *serials;       /* of a write; else NULL */
     struct kl_arena *arena;           /* results may borrow from it; the caller marks and rewinds per row */
     struct kl_expr_set **sets;        /* set by kl_select_run: sets that IN builds once a statement; may be NULL */
     struct kl_steps *steps;           /* NULL: none is kept */

@@ -93,6 +93,8 @@ bool kl_plan_is_write(const struct kl_plan *p) {
     case KL_PLAN_DESCRIBE_HISTORY:
     case KL_PLAN_SET:
     case KL_PLAN_SET_CONSTRAINTS:
+    case KL_PLAN_LOCK:
+    case KL_PLAN_NOTHING:
     case KL_PLAN_COPY_TO:
     case KL_PLAN_CLUSTER:
         return false;
@@ -163,6 +165,8 @@ const char *kl_plan_kind_name(enum kl_plan_kind k) {
         [KL_PLAN_DROP_BACKUP_SCHEDULE] = "drop backup schedule",
         [KL_PLAN_DESCRIBE_HISTORY] = "describe history",
         [KL_PLAN_SET] = "set",
+        [KL_PLAN_LOCK] = "lock table",
+        [KL_PLAN_NOTHING] = "this statement",
         [KL_PLAN_COPY] = "copy",
         [KL_PLAN_CLUSTER] = "cluster",
     };

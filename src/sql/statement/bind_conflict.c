@@ -71,9 +71,7 @@ static enum kl_rc by_name(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
     const struct kl_table *t = b->table;
     struct kl_slice name = kl_pg__slice(infer->conname);
-    char pk_name[128];
-    snprintf(pk_name, sizeof(pk_name), "%s_pkey", t->name);
-    if (t->n_pk > 0 && kl_slice_ieq_str(name, pk_name)) {
+    if (t->n_pk > 0 && kl_slice_ieq_str(name, t->pk_name)) {
         return KL_OK;
     }
     for (size_t i = 0; i < t->n_indexes; i++) {

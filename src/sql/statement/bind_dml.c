@@ -22,6 +22,16 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
     return kl_sql__may_change_unguarded(b->ctx, t, err);
 }
 
+enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
+    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind != KL_SEQUENCE_ALWAYS) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_EXEC, "column \"%s\" is an identity column defined as GENERATED ALWAYS: it takes DEFAULT alone",
+        c->name);
+    kl_err_hint(err, "An INSERT with OVERRIDING SYSTEM VALUE may give it a value.");
+    return KL_E_EXEC;
+}
+
 static enum kl_rc open_target(
     struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_plan_dml **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(b, v);
@@ -122,6 +132,9 @@ static enum kl_rc bind_change(
         }
         return rc;
     }
+    for (size_t i = 0; i < dml->n_set; i++) {
+        KL_TRY(dml->set_exprs[i] ? kl_sql__may_assign(&b->table->cols[dml->set_cols[i]], err) : KL_OK);
+    }
     KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
     KL_TRY(kl_sql__bind_guards(b, err));
     return b->plan->write->query ? KL_OK : choose_access(b, dml, err);
@@ -164,17 +177,16 @@ enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, stru
     return bind_change(b, &parts, dml, err);
 }
 
-/* RESTART IDENTITY has nothing to restart: generated keys never come again. */
+/* Several tables have been taken apart, unless the statement stands inside another. */
 enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStmt *s, struct kl_err *err) {
     struct kl_plan_dml *dml;
     if (s->n_relations != 1) {
         return kl_fail(err, KL_E_UNSUPPORTED, "TRUNCATE of several tables is not supported");
     }
-    if (s->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "TRUNCATE ... CASCADE is not supported");
-    }
     b->plan->kind = KL_PLAN_DELETE;
     b->plan->truncate = true;
+    b->plan->restart = s->restart_seqs;
+    b->plan->cascade = s->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE;
     KL_TRY(open_target(b, s->relations[0]->range_var, "truncate", &dml, err));
     if (kl_auth_is_guarded(b->ctx->session, b->table)) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", b->table->qualified.ptr);

@@ -157,6 +157,17 @@ static enum kl_rc rows(
     return rc;
 }
 
+static enum kl_rc check_identities(const struct kl_table *t, const struct kl_plan_insert *ins, struct kl_err *err) {
+    for (size_t i = 0; i < ins->n_targets; i++) {
+        bool is_given = ins->cells == NULL;
+        for (size_t r = 0; r < ins->n_rows && !is_given; r++) {
+            is_given = ins->cells[r * ins->n_targets + i] != NULL;
+        }
+        KL_TRY(is_given ? kl_sql__may_assign(&t->cols[ins->targets[i]], err) : KL_OK);
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(b, s->relation);
     struct kl_table *t;
@@ -168,8 +179,8 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
     b->plan->insert = ins;
     KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
     KL_TRY(kl_sql__may_write(b, t, "insert", err));
-    if (s->override > PG_QUERY__OVERRIDING_KIND__OVERRIDING_NOT_SET) {
-        return kl_sql__unavailable(err, "INSERT ... OVERRIDING");
+    if (s->override == PG_QUERY__OVERRIDING_KIND__OVERRIDING_USER_VALUE) {
+        return kl_sql__unavailable(err, "INSERT ... OVERRIDING USER VALUE");
     }
     KL_TRY(kl_sql__binder_scope(b, t, s->relation->alias, true, err));
     KL_TRY(targets(b, s, ins, err));
@@ -180,6 +191,7 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
         ins->n_targets = 0;
         ins->n_rows = 1;
     }
+    KL_TRY(s->override == PG_QUERY__OVERRIDING_KIND__OVERRIDING_SYSTEM_VALUE ? KL_OK : check_identities(t, ins, err));
     ins->stride = ins->n_rows == 1 && !b->plain ? b->n_types : 0;
     if (s->on_conflict_clause) {
         KL_TRY(kl_sql__bind_conflict(b, s->on_conflict_clause, &ins->conflict, err));

@@ -27,6 +27,7 @@ enum kl_rc kl_sql__order_new(
     const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err);
 enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err);
 /* Views and system tables are closed, then the role. verb: "insert". */
+enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err); /* a value other than DEFAULT */
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err);
 
 /* ---- bind_returning.c, bind_conflict.c ---- */

@@ -1,0 +1,59 @@
+/* A statement that was taken apart (sql/command/pieces.c) is one to its client: it happens as a whole, and has one answer.
+ *
+ * Its pieces run one by one in the open transaction, or in one of their own that ends with the last of them. So does,
+ * as a single piece, a statement that needs a transaction for its work. */
+#include "engine/request/run.h"
+#include "engine/txn/open.h"
+
+#define MESSAGE_BYTES 2000
+
+/* Stands in front of the request's sink. No piece answers with rows. */
+struct kl__gathering {
+    struct kl_sink sink;
+    struct kl_sink *to;
+    bool has_own_transaction;
+    uint64_t rows;
+    struct kl_buf messages;
+};
+
+static void gather(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
+    struct kl__gathering *g = KL_CONTAINER_OF(s, struct kl__gathering, sink);
+    g->rows += row_count;
+    if (g->messages.len < MESSAGE_BYTES) {
+        kl_buf_printf(&g->messages, "%s%.*s", g->messages.len > 0 ? "; " : "", KL_FMT(message));
+    }
+}
+
+enum kl_rc kl__pieces_begin(struct kl__run *r) {
+    struct kl__gathering *g = KL_ARENA_NEW(r->x->arena, struct kl__gathering);
+    if (g == NULL) {
+        return kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    }
+    *g = (struct kl__gathering){.sink.message = gather, .to = r->x->sink, .has_own_transaction = r->open == NULL};
+    KL_TRY(r->open == NULL
+               ? kl__open_begin(r->e, r->x->session.actor, r->x->session.connection != NULL, &r->open, r->err)
+               : KL_OK);
+    r->gathering = g;
+    r->x->sink = &g->sink;
+    return KL_OK;
+}
+
+bool kl__pieces_commit(struct kl__run *r) {
+    if (!r->gathering->has_own_transaction || r->open == NULL) {
+        return false;
+    }
+    kl__open_commit(r);
+    return true;
+}
+
+void kl__pieces_end(struct kl__run *r, bool done) {
+    struct kl__gathering *g = r->gathering;
+    r->gathering = NULL;
+    r->x->sink = g->to;
+    if (done) {
+        g->to->message(g->to, g->rows, kl_buf_view(&g->messages));
+    } else if (g->has_own_transaction && r->open != NULL) {
+        kl__run_end_open(r);
+    }
+    kl_buf_deinit(&g->messages);
+}

@@ -1,0 +1,161 @@
+/* nextval(), setval(), currval(), lastval() and pg_get_serial_sequence(), on whichever thread evaluates them.
+ *
+ * A name means the counter of the caller's own partition. What they move is committed with the open transaction, if
+ * there is one, and else before the request is answered. */
+#include "engine/request/run.h"
+#include "engine/shard/sequence.h"
+#include "engine/txn/open.h"
+
+/* ---- the functions ---- */
+
+static enum kl_rc name_sequence(
+    const struct kl_cat *cat, struct kl_slice ns, struct kl_sequence_call *c, struct kl_err *err) {
+    const struct kl_table *t = kl_cat_table(cat, ns, c->name);
+    int col = t != NULL ? kl_table_col(t, c->column) : -1;
+    if (t == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
+    }
+    if (col < 0) {
+        return kl_fail(err, KL_E_EXEC, "column \"%.*s\" does not exist", KL_FMT(c->column));
+    }
+    if (t->cols[col].def.kind == KL_DEFAULT_SEQUENCE) {
+        kl_name_print(kl_cat_schema_name(cat, t->ns), c->text);
+        kl_buf_putc(c->text, '.');
+        kl_name_print(kl_val_slice(&t->cols[col].def.value).ptr, c->text);
+    }
+    return KL_OK;
+}
+
+/* ref NULL: of any sequence. */
+static enum kl_rc find_last(
+    const struct kl_last_ids *last, const struct kl__counter_ref *ref, int64_t *ret, struct kl_err *err) {
+    for (const struct kl_last_id *id = last->of; id < last->of + KL_LEN(last->of) && id->table != 0; id++) {
+        if (ref == NULL || (id->table == ref->table->id && id->column == ref->column->id)) {
+            *ret = id->value;
+            return KL_OK;
+        }
+    }
+    kl_fail(
+        err, KL_E_EXEC, "%s is not yet defined in this session", ref == NULL ? "lastval" : "currval of the sequence");
+    kl_err_hint(err, "Over HTTP a session is one request. INSERT .. RETURNING gives the id as well.");
+    return KL_E_EXEC;
+}
+
+/* Whom policies bind could use up or repeat the ids of everybody. */
+static enum kl_rc may_move(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    if (kl_auth_is_guarded(s, t)) {
+        return kl_fail(
+            err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
+    }
+    return kl_auth_may_write(kl_auth_role_at(s, t), t, err);
+}
+
+static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const struct kl__counter_ref *ref,
+    struct kl_sequence_call *c, struct kl_err *err) {
+    const struct kl_sequence *s = &ref->column->def.sequence;
+    int64_t max = kl_sequence_max(s, ref->column->type);
+    struct kl__held_counters *held = &r->counters;
+    struct kl_batch *own = NULL;
+    KL_TRY(may_move(c->session, t, err));
+    if (r->open != NULL && r->open->read_only) {
+        return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
+            c->op == KL_SETVAL ? "setval()" : "nextval()");
+    }
+    if (c->op == KL_SETVAL && (c->value < s->min || c->value > max)) {
+        return kl_fail(err, KL_E_TYPE, "setval: value %lld is out of bounds for sequence \"%.*s\" (%lld..%lld)",
+            (long long)c->value, KL_FMT(c->name), (long long)s->min, (long long)max);
+    }
+    if (r->open != NULL && r->writer != NULL) {
+        KL_TRY(kl__workspace_open(r->open->ws, t, c->session->user, err));
+        own = kl__writer_shard(r->writer, ref->scope.shard)->batch;
+        held = &r->writer->counters;
+    }
+    KL_TRY(c->op == KL_SETVAL ? kl__counter_set(r->e, ref, own, held, c->value, c->is_called, err)
+                              : kl__counter_next(r->e, ref, own, held, &c->value, err));
+    if (c->op == KL_NEXTVAL || c->is_called) {
+        kl__last_id_note(r->ctx.last_ids, (struct kl_last_id){t->id, ref->column->id, c->value});
+    }
+    return KL_OK;
+}
+
+static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_sequence_call *c, struct kl_err *err) {
+    struct kl_slice ns = kl_sql_namespace_of(cat, c->session, c->ns, c->name);
+    struct kl_table *t;
+    if (c->op == KL_SEQUENCE_OF) {
+        return name_sequence(cat, ns, c, err);
+    }
+    if (c->op == KL_LASTVAL) {
+        return find_last(r->ctx.last_ids, NULL, &c->value, err);
+    }
+    const struct kl_column *column = kl_cat_sequence(cat, ns, c->name, &t);
+    if (column == NULL) {
+        kl_fail(err, KL_E_NOT_FOUND, "Table not found: there is no sequence %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
+        kl_err_hint(err, "pg_get_serial_sequence('table', 'column') gives the name of one.");
+        return KL_E_NOT_FOUND;
+    }
+    const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->e->user_shards)};
+    return c->op == KL_CURRVAL ? find_last(r->ctx.last_ids, &ref, &c->value, err) : move_counter(r, t, &ref, c, err);
+}
+
+enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(s, struct kl__run, sequences);
+    struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+    enum kl_rc rc = call(r, cat, c, err);
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* ---- their commit ---- */
+
+struct storing {
+    struct kl__cmd cmd;
+    struct kl__run *run;
+    size_t next; /* of run->counters: those before it are committed */
+};
+
+static enum kl_rc store_next(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct storing *x = KL_CONTAINER_OF(c, struct storing, cmd);
+    kl__counter_store(c->engine, x->run->counters.all[x->next], w->cat, s, NULL);
+    return KL_OK;
+}
+
+static void post_next(struct storing *x);
+
+static void stored(struct kl_task *t) {
+    struct storing *x = KL_CONTAINER_OF(t, struct storing, cmd.task);
+    struct kl__run *r = x->run;
+    if (x->cmd.rc == KL_OK && ++x->next < r->counters.n) {
+        post_next(x);
+    } else if (x->cmd.rc == KL_OK) {
+        kl__run_end(r, KL_OK);
+    } else {
+        *r->err = x->cmd.err;
+        r->i = r->n - 1;
+        kl__run_fail(r, x->cmd.rc);
+    }
+}
+
+static void post_next(struct storing *x) {
+    struct kl__run *r = x->run;
+    x->cmd = (struct kl__cmd){.engine = r->e,
+        .loop = r->l->loop,
+        .shard = kl__counter_shard(r->counters.all[x->next]),
+        .apply = store_next,
+        .finish = stored};
+    enum kl_rc rc = kl__cmd_post(&x->cmd);
+    if (rc != KL_OK) {
+        r->i = r->n - 1;
+        kl__run_fail(r, rc);
+    }
+}
+
+void kl__run_store_counters(struct kl__run *r) {
+    struct storing *x = KL_ARENA_NEW(r->x->arena, struct storing);
+    if (x == NULL) {
+        kl__run_end(r, kl_fail(r->err, KL_E_TOO_LARGE, "the request is larger than its memory"));
+        return;
+    }
+    x->run = r;
+    kl__run_enter(r);
+    post_next(x);
+}

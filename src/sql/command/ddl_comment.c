@@ -1,0 +1,89 @@
+/* COMMENT ON TABLE, VIEW and COLUMN. */
+#include "sql/command/parse.h"
+
+static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
+    KL_TRY(kl_sql__need(p, "is"));
+    int at = kl_sql__here(p);
+    if (!kl_sql__take(p, "null")) {
+        KL_TRY(kl_sql__take_string(p, &a->comment));
+    }
+    KL_TRY(kl_sql__need_end(p));
+    return a->comment.len == 0 || !memchr(a->comment.ptr, 0, a->comment.len)
+               ? KL_OK
+               : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a comment cannot hold a NUL character");
+}
+
+/* [[database.]ns.]table.column */
+static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name, struct kl_alter *a, int *ret_at) {
+    struct kl_slice parts[4];
+    int at[4];
+    size_t n = 0;
+    do {
+        if (n == 4) {
+            return kl_sql__syntax_error(p);
+        }
+        at[n] = kl_sql__here(p);
+        KL_TRY(kl_sql__take_name(p, &parts[n++]));
+    } while (kl_sql__take_punct(p, '.'));
+    if (n < 2) {
+        return kl_fail_at(
+            p->err, KL_E_INVALID_SQL, at[0], "COMMENT ON COLUMN needs table.column or namespace.table.column");
+    }
+    *name = (struct kl_table_name){
+        .ns = n > 2 ? parts[n - 3] : p->ctx->session->ns, .name = parts[n - 2], .position = at[0]};
+    a->column = parts[n - 1];
+    *ret_at = at[n - 1];
+    return KL_OK;
+}
+
+static enum kl_rc check_comment(
+    struct kl_parser *p, const struct kl_table *t, bool view, const struct kl_alter *a, const int at[2]) {
+    bool is_view = t->type == KL_TABLE_VIEW;
+    if (is_view) {
+        KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
+    } else {
+        KL_TRY(kl_sql__may_alter(p, t));
+    }
+    if (a->column.len > 0) {
+        KL_TRY(kl_sql__refuse_system_column(p, a->column, "modify", at[1]));
+        return kl_table_col(t, a->column) >= 0 ? KL_OK : kl_sql__no_column(t, KL_S(""), a->column, at[1], p->err);
+    }
+    if (view && !is_view) {
+        enum kl_rc rc = kl_fail_at(p->err, KL_E_EXEC, at[0], "'%.*s' is a table, not a view", KL_FMT(t->qualified));
+        kl_err_hint(p->err, "Use COMMENT ON TABLE.");
+        return rc;
+    }
+    return view ? KL_OK : kl_sql__need_table(p, t, at[0]);
+}
+
+enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
+    int at[2] = {0};
+    bool view = false;
+    if (!a) {
+        return kl_sql__no_room(p->err);
+    }
+    if (p->ctx->session->role < KL_ROLE_SERVICE) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to comment");
+    }
+    kl_sql__start_plan(p, KL_PLAN_COMMENT);
+    a->op = KL_ALTER_COMMENT;
+    if (kl_sql__take(p, "column")) {
+        KL_TRY(comment_column(p, &name, a, &at[1]));
+    } else if (kl_sql__take(p, "table") || (view = kl_sql__take(p, "view"))) {
+        KL_TRY(kl_sql__take_table(p, &name));
+    } else {
+        return p->tok.kind == KL_TOK_WORD
+                   ? kl_sql__refuse_here(p, "COMMENT ON anything but TABLE, VIEW and COLUMN", NULL)
+                   : kl_sql__syntax_error(p);
+    }
+    at[0] = name.position;
+    KL_TRY(comment_text(p, a));
+    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(check_comment(p, t, view, a, at));
+    kl_sql__plan_set_table(p->plan, t);
+    p->plan->alter = a;
+    return kl_sql__table_label(p, &name, &p->plan->name);
+}

@@ -1,0 +1,55 @@
+/* The functions of sequences. They read the name in their first argument, and leave the rest to the request. */
+#include "sql/func/family.h"
+
+/* [[database.]namespace.]name, each with or without quotes. */
+static void split_name(struct kl_slice text, struct kl_sequence_call *c) {
+    for (size_t from = 0, to = 0; to <= text.len; to++) {
+        if (to == text.len || text.ptr[to] == '.') {
+            struct kl_slice part = kl_slice_trim(kl_slice(text.ptr + from, to - from));
+            bool quoted = part.len >= 2 && part.ptr[0] == '"' && part.ptr[part.len - 1] == '"';
+            c->ns = c->name;
+            c->name = quoted ? kl_slice(part.ptr + 1, part.len - 2) : part;
+            from = to + 1;
+        }
+    }
+}
+
+/* name: NULL for lastval(). */
+static enum kl_rc call(
+    struct kl_eval *ev, const struct kl_val *name, struct kl_sequence_call c, struct kl_val *ret, struct kl_err *err) {
+    if (ev->session == NULL || ev->session->sequences == NULL) {
+        return kl_fail(err, KL_E_EXEC, "functions of sequences cannot be called here");
+    }
+    if (name != NULL && name->len > 0) {
+        split_name(kl_val_slice(name), &c);
+    }
+    c.session = ev->session;
+    KL_TRY(ev->session->sequences->call(ev->session->sequences, &c, err));
+    *ret = kl_val_i64(c.value);
+    return KL_OK;
+}
+
+enum kl_rc kl_func__nextval(KL_FUNC_ARGS) {
+    return call(ev, &args[0], (struct kl_sequence_call){.op = KL_NEXTVAL}, ret, err);
+}
+
+enum kl_rc kl_func__setval(KL_FUNC_ARGS) {
+    const struct kl_sequence_call c = {.op = KL_SETVAL, .value = args[1].i, .is_called = e->n_args < 3 || args[2].b};
+    return call(ev, &args[0], c, ret, err);
+}
+
+enum kl_rc kl_func__currval(KL_FUNC_ARGS) {
+    return call(ev, &args[0], (struct kl_sequence_call){.op = KL_CURRVAL}, ret, err);
+}
+
+enum kl_rc kl_func__lastval(KL_FUNC_ARGS) {
+    return call(ev, NULL, (struct kl_sequence_call){.op = KL_LASTVAL}, ret, err);
+}
+
+enum kl_rc kl_func__serial_sequence(KL_FUNC_ARGS) {
+    struct kl_buf text = {0};
+    const struct kl_sequence_call c = {.op = KL_SEQUENCE_OF, .column = kl_val_slice(&args[1]), .text = &text};
+    enum kl_rc rc = call(ev, &args[0], c, ret, err);
+    *ret = kl_val_null(KL_T_TEXT);
+    return text.len > 0 ? kl_func__take(ev, &text, KL_T_TEXT, ret, err) : rc;
+}
