@@ -30,6 +30,7 @@ struct kl_connection {
     int32_t id;                   /* what pg_backend_pid() gives */
     struct kl_slice database;     /* the name that the client asked for */
     struct kl_settings *settings; /* sql/settings/settings.h; its statements may change them */
+    _Atomic uint64_t temporary;   /* the engine's: number of the namespace of its temporary tables; 0: none */
     struct kl_last_ids last_ids;  /* the engine's: the request under way writes it */
 };
 
@@ -44,8 +45,13 @@ struct kl_session {
     struct kl_slice claims; /* of `user`, as a JSON object: what auth.jwt() gives. Empty: none are known */
     bool acts_for_all;      /* a service account that is known not to be bound to names */
     const struct kl_connection *connection; /* NULL: over HTTP or a WebSocket */
+    bool in_view;                           /* names are those of a view's text, which never mean temporary tables */
     struct kl_sequence_calls *sequences;    /* of the request that the statement is part of; NULL: of none */
 };
+
+static inline uint64_t kl_session_temporary(const struct kl_session *s) {
+    return s->connection != NULL && !s->in_view ? s->connection->temporary : 0;
+}
 
 /* ---- users ---- */
 #define KL_EMAIL_MAX 254 /* bytes */

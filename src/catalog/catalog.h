@@ -367,6 +367,12 @@ const struct kl_namespace *kl_cat_namespace(const struct kl_cat *cat, struct kl_
 struct kl_slice kl_cat_resolve_namespace(const struct kl_cat *cat, struct kl_slice written);
 /* A stored name as PostgreSQL's clients see it: "public" for the namespace that this word means. */
 const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns);
+/* Temporary tables are USER tables in a namespace of their connection, which has a number in its name. */
+#define KL_TEMPORARY_NAME_BYTES sizeof("pg_temp_18446744073709551615")
+void kl_temporary_name(uint64_t number, char out[KL_TEMPORARY_NAME_BYTES]);
+uint64_t kl_temporary_number(struct kl_slice ns); /* 0: it is another namespace */
+/* The snapshot without temporary namespaces other than `own`, which may be 0. Takes the reference, and gives one. */
+struct kl_cat *kl_cat_without_temporary(struct kl_cat *cat, uint64_t own);
 /* The index of that name in the namespace; *ret_table is its table (borrowed). NULL. */
 const struct kl_index *kl_cat_index(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table);

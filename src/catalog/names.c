@@ -3,7 +3,7 @@
 #include "catalog/internal.h"
 
 static const char *const reserved_namespaces[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql",
-    "admin", "internal", "information_schema", "pg_catalog", "datafusion"};
+    "admin", "internal", "information_schema", "pg_catalog", "datafusion", "pg_temp"};
 static const char *const system_namespaces[] = {"system", "information_schema", "pg_catalog", "datafusion"};
 static const char *const reserved_columns[] = {
     "_seq", "_deleted", "_id", "_row_id", "_rowid", "_key", "_updated", "_created", "_timestamp", "_version", "_hash"};

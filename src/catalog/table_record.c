@@ -144,8 +144,7 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_u8(out, (uint8_t)o->access);
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
                        (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
-(has_keys(t) ? TABLE_KEYS : 0) |
-                       (t->has_pk_name ? TABLE_KEY_NAME : 0));
+                       (has_keys(t) ? TABLE_KEYS : 0) | (t->has_pk_name ? TABLE_KEY_NAME : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);

@@ -18,6 +18,7 @@
 #include "engine/users/export_files.h"
 #include "engine/users/users.h"
 
+#define TEMPORARY_MS 2000
 #define SWEEP_MS (600 * 1000)
 #define LOGINS_MS 2000
 #define TOPICS_MS (60 * 1000)   /* they grow fast */
@@ -63,6 +64,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     }
     kl__timer_add(e, kl__counters_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
+    kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);

@@ -278,7 +278,7 @@ static void follow_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) 
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(ws->transport.loop->net->o.engine));
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (t->type == KL_TABLE_USER) {
+        if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
             follow_table(ws, t, &m->lastMsgId);
         }
     }

@@ -179,9 +179,9 @@ static void discard_all(struct kl_pg *s) {
     }
 }
 
-/* A session has no plans of its own, and no numbers of sequences ahead. */
+/* A session has no plans of its own. Temporary tables that no connection has are dropped by the engine. */
 void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
-    static const char *const kinds[] = {"ALL", "PLANS", "SEQUENCES"};
+    static const char *const kinds[] = {"ALL", "PLANS", "SEQUENCES", "TEMP", "TEMPORARY"};
     size_t i = 0;
     while (i < KL_LEN(kinds) && !kl_wire__take(w, kinds[i])) {
         i++;
@@ -189,9 +189,15 @@ void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
     if (i == KL_LEN(kinds)) {
         kl_wire__syntax_error(w);
     } else if (kl_wire__need_end(w) == KL_OK) {
-        snprintf(p->result.tag, sizeof p->result.tag, "DISCARD %s", kinds[i]);
+        snprintf(p->result.tag, sizeof p->result.tag, "DISCARD %s", kinds[KL_MIN(i, (size_t)3)]);
         if (i == 0) {
             discard_all(w->s);
+        }
+        if (w->s->rc == KL_OK && (i == 0 || i == 2)) {
+            w->s->connection.last_ids = (struct kl_last_ids){0};
+        }
+        if (w->s->rc == KL_OK && (i == 0 || i > 2)) {
+            w->s->connection.temporary = 0;
         }
     }
 }

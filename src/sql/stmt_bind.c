@@ -258,12 +258,18 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
 
 /* What a plan depends on besides the shape and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
-    size_t n = KL_MIN(ctx->session->ns.len, cap - 3);
+    size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES);
+    uint64_t temporary = kl_session_temporary(ctx->session);
     buf[0] = (char)((kl_auth_passes_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
     buf[1] =
         (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) + (ctx->inferred ? 8 : 0));
     if (n > 0) {
         memcpy(buf + 2, ctx->session->ns.ptr, n);
+    }
+    if (temporary != 0) {
+        buf[2 + n] = '\1';
+        kl_temporary_name(temporary, buf + 3 + n);
+        n += KL_TEMPORARY_NAME_BYTES;
     }
     buf[2 + n] = '\0';
     return kl_slice(buf, n + 3);

@@ -183,6 +183,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
     about.only = only.len > 0 ? only.ptr : NULL;
     KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
+    j->cat = kl_cat_without_temporary(j->cat, 0);
     size_t n = kl_cat_n_tables(j->cat);
     j->files = kl_xcalloc(n + 1, sizeof(*j->files));
     for (size_t i = 0; i < n; i++) {

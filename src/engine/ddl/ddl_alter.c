@@ -269,7 +269,7 @@ bool kl__ddl_alter_looks(const struct kl_plan *p) {
     }
     enum kl_alter_op op = p->alter->op;
     return (op == KL_ALTER_SET_NOT_NULL || op == KL_ALTER_TYPE || op == KL_ALTER_ADD_CHECK ||
-                                   op == KL_ALTER_ADD_FOREIGN_KEY || op == KL_ALTER_VALIDATE || needs_none(p->alter));
+            op == KL_ALTER_ADD_FOREIGN_KEY || op == KL_ALTER_VALIDATE || needs_none(p->alter));
 }
 
 /* At the rows as the transaction sees them. The commit looks at those that others write from now on (txn/fit.c). */

@@ -8,6 +8,10 @@
 kl__ddl_op kl__ddl_create_namespace, kl__ddl_alter_namespace, kl__ddl_drop_namespace;
 kl__ddl_op kl__ddl_create_table, kl__ddl_drop_table; /* CREATE TABLE AS too: with the columns of d->def */
 
+/* ---- temporary.c ---- */
+/* Makes the namespace of a connection's temporary tables, or sees that it has room for one more. */
+enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice ns, struct kl_err *err);
+
 /* ---- ddl_alter.c ---- */
 void kl__ddl_alter_start(struct kl__ddl *d);
 bool kl__ddl_alter_looks(const struct kl_plan *p); /* whether rows can forbid it */

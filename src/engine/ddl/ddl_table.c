@@ -1,6 +1,7 @@
 /* Namespaces and tables: CREATE, DROP, options of a namespace. */
 #include "engine/archive/archive.h"
 #include "engine/ddl/ddl_internal.h"
+#include "engine/txn/open.h"
 
 #include <stdio.h>
 
@@ -76,8 +77,9 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (filled.options.deleted_retention_hours == 0) {
         filled.options.deleted_retention_hours = d->run->e->o.deleted_retention_hours;
     }
-    bool made;
-    KL_TRY(make_namespace(d, def->ns, &made, err));
+    bool made = false;
+    bool temporary = kl_temporary_number(def->ns) != 0;
+    KL_TRY(temporary ? kl__ddl_temporary_room(d, def->ns, err) : make_namespace(d, def->ns, &made, err));
     enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->e), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_say(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
@@ -88,6 +90,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (!kl_auth_passes_policies(&d->stmt->session) && def->type == KL_TABLE_SHARED) {
         KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     }
+    KL_TRY(p->drop_on_commit ? kl__open_drop_on_commit(d->run->open, id, err) : KL_OK);
     char also[160] = "";
     if (made) {
         snprintf(also, sizeof(also), ". Notice: namespace '%.*s' was created, too", KL_FMT(def->ns));

@@ -23,6 +23,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/request/once.h"
 #include "engine/request/txn.h"
+#include "engine/txn/open.h"
 
 static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 #define MAY(s) (1u << KL__STAGE_##s)
@@ -377,9 +378,25 @@ static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
     return rc;
 }
 
+/* ON COMMIT DROP. */
+static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
+    struct kl_catalog *own;
+    struct kl_batch *batch;
+    KL_TRY(kl__workspace_define(ws, &own, &batch, err));
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < r->open->n_dropped; i++) {
+        const struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(ws), r->open->dropped[i]);
+        rc = t != NULL ? kl_cat_drop_table(own, kl_slice_str(t->ns), kl_slice_str(t->name), err) : KL_OK;
+    }
+    kl__workspace_defined(ws, rc == KL_OK);
+    return rc;
+}
+
 static void commit_open(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     enum kl_rc rc = kl__workspace_defers(x->ws) ? check_deferred(r, x->ws) : KL_OK;
+    bool drops = r->open->n_dropped > 0 && kl__workspace_defines(x->ws);
+    rc = rc == KL_OK && drops ? kl__open_step(r, drop_temporary, r->err) : rc;
     rc = rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc;
     x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = open_done},
         .shards = x->shards,

@@ -89,7 +89,7 @@ struct kl__writer {
     enum kl_rc (*relates)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
         const struct kl__parent_entry *entry, struct kl_err *err);
     struct kl__deferred deferred;
-    bool cat_is_ahead; /* KL__PRIVATE: `cat` may have indexes whose entries the snapshot lacks */
+    bool cat_is_ahead;                 /* KL__PRIVATE: `cat` may have indexes whose entries the snapshot lacks */
     struct kl__held_counters counters; /* by the statement under way; KL__PRIVATE: by all so far */
     unsigned index;
     pthread_t thread;

@@ -20,7 +20,7 @@ enum kl_rc kl__system_scan(
     const struct kl_table *t = scan->table;
     struct kl__sys r = {.engine = by->engine,
         .session = by->session,
-        .cat = kl_catalog_acquire(by->catalog),
+        .cat = kl_cat_without_temporary(kl_catalog_acquire(by->catalog), kl_session_temporary(by->session)),
         .until = scan->until,
         .arena = scan->arena,
         .width = t->n_cols};

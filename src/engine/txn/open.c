@@ -233,6 +233,15 @@ enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
     return KL_OK;
 }
 
+enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err) {
+    if (t->n_dropped == KL_LEN(t->dropped)) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "a transaction makes at most %zu tables that are ON COMMIT DROP", KL_LEN(t->dropped));
+    }
+    t->dropped[t->n_dropped++] = table;
+    return KL_OK;
+}
+
 enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
     size_t n = 0;
     for (const struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {

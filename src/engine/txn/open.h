@@ -46,6 +46,8 @@ struct kl__open_txn {
     struct kl_charge charge;        /* for them */
     size_t batch_bytes;             /* in it */
     struct kl__open_savepoint *savepoints;
+    uint32_t dropped[32]; /* tables that are ON COMMIT DROP */
+    size_t n_dropped;
     struct kl__txn_entry entry; /* in system.transactions */
 };
 
@@ -75,6 +77,8 @@ enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, stru
 /* ROLLBACK TO, after which a failed one is open again; or RELEASE. KL_E_NOT_FOUND. */
 enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
 enum kl_rc kl__open_release(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
+
+enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err); /* KL_E_TOO_LARGE */
 
 /* ---- from outside ---- */
 /* Rolls back those that a user has begun; with `rows` also those of others that rest on rows of the user. */

@@ -40,19 +40,34 @@ static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, str
 
 struct kl_slice kl_sql_namespace_of(
     const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns, struct kl_slice name) {
-    (void)name;
-    return kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : s->ns);
+    uint64_t own = kl_session_temporary(s);
+    if (own != 0 && (ns.len == 0 || kl_slice_ieq_str(ns, "pg_temp"))) {
+        char text[KL_TEMPORARY_NAME_BYTES];
+        struct kl_table *t;
+        kl_temporary_name(own, text);
+        const struct kl_namespace *temporary = kl_cat_namespace(cat, kl_slice_str(text));
+        if (temporary != NULL && (ns.len > 0 || kl_cat_table(cat, kl_slice_str(text), name) ||
+                                     kl_cat_index(cat, kl_slice_str(text), name, &t) ||
+                                     kl_cat_sequence(cat, kl_slice_str(text), name, &t))) {
+            return kl_slice_str(temporary->name);
+        }
+    }
+    ns = kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : s->ns);
+    uint64_t number = kl_temporary_number(ns);
+    return number != 0 && number != own ? KL_S("pg_temp") : ns; /* no namespace has that name */
 }
 
 bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written) {
-    return kl_name_same(ctx != NULL ? kl_cat_resolve_namespace(ctx->cat, written) : written, kl_slice_str(t->ns));
+    return kl_name_same(ctx != NULL ? kl_sql_namespace_of(ctx->cat, ctx->session, written, KL_SLICE_NONE) : written,
+        kl_slice_str(t->ns));
 }
 
 /* Of a name without a namespace, or with PostgreSQL's "public": it may be in another one. */
 static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
-        if (kl_slice_ieq_str(name, t->name) && kl_auth_may_query(ctx->session, t)) {
+        if (kl_slice_ieq_str(name, t->name) && kl_temporary_number(kl_slice_str(t->ns)) == 0 &&
+            kl_auth_may_query(ctx->session, t)) {
             kl_err_hint(err, "There is %.*s: write it so, or USE %s", KL_FMT(t->qualified), t->ns);
             return;
         }

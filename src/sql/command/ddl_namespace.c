@@ -12,7 +12,8 @@ enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
     KL_TRY(kl_sql__at_word(p, "user") ? KL_OK : kl_sql__refuse_keyword(p));
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     KL_TRY(kl_sql__need_end(p));
-    return kl_name_check("namespace", p->plan->name, p->err);
+    return kl_name_check(
+        "namespace", kl_temporary_number(p->plan->name) != 0 ? KL_S("pg_temp") : p->plan->name, p->err);
 }
 
 static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {

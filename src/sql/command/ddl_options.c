@@ -269,6 +269,12 @@ enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clau
             KL_TRY(flush_words(p, c));
         } else if (kl_sql__take(p, "retention") || kl_sql__take(p, "ttl")) {
             KL_TRY(set_ttl(p, c));
+        } else if (kl_sql__take(p, "on commit")) {
+            c->has_on_commit = true;
+            p->plan->drop_on_commit = kl_sql__take(p, "drop");
+            if (!p->plan->drop_on_commit && !kl_sql__take(p, "preserve rows")) {
+                return kl_sql__refuse_here(p, "this form of ON COMMIT", "DROP and PRESERVE ROWS work.");
+            }
         } else if (kl_sql__take(p, "ephemeral")) {
             c->ephemeral = true;
         } else if (kl_sql__take(p, "max_buffer")) {

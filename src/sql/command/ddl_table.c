@@ -407,7 +407,32 @@ static enum kl_rc create_as(struct kl_parser *p, const struct kl_table_name *nam
     return kl_sql__check_name_list(p, "CREATE TABLE AS");
 }
 
-enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix) {
+/* The connection gets the number of its namespace with the first such statement. Nobody can guess it, and none comes
+ * again after a crash. */
+static enum kl_rc take_temporary_name(struct kl_parser *p, struct kl_table_name *name) {
+    struct kl_connection *c = (struct kl_connection *)p->ctx->session->connection;
+    char ns[KL_TEMPORARY_NAME_BYTES];
+    name->position = kl_sql__here(p);
+    if (c == NULL) {
+        kl_fail(p->err, KL_E_UNSUPPORTED,
+            "a temporary table lasts as long as its connection, and a request over HTTP has none");
+        kl_err_hint(p->err, "Connect by PostgreSQL's protocol, or take WITH, or a table that you drop afterwards.");
+        return KL_E_UNSUPPORTED;
+    }
+    if (kl_sql__take(p, "pg_temp")) {
+        KL_TRY(kl_sql__need_punct(p, '.'));
+    }
+    KL_TRY(kl_sql__take_spelled_name(p, &name->name));
+    if (p->tok.punct == '.') {
+        return kl_fail_at(
+            p->err, KL_E_INVALID_SQL, name->position, "cannot create temporary relation in non-temporary schema");
+    }
+    c->temporary = c->temporary != 0 ? c->temporary : kl_random_u64() >> 1 | 1;
+    kl_temporary_name(c->temporary, ns);
+    return kl_sql__plan_dup(p->plan, kl_slice_str(ns), &name->ns, p->err);
+}
+
+static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, bool temporary) {
     struct kl_table_name name;
     struct kl_table_clauses clauses = {.type = prefix};
     struct columns *cols = KL_ARENA_NEW(p->arena, struct columns);
@@ -418,11 +443,22 @@ enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type pr
     kl_sql__start_plan(p, KL_PLAN_CREATE_TABLE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__refuse_keyword(p));
-    KL_TRY(kl_sql__take_table(p, &name));
+    KL_TRY(temporary ? take_temporary_name(p, &name) : kl_sql__take_new_table(p, &name));
+    temporary = kl_temporary_number(name.ns) != 0;
+    clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
     cols->table = name.name;
     KL_TRY(is_table_as(*p) ? create_as(p, &name, &clauses) : create_columns(p, &name, cols, &clauses));
+    if (temporary ? clauses.type != KL_TABLE_USER : clauses.has_on_commit) {
+        return kl_sql__bad_table(
+            p, 0, temporary ? "a temporary table is a USER table" : "ON COMMIT can only be used on temporary tables");
+    }
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
+
+enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix) {
+    return create_table(p, prefix, false);
+}
+enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p) { return create_table(p, 0, true); }
 
 void kl_sql__take_cascade(struct kl_parser *p) {
     p->plan->cascade = kl_sql__take(p, "cascade");
@@ -451,7 +487,7 @@ enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p) {
     KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_TABLE, "DROP TABLE of several tables", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (t) {
-        KL_TRY(kl_auth_may_drop(p->ctx->session->role, t, p->err));
+        KL_TRY(kl_temporary_number(name.ns) != 0 ? KL_OK : kl_auth_may_drop(p->ctx->session->role, t, p->err));
         KL_TRY(kl_sql__need_table(p, t, name.position));
         kl_sql__plan_set_table(p->plan, t);
         return KL_OK;

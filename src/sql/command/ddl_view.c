@@ -48,7 +48,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     p->plan->replace = replace;
     p->plan->if_not_exists = !replace && kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__refuse_keyword(p));
-    KL_TRY(kl_sql__take_table(p, &name));
+    KL_TRY(kl_sql__take_new_table(p, &name));
     KL_TRY(p->tok.punct == '(' ? kl_sql__take_name_list(p) : KL_OK);
     KL_TRY(options(p));
     KL_TRY(kl_sql__need(p, "as"));

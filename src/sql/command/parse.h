@@ -52,6 +52,8 @@ struct kl_table_name {
     struct kl_slice ns, name; /* as the catalog spells them, if it has them. ns: the session's when not given */
     int position;
 };
+/* Of a table or view to be made: a temporary one of that name does not count. */
+enum kl_rc kl_sql__take_new_table(struct kl_parser *p, struct kl_table_name *ret);
 enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret);
 
 /* ---- what the statements have in common ---- */
@@ -64,6 +66,7 @@ enum kl_rc kl_sql__table_label(
 
 /* ---- the statements; the word(s) that chose the function are consumed ---- */
 enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix /* 0: none */);
+enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p);
 enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p);
 void kl_sql__take_cascade(struct kl_parser *p); /* [CASCADE | RESTRICT] */
@@ -155,7 +158,7 @@ struct kl_table_clauses {
     enum kl_table_type type; /* 0: not said */
     struct kl_table_options options;
     bool has_access, has_ttl, has_flush, has_retention, has_user_storage, has_max_buffer, has_scope, has_on_erase,
-        ephemeral;
+        ephemeral, has_on_commit;
     struct kl_slice owner_column;
 };
 /* Up to the end of the statement, or AS. */

@@ -14,6 +14,10 @@ static enum kl_rc create(struct kl_parser *p) {
             return kl_sql__parse_create_table(p, tables[i].type);
         }
     }
+    if (kl_sql__take(p, "temporary table") || kl_sql__take(p, "temp table") ||
+        kl_sql__take(p, "local temporary table")) {
+        return kl_sql__parse_create_temporary(p);
+    }
     bool replace = kl_sql__take(p, "or replace view");
     if (replace || kl_sql__take(p, "view")) {
         return kl_sql__parse_create_view(p, replace);

@@ -111,7 +111,8 @@ enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
 
 enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret) {
     KL_TRY(kl_sql__take_spelled_name(p, ret));
-    return kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, *ret), ret, p->err);
+    return kl_sql__plan_dup(
+        p->plan, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, *ret, KL_SLICE_NONE), ret, p->err);
 }
 
 enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret) {
@@ -183,20 +184,25 @@ enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min
     return KL_OK;
 }
 
-enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret) {
+static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_table_name *ret) {
     ret->position = kl_sql__here(p);
-    ret->ns = p->ctx->session->ns;
+    ret->ns = is_new ? p->ctx->session->ns : KL_SLICE_NONE;
     KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) { /* the database has whatever name a client gives it */
         ret->ns = ret->name;
         KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     }
-    ret->ns = kl_arena_dup(p->arena, kl_cat_resolve_namespace(p->ctx->cat, ret->ns));
+    ret->ns = kl_arena_dup(p->arena, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, ret->ns, ret->name));
     const struct kl_table *t = ret->ns.ptr ? kl_cat_table(p->ctx->cat, ret->ns, ret->name) : NULL;
     if (t != NULL && kl_slice_ieq_str(ret->name, t->name)) {
         ret->name = kl_arena_dup(p->arena, kl_slice_str(t->name));
     }
     return ret->ns.ptr && ret->name.ptr ? KL_OK : kl_sql__no_room(p->err);
+}
+
+enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret) { return take_relation(p, false, ret); }
+enum kl_rc kl_sql__take_new_table(struct kl_parser *p, struct kl_table_name *ret) {
+    return take_relation(p, true, ret);
 }
 
 void kl_sql__start_plan(struct kl_parser *p, enum kl_plan_kind kind) { p->plan->kind = kind; }

@@ -68,6 +68,7 @@ static enum kl_rc in_its_world(struct kl_dp *p, const struct kl_table *view, PgQ
     struct kl_sql_ctx ctx = *p->ctx;
     struct kl_dp_link *links = NULL; /* its tree does not outlive this */
     session.ns = kl_slice_str(view->view_ns);
+    session.in_view = true;
     ctx.session = &session;
     p->ctx = &ctx;
     p->n_params = 0;

@@ -76,8 +76,8 @@ enum kl_plan_kind {
     KL_PLAN_COPY_TO,         /* file, query */
     KL_PLAN_CLUSTER,         /* cluster; name: the action, as its answer calls it */
     KL_PLAN_SET_CONSTRAINTS, /* constraints */
-    KL_PLAN_LOCK,    /* table: the transaction rests on all of its rows */
-    KL_PLAN_NOTHING, /* name: the statement, which has no work here; notice: why */
+    KL_PLAN_LOCK,            /* table: the transaction rests on all of its rows */
+    KL_PLAN_NOTHING,         /* name: the statement, which has no work here; notice: why */
 };
 
 /* What a filter says about one column: the range, or the set, that its values lie in. A scan leaves out files by it,
@@ -376,10 +376,11 @@ struct kl_plan {
     uint8_t uses;           /* enum kl_plan_uses */
     struct kl_table *table; /* counted; NULL when there is no single table */
     bool if_exists, if_not_exists;
-    bool only_empty; /* DROP NAMESPACE: not with tables, views or topics in it */
-    bool truncate;   /* DELETE that was written as TRUNCATE; DROP SCHEMA public, which empties it */
-    bool restart;    /* TRUNCATE .. RESTART IDENTITY */
-    bool cascade;    /* DROP or TRUNCATE .. CASCADE */
+    bool only_empty;     /* DROP NAMESPACE: not with tables, views or topics in it */
+    bool truncate;       /* DELETE that was written as TRUNCATE; DROP SCHEMA public, which empties it */
+    bool restart;        /* TRUNCATE .. RESTART IDENTITY */
+    bool cascade;        /* DROP or TRUNCATE .. CASCADE */
+    bool drop_on_commit; /* CREATE TEMPORARY TABLE */
     bool replace, with_data, read_only, extended, force;
     struct kl_slice name; /* namespace, live id ... */
     struct kl_slice text; /* options JSON ... */

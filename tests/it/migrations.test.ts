@@ -1,0 +1,110 @@
+// Counters, keys and temporary tables where one request cannot show them: beside others, after a crash, in a backup.
+// The statements themselves are in tests/sql/migrations.slt and sequences.slt.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { findLeader, startCluster } from './lib/cluster.js';
+import { check, ended, jobOf } from './lib/cold.js';
+import { eventually } from './lib/random.js';
+import { Server } from './lib/server.js';
+import { Wire } from './lib/wire.js';
+
+let server: Server;
+const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
+const state = (code: string) => (e: { fields: Record<string, string> }) => (assert.equal(e.fields.C, code), true);
+const job = async (sql: string) => {
+  const done = await ended(server.root(), jobOf(await server.root().message(sql))!);
+  assert.equal(done.status, 'completed', JSON.stringify(done));
+};
+async function crash(): Promise<void> {
+  await server.kill();
+  check(server.dataDir);
+  await server.start();
+}
+
+before(async () => {
+  server = await Server.start();
+});
+after(() => server.stop());
+
+test('open transactions draw ids side by side, and none comes again after a crash', async () => {
+  const [a, b] = [await connect(), await connect()];
+  const insert = 'INSERT INTO "Counted" DEFAULT VALUES RETURNING id';
+  await a.rows('CREATE TABLE "Counted" (id SERIAL)'); // no key, which would make an insert pass over ids
+  await Promise.all([a.rows('BEGIN ISOLATION LEVEL SERIALIZABLE'), b.rows('BEGIN')]);
+  assert.deepEqual([await a.value(insert), await b.value(insert), await a.value('SELECT lastval()')], ['1', '2', '1']);
+  await b.rows('COMMIT');
+  await a.rows('COMMIT'); // the lower id commits last
+  await crash();
+  assert.equal(await server.root().value('INSERT INTO public.counted DEFAULT VALUES RETURNING id'), 3);
+});
+
+test('a counter comes back with a backup, and goes with its user', async () => {
+  const root = server.root(), insert = 'INSERT INTO "Kept"."_Own" DEFAULT VALUES RETURNING id';
+  await root.ok('CREATE USER TABLE "Kept"."_Own" (id INT GENERATED ALWAYS AS IDENTITY)');
+  let ann = await server.createUser('ann');
+  await ann.all(`${insert}; ${insert}; DELETE FROM kept._own WHERE id = 2`);
+  await job("BACKUP DATABASE kept TO 'kept'");
+  await root.ok('DROP NAMESPACE kept');
+  await job("RESTORE DATABASE kept FROM 'kept'");
+  assert.equal(await ann.value(insert), 3);
+  await job("RESTORE TABLE kept._own FOR USER 'ann' FROM 'kept'");
+  assert.equal(await ann.value(insert), 4);
+  await root.ok("DROP USER 'ann' IMMEDIATELY");
+  ann = await eventually(() => server.createUser('ann'));
+  assert.equal(await ann.value(insert), 1);
+});
+
+test('another leader counts on', async (t) => {
+  const nodes = await startCluster(), insert = 'INSERT INTO c.t DEFAULT VALUES RETURNING id';
+  t.after(() => Promise.all(nodes.map((node) => node.kill())));
+  const leader = await findLeader(nodes), others = nodes.filter((node) => node !== leader);
+  await leader.root().all(`CREATE TABLE c.t (id SERIAL, n SERIAL); ${insert}`);
+  await others[0].root().ok("SELECT setval('c.t_n_seq', 70)");
+  await leader.kill();
+  const next = await findLeader(others);
+  assert.deepEqual(await eventually(() => next.root().rows(`${insert}, n`)), [[2, 71]]);
+});
+
+test('a key that is added, and a lock, give way to who writes meanwhile', async () => {
+  const a = await connect(), bob = await server.createUser('bob');
+  await a.rows('CREATE USER TABLE keyed (id INT); CREATE TABLE locked (id INT)');
+  await a.rows('BEGIN; ALTER TABLE keyed ADD PRIMARY KEY (id)');
+  await bob.ok('INSERT INTO keyed VALUES (1), (1)'); // into a partition that the transaction has not seen
+  await assert.rejects(a.rows('COMMIT'), state('40001'));
+  await assert.rejects(a.rows('ALTER TABLE keyed ADD PRIMARY KEY (id)'), state('23505'));
+  await a.rows('BEGIN; LOCK locked; INSERT INTO keyed VALUES (1)');
+  await server.root().ok('INSERT INTO locked VALUES (1)');
+  await assert.rejects(a.rows('COMMIT'), state('40001'));
+  await a.rows('ALTER TABLE locked ADD v VARCHAR(1), ADD PRIMARY KEY (id)');
+  await assert.rejects(a.rows("INSERT INTO locked VALUES (2, 'ab')"), state('22001'));
+  await assert.rejects(a.rows('CREATE DATABASE shadow'), (e: { fields: { H: string } }) => /shadowDatabaseUrl/.test(e.fields.H));
+  a.close();
+});
+
+test('a temporary table is its connection\'s alone', async () => {
+  const [a, b] = [await connect(), await connect()];
+  const listed = "SELECT namespace_id FROM system.tables WHERE table_name = 'same'";
+  await a.rows('CREATE TABLE same (n INT); INSERT INTO same VALUES (1); CREATE VIEW over AS SELECT n FROM same');
+  assert.equal(await a.value('SELECT n FROM same'), '1');
+  await a.rows('CREATE TEMPORARY TABLE same AS SELECT n + 1 AS n FROM same; CREATE INDEX ON same (n)');
+  for (const [c, name, n] of [[a, 'same', '2'], [a, 'pg_temp.same', '2'], [a, 'public.same', '1'], [a, 'over', '1'], [b, 'same', '1']] as const) {
+    assert.equal(await c.value(`SELECT n FROM ${name}`), n, name);
+  }
+  const own = (await a.rows(listed)).flat().find((ns) => ns !== 'default')!;
+  assert.equal((await b.rows(listed)).length, 1);
+  await assert.rejects(b.rows(`SELECT n FROM ${own}.same`), state('42P01'));
+  await server.root().fail(`DROP TABLE ${own}.same`);
+  await server.root().fail(`CREATE TABLE ${own}.more (n INT)`);
+
+  await a.rows('BEGIN; CREATE TEMP TABLE brief (n SERIAL) ON COMMIT DROP; INSERT INTO brief DEFAULT VALUES');
+  assert.equal(await a.value('SELECT n FROM brief'), '1');
+  await a.rows('COMMIT');
+  await assert.rejects(a.rows('SELECT n FROM brief'), state('42P01'));
+  await a.rows('DISCARD TEMP');
+  assert.equal(await a.value('SELECT n FROM same'), '1');
+
+  const cleanups = async () => Number(await server.root().value("SELECT count(*) FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'"));
+  await b.rows('CREATE TEMP TABLE left_behind AS SELECT 1 AS n');
+  await crash();
+  await eventually(async () => assert.equal(await cleanups(), 2));
+});
