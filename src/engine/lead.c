@@ -304,7 +304,7 @@ struct joining {
 
 static void serve_questions(struct kl_engine *e) {
     const struct kl_peer_source kinds[] = {kl__consumer_questions, kl__list_questions, kl__kill_questions,
-        kl__audit_notes, kl__login_notes, kl__provision_questions, kl__text_notes};
+        kl__audit_notes, kl__login_notes, kl__provision_questions, kl__text_notes, kl__temporary_questions};
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = kinds[i].kind, .answer = kinds[i].answer, .ctx = e});
     }

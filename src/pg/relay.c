@@ -2,10 +2,11 @@
  * and bytes.
  *
  *   request  u8 format 1 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
- *            | s database | s settings | s transaction | s role to act as | u8 flags | i64 timeout
+ *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
  *            | s sql | u16 n | values | describes: u16 n, types; else: u8 described | columns | u8 for each: binary
  *   answer   u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
- *            | s settings | after success, describes: u16 n, types, columns; else: columns | s tag | s notice | s rows
+ *            | state | after success, describes: u16 n, types, columns; else: columns | s tag | s notice | s rows
+ *   state    s settings | u64 temporary namespace | the last ids: 16 times varint table, column, value
  *   columns  u8 has rows | u16 n | for each: s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
@@ -130,11 +131,36 @@ static struct kl_val read_value(struct source *from) {
     return v;
 }
 
-static void put_settings(struct kl_buf *out, const struct kl_exec *x) {
+/* ---- what a statement may change of its connection ---- */
+
+static void put_state(struct kl_buf *out, const struct kl_connection *c) {
     struct kl_buf bytes = {0};
-    kl_settings_encode(x->session.connection->settings, &bytes);
+    kl_settings_encode(c->settings, &bytes);
     kl_buf_lstr(out, kl_buf_view(&bytes));
     kl_buf_deinit(&bytes);
+    kl_buf_le64(out, c->temporary);
+    for (size_t i = 0; i < KL_LEN(c->last_ids.of); i++) {
+        kl_buf_varint(out, c->last_ids.of[i].table);
+        kl_buf_varint(out, c->last_ids.of[i].column);
+        kl_buf_varint(out, (uint64_t)c->last_ids.of[i].value);
+    }
+}
+
+/* Leaves the connection as it is when the bytes end too soon. */
+static void read_state(struct kl_reader *r, struct kl_connection *c) {
+    struct kl_slice settings = kl_read_lstr(r);
+    uint64_t temporary = kl_read_le64(r);
+    struct kl_last_ids ids;
+    for (size_t i = 0; i < KL_LEN(ids.of); i++) {
+        ids.of[i].table = (uint32_t)kl_read_varint(r);
+        ids.of[i].column = (uint32_t)kl_read_varint(r);
+        ids.of[i].value = (int64_t)kl_read_varint(r);
+    }
+    r->failed = r->failed || !kl_settings_decode(c->settings, settings);
+    if (!r->failed) {
+        c->temporary = temporary;
+        c->last_ids = ids;
+    }
 }
 
 /* ---- the request ---- */
@@ -151,7 +177,7 @@ void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     kl_buf_lstr(out, s->ns);
     kl_buf_le32(out, (uint32_t)s->connection->id);
     kl_buf_lstr(out, s->connection->database);
-    put_settings(out, x);
+    put_state(out, x->session.connection);
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->role);
     kl_buf_u8(out, (uint8_t)(s->acts_for_all * ACTS_FOR_ALL | x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
@@ -187,8 +213,8 @@ static void read_caller(struct source *from, struct kl_pg_relayed *p) {
     s->connection = &p->connection;
     p->connection.id = (int32_t)kl_read_le32(&from->r);
     p->connection.database = read_text(from);
-    from->r.failed |= !kl_settings_decode(p->connection.settings, kl_read_lstr(&from->r)) || s->role > KL_ROLE_SYSTEM ||
-                      kl_user_id_check(s->user, NULL) != KL_OK;
+    read_state(&from->r, &p->connection);
+    from->r.failed |= s->role > KL_ROLE_SYSTEM || kl_user_id_check(s->user, NULL) != KL_OK;
 }
 
 static void read_statement(struct source *from, struct kl_pg_request *r) {
@@ -278,7 +304,7 @@ void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     kl_buf_lstr(out, kl_slice_str(x->err.hint));
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->session.ns);
-    put_settings(out, x);
+    put_state(out, x->session.connection);
     if (x->rc == KL_OK && x->describe != NULL) {
         put_types(out, x->describe);
         put_columns(out, x->describe->has_rows, x->describe->cols, x->describe->n_cols);
@@ -332,8 +358,9 @@ bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     kl_reader_init(&from.r, bytes);
     from.r.failed |= kl_read_u8(&from.r) != FORMAT;
     x->rc = read_error(&from, r);
-    struct kl_slice id = read_text(&from), ns = read_text(&from), settings = kl_read_lstr(&from.r);
-    if (from.r.failed || !kl_settings_decode(x->session.connection->settings, settings)) {
+    struct kl_slice id = read_text(&from), ns = read_text(&from);
+    read_state(&from.r, (struct kl_connection *)x->session.connection); /* it is the request's while that runs */
+    if (from.r.failed) {
         return false;
     }
     x->transaction_id = id;

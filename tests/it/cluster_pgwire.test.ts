@@ -47,6 +47,16 @@ test('at a follower, writes and transactions reach the leader, and reads stay', 
   assert.equal(await other.value('SET ROLE alice; SELECT current_user'), 'alice');
 });
 
+test("a follower's connection has its last ids, and keeps its temporary tables until it ends", async () => {
+  const [stays, leaves] = await Promise.all(followers.map(connect));
+  const make = 'CREATE TEMPORARY TABLE own (id SERIAL PRIMARY KEY, v INT); INSERT INTO own (v) VALUES (7), (8)';
+  await Promise.all([stays.rows(make), leaves.rows(make)]);
+  leaves.close();
+  const drops = "SELECT 1 FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'";
+  await eventually(async () => assert.equal((await leader.root().rows(drops)).length, 1));
+  assert.deepEqual(await stays.rows('SELECT v FROM own ORDER BY id; SELECT lastval()'), [['7'], ['8'], ['2']]);
+});
+
 test('transactions at all servers take turns on one row', async () => {
   const clients = await Promise.all(Array.from({ length: 12 }, (_, i) => connect(nodes[i % 3])));
   await Promise.all(clients.map(async (wire) => {

@@ -16,6 +16,7 @@ bool kl__index_build_committed(struct kl__run *r);
 void kl__index_resume(struct kl_engine *e);
 void kl__index_look(struct kl_engine *e);      /* a timer's: those that could not go on, such as for a full disk */
 void kl__temporary_sweep(struct kl_engine *e); /* a timer: drops the temporary tables of connections that are gone */
+extern const struct kl_peer_source kl__temporary_questions;
 /* From now on it answers what CLUSTER statements at other servers ask. */
 void kl__ddl_cluster_serve(struct kl_engine *e);
 

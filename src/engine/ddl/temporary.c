@@ -1,11 +1,14 @@
-/* The namespaces of temporary tables: one is made with a connection's first table, and dropped once the leader lists no
- * such connection. So its end, a crash and another leader are all the same here. */
+/* The namespaces of temporary tables: one is made with a connection's first table, and dropped once no server lists
+ * such a connection. So its end and a crash are the same here. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/jobs/connections.h"
+#include "engine/shard/ask.h"
+#include "engine/shard/peers.h"
 
 #include <stdlib.h>
 
 #define TABLES_MAX 100 /* of one connection */
+#define GONE_MS 60000  /* a server of the cluster that is silent for so long has no connections */
 
 enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns = kl_cat_namespace(kl__writer_current()->cat, name);
@@ -17,42 +20,112 @@ enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice name, struc
                : kl_fail(err, KL_E_TOO_LARGE, "a connection has at most %d temporary tables: drop some", TABLES_MAX);
 }
 
-static enum kl_rc find_owner(void *number, const struct kl_activity *a) {
-    return a->connection->temporary == *(const uint64_t *)number ? KL_E_END : KL_OK;
+/* ---- whose connections are there ---- */
+
+/* Appends 8 bytes. */
+static enum kl_rc put_number(void *out, const struct kl_activity *a) {
+    if (a->connection->temporary != 0) {
+        kl_buf_le64(out, a->connection->temporary);
+    }
+    return KL_OK;
 }
 
-static bool is_orphan(struct kl_engine *e, const char *ns) {
-    uint64_t number = kl_temporary_number(kl_slice_str(ns));
-    return number != 0 && kl_engine_each_connection(e, find_owner, &number) == KL_OK;
+static enum kl_rc answer_numbers(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    return kl_engine_each_connection(ctx, put_number, answer);
+}
+
+const struct kl_peer_source kl__temporary_questions = {.kind = "temporary", .answer = answer_numbers};
+
+struct owners {
+    struct kl_buf numbers;
+    size_t answers;
+};
+
+static bool take_numbers(void *ctx, struct kl_slice answer) {
+    struct owners *o = ctx;
+    kl_buf_slice(&o->numbers, answer);
+    o->answers++;
+    return true;
+}
+
+/* False: one that may still have connections has not answered. */
+static bool ask_other_servers(struct kl_engine *e, struct owners *o) {
+    struct kl__peers peers;
+    size_t there = 0;
+    kl__peers_look(e, &peers);
+    for (const struct kl__peer *p = peers.list; p < peers.list + peers.n; p++) {
+        there += p->reachable || (p->silent_ms >= 0 && p->silent_ms < GONE_MS);
+    }
+    kl__ask_others(e, &kl__temporary_questions, KL_SLICE_NONE, take_numbers, o);
+    return o->answers >= there;
+}
+
+static bool has_number(const struct kl_buf *numbers, uint64_t number) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, kl_buf_view(numbers)); !r.failed && r.ptr != r.end;) {
+        if (kl_read_le64(&r) == number) {
+            return true;
+        }
+    }
+    return numbers->failed;
+}
+
+/* ---- the sweep ---- */
+
+struct sweep {
+    struct kl_shard_call call;
+    struct kl__ddl_change change;
+    struct kl_cat *cat; /* from before the connections were listed: a namespace made since may be a new one's */
+    struct owners owners;
+};
+
+static bool is_orphan(const struct sweep *s, size_t i) {
+    uint64_t number = kl_temporary_number(kl_slice_str(kl_cat_namespace_at(s->cat, i)->name));
+    return number != 0 && !has_number(&s->owners.numbers, number);
+}
+
+static bool has_orphans(const struct sweep *s) {
+    size_t i = 0;
+    while (i < kl_cat_n_namespaces(s->cat) && !is_orphan(s, i)) {
+        i++;
+    }
+    return i < kl_cat_n_namespaces(s->cat);
 }
 
 static enum kl_rc drop_orphans(struct kl__ddl_change *c, struct kl_err *err) {
-    const struct kl_cat *cat = kl__writer_current()->cat;
+    const struct sweep *s = KL_CONTAINER_OF(c, struct sweep, change);
     enum kl_rc rc = KL_E_UNCHANGED;
-    for (size_t i = 0; i < kl_cat_n_namespaces(cat) && (rc == KL_OK || rc == KL_E_UNCHANGED); i++) {
-        const char *ns = kl_cat_namespace_at(cat, i)->name;
-        rc = is_orphan(c->engine, ns) ? kl_cat_drop_namespace(c->engine->o.catalog, kl_slice_str(ns), err) : rc;
+    for (size_t i = 0; i < kl_cat_n_namespaces(s->cat) && (rc == KL_OK || rc == KL_E_UNCHANGED); i++) {
+        struct kl_slice ns = kl_slice_str(kl_cat_namespace_at(s->cat, i)->name);
+        if (is_orphan(s, i) && kl_cat_namespace(kl__writer_current()->cat, ns) != NULL) {
+            rc = kl_cat_drop_namespace(c->engine->o.catalog, ns, err);
+        }
     }
     return rc;
 }
 
+static void free_sweep(struct sweep *s) {
+    kl_cat_release(s->cat);
+    kl_buf_deinit(&s->owners.numbers);
+    free(s);
+}
+
 static void run_sweep(struct kl_shard_call *call) {
-    struct kl__ddl_change change = {.engine = kl__writer_current()->engine, .op = drop_orphans, .pause = true};
+    struct sweep *s = KL_CONTAINER_OF(call, struct sweep, call);
     struct kl_err ignored = {0}; /* the next sweep tries again */
-    (void)kl__ddl_change(&change, &ignored);
-    free(call);
+    (void)kl__ddl_change(&s->change, &ignored);
+    free_sweep(s);
 }
 
 void kl__temporary_sweep(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    bool any = false;
-    for (size_t i = 0; i < kl_cat_n_namespaces(cat) && !any; i++) {
-        any = is_orphan(e, kl_cat_namespace_at(cat, i)->name);
-    }
-    kl_cat_release(cat);
-    struct kl_shard_call *call = kl_xcalloc(1, sizeof(*call));
-    *call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_sweep};
-    if (!any || kl_engine_call(e, call) != KL_OK) {
-        free(call);
+    struct sweep *s = kl_xmalloc(sizeof(*s));
+    *s = (struct sweep){.call = {.shard = KL_SHARD_META, .run = run_sweep},
+        .change = {.engine = e, .op = drop_orphans, .pause = true},
+        .cat = kl_catalog_acquire(e->o.catalog)};
+    bool any = !e->follows && kl_engine_each_connection(e, put_number, &s->owners.numbers) == KL_OK && has_orphans(s);
+    any = any && (e->cluster == NULL || (ask_other_servers(e, &s->owners) && has_orphans(s)));
+    if (!any || kl_engine_call(e, &s->call) != KL_OK) {
+        free_sweep(s);
     }
 }
