@@ -98,6 +98,8 @@ test('a wait for a row ends with a deadlock, a timeout, a cancel request, or its
   await b.rows(`BEGIN; ${add(2)}; SAVEPOINT s`);
   assert.deepEqual((await b.ask(`SET LOCAL lock_timeout = 30; ${add(1)}`)).slice(1), ['E 55P03', 'Z E']);
   await b.rows('ROLLBACK TO s');
+  assert.deepEqual(await b.ask('SELECT n FROM counters WHERE id = 1 FOR UPDATE NOWAIT'), ['E 55P03', 'Z E']);
+  await b.rows('ROLLBACK TO s');
   let answer: string[] | undefined;
   void b.ask(add(1)).then((said) => (answer = said));
   await eventually(async () => (await b.cancel(server), assert.deepEqual(answer, ['E 57014', 'Z E'])));

@@ -5,20 +5,20 @@
 
 static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK; }
 
-bool kl__locks_rows(const struct kl__stmt *s) {
+enum kl__row_locking kl__row_locking(const struct kl__stmt *s) {
     static const char *const strengths[] = {"update", "share", "no", "key"};
+    enum kl__row_locking how = KL__LOCKS_NONE;
     struct kl_lexer scan;
     struct kl_tok t;
     kl_sql__scan_init(&scan, s->inner);
     for (bool after_for = false; kl_sql__scan(&scan, &t), t.kind != KL_TOK_END;) {
         for (size_t i = 0; after_for && i < KL_LEN(strengths); i++) {
-            if (kl_slice_ieq_str(t.text, strengths[i])) {
-                return true;
-            }
+            how = kl_slice_ieq_str(t.text, strengths[i]) ? KL__LOCKS_WAIT : how;
         }
+        how = how == KL__LOCKS_WAIT && kl_slice_ieq_str(t.text, "nowait") ? KL__LOCKS_NOWAIT : how;
         after_for = t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "for");
     }
-    return false;
+    return how;
 }
 
 static bool can_be_taken_back(const struct kl_plan *p) {
@@ -32,7 +32,7 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return false;
     }
     if (is_query(p) && s->step == NULL) {
-        return !b->read_committed || kl__locks_rows(s);
+        return !b->read_committed || kl__row_locking(s) != KL__LOCKS_NONE;
     }
     if (s->step != NULL || can_be_taken_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
         return true;

@@ -248,7 +248,8 @@ void kl__txn_start_steps(struct kl__run *r);
 /* ---- transactions that outlive a request (txn_keep.c, txn_open.c) ---- */
 /* Before a statement runs: refuses a write in a read-only block, and opens r->open if the block needs it (block.c). */
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s);
-bool kl__locks_rows(const struct kl__stmt *s); /* SELECT .. FOR UPDATE, FOR SHARE */
+enum kl__row_locking { KL__LOCKS_NONE, KL__LOCKS_WAIT, KL__LOCKS_NOWAIT };
+enum kl__row_locking kl__row_locking(const struct kl__stmt *s); /* of SELECT .. FOR UPDATE, FOR SHARE */
 /* Takes the transaction that the request names, if any, into r->open. */
 enum kl_rc kl__run_take_open(struct kl__run *r);
 /* The request ends: its transaction stays open, or is rolled back. Returns the request's code. */

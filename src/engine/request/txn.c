@@ -392,12 +392,9 @@ static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, st
     return rc;
 }
 
-static void commit_open(struct kl__run *r) {
+/* rc: of its preparation. */
+static void post_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__txn *x = r->txn;
-    enum kl_rc rc = kl__workspace_defers(x->ws) ? check_deferred(r, x->ws) : KL_OK;
-    bool drops = r->open->n_dropped > 0 && kl__workspace_defines(x->ws);
-    rc = rc == KL_OK && drops ? kl__open_step(r, drop_temporary, r->err) : rc;
-    rc = rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc;
     x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = open_done},
         .shards = x->shards,
         .n_shards = x->n_shards,
@@ -410,6 +407,14 @@ static void commit_open(struct kl__run *r) {
         r->rc = rc;
         kl__run_to_loop(r, end_transaction);
     }
+}
+
+static void commit_open(struct kl__run *r) {
+    struct kl__txn *x = r->txn;
+    enum kl_rc rc = kl__workspace_defers(x->ws) ? check_deferred(r, x->ws) : KL_OK;
+    bool drops = r->open->n_dropped > 0 && kl__workspace_defines(x->ws);
+    rc = rc == KL_OK && drops ? kl__open_step(r, drop_temporary, r->err) : rc;
+    post_open(r, rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc);
 }
 
 void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char *id) {
@@ -431,6 +436,10 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
         kl__txn_add_record_shards(x);
     }
     enter_stage(x, KL__STAGE_BESIDE);
+    if (!kl__workspace_defers(ws) && kl__workspace_prepare_at_once(ws)) {
+        post_open(r, KL_OK);
+        return;
+    }
     enum kl_rc rc = kl__run_to_pool(r, commit_open);
     if (rc != KL_OK) {
         fail_here(r, rc);

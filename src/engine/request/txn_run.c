@@ -111,9 +111,13 @@ static enum kl_rc run_write(
 
 static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
     KL_TRY(kl__read(x->run, &s->bound, x->run->x->sink, q, err));
-    bool counts = x->ws != NULL && (!is_read_committed(x) || kl__locks_rows(s));
+    enum kl__row_locking locking = is_read_committed(x) ? kl__row_locking(s) : KL__LOCKS_NONE;
+    bool counts = x->ws != NULL && (!is_read_committed(x) || locking != KL__LOCKS_NONE);
     enum kl_rc rc = counts ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
     kl_arena_reset(&q->scratch);
+    if (rc == KL_E_DECLINED && locking == KL__LOCKS_NOWAIT && x->run->open->locker.awaited != 0) {
+        return kl_fail(err, KL_E_EXEC, "could not obtain lock on row in relation \"%s\"", s->bound.plan->table->name);
+    }
     return rc;
 }
 

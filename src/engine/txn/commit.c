@@ -15,9 +15,11 @@
 
 #define SORT_BYTES ((size_t)1 << 20) /* a larger batch is committed quicker in the order of its keys */
 #define FEW_ROWS 256                 /* of others, which the writer can look at */
-#define LOOKS 5                      /* until it has to look at more */
-#define AHEAD_MS 2000                /* that writing them to files may take, */
-#define OPS_PER_MS 50                /* and for each so many one more; a busy machine needs a tenth of that */
+#define RECENT_MS 20
+#define FEW_CHANGES 32
+#define LOOKS 5       /* until it has to look at more */
+#define AHEAD_MS 2000 /* that writing them to files may take, */
+#define OPS_PER_MS 50 /* and for each so many one more; a busy machine needs a tenth of that */
 
 /* ---- before, in the pool ---- */
 
@@ -85,6 +87,19 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     }
     KL_TRY(write_bulks(ws, n_ops, err));
     return look_until_few(ws, err);
+}
+
+bool kl__workspace_prepare_at_once(struct kl__workspace *ws) {
+    int64_t age_ms = kl_clock_wall_ms() - ws->looked_ms;
+    if (age_ms < 0 || age_ms > RECENT_MS || ws->writer.n_changes > FEW_CHANGES ||
+        kl__workspace_bytes(ws) > SORT_BYTES || count_large(ws) > 0 || ws->bulks != NULL || ws->watches != NULL ||
+        ws->own != NULL) {
+        return false;
+    }
+    KL_ASSERT(ws->snap == NULL);
+    ws->prepared = true;
+    kl__txn_note_replaced(ws);
+    return true;
 }
 
 /* ---- on the writer ---- */

@@ -17,6 +17,7 @@
 #include <stdlib.h>
 
 #define CLOCK_MS 60000                   /* that a _seq may be older than its commit */
+#define FEW_KEYS 4                       /* cost less to look up than to find out whether anything has changed */
 #define SCRATCH_BYTES ((size_t)64 << 20) /* columns of one row */
 
 /* ---- replaced versions ---- */
@@ -250,8 +251,16 @@ static enum kl_rc check_tables(const struct kl__workspace *ws, const struct kl_c
     return KL_OK;
 }
 
+static bool has_few_keys(const struct kl__workspace *ws) {
+    const struct kl__key_read *k = ws->writer.depends;
+    for (size_t i = 0; i < FEW_KEYS && k != NULL; i++) {
+        k = k->next;
+    }
+    return k == NULL;
+}
+
 enum kl_rc kl__txn_look(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
-    struct look l = {.ws = ws, .changed = snap == NULL}; /* the commit looks at every key */
+    struct look l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)}; /* the commit looks at every key */
     int64_t now_ms = kl_clock_wall_ms();
     struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->e->o.catalog) : NULL; /* after the snapshot */
     enum kl_rc rc = check_tables(ws, snap != NULL ? cat : kl__writer_current()->cat);

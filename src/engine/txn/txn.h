@@ -91,6 +91,9 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
 /* ---- the end ---- */
 /* In the query pool, paused, after the last statement: what can be done before the writer has it. */
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err);
+/* The same on any thread, for a small one whose last statement has just looked at what others have written: the writer
+ * has little left to look at. False: it is no such one, and nothing was done. */
+bool kl__workspace_prepare_at_once(struct kl__workspace *ws);
 /* After that, on the writer that owns its shards, or while the others stand still: into the batches of the shards, for
  * the commit of the moment. After an error the caller rolls these back. The workspace stays until the commit has ended,
  * as changes have their bytes there; it is good for nothing else any more. */
