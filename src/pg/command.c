@@ -79,7 +79,7 @@ void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p) {
     }
     struct kl_wire__words w = words_of(s, &p->text);
     kl_wire__current(s);
-    strcpy(p->result.tag, c->tag);
+    snprintf(p->result.tag, KL_PG_TAG_MAX, "%s", c->tag);
     c->run(&w, p);
 }
 

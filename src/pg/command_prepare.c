@@ -202,7 +202,7 @@ void kl_wire__run_deallocate(struct kl_wire__words *w, struct kl_wire__portal *p
     struct kl_slice name;
     kl_wire__take(w, "prepare");
     if (kl_wire__take(w, "all")) {
-        strcpy(p->result.tag, "DEALLOCATE ALL");
+        snprintf(p->result.tag, KL_PG_TAG_MAX, "DEALLOCATE ALL");
         if (kl_wire__need_end(w) == KL_OK) {
             kl_wire__statements_close(w->s);
         }

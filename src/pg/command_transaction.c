@@ -132,7 +132,7 @@ static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p,
     if (commit && block != KL_WIRE__FAILED) {
         kl_wire__commit(s);
     } else {
-        strcpy(p->result.tag, "ROLLBACK");
+        snprintf(p->result.tag, KL_PG_TAG_MAX, "ROLLBACK");
         kl_wire__roll_back(s);
     }
 }

@@ -12,6 +12,7 @@
 
 #define KL_WIRE__OUTPUT_BYTES ((size_t)64 << 10) /* unsent, past which the session stands still */
 #define KL_WIRE__REPORTED 13                     /* settings */
+#define KL_WIRE__COLUMNS_CHANGED "cached plan must not change result type"
 
 typedef void kl_wire__step(struct kl_pg *s);
 struct kl_wire__command;

@@ -80,6 +80,9 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     put_field(out, 't', e->table);
     put_field(out, 'c', e->column);
     put_field(out, 'n', e->constraint);
+    if (kl_slice_eq_str(e->message, KL_WIRE__COLUMNS_CHANGED)) { /* by which pgjdbc and asyncpg know to prepare again */
+        put_field(out, 'R', KL_S("RevalidateCachedQuery"));
+    }
     kl_buf_putc(out, '\0');
     kl_wire__finish(out, at);
 }

@@ -167,7 +167,7 @@ static void take_description(struct kl_pg *s) {
     if (s->rc == KL_OK && !st->is_described) {
         s->rc = keep_description(s, st, d);
     } else if (s->rc == KL_OK && !has_same_columns(&st->description, d)) {
-        kl_wire__fail(s, "0A000", "cached plan must not change result type");
+        kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
     }
     if (s->rc != KL_OK) {
         st->catalog_version = UINT64_MAX; /* stale until it is right again */

@@ -5,6 +5,7 @@
  * The first byte chooses where the rest begins: bit 0, after a login; bit 1, SCRAM in place of a password. */
 #include "pg/pg.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -37,7 +38,7 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
     bool ends = kl_slice_eq_str(sql, "COMMIT") || kl_slice_eq_str(sql, "ROLLBACK");
     o->in_transaction = !ends && (o->in_transaction || (x->block.begun && has(sql, "INSERT")));
     x->transaction_id = o->in_transaction ? KL_S("t") : KL_SLICE_NONE;
-    strcpy(r->result->tag, "SELECT 3");
+    snprintf(r->result->tag, KL_PG_TAG_MAX, "SELECT 3");
     if (x->rc == KL_OK && has(sql, "SELECT")) {
         x->rc = x->sink->begin(x->sink, cols, 1, &x->err);
         for (int i = 0; i < 3 && x->rc == KL_OK; i++) {

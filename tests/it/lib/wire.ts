@@ -76,7 +76,8 @@ export function brief(m: Message): string {
     case 'T': return `T ${columnsOf(m).join(',')}`;
     case 'D': return `D ${rowOf(m).map(shown).join(',')}`;
     case 'C': case 'Z': case 'S': return `${m.letter} ${m.body.toString().replace(/\0$/, '').replace('\0', '=')}`;
-    case 'E': case 'N': return `${m.letter} ${fieldsOf(m).C}`;
+    case 'E': case 'N': // drivers look for one routine of PostgreSQL's
+      return `${m.letter} ${fieldsOf(m).C}${fieldsOf(m).R === 'RevalidateCachedQuery' ? ' prepare again' : ''}`;
     case 'R': return `R ${m.body.readInt32BE(0)}`;
     case 't': return `t ${Array.from({ length: m.body.readInt16BE(0) }, (_, i) => m.body.readInt32BE(2 + 4 * i))}`;
     default: return m.letter;

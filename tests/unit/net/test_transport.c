@@ -67,7 +67,7 @@ static void on_gone(struct kl_net__transport *w) {
     close_side(s);
 }
 
-static const struct kl_net__transport_ops ops = {on_input, on_writable, on_gone};
+static const struct kl_net__transport_ops ops = {.input = on_input, .writable = on_writable, .gone = on_gone};
 
 static void free_tcp(uv_handle_t *tcp) { free(tcp); }
 
