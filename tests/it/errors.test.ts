@@ -250,7 +250,7 @@ const catalogue: Record<string, Provoked> = {
     { sql: "INSERT INTO e.t (id, n, m) VALUES (2, 1, '12345.6')", message: /out of range/ },
   ],
   UNSUPPORTED: [
-    { sql: 'VACUUM', message: /^VACUUM is not available in this version$/ },
+    { sql: 'REINDEX TABLE e.t', message: /^REINDEX is not available in this version$/ },
     { sql: "COPY e.t TO '/tmp/x'", message: /^COPY writes into storages/, at: "'/tmp", hint: /kalam export/ },
     { sql: 'SET wibble = 5',
       message: /^SET wibble is not available in this version$/, at: 'wibble', hint: /statement_timeout/ },

@@ -164,7 +164,7 @@ describe('keys', { concurrency: false }, () => {
   // clock is ahead.
   for (const [type, columns, key] of [
     ['USER', 'id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), v INT', 'id'],
-    ['SHARED', 'id BIGSERIAL PRIMARY KEY, v INT', 'id'],
+    ['SHARED', 'id BIGINT PRIMARY KEY AUTO_INCREMENT, v INT', 'id'],
     ['USER', 'part INT DEFAULT 1, id BIGINT DEFAULT SNOWFLAKE_ID(), v INT, PRIMARY KEY (part, id)', '(part, id)'],
   ]) {
     test(`no key is there twice, whatever ids are given: ${type} ${key}`, async () => {

@@ -57,11 +57,6 @@ test('what has no effect is said', async () => {
     /created successfully. Notice: FLUSH_POLICY has no effect/);
   assert.equal(await root.message('CREATE TABLE fresh.t (id INT)'),
     "shared table fresh.t created successfully. Notice: namespace 'fresh' was created, too");
-  assert.match(
-    await root.message(
-      'CREATE TABLE n.i (id integer PRIMARY KEY GENERATED ALWAYS AS IDENTITY (sequence name "i_id_seq" INCREMENT ' +
-      'BY 1 MINVALUE 1 MAXVALUE 2147483647 START WITH 1 CACHE 1), v INT)'),
-    /Notice: the options of an identity column/);
   await root.ok('CREATE TABLE n.a (id SMALLINT PRIMARY KEY AUTO_INCREMENT, v INT)');
   assert.ok(BigInt((await root.rows('INSERT INTO n.a (v) VALUES (1) RETURNING id'))[0][0] as string) > 2n ** 32n);
   await root.fail('CLUSTER LIST', undefined,

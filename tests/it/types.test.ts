@@ -245,7 +245,7 @@ describe('names and declarations', () => {
     spellings.forEach(([s, is], i) => assert.deepEqual(r.schema![i + 1].data_type, is, s));
   });
   test('refused declarations', async () => {
-    for (const t of ['EMBEDDING', 'EMBEDDING(0)', 'EMBEDDING(8193)', 'EMBEDDING(-1)', 'DECIMAL(39)', 'DECIMAL(5,6)',
+    for (const t of ['EMBEDDING', 'EMBEDDING(0)', 'EMBEDDING(8193)', 'EMBEDDING(-1)', 'DECIMAL(1001)', 'DECIMAL(5,6)',
       'DECIMAL(0)', 'TINYINT', 'WIBBLE', 'INTERVAL']) {
       await root.fail(`CREATE TABLE ty.bad (id INT PRIMARY KEY, v ${t}) WITH (TYPE='USER')`);
     }

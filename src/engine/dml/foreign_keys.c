@@ -340,11 +340,13 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
         .scope = d->scope,
         .user = d->user,
         .ev = d->ev,
+        .serials = d->serials,
         .first_seq = d->first_seq,
         .bytes = d->bytes,
         .keys = d->keys,
         .hides_values = is_hidden(d, r->child),
         .err = d->err};
+    a.child.ev.serials = &a.child.serials;
     for (const struct child_row *x = a.first; x != NULL; x = x->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));

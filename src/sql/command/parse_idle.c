@@ -11,6 +11,9 @@ static enum kl_rc do_nothing(struct kl_parser *p, const char *statement, const c
 /* [(options) | words] [table [(columns)], ..] */
 static enum kl_rc take_tables(struct kl_parser *p) {
     struct kl_slice ignored;
+    if (p->ctx->session->role < KL_ROLE_SERVICE) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "VACUUM and ANALYZE require Service, DBA, or System role");
+    }
     KL_TRY(p->tok.punct == '(' ? kl_sql__take_parens(p, &ignored) : KL_OK);
     while (kl_sql__take(p, "full") || kl_sql__take(p, "freeze") || kl_sql__take(p, "verbose") ||
            kl_sql__take(p, "analyze")) {

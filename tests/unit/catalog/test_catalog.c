@@ -107,26 +107,29 @@ static struct kl_table_def full_def(struct kl_column_def *cols) {
     cols[1] = col("b", KL_TYPE(BIGINT), 1);
     cols[1].def.kind = KL_DEFAULT_SNOWFLAKE;
     cols[2] = col("c", (struct kl_type){.id = KL_T_DECIMAL, .precision = 10, .scale = 2}, 0);
-    cols[2].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_decimal(-1234, 2)};
+    cols[2].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_decimal(-1234, 2)};
     cols[3] = col("d", (struct kl_type){.id = KL_T_EMBEDDING, .dim = 3}, 0);
-    cols[3].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_str(KL_T_EMBEDDING, kl_slice(vector, sizeof(vector)))};
+    cols[3].def = (struct kl_default){
+        .kind = KL_DEFAULT_LITERAL, .value = kl_val_str(KL_T_EMBEDDING, kl_slice(vector, sizeof(vector)))};
     cols[4] = col("e", KL_TYPE(SMALLINT), 0);
-    cols[4].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_i64(-7)}; /* of another integer type */
+    cols[4].def =
+        (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(-7)}; /* of another integer type */
     cols[5] = col("f", KL_TYPE(BOOLEAN), 0);
-    cols[5].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_bool(true)};
+    cols[5].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_bool(true)};
     cols[6] = col("g", KL_TYPE(UUID), 0);
-    cols[6].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_str(KL_T_UUID, KL_S("0123456789abcdef"))};
+    cols[6].def =
+        (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_str(KL_T_UUID, KL_S("0123456789abcdef"))};
     cols[7] = col("h", KL_TYPE(TEXT), 0);
-    cols[7].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_text(KL_S("it's"))};
+    cols[7].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_text(KL_S("it's"))};
     cols[8] = col("i", KL_TYPE(TIMESTAMP), 0);
     cols[8].def.kind = KL_DEFAULT_NOW;
     cols[9] = col("j", KL_TYPE(DOUBLE), 0);
-    cols[9].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_double(-0.5)};
+    cols[9].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_double(-0.5)};
     cols[9].nullable = false;
     cols[10] = col("k", KL_TYPE(JSON), 0);
-    cols[10].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_null(KL_T_NULL)};
+    cols[10].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_null(KL_T_NULL)};
     cols[11] = col("l", KL_TYPE(DATE), 0);
-    cols[11].def = (struct kl_default){KL_DEFAULT_EXPR, kl_val_text(KL_S("current_date + 1"))};
+    cols[11].def = (struct kl_default){.kind = KL_DEFAULT_EXPR, .value = kl_val_text(KL_S("current_date + 1"))};
     return (struct kl_table_def){.ns = KL_S("default"),
         .name = KL_S("wide"),
         .type = KL_TABLE_SHARED,
@@ -226,7 +229,7 @@ static void create_refusals(void **state) {
     assert_int_equal(make(d), KL_E_INVALID_SQL);
     assert_err("Column 'a' of type JSON cannot be part of a PRIMARY KEY");
     struct kl_column_def bad[] = {col("a", KL_TYPE(INT), 0)};
-    bad[0].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_i64(1LL << 40)};
+    bad[0].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(1LL << 40)};
     d = def;
     d.cols = bad;
     d.n_cols = 1;
@@ -378,10 +381,10 @@ static void texts(void **state) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("n", KL_TYPE(BIGINT), 0),
         col("s", (struct kl_type){.id = KL_T_DECIMAL, .precision = 10, .scale = 2}, 0)};
     cols[0].def.kind = KL_DEFAULT_SNOWFLAKE;
-    cols[1].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_i64(42)};
+    cols[1].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(42)};
     assert_int_equal(make_table_of(KL_TABLE_SHARED, "default", "t", cols, 3, NULL), KL_OK);
     struct kl_alter add = alter_add("x", KL_TYPE(TEXT));
-    add.add.def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_text(KL_S("a\"b"))};
+    add.add.def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_text(KL_S("a\"b"))};
     assert_int_equal(alter("default", "t", &add, NULL), KL_OK);
     struct kl_table *t = get_table("default", "t");
 #define COLUMN(id, name, type, nullable, pk, def)                                                                      \

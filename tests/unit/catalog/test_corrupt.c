@@ -83,10 +83,11 @@ static void tables(void **state) {
         col("d", (struct kl_type){.id = KL_T_DECIMAL, .precision = 6, .scale = 2}, 0),
         col("e", (struct kl_type){.id = KL_T_EMBEDDING, .dim = 2}, 0), col("b", KL_TYPE(BOOLEAN), 0),
         col("t", KL_TYPE(TEXT), 0)};
-    cols[1].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_decimal(99, 2)};
-    cols[2].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_str(KL_T_EMBEDDING, kl_slice(vector, sizeof(vector)))};
-    cols[3].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_bool(true)};
-    cols[4].def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_text(KL_S("text"))};
+    cols[1].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_decimal(99, 2)};
+    cols[2].def = (struct kl_default){
+        .kind = KL_DEFAULT_LITERAL, .value = kl_val_str(KL_T_EMBEDDING, kl_slice(vector, sizeof(vector)))};
+    cols[3].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_bool(true)};
+    cols[4].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_text(KL_S("text"))};
     assert_int_equal(make_table_of(KL_TABLE_USER, "default", "t", cols, 5, NULL), KL_OK);
     struct kl_alter add = alter_add("more", KL_TYPE(UUID));
     assert_int_equal(alter("default", "t", &add, NULL), KL_OK);

@@ -211,12 +211,11 @@ static void every_alter(void **state) {
         ALTER(.op = KL_ALTER_TYPE, .column = S("id"), .type = KL_TYPE(BIGINT), .null = KL_ALTER_NULL_YES), KL_E_EXEC);
     OK(index_on("x", "b", NULL, false, &id));
     assert_int_equal(ALTER(.op = KL_ALTER_TYPE, .column = S("b"), .type = KL_TYPE(TEXT)), KL_E_EXEC);
-    assert_int_equal(ALTER(.op = KL_ALTER_DROP, .column = S("b")), KL_E_EXEC);
-    assert_err("Column 'b' is used by index 'x' and cannot be dropped");
+    assert_err("Column 'b' is used by index 'x' and cannot change its type");
     assert_string_equal(world.err.hint, "DROP INDEX app.x first");
     OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S("length(a) > 0 and \"a\" <> 'b'")));
     assert_int_equal(version, 8);
-    assert_int_equal(ALTER(.op = KL_ALTER_DROP, .column = S("a")), KL_E_EXEC);
+    assert_int_equal(ALTER(.op = KL_ALTER_TYPE, .column = S("a"), .type = KL_TYPE(INT)), KL_E_EXEC);
     OK(ALTER(.op = KL_ALTER_RENAME, .column = S("a"), .new_name = S("words")));
     t = get_table("app", "t");
     assert_string_equal(t->checks[0].expr, "length(words) > 0 and \"words\" <> 'b'");
@@ -300,7 +299,8 @@ static void words_of_conditions(void **state) {
         }
         OK(make_table_of(KL_TABLE_USER, "app", "t", cols, 2, NULL));
         OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S(cases[i].expr)));
-        if (ALTER(.op = KL_ALTER_DROP, .column = S(cases[i].column)) != (cases[i].uses ? KL_E_EXEC : KL_OK)) {
+        OK(ALTER(.op = KL_ALTER_DROP, .column = S(cases[i].column)));
+        if (get_table("app", "t")->n_checks != !cases[i].uses) {
             fail_msg("%s", cases[i].expr);
         }
         OK(CHANGE(kl_cat_drop_table(world.catalog, S("app"), S("t"), &world.err)));

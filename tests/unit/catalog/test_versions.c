@@ -40,7 +40,7 @@ static void rename_keeps_add_defaults_drop_forgets(void **state) {
     assert_int_equal(alter("default", "t", &change, NULL), KL_OK);
     change = alter_add("body", KL_TYPE(TEXT)); /* the old name again: another column */
     change.missing = kl_val_text(KL_S("none"));
-    change.add.def = (struct kl_default){KL_DEFAULT_LITERAL, kl_val_text(KL_S("none"))};
+    change.add.def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_text(KL_S("none"))};
     assert_int_equal(alter("default", "t", &change, NULL), KL_OK);
     change = alter_add("n", KL_TYPE(INT));
     assert_int_equal(alter("default", "t", &change, NULL), KL_OK);

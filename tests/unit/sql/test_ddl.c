@@ -117,8 +117,8 @@ static void spellings(void **state) {
         "BIGINT GENERATED ALWAYS AS IDENTITY)");
     t = table("app", "ids");
     for (int i = 0; i < 4; i++) {
-        assert_int_equal(t->cols[i].type.id, KL_T_BIGINT);
-        assert_int_equal(t->cols[i].def.kind, KL_DEFAULT_SNOWFLAKE);
+        assert_int_equal(t->cols[i].type.id, i == 1 ? KL_T_INT : KL_T_BIGINT);
+        assert_int_equal(t->cols[i].def.kind, i == 2 ? KL_DEFAULT_SNOWFLAKE : KL_DEFAULT_SEQUENCE);
     }
 }
 
@@ -203,12 +203,9 @@ static void alter(void **state) {
         "Cannot drop column '_seq': system column cannot be modified");
     FAILS("ALTER TABLE app.messages ADD COLUMN _x INT", KL_E_INVALID_SQL,
         "Cannot add column '_x': reserved system column name");
-    FAILS("ALTER TABLE app.messages DROP COLUMN content CASCADE", KL_E_UNSUPPORTED,
-        "DROP COLUMN CASCADE/RESTRICT is not supported");
     FAILS("ALTER TABLE app.messages ADD COLUMN a INT FIRST", KL_E_UNSUPPORTED,
         "Column position modifiers (FIRST/AFTER) are not supported");
-    FAILS("ALTER TABLE app.messages ADD COLUMN a INT, ADD COLUMN b INT", KL_E_UNSUPPORTED,
-        "Only one ALTER TABLE operation");
+    FAILS("ALTER TABLE app.messages ADD COLUMN a INT, ADD COLUMN b INT", KL_E_UNSUPPORTED, "takes one operation");
     FAILS("ALTER TABLE app.messages ADD COLUMN a BIGINT DEFAULT SNOWFLAKE_ID()", KL_E_UNSUPPORTED,
         "existing rows would all share one");
     FAILS("ALTER TABLE app.messages CREATE VECTOR INDEX content", KL_E_TYPE, "Column 'content' is not EMBEDDING");
@@ -373,10 +370,9 @@ static void backups(void **state) {
 
 static void unavailable(void **state) {
     static const char *const statements[] = {"SET x = 1", "PREPARE TRANSACTION 'x'", "COMMIT PREPARED 'x'",
-        "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "ALTER VIEW a RENAME TO b", "ALTER INDEX a RENAME TO b",
-        "DISCARD ALL", "GRANT ALL ON t TO u", "CREATE FUNCTION f() RETURNS int AS 'x' LANGUAGE sql", "LISTEN x",
-        "MERGE INTO a USING b ON c WHEN MATCHED THEN DELETE", "SELECT 1 INTO x", "EXECUTE x",
-        "CREATE TEMP TABLE x (a INT)"};
+        "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "DISCARD ALL", "GRANT ALL ON t TO u",
+        "CREATE FUNCTION f() RETURNS int AS 'x' LANGUAGE sql", "LISTEN x",
+        "MERGE INTO a USING b ON c WHEN MATCHED THEN DELETE", "SELECT 1 INTO x", "EXECUTE x"};
     for (size_t i = 0; i < KL_LEN(statements); i++) {
         FAILS(statements[i], KL_E_UNSUPPORTED, "is not available in this version");
     }

@@ -152,24 +152,23 @@ static void indexes(void **state) {
     p = plan("create unique index concurrently if not exists \"Big\" on only app.m using btree "
              "(room asc nulls last, n,);");
     assert_true(p->index->unique && p->if_not_exists && !p->index->constraint);
-    IS(p->index->name, "big");
+    IS(p->index->name, "Big");
     assert_int_equal(p->index->n_cols, 2);
     IS(p->index->cols[1], "n");
     p = plan("CREATE INDEX ON app.m (at DESC)");
     assert_int_equal(p->index->name.len, 0);
     plan("CREATE INDEX ON app.m (at DESC NULLS FIRST, n DESC)");
     plan("CREATE INDEX on_ ON app.m (\"at\")");
-    FAILS_AT("CREATE INDEX ON app.m (n, at DESC)", KL_E_UNSUPPORTED, "ASC and DESC", 23);
-    FAILS("CREATE INDEX ON app.m (at DESC NULLS LAST)", KL_E_UNSUPPORTED, "DESC NULLS LAST");
-    FAILS("CREATE INDEX ON app.m (at NULLS FIRST)", KL_E_UNSUPPORTED, "NULLS FIRST");
-    HINT("leave the words out");
+    assert_non_null(plan("CREATE INDEX ON app.m (n, at DESC)")->notice);
+    assert_non_null(plan("CREATE INDEX ON app.m (at DESC NULLS LAST)")->notice);
+    assert_null(plan("CREATE INDEX ON app.m (room text_pattern_ops)")->notice);
     FAILS_AT("CREATE INDEX ON app.m (lower(room))", KL_E_UNSUPPORTED, "an index on an expression", 24);
     FAILS("CREATE INDEX ON app.m ((n + 1))", KL_E_UNSUPPORTED, "an index on an expression");
     FAILS("CREATE INDEX ON app.m (room COLLATE \"C\")", KL_E_UNSUPPORTED, "COLLATE");
-    FAILS("CREATE INDEX ON app.m (room text_pattern_ops)", KL_E_UNSUPPORTED, "operator class");
+    FAILS("CREATE INDEX ON app.m (room gin_trgm_ops)", KL_E_UNSUPPORTED, "operator class");
     FAILS("CREATE INDEX ON app.m (room) WHERE n > 1", KL_E_UNSUPPORTED, "a partial index");
     FAILS("CREATE INDEX ON app.m (room) INCLUDE (n)", KL_E_UNSUPPORTED, "INCLUDE");
-    FAILS("CREATE INDEX ON app.m (room) WITH (fillfactor = 70)", KL_E_UNSUPPORTED, "WITH");
+    FAILS("CREATE INDEX ON app.m (room) WITH (deduplicate_items = off)", KL_E_UNSUPPORTED, "WITH");
     FAILS("CREATE UNIQUE INDEX ON app.m (room) NULLS NOT DISTINCT", KL_E_UNSUPPORTED, "NULLS NOT");
     FAILS("CREATE INDEX ON app.m USING gin (room)", KL_E_UNSUPPORTED, "other than btree");
     const struct kl_plan *near = plan("CREATE INDEX ON app.m USING hnsw (v vector_ip_ops) WITH (m = 8)");
@@ -454,22 +453,20 @@ static void alters(void **state) {
     FAILS("ALTER TABLE app.m ALTER id DROP NOT NULL", KL_E_EXEC, "Column 'id' is a PRIMARY KEY and cannot be nullable");
     FAILS("ALTER TABLE app.m MODIFY id INT NULL", KL_E_EXEC, "cannot be nullable");
     FAILS("ALTER TABLE app.m MODIFY _seq INT", KL_E_INVALID_SQL, "Cannot modify column '_seq'");
-    FAILS("ALTER TABLE app.m ALTER n TYPE BIGINT USING n::bigint", KL_E_UNSUPPORTED, "USING");
+    FAILS("ALTER TABLE app.m ALTER n TYPE BIGINT USING n + 1", KL_E_UNSUPPORTED, "USING");
     FAILS("ALTER TABLE app.m ALTER n TYPE SERIAL", KL_E_INVALID_SQL, "SERIAL");
     FAILS("ALTER TABLE app.m ALTER n TYPE WHATEVER", KL_E_INVALID_SQL, "Unsupported data type");
     FAILS("ALTER TABLE app.m ALTER n SET STATISTICS 5", KL_E_UNSUPPORTED, "Unsupported ALTER COLUMN operation");
     FAILS("ALTER TABLE app.m ALTER n SET DEFAULT 'x'", KL_E_TYPE, "DEFAULT of column 'n'");
     FAILS("ALTER TABLE app.m ADD CHECK (nope > 0)", KL_E_EXEC, "\"nope\" does not exist");
     FAILS("ALTER TABLE app.m ADD CHECK (n > 0) NOT VALID", KL_E_UNSUPPORTED, "NOT VALID");
-    FAILS("ALTER TABLE app.m ADD PRIMARY KEY (n)", KL_E_UNSUPPORTED, "ADD PRIMARY KEY");
-    FAILS("ALTER TABLE app.m ADD COLUMN z INT UNIQUE", KL_E_UNSUPPORTED, "ADD COLUMN with UNIQUE");
+    FAILS("ALTER TABLE app.m ADD PRIMARY KEY (j)", KL_E_TYPE, "cannot be part");
+    FAILS("ALTER TABLE app.m ADD COLUMN IF NOT EXISTS z INT UNIQUE", KL_E_UNSUPPORTED, "with UNIQUE");
     HINT("ALTER TABLE app.m ADD UNIQUE");
-    FAILS("ALTER TABLE app.m ADD z INT CHECK (z > 1)", KL_E_UNSUPPORTED, "ADD COLUMN with CHECK");
+    FAILS("ALTER TABLE app.m ADD IF NOT EXISTS z INT CHECK (z > 1)", KL_E_UNSUPPORTED, "with CHECK");
     FAILS("ALTER TABLE app.m DROP CONSTRAINT nope", KL_E_NOT_FOUND, "\"nope\" of table 'app.m'");
-    FAILS("ALTER TABLE app.m DROP CONSTRAINT m_pkey", KL_E_UNSUPPORTED, "PRIMARY KEY");
     FAILS("ALTER TABLE app.m RENAME TO app.x", KL_E_INVALID_SQL, "at or near \".\"");
     RUN("ALTER TABLE app.m RENAME TO system_");
-    FAILS("ALTER TABLE app.system_ RENAME CONSTRAINT a TO b", KL_E_UNSUPPORTED, "RENAME CONSTRAINT");
     FAILS("ALTER TABLE app.system_ SET (FLUSH_POLICY = 'rows:5')", KL_E_UNSUPPORTED, "ALTER TABLE ... SET");
     FAILS("ALTER TABLE app.system_ OWNER TO bob", KL_E_UNSUPPORTED, "OWNER TO");
     FAILS("ALTER TABLE app.system_ DROP VECTOR INDEX v", KL_E_NOT_FOUND, "has no vector index");
@@ -477,8 +474,8 @@ static void alters(void **state) {
     assert_true(p->kind == KL_PLAN_ALTER_TABLE && !p->table);
     IS(p->name, "app.m");
     assert_non_null(plan("ALTER TABLE IF EXISTS app.system_ ADD a INT")->table);
-    FAILS("ALTER TABLE app.system_ ALTER n SET NOT NULL, ALTER n DROP DEFAULT", KL_E_UNSUPPORTED,
-        "Only one ALTER TABLE operation");
+    FAILS(
+        "ALTER TABLE app.system_ ALTER n SET NOT NULL, ALTER n DROP DEFAULT", KL_E_UNSUPPORTED, "takes one operation");
 }
 
 static void comments(void **state) {

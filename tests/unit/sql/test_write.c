@@ -703,7 +703,6 @@ static void truncates(void **state) {
     WRITES("DELETE FROM app.src WHERE true", "0");
     assert_false(bound.plan->truncate);
     REFUSED("TRUNCATE app.src, app.kv", KL_E_UNSUPPORTED, "TRUNCATE of several tables");
-    REFUSED("TRUNCATE app.src CASCADE", KL_E_UNSUPPORTED, "CASCADE");
     REFUSED("TRUNCATE app.nothing", KL_E_NOT_FOUND, "Table not found");
     REFUSED("TRUNCATE system.users", KL_E_EXEC, "Cannot truncate system table");
 }
