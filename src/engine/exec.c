@@ -239,7 +239,7 @@ static enum kl_rc bind_if_stale(struct kl__run *r, struct kl__stmt *s) {
 /* A request that is one transaction begins that first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool begins = r->gathering == NULL &&
-                  (s->n_pieces > 0 || kl__ddl_changes_key(s->bound.plan) || s->bound.plan->drop_on_commit);
+                  (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit);
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 

@@ -66,9 +66,9 @@ static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
 
 /* ---- inside a transaction ---- */
 
-bool kl__ddl_changes_key(const struct kl_plan *p) {
+bool kl__ddl_alters_each_row(const struct kl_plan *p) {
     return p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
-           (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY);
+           (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->text.len > 0);
 }
 
 static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
@@ -87,7 +87,9 @@ static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, st
         return KL_OK;
     }
     d->ws = ws;
-    if (operation_of(kind) != NULL) {
+    if (kind == KL_PLAN_ALTER_TABLE && p->table != NULL && p->text.len > 0) {
+        d->rc = kl__ddl_rewrite(d, err);
+    } else if (operation_of(kind) != NULL) {
         kl__ddl_to_writer(d, operation_of(kind));
     } else {
         preparation_of(kind)(d);
@@ -100,7 +102,7 @@ static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, st
 static void run_in_open(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
-    bool compares = kl__ddl_changes_key(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
+    bool compares = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
     bool looks = compares || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p));
     enum kl_rc rc = looks && !kl__workspace_has_made(ws, p->table->id)
                         ? kl__workspace_watch(ws, p->table->id, compares, d->run->err)

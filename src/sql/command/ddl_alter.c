@@ -13,27 +13,31 @@ enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice nam
 }
 
 /* ---- ADD ---- */
-/* What rows written before the column existed will read: the default, evaluated now. */
-static enum kl_rc missing_value(struct kl_parser *p, const struct kl_column_def *c, struct kl_val *ret) {
+/* What rows written before the column existed will read: the default, evaluated now. One that is another for each row is written into each. */
+static enum kl_rc missing_value(
+    struct kl_parser *p, const struct kl_table *t, const struct kl_column_def *c, struct kl_val *ret) {
     const struct kl_column as_column = {.name = "", .type = c->type, .def = c->def};
     struct kl_steps steps = kl_steps_brief();
     struct kl_eval ev = {.session = p->ctx->session, .now_us = kl_clock_wall_us(), .arena = p->arena, .steps = &steps};
     enum kl_default_kind kind = c->def.kind;
     struct kl_expr *e = NULL;
     struct kl_val v;
-    if (kind == KL_DEFAULT_NONE || kind == KL_DEFAULT_SEQUENCE) { /* that one is for a table without rows */
-        *ret = kl_val_null(c->type.id);
+    *ret = kl_val_null(c->type.id);
+    if (kind == KL_DEFAULT_NONE) {
         return KL_OK;
     }
     if (kind == KL_DEFAULT_EXPR) {
         KL_TRY(kl_sql_bind_default(&as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
-        (e && kl_expr_volatile(e))) {
-        return kl_fail(p->err, KL_E_UNSUPPORTED,
-            "ADD COLUMN '%.*s' with a DEFAULT that is another one for each row is not available: "
-            "existing rows would all share one",
-            KL_FMT(c->name));
+        kind == KL_DEFAULT_SEQUENCE || (e && kl_expr_volatile(e))) {
+        p->plan->text = KL_S("DEFAULT");
+        return kl_table_is_stored(t) ? KL_OK
+                                     : kl_fail(p->err, KL_E_UNSUPPORTED,
+                                           "ADD COLUMN '%.*s' with a DEFAULT that is another one for each row is not "
+                                           "available for a STREAM table: "
+                                           "existing rows would all share one",
+                                           KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
     return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_room(p->err);
@@ -136,7 +140,7 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
     }
     KL_TRY(kl_name_check("column", a->add.name, p->err));
     a->op = KL_ALTER_ADD;
-    return missing_value(p, &a->add, &a->missing);
+    return missing_value(p, t, &a->add, &a->missing);
 }
 
 /* ---- DROP, RENAME, ACCESS ---- */
@@ -309,8 +313,8 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
                      p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
-/* USING column, cast to the new type or not; first to TEXT, or not. That is what happens without it. */
-static enum kl_rc take_using(struct kl_parser *p, const struct kl_alter *a) {
+/* USING column, cast to the new type or not; first to TEXT, or not. That is what happens without it, and no row is written. Any other expression goes into the plan. */
+static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, const struct kl_alter *a) {
     const struct kl_parser start = *p;
     struct kl_declared declared;
     struct kl_type type = a->type;
@@ -326,11 +330,18 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_alter *a) {
         return KL_OK;
     }
     *p = start;
-    return kl_sql__refuse_here(
-        p, "USING with more than a cast of the column", "For another rule add a column and UPDATE it.");
+    if (!kl_table_is_stored(t)) {
+        return kl_sql__refuse_here(p, "USING with more than a cast, for a STREAM table,", NULL);
+    }
+    struct kl_slice expr;
+    char *plain;
+    KL_TRY(kl_sql__take_expression(p, &expr));
+    KL_TRY(kl_sql__plain_text(expr, p->arena, &plain, p->err));
+    p->plan->text = kl_slice_str(plain);
+    return KL_OK;
 }
 
-static enum kl_rc new_type(struct kl_parser *p, struct kl_alter *a) {
+static enum kl_rc new_type(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     bool serial;
     int at = kl_sql__here(p);
     a->op = KL_ALTER_TYPE;
@@ -343,14 +354,14 @@ static enum kl_rc new_type(struct kl_parser *p, struct kl_alter *a) {
     if (kl_sql__at_word(p, "collate")) {
         return kl_sql__refuse_here(p, "COLLATE of a column", NULL);
     }
-    return kl_sql__take(p, "using") ? take_using(p, a) : KL_OK;
+    return kl_sql__take(p, "using") ? take_using(p, t, a) : KL_OK;
 }
 
 static enum kl_rc modify(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     kl_sql__take(p, "column");
     int at = kl_sql__here(p);
     KL_TRY(known_column(p, t, "modify", &a->column));
-    KL_TRY(new_type(p, a));
+    KL_TRY(new_type(p, t, a));
     if (kl_sql__take(p, "not null")) {
         a->null = KL_ALTER_NULL_NO;
     } else if (kl_sql__take(p, "null")) {
@@ -381,7 +392,7 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
         return KL_OK;
     }
     if (kl_sql__take(p, "type") || kl_sql__take(p, "set data type")) {
-        return new_type(p, a);
+        return new_type(p, t, a);
     }
     at = kl_sql__here(p);
     enum kl_rc rc = kl_sql__alter_identity(p, t, column_of(t, a->column), a);

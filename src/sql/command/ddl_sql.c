@@ -50,6 +50,22 @@ enum kl_rc kl_sql__take_parens(struct kl_parser *p, struct kl_slice *ret) {
     return KL_OK;
 }
 
+enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret) {
+    const char *from = p->tok.text.ptr, *to = from;
+    size_t depth = 0;
+    for (; p->tok.kind != KL_TOK_END && p->tok.punct != ';' && (depth > 0 || p->tok.punct != ','); kl_sql__advance(p)) {
+        bool closes = p->tok.punct == ')' || p->tok.punct == ']';
+        if (p->tok.kind == KL_TOK_BAD || (closes && depth == 0)) {
+            return kl_sql__syntax_error(p);
+        }
+        depth += p->tok.punct == '(' || p->tok.punct == '[';
+        depth -= closes;
+        to = p->tok.text.ptr + p->tok.text.len;
+    }
+    *ret = kl_slice(from, (size_t)(to - from));
+    return depth == 0 && ret->len > 0 ? KL_OK : kl_sql__syntax_error(p);
+}
+
 /* ---- queries ---- */
 /* From the current token to the end of the statement, `;` left out. */
 static struct kl_slice rest(struct kl_parser *p, struct kl_tok last[3]) {

@@ -240,6 +240,8 @@ void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, st
 /* ---- ddl_sql.c: PostgreSQL's SQL inside our statements ---- */
 /* What stands between brackets, as written. */
 enum kl_rc kl_sql__take_parens(struct kl_parser *p, struct kl_slice *ret);
+/* An expression up to a comma or the end, with as many brackets closed as opened. */
+enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret);
 /* The rest of the statement is a SELECT: binds it into plan->query; ret: its text for PostgreSQL's
  * parser. ret_with_data: WITH [NO] DATA may follow; NULL: not. */
 enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct kl_slice *ret);

@@ -25,7 +25,7 @@ enum kl_plan_kind {
     KL_PLAN_CREATE_TABLE,
     KL_PLAN_DROP_TABLE,
     KL_PLAN_ALTER_TABLE, /* alter, table; table NULL: IF EXISTS found none. if_exists, if_not_exists: of the column or
-                            constraint */
+                            constraint; text: the value that every row gets in the column, as SQL, or empty */
     KL_PLAN_CREATE_USER,
     KL_PLAN_ALTER_USER,
     KL_PLAN_DROP_USER,

@@ -206,8 +206,6 @@ static void alter(void **state) {
     FAILS("ALTER TABLE app.messages ADD COLUMN a INT FIRST", KL_E_UNSUPPORTED,
         "Column position modifiers (FIRST/AFTER) are not supported");
     FAILS("ALTER TABLE app.messages ADD COLUMN a INT, ADD COLUMN b INT", KL_E_UNSUPPORTED, "takes one operation");
-    FAILS("ALTER TABLE app.messages ADD COLUMN a BIGINT DEFAULT SNOWFLAKE_ID()", KL_E_UNSUPPORTED,
-        "existing rows would all share one");
     FAILS("ALTER TABLE app.messages CREATE VECTOR INDEX content", KL_E_TYPE, "Column 'content' is not EMBEDDING");
     FAILS("ALTER TABLE app.nope ADD COLUMN a INT", KL_E_NOT_FOUND, "Table not found: app.nope");
     FAILS_AT("ALTER TABLE app.messages FOO", KL_E_INVALID_SQL, "syntax error at or near \"FOO\"", 26);

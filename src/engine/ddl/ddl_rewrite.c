@@ -1,0 +1,151 @@
+/* The two forms of ALTER TABLE that write every row: ADD COLUMN with a default that is another one for each, and ALTER
+ * COLUMN .. TYPE .. USING. Both are changes of the definition and UPDATEs of all partitions, in one transaction that
+ * fails if others write to the table meanwhile.
+ *
+ * Stored values are read as casts to the column's newest type, and those that USING is needed for have no cast. So the
+ * new values wait in a column of their own, while the old one is empty and changes its type. */
+#include "engine/ddl/ddl_internal.h"
+
+#define WAITING "new value of USING"
+
+struct rewrite {
+    struct kl__ddl *d;
+    const struct kl_table *t; /* as it was */
+    struct kl_alter alter;    /* the change under way */
+    const char *sql;          /* the UPDATE under way */
+};
+
+/* ---- steps ---- */
+
+static enum kl_rc alter_op(struct kl__ddl *d, struct kl_err *err) {
+    const struct rewrite *x = d->ctx;
+    uint32_t version;
+    return kl_cat_alter_table(d->catalog, kl_slice_str(x->t->ns), kl_slice_str(x->t->name), &x->alter,
+        kl__ddl_now_us(d->run->e), &version, err);
+}
+
+static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
+    x->alter = a;
+    kl__ddl_to_writer(x->d, alter_op);
+    return x->d->rc;
+}
+
+/* Natively, so that the expression sees its own row and no other. */
+static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
+    const struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat, .session = s, .executor = KL_EXECUTOR_NATIVE};
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->d->run->x->arena, ret, err);
+    err->position = 0;
+    return rc;
+}
+
+static struct kl_session session_of(const struct rewrite *x, struct kl_slice user) {
+    return (struct kl_session){.user = user,
+        .role = KL_ROLE_SYSTEM,
+        .actor = user,
+        .actor_role = KL_ROLE_SYSTEM,
+        .ns = kl_slice_str(x->t->ns)};
+}
+
+static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct rewrite *x = ctx;
+    struct kl__run *r = x->d->run;
+    struct kl__writer *w = kl__writer_current();
+    struct kl_slice caller = x->d->stmt->session.user;
+    bool is_others = scope->user.len > 0 && !kl_slice_eq(scope->user, caller);
+    const struct kl_session session = session_of(x, is_others ? kl_arena_dup(r->x->arena, scope->user) : caller);
+    struct kl__context as = r->ctx;
+    struct kl_bound update;
+    as.session = &session;
+    as.last_ids = NULL;
+    KL_TRY(session.user.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    KL_TRY(bind_update(x, &session, &update, err));
+    struct kl__write write = {.ctx = &as, .bound = &update};
+    enum kl_rc rc = kl__workspace_open(x->d->ws, update.plan->table, session.user, err);
+    rc = rc == KL_OK ? kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err) : rc;
+    kl__write_deinit(&write);
+    kl_bound_release(&update);
+    kl_arena_reset(&w->scratch);
+    if (is_others && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) { /* errors quote values */
+        kl_err_clear(err);
+        return kl_fail(err, rc, "a row of another user in table %s cannot get its new value", x->t->qualified.ptr);
+    }
+    return rc;
+}
+
+/* assignments NULL: there was no memory for them. */
+static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_err *err) {
+    const struct kl_session session = session_of(x, x->d->stmt->session.user);
+    struct kl_bound tried; /* a table without rows refuses what is wrong, too */
+    x->sql = assignments == NULL ? NULL
+                                 : kl_arena_printf(x->d->run->x->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE",
+                                       x->t->ns, x->t->name, assignments);
+    KL_TRY(x->sql != NULL ? bind_update(x, &session, &tried, err)
+                          : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    kl_bound_release(&tried);
+    return kl__workspace_each_partition(x->d->ws, x->t->id, update_partition, x, err);
+}
+
+/* ---- the two forms ---- */
+
+/* Its consumers would get the rows as they are on the way. */
+static enum kl_rc refuse_source(const struct kl_table *t, struct kl_err *err) {
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
+        const struct kl_topic *topic = kl_cat_topic_at(cat, i);
+        for (size_t k = 0; k < topic->n_sources; k++) {
+            if (topic->sources[k].table_id == t->id && topic->sources[k].op == KL_CHANGE_UPDATE) {
+                kl_fail(err, KL_E_EXEC, "USING writes every row twice, and topic %s takes the updates of table %s",
+                    topic->qualified.ptr, t->qualified.ptr);
+                kl_err_hint(
+                    err, "ALTER TOPIC %s DROP SOURCE %s ON UPDATE first", topic->qualified.ptr, t->qualified.ptr);
+                return KL_E_EXEC;
+            }
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
+    struct kl_arena *arena = x->d->run->x->arena;
+    const struct kl_column *c = &x->t->cols[kl_table_col(x->t, a->column)];
+    if (c->type.id == a->type.id && c->type.id != KL_T_DECIMAL && c->type.id != KL_T_EMBEDDING) {
+        KL_TRY(alter(x, *a));
+        return update(x, kl_arena_printf(arena, "\"%s\" = (%.*s)", c->name, KL_FMT(using)), err);
+    }
+    const struct kl_column_def waiting = {.name = KL_S(WAITING), .type = a->type, .nullable = true};
+    KL_TRY(refuse_source(x->t, err));
+    KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_ADD, .add = waiting, .missing = kl_val_null(a->type.id)}));
+    KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_NOT_NULL, .column = a->column}));
+    KL_TRY(update(x, kl_arena_printf(arena, "\"" WAITING "\" = (%.*s), \"%s\" = NULL", KL_FMT(using), c->name), err));
+    KL_TRY(alter(x, *a));
+    KL_TRY(c->nullable ? KL_OK : alter(x, (struct kl_alter){.op = KL_ALTER_SET_NOT_NULL, .column = a->column}));
+    KL_TRY(update(x, kl_arena_printf(arena, "\"%s\" = \"" WAITING "\", \"" WAITING "\" = NULL", c->name), err));
+    return alter(x, (struct kl_alter){.op = KL_ALTER_DROP, .column = waiting.name});
+}
+
+static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
+    const struct rewrite *x = d->ctx;
+    KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(x->t->ns), kl_slice_str(x->t->name), err));
+    KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    return kl__ddl_audit(d, d->stmt->bound.plan->alter->op == KL_ALTER_ADD ? "ADD COLUMN" : "ALTER COLUMN TYPE USING");
+}
+
+enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    const struct kl_alter *a = p->alter;
+    struct rewrite x = {.d = d, .t = p->table};
+    d->ctx = &x;
+    if (a->op == KL_ALTER_TYPE) {
+        KL_TRY(change_type(&x, a, p->text, err));
+    } else if (p->if_not_exists && kl_table_col(x.t, a->add.name) >= 0) {
+        kl__ddl_say(d, "Table %s unchanged: column %.*s already exists", x.t->qualified.ptr, KL_FMT(a->add.name));
+        return KL_OK;
+    } else {
+        KL_TRY(alter(&x, *a));
+        KL_TRY(update(&x, kl_arena_printf(d->run->x->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
+    }
+    kl__ddl_say(d, "Table %s altered successfully: every row has its value in column %.*s", x.t->qualified.ptr,
+        KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
+    kl__ddl_to_writer(d, end_op);
+    return d->rc;
+}
