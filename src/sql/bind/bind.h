@@ -67,4 +67,7 @@ struct kl_query_input {
     struct kl_type *inferred; /* n_types, as in struct kl_sql_ctx; or NULL */
 };
 
+/* The type for a DECIMAL of more digits than there are: it keeps 20 before the point, if it asks for them. */
+struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale);
+
 #endif

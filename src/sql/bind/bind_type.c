@@ -16,6 +16,26 @@ static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
     return KL_OK;
 }
 
+struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale) {
+    int64_t whole = KL_MIN(precision - scale, (int64_t)20);
+    return (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)KL_MIN(scale, 38 - whole)};
+}
+
+/* Django rounds a double as a numeric(1000,15). */
+static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret) {
+    const char *comma = memchr(name.ptr, ',', name.len);
+    size_t first = strlen("numeric("), second = comma ? (size_t)(comma - name.ptr) + 1 : 0;
+    int64_t precision, scale;
+    if (second <= first || memcmp(name.ptr, "numeric(", first) != 0 || second == name.len ||
+        !kl_parse_i64(kl_slice(name.ptr + first, second - 1 - first), &precision) ||
+        !kl_parse_i64(kl_slice_trim(kl_slice(comma + 1, name.len - second - 1)), &scale) || precision <= 38 ||
+        precision > 1000 || scale < 0 || scale > precision) {
+        return false;
+    }
+    *ret = kl_sql__wide_decimal(precision, scale);
+    return true;
+}
+
 enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
     const char *open = memchr(name.ptr, '(', name.len);
     uint8_t pg = kl_pg_type_named(open ? kl_slice(name.ptr, (size_t)(open - name.ptr)) : name);
@@ -35,7 +55,7 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
         *ret = kl_pg_type(pg);
         return KL_OK;
     }
-    KL_TRY(kl_type_parse(name, ret, err));
+    KL_TRY(is_wide_decimal(name, ret) ? KL_OK : kl_type_parse(name, ret, err));
     bool other = pg != kl_pg_type_id(*ret) || (pg == KL_PG_NUMERIC && open);
     ret->pg = other && kl_pg_types[pg].ours == ret->id ? pg : KL_PG_DEFAULT;
     return KL_OK;

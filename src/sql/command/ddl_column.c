@@ -79,8 +79,7 @@ static enum kl_rc take_declared(struct kl_parser look, const char *end, struct k
     return KL_OK;
 }
 
-/* DECIMAL(65,30) is Prisma's usual one. What has more digits than there are keeps 20 before the point, if it asks for
- * them. `look` is at the type's name. */
+/* DECIMAL(65,30) is Prisma's usual one. `look` is at the type's name. */
 static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct kl_declared *d) {
     int64_t precision, scale = 0;
     look.err = NULL;
@@ -89,8 +88,7 @@ static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct k
         (kl_sql__take_punct(&look, ',') && kl_sql__take_count(&look, "", 0, precision, &scale) != KL_OK)) {
         return false;
     }
-    int64_t whole = KL_MIN(precision - scale, (int64_t)20);
-    *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)KL_MIN(scale, 38 - whole)};
+    *ret = kl_sql__wide_decimal(precision, scale);
     *d = (struct kl_declared){.has_modifier = true, .modifier = (uint32_t)(precision << 16 | scale)};
     look.plan->notice =
         "a DECIMAL has 38 digits at most, of which 20 or more stand before the point if it asks for them";

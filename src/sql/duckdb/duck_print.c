@@ -49,7 +49,7 @@ static enum kl_rc output(struct kl_dp *p, PgQuery__Node *n) {
     return rc;
 }
 
-static enum kl_rc target(struct kl_dp *p, PgQuery__ResTarget *t, bool wide) {
+static enum kl_rc target(struct kl_dp *p, PgQuery__ResTarget *t, bool wide, bool untyped) {
     if (t->n_indirection) {
         return kl_dp__refuse(p, t->location, "this output column");
     }
@@ -63,7 +63,7 @@ static enum kl_rc target(struct kl_dp *p, PgQuery__ResTarget *t, bool wide) {
     }
     bool bare_null = v && v->node_case == PG_QUERY__NODE__NODE_A_CONST && v->a_const->isnull;
     if (bare_null) {
-        kl_dp__puts(p, "CAST(NULL AS VARCHAR)"); /* unknown becomes text at last */
+        kl_dp__puts(p, untyped ? "NULL" : "CAST(NULL AS VARCHAR)"); /* unknown becomes text at last */
     } else {
         KL_TRY(output(p, t->val));
     }
@@ -83,7 +83,7 @@ static enum kl_rc targets(struct kl_dp *p, PgQuery__SelectStmt *s) {
         if (s->target_list[i]->node_case != PG_QUERY__NODE__NODE_RES_TARGET) {
             return kl_dp__refuse(p, -1, "this output column");
         }
-        KL_TRY(target(p, s->target_list[i]->res_target, wide));
+        KL_TRY(target(p, s->target_list[i]->res_target, wide, kl_dp__is_untyped(p, s, i)));
     }
     return p->scope->numbered ? kl_dp__row_number(p, s) : KL_OK;
 }
@@ -284,12 +284,13 @@ static enum kl_rc set_operation(struct kl_dp *p, PgQuery__SelectStmt *s, bool wa
         return kl_dp__refuse(p, -1, "this set operation");
     }
     KL_TRY(s->op == PG_QUERY__SET_OPERATION__SETOP_UNION ? balance_unions(p, s) : KL_OK);
+    struct kl_dp_cte *cte = recursive_query(p, s);
+    p->scope->set = cte ? NULL : s;
     size_t left_at = p->out->len;
     p->want_cols = true;
     KL_TRY(kl_dp__operand(p, s->larg));
     const struct kl_dp_cols *left = p->told;
     size_t op_at = p->out->len;
-    struct kl_dp_cte *cte = recursive_query(p, s);
     unsigned asked = cte ? cte->asked : 0;
     if (cte) {
         cte->cols = kl_dp__cols_renamed(p, left, cte->def->aliascolnames, cte->def->n_aliascolnames);

@@ -34,6 +34,21 @@ bool kl_dp__is_open(const struct kl_dp *p, const PgQuery__Node *n) {
     return null || kl_pg__text_const(n) || kl_dp__open_param(p, n);
 }
 
+static bool is_null_at(const PgQuery__SelectStmt *s, size_t i) {
+    return i < s->n_target_list && kl_pg__is_null(s->target_list[i]->res_target->val);
+}
+
+/* The set operation around the scope, if s is one of its sides. */
+static const PgQuery__SelectStmt *set_around(const struct kl_dp_scope *scope, const PgQuery__SelectStmt *s) {
+    const PgQuery__SelectStmt *set = scope->outer ? scope->outer->set : NULL;
+    return set && (set->larg == s || set->rarg == s) ? set : NULL;
+}
+
+bool kl_dp__is_untyped(const struct kl_dp *p, const PgQuery__SelectStmt *s, size_t i) {
+    const PgQuery__SelectStmt *set = is_null_at(s, i) ? set_around(p->scope, s) : NULL;
+    return set && (!is_null_at(set->larg, i) || !is_null_at(set->rarg, i) || set_around(p->scope->outer, set));
+}
+
 /* It becomes text at last. */
 static struct kl_type type_of(struct kl_dp *p, PgQuery__Node *n) {
     return kl_dp__is_open(p, n) ? KL_TYPE(TEXT) : kl_dp__infer(p, n);
@@ -95,6 +110,7 @@ const struct kl_dp_cols *kl_dp__cols_of_targets(struct kl_dp *p, const PgQuery__
             add_star(p, c, t->val->column_ref, kl_dp__star_is_wide(p, s));
         } else {
             add(c, kl_dp__output_name(p, t), type_of(p, t->val));
+            c->cols[c->n - 1].untyped = kl_dp__is_untyped(p, s, i);
         }
     }
     return c;
@@ -167,7 +183,9 @@ const struct kl_dp_cols *kl_dp__cols_met(struct kl_dp *p, const struct kl_dp_col
     }
     struct kl_dp_cols *c = make(p, a->n);
     for (size_t i = 0; c && i < a->n; i++) {
-        add(c, a->cols[i].name, met(a->cols[i].type, b->cols[i].type));
+        const struct kl_dp_col *x = &a->cols[i], *y = &b->cols[i];
+        add(c, x->name, x->untyped ? y->type : y->untyped ? x->type : met(x->type, y->type));
+        c->cols[i].untyped = x->untyped && y->untyped;
     }
     return c;
 }

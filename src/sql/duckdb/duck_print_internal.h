@@ -29,6 +29,7 @@ struct kl_dp_cols {
     struct kl_dp_col {
         const char *name;
         struct kl_type type;
+        bool untyped; /* see kl_dp__is_untyped */
     } cols[];
 };
 static inline bool kl_dp__is_counted(const struct kl_dp_cols *cols) { return cols && cols->complete && cols->ordered; }
@@ -75,6 +76,7 @@ struct kl_dp_scope {
     struct kl_dp_on *ons;
     unsigned optional;                 /* sides of outer joins around what is being printed */
     const PgQuery__SelectStmt *select; /* NULL: a set operation, VALUES */
+    const PgQuery__SelectStmt *set;    /* the set operation, unless it is a query of WITH RECURSIVE */
     bool in_from;                      /* FROM is being printed */
     bool exists;                       /* only whether it has rows matters */
     bool numbered;                     /* its rows are: see duck_print_limit.c */
@@ -189,6 +191,8 @@ struct kl_type kl_dp__infer_element(const struct kl_dp *p, const PgQuery__Node *
 int kl_dp__first_subscript(const struct kl_dp *p, const PgQuery__Node *list); /* 0 or 1 */
 /* A NULL or a text that takes the type of what it meets. */
 bool kl_dp__is_open(const struct kl_dp *p, const PgQuery__Node *n);
+/* Whether output column i is a bare NULL that takes the type of the other side of a set operation. Else it is text. */
+bool kl_dp__is_untyped(const struct kl_dp *p, const PgQuery__SelectStmt *s, size_t i);
 /* Whether * has the _seq and _deleted of tables: where its rows go to the client as they are. */
 bool kl_dp__star_is_wide(const struct kl_dp *p, const PgQuery__SelectStmt *s);
 /* Sets p->flags of the whole statement's SELECT; its FROM is in scope. */
