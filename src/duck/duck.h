@@ -106,6 +106,7 @@ struct kl_duck_query {
     const struct kl_sink_col *known;
     size_t n_known;
     bool known_in_order;
+    bool no_columns;   /* the sink is told of none: it gets rows to count */
     bool columns_only; /* the sink's `begin` refuses the result: where possible nothing runs */
 };
 /* Runs to the end; rows go to the sink with the types of types.h. DuckDB's errors become ours:

@@ -152,7 +152,7 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
         rc = explain(d, kl_dk.result_error(&r.result), err);
     } else {
         run_alloc(&r, d->query);
-        rc = sink->begin(sink, r.cols, r.n_cols, err);
+        rc = sink->begin(sink, r.cols, d->query->no_columns ? 0 : r.n_cols, err);
         if (rc == KL_OK) {
             rc = fetch_all(&r, sink, err);
         }
@@ -182,7 +182,7 @@ static enum kl_rc send_columns(
         cols[i] = result_column(q, kl_dk.prepared_statement_column_name(stmt, i), kl_duck__type_of(t), i, n);
         kl_dk.destroy_logical_type(&t);
     }
-    enum kl_rc rc = sink->begin(sink, cols, n, err);
+    enum kl_rc rc = sink->begin(sink, cols, q->no_columns ? 0 : n, err);
     for (size_t i = 0; i < n; i++) {
         kl_dk.free((void *)cols[i].name.ptr);
     }

@@ -432,6 +432,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .known = p->known,
         .n_known = p->n_known,
         .known_in_order = p->known_in_order,
+        .no_columns = p->no_columns,
         .columns_only = r->no_rows,
     };
     enum kl_rc rc = kl_duck_run(duck, &q, d->catalog != NULL ? kl__pg_catalog_result(d->catalog, to) : to, err);

@@ -49,6 +49,9 @@ enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_tab
 
 /* The columns that a stored expression names, each once, in the order of the text. ret: has room for all. */
 size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret);
+/* Every name in a FROM of a query, as written (ns may be empty), unless a WITH anywhere in it has that name. */
+typedef void kl_visit_relation(void *ctx, struct kl_slice ns, struct kl_slice name);
+enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err);
 /* category: as catcode of pg_get_keywords(). */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);
 

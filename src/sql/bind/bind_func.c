@@ -91,6 +91,17 @@ uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     return uses;
 }
 
+/* nextval('name'::regclass), and its like: the functions here take the name itself. */
+static bool names_sequence(const PgQuery__FuncCall *f) {
+    struct kl_slice name = kl_sql__func_name(f);
+    if (f->n_args == 0 || f->args[0]->node_case != PG_QUERY__NODE__NODE_TYPE_CAST ||
+        !(kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval") || kl_slice_eq_str(name, "currval"))) {
+        return false;
+    }
+    const PgQuery__TypeName *type = f->args[0]->type_cast->type_name;
+    return strcmp(kl_pg__string(type->names[type->n_names - 1]), "regclass") == 0;
+}
+
 /* make_interval(days => 10): the other parts are 0. */
 enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena, int position, PgQuery__Node ***ret,
     size_t *ret_n, struct kl_err *err) {
@@ -98,6 +109,13 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     bool named = f->n_args > 0 && f->args[f->n_args - 1]->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR;
     *ret = f->args;
     *ret_n = f->n_args;
+    if (names_sequence(f)) {
+        if (!(*ret = KL_ARENA_ARRAY(arena, PgQuery__Node *, f->n_args))) {
+            return kl_sql__no_room(err);
+        }
+        memcpy(*ret, f->args, f->n_args * sizeof(**ret));
+        (*ret)[0] = f->args[0]->type_cast->arg;
+    }
     if (!named) {
         return KL_OK;
     }

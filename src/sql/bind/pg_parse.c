@@ -35,10 +35,16 @@ static bool stood_at(const char *text, size_t len, int cast) {
     return cast >= 4 && (size_t)cast + 4 <= len && strncasecmp(text + cast - 4, WORD, 8) == 0;
 }
 
-static void mark(ProtobufCMessage *m, const char *text, size_t len, unsigned depth);
+/* Visits every message of a tree that is of one kind. */
+struct walk {
+    const ProtobufCMessageDescriptor *kind;
+    void (*visit)(void *ctx, ProtobufCMessage *m);
+    void *ctx;
+};
 
-static void mark_field(
-    ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, const char *text, size_t len, unsigned depth) {
+static void walk_message(ProtobufCMessage *m, const struct walk *w, unsigned depth);
+
+static void walk_field(ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, const struct walk *w, unsigned depth) {
     char *base = (char *)m + f->offset;
     if (f->type != PROTOBUF_C_TYPE_MESSAGE) {
         return;
@@ -47,32 +53,40 @@ static void mark_field(
         size_t n = *(size_t *)((char *)m + f->quantifier_offset);
         ProtobufCMessage **items = *(ProtobufCMessage ***)base;
         for (size_t i = 0; i < n; i++) {
-            mark(items[i], text, len, depth + 1);
+            walk_message(items[i], w, depth + 1);
         }
         return;
     }
     bool one_of = f->flags & PROTOBUF_C_FIELD_FLAG_ONEOF;
     if (!one_of || *(uint32_t *)((char *)m + f->quantifier_offset) == f->id) {
-        mark(*(ProtobufCMessage **)base, text, len, depth + 1);
+        walk_message(*(ProtobufCMessage **)base, w, depth + 1);
     }
 }
 
-static void mark(ProtobufCMessage *m, const char *text, size_t len, unsigned depth) {
+static void walk_message(ProtobufCMessage *m, const struct walk *w, unsigned depth) {
     if (!m || depth > MAX_WALK) {
         return;
     }
-    if (m->descriptor == &pg_query__type_cast__descriptor) {
-        PgQuery__TypeCast *c = (PgQuery__TypeCast *)m;
-        if (c->type_name && stood_at(text, len, c->location)) {
-            c->type_name->pct_type = true;
-        }
+    if (m->descriptor == w->kind) {
+        w->visit(w->ctx, m);
     }
     for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
-        mark_field(m, &m->descriptor->fields[i], text, len, depth);
+        walk_field(m, &m->descriptor->fields[i], w, depth);
     }
 }
 
-static void mark_try(PgQuery__ParseResult *tree, const char *text) { mark(&tree->base, text, strlen(text), 0); }
+static void mark_cast(void *ctx, ProtobufCMessage *m) {
+    const struct kl_slice *text = ctx;
+    PgQuery__TypeCast *c = (PgQuery__TypeCast *)m;
+    if (c->type_name && stood_at(text->ptr, text->len, c->location)) {
+        c->type_name->pct_type = true;
+    }
+}
+
+static void mark_try(PgQuery__ParseResult *tree, const char *text) {
+    struct kl_slice written = kl_slice_str(text);
+    walk_message(&tree->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written}, 0);
+}
 
 /* Its positions count characters. */
 static int byte_position(const char *text, int chars) {
@@ -103,4 +117,35 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     pg_query_free_protobuf_parse_result(r);
     free(copy);
     return rc;
+}
+
+struct relations {
+    struct kl_map ctes; /* their names */
+    kl_visit_relation *visit;
+    void *ctx;
+};
+
+static void note_cte(void *ctx, ProtobufCMessage *m) {
+    kl_map_put(&((struct relations *)ctx)->ctes, kl_pg__slice(((PgQuery__CommonTableExpr *)m)->ctename), m);
+}
+
+static void note_relation(void *ctx, ProtobufCMessage *m) {
+    struct relations *r = ctx;
+    const PgQuery__RangeVar *v = (PgQuery__RangeVar *)m;
+    struct kl_slice ns = kl_pg__slice(v->schemaname), name = kl_pg__slice(v->relname);
+    if (ns.len > 0 || !kl_map_get(&r->ctes, name)) {
+        r->visit(r->ctx, ns, name);
+    }
+}
+
+enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err) {
+    struct relations r = {.visit = visit, .ctx = ctx};
+    PgQuery__ParseResult *tree;
+    KL_TRY(kl_pg__parse(query, false, &tree, err));
+    kl_map_init(&r.ctes);
+    walk_message(&tree->base, &(struct walk){&pg_query__common_table_expr__descriptor, note_cte, &r}, 0);
+    walk_message(&tree->base, &(struct walk){&pg_query__range_var__descriptor, note_relation, &r}, 0);
+    kl_map_deinit(&r.ctes);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return KL_OK;
 }

@@ -73,7 +73,9 @@ static enum kl_rc target(struct kl_dp *p, PgQuery__ResTarget *t, bool wide, bool
 }
 
 static enum kl_rc targets(struct kl_dp *p, PgQuery__SelectStmt *s) {
-    if (s->n_target_list == 0 && !p->scope->exists && !(p->scope->outer && p->scope->outer->in_from)) {
+    bool is_result = !p->scope->outer && p->views == 0 && p->ctx->session->connection;
+    p->no_columns |= s->n_target_list == 0 && is_result;
+    if (s->n_target_list == 0 && !is_result && !p->scope->exists && !(p->scope->outer && p->scope->outer->in_from)) {
         return kl_dp__refuse(p, -1, "SELECT without output columns");
     }
     kl_dp__puts(p, s->n_target_list ? "" : "NULL");
@@ -506,6 +508,7 @@ static enum kl_rc finish(struct kl_dp *p, struct kl_buf *text, struct kl_plan *p
     }
     KL_TRY(keep_columns(p, duck));
     duck->reads_catalog = p->reads_catalog;
+    duck->no_columns = p->no_columns;
     duck->flags = p->flags;
     duck->n_flags = p->n_flags;
     duck->limit = p->limit;

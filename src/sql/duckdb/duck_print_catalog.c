@@ -8,6 +8,12 @@
 
 #include <stdio.h>
 
+/* The elements of a list as they stand in an array's text. */
+#define QUOTED_ELEMENTS(list)                                                                                          \
+    "list_transform(CAST(" list " AS VARCHAR[]), lambda kl_e: CASE WHEN kl_e IS NULL THEN 'NULL' "                     \
+    "WHEN regexp_matches(kl_e, '^$|[\\s{},\"\\\\]|^(?i:null)$') "                                                      \
+    "THEN '\"' || regexp_replace(kl_e, '([\"\\\\])', '\\\\\\1', 'g') || '\"' ELSE kl_e END)"
+
 /* ---- calls ---- */
 
 static void open_call(struct kl_dp *p, const struct kl_pg_function *fn) {
@@ -80,15 +86,16 @@ enum kl_rc kl_dp__catalog_text(struct kl_dp *p, PgQuery__Node *n, struct kl_type
         return kl_dp__print(p, ", CAST(%e AS VARCHAR))", n);
     }
     if (!kl_pg_is_array(t)) {
-        return kl_dp__print(p, "array_to_string(%e, ' ')", n);
+        return kl_dp__print(p, KL_DP_JOINED("%e", "' '"), n);
     }
-    kl_dp__puts(p, "('{' || array_to_string(list_transform(CAST(");
-    KL_TRY(kl_pg_is_reg(t) ? each_by_codec(p, n, t, true) : kl_dp__expr(p, n));
-    kl_dp__puts(p,
-        " AS VARCHAR[]), lambda kl_e: CASE WHEN kl_e IS NULL THEN 'NULL' "
-        "WHEN regexp_matches(kl_e, '^$|[\\s{},\"\\\\]|^(?i:null)$') "
-        "THEN '\"' || regexp_replace(kl_e, '([\"\\\\])', '\\\\\\1', 'g') || '\"' ELSE kl_e END), ',') || '}')");
-    return KL_OK;
+    PgQuery__Node *texts = kl_pg_is_reg(t) ? kl_pg__cast_node(p->arena, n, "text") : n;
+    if (!texts) {
+        return kl_dp__nomem(p);
+    }
+    if (texts != n) {
+        texts->type_cast->type_name->n_array_bounds = 1;
+    }
+    return kl_dp__print(p, "('{' || " KL_DP_JOINED(QUOTED_ELEMENTS("%e"), "','") " || '}')", texts);
 }
 
 enum kl_rc kl_dp__catalog_cast(struct kl_dp *p, PgQuery__TypeCast *c, struct kl_type to, bool array, bool *ret_done) {

@@ -226,6 +226,25 @@ static struct function_cols columns_of_function(
     return c;
 }
 
+/* ROWS FROM (unnest(a), unnest(b)) as unnest(a, b). NULL: it has other functions, or there is no memory. */
+static PgQuery__Node *merged_unnests(struct kl_dp *p, const PgQuery__RangeFunction *r) {
+    PgQuery__Node **arrays = KL_ARENA_ARRAY(p->arena, PgQuery__Node *, r->n_functions);
+    for (size_t i = 0; arrays && i < r->n_functions; i++) {
+        const PgQuery__Node *n = r->functions[i]->list->items[0];
+        const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+        if (!f || f->n_args != 1 || !kl_slice_eq_str(kl_sql__func_name(f), "unnest")) {
+            return NULL;
+        }
+        arrays[i] = f->args[0];
+    }
+    PgQuery__Node *call = arrays ? kl_pg__call_node(p->arena, "unnest", arrays[0], arrays[1], -1) : NULL;
+    if (call) {
+        call->func_call->args = arrays;
+        call->func_call->n_args = r->n_functions;
+    }
+    return call;
+}
+
 /* FROM current_schema */
 static enum kl_rc range_value(struct kl_dp *p, PgQuery__Node *n, const PgQuery__Alias *a) {
     const char *name = a ? a->aliasname : kl_sql__output_name(n);
@@ -238,11 +257,11 @@ static enum kl_rc range_value(struct kl_dp *p, PgQuery__Node *n, const PgQuery__
 }
 
 static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
-    if (r->is_rowsfrom || r->n_functions != 1) {
-        return kl_dp__refuse(p, -1, "ROWS FROM");
-    }
     /* Each function is a list of the call and its column definitions. */
-    PgQuery__Node *n = r->functions[0];
+    PgQuery__Node *n = r->n_functions > 1 ? merged_unnests(p, r) : r->functions[0];
+    if (!n || (r->is_rowsfrom && r->n_functions == 1)) {
+        return kl_dp__refuse(p, -1, "ROWS FROM of anything but several unnest()");
+    }
     if (n->node_case == PG_QUERY__NODE__NODE_LIST && n->list->n_items > 0) {
         n = n->list->items[0];
     }

@@ -117,6 +117,9 @@ static struct kl_type type_of_call(const struct kl_dp *p, const PgQuery__FuncCal
     if (kl_slice_eq_str(name, "generate_subscripts")) {
         return KL_TYPE(INT);
     }
+    if (kl_slice_eq_str(name, "current_schema")) {
+        return kl_pg_type(KL_PG_NAME);
+    }
     if (kl_slice_eq_str(name, "array_to_string")) {
         return KL_TYPE(TEXT);
     }

@@ -110,15 +110,15 @@ struct kl_dp {
     struct kl_dp_link **links;   /* those of the tree that is being printed */
     const uint8_t *flags;        /* see struct kl_plan_duck */
     size_t n_flags;
-    bool want_cols;                /* the next SELECT tells its columns */
-    bool exists;                   /* the next SELECT is that of EXISTS */
-    const struct kl_dp_cols *told; /* by the last one that was asked; NULL: nothing is known */
-    bool plain;                    /* literals stand in the text */
-    bool reads_catalog;            /* see struct kl_plan_duck */
-    bool trying;                   /* to learn a type: the text is thrown away */
-    bool declared, narrow;         /* see struct kl_query_input */
-    unsigned limit, offset;        /* see struct kl_plan_duck */
-    size_t *infer_budget;          /* bytes that questions for types may still take */
+    bool want_cols;                 /* the next SELECT tells its columns */
+    bool exists;                    /* the next SELECT is that of EXISTS */
+    const struct kl_dp_cols *told;  /* by the last one that was asked; NULL: nothing is known */
+    bool plain;                     /* literals stand in the text */
+    bool reads_catalog, no_columns; /* see struct kl_plan_duck */
+    bool trying;                    /* to learn a type: the text is thrown away */
+    bool declared, narrow;          /* see struct kl_query_input */
+    unsigned limit, offset;         /* see struct kl_plan_duck */
+    size_t *infer_budget;           /* bytes that questions for types may still take */
     /* The dispatchers: the families of printers name neither each other nor these. */
     enum kl_rc (*print_node)(struct kl_dp *p, PgQuery__Node *n);         /* kl_dp__node, through kl_dp__expr */
     enum kl_rc (*print_select)(struct kl_dp *p, PgQuery__SelectStmt *s); /* duck_print.c, through kl_dp__select */
@@ -333,6 +333,10 @@ enum kl_rc kl_dp__check_plain(struct kl_dp *p, const PgQuery__FuncCall *f);
 enum kl_rc kl_dp__want_args(struct kl_dp *p, PgQuery__FuncCall *f, size_t min, size_t max);
 /* A template of duck_functions.def. */
 enum kl_rc kl_dp__expand(struct kl_dp *p, PgQuery__FuncCall *f, const char *template);
+/* DuckDB's array_to_string of an empty list is NULL. */
+#define KL_DP_JOINED(list, separator)                                                                                  \
+    "list_transform([" list "], lambda kl_l: CASE WHEN kl_l IS NOT NULL THEN "                                         \
+    "coalesce(array_to_string(kl_l, " separator "), '') END)[1]"
 #define KL_DP_VECTORS(fn) fn "(CAST($1 AS FLOAT[]), CAST($2 AS FLOAT[]))"
 enum kl_rc kl_dp__check_aggregate(struct kl_dp *p, PgQuery__FuncCall *f, const char *name, bool window);
 enum kl_rc kl_dp__aggregate(struct kl_dp *p, PgQuery__FuncCall *f, const char *name);

@@ -124,6 +124,12 @@ static enum kl_rc json_of(struct kl_dp *p, PgQuery__Node *n) {
     }
     struct kl_type t = kl_dp__infer(p, n);
     bool open = kl_dp__open_param(p, n) || kl_pg__text_const(n);
+    if (t.id != KL_T_NULL && kl_pg_is_reg(t)) {
+        kl_dp__puts(p, "CAST(to_json(");
+        KL_TRY(kl_dp__text(p, n));
+        kl_dp__puts(p, ") AS VARCHAR)");
+        return KL_OK;
+    }
     if (t.id == KL_T_JSON || kl_type_is_integer(t.id) || t.id == KL_T_DECIMAL) {
         return kl_dp__text(p, n);
     }

@@ -298,7 +298,8 @@ static enum kl_rc concat(struct kl_dp *p, PgQuery__AExpr *e) {
     for (int i = 0; i < 2; i++) {
         bool text = !bytes && kl_dp__has_own_text(kl_dp__infer(p, sides[i]));
         kl_dp__puts(p, i == 0 ? "" : bytes ? " || " : " AS VARCHAR), CAST(");
-        KL_TRY(text ? kl_dp__text(p, sides[i]) : kl_dp__side(p, sides[i], sides[!i]));
+        bool name = kl_pg_is_reg(kl_dp__infer(p, sides[!i])); /* a text beside it stays one */
+        KL_TRY(text ? kl_dp__text(p, sides[i]) : name ? kl_dp__arg(p, sides[i]) : kl_dp__side(p, sides[i], sides[!i]));
     }
     kl_dp__puts(p, bytes ? ") AS BLOB)" : " AS VARCHAR))");
     return KL_OK;
@@ -391,10 +392,26 @@ static bool is_json_pair(struct kl_dp *p, PgQuery__AExpr *e, bool minus) {
     return minus ? l : (l || r) && (l || kl_dp__is_open(p, e->lexpr)) && (r || kl_dp__is_open(p, e->rexpr));
 }
 
+/* @>, <@ and && of arrays. */
+static enum kl_rc compare_sets(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
+    PgQuery__Node *sides[] = {name[0] == '<' ? e->rexpr : e->lexpr, name[0] == '<' ? e->lexpr : e->rexpr};
+    for (int i = 0; i < 2; i++) {
+        kl_dp__puts(p, i ? ", " : name[0] == '&' ? "list_has_any(" : "list_has_all(");
+        KL_TRY(kl_dp__is_open(p, sides[i]) ? kl_dp__array_text(p, sides[i], kl_dp__infer_element(p, sides[!i]))
+                                           : kl_dp__expr(p, sides[i]));
+    }
+    kl_dp__puts(p, ")");
+    return KL_OK;
+}
+
 static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
     const char *name = kl_dp__operator_name(e->name, e->n_name);
     if (!e->lexpr) {
         return unary_op(p, e, name);
+    }
+    bool sets = name && (strcmp(name, "@>") == 0 || strcmp(name, "<@") == 0 || strcmp(name, "&&") == 0);
+    if (sets && (is_list(p, e->lexpr) || (name[0] == '<' && is_list(p, e->rexpr)))) {
+        return compare_sets(p, e, name);
     }
     bool two = name && (strcmp(name, "-") == 0 || strcmp(name, "||") == 0);
     if (two && is_json_pair(p, e, name[0] == '-')) {
@@ -475,6 +492,15 @@ static enum kl_rc like(struct kl_dp *p, PgQuery__AExpr *e, const char *word) {
     }
     kl_dp__puts(p, ")");
     return KL_OK;
+}
+
+/* ~~ is LIKE, and ~~* ILIKE. */
+static enum kl_rc op_or_like(struct kl_dp *p, PgQuery__AExpr *e) {
+    const char *name = e->lexpr ? kl_dp__operator_name(e->name, e->n_name) : NULL;
+    PgQuery__AExprKind kind = name ? kl_sql__kind_of(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
+    return kind == PG_QUERY__A__EXPR__KIND__AEXPR_LIKE    ? like(p, e, "LIKE")
+           : kind == PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE ? like(p, e, "ILIKE")
+                                                          : op(p, e);
 }
 
 static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
@@ -624,7 +650,7 @@ static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e) {
     switch (e->kind) {
     case PG_QUERY__A__EXPR__KIND__AEXPR_OP:
-        return op(p, e);
+        return op_or_like(p, e);
     case PG_QUERY__A__EXPR__KIND__AEXPR_OP_ANY:
         return any_array(p, e, "ANY");
     case PG_QUERY__A__EXPR__KIND__AEXPR_OP_ALL:

@@ -39,6 +39,7 @@ static void expect_of_cast(const struct kl_dp *p, const PgQuery__TypeCast *c) {
     if (kl_sql__bind_type(&b, &name, &t, NULL) != KL_OK) {
         return;
     }
+    t = kl_pg_is_reg(t) ? KL_TYPE(TEXT) : t; /* it comes as a name */
     kl_dp__expect(p, c->arg, c->type_name->n_array_bounds > 0 ? kl_pg_array_of(t) : t);
     const PgQuery__AArrayExpr *a = c->arg->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? c->arg->a_array_expr : NULL;
     for (size_t i = 0; a && i < a->n_elements; i++) {
@@ -69,7 +70,13 @@ void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f) {
         uint8_t pg;
     } known[] = {{"ntile", 0, KL_PG_INT4}, {"lag", 1, KL_PG_INT4}, {"lead", 1, KL_PG_INT4},
         {"nth_value", 1, KL_PG_INT4}, {"percentile_cont", 0, KL_PG_FLOAT8}, {"percentile_disc", 0, KL_PG_FLOAT8},
-        {"array_length", 1, KL_PG_INT4}};
+        {"array_length", 1, KL_PG_INT4}, {"format_type", 0, KL_PG_OID}, {"format_type", 1, KL_PG_INT4},
+        {"pg_get_constraintdef", 0, KL_PG_OID}, {"pg_get_constraintdef", 1, KL_PG_BOOL},
+        {"pg_get_indexdef", 0, KL_PG_OID}, {"pg_get_indexdef", 1, KL_PG_INT4}, {"pg_get_indexdef", 2, KL_PG_BOOL},
+        {"pg_get_viewdef", 1, KL_PG_BOOL}, {"pg_get_expr", 2, KL_PG_BOOL}, {"obj_description", 0, KL_PG_OID},
+        {"col_description", 0, KL_PG_OID}, {"col_description", 1, KL_PG_INT4}, {"current_schemas", 0, KL_PG_BOOL},
+        {"pg_get_userbyid", 0, KL_PG_OID}, {"pg_table_is_visible", 0, KL_PG_OID}, {"pg_cancel_backend", 0, KL_PG_INT4},
+        {"generate_subscripts", 1, KL_PG_INT4}};
     struct kl_slice name = kl_sql__func_name(f);
     if (!p->inferred) {
         return;

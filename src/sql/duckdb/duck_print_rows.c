@@ -102,6 +102,11 @@ enum kl_rc kl_dp__side(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node *beside)
     if (kl_dp__is_uid(n) && kl_dp__infer(p, beside).id == KL_T_UUID) {
         return kl_dp__uid_as_uuid(p, n);
     }
+    struct kl_type other = p->reads_catalog && n && kl_dp__is_open(p, n) ? kl_dp__infer(p, beside) : KL_TYPE(NULL);
+    if (other.id != KL_T_NULL && kl_pg_is_reg(other)) { /* a name beside a regclass */
+        PgQuery__Node *cast = kl_pg__cast_node(p->arena, n, kl_pg_types[other.pg].name);
+        return cast ? kl_dp__expr(p, cast) : kl_dp__nomem(p);
+    }
     if (p->plain && n && n->node_case == PG_QUERY__NODE__NODE_PARAM_REF) {
         uint8_t id = kl_dp__infer(p, n).id;
         if ((kl_type_is_number(id) || id == KL_T_BOOLEAN) && kl_type_is_text(kl_dp__infer(p, beside).id)) {

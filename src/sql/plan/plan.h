@@ -264,6 +264,7 @@ struct kl_plan_duck {
         offset;   /* number of the value that is the statement's LIMIT, OFFSET; 0: none; kl_sql_bind has checked it */
     bool limited; /* the statement as a whole has a LIMIT */
     bool reads_catalog;   /* relations or functions of PostgreSQL's catalog */
+    bool no_columns;      /* SELECT FROM t: DuckDB is asked for one, which is not shown */
     const uint8_t *flags; /* of the result's columns that are columns of tables; NULL: none known */
     size_t n_flags;
     const struct kl_sink_col *known; /* as in struct kl_duck_query */

@@ -18,11 +18,22 @@ static void write_literal(const struct kl__pg_catalog *c, const struct kl_column
     kl_buf_deinit(&text);
 }
 
+static void write_nextval(const struct kl__pg_catalog *c, const struct kl__pg_object *sequence, struct kl_buf *out) {
+    struct kl_buf name = {0};
+    kl__pg_write_name(c, sequence, false, &name);
+    kl_buf_puts(out, "nextval(");
+    kl_text_to_sql(kl_buf_view(&name), out);
+    kl_buf_puts(out, "::regclass)");
+    kl_buf_deinit(&name);
+}
+
 void kl__pg_write_default(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
     const struct kl_default *d = &o->column->def;
     size_t start = out->len;
     if (d->kind == KL_DEFAULT_LITERAL) {
         write_literal(c, o->column, out);
+    } else if (d->kind == KL_DEFAULT_SEQUENCE) {
+        write_nextval(c, kl__pg_by_name(c, KL__PG_CLASS, o->relation->schema, kl_val_slice(&d->value)), out);
     } else if (d->kind == KL_DEFAULT_CURRENT_USER) {
         kl_buf_puts(out, "CURRENT_USER");
     } else {
@@ -65,15 +76,36 @@ void kl__pg_write_condition(const char *sql, struct kl_buf *out) {
     }
 }
 
+static void write_reference(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
+    const struct kl_key_rules *rules = &o->reference->key->rules;
+    kl_buf_puts(out, " REFERENCES ");
+    kl__pg_write_name(c, o->partner->relation, false, out);
+    kl_buf_putc(out, '(');
+    write_columns(o->reference->parent, o->reference->parent_cols, o->n_cols, out);
+    kl_buf_puts(out, rules->match_full ? ") MATCH FULL" : ")");
+    if (rules->on_update != KL_KEY_NO_ACTION) {
+        kl_buf_printf(out, " ON UPDATE %s", kl_key_action_name(rules->on_update));
+    }
+    if (rules->on_delete != KL_KEY_NO_ACTION) {
+        kl_buf_printf(out, " ON DELETE %s", kl_key_action_name(rules->on_delete));
+    }
+    kl_buf_puts(out, rules->deferrable ? " DEFERRABLE" : "");
+    kl_buf_puts(out, rules->initially_deferred ? " INITIALLY DEFERRED" : "");
+    kl_buf_puts(out, rules->not_valid ? " NOT VALID" : "");
+}
+
 void kl__pg_write_constraint(
     const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
     if (o->letter == 'c') {
         kl_buf_printf(out, pretty ? "CHECK (%s)" : "CHECK ((%s))", o->check->expr);
         return;
     }
-    kl_buf_puts(out, o->letter == 'p' ? "PRIMARY KEY (" : "UNIQUE (");
+    kl_buf_puts(out, o->letter == 'p' ? "PRIMARY KEY (" : o->letter == 'u' ? "UNIQUE (" : "FOREIGN KEY (");
     write_columns(o->table, o->cols, o->n_cols, out);
     kl_buf_putc(out, ')');
+    if (o->letter == 'f') {
+        write_reference(c, o, out);
+    }
 }
 
 void kl__pg_write_view(const struct kl_table *view, struct kl_buf *out) { kl_buf_printf(out, " %s;", view->view_sql); }

@@ -1,8 +1,7 @@
 /* The functions of pg_functions.def that look into the catalog, but for those about privileges. As in PostgreSQL a name
  * that nothing has is an error, and an OID that nothing has gives NULL. */
+#include "engine/jobs/connections.h"
 #include "engine/system/pg_catalog/internal.h"
-
-#include <stdlib.h>
 
 static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
 
@@ -82,9 +81,32 @@ enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
     f->is_null = false;
     if (type == NULL) {
         kl_buf_puts(&f->out, kl_slice_eq_str(text_at(f, 0), "0") ? "-" : "???");
+    } else if (type->oid == kl_pg_types[KL_PG_BPCHAR].oid && !f->args[1].null && modifier < 0) {
+        kl_buf_puts(&f->out, type->name); /* "character" would mean a length of 1 */
     } else {
         kl__pg_write_type(f->c, type, modifier >= 0 && modifier <= INT32_MAX ? (int32_t)modifier : -1, &f->out);
     }
+    return KL_OK;
+}
+
+/* Whether one pair of parentheses holds all of it. */
+static bool is_enclosed(struct kl_slice sql) {
+    int depth = 0;
+    char quote = 0;
+    for (size_t i = 0; i < sql.len; i++) {
+        char ch = sql.ptr[i];
+        depth += quote != 0 ? 0 : (ch == '(') - (ch == ')');
+        quote = quote != 0 ? (ch == quote ? 0 : quote) : ch == '\'' || ch == '"' ? ch : 0;
+        if (depth == 0) {
+            return i > 0 && i + 1 == sql.len;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl__pg_call_expr(struct kl__pg_call *f) {
+    struct kl_slice sql = text_at(f, 0);
+    kl_buf_slice(&f->out, is_true_at(f, 2) && is_enclosed(sql) ? kl_slice(sql.ptr + 1, sql.len - 2) : sql);
     return KL_OK;
 }
 
@@ -206,6 +228,12 @@ enum kl_rc kl__pg_call_current_schemas(struct kl__pg_call *f) {
     return KL_OK;
 }
 
+enum kl_rc kl__pg_call_temporary_schema(struct kl__pg_call *f) {
+    KL_TRY(kl__pg_list_objects(f->c, f->err));
+    kl_buf_u64(&f->out, kl__pg_oid(f->c->temporary));
+    return KL_OK;
+}
+
 static enum kl_rc is_visible(struct kl__pg_call *f, enum kl__pg_kind kind) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, kind, &o));
@@ -288,4 +316,35 @@ enum kl_rc kl__pg_call_backend_pid(struct kl__pg_call *f) {
     f->is_null = connection == NULL;
     kl_buf_i64(&f->out, connection != NULL ? connection->id : 0);
     return KL_OK;
+}
+
+enum kl_rc kl__pg_call_client_address(struct kl__pg_call *f) {
+    f->is_null = f->c->session->client_ip.len == 0;
+    kl_buf_slice(&f->out, f->c->session->client_ip);
+    return KL_OK;
+}
+
+struct cancelling {
+    const struct kl_session *by;
+    int64_t id;
+    bool found;
+};
+
+static enum kl_rc cancel_if_meant(void *ctx, const struct kl_activity *a) {
+    struct cancelling *x = ctx;
+    if (a->connection->id == x->id && kl__pg_sees_connection(x->by, a->user)) {
+        x->found = true;
+        if (a->state == KL_ACTIVITY_ACTIVE) {
+            *a->cancelled = true;
+        }
+    }
+    return KL_OK;
+}
+
+/* False for a connection that the caller does not see, as for one that does not exist. */
+enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
+    struct cancelling x = {.by = f->c->session};
+    KL_TRY(number_at(f, 0, &x.id));
+    KL_TRY(kl_engine_each_connection(f->c->engine, cancel_if_meant, &x));
+    return kl__pg_answer(f, x.found);
 }

@@ -23,6 +23,7 @@ enum {
 };
 #define KL__PG_OWNER "dba"
 #define KL__PG_UTF8 6
+#define KL__PG_HEADER 4 /* added to the modifiers of texts and numerics */
 
 /* ---- objects.c: everything that has an OID ---- */
 enum kl__pg_kind {
@@ -46,7 +47,8 @@ struct kl__pg_object {
     const char *name;
     const struct kl__pg_object *schema;
     const struct kl__pg_object *relation; /* the table or view that it is a part of */
-    /* Of a table: its row type. Of an index: its constraint, and the reverse. Of a type: its array type. */
+    /* Of a table: its row type. Of a type: its array type. Of an index: its constraint. Of a constraint: its index,
+     * which for a foreign key is that of the referenced table. */
     const struct kl__pg_object *partner;
     const struct kl__pg_object *element; /* of an array type */
     struct kl_table *table;              /* of a table or view, and of its parts */
@@ -55,6 +57,7 @@ struct kl__pg_object {
     union {
         const struct kl_index *index; /* NULL: the primary key */
         const struct kl_check *check;
+        const struct kl_reference *reference; /* of a foreign key */
         const struct kl_policy *policy;
         const struct kl_column *column; /* of a default or sequence */
         uint8_t builtin;                /* of a base or pseudo type: its place in kl_pg_types */
@@ -73,6 +76,7 @@ struct kl__pg_catalog {
     const struct kl_until *until;
     struct kl_arena arena;
     const char *database;
+    const struct kl__pg_object *temporary; /* the schema of the connection's temporary tables, or NULL */
     bool listed, has_accounts;
     bool failed; /* the arena is full */
     struct kl_map by_oid, by_name;
@@ -95,6 +99,7 @@ const struct kl__pg_object *kl__pg_by_oid(const struct kl__pg_catalog *c, enum k
 /* Schemas and roles have no schema. For the other kinds NULL means the search path. */
 const struct kl__pg_object *kl__pg_by_name(
     const struct kl__pg_catalog *c, enum kl__pg_kind kind, const struct kl__pg_object *schema, struct kl_slice name);
+const struct kl__pg_object *kl__pg_object_of(const struct kl__pg_catalog *c, const struct kl_table *t); /* NULL */
 const char *kl__pg_current_schema(const struct kl__pg_catalog *c);
 bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_object *o); /* without its schema */
 static inline bool kl__pg_is_table(const struct kl__pg_object *o) { return o->letter == 'r' || o->letter == 'v'; }
@@ -105,11 +110,17 @@ static inline int kl__pg_attnum(const struct kl_table *t, const struct kl_column
     return t->system_ordinal > 0 && col->ordinal > t->system_ordinal ? col->ordinal - 2 : col->ordinal;
 }
 const struct kl_column *kl__pg_column_at(const struct kl_table *t, int64_t attnum); /* NULL */
+static inline bool kl__pg_is_identity(const struct kl_column *col) {
+    return col->def.kind == KL_DEFAULT_SEQUENCE && col->def.sequence.kind != KL_SEQUENCE_SERIAL;
+}
 bool kl__pg_has_default(const struct kl_column *col);
 uint32_t kl__pg_oid_of_relation(const char *name); /* of pg_catalog */
 /* The texts of views and policies name closed tables and may hold secrets. */
 static inline bool kl__pg_sees_views(const struct kl__pg_catalog *c) {
     return kl_auth_may(c->session->role, KL_MAY_CREATE_VIEW, NULL) == KL_OK;
+}
+static inline bool kl__pg_sees_connection(const struct kl_session *s, struct kl_slice of_user) {
+    return kl_role_is_admin(s->role) || kl_slice_eq(of_user, s->user);
 }
 
 /* ---- names.c: objects by their names in SQL, and the reverse ---- */
@@ -203,8 +214,9 @@ struct kl__pg_filler {
     kl__pg_fill *fill;
 };
 extern const struct kl__pg_filler kl__pg_of_tables[], kl__pg_of_types[], kl__pg_of_server[], kl__pg_of_standard[];
+kl__pg_fill kl__pg_fill_depend;
 
-/* types.c */
+/* of_types.c */
 struct kl__pg_storage {
     int length;
     bool by_value;

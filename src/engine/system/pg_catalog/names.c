@@ -46,6 +46,9 @@ enum kl_rc kl__pg_read_name(struct kl_slice text, struct kl_arena *arena, struct
 }
 
 static const struct kl__pg_object *find_schema(const struct kl__pg_catalog *c, struct kl_slice written) {
+    if (kl_slice_ieq_str(written, "pg_temp")) {
+        return c->temporary;
+    }
     const struct kl_namespace *ns = kl_cat_namespace(c->cat, kl_cat_resolve_namespace(c->cat, written));
     written = ns != NULL ? kl_slice_str(kl_cat_schema_name(c->cat, ns->name)) : written;
     return kl__pg_by_name(c, KL__PG_SCHEMA, NULL, written);
@@ -57,9 +60,11 @@ static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, st
     KL_TRY(kl__pg_read_name(text, arena, &name, err));
     struct kl_slice last = name.parts[name.n - 1];
     const struct kl__pg_object *schema = name.n > 1 ? find_schema(c, name.parts[name.n - 2]) : NULL;
-    *ret = name.n > 3 || (name.n > 1 && schema == NULL) ? NULL
-           : kind == KL__PG_SCHEMA                      ? find_schema(c, last)
-                                                        : kl__pg_by_name(c, kind, schema, last);
+    if (name.n > 1 && schema == NULL) {
+        return kl_fail(
+            err, KL_E_NOT_FOUND, "schema \"%.*s\" does not exist", KL_FMT(kl_utf8_cut(name.parts[name.n - 2], 200)));
+    }
+    *ret = name.n > 3 ? NULL : kind == KL__PG_SCHEMA ? find_schema(c, last) : kl__pg_by_name(c, kind, schema, last);
     return KL_OK;
 }
 
@@ -71,6 +76,9 @@ static enum kl_rc find_type(struct kl__pg_catalog *c, struct kl_slice text, stru
     text = kl_slice_trim(text);
     bool array = text.len > 2 && memcmp(text.ptr + text.len - 2, "[]", 2) == 0;
     text.len -= array ? 2 : 0;
+    const char *open = text.len > 0 && text.ptr[text.len - 1] == ')' ? memchr(text.ptr, '(', text.len) : NULL;
+    text = open != NULL ? kl_slice_trim(kl_slice_head(text, (size_t)(open - text.ptr))) : text;
+    text = kl_slice_ieq_str(text, "char") ? KL_S("character") : text;
     *ret = NULL;
     for (uint8_t pg = 1; pg < KL_PG_LIMIT && *ret == NULL; pg++) {
         if (kl_slice_ieq_str(text, kl_pg_types[pg].sql_name)) {
@@ -122,9 +130,9 @@ static void write_modifier(const struct kl__pg_object *type, int32_t modifier, s
         return;
     }
     if (type->builtin == KL_PG_NUMERIC) {
-        kl_buf_printf(out, "(%d,%d)", (modifier - 4) >> 16, (modifier - 4) & 0xffff);
+        kl_buf_printf(out, "(%d,%d)", (modifier - KL__PG_HEADER) >> 16, (modifier - KL__PG_HEADER) & 0xffff);
     } else {
-        kl_buf_printf(out, "(%d)", modifier - (kl_pg_types[type->builtin].category == 'S' ? 4 : 0));
+        kl_buf_printf(out, "(%d)", modifier - (kl_pg_types[type->builtin].category == 'S' ? KL__PG_HEADER : 0));
     }
 }
 
@@ -160,11 +168,15 @@ enum kl_rc kl__pg_write_oid(
 }
 
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
-    struct kl_type t = col->type;
+    struct kl_type t = kl_column_pg_type(col);
     uint8_t pg = kl_pg_type_id(t);
     const struct kl__pg_object *type = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg & ~KL_PG_ARRAY].oid);
-    int32_t modifier = t.id == KL_T_DECIMAL && t.precision > 0 ? (t.precision << 16 | t.scale) + 4
-                       : t.dim == 0                            ? -1
-                                                               : t.dim + (pg == KL_PG_VECTOR ? 0 : 4);
+    int32_t modifier = col->declared.has_modifier                ? (int32_t)col->declared.modifier
+                       : t.id == KL_T_DECIMAL && t.precision > 0 ? t.precision << 16 | t.scale
+                       : t.dim > 0                               ? t.dim
+                                                                 : -1;
+    if (modifier >= 0 && (t.id == KL_T_DECIMAL || t.id == KL_T_TEXT)) {
+        modifier += KL__PG_HEADER;
+    }
     return (struct kl__pg_column_type){pg & KL_PG_ARRAY && type->partner != NULL ? type->partner : type, modifier};
 }

@@ -68,7 +68,8 @@ const struct kl__pg_object *kl__pg_by_name(
     if (schema != NULL || kind == KL__PG_SCHEMA || kind == KL__PG_ROLE) {
         return in_schema(c, kind, schema, name);
     }
-    const struct kl__pg_object *o = in_schema(c, kind, schema_of(c, "pg_catalog"), name);
+    const struct kl__pg_object *o = c->temporary != NULL ? in_schema(c, kind, c->temporary, name) : NULL;
+    o = o != NULL ? o : in_schema(c, kind, schema_of(c, "pg_catalog"), name);
     return o != NULL ? o : in_schema(c, kind, schema_of(c, kl__pg_current_schema(c)), name);
 }
 
@@ -153,7 +154,9 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
         if (t->array_oid != 0) {
             add_array_type(c, o, t->array_oid);
         }
-        bool apart = strchr("DTIPU", t->category) != NULL ? i != KL_PG_BYTEA : i == KL_PG_NUMERIC;
+        bool apart =
+            (strchr("DTIPU", t->category) != NULL && i != KL_PG_BYTEA && i != KL_PG_XID && i != KL_PG_ACLITEM) ||
+            i == KL_PG_NUMERIC || i == KL_PG_NODE_TREE;
         add_codecs(
             c, keep(c, kl_arena_printf(&c->arena, "%s%s", t->name, apart ? "_" : "")), t->oid, function_oid += 4);
     }
@@ -168,7 +171,8 @@ static void add_schemas(struct kl__pg_catalog *c) {
                        : strcmp(name, "system") == 0             ? OID_SYSTEM
                                                                  : 0;
         if (strcmp(name, "dba") != 0 || kl_role_is_admin(c->session->role)) {
-            ADD(c, SCHEMA, .oid = oid, .name = name);
+            const struct kl__pg_object *o = ADD(c, SCHEMA, .oid = oid, .name = name);
+            c->temporary = kl_temporary_number(kl_slice_str(name)) != 0 ? o : c->temporary;
         }
     }
 }
@@ -222,14 +226,15 @@ static void add_check(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
 }
 
 bool kl__pg_has_default(const struct kl_column *col) {
-    return col->def.kind != KL_DEFAULT_NONE && !(col->def.kind == KL_DEFAULT_LITERAL && col->def.value.null);
+    return col->def.kind != KL_DEFAULT_NONE && !kl__pg_is_identity(col) &&
+           !(col->def.kind == KL_DEFAULT_LITERAL && col->def.value.null);
 }
 
 static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *table) {
     const struct kl_table *t = table->table;
     if (t->n_pk > 0) {
         struct kl__pg_object key = {.oid = oid_of_id(t->id, KEY_INDEX), .relation = table, .cols = t->pk};
-        key.name = keep(c, kl_arena_printf(&c->arena, "%s_pkey", t->name));
+        key.name = t->pk_name;
         key.n_cols = t->n_pk;
         add_index(c, key, oid_of_id(t->id, CONSTRAINT), 'p');
     }
@@ -245,6 +250,10 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
     for (const struct kl_column *col = t->cols; col < t->cols + t->n_cols; col++) {
         if (kl__pg_has_default(col)) {
             ADD(c, DEFAULT, .name = col->name, .relation = table, .column = col);
+        }
+        if (col->def.kind == KL_DEFAULT_SEQUENCE) {
+            ADD(c, CLASS, .letter = 'S', .name = keep(c, kl_arena_dup(&c->arena, kl_val_slice(&col->def.value)).ptr),
+                .relation = table, .column = col);
         }
     }
     for (size_t i = 0; i < t->n_policies; i++) {
@@ -274,6 +283,38 @@ static void add_table(struct kl__pg_catalog *c, struct kl_table *t) {
     add_parts(c, o);
 }
 
+const struct kl__pg_object *kl__pg_object_of(const struct kl__pg_catalog *c, const struct kl_table *t) {
+    const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, t->ns));
+    const struct kl__pg_object *o = schema != NULL ? in_schema(c, KL__PG_CLASS, schema, kl_slice_str(t->name)) : NULL;
+    return o != NULL && o->table == t && kl__pg_is_table(o) ? o : NULL;
+}
+
+/* The parts of a table follow it in the list. */
+static const struct kl__pg_object *index_of(const struct kl__pg_object *table, const struct kl_index *index) {
+    const struct kl__pg_object *o = table != NULL ? table->next : NULL;
+    while (o != NULL && o->relation == table && (o->letter != 'i' || o->index != index)) {
+        o = o->next;
+    }
+    return o != NULL && o->relation == table ? o : NULL;
+}
+
+/* A key to a table that the session does not see is left out. */
+static void add_foreign_keys(struct kl__pg_catalog *c, const struct kl__pg_object *table) {
+    for (size_t i = 0; i < table->table->n_foreign_keys; i++) {
+        const struct kl_foreign_key *key = &table->table->foreign_keys[i];
+        struct kl_reference *r = KL_ARENA_NEW(&c->arena, struct kl_reference);
+        c->failed |= r == NULL;
+        if (r == NULL || kl_cat_reference(c->cat, table->table, key, r, NULL) != KL_OK) {
+            continue;
+        }
+        const struct kl__pg_object *index = index_of(kl__pg_object_of(c, r->parent), r->index);
+        if (index != NULL) {
+            ADD(c, CONSTRAINT, .letter = 'f', .name = key->name, .relation = table, .partner = index, .cols = r->cols,
+                .n_cols = key->n_cols, .reference = r);
+        }
+    }
+}
+
 static enum kl_rc check_room(const struct kl__pg_catalog *c, struct kl_err *err) {
     return c->failed ? kl_fail(err, KL_E_TOO_LARGE, "pg_catalog is larger than the memory of one query") : KL_OK;
 }
@@ -294,6 +335,11 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
     }
     for (size_t i = 0; i < kl_cat_n_tables(c->cat) && !c->failed; i++) {
         add_table(c, kl_cat_table_at(c->cat, i));
+    }
+    KL__PG_EACH(o, c, KL__PG_CLASS) {
+        if (o->letter == 'r') {
+            add_foreign_keys(c, o);
+        }
     }
     add_roles(c);
     return check_room(c, err);

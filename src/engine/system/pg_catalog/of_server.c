@@ -86,7 +86,7 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
     struct kl_slice query = kl_utf8_cut(kl_slice(a->query, a->query_len), a->query_len), application = KL_S("");
     struct kl_val address;
     struct kl_err ignored = {0};
-    if (!kl_role_is_admin(r->c->session->role) && !kl_slice_eq(a->user, r->c->session->user)) {
+    if (!kl__pg_sees_connection(r->c->session, a->user)) {
         return KL_OK;
     }
     if (kl_val_parse(KL_TYPE(INET), a->client_ip, &r->arena, &address, &ignored) != KL_OK) {

@@ -35,7 +35,10 @@ static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         if (kl__pg_is_table(o)) {
             table_row(r, o);
-            SET(r, COL(table_type, o->letter == 'v' ? "VIEW" : "BASE TABLE"),
+            SET(r,
+                COL(table_type, o->letter == 'v'               ? "VIEW"
+                                : o->schema == r->c->temporary ? "LOCAL TEMPORARY"
+                                                               : "BASE TABLE"),
                 COL(is_insertable_into, yes_or_no(o->letter == 'r' && kl__pg_is_made(o))), COL(is_typed, "NO"));
         }
     }
@@ -68,14 +71,15 @@ static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
     } else if (id == KL_PG_FLOAT4 || id == KL_PG_FLOAT8) {
         SET(r, COL(numeric_precision, id == KL_PG_FLOAT4 ? 24 : 53), COL(numeric_precision_radix, 2));
     } else if (id == KL_PG_NUMERIC && t.modifier >= 0) {
-        SET(r, COL(numeric_precision, (t.modifier - 4) >> 16), COL(numeric_precision_radix, 10),
-            COL(numeric_scale, (t.modifier - 4) & 0xffff));
+        SET(r, COL(numeric_precision, (t.modifier - KL__PG_HEADER) >> 16), COL(numeric_precision_radix, 10),
+            COL(numeric_scale, (t.modifier - KL__PG_HEADER) & 0xffff));
     } else if (id == KL_PG_NUMERIC) {
         SET(r, COL(numeric_precision_radix, 10));
     } else if (info->category == 'D' || info->category == 'T') {
         SET(r, COL(datetime_precision, id == KL_PG_DATE ? 0 : t.modifier >= 0 ? t.modifier : 6));
     } else if (info->category == 'S' && t.modifier >= 0) {
-        SET(r, COL(character_maximum_length, t.modifier - 4), COL(character_octet_length, (t.modifier - 4) * 4));
+        SET(r, COL(character_maximum_length, t.modifier - KL__PG_HEADER),
+            COL(character_octet_length, (t.modifier - KL__PG_HEADER) * 4));
     } else if (info->category == 'S' && id != KL_PG_NAME) {
         SET(r, COL(character_octet_length, TEXT_BYTES_MAX));
     }
@@ -92,6 +96,19 @@ static void set_type(struct kl__pg_rows *r, struct kl__pg_column_type t) {
         COL(udt_name, t.type->name));
 }
 
+static struct kl_val digits_of(struct kl__pg_rows *r, int64_t i) {
+    kl_buf_i64(&r->text, i);
+    return kl__pg_take_text(r);
+}
+
+static void set_identity(struct kl__pg_rows *r, const struct kl_column *col) {
+    const struct kl_sequence *s = &col->def.sequence;
+    SET(r, COL(is_identity, "YES"), COL(identity_generation, s->kind == KL_SEQUENCE_ALWAYS ? "ALWAYS" : "BY DEFAULT"),
+        COL(identity_start, digits_of(r, s->start)), COL(identity_increment, digits_of(r, s->step)),
+        COL(identity_maximum, digits_of(r, kl_sequence_max(s, col->type))),
+        COL(identity_minimum, digits_of(r, s->min)));
+}
+
 static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table, const struct kl_column *col) {
     int attnum = kl__pg_attnum(table->table, col);
     table_row(r, table);
@@ -101,10 +118,12 @@ static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table,
     SET(r, COL(column_name, col->name), COL(ordinal_position, attnum), COL(column_default, kl__pg_take_text(r)),
         COL(is_nullable, yes_or_no(table->letter == 'v' || (col->nullable && col->pk_pos == 0))));
     set_type(r, kl__pg_type_of(r->c, col));
-    kl_buf_i64(&r->text, attnum);
-    SET(r, COL(dtd_identifier, kl__pg_take_text(r)), COL(is_self_referencing, "NO"), COL(is_identity, "NO"),
+    SET(r, COL(dtd_identifier, digits_of(r, attnum)), COL(is_self_referencing, "NO"), COL(is_identity, "NO"),
         COL(identity_cycle, "NO"), COL(is_generated, "NEVER"),
         COL(is_updatable, yes_or_no(table->letter == 'r' && kl__pg_is_made(table))));
+    if (kl__pg_is_identity(col)) {
+        set_identity(r, col);
+    }
 }
 
 static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
@@ -112,6 +131,25 @@ static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
         for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
             column_row(r, o, &o->table->cols[i]);
         }
+    }
+    return KL_OK;
+}
+
+/* Those of identity columns are not listed. */
+static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter != 'S' || kl__pg_is_identity(o->column)) {
+            continue;
+        }
+        const struct kl_sequence *s = &o->column->def.sequence;
+        struct kl__pg_column_type t = kl__pg_type_of(r->c, o->column);
+        kl__pg_write_type(r->c, t.type, -1, &r->text);
+        ROW(r, COL(sequence_catalog, r->c->database), COL(sequence_schema, o->schema->name),
+            COL(sequence_name, o->name), COL(data_type, kl__pg_take_text(r)));
+        set_precision(r, t);
+        SET(r, COL(start_value, digits_of(r, s->start)), COL(minimum_value, digits_of(r, s->min)),
+            COL(maximum_value, digits_of(r, kl_sequence_max(s, o->column->type))),
+            COL(increment, digits_of(r, s->step)), COL(cycle_option, "NO"));
     }
     return KL_OK;
 }
@@ -126,8 +164,10 @@ static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
                                               : "CHECK";
         constraint_row(r, o);
         set_table(r, o->relation);
-        SET(r, COL(constraint_type, type), COL(is_deferrable, "NO"), COL(initially_deferred, "NO"),
-            COL(enforced, "YES"), COL(nulls_distinct, o->letter == 'u' ? "YES" : NULL));
+        struct kl_key_rules rules = o->letter == 'f' ? o->reference->key->rules : (struct kl_key_rules){0};
+        SET(r, COL(constraint_type, type), COL(is_deferrable, yes_or_no(rules.deferrable)),
+            COL(initially_deferred, yes_or_no(rules.initially_deferred)), COL(enforced, "YES"),
+            COL(nulls_distinct, o->letter == 'u' ? "YES" : NULL));
     }
     return KL_OK;
 }
@@ -138,17 +178,28 @@ static enum kl_rc fill_key_columns(struct kl__pg_rows *r, struct kl_err *err) {
             constraint_row(r, o);
             set_table(r, o->relation);
             SET(r, COL(column_name, o->table->cols[o->cols[i]].name), COL(ordinal_position, i + 1));
+            for (size_t k = 0; o->letter == 'f' && k < o->n_cols; k++) {
+                if (o->reference->order[k] == i) {
+                    SET(r, COL(position_in_unique_constraint, k + 1));
+                }
+            }
         }
     }
     return KL_OK;
+}
+
+/* A foreign key uses the table that it references. */
+static const struct kl__pg_object *table_used_by(const struct kl__pg_object *o) {
+    return o->letter == 'f' ? o->partner->relation : o->relation;
 }
 
 static enum kl_rc fill_used_columns(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
         for (size_t i = 0; i < o->n_cols; i++) {
             constraint_row(r, o);
-            set_table(r, o->relation);
-            SET(r, COL(column_name, o->table->cols[o->cols[i]].name));
+            set_table(r, table_used_by(o));
+            uint16_t col = o->letter == 'f' ? o->reference->parent_cols[i] : o->cols[i];
+            SET(r, COL(column_name, table_used_by(o)->table->cols[col].name));
         }
     }
     return KL_OK;
@@ -158,8 +209,27 @@ static enum kl_rc fill_used_tables(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
         if (o->letter != 'c') {
             constraint_row(r, o);
-            set_table(r, o->relation);
+            set_table(r, table_used_by(o));
         }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        if (o->letter != 'f') {
+            continue;
+        }
+        const struct kl_key_rules *rules = &o->reference->key->rules;
+        const struct kl__pg_object *unique = o->partner->partner; /* NULL: a unique index alone */
+        constraint_row(r, o);
+        if (unique != NULL) {
+            SET(r, COL(unique_constraint_catalog, r->c->database), COL(unique_constraint_schema, unique->schema->name),
+                COL(unique_constraint_name, unique->name));
+        }
+        SET(r, COL(match_option, rules->match_full ? "FULL" : "NONE"),
+            COL(update_rule, kl_key_action_name(rules->on_update)),
+            COL(delete_rule, kl_key_action_name(rules->on_delete)));
     }
     return KL_OK;
 }
@@ -222,6 +292,7 @@ const struct kl__pg_filler kl__pg_of_standard[] = {{"information_schema_catalog_
     {"schemata", fill_schemata}, {"tables", fill_tables}, {"views", fill_views}, {"columns", fill_columns},
     {"table_constraints", fill_constraints}, {"key_column_usage", fill_key_columns},
     {"constraint_column_usage", fill_used_columns}, {"constraint_table_usage", fill_used_tables},
-    {"check_constraints", fill_checks}, {"table_privileges", fill_privileges}, {"role_table_grants", fill_privileges},
+    {"referential_constraints", fill_references}, {"sequences", fill_sequences}, {"check_constraints", fill_checks},
+    {"table_privileges", fill_privileges}, {"role_table_grants", fill_privileges},
     {"enabled_roles", fill_enabled_roles}, {"character_sets", fill_character_sets}, {"collations", fill_collations},
     {NULL}};

@@ -14,6 +14,9 @@ static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
 
 static bool has_index(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM && t->n_pk + t->n_indexes > 0; }
 
+/* PostgreSQL enforces foreign keys by triggers, and psql looks for keys only where there are some. */
+static bool has_triggers(const struct kl_table *t) { return t->n_foreign_keys + t->n_children > 0; }
+
 static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     struct kl_table *t = o->table;
     struct kl__pg_size size = {-1, -1};
@@ -24,20 +27,23 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
     SET(r, COL(reltype, kl__pg_oid(o->partner)), COL(relam, table ? KL__OID_HEAP : 0),
         COL(relpages, KL_MIN((size.bytes + PAGE_BYTES - 1) / PAGE_BYTES, INT32_MAX)), COL(reltuples, size.rows),
         COL(relhasindex, has_index(t)), COL(relnatts, t->n_cols > 0 ? kl__pg_attnum(t, &t->cols[t->n_cols - 1]) : 0),
-        COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relrowsecurity, kl_table_has_row_security(t)),
-        COL(relreplident, table ? 'd' : 'n'));
+        COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relhastriggers, has_triggers(t)),
+        COL(relrowsecurity, kl_table_has_row_security(t)), COL(relreplident, table ? 'd' : 'n'));
     return KL_OK;
 }
 
 static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         ROW(r, COL(oid, o->oid), COL(relname, o->name), COL(relnamespace, o->schema->oid), COL(relowner, KL__OID_OWNER),
-            COL(relfilenode, o->letter == 'v' ? 0 : o->oid), COL(relpersistence, 'p'), COL(relkind, o->letter),
+            COL(relfilenode, o->letter == 'v' ? 0 : o->oid),
+            COL(relpersistence, o->schema == r->c->temporary ? 't' : 'p'), COL(relkind, o->letter),
             COL(relispopulated, true), COL(relreplident, 'n'));
         if (kl__pg_is_table(o)) {
             KL_TRY(set_table(r, o, err));
         } else if (o->letter == 'i') {
             SET(r, COL(relam, kl__pg_method_of(o)), COL(relnatts, o->n_cols));
+        } else {
+            SET(r, COL(relnatts, 3)); /* of a sequence, which cannot be selected from here */
         }
     }
     return KL_OK;
@@ -52,7 +58,10 @@ static void attribute_row(
         COL(atttypmod, t.modifier), COL(attbyval, s.by_value), COL(attalign, s.align), COL(attstorage, s.storage),
         COL(attislocal, true), COL(attcollation, s.collation));
     if (o->letter == 'r') {
-        SET(r, COL(attnotnull, !col->nullable || col->pk_pos > 0), COL(atthasdef, kl__pg_has_default(col)));
+        SET(r, COL(attnotnull, !col->nullable || col->pk_pos > 0), COL(atthasdef, kl__pg_has_default(col)),
+            COL(attidentity, !kl__pg_is_identity(col)                       ? 0
+                             : col->def.sequence.kind == KL_SEQUENCE_ALWAYS ? 'a'
+                                                                            : 'd'));
     }
 }
 
@@ -74,6 +83,33 @@ static enum kl_rc fill_attrdef(struct kl__pg_rows *r, struct kl_err *err) {
         kl__pg_write_default(r->c, o, &r->text);
         ROW(r, COL(oid, o->oid), COL(adrelid, o->relation->oid), COL(adnum, kl__pg_attnum(o->table, o->column)),
             COL(adbin, kl__pg_take_text(r)));
+    }
+    return KL_OK;
+}
+
+/* ---- sequences ---- */
+
+static enum kl_rc fill_sequence(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'S') {
+            const struct kl_sequence *s = &o->column->def.sequence;
+            ROW(r, COL(seqrelid, o->oid), COL(seqtypid, kl__pg_type_of(r->c, o->column).type->oid),
+                COL(seqstart, s->start), COL(seqincrement, s->step), COL(seqmax, kl_sequence_max(s, o->column->type)),
+                COL(seqmin, s->min), COL(seqcache, 1));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'S') {
+            const struct kl_sequence *s = &o->column->def.sequence;
+            ROW(r, COL(schemaname, o->schema->name), COL(sequencename, o->name), COL(sequenceowner, KL__PG_OWNER),
+                COL(data_type, kl__pg_type_of(r->c, o->column).type->oid), COL(start_value, s->start),
+                COL(min_value, s->min), COL(max_value, kl_sequence_max(s, o->column->type)), COL(increment_by, s->step),
+                COL(cycle, false), COL(cache_size, 1));
+        }
     }
     return KL_OK;
 }
@@ -106,6 +142,21 @@ static enum kl_rc fill_index(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+static void set_reference(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    static const char letters[] = {[KL_KEY_NO_ACTION] = 'a',
+        [KL_KEY_RESTRICT] = 'r',
+        [KL_KEY_CASCADE] = 'c',
+        [KL_KEY_SET_NULL] = 'n',
+        [KL_KEY_SET_DEFAULT] = 'd'};
+    const struct kl_reference *to = o->reference;
+    const struct kl_key_rules *rules = &to->key->rules;
+    SET(r, COL(condeferrable, rules->deferrable), COL(condeferred, rules->initially_deferred),
+        COL(convalidated, !rules->not_valid), COL(confrelid, o->partner->relation->oid),
+        COL(confupdtype, letters[rules->on_update]), COL(confdeltype, letters[rules->on_delete]),
+        COL(confmatchtype, rules->match_full ? 'f' : 's'),
+        COL(confkey, kl__pg_attnums(r, to->parent, to->parent_cols, o->n_cols)));
+}
+
 static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
         ROW(r, COL(oid, o->oid), COL(conname, o->name), COL(connamespace, o->schema->oid), COL(contype, o->letter),
@@ -115,6 +166,8 @@ static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
         if (o->letter == 'c') {
             kl__pg_write_condition(o->check->expr, &r->text);
             SET(r, COL(conbin, kl__pg_take_text(r)));
+        } else if (o->letter == 'f') {
+            set_reference(r, o);
         }
     }
     return KL_OK;
@@ -189,7 +242,7 @@ static enum kl_rc fill_rewrite(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- comments and dependencies ---- */
+/* ---- comments ---- */
 
 static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
@@ -206,65 +259,13 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* how: 'n' only CASCADE drops it with `on`, 'a' it goes with it, 'i' it is a part of it. */
-static void depends(
-    struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl__pg_object *on, int attnum, char how) {
-    static const uint32_t listed_in[KL__PG_KINDS] = {[KL__PG_SCHEMA] = 2615,
-        [KL__PG_CLASS] = 1259,
-        [KL__PG_TYPE] = 1247,
-        [KL__PG_CONSTRAINT] = 2606,
-        [KL__PG_DEFAULT] = 2604,
-        [KL__PG_POLICY] = 3256,
-        [KL__PG_RULE] = 2618};
-    ROW(r, COL(classid, listed_in[o->kind]), COL(objid, o->oid), COL(refclassid, listed_in[on->kind]),
-        COL(refobjid, on->oid), COL(refobjsubid, attnum), COL(deptype, how));
-}
-
-static void depends_on_columns(struct kl__pg_rows *r, const struct kl__pg_object *o, char how) {
-    for (size_t i = 0; i < o->n_cols; i++) {
-        depends(r, o, o->relation, kl__pg_attnum(o->table, &o->table->cols[o->cols[i]]), how);
-    }
-}
-
-static void dependencies_of(struct kl__pg_rows *r, const struct kl__pg_object *o) {
-    if (o->kind == KL__PG_DEFAULT) {
-        depends(r, o, o->relation, kl__pg_attnum(o->table, o->column), 'a');
-    } else if (o->kind == KL__PG_POLICY) {
-        depends(r, o, o->relation, 0, 'a');
-    } else if (o->kind == KL__PG_CONSTRAINT || (o->letter == 'i' && o->partner == NULL)) {
-        depends_on_columns(r, o, 'a');
-    } else if (o->letter == 'i') {
-        depends(r, o, o->partner, 0, 'i');
-    } else if (o->relation != NULL || o->element != NULL) {
-        depends(r, o, o->relation != NULL ? o->relation : o->element, 0, 'i');
-    } else {
-        depends(r, o, o->schema, 0, 'n');
-    }
-    if (o->kind == KL__PG_CONSTRAINT && o->letter == 'c') {
-        depends_on_columns(r, o, 'n');
-    }
-}
-
-static enum kl_rc fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
-    static const enum kl__pg_kind kinds[] = {
-        KL__PG_CLASS, KL__PG_TYPE, KL__PG_CONSTRAINT, KL__PG_DEFAULT, KL__PG_POLICY, KL__PG_RULE};
-    for (size_t i = 0; i < KL_LEN(kinds); i++) {
-        KL__PG_EACH(o, r->c, kinds[i]) {
-            if (kl__pg_is_made(o)) {
-                dependencies_of(r, o);
-            }
-        }
-    }
-    return KL_OK;
-}
-
 /* ---- lists by name ---- */
 
 static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         if (o->letter == 'r') {
             ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->name), COL(tableowner, KL__PG_OWNER),
-                COL(hasindexes, has_index(o->table)), COL(hasrules, false), COL(hastriggers, false),
+                COL(hasindexes, has_index(o->table)), COL(hasrules, false), COL(hastriggers, has_triggers(o->table)),
                 COL(rowsecurity, kl_table_has_row_security(o->table)));
         }
     }
@@ -320,9 +321,10 @@ static enum kl_rc fill_index_figures(struct kl__pg_rows *r, struct kl_err *err) 
 
 const struct kl__pg_filler kl__pg_of_tables[] = {{"pg_namespace", fill_namespace}, {"pg_class", fill_class},
     {"pg_attribute", fill_attribute}, {"pg_attrdef", fill_attrdef}, {"pg_index", fill_index},
-    {"pg_constraint", fill_constraint}, {"pg_policy", fill_policy}, {"pg_policies", fill_policies},
-    {"pg_rewrite", fill_rewrite}, {"pg_description", fill_description}, {"pg_depend", fill_depend},
-    {"pg_tables", fill_tables}, {"pg_views", fill_views}, {"pg_indexes", fill_indexes},
-    {"pg_stat_all_tables", fill_table_figures}, {"pg_stat_user_tables", fill_table_figures},
-    {"pg_statio_all_tables", fill_table_figures}, {"pg_statio_user_tables", fill_table_figures},
-    {"pg_stat_all_indexes", fill_index_figures}, {"pg_stat_user_indexes", fill_index_figures}, {NULL}};
+    {"pg_constraint", fill_constraint}, {"pg_sequence", fill_sequence}, {"pg_sequences", fill_sequences},
+    {"pg_policy", fill_policy}, {"pg_policies", fill_policies}, {"pg_rewrite", fill_rewrite},
+    {"pg_description", fill_description}, {"pg_depend", kl__pg_fill_depend}, {"pg_tables", fill_tables},
+    {"pg_views", fill_views}, {"pg_indexes", fill_indexes}, {"pg_stat_all_tables", fill_table_figures},
+    {"pg_stat_user_tables", fill_table_figures}, {"pg_statio_all_tables", fill_table_figures},
+    {"pg_statio_user_tables", fill_table_figures}, {"pg_stat_all_indexes", fill_index_figures},
+    {"pg_stat_user_indexes", fill_index_figures}, {NULL}};

@@ -28,7 +28,10 @@ struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type) {
     uint8_t id = type->builtin;
     int n = kl_pg_types[id].len;
     struct kl__pg_storage s = {.length = n, .by_value = n > 0 && n <= 8};
-    s.align = n == 1 || id == KL_PG_UUID || id == KL_PG_NAME ? 'c' : n == 2 ? 's' : n >= 8 ? 'd' : 'i';
+    s.align = n == 1 || n == -2 || id == KL_PG_UUID || id == KL_PG_NAME ? 'c'
+              : n == 2                                                  ? 's'
+              : n % 8 == 0 || id == KL_PG_RECORD                        ? 'd'
+                                                                        : 'i';
     s.storage = n != -1 || category_of(type) == 'A' ? 'p' : id == KL_PG_NUMERIC || id == KL_PG_INET ? 'm' : 'x';
     s.collation = id == KL_PG_NAME                                    ? KL__OID_C_COLLATION
                   : category_of(type) == 'S' || id == KL_PG_NODE_TREE ? KL__OID_DEFAULT_COLLATION

@@ -8,7 +8,7 @@ struct kl__pg_catalog *kl__pg_catalog_new(
     const struct kl_connection *connection = by->session->connection;
     struct kl__pg_catalog *c = kl_xcalloc(1, sizeof(*c));
     c->engine = by->engine;
-    c->cat = kl_catalog_acquire(by->catalog);
+    c->cat = kl_cat_without_temporary(kl_catalog_acquire(by->catalog), kl_session_temporary(by->session));
     c->session = by->session;
     c->until = until;
     kl_arena_init(&c->arena, by->engine->o.query_memory_bytes);
