@@ -402,7 +402,7 @@ const catalogue: Record<string, Provoked> = {
     await isolated({}, async (s) => {
       await s.root().all("CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY, v TEXT) " +
         "WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')");
-      await s.createUser('uma');
+      const uma = await s.createUser('uma'); // now: a login writes, which a damaged store may refuse
       for (let i = 0; i < 40; i++) {
         const noise = Array.from({ length: 2000 }, () => Math.random().toString(36).slice(2)).join('');
         await s.root().ok(`INSERT INTO e.t VALUES (${i}, '${noise}')`);
@@ -420,7 +420,7 @@ const catalogue: Record<string, Provoked> = {
       await s.start();
       const sql = 'SELECT count(v) FROM e.t';
       check('CORRUPT', await s.root().sql(sql), { sql, message: /^/ });
-      const reply = await (await s.login('uma')).sql(sql);
+      const reply = await uma.sql(sql);
       check('CORRUPT', reply, { sql, message: /^The server could not run this request \(request id [^ ]+\)$/ });
       assert.equal(reply.error!.details, undefined);
       await s.root().ok('SELECT 1');
