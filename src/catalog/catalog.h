@@ -95,8 +95,9 @@ struct kl_declared {
         KL_DECLARED_JSONB
     } name;
     bool has_modifier;
-    uint32_t
-        modifier; /* of TEXT: the most characters; of times: digits after the point; of a DECIMAL that asks for more digits than it gets: precision << 16 | scale */
+    /* Of TEXT: the most characters. Of times: digits after the point. Of a DECIMAL that asks for more digits than it
+     * gets: precision << 16 | scale. */
+    uint32_t modifier;
 };
 #define KL_DECLARED_LENGTH_MAX 10485760
 /* Makes a value of the column's type what assignment stores: times are rounded, blanks past the length cut. KL_E_TYPE:
@@ -434,7 +435,8 @@ enum kl_alter_op {
     KL_ALTER_DROP,
     KL_ALTER_RENAME,
     KL_ALTER_ACCESS,
-    KL_ALTER_TYPE, /* column, type: the caller has checked that every value casts. Key and index columns keep their type, but for `declared` */
+    /* column, type: the caller has checked that every value casts. Of key and index columns only `declared` changes. */
+    KL_ALTER_TYPE,
     KL_ALTER_SET_NOT_NULL,  /* column: the caller has checked that no row has NULL */
     KL_ALTER_DROP_NOT_NULL, /* column */
     KL_ALTER_SET_DEFAULT,   /* column, def */

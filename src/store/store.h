@@ -7,7 +7,7 @@
  *   pk         scope | table id u32 | encoded primary key          -> place of the live version: tag u8 1 | _seq i64 be
  *   idx        scope | index id u32 | encoded columns | _seq i64   -> empty: entry of a secondary index (ids of tables)
  *   idx        scope | index id u32 | encoded columns             -> _seq i64 be: entry of a unique index without NULLs
- *   idx        scope | table id u32 | ...                         -> files (file/file.h) and counters of a partition's rows
+ *   idx        scope | table id u32 | ...                         -> files (file/file.h), counters of SERIAL columns
  *   idx        scope | index id u32 | ...                         -> of a text index: engine/index/text.c
  *   seg        scope | table id u32 | last _seq i64               -> a segment of archived rows (cold/segment.c)
  *   dead       scope | table id u32 | _seq i64                    -> empty: an archived version replaced or deleted

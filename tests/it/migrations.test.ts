@@ -77,7 +77,8 @@ test('a key that is added, and a lock, give way to who writes meanwhile', async 
   await assert.rejects(a.rows('COMMIT'), state('40001'));
   await a.rows('ALTER TABLE locked ADD v VARCHAR(1), ADD PRIMARY KEY (id)');
   await assert.rejects(a.rows("INSERT INTO locked VALUES (2, 'ab')"), state('22001'));
-  await assert.rejects(a.rows('CREATE DATABASE shadow'), (e: { fields: { H: string } }) => /shadowDatabaseUrl/.test(e.fields.H));
+  const hinted = (e: { fields: { H: string } }) => /shadowDatabaseUrl/.test(e.fields.H);
+  await assert.rejects(a.rows('CREATE DATABASE shadow'), hinted);
   a.close();
 });
 
@@ -87,7 +88,9 @@ test('a temporary table is its connection\'s alone', async () => {
   await a.rows('CREATE TABLE same (n INT); INSERT INTO same VALUES (1); CREATE VIEW over AS SELECT n FROM same');
   assert.equal(await a.value('SELECT n FROM same'), '1');
   await a.rows('CREATE TEMPORARY TABLE same AS SELECT n + 1 AS n FROM same; CREATE INDEX ON same (n)');
-  for (const [c, name, n] of [[a, 'same', '2'], [a, 'pg_temp.same', '2'], [a, 'public.same', '1'], [a, 'over', '1'], [b, 'same', '1']] as const) {
+  for (const [c, name, n] of [
+    [a, 'same', '2'], [a, 'pg_temp.same', '2'], [a, 'public.same', '1'], [a, 'over', '1'], [b, 'same', '1'],
+  ] as const) {
     assert.equal(await c.value(`SELECT n FROM ${name}`), n, name);
   }
   const own = (await a.rows(listed)).flat().find((ns) => ns !== 'default')!;
@@ -103,7 +106,8 @@ test('a temporary table is its connection\'s alone', async () => {
   await a.rows('DISCARD TEMP');
   assert.equal(await a.value('SELECT n FROM same'), '1');
 
-  const cleanups = async () => Number(await server.root().value("SELECT count(*) FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'"));
+  const cleanups = async () => Number(await server.root().value(
+    "SELECT count(*) FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'"));
   await b.rows('CREATE TEMP TABLE left_behind AS SELECT 1 AS n');
   await crash();
   await eventually(async () => assert.equal(await cleanups(), 2));

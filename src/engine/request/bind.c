@@ -196,8 +196,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 
 static bool changes_definitions(const struct kl_plan *p) { return kl_plan_is_write(p) && !kl__is_dml(p); }
 
-/* Whether an earlier definition of the request may be what a statement lacks. A new one gives a name; one that alters or
- * drops gives other columns and types too. Inside a transaction any error can wait, as it takes all back. */
+/* Whether an earlier definition of the request may be what a statement lacks. A new one gives a name; one that alters
+ * or drops gives other columns and types too. Inside a transaction any error can wait, as it takes all back. */
 static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
     return inside || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
 }

@@ -1,4 +1,4 @@
-/* A statement that was taken apart (sql/command/pieces.c) is one to its client: it happens as a whole, and has one answer.
+/* A statement that was taken apart (sql/command/pieces.c) is one to its client: all or nothing, with one answer.
  *
  * Its pieces run one by one in the open transaction, or in one of their own that ends with the last of them. So does,
  * as a single piece, a statement that needs a transaction for its work. */

@@ -1,12 +1,12 @@
 /* The counters of SERIAL and identity columns, one for each partition (docs/adr/059).
  *
- * A counter lives in the leader's memory, outside of every transaction: so those who insert at the same time never meet,
+ * A counter lives in the leader's memory, outside of every transaction: those who insert at the same time never meet,
  * and an id that is not committed leaves a gap. Each commit that has drawn from it writes where it stands then:
  *
  *   idx   scope | table id u32 | 's' | column id u32   -> i64 le since_us of its sequence | i64 le value | u8 is taken
  *
  * The record lies in the partition's own range of keys: it is replicated, backed up, restored, dropped and erased with
- * the rows. Only the shard's writer puts it, so that a later one is never lower. Any thread, unless it says otherwise. */
+ * the rows. Only the shard's writer puts it, so that a later one is never lower. Any thread, unless noted. */
 #ifndef KL_ENGINE_SHARD_SEQUENCE_H
 #define KL_ENGINE_SHARD_SEQUENCE_H
 

@@ -9,7 +9,8 @@ struct kl_rel_name {
     struct kl_slice ns, name; /* ns may be empty. A database in front of it is this one, whatever its name */
     int position;
 };
-/* The stored name of the namespace that a relation is looked for in. ns: as written, or empty: then a temporary table of that name comes first. Those of other connections are in none. */
+/* The stored name of the namespace that a relation is looked for in. ns: as written, or empty: then a temporary
+ * table of that name comes first. Those of other connections are in none. */
 struct kl_slice kl_sql_namespace_of(
     const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns, struct kl_slice name);
 /* Finds a table; unqualified names are looked up in the session's namespace. KL_E_NOT_FOUND "Table

@@ -1,5 +1,5 @@
-/* Names: relations, columns, and what a result column is called. Names keep the spelling that they were given in quotes,
- * and are found in any. */
+/* Names: relations, columns, and what a result column is called. Names keep the spelling that they were given in
+ * quotes, and are found in any. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
 

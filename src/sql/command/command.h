@@ -10,7 +10,7 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
     struct kl_plan **ret, struct kl_err *err);
 
 /* The statements that this one is made of, to be run in one transaction: one for each operation of ALTER TABLE, and for
- * each name of DROP, TRUNCATE or LOCK. *ret_n 0: it runs as it is, and what is wrong with it is said when it is bound. */
+ * each name of DROP, TRUNCATE or LOCK. *ret_n 0: it runs as it is, and its faults are told when it is bound. */
 #define KL_SQL_PIECES_MAX 1000
 enum kl_rc kl_sql_pieces(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_slice **ret, size_t *ret_n, struct kl_err *err);

@@ -13,7 +13,8 @@ enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice nam
 }
 
 /* ---- ADD ---- */
-/* What rows written before the column existed will read: the default, evaluated now. One that is another for each row is written into each. */
+/* What rows written before the column existed will read: the default, evaluated now. One that is another for each
+ * row is written into each. */
 static enum kl_rc missing_value(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column_def *c, struct kl_val *ret) {
     const struct kl_column as_column = {.name = "", .type = c->type, .def = c->def};
@@ -313,7 +314,8 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
                      p->err, KL_E_EXEC, at, "Column '%.*s' is a PRIMARY KEY and cannot be nullable", KL_FMT(a->column));
 }
 
-/* USING column, cast to the new type or not; first to TEXT, or not. That is what happens without it, and no row is written. Any other expression goes into the plan. */
+/* USING column, cast to the new type or not; first to TEXT, or not. That is what happens without it, and no row is
+ * written. Any other expression goes into the plan. */
 static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, const struct kl_alter *a) {
     const struct kl_parser start = *p;
     struct kl_declared declared;

@@ -1,7 +1,8 @@
 /* A statement that does several things, as statements that do one each. Each is bound when those before it have run.
  *
  *     DROP TABLE a, b CASCADE                      DROP TABLE a CASCADE; DROP TABLE b CASCADE
- *     ALTER TABLE t DROP a, ADD b INT UNIQUE       ALTER TABLE t DROP a; ALTER TABLE t ADD b INT; ALTER TABLE t ADD UNIQUE (b)
+ *     ALTER TABLE t DROP a, ADD b INT UNIQUE       ALTER TABLE t DROP a; ALTER TABLE t ADD b INT;
+ *                                                  ALTER TABLE t ADD UNIQUE (b)
  *
  * Only tokens are looked at here, and nothing is judged. */
 #include "sql/command/parse.h"
