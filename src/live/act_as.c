@@ -12,6 +12,7 @@ enum kl_rc kl_live__act_as(struct kl_live_client *c, const struct kl_live_subscr
     struct kl_slice inner;
     *ret = kl_live__client_session(c);
     ret->client_ip = req->client_ip;
+    ret->ns = req->ns.len > 0 && req->ns.len <= UINT8_MAX ? req->ns : ret->ns;
     *ret_sql = req->sql;
     *ret_as = KL_SLICE_NONE;
     KL_TRY(kl_sql_check_params(req->sql, req->params.n, err));

@@ -81,9 +81,10 @@ void kl_live__map_deinit(struct kl_live__map *m); /* entries are not touched */
 struct kl_live__query {
     struct kl_plan *plan; /* counted; queries that differ only in literals share it */
     uint16_t n_vals, user_len, claims_len;
-    uint8_t role;
-    bool acts_for_all;
-    struct kl_val vals[]; /* then the texts that they borrow, then the user, then the claims */
+    uint8_t ns_len; /* 0: unqualified names are those of `default` */
+    uint8_t role : 7;
+    bool acts_for_all : 1;
+    struct kl_val vals[]; /* then the texts that they borrow, the user, the claims and the namespace */
 };
 /* A query that runs again as a whole; else changes are matched against it one by one. */
 static inline bool kl_live__query_is_rerun(const struct kl_live__query *q) { return q->plan->live == NULL; }

@@ -61,7 +61,7 @@ struct kl_live_client_ops {
      * kl_live_client_close. */
     void (*ready)(void *ctx);
 };
-/* Of the session only user, role and acts_for_all are used; unqualified names belong to the namespace `default`.
+/* Of the session only user, role and acts_for_all are used.
  * All calls for a client are made on its connection's loop. */
 struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops);
@@ -92,6 +92,7 @@ void kl_live_client_error(
 
 struct kl_live_subscribe {
     struct kl_slice id, sql;
+    struct kl_slice ns; /* of unqualified names; empty: `default` */
     bool snapshot;      /* options were given (even {}): send rows first */
     int64_t from;       /* -1: not given */
     int64_t last_rows;  /* -1: not given */

@@ -35,12 +35,13 @@ static bool needs_user(const struct kl_plan *p) {
 static struct kl_live__query *make_query(const struct kl_bound *b, const struct kl_session *session) {
     struct kl_slice user = needs_user(b->plan) ? session->user : KL_SLICE_NONE;
     struct kl_slice claims = uses_session(b->plan) ? session->claims : KL_SLICE_NONE;
+    struct kl_slice ns = kl_slice_eq_str(session->ns, "default") ? KL_SLICE_NONE : session->ns;
     size_t bytes = 0;
     for (size_t i = 0; i < b->n_vals; i++) {
         bytes += align_bytes(kl_val_borrowed(&b->vals[i]));
     }
     struct kl_live__query *q =
-        kl_xcalloc(1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len + claims.len);
+        kl_xcalloc(1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len + claims.len + ns.len);
     char *at = (char *)(q->vals + b->n_vals);
     for (size_t i = 0; i < b->n_vals; i++) {
         size_t len = kl_val_borrowed(&b->vals[i]);
@@ -56,12 +57,16 @@ static struct kl_live__query *make_query(const struct kl_bound *b, const struct 
     if (claims.len > 0) {
         memcpy(at + user.len, claims.ptr, claims.len);
     }
+    if (ns.len > 0) {
+        memcpy(at + user.len + claims.len, ns.ptr, ns.len);
+    }
+    q->ns_len = (uint8_t)ns.len;
     q->user_len = (uint16_t)user.len;
     q->claims_len = (uint16_t)claims.len;
     q->plan = b->plan;
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
-    q->role = (uint8_t)session->role;
+    q->role = session->role & 0x7f;
     q->acts_for_all = session->acts_for_all;
     return q;
 }
@@ -100,12 +105,22 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     return rc;
 }
 
+static const char *behind_values(const struct kl_live__query *q) {
+    const char *at = (const char *)(q->vals + q->n_vals);
+    for (size_t i = 0; i < q->n_vals; i++) {
+        at += align_bytes(kl_val_borrowed(&q->vals[i]));
+    }
+    return at;
+}
+
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err) {
+    struct kl_session as_before = *session;
+    as_before.ns = q->ns_len > 0 ? kl_slice(behind_values(q) + q->user_len + q->claims_len, q->ns_len) : session->ns;
     struct kl_buf text;
     kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
     kl_live__query_text(q, &text);
-    enum kl_rc rc = kl_live__query_bind(h, session, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
+    enum kl_rc rc = kl_live__query_bind(h, &as_before, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
     kl_buf_deinit(&text);
     return rc;
 }
@@ -113,14 +128,7 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
 /* ---- what it is ---- */
 
 struct kl_slice kl_live__query_user(const struct kl_live__query *q) {
-    const char *at = (const char *)(q->vals + q->n_vals);
-    if (q->user_len == 0) {
-        return KL_SLICE_NONE;
-    }
-    for (size_t i = 0; i < q->n_vals; i++) {
-        at += align_bytes(kl_val_borrowed(&q->vals[i]));
-    }
-    return kl_slice(at, q->user_len);
+    return q->user_len > 0 ? kl_slice(behind_values(q), q->user_len) : KL_SLICE_NONE;
 }
 
 static struct kl_slice query_claims(const struct kl_live__query *q) {
