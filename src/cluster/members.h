@@ -48,6 +48,9 @@ enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err);
 const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node); /* or NULL */
 bool kl_cluster_is_heard(const struct kl_cluster_member *m); /* it is connected, and not silent */
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* of its status */
+/* Since when this member leads, by kl_clock_mono_ms. 0: it does not, or has not heard a majority for
+ * KL_CLUSTER_SILENT_MS, so that another one may. */
+int64_t kl_cluster_led_since_ms(struct kl_cluster *c);
 struct kl_incarnation {
     uint32_t cluster; /* made when it was founded; a recovery keeps it */
     uint32_t number;  /* 1, and one more after each recovery; 0: this member is in no cluster yet */

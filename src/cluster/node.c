@@ -145,6 +145,7 @@ static void tell_role(struct kl_cluster *c) {
     }
     if (term && !c->told_term && kl__node_may_begin_lead(c, kl__now_ms())) {
         c->told_term = term;
+        c->led_since_ms = kl_clock_mono_ms();
         c->lead_from = c->given;
         c->ops->role(c->ctx, true, term);
     }

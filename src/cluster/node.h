@@ -187,6 +187,7 @@ struct kl_cluster {
     _Atomic uint64_t elections, unknown_commits; /* counted by this thread */
     struct kl_histogram commit_ns;               /* the same */
     _Atomic int64_t lease_ms;                    /* until then this member may answer reads from its own state */
+    _Atomic int64_t led_since_ms;                /* of kl_clock_mono_ms; 0: it does not lead */
     _Atomic uint64_t told_beside, heard_beside;
     pthread_mutex_t lock;
     bool closed;                   /* guarded by lock: nothing can be posted any more */

@@ -19,6 +19,7 @@ void kl__node_end_lead(struct kl_cluster *c) {
     if (c->told_term) {
         c->ops->role(c->ctx, false, c->told_term);
         c->told_term = 0;
+        c->led_since_ms = 0;
     }
     kl__node_decide(c, KL_E_COMMIT_UNKNOWN);
 }
