@@ -187,6 +187,7 @@ struct kl_net {
     struct kl_pool *scraper;               /* one thread, which writes what /metrics answers */
     struct kl_pool *provisions;            /* waits for accounts to be made: introduce.c */
     struct kl_net__ui ui;
+    struct kl_net__advisory *advisory;       /* pg_locks.c */
     struct kl_net__certificate *certificate; /* pg_tls.c; NULL: none */
     struct kl_net__pg_relay *relay;          /* pg_relay.c; NULL without a cluster */
     struct kl_limiter *prepares;             /* Parse messages: as many again as queries */

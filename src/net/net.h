@@ -22,7 +22,8 @@ struct kl_net_postgres {
     bool require_tls;               /* of other machines */
     uint32_t auth_timeout_s;
     uint32_t max_connections_per_user; /* 0: no limit */
-    int64_t statement_timeout_ms;      /* the engine's */
+    int64_t statement_timeout_ms;      /* the engine's, like the next two */
+    size_t max_params, max_sql_bytes;
 };
 struct kl_net_options {
     struct kl_engine *engine;

@@ -41,6 +41,8 @@ struct kl_net__pg {
     struct kl_task turn;
     struct kl_net__pg_login *logging_in; /* pg_login.c */
     struct kl_net__login *login;         /* NULL until it has logged in */
+    struct kl_net__pg_locks *locks;      /* pg_locks.c; NULL until it asks for one */
+    struct kl_net__pg_feeds *feeds;      /* pg_feeds.c; the same */
     /* its statement: pg_exec.c */
     struct kl_pg_request *request;
     void (*done)(struct kl_exec *x); /* the session's, as the next */
@@ -70,6 +72,22 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l);
 void kl_net__pg_login_free(struct kl_net__pg *c);
 /* Ends the session unless its login holds. */
 bool kl_net__pg_check_login(struct kl_net__pg *c);
+
+/* ==== pg_locks.c ==== */
+void kl_net__advisory_start(struct kl_net *n); /* just before the loops run */
+void kl_net__advisory_free(struct kl_net *n);
+void kl_net__pg_lock(void *ctx, struct kl_pg_locking *r);
+/* Ends the session if others may have its advisory locks by now. */
+bool kl_net__pg_locks_hold(struct kl_net__pg *c);
+void kl_net__pg_locks_renew(struct kl_net__pg *c); /* when it is time */
+void kl_net__pg_locks_free(struct kl_net__pg *c);
+
+/* ==== pg_feeds.c ==== */
+void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
+void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
+struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed);
+void kl_net__pg_feeds_look(struct kl_net__pg *c); /* asks the topics that nobody asks now */
+void kl_net__pg_feeds_free(struct kl_net__pg *c);
 
 /* ==== pg_exec.c ==== */
 void kl_net__pg_exec(void *ctx, struct kl_pg_request *r);

@@ -34,6 +34,8 @@ static void destroy(struct kl_net__pg *c) {
     kl_net__list_del(&c->link);
     atomic_fetch_sub_explicit(&n->n_postgres, 1, memory_order_relaxed);
     kl_pg_free(c->session);
+    kl_net__pg_feeds_free(c);
+    kl_net__pg_locks_free(c);
     kl_net__pg_login_free(c);
     kl_net__tls_free(c->tls);
     free(c->login);
@@ -157,7 +159,7 @@ static bool look_at(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
     } else if (!c->listed && now_ms - c->opened_ms > (int64_t)l->net->o.postgres.auth_timeout_s * 1000) {
         kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
     } else {
-        return l->phase != KL_NET_SERVING ||
+        return l->phase != KL_NET_SERVING || !kl_net__pg_locks_hold(c) || kl_pg_is_interrupted(c->session) ||
                (c->listed && (!kl_net__pg_check_login(c) || kl_pg_end_if_idle(c->session, now_us)));
     }
     return true;
@@ -169,6 +171,8 @@ void kl_net__pg_look(struct kl_net__loop *l) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
         next = at->next;
         kl_net__pg_relay_stop(c);
+        kl_net__pg_locks_renew(c);
+        kl_net__pg_feeds_look(c);
         if (look_at(c, now_ms, now_us)) {
             settle(c);
         }
@@ -194,13 +198,19 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .exec = kl_net__pg_exec,
         .catalog_version = catalog_version,
         .has_namespace = has_namespace,
-        .wake = wake};
+        .wake = wake,
+        .lock = kl_net__pg_lock,
+        .subscribe = kl_net__pg_subscribe,
+        .unsubscribe = kl_net__pg_unsubscribe,
+        .next_message = kl_net__pg_next_message};
     const struct kl_net_options *o = &c->loop->net->o;
     return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
         .ctx = c,
         .budget = o->budget,
         .max_message_bytes = o->max_body_bytes,
         .max_result_bytes = o->max_result_bytes,
+        .max_params = o->postgres.max_params,
+        .max_sql_bytes = o->postgres.max_sql_bytes,
         .statement_timeout_ms = o->postgres.statement_timeout_ms});
 }
 

@@ -122,7 +122,7 @@ static void start(struct kl_task *t) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_STOPS);
     }
     uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
-    if (!r->rolls_back && (!kl_net__pg_check_login(c) || r->x.cancelled)) {
+    if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_locks_hold(c) || r->x.cancelled)) {
         fail(c, kl_until_fail(KL_E_CANCELLED, &r->x.err));
     } else if (!is_within_rate(c)) {
         kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);

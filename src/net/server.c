@@ -385,6 +385,7 @@ bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0
 /* None runs on the caller's thread: the main one's stack is smaller than kl_thread_stacks says. */
 void kl_net_run(struct kl_net *n) {
     kl_net__pg_relay_start(n);
+    kl_net__advisory_start(n);
     for (unsigned i = 0; i < n->n_loops; i++) {
         KL_ASSERT(kl_loop_start(n->loops[i].loop) == KL_OK);
     }
@@ -531,6 +532,7 @@ void kl_net_free(struct kl_net *n) {
         return;
     }
     kl_net__pg_relay_free(n);
+    kl_net__advisory_free(n);
     kl_pool_free(n->scraper);
     kl_pool_free(n->provisions);
     for (unsigned i = 0; i < n->n_loops; i++) {

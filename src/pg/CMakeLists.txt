@@ -1,1 +1,1 @@
-kl_library(pg DEPS engine sql types base)
+kl_library(pg DEPS engine sql copy types base)

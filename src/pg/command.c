@@ -23,6 +23,18 @@ static const struct kl_wire__command commands[] = {
     {"execute", kl_wire__run_execute, .tag = "EXECUTE", .matches = kl_wire__is_execute,
         .describe = kl_wire__describe_execute},
     {"deallocate", kl_wire__run_deallocate, .tag = "DEALLOCATE"},
+    {"declare", kl_wire__run_declare, .tag = "DECLARE CURSOR", .query = kl_wire__query_of_declare},
+    {"fetch", kl_wire__run_fetch, .tag = "FETCH", .describe = kl_wire__describe_fetch},
+    {"move", kl_wire__run_move, .tag = "MOVE"},
+    {"close", kl_wire__run_close, .tag = "CLOSE CURSOR"},
+    {"copy", kl_wire__run_copy, .tag = "COPY", .matches = kl_wire__is_copy, .query = kl_wire__query_of_copy},
+    {"listen", kl_wire__run_listen, .tag = "LISTEN"},
+    {"unlisten", kl_wire__run_unlisten, .tag = "UNLISTEN"},
+    {"notify", kl_wire__run_notify, .tag = "NOTIFY"},
+    {"subscribe", kl_wire__run_subscribe, .tag = "SUBSCRIBE", .describe = kl_wire__describe_subscribe,
+        .query = kl_wire__query_of_subscribe},
+    {"select", kl_wire__run_call, .tag = "SELECT 1", .matches = kl_wire__is_call, .describe = kl_wire__describe_call,
+        .query = kl_wire__query_of_call},
 };
 
 const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql) {
@@ -53,11 +65,34 @@ enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *te
     return kl_wire__fail(s, "25P02", "current transaction is aborted, commands ignored until end of transaction block");
 }
 
-/* A command has no use for parameters; those that the client names are text where it leaves that open. */
+/* The parameters are those of the query inside, the columns are the command's own. */
+static void describe_own_columns(struct kl_pg *s) {
+    struct kl_wire__statement *st = s->statement;
+    struct kl_wire__words w = words_of(s, &st->text);
+    st->description = (struct kl_description){.params = st->description.params, .n_params = st->description.n_params};
+    if (s->rc == KL_OK && st->text.command->describe != NULL) {
+        s->rc = st->text.command->describe(&w, &st->arena, &st->description);
+    }
+}
+
+static void describe_around_query(struct kl_pg *s, struct kl_wire__statement *st) {
+    struct kl_wire__words w = words_of(s, &st->text);
+    struct kl_slice query;
+    if ((s->rc = st->text.command->query(&w, &st->arena, &query)) == KL_OK) {
+        kl_wire__then(s, describe_own_columns);
+        kl_wire__describe_inner(s, st, query);
+    }
+}
+
+/* Most commands have no use for parameters; those that the client names are text where it leaves that open. */
 void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
     const struct kl_wire__command *c = st->text.command;
     if (c == NULL && st->text.sql.len > 0) {
         kl_wire__describe(s, st);
+        return;
+    }
+    if (c != NULL && c->query != NULL && kl_sql_count_params(st->text.sql) > 0) {
+        describe_around_query(s, st);
         return;
     }
     for (size_t i = 0; i < st->description.n_params; i++) {
@@ -104,6 +139,10 @@ void kl_wire__send_rows(struct kl_pg *s) {
     struct kl_wire__portal *p = s->portal;
     struct kl_slice rows = kl_buf_view(&p->result.rows);
     size_t from = p->sent;
+    if (s->rc != KL_OK) { /* of a SUBSCRIBE */
+        p->result.has_rows = false;
+        return;
+    }
     if (s->request.x.cancelled && from > 0 && from < rows.len) {
         s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
         return;
@@ -121,6 +160,9 @@ void kl_wire__send_rows(struct kl_pg *s) {
         kl_wire__put_empty(s, 's');
     } else if (p->sent < rows.len) {
         kl_wire__then(s, kl_wire__send_rows);
+    } else if (p == s->live) {
+        kl_wire__then(s, kl_wire__send_rows);
+        kl_wire__more_rows(s, p);
     } else {
         complete(s, &p->result);
     }

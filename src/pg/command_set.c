@@ -173,6 +173,8 @@ static void discard_all(struct kl_pg *s) {
     }
     kl_wire__portals_close(s);
     kl_wire__statements_close(s);
+    kl_wire__unlisten(s, KL_SLICE_NONE);
+    kl_wire__unlock_session(s);
     s->rc = kl_settings_reset_all(s->connection.settings, kl_wire__err(s));
     if (s->rc == KL_OK) {
         apply(s, KL_S("role"), KL_SLICE_NONE, KL_SETTING_SESSION);

@@ -174,6 +174,7 @@ static void add_savepoint(struct kl_pg *s) {
         struct kl_wire__savepoint *top = kl_xcalloc(1, sizeof *top + s->savepoint.len + 1);
         top->below = s->transaction.savepoints;
         top->settings = kl_settings_mark(s->connection.settings);
+        top->serial = s->serial;
         memcpy(top->name, s->savepoint.ptr, s->savepoint.len);
         s->transaction.savepoints = top;
     }
@@ -200,6 +201,8 @@ static void return_to_savepoint(struct kl_pg *s) {
     if (at != NULL) {
         kl_wire__drop_savepoints(s, at);
         kl_settings_roll_back(s->connection.settings, at->settings);
+        kl_wire__portals_close_since(s, at->serial);
+        kl_wire__unlock_since(s, at->serial);
         s->transaction.block = KL_WIRE__BEGUN;
         s->transaction.spoiled = false;
     }

@@ -35,6 +35,13 @@ struct kl_wire__statement {
     uint64_t catalog_version, changes; /* when it was described last; changes: as in struct kl_pg */
 };
 
+/* What DECLARE has said of a portal, and where FETCH has left it. */
+struct kl_wire__cursor {
+    bool binary, no_scroll, holds;
+    int64_t position, n_rows;
+    uint32_t *offsets; /* of some of its rows; NULL: they are not counted yet */
+};
+
 /* A statement with its values, and then with its result. */
 struct kl_wire__portal {
     struct kl_arena arena;
@@ -45,12 +52,16 @@ struct kl_wire__portal {
     size_t n_params;
     bool has_run;
     struct kl_pg_result result;
-    size_t sent; /* bytes of result.rows */
+    size_t sent;     /* bytes of result.rows */
+    uint64_t serial; /* when it was opened */
+    struct kl_wire__cursor cursor;
+    void *state; /* of its command, from one step to the next */
 };
 
 struct kl_wire__savepoint {
     struct kl_wire__savepoint *below;
     size_t settings; /* their mark */
+    uint64_t serial; /* the session's, when it was set */
     char name[];
 };
 
@@ -62,6 +73,7 @@ struct kl_wire__transaction {
     bool read_committed;       /* since then */
     char id[40];               /* the engine's; empty: no statement has needed one yet */
     struct kl_wire__savepoint *savepoints;
+    uint64_t serial; /* the session's, when the one before ended */
 };
 
 /* What every statement needs of the settings. */
@@ -92,6 +104,7 @@ struct kl_pg {
     kl_wire__step *steps[12];
     size_t n_steps;
     bool waits, runs;
+    bool pauses;       /* the next step looks for messages of a feed, and has found none: not again in this run */
     unsigned requests; /* in this turn */
     /* bytes */
     struct kl_buf in, out;
@@ -114,7 +127,15 @@ struct kl_pg {
     struct kl_wire__portal *unnamed_portal, *spare_portal;
     uint64_t changes; /* rises when names may have come to mean something else to this session alone */
     struct kl_wire__transaction transaction;
+    uint64_t serial;              /* rises with each portal and lock, so that a rollback can tell which are newer */
+    struct kl_wire__locks *locks; /* NULL: it has never asked for one */
+    struct kl_wire__portal *live; /* whose rows are those of a SUBSCRIBE, and do not end; or NULL */
+    struct kl_map channels;       /* that it listens on */
     /* the message under way */
+    struct kl_wire__copy_in *copy_in;     /* or NULL */
+    bool reads_copy;                      /* its steps wait for the next CopyData */
+    bool is_granted;                      /* the lock that it has asked for */
+    char where[192];                      /* the error has happened; empty: in the statement as a whole */
     bool skips;                           /* everything up to Sync, after an error */
     bool is_last;                         /* no other statement follows in the implicit transaction */
     struct kl_wire__text text;            /* that an error is about */
@@ -182,6 +203,9 @@ void kl_wire__statement_close(struct kl_pg *s, struct kl_slice name);        /* 
 void kl_wire__statements_close(struct kl_pg *s);                             /* all that have a name */
 void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name);           /* the same */
 void kl_wire__portals_close(struct kl_pg *s);                                /* all but s->portal */
+void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial);         /* of those, the ones opened after it */
+void kl_wire__portals_end(struct kl_pg *s);                                  /* of those, all but cursors WITH HOLD */
+void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p);    /* its SUBSCRIBE, if it has one */
 /* One that no name finds. */
 struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s);
 void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p); /* accepts NULL */
@@ -194,6 +218,14 @@ bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st);
 /* Runs `sql`, which is copied, in a new s->helper. */
 void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql);
 void kl_wire__exec_end(struct kl_pg *s, bool commit); /* COMMIT or ROLLBACK of the engine's transaction */
+
+/* ==== locks.c: advisory locks. All may push steps; only the first can fail ==== */
+void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bool for_transaction); /* is_granted */
+bool kl_wire__unlock(struct kl_pg *s, struct kl_advisory_lock lock); /* false: the session does not hold it */
+void kl_wire__unlock_session(struct kl_pg *s);
+void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial); /* those of the transaction */
+void kl_wire__unlock_at_end(struct kl_pg *s);
+void kl_wire__locks_free(struct kl_wire__locks *k); /* accepts NULL */
 
 /* ==== transaction.c ==== */
 /* Ends the transaction, whichever it is. A rollback leaves s->rc at KL_OK. */
@@ -221,6 +253,43 @@ enum kl_rc kl_wire__syntax_error(struct kl_wire__words *w);
 enum kl_rc kl_wire__split(
     struct kl_pg *s, struct kl_slice sent, struct kl_arena *arena, struct kl_stmt_text **ret, size_t *ret_n);
 
+/* ==== inner.c: commands with a query inside ==== */
+/* The text before the first of `signs` that stands in no parentheses. That sign is not taken. */
+enum kl_rc kl_wire__take_until(struct kl_wire__words *w, const char *signs, struct kl_slice *ret);
+enum kl_rc kl_wire__take_string(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+struct kl_slice kl_wire__rest(const struct kl_wire__words *w);
+bool kl_wire__is_query(const struct kl_wire__words *w);
+void kl_wire__put_name(struct kl_buf *out, struct kl_slice name); /* in quotes */
+/* Moves the text into the arena. */
+enum kl_rc kl_wire__keep_text(struct kl_pg *s, struct kl_buf *text, struct kl_arena *arena, struct kl_slice *ret);
+/* A new s->helper, which borrows its text and values. */
+struct kl_wire__portal *kl_wire__inner_portal(
+    struct kl_pg *s, struct kl_slice sql, const struct kl_val *params, size_t n_params);
+void kl_wire__exec_inner(struct kl_pg *s, struct kl_wire__portal *p); /* in the session's transaction */
+void kl_wire__describe_inner(struct kl_pg *s, struct kl_wire__statement *st, struct kl_slice sql);
+struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset); /* a DataRow */
+void kl_wire__read_row(struct kl_reader *r, struct kl_slice row);             /* for kl_wire__read_field */
+/* The body of a DataRow again, with those fields in binary that `binary` names, unless it is NULL. Resets s->arena. */
+enum kl_rc kl_wire__put_fields(
+    struct kl_pg *s, const struct kl_pg_result *from, struct kl_slice row, const bool *binary, struct kl_buf *out);
+const bool *kl_wire__all_binary(struct kl_arena *arena, size_t n); /* NULL: no memory */
+bool kl_wire__has_stopped(struct kl_pg *s); /* by an error or a cancel request; s->rc says which */
+
+/* ==== events.c: live queries and topics ==== */
+#define KL_WIRE__CHANNEL_HINT                                                                                          \
+    "A channel is a table, a query, or for service accounts a topic: LISTEN \"app.todos\", "                           \
+    "LISTEN \"SELECT * FROM app.todos WHERE done\"."
+void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p); /* which becomes s->live */
+/* In place of the rows of s->live, which are all sent. Without any, the session pauses before its next step. */
+void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p);
+void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel);  /* which is in the arena of s->portal */
+void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel); /* ptr NULL: all */
+bool kl_wire__send_notifications(struct kl_pg *s);                /* false: there are none, or it is not idle */
+
+/* ==== copy_in.c; the rest of COPY is in copy.h ==== */
+void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body); /* while s->reads_copy */
+void kl_wire__copy_in_free(struct kl_pg *s);
+
 /* ==== command_*.c: statements that a session runs itself. Functions get the words behind the first ones ==== */
 struct kl_wire__command {
     const char *words; /* that it begins with */
@@ -230,6 +299,8 @@ struct kl_wire__command {
     bool (*matches)(struct kl_wire__words *w); /* false: the statement is the engine's; NULL: it always matches */
     /* Sets the columns, from the arena. NULL: it has no rows. */
     enum kl_rc (*describe)(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
+    /* The query whose parameters are the statement's. NULL: it has no use for any. */
+    enum kl_rc (*query)(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
     bool ends_failed; /* it runs in a transaction that has failed */
 };
 typedef void kl_wire__run_command(struct kl_wire__words *w, struct kl_wire__portal *p);
@@ -242,6 +313,17 @@ enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *are
 kl_wire__run_command kl_wire__run_prepare, kl_wire__run_execute, kl_wire__run_deallocate;
 bool kl_wire__is_execute(struct kl_wire__words *w);
 enum kl_rc kl_wire__describe_execute(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
+typedef enum kl_rc kl_wire__describe_command(
+    struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
+typedef enum kl_rc kl_wire__find_query(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+kl_wire__run_command kl_wire__run_declare, kl_wire__run_fetch, kl_wire__run_move, kl_wire__run_close, kl_wire__run_copy,
+    kl_wire__run_listen, kl_wire__run_unlisten, kl_wire__run_notify, kl_wire__run_subscribe, kl_wire__run_call;
+kl_wire__describe_command kl_wire__describe_fetch, kl_wire__describe_subscribe, kl_wire__describe_call;
+kl_wire__find_query kl_wire__query_of_declare, kl_wire__query_of_copy, kl_wire__query_of_subscribe,
+    kl_wire__query_of_call;
+bool kl_wire__is_copy(struct kl_wire__words *w);
+bool kl_wire__is_call(struct kl_wire__words *w);
+void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload); /* which stay while it runs */
 
 /* ==== command.c: who runs a statement ==== */
 const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql);

@@ -76,6 +76,7 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     if (e->position > 0) {
         put_field(out, 'P', kl_slice(position, (size_t)snprintf(position, sizeof position, "%d", e->position)));
     }
+    put_field(out, 'W', e->where);
     put_field(out, 's', e->schema);
     put_field(out, 't', e->table);
     put_field(out, 'c', e->column);
@@ -94,7 +95,9 @@ void kl_wire__put_error(struct kl_pg *s, const char *severity) {
     err->position = has_place ? err->position + (int)(s->text.sql.ptr - s->text.sent.ptr) : 0;
     kl_pg_error_of(err, s->rc, s->text.sent, &e);
     e.sqlstate = s->sqlstate != NULL ? s->sqlstate : e.sqlstate;
+    e.where = kl_slice_str(s->where);
     put_report(&s->out, 'E', severity, &e);
+    s->where[0] = '\0';
     kl_wire__flush(s);
     kl_err_clear(err);
     s->rc = KL_OK;
@@ -126,6 +129,7 @@ void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message) {
     kl_wire__flush(s);
     s->phase = KL_WIRE__ENDING;
     s->n_steps = 0;
+    s->reads_copy = false;
     s->request.x.cancelled = true;
 }
 

@@ -11,6 +11,7 @@
 
 #include "engine/jobs/connections.h"
 #include "engine/request/request.h"
+#include "pg/advisory.h"
 #include "pg/value.h"
 
 /* ---- a statement for the engine ---- */
@@ -55,6 +56,37 @@ void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out);
 /* Leaves r as if the engine had run it. False: the answer is damaged, or there is no memory for it. */
 bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes);
 
+/* ---- advisory locks ---- */
+struct kl_pg_locking {
+    struct kl_slice held; /* as in struct kl_advisory_claim, like the next two */
+    enum kl_advisory_wish wish;
+    struct kl_advisory_lock wanted;
+    int64_t lock_timeout_ms, statement_timeout_ms; /* 0: none */
+    const _Atomic bool *cancelled;
+    enum { /* out, unless it has wished nothing */
+        KL_PG_LOCK_GRANTED,
+        KL_PG_LOCK_BUSY,
+        KL_PG_LOCK_DEADLOCK,
+        KL_PG_LOCK_TIMEOUT,
+        KL_PG_LOCK_STATEMENT_TIMEOUT,
+        KL_PG_LOCK_CANCELLED,
+        KL_PG_LOCK_NO_LEADER,
+    } outcome;
+};
+
+/* ---- live queries and topics ---- */
+/* Queues of the messages that a WebSocket would get; those of a topic have "payloads", an array of texts. There are
+ * two, so that a suspended SUBSCRIBE holds up no notification. */
+enum kl_pg_feed { KL_PG_ROWS, KL_PG_NOTIFICATIONS, KL_PG_FEEDS };
+/* Borrowed for the call. Its first answer is a subscription_ack or an error. */
+struct kl_pg_subscription {
+    struct kl_slice id;
+    struct kl_slice topic; /* if there is one of this name, it is read in place of the query */
+    struct kl_slice sql, ns;
+    struct kl_params params;
+    bool snapshot;
+};
+
 /* ---- a session ---- */
 struct kl_pg;
 struct kl_pg_login {
@@ -74,13 +106,19 @@ struct kl_pg_ops {
     bool (*has_namespace)(void *ctx, struct kl_slice name);
     /* Something has ended after its call had returned: the owner calls kl_pg_run, and may free the session. */
     void (*wake)(void *ctx);
+    void (*lock)(void *ctx, struct kl_pg_locking *r); /* ends with kl_pg_locked */
+    void (*subscribe)(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
+    void (*unsubscribe)(void *ctx, enum kl_pg_feed feed, struct kl_slice id); /* id.ptr NULL: all, with their queue */
+    /* Good until the next call for that feed. Empty: there is none now, and kl_pg_wake tells of the next. */
+    struct kl_slice (*next_message)(void *ctx, enum kl_pg_feed feed);
 };
 struct kl_pg_options {
     const struct kl_pg_ops *ops;
     void *ctx;
     struct kl_budget *budget; /* pays for messages, statements and results after the login; or NULL */
     size_t max_message_bytes, max_result_bytes;
-    int64_t statement_timeout_ms; /* the server's; 0: none */
+    size_t max_params, max_sql_bytes; /* that the engine takes in one statement; 0: any number */
+    int64_t statement_timeout_ms;     /* the server's; 0: none */
 };
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o);
 void kl_pg_free(struct kl_pg *s); /* it does not wait; accepts NULL */
@@ -92,6 +130,11 @@ bool kl_pg_run(struct kl_pg *s);
 struct kl_slice kl_pg_output(const struct kl_pg *s); /* that is due; good until the next call of any other function */
 void kl_pg_sent(struct kl_pg *s, size_t bytes);
 bool kl_pg_waits(const struct kl_pg *s); /* for its owner */
+/* There is news for it. Like kl_pg_locked, this may end in ops->wake. */
+void kl_pg_wake(struct kl_pg *s);
+void kl_pg_locked(struct kl_pg *s);
+/* Its statement waits for messages and was cancelled, which it notices when it runs. */
+bool kl_pg_is_interrupted(const struct kl_pg *s);
 /* Whether it has been idle for longer than its own settings allow; then it ends. now_us: of kl_clock_wall_us. */
 bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us);
 

@@ -136,7 +136,15 @@ struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s) {
         p->result.rows.charge = &s->charge;
     }
     kl_wire__result_init(&p->result, &p->arena);
+    p->serial = ++s->serial;
     return p;
+}
+
+void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p) {
+    if (p == s->live) {
+        s->live = NULL;
+        s->o.ops->unsubscribe(s->o.ctx, KL_PG_ROWS, KL_SLICE_NONE);
+    }
 }
 
 /* One is kept, so that a statement that repeats allocates nothing. */
@@ -144,6 +152,7 @@ void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p) {
     if (p == NULL) {
         return;
     }
+    kl_wire__end_live(s, p);
     kl_wire__statement_unref(p->statement);
     if (s->spare_portal != NULL || p->result.rows.cap > SPARE_BYTES || s->phase != KL_WIRE__READY) {
         kl_buf_deinit(&p->result.rows);
@@ -190,14 +199,19 @@ void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name) {
     kl_wire__portal_free(s, p);
 }
 
-void kl_wire__portals_close(struct kl_pg *s) {
+static void close_portals(struct kl_pg *s, uint64_t serial, bool keeps_held) {
     struct kl_map_entry *e;
     for (size_t it = 0; s->portals.count > 0 && (e = kl_map_next(&s->portals, &it)) != NULL;) {
-        if (e->value != s->portal) {
-            kl_wire__portal_close(s, ((struct kl_wire__portal *)e->value)->name);
+        const struct kl_wire__portal *p = e->value;
+        if (p != s->portal && p->serial > serial && !(keeps_held && p->cursor.holds)) {
+            kl_wire__portal_close(s, p->name);
         }
     }
-    if (s->unnamed_portal != s->portal) {
+    if (s->unnamed_portal != NULL && s->unnamed_portal != s->portal && s->unnamed_portal->serial > serial) {
         kl_wire__portal_close(s, KL_SLICE_NONE);
     }
 }
+
+void kl_wire__portals_close(struct kl_pg *s) { close_portals(s, 0, false); }
+void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial) { close_portals(s, serial, false); }
+void kl_wire__portals_end(struct kl_pg *s) { close_portals(s, 0, true); }

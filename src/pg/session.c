@@ -46,6 +46,9 @@ void kl_pg_free(struct kl_pg *s) {
     kl_wire__statement_unref(s->unnamed_statement);
     kl_wire__statement_unref(s->statement);
     kl_wire__drop_savepoints(s, NULL);
+    kl_wire__copy_in_free(s);
+    kl_wire__locks_free(s->locks);
+    kl_map_deinit(&s->channels);
     kl_map_deinit(&s->portals);
     kl_map_deinit(&s->statements);
     kl_arena_deinit(&s->arena);
@@ -145,6 +148,8 @@ static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
         kl_pg_end(s, NULL, NULL);
     } else if (s->phase != KL_WIRE__READY) {
         kl_wire__authenticate(s, body);
+    } else if (s->reads_copy) {
+        kl_wire__copy_message(s, type, body);
     } else if (type == 'S') {
         kl_wire__ready(s);
     } else if (s->skips || type == 'd' || type == 'c' || type == 'f') {
@@ -223,20 +228,21 @@ static bool go_on(struct kl_pg *s) {
         s->out_at = s->out_due = 0;
         kl_pg_end(s, NULL, NULL);
     }
-    if (s->waits || s->phase == KL_WIRE__OVER) {
+    if (s->waits || s->phase == KL_WIRE__OVER || (s->pauses && s->phase == KL_WIRE__READY)) {
         return false;
     }
     if (s->phase != KL_WIRE__ENDING && s->out.len - s->out_at >= KL_WIRE__OUTPUT_BYTES) {
         kl_wire__flush(s);
         return false;
     }
-    if (s->n_steps > 0) {
+    if (s->n_steps > 0 && !s->reads_copy) {
         s->steps[--s->n_steps](s);
     } else if (s->phase == KL_WIRE__ENDING) {
         kl_wire__then(s, be_over);
+        kl_wire__then(s, kl_wire__unlock_at_end);
         kl_wire__roll_back(s);
     } else {
-        return take_message(s);
+        return take_message(s) || kl_wire__send_notifications(s);
     }
     return true;
 }
@@ -244,6 +250,7 @@ static bool go_on(struct kl_pg *s) {
 bool kl_pg_run(struct kl_pg *s) {
     KL_ASSERT(!s->runs);
     s->runs = true;
+    s->pauses = false;
     s->requests = 0;
     while (s->requests < TURN_REQUESTS && go_on(s)) {
     }

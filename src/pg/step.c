@@ -16,10 +16,16 @@ void kl_wire__wait(struct kl_pg *s) {
 void kl_wire__resume(struct kl_pg *s) {
     KL_ASSERT(s->waits);
     s->waits = false;
+    kl_pg_wake(s);
+}
+
+void kl_pg_wake(struct kl_pg *s) {
     if (!s->runs) {
         s->o.ops->wake(s->o.ctx);
     }
 }
+
+bool kl_pg_is_interrupted(const struct kl_pg *s) { return s->pauses && s->request.x.cancelled; }
 
 bool kl_pg_waits(const struct kl_pg *s) { return s->waits; }
 

@@ -21,10 +21,13 @@ void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *
 }
 
 /* Keeps the engine's id: after a COMMIT that has failed early there is still something to roll back. */
-static void end_block(struct kl_pg *s) {
+static void end_block(struct kl_pg *s, bool has_committed) {
     struct kl_wire__transaction *t = &s->transaction;
     kl_wire__drop_savepoints(s, NULL);
-    kl_wire__portals_close(s);
+    kl_wire__portals_close_since(s, has_committed ? s->serial : t->serial);
+    kl_wire__portals_end(s);
+    kl_wire__unlock_since(s, 0);
+    t->serial = s->serial;
     t->block = KL_WIRE__IDLE;
     t->spoiled = t->has_run = false;
 }
@@ -33,7 +36,7 @@ static void committed(struct kl_pg *s) {
     if (s->rc == KL_OK) {
         kl_settings_commit(s->connection.settings);
     }
-    end_block(s);
+    end_block(s, s->rc == KL_OK);
 }
 
 void kl_wire__commit(struct kl_pg *s) {
@@ -55,7 +58,7 @@ static void rolled_back(struct kl_pg *s) {
     s->sqlstate = NULL;
     s->transaction.id[0] = '\0';
     kl_settings_roll_back(s->connection.settings, 0);
-    end_block(s);
+    end_block(s, false);
 }
 
 void kl_wire__roll_back(struct kl_pg *s) {

@@ -29,7 +29,7 @@ enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes
 /* The fields of an ErrorResponse. Slices borrow from the kl_err; those that are not known are empty. */
 struct kl_pg_error {
     const char *sqlstate;
-    struct kl_slice message, detail, hint, schema, table, column, constraint;
+    struct kl_slice message, detail, hint, schema, table, column, constraint, where;
     int position; /* in characters of the text, from 1; 0: not known */
 };
 /* sql: the text that err->position counts in; may be empty. */

@@ -1,6 +1,6 @@
 /* Any bytes as a client of PostgreSQL's protocol, against an owner that lets everybody in and a stand-in for the engine
  * whose requests go through the codec of a cluster's relay. No crash and no leak; what the server says is whole
- * messages; no transaction is left open; and it says the same however the bytes are cut and whenever work ends.
+ * messages; no transaction or lock is left; and it says the same however the bytes are cut and whenever work ends.
  *
  * The first byte chooses where the rest begins: bit 0, after a login; bit 1, SCRAM in place of a password. */
 #include "pg/pg.h"
@@ -15,11 +15,16 @@ struct owner {
     bool scram, later, in_transaction;
     struct kl_pg_request *pending;
     struct kl_buf said;
+    struct kl_advisory *table;
+    uint64_t claims;
+    bool holds_locks;
+    struct kl_buf queues[KL_PG_FEEDS]; /* messages, each with its length in front */
+    size_t queues_at[KL_PG_FEEDS];
 };
 
 static bool has(struct kl_slice sql, const char *part) { return memmem(sql.ptr, sql.len, part, strlen(part)) != NULL; }
 
-/* A text with SELECT has three rows, one with "fail" fails, and one with INSERT needs a transaction. */
+/* A text with SELECT has three rows, or with CAST one; one with "fail" fails, and one with INSERT needs a transaction. */
 static void run_engine(struct owner *o, struct kl_pg_request *r) {
     static const struct kl_sink_col cols[] = {{.name = {"n", 1}, .type.id = KL_T_INT}};
     static const struct kl_type params[] = {{.id = KL_T_INT}, {.id = KL_T_TEXT}};
@@ -41,7 +46,7 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
     snprintf(r->result->tag, KL_PG_TAG_MAX, "SELECT 3");
     if (x->rc == KL_OK && has(sql, "SELECT")) {
         x->rc = x->sink->begin(x->sink, cols, 1, &x->err);
-        for (int i = 0; i < 3 && x->rc == KL_OK; i++) {
+        for (int i = has(sql, "CAST") ? 2 : 0; i < 3 && x->rc == KL_OK; i++) {
             x->rc = x->sink->row(x->sink, &(struct kl_val){.type = KL_T_INT, .i = i}, &x->err);
         }
     }
@@ -81,6 +86,49 @@ static void log_in(void *ctx, const struct kl_pg_login *l) {
     kl_pg_accept(o->session, &(struct kl_session){.user = KL_S("alice"), .role = KL_ROLE_USER});
 }
 
+static void lock(void *ctx, struct kl_pg_locking *r) {
+    struct owner *o = ctx;
+    struct kl_advisory_claim claim = {KL_S("alice"), 1, ++o->claims, r->held, r->wish, r->wanted};
+    KL_ASSERT(kl_advisory_decide(o->table, &claim, 1, 0) == KL_ADVISORY_GRANTED);
+    o->holds_locks = r->held.len > 0 || r->wish != KL_ADVISORY_NOTHING;
+    r->outcome = KL_PG_LOCK_GRANTED;
+    kl_pg_locked(o->session);
+}
+
+static void queue(struct owner *o, enum kl_pg_feed feed, struct kl_slice id, const char *rest) {
+    struct kl_buf json = {0};
+    kl_buf_puts(&json, "{\"subscription_id\":");
+    kl_json_str(&json, id);
+    kl_buf_printf(&json, ",%s}", rest);
+    kl_buf_lstr(&o->queues[feed], kl_buf_view(&json));
+    kl_buf_deinit(&json);
+}
+
+/* A change comes before the acknowledgement, so that its place among the answers is certain. A SUBSCRIBE ends. */
+static void subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
+    queue(ctx, feed, u->id, "\"change_type\":\"update\",\"rows\":[{\"_seq\":\"2\"}],\"old_values\":[{}]");
+    queue(ctx, feed, u->id,
+        feed == KL_PG_ROWS || has(u->sql, "fail") ? "\"type\":\"error\",\"message\":\"it fails\""
+                                                  : "\"type\":\"subscription_ack\",\"payloads\":[\"a\"]");
+}
+
+static void unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id) {
+    struct owner *o = ctx;
+    o->queues_at[feed] = o->queues[feed].len;
+}
+
+static struct kl_slice next_message(void *ctx, enum kl_pg_feed feed) {
+    struct owner *o = ctx;
+    struct kl_reader r;
+    if (o->queues_at[feed] == o->queues[feed].len) {
+        return KL_SLICE_NONE;
+    }
+    kl_reader_init(&r, kl_slice_from(kl_buf_view(&o->queues[feed]), o->queues_at[feed]));
+    struct kl_slice message = kl_read_lstr(&r);
+    o->queues_at[feed] = (size_t)(r.ptr - o->queues[feed].data);
+    return message;
+}
+
 static bool start_tls(void *ctx) { return false; }
 static void cancel(void *ctx, int32_t id, uint32_t key) {}
 static uint64_t catalog_version(void *ctx) { return 1; }
@@ -103,9 +151,9 @@ static void settle(struct owner *o) {
 }
 
 static struct kl_buf converse(uint8_t mode, struct kl_slice in, size_t step) {
-    static const struct kl_pg_ops ops = {
-        start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace, wake};
-    struct owner o = {.scram = (mode & 3) == 2, .later = step == 1};
+    static const struct kl_pg_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace,
+        wake, lock, subscribe, unsubscribe, next_message};
+    struct owner o = {.scram = (mode & 3) == 2, .later = step == 1, .table = kl_advisory_new()};
     o.session = kl_pg_new(
         &(struct kl_pg_options){.ops = &ops, .ctx = &o, .max_message_bytes = 1 << 16, .max_result_bytes = 1 << 16});
     if (mode & 1) {
@@ -117,8 +165,11 @@ static struct kl_buf converse(uint8_t mode, struct kl_slice in, size_t step) {
     }
     kl_pg_end(o.session, NULL, NULL);
     settle(&o);
-    KL_ASSERT(kl_pg_is_over(o.session) && !o.in_transaction);
+    KL_ASSERT(kl_pg_is_over(o.session) && !o.in_transaction && !o.holds_locks);
     kl_pg_free(o.session);
+    kl_advisory_free(o.table);
+    kl_buf_deinit(&o.queues[KL_PG_ROWS]);
+    kl_buf_deinit(&o.queues[KL_PG_NOTIFICATIONS]);
     return o.said;
 }
 
@@ -144,6 +195,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     }
     kl_buf_deinit(&whole);
     kl_buf_deinit(&cut);
+    struct kl_advisory_claim claim;
+    if (kl_advisory_claim_decode(in, &claim)) {
+        struct kl_advisory *table = kl_advisory_new();
+        kl_advisory_decide(table, &claim, 2, 1);
+        kl_advisory_free(table);
+    }
     struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16);
     if (relayed != NULL) {
         (void)kl_pg_answer_decode(&relayed->request, in);

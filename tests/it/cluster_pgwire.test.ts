@@ -5,7 +5,7 @@ import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.
 import { scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
-import { ENDLESS, Wire, bind, describe, execute, int32, parse, run, sync } from './lib/wire.js';
+import { ENDLESS, Wire, bind, brief, copyData, copyDone, describe, execute, int32, parse, run, sync } from './lib/wire.js';
 
 const insert = (id: number) => `INSERT INTO t VALUES (${id}, 0)`;
 const ids = async (wire: Wire) => (await wire.rows('SELECT id FROM t ORDER BY id')).flat().join();
@@ -77,6 +77,44 @@ test('a cancel request at a third server ends a statement that runs at the leade
   assert.deepEqual(await answer, ['E 57014', 'Z E']);
   wire.close();
   await eventually(async () => assert.deepEqual(await leader.root().rows('SELECT 1 FROM system.transactions'), []));
+});
+
+test('COPY, cursors and LISTEN work at a follower', async () => {
+  await findRoles();
+  const [wire, other] = await Promise.all(followers.map(connect));
+  await wire.rows('CREATE TABLE copied (id INT PRIMARY KEY); CREATE TOPIC default.news');
+  await other.rows('LISTEN "default.news"; LISTEN "copied WHERE id = 4999"');
+  const lines = copyData(Array.from({ length: 5000 }, (_, i) => `${i}\n`).join(''));
+  assert.equal((await wire.ask('COPY copied FROM STDIN', lines, copyData('1\n'), copyDone))[1], 'E 23505');
+  assert.equal((await wire.ask('COPY copied FROM STDIN', lines, copyDone))[1], 'C COPY 5000');
+  assert.match(brief((await other.until('A'))[0]), /^A copied WHERE id = 4999 {"change":"insert"/);
+  await wire.rows("NOTIFY \"default.news\", 'hello'");
+  assert.equal(brief((await other.until('A'))[0]), 'A default.news hello');
+  await wire.rows('BEGIN; DELETE FROM copied WHERE id > 1; DECLARE c CURSOR FOR SELECT id FROM copied ORDER BY id');
+  assert.deepEqual(await wire.rows('FETCH ALL c'), [['0'], ['1']]);
+  assert.deepEqual((await wire.ask('COPY copied TO STDOUT; ROLLBACK')).slice(-3), ['C COPY 2', 'C ROLLBACK', 'Z I']);
+  [wire, other].forEach((w) => w.close());
+});
+
+test('an advisory lock has one holder among all servers, whichever of them goes', async () => {
+  const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
+  const tries = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
+  await holder.rows('SELECT pg_advisory_lock(1)');
+  await atLeader.rows('SELECT pg_advisory_lock(2)');
+  assert.deepEqual([await tries(atLeader, 1), await tries(other, 1), await tries(other, 2), await tries(other, 3), await tries(holder, 3)],
+    ['f', 'f', 'f', 't', 't']);
+  process.kill(leader.pid, 'SIGSTOP');
+  try {
+    await other.rows('SELECT pg_advisory_lock(2)');
+  } finally {
+    process.kill(leader.pid, 'SIGCONT');
+  }
+  await assert.rejects(atLeader.rows('SELECT 1'), /57P01|08006/);
+  const isFree = (await tries(other, 1)) === 't'; // only if the election took longer than a lease
+  assert.equal(await holder.rows('SELECT 1').then(() => 'holds', () => 'ended'), isFree ? 'ended' : 'holds');
+  [holder, other].forEach((w) => w.close());
+  await untilWhole(nodes);
+  await findRoles();
 });
 
 test('a new leader costs the open transactions, whole, and no connection', async () => {

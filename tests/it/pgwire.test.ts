@@ -1,15 +1,13 @@
 // PostgreSQL's protocol, message by message: the same conversations with PostgreSQL and with KalamDB have to give the
 // same answers.
 import assert from 'node:assert/strict';
-import { after, before, describe as suite, test } from 'node:test';
-import { Postgres } from './lib/pg.js';
+import { after, before, test } from 'node:test';
+import { type Turn, besidePostgres } from './lib/converse.js';
 import { Server } from './lib/server.js';
 import {
-  Wire, bind, brief, close, describe, execute, fieldsOf, flush, int16, int32, message, parse, query, run, sync, text,
+  Wire, bind, close, describe, execute, fieldsOf, flush, int16, int32, message, parse, query, run, sync, text,
 } from './lib/wire.js';
 
-// A text is a simple Query; a list ends with its Sync. What ends with Flush names the letter of its last answer.
-type Turn = string | Buffer[] | { send: Buffer[]; until: string };
 const ids = 'SELECT id FROM t ORDER BY id';
 const insert = (id: number) => `INSERT INTO t VALUES (${id}, 'x')`;
 
@@ -89,20 +87,6 @@ const conversations: Record<string, Turn[]> = {
     [bind([], 'ids'), execute(), sync]],
 };
 
-async function converse(wire: Wire, turns: Turn[]): Promise<string[]> {
-  const said = [];
-  await wire.rows('DROP TABLE IF EXISTS t');
-  await wire.rows("CREATE TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')");
-  for (const [i, turn] of turns.entries()) {
-    const { send, until } = typeof turn === 'string' ? { send: [query(turn)], until: 'Z' }
-      : Array.isArray(turn) ? { send: turn, until: 'Z' } : turn;
-    wire.send(...send);
-    said.push(`${typeof turn === 'string' ? turn : i}: ${(await wire.until(until)).map(brief).join(' | ')}`);
-  }
-  wire.close();
-  return said;
-}
-
 let server: Server;
 before(async () => {
   server = await Server.start();
@@ -110,19 +94,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-suite('beside PostgreSQL', { skip: Postgres.missing() }, () => {
-  let postgres: Postgres;
-  before(async () => void (postgres = await Postgres.start()));
-  after(() => postgres.stop());
-
-  for (const [name, turns] of Object.entries(conversations)) {
-    test(name, async () => {
-      const parameters = { TimeZone: 'UTC', database: 'postgres' };
-      const theirs = await converse(await Wire.connect(postgres.socket, { user: 'postgres', parameters }), turns);
-      assert.deepEqual(await converse(await Wire.connect(server, { user: 'admin', parameters }), turns), theirs);
-    });
-  }
-});
+besidePostgres(() => server, conversations);
 
 test('the position of an error counts characters of the whole text', async () => {
   const wire = await Wire.connect(server, { user: 'admin' });

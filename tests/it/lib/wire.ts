@@ -42,6 +42,9 @@ export const execute = (portal = '', rows = 0) => message('E', text(portal), int
 export const close = (kind: 'S' | 'P', name = '') => message('C', Buffer.from(kind), text(name));
 export const sync = message('S');
 export const flush = message('H');
+export const copyData = (data: string | Buffer) => message('d', Buffer.from(data));
+export const copyDone = message('c');
+export const copyFail = (why: string) => message('f', text(why));
 /** Parse, Bind and Execute of the unnamed statement. */
 export const run = (sql: string, ...values: Value[]) => Buffer.concat([parse(sql), bind(values), execute()]);
 
@@ -78,6 +81,8 @@ export function brief(m: Message): string {
     case 'C': case 'Z': case 'S': return `${m.letter} ${m.body.toString().replace(/\0$/, '').replace('\0', '=')}`;
     case 'E': case 'N': // drivers look for one routine of PostgreSQL's
       return `${m.letter} ${fieldsOf(m).C}${fieldsOf(m).R === 'RevalidateCachedQuery' ? ' prepare again' : ''}`;
+    case 'd': case 'G': case 'H': return `${m.letter} ${shown(m.body)}`;
+    case 'A': return `A ${m.body.toString('utf8', 4).split('\0').slice(0, 2).join(' ')}`;
     case 'R': return `R ${m.body.readInt32BE(0)}`;
     case 't': return `t ${Array.from({ length: m.body.readInt16BE(0) }, (_, i) => m.body.readInt32BE(2 + 4 * i))}`;
     default: return m.letter;

@@ -1,0 +1,274 @@
+/* What SUBSCRIBE and LISTEN of a PostgreSQL connection read. Each feed is a client of live queries, with its bounded
+ * queue and all its rules. Messages of topics join the same queue.
+ *
+ * A topic is read without a group, from its end: one request for each partition, which is opened again while the queue
+ * has room. So a slow client misses only what the topic's retention has removed meanwhile. */
+#include "net/pg.h"
+
+#include <stdlib.h>
+
+#define PARTITIONS_MAX KL_TOPIC_PARTITIONS_MAX /* that a connection listens on */
+#define BATCH_BYTES ((size_t)16 << 10)
+#define BATCH_MESSAGES 256
+
+struct partition {
+    struct listener *listener;
+    struct kl_topic_request request;
+    struct kl_buf payloads; /* the pool's while it asks */
+    bool asks, has_begun;
+};
+
+struct listener {
+    struct listener *next;
+    struct kl_net__pg *c; /* NULL: it has ended, and is freed when no request is open */
+    struct kl_net__loop *loop;
+    char *topic, *user;
+    struct kl_session session;
+    _Atomic bool cancelled;
+    size_t n, n_asking, n_begun;
+    struct partition partitions[];
+};
+
+struct kl_net__pg_feeds {
+    struct kl_live_client *clients[KL_PG_FEEDS];
+    struct kl_frame *taken[KL_PG_FEEDS]; /* that the session reads */
+    struct listener *listeners;
+    size_t n_partitions;
+};
+
+/* ---- topics ---- */
+
+static void free_if_unused(struct listener *l) {
+    if (l->c == NULL && l->n_asking == 0) {
+        free(l->topic);
+        free(l->user);
+        free(l);
+    }
+}
+
+/* topic.ptr NULL: all. */
+static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice topic) {
+    for (struct listener **at = &f->listeners, *l; (l = *at) != NULL;) {
+        if (topic.ptr != NULL && !kl_slice_eq_str(topic, l->topic)) {
+            at = &l->next;
+            continue;
+        }
+        *at = l->next;
+        f->n_partitions -= l->n;
+        l->c = NULL;
+        l->cancelled = true;
+        for (size_t i = 0; i < l->n; i++) {
+            kl_engine_topic_cancelled(&l->partitions[i].request);
+        }
+        free_if_unused(l);
+    }
+}
+
+static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_err *err) {
+    struct kl_buf *out = &((struct partition *)ctx)->payloads;
+    if (!m->exhausted) {
+        kl_buf_puts(out, out->len > 0 ? "," : "");
+        kl_json_str(out, m->payload);
+    }
+    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a message is too large for a notification") : KL_OK;
+}
+
+static void ask(struct partition *p) {
+    struct listener *l = p->listener;
+    if (!p->asks && (!p->has_begun || kl_live_client_has_room(l->c->feeds->clients[KL_PG_NOTIFICATIONS]))) {
+        p->asks = true;
+        p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
+        l->n_asking++;
+        kl_net__loop_hold(l->loop);
+        kl_engine_topic(l->loop->engine, &p->request);
+    }
+}
+
+static void queue_message(const struct listener *l, const char *type, struct kl_slice payloads) {
+    struct kl_buf json = {0};
+    kl_buf_printf(&json, "{\"type\":\"%s\",\"subscription_id\":", type);
+    kl_json_str(&json, kl_slice_str(l->topic));
+    kl_buf_printf(&json, ",\"payloads\":[%.*s]}", KL_FMT(payloads));
+    kl_live_client_send(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_buf_view(&json));
+    kl_buf_deinit(&json);
+}
+
+/* After an error that may pass, the door's next look asks again. */
+static void take_messages(struct kl_topic_request *x) {
+    struct partition *p = x->ctx;
+    struct listener *l = p->listener;
+    struct kl_net__loop *loop = l->loop;
+    p->asks = false;
+    if (l->c != NULL && x->rc == KL_OK) {
+        if (!p->has_begun && ++l->n_begun == l->n) {
+            queue_message(l, "subscription_ack", KL_S(""));
+        }
+        if (p->payloads.len > 0) {
+            queue_message(l, "topic_messages", kl_buf_view(&p->payloads));
+        }
+        p->has_begun = true;
+    } else if (l->c != NULL && !kl_rc_retryable(x->rc)) {
+        kl_live_client_error(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->topic),
+            x->rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED"
+            : x->rc == KL_E_NOT_FOUND       ? "NOT_FOUND"
+                                            : "INTERNAL_ERROR",
+            kl_slice_str(x->err.msg));
+        end_listeners(l->c->feeds, kl_slice_str(l->topic));
+    }
+    kl_buf_deinit(&p->payloads);
+    if (l->c != NULL && x->rc == KL_OK) {
+        ask(p);
+    }
+    l->n_asking--;
+    free_if_unused(l);
+    kl_net__loop_release(loop);
+}
+
+void kl_net__pg_feeds_look(struct kl_net__pg *c) {
+    for (struct listener *l = c->feeds != NULL ? c->feeds->listeners : NULL; l != NULL; l = l->next) {
+        for (size_t i = 0; i < l->n && l->n_asking < l->n; i++) {
+            ask(&l->partitions[i]);
+        }
+    }
+}
+
+/* 0: it is no topic, or none that this user may know of. */
+static uint32_t count_partitions(const struct kl_net__pg *c, struct kl_slice name) {
+    const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
+    struct kl_err ignored;
+    if (dot == NULL || kl_auth_may((enum kl_role)c->login->grant.role, KL_MAY_CONSUME, &ignored) != KL_OK) {
+        return 0;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->loop->net->o.engine));
+    struct kl_slice ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
+    const struct kl_topic *topic = kl_cat_topic(cat, ns, kl_slice_from(name, ns.len + 1));
+    uint32_t n = topic != NULL ? topic->options.partitions : 0;
+    kl_cat_release(cat);
+    return n;
+}
+
+static void add_listener(struct kl_net__pg *c, struct kl_slice topic, size_t n) {
+    struct listener *l = kl_xcalloc(1, sizeof *l + n * sizeof l->partitions[0]);
+    l->next = c->feeds->listeners;
+    l->c = c;
+    l->loop = c->loop;
+    l->topic = kl_xprintf("%.*s", KL_FMT(topic));
+    l->user = kl_xprintf("%.*s", KL_FMT(kl_net__login_user(c->login)));
+    l->session.user = l->session.actor = kl_slice_str(l->user);
+    l->session.role = l->session.actor_role = (enum kl_role)c->login->grant.role;
+    l->n = n;
+    for (size_t i = 0; i < n; i++) {
+        l->partitions[i].listener = l;
+        l->partitions[i].request = (struct kl_topic_request){.what = KL_TOPIC_DO_CONSUME,
+            .session = &l->session,
+            .topic = kl_slice_str(l->topic),
+            .partition = (int)i,
+            .start = KL_START_LATEST,
+            .limit = BATCH_MESSAGES,
+            .max_bytes = BATCH_BYTES,
+            .cancelled = &l->cancelled,
+            .visit = put_payload,
+            .done = take_messages,
+            .ctx = &l->partitions[i]};
+    }
+    c->feeds->listeners = l;
+    c->feeds->n_partitions += n;
+    kl_net__pg_feeds_look(c);
+}
+
+/* ---- for the session ---- */
+
+static void on_ready(void *ctx) {
+    struct kl_net__pg *c = ctx;
+    kl_net__pg_check_login(c);
+    kl_pg_wake(c->session);
+}
+
+static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed feed) {
+    const struct kl_grant *grant = &c->login->grant;
+    c->feeds = c->feeds != NULL ? c->feeds : kl_xcalloc(1, sizeof *c->feeds);
+    if (c->feeds->clients[feed] == NULL) {
+        const struct kl_session who = {.user = kl_net__login_user(c->login),
+            .role = (enum kl_role)grant->role,
+            .acts_for_all = grant->acts_for_all};
+        c->feeds->clients[feed] = kl_live_client_new(
+            c->loop->net->o.live, c->loop->loop, &who, &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
+        kl_live_client_set_session(c->feeds->clients[feed], grant->session, kl_net__login_claims(c->login));
+    }
+    return c->feeds->clients[feed];
+}
+
+void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
+    struct kl_net__pg *c = ctx;
+    const struct kl_net *n = c->loop->net;
+    struct kl_live_client *client = client_of(c, feed);
+    uint32_t partitions = count_partitions(c, u->topic);
+    if (!kl_net__pg_check_login(c)) {
+        return;
+    }
+    if (n->o.max_queries_per_sec > 0 &&
+        !kl_limiter_take(n->queries, kl_net__login_user(c->login), kl_clock_mono_ns())) {
+        kl_live_client_error(client, u->id, "RATE_LIMIT_EXCEEDED", KL_S("Too many queries per second: try again"));
+    } else if (c->feeds->n_partitions + partitions > PARTITIONS_MAX) {
+        kl_live_client_error(
+            client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("A connection listens on at most 1024 partitions"));
+    } else if (partitions > 0) {
+        add_listener(c, u->topic, partitions);
+    } else {
+        kl_live_subscribe(client, &(struct kl_live_subscribe){.id = u->id,
+                                      .sql = u->sql,
+                                      .ns = u->ns,
+                                      .snapshot = u->snapshot,
+                                      .from = -1,
+                                      .last_rows = -1,
+                                      .batch_size = -1,
+                                      .params = u->params,
+                                      .client_ip = kl_slice_str(c->ip_text)});
+    }
+}
+
+static void give_back(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {
+    if (f->taken[feed] != NULL) {
+        kl_live_client_sent(f->clients[feed], kl_frame_json(f->taken[feed]).len);
+        kl_frame_unref(f->taken[feed]);
+        f->taken[feed] = NULL;
+    }
+}
+
+void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id) {
+    struct kl_net__pg_feeds *f = ((struct kl_net__pg *)ctx)->feeds;
+    if (f == NULL || f->clients[feed] == NULL) {
+        return;
+    }
+    if (feed == KL_PG_NOTIFICATIONS) {
+        end_listeners(f, id);
+    }
+    if (id.ptr != NULL) {
+        kl_live_unsubscribe(f->clients[feed], id);
+        return;
+    }
+    give_back(f, feed);
+    kl_live_client_close(f->clients[feed]);
+    f->clients[feed] = NULL;
+}
+
+struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
+    struct kl_net__pg *c = ctx;
+    struct kl_net__pg_feeds *f = c->feeds;
+    give_back(f, feed);
+    if (kl_live_client_overrun(f->clients[feed])) {
+        kl_pg_end(c->session, "53200", "terminating connection: a message of a live query could not be kept");
+        return KL_SLICE_NONE;
+    }
+    if ((f->taken[feed] = kl_live_client_take(f->clients[feed])) == NULL) {
+        kl_net__pg_feeds_look(c);
+        return KL_SLICE_NONE;
+    }
+    return kl_frame_json(f->taken[feed]);
+}
+
+void kl_net__pg_feeds_free(struct kl_net__pg *c) {
+    kl_net__pg_unsubscribe(c, KL_PG_ROWS, KL_SLICE_NONE);
+    kl_net__pg_unsubscribe(c, KL_PG_NOTIFICATIONS, KL_SLICE_NONE);
+    free(c->feeds);
+}

@@ -1,0 +1,245 @@
+/* The advisory locks of PostgreSQL connections on their way to the table that decides (pg/advisory.h): this server's, or
+ * in a cluster the leader's. A connection has one claim under way at a time.
+ *
+ *     advisory/claim   a claim of pg/advisory.c; the answer is one byte, an enum kl_advisory_answer */
+#include "cluster/bulk.h"
+#include "cluster/members.h"
+#include "net/pg.h"
+
+#include <stdlib.h>
+
+#define WAIT_MS 20 /* between two claims of one who waits, at most */
+#define RENEW_MS 1000
+#define ASK_MS 1500
+#define THREADS 8
+
+struct kl_net__advisory {
+    struct kl_advisory *table;
+    struct kl_pool *pool; /* asks the leader; NULL: there is no cluster */
+};
+
+struct kl_net__pg_locks {
+    struct kl_net__pg *c;
+    struct kl_advisory_claim claim; /* the pool's while it is under way */
+    struct kl_buf held;
+    struct kl_pg_locking *request; /* of the session; NULL: there is none */
+    bool is_busy;                  /* a claim is under way, or `later` is posted */
+    bool is_renewal;               /* that claim is older than the request */
+    bool is_lost;
+    int64_t began_ms;           /* the request */
+    int64_t sent_ms, leased_ms; /* when the last claim was sent; the last that was taken */
+    uint16_t leader;
+    enum kl_advisory_answer answer;
+    struct kl_turn turn;
+    struct kl_delayed later;
+};
+
+/* ---- where it is decided ---- */
+
+static enum kl_advisory_answer decide(const struct kl_net *n, const struct kl_advisory_claim *claim) {
+    struct kl_cluster *cluster = kl_engine_cluster(n->o.engine);
+    int64_t since_ms = cluster != NULL ? kl_cluster_led_since_ms(cluster) : 0;
+    return cluster != NULL && since_ms == 0
+               ? KL_ADVISORY_UNHEARD
+               : kl_advisory_decide(n->advisory->table, claim, kl_clock_mono_ms(), since_ms);
+}
+
+static enum kl_rc answer_claim(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_advisory_claim claim;
+    if (!kl_advisory_claim_decode(question, &claim)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "a message of another server cannot be read");
+    }
+    kl_buf_u8(answer, (uint8_t)decide(ctx, &claim));
+    return KL_OK;
+}
+
+/* ---- a claim ---- */
+
+static void take_answer(struct kl_net__pg_locks *k);
+
+static void come_back(struct kl_task *t) { take_answer(KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task)); }
+
+static void ask_leader(struct kl_task *t) {
+    struct kl_net__pg_locks *k = KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task);
+    struct kl_net__loop *l = k->c->loop;
+    struct kl_buf text = {0}, answer = {0};
+    struct kl_err ignored;
+    kl_advisory_claim_encode(&k->claim, &text);
+    const struct kl_until until = {.deadline_ns = (k->sent_ms + ASK_MS) * 1000000};
+    const struct kl_peer_question q = {k->leader, "advisory/claim", kl_buf_view(&text), &until};
+    if (kl_peer_ask(kl_engine_cluster(l->net->o.engine), &q, &answer, &ignored) == KL_OK && answer.len == 1 &&
+        (uint8_t)answer.data[0] <= KL_ADVISORY_EARLY) {
+        k->answer = (enum kl_advisory_answer)answer.data[0];
+    }
+    kl_buf_deinit(&text);
+    kl_buf_deinit(&answer);
+    t->run = come_back;
+    kl_loop_post(l->loop, t);
+}
+
+/* 0: this server, or none that is heard. */
+static uint16_t other_leader(const struct kl_net *n) {
+    struct kl_cluster_state s;
+    if (n->advisory->pool == NULL) {
+        return 0;
+    }
+    kl_cluster_state(kl_engine_cluster(n->o.engine), &s);
+    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
+    return leader != NULL && leader != &s.members[0] && kl_cluster_is_heard(leader) ? leader->node : 0;
+}
+
+/* What the session holds and wants; without a request, what it held last. */
+static void send_claim(struct kl_net__pg_locks *k) {
+    const struct kl_net *n = k->c->loop->net;
+    const struct kl_pg_locking *r = k->request;
+    if (r != NULL) {
+        kl_buf_clear(&k->held);
+        kl_buf_slice(&k->held, r->held);
+        k->claim.wanted = r->wanted;
+    }
+    k->claim.wish = r != NULL ? r->wish : KL_ADVISORY_NOTHING;
+    k->claim.held = kl_buf_view(&k->held);
+    k->claim.number++;
+    k->is_renewal = r == NULL;
+    k->sent_ms = kl_clock_mono_ms();
+    k->leader = other_leader(n);
+    k->answer = k->leader == 0 ? decide(n, &k->claim) : KL_ADVISORY_UNHEARD;
+    k->turn = (struct kl_turn){.task.run = ask_leader, .owner = kl_slice_hash(k->claim.scope)};
+    if (k->leader == 0 || kl_pool_post_turn(n->advisory->pool, &k->turn) != KL_OK) {
+        take_answer(k);
+    }
+}
+
+static void claim_again(struct kl_task *t) { send_claim(KL_CONTAINER_OF(t, struct kl_net__pg_locks, later.task)); }
+
+static void start_claims(struct kl_net__pg_locks *k) {
+    if (!k->is_busy) {
+        k->is_busy = true;
+        kl_net__loop_hold(k->c->loop);
+        send_claim(k);
+    }
+}
+
+/* The connection may be gone after it. */
+static void end_claims(struct kl_net__pg_locks *k) {
+    struct kl_net__loop *l = k->c->loop;
+    bool is_awaited = k->request != NULL;
+    k->is_busy = false;
+    k->request = NULL;
+    if (is_awaited) {
+        kl_pg_locked(k->c->session);
+    }
+    kl_net__loop_release(l);
+}
+
+/* False: it goes on waiting. */
+static bool gives_up(struct kl_net__pg_locks *k, int64_t now_ms) {
+    struct kl_pg_locking *r = k->request;
+    const struct kl_net__loop *l = k->c->loop;
+    int64_t waited_ms = now_ms - k->began_ms;
+    if (l->phase != KL_NET_SERVING) {
+        kl_pg_end(k->c->session, "57P01", KL_NET__PG_STOPS);
+    }
+    if (*r->cancelled || !kl_net__pg_locks_hold(k->c)) {
+        r->outcome = KL_PG_LOCK_CANCELLED;
+    } else if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms && r->wish == KL_ADVISORY_WAIT) {
+        r->outcome = KL_PG_LOCK_TIMEOUT;
+    } else if (r->statement_timeout_ms > 0 && waited_ms >= r->statement_timeout_ms) {
+        r->outcome = KL_PG_LOCK_STATEMENT_TIMEOUT;
+    } else if (k->answer == KL_ADVISORY_UNHEARD &&
+               now_ms - KL_MAX(k->began_ms, k->leased_ms) > l->net->o.leader_timeout_ms) {
+        r->outcome = KL_PG_LOCK_NO_LEADER;
+    } else {
+        return false;
+    }
+    return true;
+}
+
+/* A release that was not heard is not repeated: the next renewal says the same, or the lease ends. */
+static void take_answer(struct kl_net__pg_locks *k) {
+    struct kl_pg_locking *r = k->request;
+    int64_t now_ms = kl_clock_mono_ms();
+    k->is_lost |= k->answer == KL_ADVISORY_LOST;
+    k->leased_ms = k->answer > KL_ADVISORY_LOST ? k->sent_ms : k->leased_ms;
+    if (r != NULL && k->is_renewal) {
+        send_claim(k);
+    } else if (r == NULL || r->wish == KL_ADVISORY_NOTHING) {
+        end_claims(k);
+    } else if (k->answer == KL_ADVISORY_GRANTED) {
+        kl_buf_append(&k->held, &r->wanted, sizeof r->wanted);
+        r->outcome = KL_PG_LOCK_GRANTED;
+        end_claims(k);
+    } else if (k->answer == KL_ADVISORY_DEADLOCK || (k->answer == KL_ADVISORY_BUSY && r->wish == KL_ADVISORY_TRY)) {
+        r->outcome = k->answer == KL_ADVISORY_BUSY ? KL_PG_LOCK_BUSY : KL_PG_LOCK_DEADLOCK;
+        end_claims(k);
+    } else if (gives_up(k, now_ms)) {
+        r->wish = KL_ADVISORY_NOTHING; /* it leaves its place among those that wait */
+        send_claim(k);
+    } else {
+        kl_loop_post_later(k->c->loop->loop, &k->later, KL_MIN(1 + (now_ms - k->began_ms) / 4, WAIT_MS));
+    }
+}
+
+/* ---- for the door ---- */
+
+/* Administrators share their locks, so that their migrations take turns. No user has an empty name. */
+void kl_net__pg_lock(void *ctx, struct kl_pg_locking *r) {
+    struct kl_net__pg *c = ctx;
+    if (c->locks == NULL) {
+        bool is_admin = kl_role_is_admin((enum kl_role)c->login->grant.role);
+        c->locks = kl_xmalloc(sizeof *c->locks);
+        *c->locks = (struct kl_net__pg_locks){
+            .c = c, .claim.scope = is_admin ? KL_S("") : kl_net__login_user(c->login), .later.task.run = claim_again};
+        kl_random_bytes(&c->locks->claim.holder, sizeof c->locks->claim.holder);
+    }
+    c->locks->request = r;
+    c->locks->began_ms = kl_clock_mono_ms();
+    start_claims(c->locks);
+}
+
+static bool is_leased(const struct kl_net__pg *c) {
+    return c->locks != NULL && c->locks->held.len > 0 && c->loop->net->advisory->pool != NULL;
+}
+
+bool kl_net__pg_locks_hold(struct kl_net__pg *c) {
+    if (is_leased(c) && (c->locks->is_lost || kl_clock_mono_ms() - c->locks->leased_ms > KL_ADVISORY_LEASE_MS)) {
+        kl_pg_end(c->session, "57P01",
+            "terminating connection: its advisory locks could not be renewed at the cluster's leader");
+        return false;
+    }
+    return true;
+}
+
+void kl_net__pg_locks_renew(struct kl_net__pg *c) {
+    if (is_leased(c) && !kl_pg_is_over(c->session) && kl_clock_mono_ms() - c->locks->leased_ms >= RENEW_MS) {
+        start_claims(c->locks);
+    }
+}
+
+/* Only a loop that has stopped leaves a claim under way. */
+void kl_net__pg_locks_free(struct kl_net__pg *c) {
+    if (c->locks != NULL && !c->locks->is_busy) {
+        kl_buf_deinit(&c->locks->held);
+        free(c->locks);
+    }
+}
+
+void kl_net__advisory_start(struct kl_net *n) {
+    struct kl_cluster *cluster = kl_engine_cluster(n->o.engine);
+    n->advisory = kl_xcalloc(1, sizeof *n->advisory);
+    n->advisory->table = kl_advisory_new();
+    if (cluster != NULL) {
+        n->advisory->pool = kl_pool_new(&(struct kl_pool_options){
+            .name = "advisory", .threads = THREADS, .share = THREADS / 2, .capacity = n->o.max_connections});
+        kl_peer_serve(cluster, &(struct kl_peer_source){.kind = "advisory", .answer = answer_claim, .ctx = n});
+    }
+}
+
+void kl_net__advisory_free(struct kl_net *n) {
+    if (n->advisory != NULL) {
+        kl_pool_free(n->advisory->pool);
+        kl_advisory_free(n->advisory->table);
+        free(n->advisory);
+    }
+}

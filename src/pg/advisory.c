@@ -1,0 +1,226 @@
+/* See advisory.h. A claim between servers, with little-endian integers:
+ *
+ *     u8 format 1 | LEB128 length, scope | u64 holder | u64 number | u8 wish | 10 wanted | 10 for each that is held */
+#include "pg/advisory.h"
+
+#include "base/map.h"
+
+#include <pthread.h>
+#include <stdlib.h>
+
+#define FORMAT 1
+#define LOCK_BYTES sizeof(struct kl_advisory_lock)
+#define SWEEP_MS 200
+
+struct holder {
+    struct holder *next; /* of the scope */
+    uint64_t id, number;
+    int64_t heard_ms;
+    struct kl_advisory_lock *held; /* sorted */
+    size_t n_held;
+    struct kl_advisory_lock wanted;
+    uint64_t ticket;        /* its place among those that wait; 0: it does not */
+    uint64_t seen_by;       /* the ticket whose search for a deadlock has come here */
+    struct holder *to_look; /* list of that search */
+};
+
+struct kl_advisory {
+    pthread_mutex_t lock; /* guards the rest */
+    struct kl_map scopes; /* -> its first struct holder */
+    uint64_t tickets;
+    int64_t led_since_ms, swept_ms;
+};
+
+void kl_advisory_claim_encode(const struct kl_advisory_claim *c, struct kl_buf *out) {
+    kl_buf_u8(out, FORMAT);
+    kl_buf_lstr(out, c->scope);
+    kl_buf_le64(out, c->holder);
+    kl_buf_le64(out, c->number);
+    kl_buf_u8(out, (uint8_t)c->wish);
+    kl_buf_append(out, &c->wanted, LOCK_BYTES);
+    kl_buf_slice(out, c->held);
+}
+
+bool kl_advisory_claim_decode(struct kl_slice bytes, struct kl_advisory_claim *ret) {
+    struct kl_reader r;
+    kl_reader_init(&r, bytes);
+    bool known = kl_read_u8(&r) == FORMAT;
+    ret->scope = kl_read_lstr(&r);
+    ret->holder = kl_read_le64(&r);
+    ret->number = kl_read_le64(&r);
+    ret->wish = (enum kl_advisory_wish)kl_read_u8(&r);
+    struct kl_slice wanted = kl_read_bytes(&r, LOCK_BYTES);
+    if (!known || r.failed || ret->wish > KL_ADVISORY_WAIT) {
+        return false;
+    }
+    memcpy(&ret->wanted, wanted.ptr, LOCK_BYTES);
+    ret->held = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+    return ret->held.len % LOCK_BYTES == 0 && ret->held.len <= KL_ADVISORY_LOCKS_MAX * LOCK_BYTES;
+}
+
+/* ---- conflicts ---- */
+
+static int compare_locks(const void *a, const void *b) { return memcmp(a, b, LOCK_BYTES); }
+
+static bool holds(const struct holder *h, struct kl_advisory_lock l, bool shared) {
+    l.shared = shared;
+    return h->n_held > 0 && bsearch(&l, h->held, h->n_held, LOCK_BYTES, compare_locks) != NULL;
+}
+
+static bool holds_against(const struct holder *h, struct kl_advisory_lock l) {
+    return holds(h, l, false) || (!l.shared && holds(h, l, true));
+}
+
+/* An earlier waiter goes first, unless `me` holds the key already: that waiter may be waiting for `me`. */
+static bool is_in_the_way(const struct holder *other, const struct holder *me) {
+    struct kl_advisory_lock l = me->wanted;
+    if (other == me || holds_against(other, l)) {
+        return other != me;
+    }
+    bool is_earlier = other->ticket != 0 && (me->ticket == 0 || other->ticket < me->ticket);
+    return is_earlier && memcmp(&other->wanted, &l, offsetof(struct kl_advisory_lock, shared)) == 0 &&
+           !(other->wanted.shared && l.shared) && !holds(me, l, false) && !holds(me, l, true);
+}
+
+/* A circle can only be closed by the one who begins to wait. */
+static bool closes_circle(struct holder *all, struct holder *me) {
+    me->to_look = NULL;
+    for (struct holder *waiter = me; waiter != NULL; waiter = waiter->to_look) {
+        if (is_in_the_way(me, waiter)) {
+            return true;
+        }
+        for (struct holder *h = all; h != NULL; h = h->next) {
+            if (h != me && h->ticket != 0 && h->seen_by != me->ticket && is_in_the_way(h, waiter)) {
+                h->seen_by = me->ticket;
+                h->to_look = waiter->to_look;
+                waiter->to_look = h;
+            }
+        }
+    }
+    return false;
+}
+
+/* ---- claims ---- */
+
+/* A holder may give up locks. It may name one that the table does not know only while a new leader is learning. */
+static bool keep_held(struct holder *all, struct holder *me, struct kl_slice claimed, bool learns) {
+    size_t n = claimed.len / LOCK_BYTES;
+    struct kl_advisory_lock *held = kl_xcalloc(n + 1, LOCK_BYTES); /* with room for the one that it wants */
+    bool is_right = true;
+    for (size_t i = 0; i < n && is_right; i++) {
+        memcpy(&held[i], claimed.ptr + i * LOCK_BYTES, LOCK_BYTES);
+        bool is_known = holds(me, held[i], held[i].shared);
+        is_right = is_known || learns;
+        for (const struct holder *h = all; h != NULL && is_right && !is_known; h = h->next) {
+            is_right = h == me || !holds_against(h, held[i]);
+        }
+    }
+    qsort(held, n, LOCK_BYTES, compare_locks);
+    free(me->held);
+    me->held = held;
+    me->n_held = is_right ? n : 0;
+    return is_right;
+}
+
+static enum kl_advisory_answer grant(struct kl_advisory *t, struct holder *all, struct holder *me, bool waits) {
+    const struct holder *h = all;
+    while (h != NULL && !is_in_the_way(h, me)) {
+        h = h->next;
+    }
+    if (h == NULL) {
+        me->held[me->n_held++] = me->wanted;
+        qsort(me->held, me->n_held, LOCK_BYTES, compare_locks);
+        return KL_ADVISORY_GRANTED;
+    }
+    if (waits && me->ticket == 0) {
+        me->ticket = ++t->tickets;
+        return closes_circle(all, me) ? KL_ADVISORY_DEADLOCK : KL_ADVISORY_BUSY;
+    }
+    return KL_ADVISORY_BUSY;
+}
+
+static enum kl_advisory_answer take_claim(
+    struct kl_advisory *t, struct holder *all, struct holder *me, const struct kl_advisory_claim *c, bool learns) {
+    bool waits = c->wish == KL_ADVISORY_WAIT;
+    me->ticket = waits && compare_locks(&me->wanted, &c->wanted) == 0 ? me->ticket : 0;
+    me->wanted = c->wanted;
+    enum kl_advisory_answer answer = !keep_held(all, me, c->held, learns) ? KL_ADVISORY_LOST
+                                     : c->wish == KL_ADVISORY_NOTHING     ? KL_ADVISORY_GRANTED
+                                     : learns                             ? KL_ADVISORY_EARLY
+                                                                          : grant(t, all, me, waits);
+    me->ticket = answer == KL_ADVISORY_BUSY ? me->ticket : 0;
+    return answer;
+}
+
+/* Those that neither hold nor wait, and those last heard before `heard_ms`. Returns the first of the others. */
+static struct holder *forget_holders(struct holder *first, int64_t heard_ms) {
+    for (struct holder **at = &first, *h; (h = *at) != NULL;) {
+        if (h->heard_ms < heard_ms || (h->n_held == 0 && h->ticket == 0)) {
+            *at = h->next;
+            free(h->held);
+            free(h);
+        } else {
+            at = &h->next;
+        }
+    }
+    return first;
+}
+
+static void sweep(struct kl_advisory *t, int64_t heard_ms) {
+    struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&t->scopes, &it)) != NULL;) {
+        if ((e->value = forget_holders(e->value, heard_ms)) == NULL) {
+            kl_map_del(&t->scopes, kl_slice(e->key, e->key_len));
+        }
+    }
+}
+
+enum kl_advisory_answer kl_advisory_decide(
+    struct kl_advisory *t, const struct kl_advisory_claim *c, int64_t now_ms, int64_t led_since_ms) {
+    enum kl_advisory_answer answer = KL_ADVISORY_UNHEARD;
+    pthread_mutex_lock(&t->lock);
+    if (led_since_ms > t->led_since_ms) {
+        t->led_since_ms = led_since_ms;
+        sweep(t, INT64_MAX);
+    } else if (led_since_ms != 0 && now_ms - t->swept_ms >= SWEEP_MS) {
+        t->swept_ms = now_ms;
+        sweep(t, now_ms - KL_ADVISORY_KEPT_MS);
+    }
+    struct holder *all = kl_map_get(&t->scopes, c->scope), *me = all;
+    while (me != NULL && me->id != c->holder) {
+        me = me->next;
+    }
+    if (me == NULL) {
+        me = kl_xmalloc(sizeof *me);
+        *me = (struct holder){.next = all, .id = c->holder};
+        all = me;
+    }
+    if (c->number > me->number && led_since_ms == t->led_since_ms) { /* else it was overtaken */
+        me->number = c->number;
+        me->heard_ms = now_ms;
+        answer = take_claim(t, all, me, c, led_since_ms != 0 && now_ms - led_since_ms < KL_ADVISORY_KEPT_MS);
+    }
+    all = forget_holders(all, INT64_MIN);
+    if (all != NULL) {
+        kl_map_put(&t->scopes, c->scope, all);
+    } else {
+        kl_map_del(&t->scopes, c->scope);
+    }
+    pthread_mutex_unlock(&t->lock);
+    return answer;
+}
+
+struct kl_advisory *kl_advisory_new(void) {
+    struct kl_advisory *t = kl_xcalloc(1, sizeof *t);
+    pthread_mutex_init(&t->lock, NULL);
+    return t;
+}
+
+void kl_advisory_free(struct kl_advisory *t) {
+    if (t != NULL) {
+        sweep(t, INT64_MAX);
+        kl_map_deinit(&t->scopes);
+        pthread_mutex_destroy(&t->lock);
+        free(t);
+    }
+}

@@ -1,0 +1,259 @@
+/* SELECT of the functions that concern the session: advisory locks, and pg_notify.
+ *
+ * The engine may evaluate an expression twice, or on another server, and cannot wait in the middle of one. So it only
+ * computes the arguments, as the list of a SELECT, and the session makes the calls, each once and in order. That is why
+ * they have to stand by themselves. */
+#include "pg/internal.h"
+
+#define CALLS_MAX 100
+
+enum action { LOCK, TRY, UNLOCK, UNLOCK_ALL, NOTIFY };
+static const struct function {
+    const char *name;
+    enum action action;
+    bool shared, for_transaction;
+} functions[] = {
+    {"pg_advisory_lock", LOCK, false, false},
+    {"pg_advisory_lock_shared", LOCK, true, false},
+    {"pg_advisory_xact_lock", LOCK, false, true},
+    {"pg_advisory_xact_lock_shared", LOCK, true, true},
+    {"pg_try_advisory_lock", TRY, false, false},
+    {"pg_try_advisory_lock_shared", TRY, true, false},
+    {"pg_try_advisory_xact_lock", TRY, false, true},
+    {"pg_try_advisory_xact_lock_shared", TRY, true, true},
+    {"pg_advisory_unlock", UNLOCK, false, false},
+    {"pg_advisory_unlock_shared", UNLOCK, true, false},
+    {"pg_advisory_unlock_all", UNLOCK_ALL, false, false},
+    {"pg_notify", NOTIFY, false, false},
+};
+
+struct call {
+    const struct function *f;
+    struct kl_slice args[2]; /* as written, then their values */
+    size_t n_args;
+};
+struct calls {
+    struct call *all;
+    struct kl_sink_col *cols;
+    struct kl_val *results;
+    size_t n, n_made;
+    struct kl_slice query; /* of all arguments; empty: there are none */
+};
+
+static bool answers_boolean(const struct function *f) { return f->action == TRY || f->action == UNLOCK; }
+
+/* ---- reading ---- */
+
+/* With its opening parenthesis. NULL: it is none of them. */
+static const struct function *take_function(struct kl_wire__words *w) {
+    if (w->tok.text.len < 3 || w->tok.text.ptr[2] != '_' || w->tok.kind != KL_TOK_WORD) {
+        return NULL;
+    }
+    struct kl_wire__words ahead = *w;
+    if (kl_wire__take(&ahead, "pg_catalog")) {
+        kl_wire__take_sign(&ahead, '.');
+    }
+    for (const struct function *f = functions; f < functions + KL_LEN(functions); f++) {
+        if (kl_wire__take(&ahead, f->name) && kl_wire__take_sign(&ahead, '(')) {
+            *w = ahead;
+            return f;
+        }
+    }
+    return NULL;
+}
+
+static bool contains(struct kl_slice text, const char *part) {
+    return memmem(text.ptr, text.len, part, strlen(part)) != NULL;
+}
+
+static size_t count_calls(struct kl_wire__words w) {
+    size_t n = 0;
+    for (; w.tok.kind != KL_TOK_END; kl_wire__advance(&w)) {
+        n += take_function(&w) != NULL;
+    }
+    return n;
+}
+
+/* Every SELECT comes here, and hardly any has to be scanned. */
+bool kl_wire__is_call(struct kl_wire__words *w) {
+    struct kl_slice rest = kl_wire__rest(w);
+    return (contains(rest, "pg_") || contains(rest, "PG_")) && count_calls(*w) > 0;
+}
+
+static enum kl_rc refuse_form(struct kl_pg *s) {
+    kl_wire__fail(s, "0A000", "advisory lock functions and pg_notify must stand by themselves in a SELECT");
+    kl_err_hint(kl_wire__err(s), "Write SELECT pg_try_advisory_lock($1), without FROM or WHERE. An argument may be "
+                                 "any expression or a subquery.");
+    return s->rc;
+}
+
+static enum kl_rc take_arguments(struct kl_wire__words *w, struct call *c) {
+    for (bool more = w->tok.punct != ')'; more; more = kl_wire__take_sign(w, ',')) {
+        struct kl_slice argument;
+        KL_TRY(kl_wire__take_until(w, ",)", &argument));
+        c->args[KL_MIN(c->n_args, 1u)] = argument;
+        c->n_args++;
+    }
+    kl_wire__advance(w);
+    size_t least = c->f->action == UNLOCK_ALL ? 0 : c->f->action == NOTIFY ? 2 : 1;
+    return c->n_args >= least && c->n_args <= (least > 0 ? 2 : 0)
+               ? KL_OK
+               : kl_wire__fail(w->s, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
+}
+
+/* Clients that cannot read the type void cast it to text. */
+static enum kl_rc take_column(
+    struct kl_wire__words *w, const struct function *f, struct kl_arena *arena, struct kl_sink_col *ret) {
+    ret->name = kl_slice_str(f->name);
+    ret->type = kl_pg_type(answers_boolean(f) ? KL_PG_BOOL : KL_PG_VOID);
+    if (kl_slice_eq_str(w->tok.text, "::")) {
+        kl_wire__advance(w);
+        KL_TRY(kl_wire__take(w, "text") ? KL_OK : refuse_form(w->s));
+        ret->type = KL_TYPE(TEXT);
+    }
+    bool has_name = kl_wire__take(w, "as") || w->tok.kind == KL_TOK_IDENT || w->tok.kind == KL_TOK_WORD;
+    return has_name ? kl_wire__take_name(w, arena, &ret->name) : KL_OK;
+}
+
+static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena *arena) {
+    struct kl_buf text = {0};
+    for (const struct call *c = k->all; c < k->all + k->n; c++) {
+        const char *type = c->f->action == NOTIFY ? "text" : c->n_args == 1 ? "bigint" : "integer";
+        for (size_t i = 0; i < c->n_args; i++) {
+            kl_buf_printf(&text, "%sCAST(%.*s AS %s)", text.len == 0 ? "SELECT " : ", ", KL_FMT(c->args[i]), type);
+        }
+    }
+    return text.len > 0 ? kl_wire__keep_text(s, &text, arena, &k->query) : KL_OK;
+}
+
+static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, struct calls *ret) {
+    size_t most = KL_MIN(count_calls(*w), (size_t)CALLS_MAX);
+    *ret = (struct calls){.all = KL_ARENA_ARRAY(arena, struct call, most),
+        .cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, most),
+        .results = KL_ARENA_ARRAY(arena, struct kl_val, most)};
+    if (ret->all == NULL || ret->cols == NULL || ret->results == NULL) {
+        return kl_wire__no_memory(w->s);
+    }
+    if (kl_wire__take_sign(w, '*') && !kl_wire__take(w, "from")) {
+        return refuse_form(w->s);
+    }
+    do {
+        if (ret->n == CALLS_MAX) {
+            return kl_wire__fail(w->s, "54000", "a SELECT has at most %d such calls", CALLS_MAX);
+        }
+        const struct function *f = ret->n < most ? take_function(w) : NULL;
+        KL_TRY(f != NULL ? KL_OK : refuse_form(w->s));
+        ret->all[ret->n] = (struct call){.f = f};
+        KL_TRY(take_arguments(w, &ret->all[ret->n]));
+        KL_TRY(take_column(w, f, arena, &ret->cols[ret->n++]));
+    } while (kl_wire__take_sign(w, ','));
+    return w->tok.kind == KL_TOK_END ? write_query(w->s, ret, arena) : refuse_form(w->s);
+}
+
+enum kl_rc kl_wire__query_of_call(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    struct calls k;
+    KL_TRY(read_calls(w, arena, &k));
+    *ret = k.query;
+    return KL_OK;
+}
+
+enum kl_rc kl_wire__describe_call(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+    struct calls k;
+    KL_TRY(read_calls(w, arena, &k));
+    ret->has_rows = true;
+    ret->cols = k.cols;
+    ret->n_cols = k.n;
+    return KL_OK;
+}
+
+/* ---- running ---- */
+
+/* False: an argument is NULL. */
+static bool read_lock(const struct call *c, struct kl_advisory_lock *ret) {
+    uint64_t key = 0;
+    for (size_t i = 0; i < c->n_args; i++) {
+        int64_t part;
+        if (c->args[i].ptr == NULL || !kl_parse_i64(c->args[i], &part)) {
+            return false;
+        }
+        key = c->n_args == 1 ? (uint64_t)part : key << 32 | (uint32_t)part;
+    }
+    *ret = (struct kl_advisory_lock){.n_keys = (uint8_t)c->n_args, .shared = c->f->shared};
+    for (size_t i = 0; i < sizeof ret->key; i++) {
+        ret->key[i] = (uint8_t)(key >> 8 * i);
+    }
+    return true;
+}
+
+static void make_call(struct kl_pg *s, const struct call *c, struct kl_val *ret) {
+    struct kl_advisory_lock lock;
+    *ret = kl_val_text(KL_S(""));
+    if (c->f->action == NOTIFY) {
+        kl_wire__notify(s, c->args[0], c->args[1]);
+    } else if (c->f->action == UNLOCK_ALL) {
+        kl_wire__unlock_session(s);
+    } else if (!read_lock(c, &lock)) {
+        *ret = kl_val_null(KL_T_TEXT);
+    } else if (c->f->action != UNLOCK) {
+        kl_wire__lock(s, lock, c->f->action == LOCK, c->f->for_transaction);
+    } else if (!(s->is_granted = kl_wire__unlock(s, lock))) {
+        kl_wire__put_warning(s, "01000",
+            lock.shared ? "you don't own a lock of type ShareLock" : "you don't own a lock of type ExclusiveLock");
+    }
+}
+
+static void next_call(struct kl_pg *s) {
+    struct calls *k = s->portal->state;
+    struct kl_sink *sink = &s->portal->result.sink;
+    if (s->rc != KL_OK) {
+        return;
+    }
+    size_t i = k->n_made++;
+    if (i > 0 && answers_boolean(k->all[i - 1].f) && !k->results[i - 1].null) {
+        k->results[i - 1] = kl_val_bool(s->is_granted);
+    }
+    if (i < k->n) {
+        kl_wire__then(s, next_call);
+        make_call(s, &k->all[i], &k->results[i]);
+    } else if ((s->rc = sink->begin(sink, k->cols, k->n, kl_wire__err(s))) == KL_OK) {
+        s->rc = sink->row(sink, k->results, kl_wire__err(s));
+    }
+}
+
+static void take_values(struct kl_pg *s) {
+    struct calls *k = s->portal->state;
+    struct kl_reader r;
+    if (s->rc != KL_OK) {
+        return;
+    }
+    const struct kl_pg_result *result = &s->helper->result;
+    if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) { /* a function that gives a set */
+        refuse_form(s);
+        return;
+    }
+    struct kl_slice row = kl_arena_dup(&s->portal->arena, kl_buf_view(&result->rows));
+    if (row.ptr == NULL) {
+        kl_wire__no_memory(s);
+        return;
+    }
+    kl_wire__read_row(&r, row);
+    for (struct call *c = k->all; c < k->all + k->n; c++) {
+        for (size_t i = 0; i < c->n_args; i++) {
+            c->args[i] = kl_wire__read_field(&r);
+        }
+    }
+    next_call(s);
+}
+
+void kl_wire__run_call(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    struct calls *k = p->state = KL_ARENA_NEW(&p->arena, struct calls);
+    if ((k != NULL ? read_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
+        return;
+    }
+    s->is_last = s->is_last && k->n == 1;
+    kl_wire__then(s, k->query.len > 0 ? take_values : next_call);
+    if (k->query.len > 0) {
+        kl_wire__exec_inner(s, kl_wire__inner_portal(s, k->query, p->params, p->n_params));
+    }
+}

@@ -1,0 +1,28 @@
+/* COPY .. FROM STDIN and TO STDOUT. COPY from and to a STORAGE is the engine's. */
+#include "pg/copy.h"
+
+bool kl_wire__is_copy(struct kl_wire__words *w) {
+    for (size_t depth = 0; w->tok.kind != KL_TOK_END; kl_wire__advance(w)) {
+        depth += (size_t)(w->tok.punct == '(') - (size_t)(w->tok.punct == ')' && depth > 0);
+        if (depth == 0 && (kl_wire__take(w, "from") || kl_wire__take(w, "to"))) {
+            return !kl_wire__take(w, "storage");
+        }
+    }
+    return true;
+}
+
+enum kl_rc kl_wire__query_of_copy(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    struct kl_wire__copy o;
+    KL_TRY(kl_wire__read_copy(w, arena, &o));
+    *ret = o.query;
+    return KL_OK;
+}
+
+/* Whatever it writes is taken back if it fails later, so it is never a transaction of its own. */
+void kl_wire__run_copy(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_wire__copy *o = KL_ARENA_NEW(&p->arena, struct kl_wire__copy);
+    if ((o != NULL ? kl_wire__read_copy(w, &p->arena, o) : kl_wire__no_memory(w->s)) == KL_OK) {
+        w->s->is_last = false;
+        (o->is_from ? kl_wire__copy_in : kl_wire__copy_out)(w->s, o);
+    }
+}

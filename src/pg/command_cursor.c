@@ -1,0 +1,323 @@
+/* DECLARE, FETCH, MOVE and CLOSE. A cursor is a portal whose query has run at DECLARE, so every portal can be fetched
+ * from, and every cursor described and executed.
+ *
+ * Rows are kept as text, and FETCH gives them the form that its client asks for. Positions are PostgreSQL's: 0 is before
+ * the first row, n + 1 behind the last. */
+#include "pg/internal.h"
+
+#include <stdio.h>
+
+#define STRIDE 64 /* rows between two whose offset is kept */
+#define STEP_ROWS 1024
+
+/* ---- DECLARE ---- */
+
+struct declaration {
+    struct kl_slice name, query;
+    bool binary, no_scroll, holds;
+};
+
+static enum kl_rc read_declare(struct kl_wire__words *w, struct kl_arena *arena, struct declaration *ret) {
+    bool scroll = false;
+    *ret = (struct declaration){0};
+    KL_TRY(kl_wire__take_name(w, arena, &ret->name));
+    while (!kl_wire__take(w, "cursor")) {
+        if (kl_wire__take(w, "binary")) {
+            ret->binary = true;
+        } else if (kl_wire__take(w, "no scroll")) {
+            ret->no_scroll = true;
+        } else if (kl_wire__take(w, "scroll")) {
+            scroll = true;
+        } else if (!kl_wire__take(w, "insensitive") && !kl_wire__take(w, "asensitive")) {
+            return kl_wire__syntax_error(w);
+        }
+    }
+    ret->holds = !kl_wire__take(w, "without hold") && kl_wire__take(w, "with hold");
+    if (!kl_wire__take(w, "for") || !kl_wire__is_query(w)) {
+        return kl_wire__syntax_error(w);
+    }
+    ret->query = kl_wire__rest(w);
+    return scroll && ret->no_scroll ? kl_wire__fail(w->s, "42P11", "cannot specify both SCROLL and NO SCROLL") : KL_OK;
+}
+
+enum kl_rc kl_wire__query_of_declare(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    struct declaration d;
+    KL_TRY(read_declare(w, arena, &d));
+    *ret = d.query;
+    return KL_OK;
+}
+
+/* Its text and values were the DECLARE's. */
+static void declared(struct kl_pg *s) {
+    struct kl_wire__portal *cursor = s->portal->state;
+    cursor->text.sql = cursor->name;
+    cursor->params = NULL;
+    cursor->n_params = 0;
+    if (s->rc == KL_OK && !cursor->result.has_rows) {
+        kl_wire__fail(s, "0A000", "DECLARE CURSOR must not contain data-modifying statements");
+    }
+    if (s->rc != KL_OK) {
+        kl_wire__portal_close(s, cursor->name);
+    }
+}
+
+void kl_wire__run_declare(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    struct declaration d;
+    bool is_among_others = p->statement == NULL && s->query.n > 1;
+    if (read_declare(w, &p->arena, &d) != KL_OK) {
+        return;
+    }
+    if (!d.holds && s->transaction.block == KL_WIRE__IDLE && !is_among_others) {
+        kl_wire__fail(s, "25P01", "DECLARE CURSOR can only be used in transaction blocks");
+        return;
+    }
+    struct kl_wire__portal *cursor = p->state = kl_wire__portal_open(s, d.name);
+    if (cursor != NULL) {
+        cursor->text.sql = d.query;
+        cursor->params = p->params;
+        cursor->n_params = p->n_params;
+        cursor->has_run = true;
+        cursor->cursor = (struct kl_wire__cursor){.binary = d.binary, .no_scroll = d.no_scroll, .holds = d.holds};
+        s->is_last = false;
+        kl_wire__then(s, declared);
+        kl_wire__exec_inner(s, cursor);
+    }
+}
+
+/* ---- rows by number ---- */
+
+static enum kl_rc index_rows(struct kl_pg *s, struct kl_wire__portal *p) {
+    struct kl_wire__cursor *c = &p->cursor;
+    size_t least_bytes = 7 + 4 * p->result.n_cols;
+    c->offsets = KL_ARENA_ARRAY(&p->arena, uint32_t, p->result.rows.len / least_bytes / STRIDE + 1);
+    if (c->offsets == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    for (size_t at = 0; at < p->result.rows.len; at += kl_wire__row_at(&p->result, at).len, c->n_rows++) {
+        if (c->n_rows % STRIDE == 0) {
+            c->offsets[c->n_rows / STRIDE] = (uint32_t)at;
+        }
+    }
+    return KL_OK;
+}
+
+/* Where the first n rows end. */
+static size_t offset_behind(const struct kl_wire__portal *p, int64_t n) {
+    if (n >= p->cursor.n_rows) {
+        return p->result.rows.len;
+    }
+    size_t at = p->cursor.offsets[n / STRIDE];
+    for (int64_t i = 0; i < n % STRIDE; i++) {
+        at += kl_wire__row_at(&p->result, at).len;
+    }
+    return at;
+}
+
+/* Execute may have sent rows since the last FETCH. */
+static int64_t position_of(const struct kl_wire__portal *p) {
+    int64_t n = KL_MIN(p->cursor.position, p->cursor.n_rows), sent = 0;
+    for (size_t at = offset_behind(p, n); at < p->sent; at += kl_wire__row_at(&p->result, at).len) {
+        sent++;
+    }
+    return p->cursor.position + sent;
+}
+
+/* ---- FETCH and MOVE ---- */
+
+#define ALL (INT64_MAX / 4) /* more than any result has, and safe to add */
+
+struct fetch {
+    enum { BY_COUNT, ABSOLUTE, RELATIVE } how;
+    int64_t count; /* negative: backward */
+    struct kl_slice name;
+    bool moves_only;
+    struct kl_wire__portal *cursor;
+    int64_t next, left, step; /* of the rows that are still to be copied */
+};
+
+/* False: there is none. */
+static bool take_count(struct kl_wire__words *w, int64_t *ret) {
+    struct kl_wire__words ahead = *w;
+    bool negative = !kl_wire__take_sign(&ahead, '+') && kl_wire__take_sign(&ahead, '-');
+    if (ahead.tok.kind != KL_TOK_INT || !kl_parse_i64(ahead.tok.text, ret)) {
+        return false;
+    }
+    *ret = negative ? -KL_MIN(*ret, ALL) : KL_MIN(*ret, ALL);
+    kl_wire__advance(&ahead);
+    *w = ahead;
+    return true;
+}
+
+/* The last word is the cursor's name, whatever else it may mean. */
+static bool take_direction(struct kl_wire__words *w, const char *word) {
+    struct kl_wire__words ahead = *w;
+    return kl_wire__take(&ahead, word) && ahead.tok.kind != KL_TOK_END && kl_wire__take(w, word);
+}
+
+static enum kl_rc read_fetch(struct kl_wire__words *w, struct kl_arena *arena, struct fetch *f) {
+    bool back = false;
+    *f = (struct fetch){.count = 1};
+    if (take_direction(w, "first") || (back = take_direction(w, "last"))) {
+        f->how = ABSOLUTE;
+    } else if (take_direction(w, "absolute")) {
+        f->how = ABSOLUTE;
+        KL_TRY(take_count(w, &f->count) ? KL_OK : kl_wire__syntax_error(w));
+    } else if (take_direction(w, "relative")) {
+        f->how = RELATIVE;
+        KL_TRY(take_count(w, &f->count) ? KL_OK : kl_wire__syntax_error(w));
+    } else if (!take_direction(w, "next") && !(back = take_direction(w, "prior"))) {
+        back = !take_direction(w, "forward") && take_direction(w, "backward");
+        if (!take_count(w, &f->count) && kl_wire__take(w, "all")) {
+            f->count = ALL;
+        }
+    }
+    f->count = back ? -f->count : f->count;
+    if (!kl_wire__take(w, "from")) {
+        kl_wire__take(w, "in");
+    }
+    KL_TRY(kl_wire__take_name(w, arena, &f->name));
+    return kl_wire__need_end(w);
+}
+
+enum kl_rc kl_wire__describe_fetch(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+    struct kl_pg_result columns = {0};
+    struct fetch f;
+    KL_TRY(read_fetch(w, arena, &f));
+    const struct kl_wire__portal *cursor = kl_map_get(&w->s->portals, f.name);
+    if (cursor != NULL && cursor->result.has_rows) {
+        kl_wire__result_init(&columns, arena);
+        KL_TRY(columns.sink.begin(&columns.sink, cursor->result.cols, cursor->result.n_cols, kl_wire__err(w->s)));
+        ret->has_rows = true;
+        ret->cols = columns.cols;
+        ret->n_cols = columns.n_cols;
+    }
+    return KL_OK;
+}
+
+/* Chooses the rows, and sets the position behind them. */
+static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
+    struct kl_wire__cursor *c = &f->cursor->cursor;
+    int64_t from = position_of(f->cursor), n = c->n_rows;
+    int64_t to = f->how != ABSOLUTE ? from + f->count : f->count >= 0 ? f->count : n + 1 + f->count;
+    bool stays_outside = to == from && (from == 0 || from > n);
+    bool goes_back = f->count < 0 || (to <= from && !stays_outside && !(f->moves_only && f->count == 0 && to == from));
+    if (c->no_scroll && goes_back) {
+        kl_wire__fail(s, "55000", "cursor can only scan forward");
+        kl_err_hint(kl_wire__err(s), "Declare it with SCROLL option to enable backward scan.");
+        return s->rc;
+    }
+    to = KL_MAX(0, KL_MIN(to, n + 1));
+    f->step = to < from ? -1 : 1;
+    f->next = f->how == BY_COUNT && to != from ? from + f->step : to;
+    f->left = (to - f->next) * f->step + (to >= 1 && to <= n);
+    c->position = to;
+    f->cursor->sent = offset_behind(f->cursor, to);
+    return KL_OK;
+}
+
+/* A portal that Bind has made may have binary columns already, which are passed on as they are. */
+static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, const struct kl_wire__portal *cursor) {
+    const struct kl_pg_result *from = &cursor->result;
+    struct kl_pg_result *to = &p->result;
+    KL_TRY(to->sink.begin(&to->sink, from->cols, from->n_cols, kl_wire__err(s)));
+    if (!to->described && cursor->cursor.binary && (to->binary = kl_wire__all_binary(&p->arena, to->n_cols)) == NULL) {
+        return kl_wire__no_memory(s);
+    }
+    for (size_t i = 0; i < to->n_cols; i++) {
+        if (kl_pg_field_of(to->cols[i].type).oid != kl_pg_field_of(from->cols[i].type).oid) {
+            return kl_wire__fail(s, "0A000", "cached plan must not change result type");
+        }
+        if (from->binary != NULL && from->binary[i]) {
+            return kl_wire__fail(s, "0A000", "a portal that was bound with binary columns is read by Execute");
+        }
+    }
+    return KL_OK;
+}
+
+static void copy_rows(struct kl_pg *s) {
+    struct kl_pg_result *to = &s->portal->result;
+    struct fetch *f = s->portal->state;
+    const struct kl_pg_result *from = &f->cursor->result;
+    size_t at = 0, until = to->rows.len + KL_WIRE__OUTPUT_BYTES;
+    for (size_t i = 0; i < STEP_ROWS && f->left > 0 && to->rows.len < until && !kl_wire__has_stopped(s); i++) {
+        at = i == 0 || f->step < 0 ? offset_behind(f->cursor, f->next - 1) : at;
+        struct kl_slice row = kl_wire__row_at(from, at);
+        size_t begun = kl_wire__begin(&to->rows, 'D');
+        s->rc = kl_wire__put_fields(s, from, row, to->binary, &to->rows);
+        kl_wire__finish(&to->rows, begun);
+        if (to->rows.failed) {
+            kl_wire__fail(s, "54000", "these rows are more than there is memory for: fetch fewer at a time");
+        }
+        at += row.len;
+        f->next += f->step;
+        f->left--;
+    }
+    if (s->rc == KL_OK && f->left > 0) {
+        s->requests += 16; /* other sessions have their turn after a few steps */
+        kl_wire__then(s, copy_rows);
+    }
+}
+
+static void fetch_rows(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->portal;
+    struct fetch *f = p->state;
+    if (s->rc != KL_OK) {
+        f->cursor->result.has_rows = false;
+        return;
+    }
+    s->rc = f->cursor->cursor.offsets == NULL ? index_rows(s, f->cursor) : KL_OK;
+    s->rc = s->rc == KL_OK && !f->moves_only ? begin_fetched(s, p, f->cursor) : s->rc;
+    if (s->rc == KL_OK && move_cursor(s, f) == KL_OK) {
+        snprintf(p->result.tag, sizeof p->result.tag, "%s %lld", f->moves_only ? "MOVE" : "FETCH", (long long)f->left);
+        f->left = f->moves_only ? 0 : f->left;
+        copy_rows(s);
+    }
+}
+
+static struct kl_wire__portal *find_cursor(struct kl_pg *s, struct kl_slice name) {
+    struct kl_wire__portal *p = kl_map_get(&s->portals, name);
+    if (p == NULL) {
+        kl_wire__fail(s, "34000", "cursor \"%.*s\" does not exist", KL_FMT(kl_utf8_cut(name, 100)));
+    } else if (p == s->portal) {
+        kl_wire__fail(s, "24000", "portal \"%.*s\" is running", KL_FMT(name));
+    }
+    return s->rc == KL_OK ? p : NULL;
+}
+
+static void start_fetch(struct kl_wire__words *w, struct kl_wire__portal *p, bool moves_only) {
+    struct kl_pg *s = w->s;
+    struct fetch *f = p->state = KL_ARENA_NEW(&p->arena, struct fetch);
+    if ((f != NULL ? read_fetch(w, &p->arena, f) : kl_wire__no_memory(s)) != KL_OK ||
+        (f->cursor = find_cursor(s, f->name)) == NULL) {
+        return;
+    }
+    if (!f->cursor->result.has_rows || f->cursor->text.command != NULL) {
+        kl_wire__fail(s, "55000", "portal \"%.*s\" cannot be run", KL_FMT(f->name));
+        return;
+    }
+    f->moves_only = moves_only;
+    kl_wire__then(s, fetch_rows);
+    if (!f->cursor->has_run) {
+        f->cursor->has_run = true;
+        kl_wire__exec_inner(s, f->cursor);
+    }
+}
+
+void kl_wire__run_fetch(struct kl_wire__words *w, struct kl_wire__portal *p) { start_fetch(w, p, false); }
+void kl_wire__run_move(struct kl_wire__words *w, struct kl_wire__portal *p) { start_fetch(w, p, true); }
+
+/* ---- CLOSE ---- */
+
+void kl_wire__run_close(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_slice name;
+    if (kl_wire__take(w, "all")) {
+        strcpy(p->result.tag, "CLOSE CURSOR ALL");
+        if (kl_wire__need_end(w) == KL_OK) {
+            kl_wire__portals_close(w->s);
+        }
+    } else if (kl_wire__take_name(w, &p->arena, &name) == KL_OK && kl_wire__need_end(w) == KL_OK &&
+               find_cursor(w->s, name) != NULL) {
+        kl_wire__portal_close(w->s, name);
+    }
+}

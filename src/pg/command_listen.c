@@ -1,0 +1,84 @@
+/* LISTEN, UNLISTEN, NOTIFY and SUBSCRIBE.
+ *
+ * A channel is not a free name, as it is in PostgreSQL, where every user hears every other. It names something that
+ * has rules for who may read it: a topic, a table or a query. NOTIFY publishes to a topic. */
+#include "pg/internal.h"
+
+#define CHANNEL_BYTES_MAX 255
+#define CHANNELS_MAX 100
+
+/* An identifier, or two with a dot between them. */
+static enum kl_rc take_channel(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    struct kl_slice second;
+    KL_TRY(kl_wire__take_name(w, arena, ret));
+    if (kl_wire__take_sign(w, '.')) {
+        struct kl_buf both = {0};
+        KL_TRY(kl_wire__take_name(w, arena, &second));
+        kl_buf_printf(&both, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(second));
+        KL_TRY(kl_wire__keep_text(w->s, &both, arena, ret));
+    }
+    return ret->len <= CHANNEL_BYTES_MAX
+               ? KL_OK
+               : kl_wire__fail(w->s, "42622", "the name of a channel has at most %d bytes", CHANNEL_BYTES_MAX);
+}
+
+void kl_wire__run_listen(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_pg *s = w->s;
+    struct kl_slice *channel = KL_ARENA_NEW(&p->arena, struct kl_slice);
+    if ((channel != NULL ? take_channel(w, &p->arena, channel) : kl_wire__no_memory(s)) != KL_OK ||
+        kl_wire__need_end(w) != KL_OK || kl_map_get(&s->channels, *channel) != NULL) {
+        return;
+    }
+    if (s->channels.count == CHANNELS_MAX) {
+        kl_wire__fail(s, "54000", "a connection listens on at most %d channels: UNLISTEN some", CHANNELS_MAX);
+    } else {
+        kl_wire__listen(s, channel);
+    }
+}
+
+void kl_wire__run_unlisten(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_slice channel = KL_SLICE_NONE;
+    if ((kl_wire__take_sign(w, '*') || take_channel(w, &p->arena, &channel) == KL_OK) &&
+        kl_wire__need_end(w) == KL_OK) {
+        kl_wire__unlisten(w->s, channel);
+    }
+}
+
+void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload) {
+    const char *dot = channel.len > 0 ? memchr(channel.ptr, '.', channel.len) : NULL;
+    struct kl_val *value = KL_ARENA_NEW(&s->portal->arena, struct kl_val);
+    struct kl_buf text = {0};
+    struct kl_slice sql;
+    if (dot == NULL) {
+        kl_wire__fail(s, "42P01", "channel \"%.*s\" is not a topic", KL_FMT(kl_utf8_cut(channel, 100)));
+        kl_err_hint(kl_wire__err(s), "NOTIFY publishes to a topic: CREATE TOPIC app.events; NOTIFY \"app.events\", "
+                                     "'hello'. A table tells those who LISTEN on it by itself.");
+        return;
+    }
+    kl_buf_puts(&text, "PUBLISH TO ");
+    kl_wire__put_name(&text, kl_slice(channel.ptr, (size_t)(dot - channel.ptr)));
+    kl_buf_putc(&text, '.');
+    kl_wire__put_name(&text, kl_slice_from(channel, (size_t)(dot - channel.ptr) + 1));
+    kl_buf_puts(&text, " VALUE $1");
+    text.failed |= value == NULL;
+    if (kl_wire__keep_text(s, &text, &s->portal->arena, &sql) == KL_OK) {
+        *value = kl_val_text(payload.len > 0 ? payload : KL_S(""));
+        kl_wire__exec_inner(s, kl_wire__inner_portal(s, sql, value, 1));
+    }
+}
+
+void kl_wire__run_notify(struct kl_wire__words *w, struct kl_wire__portal *p) {
+    struct kl_slice channel, payload = KL_S("");
+    if (take_channel(w, &p->arena, &channel) == KL_OK &&
+        (!kl_wire__take_sign(w, ',') || kl_wire__take_string(w, &p->arena, &payload) == KL_OK) &&
+        kl_wire__need_end(w) == KL_OK) {
+        kl_wire__notify(w->s, channel, payload);
+    }
+}
+
+enum kl_rc kl_wire__query_of_subscribe(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    *ret = kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start));
+    return KL_OK;
+}
+
+void kl_wire__run_subscribe(struct kl_wire__words *w, struct kl_wire__portal *p) { kl_wire__subscribe(w->s, p); }

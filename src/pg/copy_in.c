@@ -1,0 +1,343 @@
+/* COPY .. FROM STDIN: rows of CopyData become INSERTs of some hundred rows each, all in the session's transaction.
+ *
+ * So a COPY is all or nothing, obeys what an INSERT obeys, and reaches the leader of a cluster like one. The session
+ * holds one batch and one piece of text; while the batch is inserted it takes no message, and its client waits. */
+#include "copy/copy.h"
+#include "pg/copy.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define BATCH_ROWS 2000
+#define BATCH_VALUES 30000
+#define BATCH_BYTES ((size_t)1 << 20)
+#define PARAMETER_BYTES 10 /* of "$30000," and its share of the parentheses */
+
+struct kl_wire__copy_in {
+    const struct kl_wire__copy *o;
+    const struct kl_sink_col *cols;
+    size_t n_cols;
+    const bool *force_not_null, *force_null;
+    struct kl_copy_input in;
+    struct kl_copy_reader reader;
+    struct kl_copy_columns names;
+    struct kl_charge charge; /* for `in` */
+    size_t charged;
+    bool has_begun, has_ended; /* the data: behind its header; behind its end marker */
+    uint64_t n_rows, line;     /* line: of the row that was read last; in the binary format its number */
+    /* the batch */
+    struct kl_arena arena;
+    struct kl_val *vals;
+    size_t n_batch, batch_rows, batch_bytes;
+    uint64_t first_line;
+    struct kl_buf insert;
+    size_t insert_rows; /* that its text has */
+};
+
+void kl_wire__copy_in_free(struct kl_pg *s) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (c != NULL) {
+        kl_copy_reader_deinit(&c->reader);
+        kl_copy_input_deinit(&c->in);
+        kl_copy_columns_free(&c->names);
+        kl_charge_end(&c->charge);
+        kl_arena_deinit(&c->arena);
+        kl_buf_deinit(&c->insert);
+        free(c);
+    }
+    s->copy_in = NULL;
+    s->reads_copy = false;
+}
+
+static enum kl_rc bad_format(struct kl_pg *s, const char *why) { return kl_wire__fail(s, "22P04", "%s", why); }
+
+/* ---- rows. KL_E_AGAIN: the next one is not whole yet. KL_E_END: there is none ---- */
+
+/* column: SIZE_MAX for the whole row. */
+static void name_place(struct kl_pg *s, const struct kl_wire__copy_in *c, size_t column) {
+    struct kl_slice name = column < c->n_cols ? kl_utf8_cut(c->cols[column].name, 64) : KL_S("");
+    snprintf(s->where, sizeof s->where, "COPY %.*s, line %llu%s%.*s", KL_FMT(kl_utf8_cut(c->o->table, 64)),
+        (unsigned long long)c->line, name.len > 0 ? ", column " : "", KL_FMT(name));
+}
+
+/* bytes.ptr NULL: NULL. */
+static enum kl_rc add_value(struct kl_pg *s, struct kl_wire__copy_in *c, size_t column, struct kl_slice bytes) {
+    struct kl_slice kept = bytes.len > 0 ? kl_arena_dup(&c->arena, bytes) : bytes;
+    if (kept.ptr == NULL && bytes.ptr != NULL) {
+        return kl_wire__no_memory(s);
+    }
+    c->batch_bytes += bytes.len;
+    enum kl_rc rc = kl_pg_read_value(c->cols[column].type, c->o->format == KL_WIRE__BINARY, kept, &c->arena,
+        &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
+    if (rc != KL_OK) {
+        name_place(s, c, column);
+    }
+    return rc;
+}
+
+static enum kl_rc next_line(struct kl_pg *s, struct kl_wire__copy_in *c, struct kl_copy_row *ret) {
+    KL_TRY(kl_copy_next(&c->reader, ret, kl_wire__err(s)));
+    c->line = ret->line;
+    return kl_slice_eq_str(ret->raw, "\\.") ? KL_E_END : KL_OK;
+}
+
+static enum kl_rc read_header_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
+    struct kl_copy_row row;
+    KL_TRY(c->o->has_header ? next_line(s, c, &row) : KL_OK);
+    for (size_t i = 0; c->o->header_must_match && i < c->n_cols; i++) {
+        if (row.fault != NULL || !kl_slice_eq(row.cells[i].text, c->cols[i].name)) {
+            return kl_wire__fail(s, "22P04", "column name mismatch in header line field %zu: expected \"%.*s\"", i + 1,
+                KL_FMT(c->cols[i].name));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc read_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
+    struct kl_copy_row row;
+    KL_TRY(next_line(s, c, &row));
+    if (row.fault != NULL) {
+        return kl_wire__fail(s, kl_utf8_valid(row.raw) ? "22P04" : "22021", "the row cannot be read: %s", row.fault);
+    }
+    for (size_t i = 0; i < c->n_cols; i++) {
+        const struct kl_copy_cell *cell = &row.cells[i];
+        bool is_null = cell->kind == KL_COPY_NULL ? !c->force_not_null[i]
+                                                  : c->force_null[i] && kl_slice_eq_str(cell->text, c->o->null_text);
+        KL_TRY(add_value(s, c, i, is_null ? KL_SLICE_NONE : cell->text.len > 0 ? cell->text : KL_S("")));
+    }
+    return KL_OK;
+}
+
+static struct kl_reader unread(const struct kl_wire__copy_in *c) {
+    struct kl_reader r;
+    kl_reader_init(&r, c->in.len > 0 ? kl_slice(c->in.data + c->in.at, c->in.len - c->in.at) : KL_S(""));
+    return r;
+}
+
+static enum kl_rc need_more(struct kl_pg *s, const struct kl_wire__copy_in *c) {
+    return c->in.ended                              ? bad_format(s, "unexpected EOF in COPY data")
+           : c->in.len - c->in.at > KL_COPY_ROW_MAX ? kl_wire__fail(s, "54000", "a row of COPY has at most 16 MiB")
+                                                    : KL_E_AGAIN;
+}
+
+static enum kl_rc read_binary_head(struct kl_pg *s, struct kl_wire__copy_in *c) {
+    struct kl_reader r = unread(c);
+    struct kl_slice signature = kl_read_bytes(&r, KL_WIRE__COPY_SIGNATURE.len);
+    if (!r.failed && !kl_slice_eq(signature, KL_WIRE__COPY_SIGNATURE)) {
+        return bad_format(s, "COPY file signature not recognized");
+    }
+    uint32_t flags = kl_read_be32(&r);
+    kl_read_bytes(&r, kl_read_be32(&r));
+    KL_TRY(r.failed ? need_more(s, c) : KL_OK);
+    c->in.at = (size_t)(r.ptr - c->in.data);
+    return flags >> 16 == 0 ? KL_OK : bad_format(s, "unrecognized critical flags in COPY file header");
+}
+
+static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
+    struct kl_reader r = unread(c);
+    size_t n = kl_read_be16(&r);
+    c->line = c->n_rows + c->n_batch + 1;
+    if (r.failed) {
+        return c->in.ended && c->in.at == c->in.len ? KL_E_END : need_more(s, c);
+    }
+    if (n != c->n_cols) {
+        return n == UINT16_MAX ? KL_E_END
+                               : kl_wire__fail(s, "22P04", "row field count is %zu, expected %zu", n, c->n_cols);
+    }
+    struct kl_reader ahead = r;
+    for (size_t i = 0; i < n; i++) {
+        kl_wire__read_field(&ahead);
+    }
+    KL_TRY(ahead.failed ? need_more(s, c) : KL_OK);
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(add_value(s, c, i, kl_wire__read_field(&r)));
+    }
+    c->in.at = (size_t)(r.ptr - c->in.data);
+    return KL_OK;
+}
+
+/* KL_OK: it is full. */
+static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
+    bool binary = c->o->format == KL_WIRE__BINARY;
+    KL_TRY(c->has_begun ? KL_OK : binary ? read_binary_head(s, c) : read_header_line(s, c));
+    c->has_begun = true;
+    for (; c->n_batch < c->batch_rows && c->batch_bytes < BATCH_BYTES; c->n_batch++) {
+        KL_TRY(binary ? read_binary_row(s, c) : read_line(s, c));
+        c->first_line = c->n_batch == 0 ? c->line : c->first_line;
+    }
+    return KL_OK;
+}
+
+/* ---- batches ---- */
+
+static void write_insert(struct kl_wire__copy_in *c) {
+    struct kl_buf *text = &c->insert;
+    kl_buf_clear(text);
+    kl_buf_printf(text, "INSERT INTO %.*s ", KL_FMT(c->o->table));
+    for (size_t i = 0; i < c->n_cols; i++) {
+        kl_buf_putc(text, i == 0 ? '(' : ',');
+        kl_wire__put_name(text, c->cols[i].name);
+    }
+    for (size_t i = 0; i < c->n_batch * c->n_cols; i++) {
+        kl_buf_puts(text, i == 0 ? ") OVERRIDING SYSTEM VALUE VALUES ($" : i % c->n_cols == 0 ? "),($" : ",$");
+        kl_buf_u64(text, i + 1);
+    }
+    kl_buf_putc(text, ')');
+    c->insert_rows = c->n_batch;
+}
+
+static void go_on(struct kl_pg *s);
+
+static void inserted(struct kl_pg *s) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (s->rc != KL_OK) {
+        snprintf(s->where, sizeof s->where, "COPY %.*s, lines %llu to %llu", KL_FMT(kl_utf8_cut(c->o->table, 64)),
+            (unsigned long long)c->first_line, (unsigned long long)c->line);
+    }
+    if (s->rc == KL_E_TOO_LARGE && c->n_rows > 0) {
+        kl_err_hint(kl_wire__err(s),
+            "A COPY is one transaction, which is kept in memory; %llu rows had fitted. Send "
+            "fewer in each, or use `kalam import`, which commits as it goes.",
+            (unsigned long long)c->n_rows);
+    }
+    c->n_rows += c->n_batch;
+    c->n_batch = c->batch_bytes = 0;
+    kl_arena_reset(&c->arena);
+    go_on(s);
+}
+
+static void insert_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
+    if (c->insert_rows != c->n_batch) {
+        write_insert(c);
+    }
+    if (c->insert.failed) {
+        kl_wire__no_memory(s);
+        return;
+    }
+    s->is_last = false;
+    kl_wire__then(s, inserted);
+    kl_wire__exec_inner(s, kl_wire__inner_portal(s, kl_buf_view(&c->insert), c->vals, c->n_batch * c->n_cols));
+}
+
+static void go_on(struct kl_pg *s) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (kl_wire__has_stopped(s)) {
+        return;
+    }
+    enum kl_rc rc = c->has_ended ? KL_E_END : fill_batch(s, c);
+    c->has_ended = rc == KL_E_END;
+    if (rc != KL_OK && rc != KL_E_END && rc != KL_E_AGAIN) {
+        s->rc = rc;
+        if (s->where[0] == '\0') {
+            name_place(s, c, SIZE_MAX);
+        }
+    } else if (rc != KL_E_AGAIN && c->n_batch > 0) {
+        insert_batch(s, c);
+    } else {
+        s->reads_copy = !c->in.ended;
+    }
+}
+
+/* ---- messages ---- */
+
+/* A row without an end is paid for by its user. Decoded, a byte may take three. */
+static enum kl_rc add_piece(struct kl_pg *s, struct kl_wire__copy_in *c, struct kl_slice piece) {
+    size_t bytes = c->in.len - c->in.at + piece.len * (c->in.decoder != NULL ? 3 : 1);
+    if (bytes > c->charged && !kl_charge_add(&c->charge, bytes - c->charged)) {
+        return kl_charge_error(&c->charge, kl_wire__err(s));
+    }
+    c->charged = KL_MAX(c->charged, bytes);
+    kl_copy_add(&c->in, piece);
+    return KL_OK;
+}
+
+/* Flush and Sync mean nothing here: drivers send them behind Execute, before they know that it is a COPY. */
+void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (type == 'H' || type == 'S' || (type == 'd' && c->has_ended)) {
+        return;
+    }
+    s->reads_copy = false;
+    if (type == 'd') {
+        s->rc = add_piece(s, c, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
+    } else if (type == 'c') {
+        c->in.ended = true;
+    } else if (type == 'f') {
+        struct kl_slice why = kl_wire__read_string(body);
+        kl_wire__fail(s, "57014", "COPY from stdin failed: %.*s", KL_FMT(kl_utf8_cut(why, 400)));
+    } else {
+        kl_wire__fail(s, "08P01", "unexpected message type 0x%02X during COPY from stdin", (unsigned char)type);
+    }
+    go_on(s);
+}
+
+/* ---- begin and end ---- */
+
+static void end_copy(struct kl_pg *s) {
+    struct kl_pg_result *r = &s->portal->result;
+    snprintf(r->tag, sizeof r->tag, "COPY %llu", (unsigned long long)s->copy_in->n_rows);
+    kl_wire__copy_in_free(s);
+}
+
+static size_t rows_of_batch(const struct kl_pg *s, size_t n_cols) {
+    size_t values = BATCH_VALUES;
+    values = s->o.max_params > 0 ? KL_MIN(values, s->o.max_params) : values;
+    values = s->o.max_sql_bytes > 0 ? KL_MIN(values, s->o.max_sql_bytes / 2 / PARAMETER_BYTES) : values;
+    return KL_MAX((size_t)1, KL_MIN(values / n_cols, (size_t)BATCH_ROWS));
+}
+
+/* The columns are kept in the portal's arena: the request's is used again. */
+static enum kl_rc take_columns(struct kl_pg *s, struct kl_wire__copy_in *c, const struct kl_description *d) {
+    struct kl_pg_result kept = {0};
+    KL_TRY(d->n_cols > 0 ? KL_OK : kl_wire__fail(s, "42809", "cannot copy to a table without columns"));
+    kl_wire__result_init(&kept, &s->portal->arena);
+    KL_TRY(kept.sink.begin(&kept.sink, d->cols, d->n_cols, kl_wire__err(s)));
+    c->cols = kept.cols;
+    c->n_cols = kept.n_cols;
+    c->batch_rows = rows_of_batch(s, c->n_cols);
+    c->vals = KL_ARENA_ARRAY(&s->portal->arena, struct kl_val, c->batch_rows * c->n_cols);
+    KL_TRY(c->vals != NULL ? KL_OK : kl_wire__no_memory(s));
+    for (size_t i = 0; i < c->n_cols; i++) {
+        kl_copy_add_column(&c->names, c->cols[i].name, c->cols[i].type, false);
+    }
+    c->force_not_null = kl_wire__forced_columns(s, &c->o->force_not_null, c->cols, c->n_cols);
+    c->force_null = kl_wire__forced_columns(s, &c->o->force_null, c->cols, c->n_cols);
+    KL_TRY(s->rc);
+    return c->o->encoding != NULL ? kl_copy_decode_from(&c->in, c->o->encoding, kl_wire__err(s)) : KL_OK;
+}
+
+static void begin_copy(struct kl_pg *s) {
+    struct kl_wire__copy_in *c = s->copy_in;
+    if (s->rc == KL_OK && (s->rc = take_columns(s, c, &s->statement->description)) == KL_OK) {
+        kl_wire__put_copy_response(s, 'G', c->o->format == KL_WIRE__BINARY, c->n_cols);
+        kl_wire__flush(s);
+        s->reads_copy = true;
+    }
+}
+
+void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
+    if (kl_wire__current(s)->read_only) {
+        kl_wire__fail(s, "25006", "cannot execute COPY FROM in a read-only transaction");
+        return;
+    }
+    struct kl_wire__statement *columns = kl_wire__statement_new(s, KL_S(""), o->query);
+    if (columns == NULL) {
+        return;
+    }
+    struct kl_wire__copy_in *c = s->copy_in = kl_xcalloc(1, sizeof *c);
+    c->o = o;
+    c->in = (struct kl_copy_input){.name = "COPY", .line = 1};
+    kl_copy_room(&c->in, 1);
+    kl_copy_reader_init(&c->reader, &c->in, o->format == KL_WIRE__CSV ? KL_COPY_CSV : KL_COPY_TEXT);
+    c->reader.delimiter = o->delimiter;
+    c->reader.quote = o->quote;
+    c->reader.null_text = o->null_text;
+    c->reader.names = &c->names;
+    kl_charge_begin(&c->charge, s->o.budget, s->who.user);
+    kl_arena_init(&c->arena, 0);
+    c->arena.charge = c->reader.arena.charge = c->insert.charge = &s->charge;
+    kl_wire__then(s, end_copy);
+    kl_wire__then(s, begin_copy);
+    kl_wire__describe_inner(s, columns, columns->text.sql);
+    kl_wire__statement_unref(columns);
+}

@@ -1,0 +1,252 @@
+/* Reading the statement COPY, with options in parentheses or as they were written before PostgreSQL 9. */
+#include "copy/copy.h"
+#include "pg/copy.h"
+
+static enum kl_rc need_sign(struct kl_wire__words *w, char sign) {
+    return kl_wire__take_sign(w, sign) ? KL_OK : kl_wire__syntax_error(w);
+}
+
+/* Names with `between` them, as they are written. */
+static enum kl_rc take_names(struct kl_wire__words *w, char between, struct kl_slice *ret) {
+    const char *from = w->tok.text.ptr;
+    do {
+        if (w->tok.kind != KL_TOK_WORD && w->tok.kind != KL_TOK_IDENT) {
+            return kl_wire__syntax_error(w);
+        }
+        *ret = kl_slice(from, (size_t)(w->tok.text.ptr + w->tok.text.len - from));
+        kl_wire__advance(w);
+    } while (kl_wire__take_sign(w, between));
+    return KL_OK;
+}
+
+/* ---- options ---- */
+
+/* A word, a number or a string; empty: there is none. */
+static enum kl_rc take_value(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    *ret = KL_S("");
+    if (w->tok.kind == KL_TOK_STRING) {
+        return kl_wire__take_string(w, arena, ret);
+    }
+    if (w->tok.kind == KL_TOK_WORD || w->tok.kind == KL_TOK_IDENT || w->tok.kind == KL_TOK_INT) {
+        *ret = kl_sql__tok_body(&w->tok);
+        kl_wire__advance(w);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc read_boolean(struct kl_pg *s, struct kl_slice value, bool *ret) {
+    static const char *const words[] = {"false", "off", "0", "true", "on", "1", ""};
+    for (size_t i = 0; i < KL_LEN(words); i++) {
+        if (kl_slice_ieq_str(value, words[i])) {
+            *ret = i >= 3;
+            return KL_OK;
+        }
+    }
+    return kl_wire__fail(s, "42601", "the option requires a Boolean value");
+}
+
+static enum kl_rc take_character(struct kl_wire__words *w, struct kl_arena *arena, const char *option, char *ret) {
+    struct kl_slice text;
+    kl_wire__take(w, "as");
+    KL_TRY(kl_wire__take_string(w, arena, &text));
+    if (text.len != 1) {
+        return kl_wire__fail(w->s, "0A000", "COPY %s must be a single one-byte character", option);
+    }
+    *ret = text.ptr[0];
+    return strchr("\r\n", *ret) == NULL
+               ? KL_OK
+               : kl_wire__fail(w->s, "22023", "COPY %s cannot be newline or carriage return", option);
+}
+
+static enum kl_rc take_forced(struct kl_wire__words *w, struct kl_wire__forced *ret) {
+    if ((ret->all = kl_wire__take_sign(w, '*'))) {
+        return KL_OK;
+    }
+    bool inside = kl_wire__take_sign(w, '(');
+    KL_TRY(take_names(w, ',', &ret->names));
+    return inside ? need_sign(w, ')') : KL_OK;
+}
+
+static enum kl_rc take_format(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *o) {
+    static const char *const names[] = {[KL_WIRE__TEXT] = "text", [KL_WIRE__CSV] = "csv", [KL_WIRE__BINARY] = "binary"};
+    struct kl_slice name;
+    KL_TRY(take_value(w, arena, &name));
+    for (o->format = 0; o->format < KL_LEN(names); o->format++) {
+        if (kl_slice_ieq_str(name, names[o->format])) {
+            return KL_OK;
+        }
+    }
+    return kl_wire__fail(w->s, "22023", "COPY format \"%.*s\" not recognized", KL_FMT(kl_utf8_cut(name, 60)));
+}
+
+/* FREEZE is about PostgreSQL's pages, and changes nothing that a client could see. */
+static enum kl_rc take_option(struct kl_wire__words *w, struct kl_arena *arena, bool is_old, struct kl_wire__copy *o) {
+    struct kl_slice value = KL_S("");
+    bool freeze;
+    if (kl_wire__take(w, "format") ||
+        (is_old && (kl_slice_ieq_str(w->tok.text, "csv") || kl_slice_ieq_str(w->tok.text, "binary")))) {
+        return take_format(w, arena, o);
+    }
+    if (kl_wire__take(w, "freeze")) {
+        KL_TRY(is_old ? KL_OK : take_value(w, arena, &value));
+        return read_boolean(w->s, value, &freeze);
+    }
+    if (kl_wire__take(w, "header")) {
+        KL_TRY(is_old ? KL_OK : take_value(w, arena, &value));
+        o->has_header = o->header_must_match = kl_slice_ieq_str(value, "match");
+        return o->has_header ? KL_OK : read_boolean(w->s, value, &o->has_header);
+    }
+    if (kl_wire__take(w, "null")) {
+        kl_wire__take(w, "as");
+        KL_TRY(kl_wire__take_string(w, arena, &value));
+        o->null_text = kl_arena_printf(arena, "%.*s", KL_FMT(value));
+        return o->null_text != NULL ? KL_OK : kl_wire__no_memory(w->s);
+    }
+    if (kl_wire__take(w, "encoding")) {
+        KL_TRY(take_value(w, arena, &value));
+        return w->s->rc = kl_copy_encoding(value, &o->encoding, kl_wire__err(w->s));
+    }
+    return kl_wire__take(w, "delimiter") ? take_character(w, arena, "delimiter", &o->delimiter)
+           : kl_wire__take(w, "quote")   ? take_character(w, arena, "quote", &o->quote)
+           : kl_wire__take(w, "escape")  ? take_character(w, arena, "escape", &o->escape)
+           : kl_wire__take(w, is_old ? "force quote" : "force_quote")       ? take_forced(w, &o->force_quote)
+           : kl_wire__take(w, is_old ? "force not null" : "force_not_null") ? take_forced(w, &o->force_not_null)
+           : kl_wire__take(w, is_old ? "force null" : "force_null")         ? take_forced(w, &o->force_null)
+                                                                            : kl_wire__syntax_error(w);
+}
+
+static bool is_given(const struct kl_wire__forced *f) { return f->all || f->names.len > 0; }
+
+/* Gives those that were left out their defaults. */
+static enum kl_rc check_options(struct kl_pg *s, struct kl_wire__copy *o) {
+    bool csv = o->format == KL_WIRE__CSV, forces_nulls = is_given(&o->force_not_null) || is_given(&o->force_null);
+    if (o->format == KL_WIRE__BINARY &&
+        (o->delimiter != '\0' || o->null_text != NULL || o->has_header || o->encoding)) {
+        return kl_wire__fail(s, "42601", "cannot specify DELIMITER, NULL, HEADER or ENCODING in BINARY mode");
+    }
+    if (!csv && (o->quote != '\0' || o->escape != '\0' || is_given(&o->force_quote) || forces_nulls)) {
+        return kl_wire__fail(s, "0A000", "COPY QUOTE, ESCAPE and FORCE options are available only in CSV mode");
+    }
+    o->delimiter = o->delimiter != '\0' ? o->delimiter : csv ? ',' : '\t';
+    o->quote = o->quote != '\0' ? o->quote : '"';
+    o->escape = o->escape != '\0' ? o->escape : o->quote;
+    o->null_text = o->null_text != NULL ? o->null_text : csv ? "" : "\\N";
+    const char *option = o->is_from && is_given(&o->force_quote) ? "FORCE_QUOTE"
+                         : o->is_from && o->escape != o->quote   ? "an ESCAPE other than its QUOTE"
+                         : !o->is_from && forces_nulls           ? "FORCE_NULL or FORCE_NOT_NULL"
+                         : !o->is_from && o->header_must_match   ? "HEADER MATCH"
+                         : !o->is_from && o->encoding != NULL    ? "an ENCODING other than UTF8"
+                                                                 : NULL;
+    if (option != NULL) {
+        return kl_wire__fail(s, "0A000", "COPY %s does not take %s", o->is_from ? "FROM" : "TO", option);
+    }
+    if (csv ? o->delimiter == o->quote : strchr("\\.abcdefghijklmnopqrstuvwxyz0123456789", o->delimiter) != NULL) {
+        return kl_wire__fail(s, "22023", "COPY delimiter cannot be \"%c\"", o->delimiter);
+    }
+    return strpbrk(o->null_text, (char[]){'\r', '\n', o->delimiter, csv ? o->quote : '\0', '\0'}) == NULL
+               ? KL_OK
+               : kl_wire__fail(s, "0A000", "COPY NULL must not have a line end, the delimiter or the quote");
+}
+
+static enum kl_rc take_options(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *o) {
+    if (kl_wire__take(w, "using delimiters") || kl_wire__take(w, "delimiters")) {
+        KL_TRY(take_character(w, arena, "delimiter", &o->delimiter));
+    }
+    kl_wire__take(w, "with");
+    if (kl_wire__take_sign(w, '(')) {
+        do {
+            KL_TRY(take_option(w, arena, false, o));
+        } while (kl_wire__take_sign(w, ','));
+        KL_TRY(need_sign(w, ')'));
+    } else {
+        while (w->tok.kind == KL_TOK_WORD && !kl_slice_ieq_str(w->tok.text, "where")) {
+            KL_TRY(take_option(w, arena, true, o));
+        }
+    }
+    if (kl_wire__take(w, "where")) {
+        return kl_wire__fail(w->s, "0A000", "COPY with WHERE is not supported: send only the rows that are wanted");
+    }
+    KL_TRY(kl_wire__need_end(w));
+    return check_options(w->s, o);
+}
+
+/* ---- the statement ---- */
+
+static enum kl_rc take_query(struct kl_wire__words *w, struct kl_wire__copy *o) {
+    static const char *const others[] = {"insert", "update", "delete", "subscribe"};
+    bool can = kl_wire__is_query(w);
+    for (size_t i = 0; i < KL_LEN(others); i++) {
+        can = can || kl_slice_ieq_str(w->tok.text, others[i]);
+    }
+    KL_TRY(can ? kl_wire__take_until(w, ")", &o->query) : kl_wire__syntax_error(w));
+    return need_sign(w, ')');
+}
+
+static enum kl_rc take_table(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *o) {
+    struct kl_slice columns = KL_S("*");
+    struct kl_buf text = {0};
+    KL_TRY(take_names(w, '.', &o->table));
+    if (kl_wire__take_sign(w, '(')) {
+        KL_TRY(take_names(w, ',', &columns));
+        KL_TRY(need_sign(w, ')'));
+    }
+    kl_buf_printf(&text, "SELECT %.*s FROM %.*s", KL_FMT(columns), KL_FMT(o->table));
+    return kl_wire__keep_text(w->s, &text, arena, &o->query);
+}
+
+enum kl_rc kl_wire__read_copy(struct kl_wire__words *w, struct kl_arena *arena, struct kl_wire__copy *ret) {
+    *ret = (struct kl_wire__copy){.format = kl_wire__take(w, "binary") ? KL_WIRE__BINARY : KL_WIRE__TEXT};
+    KL_TRY(kl_wire__take_sign(w, '(') ? take_query(w, ret) : take_table(w, arena, ret));
+    ret->is_from = ret->table.len > 0 && kl_wire__take(w, "from");
+    if (!ret->is_from && !kl_wire__take(w, "to")) {
+        return kl_wire__syntax_error(w);
+    }
+    if (kl_wire__take(w, "stdin") || kl_wire__take(w, "stdout")) {
+        return take_options(w, arena, ret);
+    }
+    if (w->tok.kind != KL_TOK_STRING && !kl_wire__take(w, "program")) {
+        return kl_wire__syntax_error(w);
+    }
+    kl_wire__fail(w->s, "42501", "COPY has no access to files or programs of the server");
+    kl_err_hint(kl_wire__err(w->s), "Use FROM STDIN or TO STDOUT. psql's \\copy does so with a file of your own.");
+    return w->s->rc;
+}
+
+/* ---- what both directions need ---- */
+
+const bool *kl_wire__forced_columns(
+    struct kl_pg *s, const struct kl_wire__forced *f, const struct kl_sink_col *cols, size_t n) {
+    struct kl_wire__words w;
+    bool *forced = KL_ARENA_ARRAY(&s->portal->arena, bool, n + 1);
+    if (forced == NULL) {
+        kl_wire__no_memory(s);
+        return NULL;
+    }
+    memset(forced, f->all, n);
+    kl_wire__words_init(&w, s, f->names.len > 0 ? f->names : KL_S(""));
+    for (struct kl_slice name; w.tok.kind != KL_TOK_END; kl_wire__take_sign(&w, ',')) {
+        if (kl_wire__take_name(&w, &s->portal->arena, &name) != KL_OK) {
+            return NULL;
+        }
+        size_t i = 0;
+        while (i < n && !kl_slice_ieq(cols[i].name, name)) {
+            i++;
+        }
+        if (i == n) {
+            kl_wire__fail(s, "42P10", "column \"%.*s\" not referenced by COPY", KL_FMT(kl_utf8_cut(name, 100)));
+            return NULL;
+        }
+        forced[i] = true;
+    }
+    return forced;
+}
+
+void kl_wire__put_copy_response(struct kl_pg *s, char type, bool binary, size_t n_cols) {
+    size_t at = kl_wire__begin(&s->out, type);
+    kl_buf_u8(&s->out, binary);
+    kl_buf_be16(&s->out, (uint16_t)n_cols);
+    for (size_t i = 0; i < n_cols; i++) {
+        kl_buf_be16(&s->out, binary);
+    }
+    kl_wire__finish(&s->out, at);
+}

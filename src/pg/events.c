@@ -1,0 +1,279 @@
+/* Messages of live queries and topics on their way to the client: as rows of a SUBSCRIBE, or as notifications.
+ *
+ * They wait in the owner's queues (enum kl_pg_feed), which are bounded, and are taken only as fast as the client reads.
+ * Both forms tell the same events:
+ *
+ *     reset      forget all rows: they come again
+ *     snapshot   a row that was there, or after a resume one that has changed since
+ *     ready      the client has all rows
+ *     insert, update, delete */
+#include "base/json.h"
+#include "pg/internal.h"
+
+#define SUBSCRIPTION KL_S("subscribe")
+
+struct event {
+    const char *change;
+    struct kl_slice seq, row, old; /* empty: it has none */
+};
+typedef void take_event(struct kl_pg *s, void *ctx, const struct event *e);
+
+static struct kl_slice member(struct kl_slice json, const char *name) {
+    return json.len > 0 ? kl_json_member(json, kl_slice_str(name)) : KL_SLICE_NONE;
+}
+
+static bool is(struct kl_slice json, const char *text) {
+    return json.len > 0 && kl_json_string_is(json, kl_slice_str(text));
+}
+
+/* A _seq is a string of digits. */
+static struct kl_slice digits_of(struct kl_slice json) {
+    return json.len > 2 && json.ptr[0] == '"' ? kl_slice(json.ptr + 1, json.len - 2) : KL_SLICE_NONE;
+}
+
+static void tell_rows(struct kl_pg *s, struct event e, take_event *take, void *ctx) {
+    struct kl_json_walk rows, olds;
+    struct kl_slice key;
+    bool has_old = e.old.len > 0 && kl_json_walk(&olds, e.old, false);
+    for (bool any = e.row.len > 0 && kl_json_walk(&rows, e.row, false); any && kl_json_next(&rows, &key, &e.row);) {
+        e.old = has_old && kl_json_next(&olds, &key, &e.old) ? e.old : KL_SLICE_NONE;
+        e.seq = digits_of(member(e.row, "_seq"));
+        take(s, ctx, &e);
+    }
+}
+
+/* The messages are those of a WebSocket: api/messages.def. */
+static void tell_events(struct kl_pg *s, struct kl_slice message, take_event *take, void *ctx) {
+    struct kl_slice rows = member(message, "rows"), control = member(message, "batch_control");
+    struct kl_slice change = member(message, "change_type"), old = member(message, "old_values");
+    if (kl_slice_eq_str(member(message, "resync"), "true")) {
+        take(s, ctx, &(struct event){.change = "reset"});
+    }
+    if (is(change, "delete")) {
+        tell_rows(s, (struct event){.change = "delete", .row = old}, take, ctx);
+    } else {
+        const char *name = is(change, "insert") ? "insert" : is(change, "update") ? "update" : "snapshot";
+        tell_rows(s, (struct event){.change = name, .row = rows, .old = old}, take, ctx);
+    }
+    if (rows.len > 0 && is(member(control, "status"), "ready")) { /* the acknowledgement says so before the rows */
+        take(s, ctx, &(struct event){.change = "ready", .seq = digits_of(member(control, "last_seq_id"))});
+    }
+}
+
+/* False: the message is no error. */
+static bool take_error(struct kl_pg *s, struct kl_slice message) {
+    if (!is(member(message, "type"), "error")) {
+        return false;
+    }
+    struct kl_slice text = kl_json_text(message, "message", &s->arena);
+    struct kl_slice state = kl_json_text(message, "sqlstate", &s->arena);
+    bool is_own = state.len == 5 && !kl_slice_eq_str(state, "08P01"); /* which makes pools drop the connection */
+    memcpy(s->request.sqlstate, is_own ? state.ptr : "55000", sizeof s->request.sqlstate);
+    kl_wire__fail(s, s->request.sqlstate, "%.*s", KL_FMT(text));
+    return true;
+}
+
+/* As the role that the session has set. Unqualified names are those of its search_path. */
+static void start_query(struct kl_pg *s, enum kl_pg_feed feed, struct kl_pg_subscription u) {
+    struct kl_slice role = kl_wire__current(s)->role;
+    struct kl_buf text = {0};
+    if (role.len > 0) {
+        kl_sql_as_text(role, u.sql, &text);
+        u.sql = kl_buf_view(&text);
+        u.topic = KL_SLICE_NONE;
+    }
+    u.ns = kl_wire__namespace(s);
+    s->o.ops->subscribe(s->o.ctx, feed, &u);
+    kl_buf_deinit(&text);
+}
+
+/* ---- SUBSCRIBE ---- */
+
+static const struct kl_sink_col event_columns[] = {
+    {KL_S("change"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
+    {KL_S("_seq"), {.id = KL_T_BIGINT}, 0},
+    {KL_S("row"), {.id = KL_T_JSON, .pg = KL_PG_JSON}, 0},
+    {KL_S("old"), {.id = KL_T_JSON, .pg = KL_PG_JSON}, 0},
+};
+
+enum kl_rc kl_wire__describe_subscribe(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+    ret->has_rows = true;
+    ret->cols = event_columns;
+    ret->n_cols = KL_LEN(event_columns);
+    return KL_OK;
+}
+
+static struct kl_val json_or_null(struct kl_slice json) {
+    struct kl_val v = json.len > 0 ? kl_val_text(json) : kl_val_null(KL_T_JSON);
+    v.type = KL_T_JSON;
+    return v;
+}
+
+static void add_row(struct kl_pg *s, void *ctx, const struct event *e) {
+    struct kl_sink *sink = ctx;
+    int64_t seq;
+    const struct kl_val row[] = {kl_val_text(kl_slice_str(e->change)),
+        e->seq.len > 0 && kl_parse_i64(e->seq, &seq) ? kl_val_i64(seq) : kl_val_null(KL_T_BIGINT), json_or_null(e->row),
+        json_or_null(e->old)};
+    s->rc = s->rc == KL_OK ? sink->row(sink, row, kl_wire__err(s)) : s->rc;
+}
+
+/* False: there is none now. */
+static bool take_rows(struct kl_pg *s, struct kl_wire__portal *p) {
+    struct kl_slice message = kl_wire__has_stopped(s) ? KL_SLICE_NONE : s->o.ops->next_message(s->o.ctx, KL_PG_ROWS);
+    kl_buf_clear(&p->result.rows);
+    p->sent = 0;
+    if (message.len > 0 && !take_error(s, message)) {
+        tell_events(s, message, add_row, &p->result.sink);
+    }
+    if (s->rc != KL_OK) {
+        kl_wire__end_live(s, p);
+    }
+    return message.len > 0 || s->rc != KL_OK;
+}
+
+void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p) {
+    if (!take_rows(s, p)) {
+        kl_wire__flush(s);
+        s->pauses = true;
+    }
+}
+
+/* What is wrong with the query is said before its columns. */
+static void await_first(struct kl_pg *s) {
+    if (!take_rows(s, s->live)) {
+        kl_wire__then(s, await_first);
+        s->pauses = true;
+    }
+}
+
+void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p) {
+    struct kl_sink *sink = &p->result.sink;
+    if (s->live != NULL) {
+        kl_wire__fail(s, "55006", "a connection has one SUBSCRIBE at a time: close its portal, or use LISTEN");
+    } else if ((s->rc = sink->begin(sink, event_columns, KL_LEN(event_columns), kl_wire__err(s))) == KL_OK) {
+        s->live = p;
+        start_query(s, KL_PG_ROWS,
+            (struct kl_pg_subscription){
+                .id = SUBSCRIPTION, .sql = p->text.sql, .params = {p->params, p->n_params}, .snapshot = true});
+        kl_wire__then(s, await_first);
+    }
+}
+
+/* ---- LISTEN ---- */
+
+static size_t begin_notification(struct kl_pg *s, struct kl_slice channel) {
+    size_t at = kl_wire__begin(&s->out, 'A');
+    kl_buf_be32(&s->out, 0); /* the sender: no connection is known */
+    kl_wire__put_string(&s->out, channel);
+    return at;
+}
+
+static void put_change(struct kl_pg *s, void *ctx, const struct event *e) {
+    if (strcmp(e->change, "ready") == 0) {
+        return;
+    }
+    size_t at = begin_notification(s, *(const struct kl_slice *)ctx);
+    kl_buf_printf(&s->out, "{\"change\":\"%s\"", e->change);
+    if (e->seq.len > 0) {
+        kl_buf_printf(&s->out, ",\"_seq\":\"%.*s\"", KL_FMT(e->seq));
+    }
+    if (e->row.len > 0) {
+        kl_buf_printf(&s->out, ",\"row\":%.*s", KL_FMT(e->row));
+    }
+    if (e->old.len > 0) {
+        kl_buf_printf(&s->out, ",\"old\":%.*s", KL_FMT(e->old));
+    }
+    kl_wire__put_string(&s->out, KL_S("}"));
+    kl_wire__finish(&s->out, at);
+}
+
+static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct kl_slice message) {
+    struct kl_slice payloads = member(message, "payloads"), key, quoted, text;
+    struct kl_json_walk walk;
+    if (payloads.len == 0 || !kl_json_walk(&walk, payloads, false)) {
+        tell_events(s, message, put_change, &channel);
+        return;
+    }
+    while (kl_json_next(&walk, &key, &quoted)) {
+        if (kl_json_unquote(quoted, &s->arena, &text, kl_wire__err(s)) != KL_OK) {
+            kl_pg_end(s, "53200", "out of memory: this user's connections hold more than their share");
+            return;
+        }
+        size_t at = begin_notification(s, channel);
+        kl_wire__put_string(&s->out, text);
+        kl_wire__finish(&s->out, at);
+    }
+}
+
+/* A client cannot be told that a channel has ended, and would wait for ever. So its connection ends. */
+static void end_with_channel(struct kl_pg *s, struct kl_slice channel) {
+    kl_err_prefix(kl_wire__err(s), "terminating connection: channel \"%.*s\" has ended", KL_FMT(channel));
+    kl_pg_end(s, s->sqlstate, kl_wire__err(s)->msg);
+}
+
+/* Takes one message; false: there is none. *ret_answers: it is the first one of the channel `awaited`. */
+static bool take_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_answers) {
+    struct kl_slice message = s->o.ops->next_message(s->o.ctx, KL_PG_NOTIFICATIONS);
+    kl_arena_reset(&s->arena);
+    struct kl_slice channel = message.len > 0 ? kl_json_text(message, "subscription_id", &s->arena) : KL_SLICE_NONE;
+    *ret_answers = false;
+    if (channel.len == 0 || kl_map_get(&s->channels, channel) == NULL) { /* UNLISTEN has come first */
+        return message.len > 0;
+    }
+    bool has_failed = take_error(s, message);
+    *ret_answers = kl_slice_eq(channel, awaited) && (has_failed || is(member(message, "type"), "subscription_ack"));
+    if (!has_failed) {
+        put_notifications(s, channel, message);
+    } else if (!*ret_answers) {
+        end_with_channel(s, channel);
+    }
+    return true;
+}
+
+bool kl_wire__send_notifications(struct kl_pg *s) {
+    bool answers;
+    if (s->channels.count == 0 || s->activity.state != KL_ACTIVITY_IDLE) {
+        return false;
+    }
+    bool any = take_notification(s, KL_S(""), &answers);
+    kl_wire__flush(s);
+    return any;
+}
+
+void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel) {
+    if (channel.ptr == NULL ? s->channels.count > 0 : kl_map_del(&s->channels, channel) != NULL) {
+        bool all = channel.ptr == NULL || s->channels.count == 0;
+        s->o.ops->unsubscribe(s->o.ctx, KL_PG_NOTIFICATIONS, all ? KL_SLICE_NONE : channel);
+    }
+    if (channel.ptr == NULL) {
+        kl_map_clear(&s->channels);
+    }
+}
+
+/* LISTEN ends when nothing can be missed any more. What other channels have queued before that is sent meanwhile. */
+static void await_channel(struct kl_pg *s) {
+    const struct kl_slice *channel = s->portal->state;
+    bool answers = false;
+    s->pauses = !kl_wire__has_stopped(s) && !take_notification(s, *channel, &answers);
+    if (s->phase != KL_WIRE__READY) {
+        return;
+    }
+    if (s->rc != KL_OK) {
+        kl_wire__unlisten(s, *channel);
+        kl_err_hint(kl_wire__err(s), "%s", answers ? KL_WIRE__CHANNEL_HINT : "");
+    } else if (!answers) {
+        kl_wire__then(s, await_channel);
+    }
+}
+
+void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel) {
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql, "SUBSCRIBE TO %.*s", KL_FMT(*channel));
+    kl_map_put(&s->channels, *channel, s);
+    s->portal->state = channel;
+    start_query(s, KL_PG_NOTIFICATIONS,
+        (struct kl_pg_subscription){.id = *channel, .topic = *channel, .sql = kl_buf_view(&sql)});
+    kl_buf_deinit(&sql);
+    kl_wire__then(s, await_channel);
+}

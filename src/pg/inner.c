@@ -1,0 +1,180 @@
+/* What commands with a query inside have in common: finding it, running it, and reading its rows. */
+#include "pg/internal.h"
+
+enum kl_rc kl_wire__take_until(struct kl_wire__words *w, const char *signs, struct kl_slice *ret) {
+    const char *from = w->tok.text.ptr;
+    for (size_t depth = 0; w->tok.kind != KL_TOK_END && w->tok.kind != KL_TOK_BAD; kl_wire__advance(w)) {
+        char sign = w->tok.kind == KL_TOK_PUNCT ? w->tok.punct : ' ';
+        if (depth == 0 && strchr(signs, sign) != NULL) {
+            *ret = kl_slice(from, (size_t)(w->tok.text.ptr - from));
+            return ret->len > 0 ? KL_OK : kl_wire__syntax_error(w);
+        }
+        depth += (size_t)(sign == '(' || sign == '[');
+        depth -= (size_t)(depth > 0 && (sign == ')' || sign == ']'));
+    }
+    return kl_wire__syntax_error(w);
+}
+
+struct kl_slice kl_wire__rest(const struct kl_wire__words *w) {
+    return w->tok.kind == KL_TOK_END ? KL_S("") : kl_slice(w->tok.text.ptr, (size_t)(w->scan.end - w->tok.text.ptr));
+}
+
+enum kl_rc kl_wire__take_string(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+    enum kl_rc rc = w->tok.kind == KL_TOK_STRING ? kl_sql__string(&w->tok, arena, ret) : KL_E_INVALID_SQL;
+    if (rc != KL_OK) {
+        return rc == KL_E_TOO_LARGE ? kl_wire__no_memory(w->s) : kl_wire__syntax_error(w);
+    }
+    kl_wire__advance(w);
+    return KL_OK;
+}
+
+bool kl_wire__is_query(const struct kl_wire__words *w) {
+    static const char *const verbs[] = {"select", "with", "values", "table", "("};
+    for (size_t i = 0; i < KL_LEN(verbs); i++) {
+        if (kl_slice_ieq_str(w->tok.text, verbs[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl_wire__put_name(struct kl_buf *out, struct kl_slice name) {
+    kl_buf_putc(out, '"');
+    for (size_t i = 0; i < name.len; i++) {
+        kl_buf_append(out, name.ptr[i] == '"' ? "\"\"" : &name.ptr[i], name.ptr[i] == '"' ? 2 : 1);
+    }
+    kl_buf_putc(out, '"');
+}
+
+enum kl_rc kl_wire__keep_text(struct kl_pg *s, struct kl_buf *text, struct kl_arena *arena, struct kl_slice *ret) {
+    *ret = text->failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(text));
+    kl_buf_deinit(text);
+    return ret->ptr != NULL ? KL_OK : kl_wire__no_memory(s);
+}
+
+/* ---- running ---- */
+
+struct kl_wire__portal *kl_wire__inner_portal(
+    struct kl_pg *s, struct kl_slice sql, const struct kl_val *params, size_t n_params) {
+    kl_wire__portal_free(s, s->helper);
+    struct kl_wire__portal *p = s->helper = kl_wire__portal_new(s);
+    p->text.sql = sql;
+    p->params = params;
+    p->n_params = n_params;
+    return p;
+}
+
+/* An error has a position only where the query is a part of the client's text. */
+static void place_error(struct kl_pg *s) {
+    struct kl_err *err = kl_wire__err(s);
+    uintptr_t offset = (uintptr_t)s->request.part.sql.ptr - (uintptr_t)s->text.sql.ptr;
+    err->position = s->rc != KL_OK && err->position > 0 && offset < s->text.sql.len ? err->position + (int)offset : 0;
+}
+
+void kl_wire__exec_inner(struct kl_pg *s, struct kl_wire__portal *p) {
+    kl_wire__then(s, place_error);
+    kl_wire__exec(s, p);
+}
+
+void kl_wire__describe_inner(struct kl_pg *s, struct kl_wire__statement *st, struct kl_slice sql) {
+    struct kl_slice own = st->text.sql;
+    st->text.sql = sql;
+    kl_wire__then(s, place_error);
+    kl_wire__describe(s, st);
+    st->text.sql = own;
+}
+
+/* ---- rows ---- */
+
+struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset) {
+    uint32_t length;
+    memcpy(&length, r->rows.data + offset + 1, sizeof length);
+    return kl_slice(r->rows.data + offset, 1 + (size_t)__builtin_bswap32(length));
+}
+
+void kl_wire__read_row(struct kl_reader *r, struct kl_slice row) {
+    kl_reader_init(r, kl_slice_from(row, 7)); /* behind its letter, its length and the number of fields */
+}
+
+/* The element of an array that begins at text[*at], without its quotes; ptr NULL: NULL. `room` is as long as the text. */
+static struct kl_slice take_element(struct kl_slice text, size_t *at, char *room) {
+    bool quoted = text.ptr[*at] == '"';
+    size_t n = 0;
+    for (*at += quoted; *at < text.len && (quoted ? text.ptr[*at] != '"' : !strchr(",} ", text.ptr[*at])); (*at)++) {
+        *at += text.ptr[*at] == '\\' && *at + 1 < text.len;
+        room[n++] = text.ptr[*at];
+    }
+    *at += quoted;
+    return !quoted && kl_slice_eq_str(kl_slice(room, n), "NULL") ? KL_SLICE_NONE : kl_slice(room, n);
+}
+
+/* An array as this server writes it, {1,NULL} or as a vector 1 2, becomes JSON again. Elements are cast later. */
+static void read_array(struct kl_type type, struct kl_slice text, char *room, struct kl_buf *json) {
+    bool is_vector = !kl_pg_is_array(type), has_json = !is_vector && kl_pg_element_of(type).id == KL_T_JSON;
+    kl_buf_puts(json, is_vector ? "[" : "");
+    for (size_t at = 0; at < text.len;) {
+        char c = text.ptr[at];
+        if (c == '{' || c == '}' || c == ',' || c == ' ') {
+            kl_buf_putc(json, c == '{' ? '[' : c == '}' ? ']' : ',');
+            at++;
+            continue;
+        }
+        struct kl_slice element = take_element(text, &at, room);
+        (element.ptr == NULL || has_json ? kl_buf_slice : kl_json_str)(
+            json, element.ptr != NULL ? element : KL_S("null"));
+    }
+    kl_buf_puts(json, is_vector ? "]" : "");
+}
+
+/* A value's text is exact, so it can be read again and written in the other form. */
+static enum kl_rc put_binary(
+    struct kl_type type, struct kl_slice text, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
+    struct kl_val v;
+    size_t at = out->len;
+    struct kl_buf json = {0};
+    if (kl_pg_is_array(type) || kl_pg_types[kl_pg_type_id(type)].category == 'A') {
+        kl_autofree char *room = kl_xmalloc(text.len + 1);
+        read_array(type, text, room, &json);
+        v = kl_val_text(kl_buf_view(&json));
+    } else {
+        KL_TRY(kl_pg_read_value(type, false, text, arena, &v, err));
+    }
+    kl_buf_be32(out, 0);
+    enum kl_rc rc = kl_pg_write_value(type, true, &v, out, err);
+    kl_buf_deinit(&json);
+    if (!out->failed) {
+        uint32_t length = __builtin_bswap32((uint32_t)(out->len - at - 4));
+        memcpy(out->data + at, &length, sizeof length);
+    }
+    return out->failed ? KL_OK : rc;
+}
+
+enum kl_rc kl_wire__put_fields(
+    struct kl_pg *s, const struct kl_pg_result *from, struct kl_slice row, const bool *binary, struct kl_buf *out) {
+    struct kl_reader r;
+    kl_wire__read_row(&r, row);
+    kl_arena_reset(&s->arena);
+    kl_buf_be16(out, (uint16_t)from->n_cols);
+    for (size_t i = 0; i < from->n_cols; i++) {
+        struct kl_slice field = kl_wire__read_field(&r);
+        if (field.ptr != NULL && binary != NULL && binary[i]) {
+            KL_TRY(put_binary(from->cols[i].type, field, &s->arena, out, kl_wire__err(s)));
+        } else {
+            kl_buf_be32(out, field.ptr != NULL ? (uint32_t)field.len : UINT32_MAX);
+            kl_buf_slice(out, field);
+        }
+    }
+    return KL_OK;
+}
+
+const bool *kl_wire__all_binary(struct kl_arena *arena, size_t n) {
+    bool *binary = KL_ARENA_ARRAY(arena, bool, n + 1);
+    return binary != NULL ? memset(binary, true, n) : NULL;
+}
+
+bool kl_wire__has_stopped(struct kl_pg *s) {
+    if (s->rc == KL_OK && s->request.x.cancelled) {
+        s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
+    }
+    return s->rc != KL_OK;
+}

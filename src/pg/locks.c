@@ -1,0 +1,162 @@
+/* The advisory locks of one session: how often it has taken each, and until when it holds it. Its owner hears only of
+ * the first taking and the last release. */
+#include "pg/internal.h"
+
+#include <stdlib.h>
+
+struct hold {
+    struct kl_advisory_lock lock;
+    uint64_t count;  /* for the session */
+    uint64_t serial; /* when the transaction took it first; 0: it has not */
+};
+
+struct kl_wire__locks {
+    struct hold *holds;
+    size_t n, cap;
+    struct kl_buf held;
+    struct kl_pg_locking request;
+    bool for_transaction; /* the one that is wanted */
+};
+
+void kl_wire__locks_free(struct kl_wire__locks *k) {
+    if (k != NULL) {
+        kl_buf_deinit(&k->held);
+        free(k->holds);
+        free(k);
+    }
+}
+
+void kl_pg_locked(struct kl_pg *s) { kl_wire__resume(s); }
+
+static void claim(struct kl_pg *s, enum kl_advisory_wish wish, struct kl_advisory_lock wanted) {
+    struct kl_wire__locks *k = s->locks;
+    const struct kl_wire__current *c = kl_wire__current(s);
+    kl_buf_clear(&k->held);
+    for (size_t i = 0; i < k->n; i++) {
+        kl_buf_append(&k->held, &k->holds[i].lock, sizeof k->holds[i].lock);
+    }
+    k->request = (struct kl_pg_locking){.held = kl_buf_view(&k->held),
+        .wish = wish,
+        .wanted = wanted,
+        .lock_timeout_ms = c->lock_timeout_ms,
+        .statement_timeout_ms = c->statement_timeout_ms,
+        .cancelled = &s->request.x.cancelled};
+    s->requests++;
+    kl_wire__wait(s);
+    s->o.ops->lock(s->o.ctx, &k->request);
+}
+
+static struct hold *find_hold(struct kl_wire__locks *k, struct kl_advisory_lock lock) {
+    for (size_t i = 0; k != NULL && i < k->n; i++) {
+        if (memcmp(&k->holds[i].lock, &lock, sizeof lock) == 0) {
+            return &k->holds[i];
+        }
+    }
+    return NULL;
+}
+
+/* ---- taking ---- */
+
+static void count_hold(struct kl_pg *s, struct hold *h, bool for_transaction) {
+    h->count += !for_transaction;
+    h->serial = for_transaction && h->serial == 0 ? ++s->serial : h->serial;
+    s->is_granted = true;
+}
+
+static void take_outcome(struct kl_pg *s) {
+    struct kl_wire__locks *k = s->locks;
+    switch (k->request.outcome) {
+    case KL_PG_LOCK_GRANTED:
+        KL_GROW(k->holds, k->cap, k->n + 1);
+        k->holds[k->n++] = (struct hold){.lock = k->request.wanted};
+        count_hold(s, &k->holds[k->n - 1], k->for_transaction);
+        break;
+    case KL_PG_LOCK_BUSY:
+        break;
+    case KL_PG_LOCK_DEADLOCK:
+        kl_wire__fail(s, "40P01", "deadlock detected");
+        kl_err_hint(kl_wire__err(s), "Connections wait for each other's advisory locks: take them in one order.");
+        break;
+    case KL_PG_LOCK_TIMEOUT:
+        kl_wire__fail(s, "55P03", "canceling statement due to lock timeout");
+        break;
+    case KL_PG_LOCK_STATEMENT_TIMEOUT:
+        s->rc = kl_until_fail(KL_E_TIMEOUT, kl_wire__err(s));
+        break;
+    case KL_PG_LOCK_CANCELLED:
+        s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
+        break;
+    case KL_PG_LOCK_NO_LEADER:
+        s->rc = kl_fail(kl_wire__err(s), KL_E_CLUSTER_UNAVAILABLE, "The cluster has no leader now: try again");
+        break;
+    }
+}
+
+void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bool for_transaction) {
+    struct kl_wire__locks *k = s->locks = s->locks != NULL ? s->locks : kl_xcalloc(1, sizeof *k);
+    struct hold *h = find_hold(k, lock);
+    s->is_granted = false;
+    if (h != NULL) {
+        count_hold(s, h, for_transaction);
+    } else if (k->n == KL_ADVISORY_LOCKS_MAX) {
+        kl_wire__fail(s, "54000", "a connection holds at most %d advisory locks: release some", KL_ADVISORY_LOCKS_MAX);
+    } else {
+        k->for_transaction = for_transaction;
+        kl_wire__then(s, take_outcome);
+        claim(s, waits ? KL_ADVISORY_WAIT : KL_ADVISORY_TRY, lock);
+    }
+}
+
+/* ---- releasing ---- */
+
+static void claim_the_rest(struct kl_pg *s) { claim(s, KL_ADVISORY_NOTHING, (struct kl_advisory_lock){0}); }
+
+static void drop_unheld(struct kl_pg *s) {
+    struct kl_wire__locks *k = s->locks;
+    size_t before = k->n;
+    k->n = 0;
+    for (size_t i = 0; i < before; i++) {
+        if (k->holds[i].count > 0 || k->holds[i].serial > 0) {
+            k->holds[k->n++] = k->holds[i];
+        }
+    }
+    if (k->n < before) {
+        kl_wire__then(s, claim_the_rest);
+    }
+}
+
+bool kl_wire__unlock(struct kl_pg *s, struct kl_advisory_lock lock) {
+    struct hold *h = find_hold(s->locks, lock);
+    if (h == NULL || h->count == 0) {
+        return false;
+    }
+    h->count--;
+    drop_unheld(s);
+    return true;
+}
+
+void kl_wire__unlock_session(struct kl_pg *s) {
+    if (s->locks != NULL) {
+        for (size_t i = 0; i < s->locks->n; i++) {
+            s->locks->holds[i].count = 0;
+        }
+        drop_unheld(s);
+    }
+}
+
+void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial) {
+    if (s->locks != NULL) {
+        for (struct hold *h = s->locks->holds; h != NULL && h < s->locks->holds + s->locks->n; h++) {
+            h->serial = h->serial > serial ? 0 : h->serial;
+        }
+        drop_unheld(s);
+    }
+}
+
+/* Also when it knows of none: one may have been granted while the session was ending. */
+void kl_wire__unlock_at_end(struct kl_pg *s) {
+    if (s->locks != NULL) {
+        s->locks->n = 0;
+        claim_the_rest(s);
+    }
+}
