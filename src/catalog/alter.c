@@ -226,7 +226,7 @@ static enum kl_rc fit_default(struct next_version *n, struct kl_column *c, struc
         kl_err_hint(err, "ALTER COLUMN %s DROP DEFAULT first", c->name);
         return KL_E_TYPE;
     }
-    struct kl_column_def d = {.name = kl_slice_str(c->name), .type = type, .def = *def};
+    struct kl_column_def d = {.name = kl_slice_str(c->name), .type = type, .declared = c->declared, .def = *def};
     return kl_catalog__default_fit(&d, n->arena, &c->def, err);
 }
 
@@ -270,14 +270,40 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     int i = -1;
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
     struct kl_column *c = &n->cols[i];
-    if (!same_type(c->type, alter->type)) {
-        KL_TRY(cast_column(n, c, alter->type, err));
-    }
     const struct kl_declared *d = &alter->declared;
     n->changed |= c->declared.name != d->name || c->declared.has_modifier != d->has_modifier ||
-                  c->declared.modifier != d->modifier;
+                  c->declared.modifier != d->modifier || !kl_catalog__same_enum(c->declared.enum_type, d->enum_type);
     c->declared = *d;
+    if (!same_type(c->type, alter->type)) {
+        KL_TRY(cast_column(n, c, alter->type, err));
+    } else if (d->enum_type) {
+        struct kl_default def = c->def;
+        KL_TRY(fit_default(n, c, c->type, &def, err));
+    }
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
+}
+
+/* Entries of keys and indexes have a label's text, and conditions may have it. */
+static enum kl_rc renew_enum(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    const struct kl_enum *was = alter->old_enum, *is = alter->declared.enum_type;
+    for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
+        if (!kl_catalog__has_enum(c, was)) {
+            continue;
+        }
+        if (kl_catalog__renamed_label(was, is) >= 0) {
+            KL_TRY(c->pk_pos ? kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and cannot have a label renamed",
+                                   c->name)
+                             : refuse_used(n, c, "have a label renamed", err));
+            KL_TRY(kl_catalog__refuse_in_foreign_key(&n->spec, c, "have a label renamed", err));
+        }
+        kl_catalog__follow_label(was, is, &c->missing);
+        if (c->def.kind == KL_DEFAULT_LITERAL) {
+            kl_catalog__follow_label(was, is, &c->def.value);
+        }
+        c->declared.enum_type = is;
+    }
+    n->changed = true;
+    return KL_OK;
 }
 
 static enum kl_rc set_nullable(
@@ -403,7 +429,8 @@ static const char **find_constraint(struct kl_table *t, struct kl_slice name) {
             return at;
         }
     }
-    return NULL;
+    const struct kl_foreign_key *key = kl_table_foreign_key(t, name);
+    return key ? &t->foreign_keys[key - t->foreign_keys].name : NULL;
 }
 
 static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
@@ -411,6 +438,7 @@ static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alte
     struct kl_slice name = alter->new_name;
     KL_TRY(kl_name_check("constraint", name, err));
     KL_TRY(kl_catalog__room(t, 0, 0, n->arena, err));
+    KL_TRY(kl_catalog__own_foreign_keys(t, n->arena, err));
     const char **at = find_constraint(t, alter->column);
     if (!at && !kl_slice_ieq_str(alter->column, t->pk_name)) {
         return kl_fail(err, KL_E_NOT_FOUND, "constraint \"%.*s\" of relation \"%s\" does not exist",
@@ -469,7 +497,11 @@ static enum kl_rc set_owner(struct next_version *n, const struct kl_alter *alter
 }
 
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.declared.enum_type : alter->declared.enum_type;
+    KL_TRY(kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e) ? KL_OK : KL_E_STALE_PLAN);
     switch (alter->op) {
+    case KL_ALTER_ENUM:
+        return renew_enum(n, alter, err);
     case KL_ALTER_ADD:
         return add_column(n, alter, err);
     case KL_ALTER_DROP:

@@ -15,6 +15,7 @@
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
 
+#include "catalog/enum.h"
 #include "catalog/foreign_key.h"
 #include "log/log.h"
 #include "types/rows.h"
@@ -94,6 +95,7 @@ struct kl_declared {
         KL_DECLARED_JSON,
         KL_DECLARED_JSONB
     } name;
+    const struct kl_enum *enum_type; /* of a TEXT, or NULL */
     bool has_modifier;
     /* Of TEXT: the most characters. Of times: digits after the point. Of a DECIMAL that asks for more digits than it
      * gets: precision << 16 | scale. */
@@ -324,6 +326,7 @@ struct kl_namespace {
     const char *options_json; /* or NULL */
     int64_t created_us;
     uint32_t n_tables;
+    struct kl_enums *enums; /* NULL: it has none */
 };
 
 /* ---- what happened to a row, for live queries and topics ---- */
@@ -449,6 +452,7 @@ enum kl_alter_op {
     KL_ALTER_COMMENT, /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
     KL_ALTER_POLICY,  /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
     KL_ALTER_ROW_SECURITY, /* row_security */
+    KL_ALTER_ENUM,         /* columns of old_enum get declared.enum_type; for enum.c alone */
     KL_ALTER_OWNER,        /* column (empty: none), on_erase */
     KL_ALTER_ADD_KEY,  /* new_name (may be empty), key: the caller makes the entries of the rows in the same commit */
     KL_ALTER_DROP_KEY, /* column: the constraint's name. The caller removes them */
@@ -474,6 +478,7 @@ struct kl_alter {
     struct kl_slice check;   /* ADD_CHECK: SQL text */
     struct kl_slice comment; /* COMMENT */
     const struct kl_foreign_key_def *foreign_key;
+    const struct kl_enum *old_enum;
     const char *old_policy;
     const struct kl_policy *policy;
     enum kl_row_security row_security;

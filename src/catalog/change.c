@@ -93,7 +93,8 @@ enum kl_rc kl_cat_set_namespace_options(
         return kl_fail(err, KL_E_TOO_LARGE, "Namespace options are larger than %u bytes", KL_CATALOG_NS_OPTIONS_MAX);
     }
     kl_catalog__store_namespace(
-        c, kl_catalog__ns_new(kl_slice_str(old->name), kl_buf_view(&text), old->created_us, old->n_tables));
+        c, kl_catalog__ns_with_enums(
+               kl_catalog__ns_new(kl_slice_str(old->name), kl_buf_view(&text), old->created_us, old->n_tables), old));
     kl_buf_deinit(&text);
     return KL_OK;
 }
@@ -132,7 +133,7 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
             kl_cat_drop_topic(c, draft->topics[i]);
         }
     }
-    return KL_OK;
+    return kl_catalog__drop_enums(c, name, err);
 }
 
 enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
@@ -236,6 +237,7 @@ enum kl_rc kl_catalog__default_fit(
         return KL_OK;
     }
     enum kl_rc rc = kl_val_cast(&def->def.value, def->type, KL_CAST_ASSIGN, arena, &ret->value, err);
+    rc = rc == KL_OK && def->declared.enum_type ? kl_declared_fit(&def->declared, &ret->value, err) : rc;
     if (rc != KL_OK) {
         kl_err_prefix(err, "Default of column '%.*s'", KL_FMT(def->name));
     }
@@ -333,6 +335,10 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
     if (kl_catalog__name_taken(kl_catalog__base(c), NULL, def->ns, def->name)) {
         return kl_fail(
             err, KL_E_EXISTS, "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
+    }
+    for (size_t i = 0; i < def->n_cols; i++) {
+        KL_TRY(kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].declared.enum_type) ? KL_OK
+                                                                                                 : KL_E_STALE_PLAN);
     }
     return check_columns(def, err);
 }

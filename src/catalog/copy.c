@@ -67,7 +67,7 @@ enum kl_rc kl_cat_copy_namespace(
     KL_TRY(kl_catalog__ns_decode(old != NULL ? kl_slice_str(old->name) : name, record, &ns, err));
     ns->pub.n_tables = old != NULL ? old->n_tables : 0;
     kl_catalog__store_namespace(c, ns);
-    return KL_OK;
+    return kl_catalog__renumber_enums(c, name, err);
 }
 
 enum kl_rc kl_cat_copy_storage(struct kl_catalog *c, struct kl_slice id, struct kl_slice record, struct kl_err *err) {
@@ -124,7 +124,8 @@ static enum kl_rc copy_table(
     }
     spec->n_indexes = t->n_indexes;
     KL_TRY(check_names(c, spec, err));
-    return kl_catalog__store_spec(c, spec, err);
+    KL_TRY(kl_catalog__store_spec(c, spec, err));
+    return kl_catalog__detach_enums(c, spec->id, err);
 }
 
 enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, const struct kl_table_as *as,

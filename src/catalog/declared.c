@@ -23,6 +23,9 @@ static enum kl_rc fit_text(const struct kl_declared *d, struct kl_val *v, struct
 enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct kl_err *err) {
     static const int64_t units_us[] = {1000000, 100000, 10000, 1000, 100, 10, 1};
     static const int64_t year_10000_us = INT64_C(253402300800000000);
+    if (d->enum_type && !v->null && kl_enum_position(d->enum_type, kl_val_slice(v)) < 0) {
+        return kl_enum_fail(kl_slice_str(d->enum_type->name), kl_val_slice(v), err);
+    }
     if (!d->has_modifier || v->null || v->type == KL_T_DECIMAL) {
         return KL_OK;
     }
@@ -51,6 +54,12 @@ bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t) {
 }
 
 void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out) {
+    if (d->enum_type) {
+        kl_name_print(d->enum_type->ns, out);
+        kl_buf_putc(out, '.');
+        kl_name_print(d->enum_type->name, out);
+        return;
+    }
     if (t.id == KL_T_DECIMAL && d->has_modifier) {
         kl_buf_printf(out, "DECIMAL(%u,%u)", d->modifier >> 16, d->modifier & 0xffff);
         return;

@@ -118,6 +118,9 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
 
 /* A key is checked inside one partition, by that partition's writer. */
 static enum kl_rc check_table_types(const struct kl_table *child, const struct kl_table *parent, struct kl_err *err) {
+    if (kl_temporary_number(kl_slice_str(child->ns)) != kl_temporary_number(kl_slice_str(parent->ns))) {
+        return kl_fail(err, KL_E_INVALID_SQL, "a foreign key cannot join a temporary table and a permanent one");
+    }
     if (child->type == parent->type && kl_table_is_stored(child)) {
         return KL_OK;
     }
@@ -214,24 +217,39 @@ enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *sp
     return KL_OK;
 }
 
+static bool uses_column(const struct kl_foreign_key *key, uint32_t column_id) {
+    bool uses = false;
+    for (size_t i = 0; i < key->n_cols; i++) {
+        uses |= key->column_ids[i] == column_id;
+    }
+    return uses;
+}
+
 enum kl_rc kl_catalog__drop_keys_of_column(
     struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err) {
     size_t kept = 0;
     KL_TRY(kl_catalog__own_foreign_keys(spec, arena, err));
     for (size_t i = 0; i < spec->n_foreign_keys; i++) {
         const struct kl_foreign_key key = spec->foreign_keys[i];
-        bool uses = false;
-        for (size_t k = 0; k < key.n_cols; k++) {
-            uses |= key.column_ids[k] == column_id;
-        }
         spec->foreign_keys[kept] = key;
-        kept += !uses;
+        kept += !uses_column(&key, column_id);
     }
     spec->n_foreign_keys = kept;
     return KL_OK;
 }
 
 /* ---- what keys forbid ---- */
+
+enum kl_rc kl_catalog__refuse_in_foreign_key(
+    const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err) {
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        if (uses_column(&t->foreign_keys[i], c->id)) {
+            return kl_fail(err, KL_E_EXEC, "Column '%s' is used by foreign key '%s' and cannot %s", c->name,
+                t->foreign_keys[i].name, what);
+        }
+    }
+    return KL_OK;
+}
 
 static enum kl_rc check_link(
     struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_err *err) {
@@ -253,19 +271,6 @@ enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_ta
     }
     for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
         KL_TRY(r.child->id != t->id ? check_link(r.child, t, r.key, err) : KL_OK);
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_cat_check_unreferenced(const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
-    for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
-        if (r.child->id != t->id) {
-            kl_fail(err, KL_E_EXEC,
-                "cannot drop table %s because other objects depend on it: constraint %s on table %s references it",
-                t->name, r.key->name, r.child->name);
-            kl_err_hint(err, "DROP TABLE .. CASCADE drops the constraint too; the rows of %s stay.", r.child->name);
-            return KL_E_EXEC;
-        }
     }
     return KL_OK;
 }

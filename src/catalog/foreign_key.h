@@ -72,8 +72,6 @@ bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *pa
 /* The key that a definition describes, if the child can have it. Borrows from cat and arena. */
 enum kl_rc kl_cat_make_foreign_key(const struct kl_cat *cat, struct kl_table *child,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_foreign_key *ret, struct kl_err *err);
-/* Before DROP TABLE without CASCADE. KL_E_EXEC: another table references it. */
-enum kl_rc kl_cat_check_unreferenced(const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err);
 /* A change. kl_cat_copy_table leaves keys out: this gives the table of t's name those of t's keys whose parents are in
  * the namespace `only`, or (empty) all of them. The parents have been copied from the same backup. */
 enum kl_rc kl_cat_copy_foreign_keys(

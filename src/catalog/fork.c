@@ -26,7 +26,7 @@ static enum kl_rc fail_changed(const struct merge *m, const char *what, const ch
 /* ---- namespaces ---- */
 
 static bool same_namespace(const struct kl_namespace *a, const struct kl_namespace *b) {
-    return a == b || (a != NULL && b != NULL && a->created_us == b->created_us &&
+    return a == b || (a != NULL && b != NULL && a->created_us == b->created_us && a->enums == b->enums &&
                          kl_slice_eq(kl_slice_str(a->options_json), kl_slice_str(b->options_json)));
 }
 
@@ -53,8 +53,10 @@ static enum kl_rc merge_namespace(const struct merge *m, struct kl_slice name) {
         kl_catalog__cat_del_ns(m->onto, name);
         return KL_OK;
     }
-    kl_catalog__cat_put_ns(m->onto, kl_catalog__ns_new(kl_slice_str(is->name), kl_slice_str(is->options_json),
-                                        is->created_us, now != NULL ? now->n_tables : 0));
+    kl_catalog__cat_put_ns(
+        m->onto, kl_catalog__ns_with_enums(kl_catalog__ns_new(kl_slice_str(is->name), kl_slice_str(is->options_json),
+                                               is->created_us, now != NULL ? now->n_tables : 0),
+                     is));
     return KL_OK;
 }
 
@@ -165,7 +167,8 @@ static enum kl_rc merge(const struct kl_catalog *fork, struct kl_cat *onto, stru
     KL_TRY(take_topics_out(&m));
     KL_TRY(merge_namespaces(&m));
     KL_TRY(put_topics_in(&m));
-    return put_tables_in(&m);
+    KL_TRY(put_tables_in(&m));
+    return kl_cat_check_enums(onto, err);
 }
 
 /* ---- the fork ---- */

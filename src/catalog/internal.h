@@ -82,6 +82,10 @@ void kl_catalog__storage_encode(struct kl_buf *out, const struct kl_storage *s);
 enum kl_rc kl_catalog__storage_decode(
     struct kl_slice id, struct kl_slice rec, struct kl_catalog__storage **ret, struct kl_err *err);
 
+/* ---- table.c ---- */
+/* Whether stored values of a column read otherwise in its next version. */
+bool kl_catalog__is_recast(const struct kl_column *was, const struct kl_column *is);
+
 /* ---- table_record.c ---- */
 /* Needs everything but the shortcuts, layouts and from_current. `out->failed` when it is too
  * large. */
@@ -100,6 +104,29 @@ bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t);
 /* ---- names.c ---- */
 int kl_catalog__name_cmp(const char *a, struct kl_slice b); /* as if both were in lower case */
 
+/* ---- enum_record.c ---- */
+void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e);
+enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_enum *ret);
+void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, size_t n);
+enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret); /* with one reference */
+void kl_catalog__enums_unref(struct kl_enums *list);                                /* accepts NULL */
+bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b);       /* either may be NULL */
+static inline bool kl_catalog__has_enum(const struct kl_column *c, const struct kl_enum *e) {
+    const struct kl_enum *own = c->declared.enum_type;
+    return own && strcmp(own->name, e->name) == 0 && strcmp(own->ns, e->ns) == 0;
+}
+/* Of a column's types in two consecutive versions: the position of the label that was renamed, or -1; and a value of
+ * the first as the second has it. */
+int kl_catalog__renamed_label(const struct kl_enum *was, const struct kl_enum *is);
+void kl_catalog__follow_label(const struct kl_enum *was, const struct kl_enum *is, struct kl_val *v);
+
+/* ---- enum.c ---- */
+bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum *e);             /* NULL is */
+enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err); /* with columns */
+/* For what comes from a backup: new ids for a namespace's types; TEXT for columns whose type is not as it was. */
+enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
+enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err);
+
 /* ---- foreign_key_record.c ---- */
 void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *t);
 enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table *t); /* KL_E_CORRUPT, KL_E_TOO_LARGE */
@@ -108,6 +135,8 @@ enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, 
 /* ---- snapshot.c ---- */
 struct kl_catalog__ns *kl_catalog__ns_new(
     struct kl_slice name, struct kl_slice options_json, int64_t created_us, uint32_t n_tables);
+/* The same with the enums of another one. */
+struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *of);
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns);
 struct kl_cat *kl_catalog__cat_new(void);
 struct kl_cat *kl_catalog__cat_clone(const struct kl_cat *from);
@@ -194,6 +223,8 @@ enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *sp
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err);
 enum kl_rc kl_catalog__drop_keys_of_column(
     struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err);
+enum kl_rc kl_catalog__refuse_in_foreign_key(
+    const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err);
 /* Before a table is stored: whether its keys, and those that reference it, still have their columns and indexes. */
 enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_table *t, struct kl_err *err);
 /* After a table was dropped or renamed, or has gained or lost keys: its parents and children follow. After an error the

@@ -6,7 +6,7 @@
  *   u8 format 1 | u32 format of the data directory | u16 node | u16 user shards | i64 created
  *
  * namespace, key 02 name
- *   u8 format 1 | i64 created | s options (JSON object, empty: none)
+ *   u8 format 1 | i64 created | s options (JSON object, empty: none) | [its enums: enum_record.c]
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
@@ -75,6 +75,9 @@ void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
     kl_buf_u8(out, FORMAT);
     kl_buf_le64(out, (uint64_t)ns->created_us);
     kl_buf_lstr(out, kl_slice_str(ns->options_json));
+    if (ns->enums) {
+        kl_buf_slice(out, ns->enums->record);
+    }
 }
 
 enum kl_rc kl_catalog__ns_decode(
@@ -85,11 +88,13 @@ enum kl_rc kl_catalog__ns_decode(
     int64_t created_us = (int64_t)kl_read_le64(&r);
     struct kl_slice options = kl_read_lstr(&r);
     bool fits = options.len <= KL_CATALOG_NS_OPTIONS_MAX && !(options.len && memchr(options.ptr, 0, options.len));
-    if (r.failed || r.ptr != r.end || format != FORMAT || !fits || name.len == 0 || name.len > 64 ||
-        memchr(name.ptr, 0, name.len)) {
+    struct kl_enums *enums = NULL;
+    if (r.failed || format != FORMAT || !fits || name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len) ||
+        (r.ptr != r.end && kl_catalog__enums_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &enums) != KL_OK)) {
         return kl_fail(err, KL_E_CORRUPT, "A namespace record of the catalog is damaged");
     }
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
+    (*ret)->pub.enums = enums;
     return KL_OK;
 }
 

@@ -27,8 +27,17 @@ struct kl_catalog__ns *kl_catalog__ns_new(
     return ns;
 }
 
+struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *of) {
+    ns->pub.enums = of->enums;
+    if (of->enums) {
+        atomic_fetch_add_explicit(&of->enums->refs, 1, memory_order_relaxed);
+    }
+    return ns;
+}
+
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns) {
     if (ns && atomic_fetch_sub_explicit(&ns->refs, 1, memory_order_acq_rel) == 1) {
+        kl_catalog__enums_unref(ns->pub.enums);
         free(ns);
     }
 }
@@ -343,8 +352,10 @@ static void count_table(struct kl_cat *cat, const char *ns_name, int by) {
     KL_ASSERT(found);
     const struct kl_namespace *old = &cat->ns[i]->pub;
     KL_ASSERT(by > 0 || old->n_tables > 0);
-    kl_catalog__cat_put_ns(cat, kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json),
-                                    old->created_us, old->n_tables + (uint32_t)by));
+    kl_catalog__cat_put_ns(
+        cat, kl_catalog__ns_with_enums(kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json),
+                                           old->created_us, old->n_tables + (uint32_t)by),
+                 old));
 }
 
 void kl_catalog__cat_put_table(struct kl_cat *cat, struct kl_table *t) {

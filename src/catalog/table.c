@@ -130,11 +130,16 @@ static bool same_type(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
 }
 
+bool kl_catalog__is_recast(const struct kl_column *was, const struct kl_column *is) {
+    return !same_type(was->type, is->type) ||
+           kl_catalog__renamed_label(was->declared.enum_type, is->declared.enum_type) >= 0;
+}
+
 bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v, unsigned col) {
     const struct kl_table_version *newest = &t->versions[t->n_versions - 1];
     bool recast = false;
     for (; v->recast && v < newest && !recast; v++) {
-        recast = !same_type(v->cols[v->from_current[col]].type, v[1].cols[v[1].from_current[col]].type);
+        recast = kl_catalog__is_recast(&v->cols[v->from_current[col]], &v[1].cols[v[1].from_current[col]]);
     }
     return recast;
 }
@@ -144,14 +149,15 @@ bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v,
 static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_version *written, unsigned col,
     struct kl_arena *arena, struct kl_val *v) {
     const struct kl_table_version *newest = &t->versions[t->n_versions - 1];
-    struct kl_type have = written->cols[written->from_current[col]].type;
+    const struct kl_column *have = &written->cols[written->from_current[col]];
     for (const struct kl_table_version *at = written + 1; at <= newest; at++) {
-        struct kl_type want = at->cols[at->from_current[col]].type;
-        if (!same_type(have, want)) {
+        const struct kl_column *want = &at->cols[at->from_current[col]];
+        if (!same_type(have->type, want->type)) {
             struct kl_val before = *v;
-            KL_TRY(kl_val_cast(&before, want, KL_CAST_EXPLICIT, arena, v, NULL));
-            have = want;
+            KL_TRY(kl_val_cast(&before, want->type, KL_CAST_EXPLICIT, arena, v, NULL));
         }
+        kl_catalog__follow_label(have->declared.enum_type, want->declared.enum_type, v);
+        have = want;
     }
     return KL_OK;
 }

@@ -10,10 +10,10 @@
  *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
  *       | each of the others:
  *           v id (ascending) | u8 flags (1 nullable, 2 has comment, 4 alone: the same as in the version before, nothing
- *           follows; 8 declared) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale | u16 dim
+ *           follows; 8 declared, 32 enum) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale | u16 dim
  *           | u8 place in the primary key | u8 default kind | [value, for LITERAL; s, for EXPR; for SEQUENCE: u8 kind
  *           | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
- *           | [u8 declared name | v modifier + 1, or 0]
+ *           | [u8 declared name | v modifier + 1, or 0] | [its enum: enum_record.c]
  *   | v indexes, each:
  *       u32 id | s name | u8 flags (1 unique, 2 constraint, 4 of a method) | u8 state | i64 created
  *       | v columns, each: v column id | [u8 method | s its options]
@@ -39,7 +39,13 @@ enum table_flag {
     TABLE_KEY_NAME = 16,
     TABLE_KEYS = 64
 };
-enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_AS_BEFORE = 4, COLUMN_DECLARED = 8 };
+enum column_flag {
+    COLUMN_NULLABLE = 1,
+    COLUMN_COMMENT = 2,
+    COLUMN_AS_BEFORE = 4,
+    COLUMN_DECLARED = 8,
+    COLUMN_ENUM = 32
+};
 enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4 };
 #define INDEX_OPTIONS_MAX 64
 
@@ -62,8 +68,8 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     bool declared = c->declared.name != KL_DECLARED_PLAIN || c->declared.has_modifier;
-    kl_buf_u8(out,
-        (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) | (declared ? COLUMN_DECLARED : 0));
+    kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
+                       (declared ? COLUMN_DECLARED : 0) | (c->declared.enum_type ? COLUMN_ENUM : 0));
     kl_buf_varint(out, c->ordinal);
     kl_buf_lstr(out, kl_slice_str(c->name));
     kl_buf_u8(out, c->type.id);
@@ -91,6 +97,9 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     if (declared) {
         kl_buf_u8(out, (uint8_t)c->declared.name);
         kl_buf_varint(out, c->declared.has_modifier ? c->declared.modifier + 1 : 0);
+    }
+    if (c->declared.enum_type) {
+        kl_catalog__enum_encode(out, c->declared.enum_type);
     }
 }
 
@@ -337,6 +346,13 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
         c->declared.has_modifier = modifier > 0;
         c->declared.modifier = modifier - (modifier > 0);
     }
+    if (flags & COLUMN_ENUM) {
+        struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
+        enum kl_rc rc = e ? kl_catalog__enum_decode(&d->r, d->arena, e) : KL_E_TOO_LARGE;
+        d->full = d->full || rc == KL_E_TOO_LARGE;
+        d->r.failed = d->r.failed || rc != KL_OK || c->type.id != KL_T_TEXT;
+        c->declared.enum_type = e;
+    }
     return !d->r.failed && !d->full && kl_catalog__declared_valid(&c->declared, c->type);
 }
 
@@ -375,7 +391,7 @@ static bool decode_column(
         memcpy(c, old, sizeof(*c)); /* not by assignment: the encoder compares the padding too */
         return true;
     }
-    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_DECLARED))) {
+    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_DECLARED | COLUMN_ENUM))) {
         return false;
     }
     c->id = id;
@@ -445,10 +461,6 @@ static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
     return true;
 }
 
-static bool same_type(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
-}
-
 /* Newest first: what a version differs in from the next one, all before it differ in too. */
 static void mark_recast(struct kl_table *t) {
     for (size_t i = t->n_versions - 1; i-- > 0;) {
@@ -457,7 +469,7 @@ static void mark_recast(struct kl_table *t) {
         v->recast = next->recast;
         for (size_t c = 0; c < t->n_cols && !v->recast && v->cols != next->cols; c++) {
             int a = v->from_current[c], b = next->from_current[c];
-            v->recast = a >= 0 && b >= 0 && !same_type(v->cols[a].type, next->cols[b].type);
+            v->recast = a >= 0 && b >= 0 && kl_catalog__is_recast(&v->cols[a], &next->cols[b]);
         }
     }
 }

@@ -98,6 +98,15 @@ static void default_json(const struct kl_default *d, struct kl_buf *out) {
     }
 }
 
+void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out) {
+    kl_buf_putc(out, '[');
+    for (size_t i = 0; i < e->n_labels; i++) {
+        kl_buf_puts(out, i ? "," : "");
+        put_str(out, e->labels[i]);
+    }
+    kl_buf_putc(out, ']');
+}
+
 static void column_json(const struct kl_column *c, struct kl_buf *out) {
     kl_buf_printf(out, "{\"column_id\":%u,\"column_name\":", c->id);
     put_str(out, c->name);
@@ -111,6 +120,10 @@ static void column_json(const struct kl_column *c, struct kl_buf *out) {
         put_str(out, c->comment);
     } else {
         kl_buf_puts(out, "null");
+    }
+    if (c->declared.enum_type) {
+        kl_buf_puts(out, ",\"enum_labels\":");
+        kl_enum_labels_json(c->declared.enum_type, out);
     }
     kl_buf_putc(out, '}');
 }

@@ -281,6 +281,32 @@ static enum kl_rc put_namespaces(struct dump *d, struct kl_err *err) {
                                                     : rc;
 }
 
+static enum kl_rc put_enums(struct dump *d, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    size_t i, k;
+    json_t *row, *label;
+    enum kl_rc rc = ask(d->cli, "SELECT * FROM system.enums", &reply, err);
+    EACH_ROW(&reply, i, row) {
+        if (!is_wanted(d, text_of(&reply, row, "namespace_id"))) {
+            continue;
+        }
+        json_t *labels = json_loads(text_of(&reply, row, "labels"), 0, NULL);
+        kl_buf_puts(&d->out, "CREATE TYPE ");
+        kl_name_to_sql(kl_slice_str(text_of(&reply, row, "namespace_id")), &d->out);
+        kl_buf_putc(&d->out, '.');
+        kl_name_to_sql(kl_slice_str(text_of(&reply, row, "type_name")), &d->out);
+        kl_buf_puts(&d->out, " AS ENUM (");
+        json_array_foreach(labels, k, label) {
+            kl_buf_puts(&d->out, k > 0 ? ", " : "");
+            kl_text_to_sql(kl_slice_str(json_string_value(label)), &d->out);
+        }
+        kl_buf_puts(&d->out, ");\n");
+        json_decref(labels);
+    }
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
 /* ---- topics ---- */
 
 static void put_topic(struct dump *d, const json_t *row) {
@@ -348,6 +374,7 @@ static enum kl_rc write_all(struct dump *d, struct kl_err *err) {
         d->only ? d->only : "");
     put_users(d);
     KL_TRY(put_namespaces(d, err));
+    KL_TRY(put_enums(d, err));
     KL_TRY(put_tables(d, false, err));
     kl_buf_puts(&d->out, d->policies.len > 0 ? "\n" : "");
     kl_buf_slice(&d->out, kl_buf_view(&d->policies));

@@ -116,6 +116,17 @@ static const char *type_of(const json_t *column, const char *bigint) {
     }
 }
 
+/* That of an enum is the union of its labels. */
+static void put_type(const json_t *column, const char *type, struct kl_buf *out) {
+    size_t i;
+    json_t *label, *labels = json_object_get(column, "enum_labels");
+    kl_buf_puts(out, json_array_size(labels) == 0 ? type : "");
+    json_array_foreach(labels, i, label) {
+        kl_buf_puts(out, i > 0 ? " | " : "");
+        kl_types__quoted(out, json_is_string(label) ? json_string_value(label) : "");
+    }
+}
+
 /* A column's type when it is written. */
 static const char *new_type_of(const json_t *column, const char *bigint) {
     return kl_cli__column_type(column).id == KL_T_EMBEDDING ? "number[] | Float32Array" : type_of(column, bigint);
@@ -132,8 +143,9 @@ static void put_table(const struct kl_types *t, const struct kl_types_table *tab
         kl_types__comment(out, "  ", json_string_value(json_object_get(column, "column_comment")));
         kl_buf_puts(out, "  ");
         kl_types__key(out, text_of(column, "column_name"));
-        kl_buf_printf(out, ": %s%s;\n", type_of(column, t->bigint),
-            json_is_true(json_object_get(column, "is_nullable")) ? " | null" : "");
+        kl_buf_puts(out, ": ");
+        put_type(column, type_of(column, t->bigint), out);
+        kl_buf_printf(out, "%s;\n", json_is_true(json_object_get(column, "is_nullable")) ? " | null" : "");
     }
     kl_buf_puts(out, "}\n");
 }
@@ -147,8 +159,9 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
         bool nullable = json_is_true(json_object_get(column, "is_nullable"));
         kl_buf_puts(out, "  ");
         kl_types__key(out, text_of(column, "column_name"));
-        kl_buf_printf(out, "%s: %s%s;\n", nullable || kl_types__has_default(column) ? "?" : "",
-            new_type_of(column, t->bigint), nullable ? " | null" : "");
+        kl_buf_printf(out, "%s: ", nullable || kl_types__has_default(column) ? "?" : "");
+        put_type(column, new_type_of(column, t->bigint), out);
+        kl_buf_printf(out, "%s;\n", nullable ? " | null" : "");
     }
     kl_buf_puts(out, "}\n\n");
 }

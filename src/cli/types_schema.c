@@ -56,6 +56,10 @@ static void put_column(const json_t *column, struct kl_buf *out) {
     }
     kl_buf_puts(out, nullable ? "\"anyOf\": [{ " : "");
     put_type(out, kl_cli__column_type(column));
+    if (json_is_array(json_object_get(column, "enum_labels"))) {
+        kl_buf_puts(out, ", \"enum\": ");
+        kl_cli__json(json_object_get(column, "enum_labels"), out);
+    }
     kl_buf_puts(out, nullable ? " }, { \"type\": \"null\" }] }" : " }");
 }
 

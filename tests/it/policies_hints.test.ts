@@ -7,7 +7,7 @@ const policy = (rest: string) => `CREATE POLICY p ON b.cards ${rest}`;
 const asAnn = (sql: string) => `EXECUTE AS USER 'ann' (${sql})`;
 const mistakes: [sql: string, hint: RegExp][] = [
   ['CREATE TABLE b.t (tags TEXT[])', /JSON column/],
-  ["CREATE TYPE mood AS ENUM ('a')", /CHECK/],
+  ['CREATE TYPE pair AS (a INT, b INT)', /JSON column/],
   ["CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", /subquery/],
   ['GRANT SELECT ON b.cards TO authenticated', /CREATE POLICY/],
   ['ALTER PUBLICATION p ADD TABLE b.cards', /live query/],

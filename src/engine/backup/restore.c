@@ -176,7 +176,8 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(kl_cat_copy_namespace(catalog, j->namespaces.items[i].name, j->namespaces.items[i].record, err));
     }
     KL_TRY(put_tables(j, c, err));
-    KL_TRY(kl__ddl_check_policies(catalog, NULL, err)); /* those of other namespaces */
+    KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err)); /* of tables in other namespaces */
+    KL_TRY(kl__ddl_check_policies(catalog, NULL, err));         /* those of other namespaces */
     for (size_t i = 0; i < j->topics.n; i++) { /* one that is there keeps its messages, and how far groups have come */
         enum kl_rc rc = kl_cat_copy_topic(catalog, j->topics.items[i].record, err);
         KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);

@@ -51,8 +51,8 @@ enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err) {
 /* Writers hear of it at once: of views too, as live queries read them. */
 static bool changes_a_table(enum kl_plan_kind k) {
     return k == KL_PLAN_ALTER_TABLE || k == KL_PLAN_DROP_TABLE || k == KL_PLAN_DROP_NAMESPACE || k == KL_PLAN_COMMENT ||
-           k == KL_PLAN_CREATE_VIEW || k == KL_PLAN_DROP_VIEW || k == KL_PLAN_ALTER_TOPIC ||
-           k == KL_PLAN_CREATE_INDEX || k == KL_PLAN_DROP_INDEX;
+           k == KL_PLAN_CREATE_VIEW || k == KL_PLAN_DROP_VIEW || k == KL_PLAN_ALTER_TYPE || k == KL_PLAN_DROP_TYPE ||
+           k == KL_PLAN_ALTER_TOPIC || k == KL_PLAN_CREATE_INDEX || k == KL_PLAN_DROP_INDEX;
 }
 
 /* Nor may a file be committed while it is looked for what lies in a storage. */

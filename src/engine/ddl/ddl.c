@@ -18,6 +18,10 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
         return kl__ddl_comment;
     case KL_PLAN_DROP_TABLE:
         return kl__ddl_drop_table;
+    case KL_PLAN_CREATE_TYPE:
+    case KL_PLAN_ALTER_TYPE:
+    case KL_PLAN_DROP_TYPE:
+        return kl__ddl_change_type;
     case KL_PLAN_DROP_VIEW:
         return kl__ddl_drop_view;
     case KL_PLAN_CREATE_INDEX:
@@ -99,9 +103,21 @@ static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, st
     return d->rc;
 }
 
+/* DROP TABLE a, b has to know which tables follow: their keys do not keep the first. Errors come in their turn. */
+static void bind_later_pieces(struct kl__ddl *d) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    bool is_referenced = p->kind == KL_PLAN_DROP_TABLE && p->table != NULL && p->table->n_children > 0;
+    for (size_t i = 1; is_referenced && d->stmt->piece + i < d->stmt->n_pieces; i++) {
+        if (kl__run_bind(d->run, d->stmt + i, NULL) != KL_OK) {
+            kl_err_clear(d->run->err);
+        }
+    }
+}
+
 static void run_in_open(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
+    bind_later_pieces(d);
     bool compares = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
     bool looks = compares || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p));
     enum kl_rc rc = looks && !kl__workspace_has_made(ws, p->table->id)

@@ -74,6 +74,12 @@ static enum kl_rc look_at_type(struct pass *p, const struct kl_row_view *v, stru
     if (kl_val_cast(&val, p->a->type, KL_CAST_EXPLICIT, &p->arena, &made, &why) != KL_OK) {
         return cannot_cast(p, &val, &why, err);
     }
+    const struct kl_enum *e = p->a->declared.enum_type;
+    if (e != NULL && !made.null && kl_enum_position(e, kl_val_slice(&made)) < 0) {
+        bool may_see = p->t->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->d->stmt->session.user);
+        return kl_enum_fail(
+            kl_slice_str(e->name), may_see ? kl_val_slice(&made) : KL_S("a value of another user"), err);
+    }
     if (made.type == KL_T_TEXT && !made.null && p->a->declared.has_modifier &&
         kl_utf8_len(kl_val_slice(&made)) > p->a->declared.modifier) {
         return kl_fail(err, KL_E_TYPE, "Column '%s' of table %s has a value too long for type character%s(%u)",
@@ -232,9 +238,9 @@ static enum kl_rc choose_look(struct pass *p, struct kl_err *err) {
         const struct kl_declared *was = &p->t->cols[col].declared;
         bool shorter = a->type.id == KL_T_TEXT && a->declared.has_modifier &&
                        (!was->has_modifier || a->declared.modifier < was->modifier);
-        p->look = shorter || !same_type(p->t->cols[col].type, a->type) ? look_at_type
-                  : may_be_null && a->null == KL_ALTER_NULL_NO         ? look_at_null
-                                                                       : NULL;
+        p->look = shorter || a->declared.enum_type != NULL || !same_type(p->t->cols[col].type, a->type) ? look_at_type
+                  : may_be_null && a->null == KL_ALTER_NULL_NO                                          ? look_at_null
+                                                                                                        : NULL;
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
         KL_TRY(kl_sql_bind_check(p->t, a->check, p->d->run->x->arena, &e, err));
@@ -408,6 +414,8 @@ static void describe_change(const struct kl_table *t, const struct kl_alter *a, 
     case KL_ALTER_ADD_FOREIGN_KEY:
         kl_buf_printf(out, "ADD FOREIGN KEY to %.*s", KL_FMT(a->foreign_key->parent));
         return;
+    case KL_ALTER_ENUM:
+        return;
     case KL_ALTER_VALIDATE:
         kl_buf_printf(out, "VALIDATE CONSTRAINT %.*s", KL_FMT(a->column));
         return;
@@ -579,6 +587,9 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     if (nothing_to_do(d->stmt->bound.plan, t, &a)) {
         say_unchanged(d, t, &a);
         return KL_E_UNCHANGED;
+    }
+    if (a.op == KL_ALTER_RENAME_CONSTRAINT && d->ws != NULL && kl__workspace_defers(d->ws)) { /* they go by its name */
+        return kl_fail(err, KL_E_EXEC, "cannot rename a constraint while checks of foreign keys are deferred");
     }
     const struct kl_index *unique = named_unique(t, &a);
     if (unique != NULL) {

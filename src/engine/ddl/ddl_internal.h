@@ -12,6 +12,12 @@ kl__ddl_op kl__ddl_create_table, kl__ddl_drop_table; /* CREATE TABLE AS too: wit
 /* Makes the namespace of a connection's temporary tables, or sees that it has room for one more. */
 enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice ns, struct kl_err *err);
 
+/* Makes the namespace of a new table or type when it is missing, and the role may make namespaces. */
+enum kl_rc kl__ddl_make_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err);
+
+/* ---- ddl_type.c ---- */
+kl__ddl_op kl__ddl_change_type;
+
 /* ---- ddl_alter.c ---- */
 void kl__ddl_alter_start(struct kl__ddl *d);
 bool kl__ddl_alter_looks(const struct kl_plan *p); /* whether rows can forbid it */

@@ -29,7 +29,8 @@ enum kl_rc kl__ddl_alter_namespace(struct kl__ddl *d, struct kl_err *err) {
 }
 
 static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err) {
-    size_t n = 0;
+    const struct kl_namespace *space = kl_cat_namespace(cat, ns);
+    size_t n = space != NULL && space->enums != NULL ? space->enums->n : 0;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         n += kl_slice_eq_str(ns, kl_cat_table_at(cat, i)->ns);
     }
@@ -41,7 +42,7 @@ static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, s
     }
     kl_fail(err, KL_E_EXEC, "cannot drop schema %.*s because other objects depend on it", KL_FMT(ns));
     kl_err_hint(err,
-        "DROP SCHEMA %.*s CASCADE drops its tables, views and topics (%zu) too, with the rows of all users.",
+        "DROP SCHEMA %.*s CASCADE drops its tables, views, types and topics (%zu) too, with the rows of all users.",
         KL_FMT(ns), n);
     return KL_E_EXEC;
 }
@@ -61,8 +62,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, "");
 }
 
-/* Makes a table's namespace when it is missing, and the role may make namespaces. */
-static enum kl_rc make_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err) {
+enum kl_rc kl__ddl_make_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err) {
     struct kl_err ignored;
     *ret_made = kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
                 kl_auth_may(d->stmt->session.role, KL_MAY_NAMESPACE_DDL, &ignored) == KL_OK;
@@ -79,7 +79,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     }
     bool made = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
-    KL_TRY(temporary ? kl__ddl_temporary_room(d, def->ns, err) : make_namespace(d, def->ns, &made, err));
+    KL_TRY(temporary ? kl__ddl_temporary_room(d, def->ns, err) : kl__ddl_make_namespace(d, def->ns, &made, err));
     enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->e), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_say(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
@@ -100,6 +100,30 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, kl_table_type_name(def->type));
 }
 
+/* Whether DROP TABLE a, b names the table after the one that it is at. */
+static bool is_dropped_later(struct kl__ddl *d, const struct kl_table *t) {
+    for (size_t i = 1; d->stmt->piece + i < d->stmt->n_pieces; i++) {
+        const struct kl__stmt *s = d->stmt + i;
+        if (s->is_bound && s->bound.plan->table != NULL && s->bound.plan->table->id == t->id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc check_unreferenced(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(kl__writer_current()->cat, t, &r);) {
+        if (r.child->id != t->id && !is_dropped_later(d, r.child)) {
+            kl_fail(err, KL_E_EXEC,
+                "cannot drop table %s because other objects depend on it: constraint %s on table %s references it",
+                t->name, r.key->name, r.child->name);
+            kl_err_hint(err, "DROP TABLE .. CASCADE drops the constraint too; the rows of %s stay.", r.child->name);
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     char job[KL__JOB_ID_BYTES];
@@ -116,7 +140,7 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         kl_err_hint(err, "DROP VIEW removes it");
         return KL_E_INVALID_SQL;
     }
-    KL_TRY(p->cascade ? KL_OK : kl_cat_check_unreferenced(kl__writer_current()->cat, t, err));
+    KL_TRY(p->cascade ? KL_OK : check_unreferenced(d, t, err));
     kl__cleanup_job_id(t->id, job);
     kl__ddl_say(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);

@@ -246,12 +246,12 @@ static bool encode_as_child(
 static enum kl_rc visit_rows(
     struct kl__dml *d, const struct kl__children *c, struct kl_source *rows, struct kl_map *wanted) {
     struct kl_val row[KL_FOREIGN_KEY_COLS_MAX + 1];
-    while (wanted->count > 0) {
+    while (c->all || wanted->count > 0) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, ++*c->rows));
         KL_TRY(rows->next(rows, row, d->err));
-        const struct kl__key_value *value = NULL;
-        if (encode_as_child(d, c->reference, row, &d->w->idx)) {
+        const struct kl__key_value *value = c->all ? c->values : NULL;
+        if (!c->all && encode_as_child(d, c->reference, row, &d->w->idx)) {
             value =
                 c->one_each ? kl_map_del(wanted, kl_buf_view(&d->w->idx)) : kl_map_get(wanted, kl_buf_view(&d->w->idx));
         }
@@ -281,7 +281,7 @@ static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) 
         .sees_all = true};
     KL_TRY(kl_engine_scan(d->w->engine, &scan, &rows, d->err));
     kl_map_init(&wanted);
-    for (const struct kl__key_value *v = c->values; v != NULL; v = v->next) {
+    for (const struct kl__key_value *v = c->values; v != NULL && !c->all; v = v->next) {
         if (encode_as_child(d, r, v->vals, &d->w->idx)) {
             kl_map_put(&wanted, kl_buf_view(&d->w->idx), (void *)v);
         }
@@ -297,5 +297,5 @@ enum kl_rc kl__each_child(struct kl__dml *d, const struct kl__children *c) {
     if (c->values == NULL) {
         return KL_OK;
     }
-    return choose_path(c->reference, &p) ? each_by_path(d, c, &p) : each_by_scan(d, c);
+    return !c->all && choose_path(c->reference, &p) ? each_by_path(d, c, &p) : each_by_scan(d, c);
 }

@@ -19,6 +19,7 @@ struct link {
     struct values lost;      /* by parents, since the last wave */
     struct values restricts; /* lost ones that no child may have, whatever becomes of them later */
     struct values unchecked;
+    bool emptied; /* its child, by TRUNCATE .. CASCADE */
 };
 
 /* The keys of a table that the statement writes to. */
@@ -87,25 +88,25 @@ static enum kl_rc find_link(
     return KL_OK;
 }
 
-static enum kl_rc find_links(struct kl__dml *d, struct table_links **ret) {
+static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct table_links **ret) {
     struct kl__keys *k = d->keys;
     size_t n = 0;
     for (*ret = k->tables; *ret != NULL; *ret = (*ret)->next) {
-        if ((*ret)->table == d->t) {
+        if ((*ret)->table == table) {
             return KL_OK;
         }
     }
-    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, d->t, &r);) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, table, &r);) {
         n++;
     }
     struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
-    struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, d->t->n_foreign_keys + n + 1);
+    struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, table->n_foreign_keys + n + 1);
     KL_TRY(t != NULL && all != NULL ? KL_OK : no_room(d));
-    *t = (struct table_links){k->tables, d->t, all, all + d->t->n_foreign_keys, 0};
-    for (size_t i = 0; i < d->t->n_foreign_keys; i++) {
-        KL_TRY(find_link(d, d->t, &d->t->foreign_keys[i], &t->parents[i]));
+    *t = (struct table_links){k->tables, table, all, all + table->n_foreign_keys, 0};
+    for (size_t i = 0; i < table->n_foreign_keys; i++) {
+        KL_TRY(find_link(d, table, &table->foreign_keys[i], &t->parents[i]));
     }
-    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, d->t, &r);) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, table, &r);) {
         KL_TRY(find_link(d, r.child, r.key, &t->children[t->n_children++]));
     }
     k->tables = t;
@@ -205,7 +206,7 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
     if (d->t->n_foreign_keys == 0 && old_vals == NULL) {
         return KL_OK;
     }
-    KL_TRY(d->w->cat_is_ahead ? KL_E_STALE_PLAN : find_links(d, &t));
+    KL_TRY(d->w->cat_is_ahead ? KL_E_STALE_PLAN : find_links(d, d->t, &t));
     for (size_t i = 0; vals != NULL && i < d->t->n_foreign_keys; i++) {
         struct link *l = t->parents[i];
         KL_TRY(old_vals == NULL || key_changes(&l->r, l->r.cols, old_vals, vals) ? child_written(d, l, vals) : KL_OK);
@@ -237,6 +238,8 @@ static enum kl_key_action action_of(
     }
     return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
 }
+
+static const struct kl__key_value every_row; /* in place of values */
 
 /* The child rows of one wave and key, and a statement that writes them. */
 struct acting {
@@ -305,7 +308,7 @@ static enum kl_rc set_columns(
 static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl__dml *d = &a->child;
     size_t width = d->t->n_cols + 1;
-    enum kl_key_action action = action_of(a->d, a->r, x->value);
+    enum kl_key_action action = x->value == &every_row ? KL_KEY_CASCADE : action_of(a->d, a->r, x->value);
     struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, 2 * width), *vals = row + width;
     struct kl_row_view view;
     struct kl_slice bytes;
@@ -326,7 +329,9 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
 
 static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *values) {
     struct acting a = {.d = d, .r = r, .end = &a.first};
-    KL_TRY(each_child(d, (struct kl__children){.reference = r, .values = values, .visit = note_child, .ctx = &a}));
+    KL_TRY(each_child(
+        d, (struct kl__children){
+               .reference = r, .values = values, .all = values == &every_row, .visit = note_child, .ctx = &a}));
     if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
         return KL_E_COSTLY; /* beside the writer it waits for the partition */
     }
@@ -371,7 +376,37 @@ static enum kl_rc act_on_lost(struct kl__dml *d, struct link *l) {
     return write_children(d, &l->r, acted.first);
 }
 
+/* TRUNCATE .. CASCADE: every table that references an emptied one is emptied, by whoever may truncate that too. */
+static enum kl_rc empty_children(struct kl__dml *d) {
+    const struct kl_session *s = d->cmd->ctx->session;
+    struct table_links *t;
+    KL_TRY(find_links(d, d->t, &t));
+    for (bool more = true; more;) {
+        more = false;
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            bool reached = l->r.parent == d->t;
+            for (const struct link *other = d->keys->links; other != NULL; other = other->next) {
+                reached |= other->emptied && other->r.child == l->r.parent;
+            }
+            if (l->emptied || !reached) {
+                continue;
+            }
+            if (kl_auth_is_guarded(s, l->r.child) ||
+                kl_auth_may_write(kl_auth_role_at(s, l->r.child), l->r.child, NULL) != KL_OK) {
+                return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s",
+                    l->r.child->qualified.ptr);
+            }
+            more = l->emptied = true;
+            KL_TRY(find_links(d, l->r.child, &t));
+            KL_TRY(write_children(d, &l->r, &every_row));
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc run_actions(struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
+    KL_TRY(p != NULL && p->truncate && p->cascade ? empty_children(d) : KL_OK);
     for (bool more = true; more;) {
         more = false;
         for (struct link *l = d->keys->links; l != NULL; l = l->next) {

@@ -54,6 +54,7 @@ typedef enum kl_rc kl__visit_child(void *ctx, const struct kl__key_value *value,
 struct kl__children {
     const struct kl_reference *reference;
     const struct kl__key_value *values;
+    bool all;      /* every row of the child, as one of the first value */
     bool one_each; /* one child of a value is enough */
     size_t *rows;
     kl__visit_child *visit;

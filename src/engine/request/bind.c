@@ -283,7 +283,7 @@ enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, si
 /* Everything before the first effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
-    bool ddl_before = false, altered_before = false, inside = r->open != NULL || r->x->transaction;
+    bool ddl_before = false, altered_before = false, type_before = false, inside = r->open != NULL || r->x->transaction;
     KL_TRY(kl__run_split(r, r->x->parts, r->x->n_parts));
     for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) { /* Bind has counted them */
         KL_TRY(kl_sql_check_params(r->x->parts[i].sql, r->x->parts[i].n_params, r->err));
@@ -292,7 +292,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; rc == KL_OK && i < r->n; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
-        if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside || s->piece > 0)) {
+        if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside || type_before || s->piece > 0)) {
             rc = KL_OK;
             continue;
         }
@@ -306,6 +306,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         ddl_before = ddl_before || changes_definitions(s->bound.plan);
         altered_before = altered_before || (changes_definitions(s->bound.plan) && s->bound.plan->table != NULL) ||
                          s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
+        type_before |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         inside = is_inside(inside, s->bound.plan);
     }
     r->x->session.ns = ns;

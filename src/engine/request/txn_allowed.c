@@ -92,6 +92,9 @@ bool kl__is_definition(const struct kl_plan *p) {
     case KL_PLAN_DROP_INDEX:
     case KL_PLAN_CREATE_VIEW:
     case KL_PLAN_DROP_VIEW:
+    case KL_PLAN_CREATE_TYPE:
+    case KL_PLAN_ALTER_TYPE:
+    case KL_PLAN_DROP_TYPE:
     case KL_PLAN_COMMENT:
     case KL_PLAN_LOCK:
     case KL_PLAN_CREATE_TOPIC:

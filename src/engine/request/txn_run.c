@@ -91,7 +91,7 @@ static enum kl_rc run_write(
     struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->e->user_shards);
     kl__write_init(r, &s->bound, &write);
     write.unseen_seq = x->unseen_seq;
-    write.keys = s->step != NULL ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
+    write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
     enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
@@ -206,7 +206,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         }
         begin_step(x, s);
         KL_TRY(w != NULL && !kl__writer_may_wait(w) ? run_short(x, s, w, err) : run_timed(x, s, w, q, err));
-        if (x->ws != NULL && s->step != NULL && s->place + 1 == s[-(ptrdiff_t)s->place].n_steps) {
+        if (x->ws != NULL && (s->step != NULL ? s->place + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
             kl__workspace_mark(x->ws, false);
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
         }

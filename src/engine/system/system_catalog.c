@@ -15,6 +15,20 @@ static void put_namespaces(struct kl__sys *r) {
     }
 }
 
+static void put_enums(struct kl__sys *r) {
+    struct kl_buf labels = {0};
+    for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
+        const struct kl_enums *list = kl_cat_namespace_at(r->cat, i)->enums;
+        for (size_t k = 0; list != NULL && k < list->n; k++) {
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(list->all[k].ns));
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(list->all[k].name));
+            kl_enum_labels_json(&list->all[k], &labels);
+            kl__sys_buf(r, KL_T_JSON, &labels);
+        }
+    }
+    kl_buf_deinit(&labels);
+}
+
 /* ---- tables ---- */
 
 static void storage_of(struct kl__sys *r, const struct kl_table *t) {
@@ -229,6 +243,9 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_INDEXES:
         put_indexes(r);
+        return KL_OK;
+    case KL_SYS_ENUMS:
+        put_enums(r);
         return KL_OK;
     case KL_SYS_POLICIES:
         put_policies(r);

@@ -1,7 +1,7 @@
 /* Scalar expressions of PostgreSQL's tree into our own. What has no native form is
  * KL_E_UNSUPPORTED; the caller then turns to DuckDB or refuses. Recursion is bounded by the guard
  * in front of the parser (scan_guard.c). */
-#include "sql/bind/binder.h"
+#include "sql/bind/bind_enum.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -619,6 +619,8 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     if (b->column_type && n != b->examined && is_predicate(n)) { /* only the type is asked for */
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
     }
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    KL_TRY(kl_sql__with_enums(&enums, &n, err));
     struct kl_type other = b->other_type ? b->other_type(b->column_ctx, n) : KL_TYPE(NULL);
     if (other.id != KL_T_NULL) {
         return kl_expr_slot(&b->eb, 0, other, true, ret, err);

@@ -4,7 +4,7 @@
  * Without ORDER BY rows come in primary key order where the table has one: clients page through
  * tables without asking for an order, and get the same answer whatever executor runs it. */
 #include "catalog/pg_relations.h"
-#include "sql/bind/binder.h"
+#include "sql/bind/bind_enum.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
@@ -184,12 +184,14 @@ void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, 
                            : sort->sortby_nulls == PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_FIRST;
 }
 
-static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SortBy *sort, const struct kl_outputs *o,
-    struct kl_order_key *ret, struct kl_err *err) {
+static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__SortBy *sort,
+    const struct kl_outputs *o, struct kl_order_key *ret, struct kl_err *err) {
     const PgQuery__Node *n = sort->node;
     if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING || !n) {
         return not_native(err, "ORDER BY USING");
     }
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    KL_TRY(kl_sql__enum_sort_key(&enums, s, &n, err));
     ret->expr = NULL;
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST) {
         KL_TRY(by_position(b, n->a_const, o, &ret->expr, err));
@@ -212,7 +214,7 @@ static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, 
         return kl_sql__no_room(err);
     }
     for (; sel->n_order < s->n_sort_clause; sel->n_order++) {
-        KL_TRY(order_key(b, s->sort_clause[sel->n_order]->sort_by, o, &sel->order[sel->n_order], err));
+        KL_TRY(order_key(b, s, s->sort_clause[sel->n_order]->sort_by, o, &sel->order[sel->n_order], err));
     }
     return KL_OK;
 }

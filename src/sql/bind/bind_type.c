@@ -1,6 +1,6 @@
 /* Type names of casts. PostgreSQL's parser turns its own spellings into pg_catalog names ("bigint"
  * into int8); all of them, and ours, are spellings that kl_type_parse knows. */
-#include "sql/bind/binder.h"
+#include "sql/bind/bind_enum.h"
 
 static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
     for (size_t i = 0; i < n->n_typmods; i++) {
@@ -79,6 +79,11 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
 }
 
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    if (n && n->n_array_bounds == 0 && kl_sql__enum_of_type(&enums, n)) {
+        *ret = KL_TYPE(TEXT);
+        return KL_OK;
+    }
     struct kl_buf text;
     kl_buf_init(&text, 4096);
     enum kl_rc rc = n ? type_of(n, &text, ret, err) : kl_fail(err, KL_E_UNSUPPORTED, "this cast is not supported");

@@ -70,7 +70,7 @@ static enum kl_rc take_declared(struct kl_parser look, const char *end, struct k
         if (type.id == KL_T_JSON && kl_slice_ieq_str(word, "jsonb")) {
             d->name = KL_DECLARED_JSONB;
         } else if (type.id == KL_T_TEXT && is_one_of(word, fixed)) {
-            *d = (struct kl_declared){KL_DECLARED_CHAR, true, 1};
+            *d = (struct kl_declared){.name = KL_DECLARED_CHAR, .has_modifier = true, .modifier = 1};
         } else if (type.id == KL_T_TEXT && (is_one_of(word, varying) || kl_slice_ieq_str(word, "bpchar"))) {
             *d = (struct kl_declared){.name = is_one_of(word, varying) ? KL_DECLARED_VARCHAR : KL_DECLARED_CHAR};
         }
@@ -97,6 +97,14 @@ static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct k
 
 enum kl_rc kl_sql__take_type(
     struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
+    const struct kl_enum *e;
+    KL_TRY(kl_sql__take_enum(p, &e));
+    if (e) {
+        *ret = KL_TYPE(TEXT);
+        *ret_declared = (struct kl_declared){.enum_type = e};
+        *ret_serial = false;
+        return KL_OK;
+    }
     const struct kl_parser start = *p;
     int at = kl_sql__here(p);
     const char *from = p->tok.text.ptr, *end;
@@ -250,6 +258,12 @@ static enum kl_rc simple_default(
     if (!*ret_is) {
         KL_TRY(default_literal(p, lit, ret_is));
         ret->kind = KL_DEFAULT_LITERAL;
+    }
+    struct kl_parser cast = *p;
+    const struct kl_enum *e = NULL;
+    KL_TRY(*ret_is && kl_sql__take_op(&cast, "::") ? kl_sql__take_enum(&cast, &e) : KL_OK);
+    if (e) { /* 'USER'::"Role": the column says which labels it takes */
+        *p = cast;
     }
     if (*ret_is && bracket) {
         *ret_is = kl_sql__take_punct(p, ')');

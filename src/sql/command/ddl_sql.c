@@ -210,7 +210,10 @@ enum kl_rc kl_sql__check_checks(struct kl_parser *p, const struct kl_table_def *
         if (!name.ptr) {
             return no_room(p);
         }
-        cols[i] = (struct kl_column){.name = name.ptr, .type = def->cols[i].type, .nullable = def->cols[i].nullable};
+        cols[i] = (struct kl_column){.name = name.ptr,
+            .type = def->cols[i].type,
+            .declared = def->cols[i].declared,
+            .nullable = def->cols[i].nullable};
     }
     struct kl_slice ns = kl_arena_dup(p->arena, def->ns), name = kl_arena_dup(p->arena, def->name);
     if (!ns.ptr || !name.ptr) {

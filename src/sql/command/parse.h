@@ -212,6 +212,13 @@ enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl
 enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def);
 
+/* ---- ddl_type.c ---- */
+enum kl_rc kl_sql__parse_create_type(struct kl_parser *p);
+enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p);
+enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p);
+/* The name of an enum, copied into the plan. *ret NULL: something else is next, and nothing is consumed. */
+enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret);
+
 /* ---- ddl_foreign_key.c ---- */
 enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def); /* behind the word */
 enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, struct kl_foreign_key_def *ret);

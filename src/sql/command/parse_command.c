@@ -50,10 +50,11 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"publish", kl_sql__parse_publish}, {"copy", kl_sql__parse_copy}, {"update system", kl_sql__parse_update_user},
         {"create namespace", kl_sql__parse_create_namespace}, {"create schema", kl_sql__parse_create_namespace},
         {"create backup schedule", kl_sql__parse_create_schedule}, {"create topic", kl_sql__parse_create_topic},
-        {"create policy", kl_sql__parse_create_policy}, {"alter policy", kl_sql__parse_alter_policy},
-        {"drop policy", kl_sql__parse_drop_policy}, {"create storage", kl_sql__parse_create_storage},
-        {"create extension", kl_sql__parse_create_extension}, {"create", create},
-        {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
+        {"create type", kl_sql__parse_create_type}, {"alter type", kl_sql__parse_alter_type},
+        {"drop type", kl_sql__parse_drop_type}, {"create policy", kl_sql__parse_create_policy},
+        {"alter policy", kl_sql__parse_alter_policy}, {"drop policy", kl_sql__parse_drop_policy},
+        {"create storage", kl_sql__parse_create_storage}, {"create extension", kl_sql__parse_create_extension},
+        {"create", create}, {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
         {"alter shared table", kl_sql__parse_alter_table}, {"alter stream table", kl_sql__parse_alter_table},
         {"alter namespace", kl_sql__parse_alter_namespace}, {"alter storage", kl_sql__parse_alter_storage},
         {"alter backup schedule", kl_sql__parse_alter_schedule}, {"alter topic", kl_sql__parse_alter_topic},
@@ -105,7 +106,6 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
         const char *name, *hint;
     } instead[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
         {"CREATE SEQUENCE", "A SERIAL or identity column has one of its own."},
-        {"CREATE TYPE", "For an enum take a TEXT column with CHECK (name IN ('a', 'b'))."},
         {"CREATE FUNCTION", "In a policy, write the function's subquery in its place: it reads past the policies of "
                             "its tables. Several statements go into a transaction."},
         {"CREATE TRIGGER", "A topic hands each change to a worker of yours, after its commit: CREATE TOPIC."},

@@ -72,12 +72,13 @@ static void add(struct kl_dp_cols *c, const char *name, struct kl_type type) {
 static void add_rel(struct kl_dp_cols *c, const struct kl_dp_rel *r, bool wide) {
     if (r->cols) {
         for (size_t i = 0; i < r->cols->n; i++) {
-            add(c, r->cols->cols[i].name, r->cols->cols[i].type);
+            c->cols[c->n++] = r->cols->cols[i];
         }
         c->complete = c->complete && r->cols->complete;
     } else if (r->table && !r->renamed) {
         for (size_t i = 0; i < r->table->n_cols; i++) {
             add(c, r->table->cols[i].name, kl_dp__table_column(r->table, i));
+            c->cols[c->n - 1].enum_type = kl_dp__enum_at(r, i);
         }
         if (wide && r->table->type != KL_TABLE_SYSTEM && r->table->type != KL_TABLE_VIEW) {
             add(c, "_seq", KL_TYPE(BIGINT));
@@ -109,8 +110,10 @@ const struct kl_dp_cols *kl_dp__cols_of_targets(struct kl_dp *p, const PgQuery__
         if (kl_pg__is_star(t->val, NULL)) {
             add_star(p, c, t->val->column_ref, kl_dp__star_is_wide(p, s));
         } else {
+            const struct kl_enum_scope enums = kl_dp__enum_scope(p);
             add(c, kl_dp__output_name(p, t), type_of(p, t->val));
             c->cols[c->n - 1].untyped = kl_dp__is_untyped(p, s, i);
+            c->cols[c->n - 1].enum_type = kl_sql__enum_of(&enums, t->val);
         }
     }
     return c;
@@ -186,6 +189,7 @@ const struct kl_dp_cols *kl_dp__cols_met(struct kl_dp *p, const struct kl_dp_col
         const struct kl_dp_col *x = &a->cols[i], *y = &b->cols[i];
         add(c, x->name, x->untyped ? y->type : y->untyped ? x->type : met(x->type, y->type));
         c->cols[i].untyped = x->untyped && y->untyped;
+        c->cols[i].enum_type = x->enum_type ? x->enum_type : y->enum_type;
     }
     return c;
 }
@@ -202,6 +206,7 @@ const struct kl_dp_cols *kl_dp__cols_renamed(
     for (size_t i = 0; c && i < cols->n; i++) {
         const char *name = i < n ? kl_pg__string(names[i]) : NULL;
         add(c, name ? name : cols->cols[i].name, cols->cols[i].type);
+        c->cols[i].enum_type = cols->cols[i].enum_type;
     }
     return c;
 }

@@ -136,6 +136,11 @@ enum kl_rc kl_dp__type(struct kl_dp *p, PgQuery__TypeName *t, struct kl_type *re
         *ret = KL_TYPE(INTERVAL); /* its modifiers are fields, see interval_literal */
         return KL_OK;
     }
+    const struct kl_enum_scope enums = kl_dp__enum_scope(p);
+    if (kl_sql__enum_of_type(&enums, t)) {
+        *ret = KL_TYPE(TEXT);
+        return KL_OK;
+    }
     KL_TRY(spelled(p, t, name, sizeof(name)));
     enum kl_rc rc = kl_sql__cast_type(kl_slice_str(name), ret, p->err);
     if (rc != KL_OK && p->err) {

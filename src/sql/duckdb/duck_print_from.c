@@ -143,9 +143,12 @@ static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
     struct kl_table *t;
     KL_TRY(find_table(p, r, &t));
     if (t->type == KL_TABLE_VIEW) {
-        KL_TRY(kl_dp__view(p, t, kl_dp__pos(r->location)));
+        const struct kl_enum **enums = NULL;
+        KL_TRY(kl_dp__view(p, t, kl_dp__pos(r->location), &enums));
         print_alias(p, r->relname, r->alias);
-        return add_rel(p, r->relname, r->alias, t, NULL);
+        KL_TRY(add_rel(p, r->relname, r->alias, t, NULL));
+        p->scope->rels->enums = enums;
+        return KL_OK;
     }
     return scan_table(p, t, r->relname, r->alias, r->location);
 }

@@ -75,6 +75,32 @@ const char *kl_dp__search_language(const struct kl_dp *p, const PgQuery__Node *n
     return NULL;
 }
 
+static const struct kl_enum *column_enum(const void *ctx, const PgQuery__ColumnRef *c) {
+    const char *name = c->n_fields > 0 ? kl_pg__string(c->fields[c->n_fields - 1]) : NULL;
+    const char *rel = c->n_fields > 1 ? kl_pg__string(c->fields[c->n_fields - 2]) : NULL;
+    for (const struct kl_dp_scope *s = ((const struct kl_dp *)ctx)->scope; name && s; s = s->outer) {
+        for (const struct kl_dp_rel *r = s->rels; r; r = r->next) {
+            if (rel && !kl_pg__same_name(r->alias, rel)) {
+                continue;
+            }
+            for (size_t i = 0; r->cols && i < r->cols->n; i++) {
+                if (kl_pg__same_name(r->cols->cols[i].name, name)) {
+                    return r->cols->cols[i].enum_type;
+                }
+            }
+            int col = r->table && !r->renamed && !r->cols ? kl_table_col(r->table, kl_slice_str(name)) : -1;
+            if (col >= 0) {
+                return kl_dp__enum_at(r, (size_t)col);
+            }
+        }
+    }
+    return NULL;
+}
+
+struct kl_enum_scope kl_dp__enum_scope(const struct kl_dp *p) {
+    return (struct kl_enum_scope){.ctx = p->ctx, .arena = p->arena, .column = column_enum, .column_ctx = p};
+}
+
 static struct kl_type column_hook(const void *p, const PgQuery__ColumnRef *c) {
     if (c->n_fields == 0 || c->n_fields > 3) {
         return KL_TYPE(NULL);

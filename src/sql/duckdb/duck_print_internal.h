@@ -6,7 +6,7 @@
 #define KL_SQL_DUCKDB_DUCK_PRINT_INTERNAL_H
 
 #include "duck/duck.h"
-#include "sql/bind/binder.h"
+#include "sql/bind/bind_enum.h"
 #include "sql/duckdb/duck_print.h"
 
 #define KL_DP_MAX_DEPTH 512 /* DuckDB's optimizer takes time by the square of it, and cannot be stopped */
@@ -30,6 +30,7 @@ struct kl_dp_cols {
         const char *name;
         struct kl_type type;
         bool untyped; /* see kl_dp__is_untyped */
+        const struct kl_enum *enum_type; /* or NULL */
     } cols[];
 };
 static inline bool kl_dp__is_counted(const struct kl_dp_cols *cols) { return cols && cols->complete && cols->ordered; }
@@ -60,9 +61,13 @@ struct kl_dp_rel {
     bool scalar;     /* a function of one column, which the alias alone stands for, too */
     struct kl_table *table;
     const struct kl_dp_cols *cols; /* of a query; NULL: not known */
+    const struct kl_enum **enums;  /* of a view: by column, NULL for others; NULL: none is known */
     size_t scan;                   /* 1-based number of its scan; 0: none */
     bool optional;                 /* an outer join may fill its columns up with NULLs */
 };
+static inline const struct kl_enum *kl_dp__enum_at(const struct kl_dp_rel *r, size_t col) {
+    return r->enums ? r->enums[col] : r->table->cols[col].declared.enum_type;
+}
 /* A condition of an inner join that no outer join is around. */
 struct kl_dp_on {
     struct kl_dp_on *next;
@@ -169,6 +174,7 @@ int kl_dp__column_of(const struct kl_dp *p, const struct kl_dp_rel *r, const PgQ
 const char *kl_dp__output_name(const struct kl_dp *p, const PgQuery__ResTarget *t);
 
 /* ---- duck_print_infer.c, duck_print_cols.c: types as far as they are known ---- */
+struct kl_enum_scope kl_dp__enum_scope(const struct kl_dp *p);
 /* KL_T_NULL when it is not obvious. */
 struct kl_type kl_dp__infer(const struct kl_dp *p, const PgQuery__Node *n);
 struct kl_type kl_dp__infer_op(const struct kl_dp *p, PgQuery__AExpr *e);
@@ -379,7 +385,7 @@ enum kl_rc kl_dp__files(struct kl_dp *p, const PgQuery__FuncCall *f, const char 
 /* ---- duck_print_view.c ---- */
 #define KL_DP_MAX_VIEWS 32 /* inside each other */
 /* The subquery that a view is, without an alias. */
-enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position);
+enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position, const struct kl_enum ***ret_enums);
 
 /* ---- duck_print_from.c ---- */
 enum kl_rc kl_dp__from(struct kl_dp *p, PgQuery__Node **items, size_t n);

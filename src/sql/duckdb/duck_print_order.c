@@ -11,7 +11,13 @@ enum kl_rc kl_dp__sort_key(struct kl_dp *p, PgQuery__Node *n) {
 }
 
 static enum kl_rc sort_by(struct kl_dp *p, PgQuery__SortBy *s, bool positions) {
-    KL_TRY(positions ? kl_dp__sort_key(p, s->node) : kl_dp__expr(p, s->node));
+    const struct kl_enum_scope enums = kl_dp__enum_scope(p);
+    const PgQuery__SelectStmt *select = p->scope ? p->scope->select : NULL;
+    PgQuery__Node *key = s->node;
+    if (select || !positions) { /* a set operation is sorted by its output columns alone */
+        KL_TRY(kl_sql__enum_sort_key(&enums, positions ? select : NULL, (const PgQuery__Node **)&key, p->err));
+    }
+    KL_TRY(positions ? kl_dp__sort_key(p, key) : kl_dp__expr(p, key));
     switch (s->sortby_dir) {
     case PG_QUERY__SORT_BY_DIR__SORTBY_DEFAULT:
         break;

@@ -31,16 +31,41 @@ static void columns(struct kl_dp *p, const struct kl_table *view) {
     }
 }
 
-static enum kl_rc print_text(struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s) {
+static bool has_enums(const struct kl_cat *cat) {
+    bool any = false;
+    for (size_t i = 0; !any && i < kl_cat_n_namespaces(cat); i++) {
+        any = kl_cat_namespace_at(cat, i)->enums != NULL;
+    }
+    return any;
+}
+
+/* A view's record knows its columns as texts: its query, which has just been printed, tells which are enums. */
+static const struct kl_enum **find_enums(struct kl_dp *p, const struct kl_table *view, bool by_name) {
+    const struct kl_dp_cols *told = p->told;
+    const struct kl_enum **enums = told ? KL_ARENA_ARRAY(p->arena, const struct kl_enum *, view->n_cols) : NULL;
+    for (size_t i = 0; enums && i < told->n; i++) {
+        int col = by_name || !told->ordered ? kl_table_col(view, kl_slice_str(told->cols[i].name)) : (int)i;
+        if (col >= 0 && (size_t)col < view->n_cols) {
+            enums[col] = told->cols[i].enum_type;
+        }
+    }
+    return enums;
+}
+
+static enum kl_rc print_text(
+    struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s, const struct kl_enum ***ret_enums) {
     struct kl_binder b = {.ctx = p->ctx};
     struct kl_buf *out = p->out, text;
     KL_TRY(kl_sql__check_deleted_select(&b, s, p->err));
     kl_buf_init(&text, KL_DP_MAX_TEXT);
     p->out = &text;
     p->changed_us = 0;
+    bool asks = has_enums(p->ctx->cat);
+    p->want_cols = asks;
     enum kl_rc rc = kl_dp__select(p, s);
     p->out = out;
     bool by_name = lists_star(s) && p->changed_us > view->updated_us;
+    *ret_enums = asks && rc == KL_OK ? find_enums(p, view, by_name) : NULL;
     kl_dp__puts(p, "(SELECT ");
     if (by_name) {
         columns(p, view);
@@ -62,7 +87,8 @@ static enum kl_rc print_text(struct kl_dp *p, const struct kl_table *view, PgQue
 }
 
 /* As if the view's text were a statement of its own. */
-static enum kl_rc in_its_world(struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s) {
+static enum kl_rc in_its_world(
+    struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s, const struct kl_enum ***ret_enums) {
     struct kl_dp outside = *p;
     struct kl_session session = *p->ctx->session;
     struct kl_sql_ctx ctx = *p->ctx;
@@ -79,7 +105,7 @@ static enum kl_rc in_its_world(struct kl_dp *p, const struct kl_table *view, PgQ
     p->subqueries = 0;
     p->laterals = 0;
     p->views++;
-    enum kl_rc rc = print_text(p, view, s);
+    enum kl_rc rc = print_text(p, view, s, ret_enums);
     p->ctx = outside.ctx;
     p->n_params = outside.n_params;
     p->ctes = outside.ctes;
@@ -96,7 +122,7 @@ static enum kl_rc in_its_world(struct kl_dp *p, const struct kl_table *view, PgQ
     return rc;
 }
 
-enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position) {
+enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position, const struct kl_enum ***ret_enums) {
     PgQuery__ParseResult *tree;
     if (p->views == KL_DP_MAX_VIEWS) {
         return kl_fail_at(
@@ -105,7 +131,7 @@ enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int positio
     KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));
     PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     enum kl_rc rc = n && n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT
-                        ? in_its_world(p, view, n->select_stmt)
+                        ? in_its_world(p, view, n->select_stmt, ret_enums)
                         : kl_fail(p->err, KL_E_CORRUPT, "its text is no SELECT");
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc != KL_OK && p->err) {

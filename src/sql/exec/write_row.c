@@ -39,7 +39,7 @@ static enum kl_rc not_null(const struct kl_column *c, const struct kl_val *v, si
 }
 
 static enum kl_rc fit_declared(const struct kl_column *c, struct kl_val *v, struct kl_err *err) {
-    enum kl_rc rc = c->declared.has_modifier ? kl_declared_fit(&c->declared, v, err) : KL_OK;
+    enum kl_rc rc = c->declared.has_modifier || c->declared.enum_type ? kl_declared_fit(&c->declared, v, err) : KL_OK;
     if (rc != KL_OK) {
         kl_err_hint(err, "It is for column %s.", c->name);
     }

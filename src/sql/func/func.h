@@ -38,5 +38,7 @@ struct kl_array {
     size_t n, cap;
 };
 bool kl_sql__read_array(struct kl_slice s, struct kl_arena *arena, struct kl_array *ret);
+/* func_enum.c: the length of a word is written as this character, plus the length. */
+#define KL_ENUM_LENGTH_BASE '0'
 
 #endif

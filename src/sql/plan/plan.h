@@ -75,6 +75,9 @@ enum kl_plan_kind {
                     again. Any other name has the only value that it can have: nothing to do */
     KL_PLAN_COPY_TO,         /* file, query */
     KL_PLAN_CLUSTER,         /* cluster; name: the action, as its answer calls it */
+    KL_PLAN_CREATE_TYPE,     /* enum_change, as in the next two; name: the type */
+    KL_PLAN_ALTER_TYPE,      /* if_not_exists: of the label */
+    KL_PLAN_DROP_TYPE,       /* if_exists */
     KL_PLAN_SET_CONSTRAINTS, /* constraints */
     KL_PLAN_LOCK,            /* table: the transaction rests on all of its rows */
     KL_PLAN_NOTHING,         /* name: the statement, which has no work here; notice: why */
@@ -419,6 +422,7 @@ struct kl_plan {
         struct kl_plan_restore_table *restore_table;
         struct kl_backup_schedule *schedule;
         struct kl_plan_cluster *cluster;
+        struct kl_enum_change *enum_change;
         struct kl_plan_constraints *constraints;
         enum kl_schedule_change schedule_change;
     };

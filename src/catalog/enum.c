@@ -1,0 +1,274 @@
+/* CREATE, ALTER and DROP TYPE: the namespace's list of enums, and the copies that columns have. See enum.h.
+ *
+ * Thread: reading any; changes the metadata writer, between kl_catalog_begin and publish or abort. */
+#include "catalog/internal.h"
+
+const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
+    const struct kl_namespace *space = kl_cat_namespace(cat, ns);
+    for (size_t i = 0; space && space->enums && i < space->enums->n; i++) {
+        if (kl_slice_ieq_str(name, space->enums->all[i].name)) {
+            return &space->enums->all[i];
+        }
+    }
+    return NULL;
+}
+
+int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e) {
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (kl_catalog__has_enum(&t->cols[i], e)) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
+bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum *e) {
+    return !e || kl_catalog__same_enum(e, kl_cat_enum(cat, kl_slice_str(e->ns), kl_slice_str(e->name)));
+}
+
+enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
+    for (size_t i = 0; i < cat->n_tables; i++) {
+        const struct kl_table *t = cat->tables[i];
+        for (size_t k = 0; k < t->n_cols; k++) {
+            const struct kl_enum *e = t->cols[k].declared.enum_type;
+            if (!kl_catalog__enum_is_current(cat, e)) {
+                return kl_fail(err, KL_E_CONFLICT, "type %s.%s has changed, and column %s of table %s has it as it was",
+                    e->ns, e->name, t->cols[k].name, t->qualified.ptr);
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- the list ---- */
+
+/* The namespace with these types. */
+static enum kl_rc store_list(
+    struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_enum *all, size_t n, struct kl_err *err) {
+    struct kl_enums *list = NULL;
+    struct kl_buf record;
+    kl_buf_init(&record, KL_CATALOG_RECORD_MAX / 4);
+    kl_catalog__enums_encode(&record, all, n);
+    bool fits = !record.failed && (n == 0 || kl_catalog__enums_decode(kl_buf_view(&record), &list) == KL_OK);
+    kl_buf_deinit(&record);
+    if (!fits || n > KL_ENUMS_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "A namespace may have at most %d types, of %u MiB together", KL_ENUMS_MAX,
+            KL_CATALOG_RECORD_MAX >> 22);
+    }
+    struct kl_catalog__ns *next =
+        kl_catalog__ns_new(kl_slice_str(ns->name), kl_slice_str(ns->options_json), ns->created_us, ns->n_tables);
+    next->pub.enums = list;
+    kl_catalog__store_namespace(c, next);
+    return KL_OK;
+}
+
+/* `was` is replaced by `is`; either may be NULL. */
+static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice space, const struct kl_enum *was,
+    const struct kl_enum *is, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), space);
+    size_t before = ns->enums ? ns->enums->n : 0, n = 0;
+    struct kl_enum *all = KL_ARENA_ARRAY(arena, struct kl_enum, before + 1);
+    KL_TRY(all ? KL_OK : kl_catalog__too_large(err));
+    for (size_t i = 0; i < before; i++) {
+        const struct kl_enum *e = was && strcmp(ns->enums->all[i].name, was->name) == 0 ? is : &ns->enums->all[i];
+        if (e) {
+            all[n++] = *e;
+        }
+    }
+    if (!was) {
+        all[n++] = *is;
+    }
+    return store_list(c, ns, all, n, err);
+}
+
+enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
+    const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), name);
+    struct kl_enum all[KL_ENUMS_MAX];
+    uint32_t first;
+    if (!ns->enums) {
+        return KL_OK;
+    }
+    KL_TRY(kl_cat_take_ids(c, (uint32_t)ns->enums->n, &first, err));
+    for (size_t i = 0; i < ns->enums->n; i++) {
+        all[i] = ns->enums->all[i];
+        all[i].id = first + (uint32_t)i;
+    }
+    return store_list(c, ns, all, ns->enums->n, err);
+}
+
+/* ---- columns ---- */
+
+static enum kl_rc alter_table(
+    struct kl_catalog *c, const struct kl_table *t, const struct kl_alter *alter, int64_t now_us, struct kl_err *err) {
+    uint32_t version;
+    kl_table_ref((struct kl_table *)t); /* the change borrows its names */
+    enum kl_rc rc = kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), alter, now_us, &version, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "table %s", t->qualified.ptr);
+    }
+    kl_table_unref((struct kl_table *)t);
+    return rc;
+}
+
+static enum kl_rc drop_columns(
+    struct kl_catalog *c, const struct kl_enum *e, bool cascade, int64_t now_us, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog__draft(c);
+    for (size_t i = 0; i < cat->n_tables; i++) {
+        for (int col; (col = kl_table_enum_col(cat->by_id[i], e)) >= 0;) {
+            const struct kl_table *t = cat->by_id[i];
+            if (!cascade) {
+                kl_fail(err, KL_E_EXEC,
+                    "cannot drop type %s because other objects depend on it: column %s of table %s has this type",
+                    e->name, t->cols[col].name, t->qualified.ptr);
+                kl_err_hint(err, "Give the column another type first; DROP TYPE .. CASCADE drops it with its values.");
+                return KL_E_EXEC;
+            }
+            const struct kl_alter drop = {.op = KL_ALTER_DROP, .column = kl_slice_str(t->cols[col].name)};
+            KL_TRY(alter_table(c, t, &drop, now_us, err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc renew_columns(
+    struct kl_catalog *c, const struct kl_enum *was, const struct kl_enum *is, int64_t now_us, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog__draft(c);
+    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = was, .declared.enum_type = is};
+    for (size_t i = 0; i < cat->n_tables; i++) {
+        KL_TRY(kl_table_enum_col(cat->by_id[i], was) >= 0 ? alter_table(c, cat->by_id[i], &alter, now_us, err) : KL_OK);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_table_by_id(kl_catalog__base(c), table_id)->n_cols; i++) {
+        const struct kl_table *t = kl_cat_table_by_id(kl_catalog__base(c), table_id);
+        const struct kl_alter text = {
+            .op = KL_ALTER_TYPE, .column = kl_slice_str(t->cols[i].name), .type = KL_TYPE(TEXT)};
+        if (!kl_catalog__enum_is_current(kl_catalog__base(c), t->cols[i].declared.enum_type)) {
+            KL_TRY(alter_table(c, t, &text, kl_clock_wall_us(), err));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- one type ---- */
+
+static enum kl_rc check_name_free(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+    KL_TRY(kl_name_check("type", name, err));
+    return kl_cat_enum(kl_catalog__base(c), ns, name)
+               ? kl_fail(err, KL_E_EXISTS, "type \"%.*s\" already exists", KL_FMT(name))
+               : KL_OK;
+}
+
+static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, struct kl_err *err) {
+    if (strlen(label) > KL_ENUM_LABEL_BYTES) {
+        return kl_fail(err, KL_E_INVALID_SQL, "invalid enum label \"%.*s\": Labels must be %d bytes or less",
+            KL_FMT(kl_utf8_cut(kl_slice_str(label), 100)), KL_ENUM_LABEL_BYTES);
+    }
+    return kl_enum_position(e, kl_slice_str(label)) >= 0
+               ? kl_fail(err, KL_E_EXISTS, "enum label \"%s\" already exists", label)
+               : KL_OK;
+}
+
+static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t *ret, struct kl_err *err) {
+    int at = kl_enum_position(e, kl_slice_str(label));
+    *ret = (size_t)at;
+    return at >= 0 ? KL_OK : kl_fail(err, KL_E_EXEC, "\"%.100s\" is not an existing enum label", label);
+}
+
+/* e->labels has room for it. */
+static enum kl_rc insert_label(struct kl_enum *e, size_t at, const char *label, struct kl_err *err) {
+    KL_TRY(check_new_label(e, label, err));
+    if (e->n_labels == KL_ENUM_LABELS_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "An enum may have at most %d labels", KL_ENUM_LABELS_MAX);
+    }
+    memmove(&e->labels[at + 1], &e->labels[at], (e->n_labels++ - at) * sizeof(*e->labels));
+    e->labels[at] = label;
+    return KL_OK;
+}
+
+static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change *x, struct kl_enum *e,
+    struct kl_arena *arena, struct kl_err *err) {
+    KL_TRY(kl_catalog__check_namespace(c, x->ns, x->name, err));
+    KL_TRY(check_name_free(c, x->ns, x->name, err));
+    for (size_t i = 0; i < x->n_labels; i++) {
+        KL_TRY(insert_label(e, i, x->labels[i], err));
+    }
+    e->ns = kl_cat_namespace(kl_catalog__base(c), x->ns)->name;
+    e->name = kl_catalog__text(arena, x->name);
+    KL_TRY(e->name ? kl_cat_take_ids(c, 1, &e->id, err) : kl_catalog__too_large(err));
+    return replace_in_list(c, x->ns, NULL, e, arena, err);
+}
+
+static enum kl_rc alter_enum(
+    struct kl_catalog *c, const struct kl_enum_change *x, struct kl_enum *e, struct kl_err *err) {
+    size_t at = e->n_labels;
+    if (x->op == KL_ENUM_RENAME) {
+        e->name = x->other;
+        return check_name_free(c, x->ns, kl_slice_str(x->other), err);
+    }
+    if (x->op == KL_ENUM_ADD_VALUE) {
+        KL_TRY(check_new_label(e, x->label, err));
+        KL_TRY(x->other ? find_label(e, x->other, &at, err) : KL_OK);
+        return insert_label(e, x->other && !x->before ? at + 1 : at, x->label, err);
+    }
+    KL_TRY(find_label(e, x->label, &at, err));
+    KL_TRY(check_new_label(e, x->other, err));
+    e->labels[at] = x->other;
+    return KL_OK;
+}
+
+/* Types that are made within one microsecond differ all the same. */
+static int64_t unused_moment(const struct kl_cat *cat, int64_t now_us) {
+    for (size_t i = 0; i < cat->n_ns; i++) {
+        const struct kl_enums *list = cat->ns[i]->pub.enums;
+        for (size_t k = 0; list && k < list->n; k++) {
+            now_us = KL_MAX(now_us, list->all[k].created_us + 1);
+        }
+    }
+    return now_us;
+}
+
+static enum kl_rc change_enum(
+    struct kl_catalog *c, const struct kl_enum_change *x, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
+    const char *labels[KL_ENUM_LABELS_MAX];
+    struct kl_enum next = {.created_us = unused_moment(kl_catalog__base(c), now_us), .labels = labels};
+    if (x->op == KL_ENUM_CREATE) {
+        return create_enum(c, x, &next, arena, err);
+    }
+    const struct kl_enum *found = kl_cat_enum(kl_catalog__base(c), x->ns, x->name);
+    if (!found) {
+        return kl_fail(err, KL_E_NOT_FOUND, "type \"%.*s\" does not exist", KL_FMT(kl_slice_head(x->name, 64)));
+    }
+    const struct kl_enum *was = kl_enum_dup(found, arena); /* the list goes when it is replaced */
+    KL_TRY(was ? KL_OK : kl_catalog__too_large(err));
+    if (x->op == KL_ENUM_DROP) {
+        KL_TRY(drop_columns(c, was, x->cascade, now_us, err));
+        return replace_in_list(c, x->ns, was, NULL, arena, err);
+    }
+    next = *was;
+    next.id = found->id;
+    next.labels = memcpy(labels, was->labels, was->n_labels * sizeof(*labels));
+    KL_TRY(alter_enum(c, x, &next, err));
+    KL_TRY(replace_in_list(c, x->ns, was, &next, arena, err));
+    return renew_columns(c, was, &next, now_us, err);
+}
+
+enum kl_rc kl_cat_change_enum(
+    struct kl_catalog *c, const struct kl_enum_change *change, int64_t now_us, struct kl_err *err) {
+    struct kl_arena arena;
+    kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
+    enum kl_rc rc = change_enum(c, change, now_us, &arena, err);
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err) {
+    for (const struct kl_enums *list; (list = kl_cat_namespace(kl_catalog__base(c), ns)->enums) != NULL;) {
+        const struct kl_enum_change drop = {
+            .op = KL_ENUM_DROP, .ns = ns, .name = kl_slice_str(list->all[list->n - 1].name), .cascade = true};
+        KL_TRY(kl_cat_change_enum(c, &drop, kl_clock_wall_us(), err));
+    }
+    return KL_OK;
+}

@@ -1,0 +1,135 @@
+/* Enum types as bytes, and what can be asked of one.
+ *
+ *   a type      i64 created | s namespace | s name | v labels, each: s label
+ *   in a namespace's record (record.c): v types, each: u32 id | the type
+ *   in a column (table_record.c): the type */
+#include "catalog/internal.h"
+#include <stdlib.h>
+
+int kl_enum_position(const struct kl_enum *e, struct kl_slice label) {
+    for (size_t i = 0; i < e->n_labels; i++) {
+        if (kl_slice_eq_str(label, e->labels[i])) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
+enum kl_rc kl_enum_fail(struct kl_slice type, struct kl_slice text, struct kl_err *err) {
+    bool quoted = false;
+    for (size_t i = 0; i < type.len; i++) {
+        quoted |= type.ptr[i] >= 'A' && type.ptr[i] <= 'Z';
+    }
+    return kl_fail(err, KL_E_TYPE, "invalid input value for enum %s%.*s%s: \"%.*s\"", quoted ? "\"" : "", KL_FMT(type),
+        quoted ? "\"" : "", KL_FMT(kl_utf8_cut(text, 100)));
+}
+
+bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
+    bool same = a && b && a->created_us == b->created_us && a->n_labels == b->n_labels && strcmp(a->name, b->name) == 0;
+    for (size_t i = 0; same && a != b && i < a->n_labels; i++) {
+        same = strcmp(a->labels[i], b->labels[i]) == 0;
+    }
+    return same || a == b;
+}
+
+/* One ALTER TYPE lies between two versions, and only RENAME VALUE keeps the number of labels while it changes one. */
+int kl_catalog__renamed_label(const struct kl_enum *was, const struct kl_enum *is) {
+    bool may_be = was && is && was != is && was->created_us == is->created_us && was->n_labels == is->n_labels;
+    for (size_t i = 0; may_be && i < is->n_labels; i++) {
+        if (strcmp(was->labels[i], is->labels[i]) != 0) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
+void kl_catalog__follow_label(const struct kl_enum *was, const struct kl_enum *is, struct kl_val *v) {
+    int i = v->null || v->type != KL_T_TEXT ? -1 : kl_catalog__renamed_label(was, is);
+    if (i >= 0 && kl_slice_eq_str(kl_val_slice(v), was->labels[i])) {
+        *v = kl_val_text(kl_slice_str(is->labels[i]));
+    }
+}
+
+/* ---- one type ---- */
+
+void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e) {
+    kl_buf_le64(out, (uint64_t)e->created_us);
+    kl_buf_lstr(out, kl_slice_str(e->ns));
+    kl_buf_lstr(out, kl_slice_str(e->name));
+    kl_buf_varint(out, e->n_labels);
+    for (size_t i = 0; i < e->n_labels; i++) {
+        kl_buf_lstr(out, kl_slice_str(e->labels[i]));
+    }
+}
+
+enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_enum *ret) {
+    ret->created_us = (int64_t)kl_read_le64(r);
+    KL_TRY(kl_catalog__name_decode(r, arena, &ret->ns));
+    KL_TRY(kl_catalog__name_decode(r, arena, &ret->name));
+    uint64_t n = kl_read_varint(r);
+    KL_TRY(n <= KL_ENUM_LABELS_MAX && !r->failed ? KL_OK : KL_E_CORRUPT);
+    ret->labels = KL_ARENA_ARRAY(arena, const char *, n + 1);
+    KL_TRY(ret->labels ? KL_OK : KL_E_TOO_LARGE);
+    for (ret->n_labels = 0; ret->n_labels < n; ret->n_labels++) {
+        struct kl_slice s = kl_read_lstr(r);
+        KL_TRY(r->failed || s.len > KL_ENUM_LABEL_BYTES || (s.len && memchr(s.ptr, 0, s.len)) ? KL_E_CORRUPT : KL_OK);
+        KL_TRY((ret->labels[ret->n_labels] = kl_arena_dup(arena, s).ptr) ? KL_OK : KL_E_TOO_LARGE);
+    }
+    return KL_OK;
+}
+
+const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *arena) {
+    struct kl_enum *copy = KL_ARENA_NEW(arena, struct kl_enum);
+    struct kl_buf bytes = {0};
+    struct kl_reader r;
+    kl_catalog__enum_encode(&bytes, e);
+    kl_reader_init(&r, kl_buf_view(&bytes));
+    bool good = copy && kl_catalog__enum_decode(&r, arena, copy) == KL_OK;
+    kl_buf_deinit(&bytes);
+    return good ? copy : NULL;
+}
+
+/* ---- those of a namespace ---- */
+
+void kl_catalog__enums_unref(struct kl_enums *list) {
+    if (list && atomic_fetch_sub_explicit(&list->refs, 1, memory_order_acq_rel) == 1) {
+        kl_arena_deinit(&list->arena);
+        free(list);
+    }
+}
+
+void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, size_t n) {
+    kl_buf_varint(out, n);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_le32(out, all[i].id);
+        kl_catalog__enum_encode(out, &all[i]);
+    }
+}
+
+static enum kl_rc decode_list(struct kl_enums *list) {
+    struct kl_reader r;
+    kl_reader_init(&r, list->record);
+    uint64_t n = kl_read_varint(&r);
+    KL_TRY(n > 0 && n <= KL_ENUMS_MAX ? KL_OK : KL_E_CORRUPT);
+    list->all = KL_ARENA_ARRAY(&list->arena, struct kl_enum, n);
+    KL_TRY(list->all ? KL_OK : KL_E_TOO_LARGE);
+    for (; list->n < n; list->n++) {
+        list->all[list->n].id = kl_read_le32(&r);
+        KL_TRY(kl_catalog__enum_decode(&r, &list->arena, &list->all[list->n]));
+    }
+    return r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
+}
+
+enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret) {
+    struct kl_enums *list = kl_xcalloc(1, sizeof(*list));
+    atomic_init(&list->refs, 1);
+    kl_arena_init(&list->arena, KL_CATALOG_RECORD_MAX);
+    list->record = kl_arena_dup(&list->arena, record);
+    enum kl_rc rc = list->record.ptr ? decode_list(list) : KL_E_TOO_LARGE;
+    if (rc != KL_OK) {
+        kl_catalog__enums_unref(list);
+        return rc;
+    }
+    *ret = list;
+    return KL_OK;
+}

@@ -1,0 +1,33 @@
+/* CREATE, ALTER and DROP TYPE. No row is looked at: labels are only added or renamed. */
+#include "engine/ddl/ddl_internal.h"
+
+/* CHECK constraints may name the type, or a label. */
+static enum kl_rc check_tables(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_cat *after = kl_catalog_draft(d->catalog);
+    for (struct kl_cat_diff diff = {0}; kl_cat_diff(kl__writer_current()->cat, after, &diff);) {
+        KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(diff.is->ns), kl_slice_str(diff.is->name), err));
+    }
+    return kl__ddl_check_policies(d->catalog, &d->stmt->session, err);
+}
+
+enum kl_rc kl__ddl_change_type(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    const struct kl_enum_change *x = p->enum_change;
+    bool made;
+    if (x->op != KL_ENUM_CREATE && p->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
+        return KL_E_STALE_PLAN; /* other tables may have the type by now, which the caller may not alter */
+    }
+    KL_TRY(x->op == KL_ENUM_CREATE ? kl__ddl_make_namespace(d, x->ns, &made, err) : KL_OK);
+    enum kl_rc rc = kl_cat_change_enum(d->catalog, x, kl__ddl_now_us(d->run->e), err);
+    if ((rc == KL_E_NOT_FOUND && p->if_exists) || (rc == KL_E_EXISTS && p->if_not_exists)) {
+        kl__ddl_say(d, "Type %.*s %s (skipped)", KL_FMT(p->name), p->if_exists ? "does not exist" : "has this label");
+        return KL_E_UNCHANGED;
+    }
+    KL_TRY(rc);
+    KL_TRY(x->op != KL_ENUM_CREATE ? check_tables(d, err) : KL_OK);
+    kl__ddl_say(d, "Type %.*s %s successfully", KL_FMT(p->name),
+        x->op == KL_ENUM_CREATE ? "created"
+        : x->op == KL_ENUM_DROP ? "dropped"
+                                : "altered");
+    return kl__ddl_audit(d, "");
+}

@@ -1,0 +1,109 @@
+/* CREATE, ALTER and DROP TYPE, which are about enums; an enum as the type of a column. */
+#include "sql/command/parse.h"
+
+static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
+    struct kl_slice s;
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_string(p, &s));
+    *ret = kl_arena_dup(p->arena, s).ptr;
+    KL_TRY(*ret ? KL_OK : kl_sql__no_room(p->err));
+    return strlen(*ret) == s.len ? KL_OK
+                                 : kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a label cannot hold a NUL character");
+}
+
+/* Changing a type changes every table that has it. */
+static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op) {
+    struct kl_enum_change *x = KL_ARENA_NEW(p->arena, struct kl_enum_change);
+    struct kl_table_name name;
+    enum kl_role role = p->ctx->session->role;
+    KL_TRY(x ? kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err) : kl_sql__no_room(p->err));
+    kl_sql__start_plan(p, kind);
+    p->plan->if_exists = op == KL_ENUM_DROP && kl_sql__take(p, "if exists");
+    KL_TRY(kl_sql__take_table(p, &name));
+    KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
+    *x = (struct kl_enum_change){.op = op, .ns = name.ns, .name = name.name};
+    p->plan->enum_change = x;
+    const struct kl_enum *e = op != KL_ENUM_CREATE ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
+    for (size_t i = 0; e && i < kl_cat_n_tables(p->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
+        KL_TRY(kl_table_enum_col(t, e) >= 0 ? kl_sql__may_alter(p, t) : KL_OK);
+    }
+    return kl_sql__table_label(p, &name, &p->plan->name);
+}
+
+enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
+    KL_TRY(begin_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
+    struct kl_enum_change *x = p->plan->enum_change;
+    if (!kl_sql__take(p, "as enum")) {
+        return kl_sql__refuse_here(p, "CREATE TYPE of anything but an ENUM", "A JSON column holds a composite value.");
+    }
+    x->labels = KL_ARENA_ARRAY(p->arena, const char *, KL_ENUM_LABELS_MAX);
+    KL_TRY(x->labels ? kl_sql__need_punct(p, '(') : kl_sql__no_room(p->err));
+    for (bool more = p->tok.punct != ')'; more; more = kl_sql__take_punct(p, ',')) {
+        if (x->n_labels == KL_ENUM_LABELS_MAX) {
+            return kl_fail(p->err, KL_E_TOO_LARGE, "An enum may have at most %d labels", KL_ENUM_LABELS_MAX);
+        }
+        KL_TRY(take_label(p, &x->labels[x->n_labels++]));
+    }
+    KL_TRY(kl_sql__need_punct(p, ')'));
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
+    KL_TRY(begin_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_ADD_VALUE));
+    struct kl_enum_change *x = p->plan->enum_change;
+    if (kl_sql__take(p, "add value")) {
+        p->plan->if_not_exists = kl_sql__take(p, "if not exists");
+        KL_TRY(take_label(p, &x->label));
+        x->before = kl_sql__take(p, "before");
+        KL_TRY(x->before || kl_sql__take(p, "after") ? take_label(p, &x->other) : KL_OK);
+    } else if (kl_sql__take(p, "rename value")) {
+        x->op = KL_ENUM_RENAME_VALUE;
+        KL_TRY(take_label(p, &x->label));
+        KL_TRY(kl_sql__need(p, "to"));
+        KL_TRY(take_label(p, &x->other));
+    } else if (kl_sql__take(p, "rename to")) {
+        struct kl_slice name;
+        x->op = KL_ENUM_RENAME;
+        KL_TRY(kl_sql__take_spelled_name(p, &name));
+        x->other = kl_arena_dup(p->arena, name).ptr;
+        KL_TRY(x->other ? KL_OK : kl_sql__no_room(p->err));
+    } else {
+        return kl_sql__refuse_here(p, "this form of ALTER TYPE", "ADD VALUE, RENAME VALUE and RENAME TO are.");
+    }
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
+    KL_TRY(begin_statement(p, KL_PLAN_DROP_TYPE, KL_ENUM_DROP));
+    p->plan->enum_change->cascade = kl_sql__take(p, "cascade");
+    if (!p->plan->enum_change->cascade) {
+        kl_sql__take(p, "restrict");
+    }
+    return kl_sql__need_end(p);
+}
+
+/* A built-in type goes first, unless the name has quotes or a namespace. */
+enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
+    struct kl_parser look = *p, second = *p;
+    struct kl_table_name name;
+    struct kl_type built_in;
+    look.err = NULL;
+    kl_sql__advance(&second);
+    *ret = NULL;
+    if (p->tok.kind == KL_TOK_WORD && second.tok.punct != '.' && kl_type_parse(p->tok.text, &built_in, NULL) == KL_OK) {
+        return KL_OK;
+    }
+    const struct kl_enum *e =
+        kl_sql__take_table(&look, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
+    if (!e) {
+        return KL_OK;
+    }
+    p->scan = look.scan;
+    p->tok = look.tok;
+    if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
+        return kl_sql__refuse_here(p, "an array column", "A JSON column holds a list.");
+    }
+    *ret = kl_enum_dup(e, p->arena);
+    return *ret ? KL_OK : kl_sql__no_room(p->err);
+}

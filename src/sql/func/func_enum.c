@@ -1,0 +1,44 @@
+/* What expressions over enums become (bind/bind_enum.c). The second argument is the type as a text: its name, then its
+ * labels, each behind one character that tells its length. */
+#include "sql/func/family.h"
+
+/* False: there are no more, or the text is none of ours. */
+static bool next_word(struct kl_slice *rest, struct kl_slice *ret) {
+    size_t len = rest->len > 0 ? (size_t)((unsigned char)rest->ptr[0] - KL_ENUM_LENGTH_BASE) : 0;
+    if (len >= rest->len) {
+        return false;
+    }
+    *ret = kl_slice(rest->ptr + 1, len);
+    *rest = kl_slice_from(*rest, len + 1);
+    return true;
+}
+
+enum kl_rc kl_func__enum_position(KL_FUNC_ARGS) {
+    struct kl_slice rest = kl_val_slice(&args[1]), name = KL_S(""), label;
+    next_word(&rest, &name);
+    for (int64_t i = 0; next_word(&rest, &label); i++) {
+        if (kl_slice_eq(label, kl_val_slice(&args[0]))) {
+            *ret = kl_val_int(KL_T_INT, i);
+            return KL_OK;
+        }
+    }
+    return kl_enum_fail(kl_utf8_valid(name) ? name : KL_S(""), kl_val_slice(&args[0]), err);
+}
+
+/* The text itself, if it is a label. */
+enum kl_rc kl_func__enum_value(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__enum_position(e, ev, args, ret, err));
+    *ret = kl_val_text(kl_val_slice(&args[0]));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__enum_label(KL_FUNC_ARGS) {
+    struct kl_slice rest = kl_val_slice(&args[1]), label;
+    for (int64_t i = -1; args[0].i >= 0 && next_word(&rest, &label); i++) {
+        if (i == args[0].i && kl_utf8_valid(label)) {
+            *ret = kl_val_text(label);
+            return KL_OK;
+        }
+    }
+    return kl_fail(err, KL_E_TYPE, "the enum has no label at position %lld", (long long)args[0].i);
+}
