@@ -2,7 +2,7 @@
  *
  * Rows of a USER table are written as their owner. Policies and foreign keys follow all tables and rows.
  * Topics come last, so that the rows make no messages again. */
-#include "cli/copy.h"
+#include "cli/dump.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -11,72 +11,38 @@
 #define STATEMENT_ROWS 500
 #define STATEMENT_BYTES ((size_t)256 << 10)
 
-struct dump {
-    struct kl_cli *cli;
-    const char *only; /* a namespace, or NULL */
-    const char *path;
-    FILE *file;
-    struct kl_buf out;
-    struct kl_buf policies; /* of the tables written so far */
-    struct kl_reply users, tables, topics;
-    bool overrides;          /* the table under way has a column that is GENERATED ALWAYS */
-    struct kl_reply serials; /* its columns that count */
-    size_t n_tables;         /* that were written */
-};
-
-/* ---- answers ---- */
-
-static enum kl_rc ask(struct kl_cli *cli, const char *sql, struct kl_reply *ret, struct kl_err *err) {
-    KL_TRY(kl_cli__query(cli, kl_slice_str(sql), ret, err));
-    return ret->failed ? kl_fail(err, KL_E_EXEC, "%s", ret->message) : KL_OK;
-}
-
-static const json_t *result_of(const struct kl_reply *reply) { return json_array_get(reply->results, 0); }
-
-static const char *text_of(const struct kl_reply *reply, const json_t *row, const char *name) {
-    const char *text = json_string_value(kl_cli__cell_of(result_of(reply), row, name));
-    return text != NULL ? text : "";
-}
-
-#define EACH_ROW(reply, i, row) json_array_foreach(json_object_get(result_of(reply), "rows"), i, row)
-
-static enum kl_rc flush(struct dump *d, struct kl_err *err) {
-    bool ok = !d->out.failed && fwrite(d->out.data ? d->out.data : "", 1, d->out.len, d->file) == d->out.len;
-    kl_buf_clear(&d->out);
-    return ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
-}
-
 /* ---- users ---- */
 
 /* One who logs in with a password gets in again when somebody has set one. */
-static void put_users(struct dump *d) {
+static void put_users(struct kl_dump *d) {
     size_t i;
     json_t *row;
-    EACH_ROW(&d->users, i, row) {
-        const char *name = text_of(&d->users, row, "user_id"), *data = text_of(&d->users, row, "auth_data");
+    KL_DUMP_EACH_ROW(&d->users, i, row) {
+        const char *name = kl_dump__text(&d->users, row, "user_id"), *data = kl_dump__text(&d->users, row, "auth_data");
         if (strcmp(name, "root") == 0) {
             continue;
         }
-        const char *acts_for = text_of(&d->users, row, "acts_for"), *email = text_of(&d->users, row, "email");
-        bool oauth = strcmp(text_of(&d->users, row, "auth_type"), "oauth") == 0;
+        const char *acts_for = kl_dump__text(&d->users, row, "acts_for"),
+                   *email = kl_dump__text(&d->users, row, "email");
+        bool oauth = strcmp(kl_dump__text(&d->users, row, "auth_type"), "oauth") == 0;
         kl_buf_puts(&d->out, "CREATE USER IF NOT EXISTS ");
         kl_text_to_sql(kl_slice_str(name), &d->out);
         if (oauth) {
             kl_buf_puts(&d->out, " WITH OAUTH ");
             kl_text_to_sql(kl_slice_str(data[0] != '\0' ? data : "{}"), &d->out);
         }
-        kl_buf_printf(&d->out, " ROLE '%s'", text_of(&d->users, row, "role"));
+        kl_buf_printf(&d->out, " ROLE '%s'", kl_dump__text(&d->users, row, "role"));
         if (email[0] != '\0') {
             kl_buf_puts(&d->out, " EMAIL ");
             kl_text_to_sql(kl_slice_str(email), &d->out);
         }
-        kl_buf_puts(
-            &d->out, json_is_true(kl_cli__cell_of(result_of(&d->users), row, "create_role")) ? " CREATEROLE" : "");
+        kl_buf_puts(&d->out,
+            json_is_true(kl_cli__cell_of(kl_dump__result(&d->users), row, "create_role")) ? " CREATEROLE" : "");
         if (acts_for[0] != '\0') {
             kl_buf_puts(&d->out, " FOR ");
             kl_text_to_sql(kl_slice_str(acts_for), &d->out);
         }
-        bool password = text_of(&d->users, row, "password_hash")[0] != '\0';
+        bool password = kl_dump__text(&d->users, row, "password_hash")[0] != '\0';
         kl_buf_puts(&d->out, password ? "; -- had a password\n" : ";\n");
     }
 }
@@ -99,7 +65,7 @@ static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type
     kl_buf_deinit(&text);
 }
 
-static void put_owner(struct dump *d, const struct kl_copy_pages *p) {
+static void put_owner(struct kl_dump *d, const struct kl_copy_pages *p) {
     if (p->owner != NULL) {
         kl_buf_puts(&d->out, "EXECUTE AS USER ");
         kl_text_to_sql(kl_slice_str(p->owner), &d->out);
@@ -108,11 +74,11 @@ static void put_owner(struct dump *d, const struct kl_copy_pages *p) {
 }
 
 /* Counters go on behind the highest id. */
-static void put_counters(struct dump *d, const struct kl_copy_pages *p, const char *end) {
+static void put_counters(struct kl_dump *d, const struct kl_copy_pages *p, const char *end) {
     size_t i;
     json_t *row;
-    EACH_ROW(&d->serials, i, row) {
-        const char *column = text_of(&d->serials, row, "column_name");
+    KL_DUMP_EACH_ROW(&d->serials, i, row) {
+        const char *column = kl_dump__text(&d->serials, row, "column_name");
         put_owner(d, p);
         kl_buf_puts(&d->out, "SELECT setval(pg_get_serial_sequence(");
         kl_text_to_sql(p->table, &d->out);
@@ -122,7 +88,7 @@ static void put_counters(struct dump *d, const struct kl_copy_pages *p, const ch
     }
 }
 
-static void put_head(struct dump *d, const struct kl_copy_pages *p) {
+static void put_head(struct kl_dump *d, const struct kl_copy_pages *p) {
     put_owner(d, p);
     kl_buf_printf(&d->out, "INSERT INTO %.*s (", KL_FMT(p->table));
     for (size_t i = 0; i < p->columns.n; i++) {
@@ -132,7 +98,7 @@ static void put_head(struct dump *d, const struct kl_copy_pages *p) {
     kl_buf_puts(&d->out, d->overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
 }
 
-static enum kl_rc put_rows(struct dump *d, struct kl_copy_pages *p, struct kl_err *err) {
+static enum kl_rc put_rows(struct kl_dump *d, struct kl_copy_pages *p, struct kl_err *err) {
     const char *end = p->owner != NULL ? ");\n" : ";\n";
     const json_t *row;
     size_t n = 0;
@@ -140,7 +106,7 @@ static enum kl_rc put_rows(struct dump *d, struct kl_copy_pages *p, struct kl_er
     while ((rc = kl_copy__next_row(p, &row, err)) == KL_OK) {
         if (n == STATEMENT_ROWS || d->out.len > STATEMENT_BYTES) {
             kl_buf_puts(&d->out, end);
-            KL_TRY(flush(d, err));
+            KL_TRY(kl_dump__flush(d, err));
             n = 0;
         }
         if (n == 0) {
@@ -157,10 +123,10 @@ static enum kl_rc put_rows(struct dump *d, struct kl_copy_pages *p, struct kl_er
         kl_buf_puts(&d->out, end);
         put_counters(d, p, end);
     }
-    return rc == KL_E_END ? flush(d, err) : rc;
+    return rc == KL_E_END ? kl_dump__flush(d, err) : rc;
 }
 
-static enum kl_rc put_partition(struct dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
+static enum kl_rc put_partition(struct kl_dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
     struct kl_copy_pages pages = {.cli = d->cli, .owner = owner, .table = table};
     enum kl_rc rc = kl_copy__open_table(&pages, err);
     rc = rc == KL_OK ? put_rows(d, &pages, err) : rc;
@@ -169,11 +135,11 @@ static enum kl_rc put_partition(struct dump *d, struct kl_slice table, const cha
 }
 
 /* Those of root are written by whoever runs the script. */
-static enum kl_rc put_partitions(struct dump *d, struct kl_slice table, struct kl_err *err) {
+static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     size_t i;
     json_t *row;
-    EACH_ROW(&d->users, i, row) {
-        const char *name = text_of(&d->users, row, "user_id");
+    KL_DUMP_EACH_ROW(&d->users, i, row) {
+        const char *name = kl_dump__text(&d->users, row, "user_id");
         KL_TRY(put_partition(d, table, strcmp(name, "root") == 0 ? NULL : name, err));
     }
     return KL_OK;
@@ -196,11 +162,11 @@ static size_t find_policies(struct kl_slice definition) {
     return definition.len;
 }
 
-static enum kl_rc put_definition(struct dump *d, struct kl_slice table, struct kl_err *err) {
+static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SHOW CREATE TABLE %.*s", KL_FMT(table));
-    enum kl_rc rc = ask(d->cli, sql, &reply, err);
-    const char *text = json_string_value(kl_cli__cell(result_of(&reply), "create_statement"));
+    enum kl_rc rc = kl_dump__ask(d->cli, sql, &reply, err);
+    const char *text = json_string_value(kl_cli__cell(kl_dump__result(&reply), "create_statement"));
     if (rc == KL_OK && text == NULL) {
         rc = kl_fail(err, KL_E_CORRUPT, "the server does not say how %.*s was made", KL_FMT(table));
     }
@@ -208,20 +174,15 @@ static enum kl_rc put_definition(struct dump *d, struct kl_slice table, struct k
     d->overrides = strstr(definition, "GENERATED ALWAYS AS IDENTITY") != NULL;
     size_t policies = find_policies(kl_slice_str(definition));
     kl_buf_slice(&d->out, kl_slice(definition, policies));
-    kl_buf_puts(&d->policies, definition + policies);
+    kl_buf_puts(&d->later, definition + policies);
     free(definition);
     kl_reply_deinit(&reply);
     free(sql);
     return rc;
 }
 
-static bool is_wanted(const struct dump *d, const char *space) {
-    bool servers =
-        strcmp(space, "system") == 0 || strcmp(space, "information_schema") == 0 || strcmp(space, "dba") == 0;
-    return d->only != NULL ? strcasecmp(space, d->only) == 0 : !servers;
-}
-
-static enum kl_rc put_table(struct dump *d, const char *space, const char *name, const char *kind, struct kl_err *err) {
+static enum kl_rc put_table(
+    struct kl_dump *d, const char *space, const char *name, const char *kind, struct kl_err *err) {
     struct kl_buf table = {0};
     kl_name_to_sql(kl_slice_str(space), &table);
     kl_buf_putc(&table, '.');
@@ -234,7 +195,7 @@ static enum kl_rc put_table(struct dump *d, const char *space, const char *name,
                                "table_name = '%s' AND column_default LIKE 'nextval(%%::regclass)'",
         space, name);
     enum kl_rc rc = put_definition(d, kl_buf_view(&table), err);
-    rc = rc == KL_OK ? ask(d->cli, serials, &d->serials, err) : rc;
+    rc = rc == KL_OK ? kl_dump__ask(d->cli, serials, &d->serials, err) : rc;
     if (rc == KL_OK && strcmp(kind, "shared") == 0) {
         rc = put_partition(d, kl_buf_view(&table), NULL, err);
     } else if (rc == KL_OK && strcmp(kind, "user") == 0) {
@@ -247,75 +208,28 @@ static enum kl_rc put_table(struct dump *d, const char *space, const char *name,
     return rc;
 }
 
-static enum kl_rc put_tables(struct dump *d, bool views, struct kl_err *err) {
+static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_err *err) {
     size_t i;
     json_t *row;
-    EACH_ROW(&d->tables, i, row) {
-        const char *space = text_of(&d->tables, row, "namespace_id"), *kind = text_of(&d->tables, row, "table_type");
-        if (is_wanted(d, space) && (strcmp(kind, "view") == 0) == views) {
-            KL_TRY(put_table(d, space, text_of(&d->tables, row, "table_name"), kind, err));
+    KL_DUMP_EACH_ROW(&d->tables, i, row) {
+        const char *space = kl_dump__text(&d->tables, row, "namespace_id"),
+                   *kind = kl_dump__text(&d->tables, row, "table_type");
+        if (kl_dump__wants(d, space) && (strcmp(kind, "view") == 0) == views) {
+            KL_TRY(put_table(d, space, kl_dump__text(&d->tables, row, "table_name"), kind, err));
         }
     }
     return KL_OK;
 }
 
-static enum kl_rc put_namespaces(struct dump *d, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    size_t i, n = 0;
-    json_t *row;
-    enum kl_rc rc = ask(d->cli, "SELECT name FROM system.namespaces ORDER BY name", &reply, err);
-    EACH_ROW(&reply, i, row) {
-        const char *name = text_of(&reply, row, "name");
-        if (!is_wanted(d, name)) {
-            continue;
-        }
-        n++;
-        if (strcmp(name, "default") != 0) { /* is there on every server */
-            kl_buf_puts(&d->out, "CREATE NAMESPACE IF NOT EXISTS ");
-            kl_name_to_sql(kl_slice_str(name), &d->out);
-            kl_buf_puts(&d->out, ";\n");
-        }
-    }
-    kl_reply_deinit(&reply);
-    return rc == KL_OK && n == 0 && d->only != NULL ? kl_fail(err, KL_E_NOT_FOUND, "there is no namespace %s", d->only)
-                                                    : rc;
-}
-
-static enum kl_rc put_enums(struct dump *d, struct kl_err *err) {
-    struct kl_reply reply = {0};
-    size_t i, k;
-    json_t *row, *label;
-    enum kl_rc rc = ask(d->cli, "SELECT * FROM system.enums", &reply, err);
-    EACH_ROW(&reply, i, row) {
-        if (!is_wanted(d, text_of(&reply, row, "namespace_id"))) {
-            continue;
-        }
-        json_t *labels = json_loads(text_of(&reply, row, "labels"), 0, NULL);
-        kl_buf_puts(&d->out, "CREATE TYPE ");
-        kl_name_to_sql(kl_slice_str(text_of(&reply, row, "namespace_id")), &d->out);
-        kl_buf_putc(&d->out, '.');
-        kl_name_to_sql(kl_slice_str(text_of(&reply, row, "type_name")), &d->out);
-        kl_buf_puts(&d->out, " AS ENUM (");
-        json_array_foreach(labels, k, label) {
-            kl_buf_puts(&d->out, k > 0 ? ", " : "");
-            kl_text_to_sql(kl_slice_str(json_string_value(label)), &d->out);
-        }
-        kl_buf_puts(&d->out, ");\n");
-        json_decref(labels);
-    }
-    kl_reply_deinit(&reply);
-    return rc;
-}
-
 /* ---- topics ---- */
 
-static void put_topic(struct dump *d, const json_t *row) {
+static void put_topic(struct kl_dump *d, const json_t *row) {
     static const char *const options[][2] = {{"retention_seconds", "retention_seconds"},
         {"retention_max_bytes", "retention_bytes"}, {"visibility_timeout_seconds", "visibility_timeout_seconds"},
         {"max_deliveries", "max_deliveries"}};
-    const json_t *result = result_of(&d->topics);
+    const json_t *result = kl_dump__result(&d->topics);
     const char *comma = "";
-    const char *name = text_of(&d->topics, row, "topic_id");
+    const char *name = kl_dump__text(&d->topics, row, "topic_id");
     bool built_in = strcmp(name, "auth.mails") == 0; /* a server at which people sign up has it from its start */
     kl_buf_printf(&d->out, "\nCREATE TOPIC %s%s PARTITIONS %lld WITH (", built_in ? "IF NOT EXISTS " : "", name,
         (long long)json_integer_value(kl_cli__cell_of(result, row, "partitions")));
@@ -330,9 +244,10 @@ static void put_topic(struct dump *d, const json_t *row) {
     kl_buf_puts(&d->out, ");\n");
 }
 
-static void put_sources(struct dump *d, const json_t *row) {
-    const char *topic = text_of(&d->topics, row, "topic_id"), *dead = text_of(&d->topics, row, "dead_letter");
-    json_t *routes = json_loads(text_of(&d->topics, row, "routes"), 0, NULL), *route;
+static void put_sources(struct kl_dump *d, const json_t *row) {
+    const char *topic = kl_dump__text(&d->topics, row, "topic_id"),
+               *dead = kl_dump__text(&d->topics, row, "dead_letter");
+    json_t *routes = json_loads(kl_dump__text(&d->topics, row, "routes"), 0, NULL), *route;
     size_t i;
     if (dead[0] != '\0') {
         kl_buf_printf(&d->out, "ALTER TOPIC %s SET (dead_letter = '%s');\n", topic, dead);
@@ -348,14 +263,14 @@ static void put_sources(struct dump *d, const json_t *row) {
 }
 
 /* Each may have another one for its dead letters, so all are made before. */
-static void put_topics(struct dump *d) {
+static void put_topics(struct kl_dump *d) {
     for (int sources = 0; sources < 2; sources++) {
         size_t i;
         json_t *row;
-        EACH_ROW(&d->topics, i, row) {
-            const char *id = text_of(&d->topics, row, "topic_id"), *dot = strchr(id, '.');
+        KL_DUMP_EACH_ROW(&d->topics, i, row) {
+            const char *id = kl_dump__text(&d->topics, row, "topic_id"), *dot = strchr(id, '.');
             char *space = kl_xprintf("%.*s", dot != NULL ? (int)(dot - id) : 0, id);
-            if (is_wanted(d, space)) {
+            if (kl_dump__wants(d, space)) {
                 (sources ? put_sources : put_topic)(d, row);
             }
             free(space);
@@ -365,31 +280,35 @@ static void put_topics(struct dump *d) {
 
 /* ---- all of it ---- */
 
-static enum kl_rc write_all(struct dump *d, struct kl_err *err) {
-    KL_TRY(ask(d->cli, "SELECT * FROM system.users WHERE deleted_at IS NULL ORDER BY user_id", &d->users, err));
-    KL_TRY(ask(d->cli, "SELECT namespace_id, table_name, table_type FROM system.tables ORDER BY created_at, table_name",
-        &d->tables, err));
-    KL_TRY(ask(d->cli, "SELECT * FROM system.topics ORDER BY created_at, topic_id", &d->topics, err));
+static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
+    KL_TRY(
+        kl_dump__ask(d->cli, "SELECT * FROM system.users WHERE deleted_at IS NULL ORDER BY user_id", &d->users, err));
+    KL_TRY(kl_dump__ask(d->cli,
+        "SELECT namespace_id, table_name, table_type FROM system.tables ORDER BY created_at, table_name", &d->tables,
+        err));
+    KL_TRY(kl_dump__ask(d->cli, "SELECT * FROM system.topics ORDER BY created_at, topic_id", &d->topics, err));
+    if (d->cli->o.copy.postgres) {
+        return kl_dump__postgres(d, err);
+    }
     kl_buf_printf(&d->out, "-- kalam dump%s%s: run it with kalam -f on an empty server\n", d->only ? " " : "",
         d->only ? d->only : "");
     put_users(d);
-    KL_TRY(put_namespaces(d, err));
-    KL_TRY(put_enums(d, err));
+    KL_TRY(kl_dump__namespaces(d, err));
     KL_TRY(put_tables(d, false, err));
-    kl_buf_puts(&d->out, d->policies.len > 0 ? "\n" : "");
-    kl_buf_slice(&d->out, kl_buf_view(&d->policies));
-    d->out.failed |= d->policies.failed;
+    kl_buf_puts(&d->out, d->later.len > 0 ? "\n" : "");
+    kl_buf_slice(&d->out, kl_buf_view(&d->later));
+    d->out.failed |= d->later.failed;
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
-    return flush(d, err);
+    return kl_dump__flush(d, err);
 }
 
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     path = path != NULL && strcmp(path, "-") == 0 ? NULL : path;
-    struct dump d = {.cli = cli, .only = space, .path = path != NULL ? path : "standard output", .file = stdout};
+    struct kl_dump d = {.cli = cli, .only = space, .path = path != NULL ? path : "standard output", .file = stdout};
     struct kl_err err = {0};
     kl_buf_init(&d.out, (size_t)1 << 30);
-    kl_buf_init(&d.policies, (size_t)1 << 30);
+    kl_buf_init(&d.later, (size_t)1 << 30);
     if (path != NULL) {
         d.file = fopen(path, "we");
     }
@@ -410,6 +329,6 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     kl_reply_deinit(&d.tables);
     kl_reply_deinit(&d.topics);
     kl_buf_deinit(&d.out);
-    kl_buf_deinit(&d.policies);
+    kl_buf_deinit(&d.later);
     return rc == KL_OK;
 }

@@ -38,6 +38,7 @@ struct kl_copy_options {
     const char *owner;     /* whose rows; NULL: one's own */
     const char *resume;    /* id of an import that did not come to its end */
     bool no_header, skip_existing, yes;
+    bool postgres;        /* a dump is for PostgreSQL */
     struct kl_slice data; /* ptr not NULL: rows that stand in a script, from this line on, in place of the file's */
     uint64_t line;
     const char *script; /* or NULL */

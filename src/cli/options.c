@@ -77,7 +77,7 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "--delimiter, --null and --no-header as above\n"
                              "\n"
                              "kalam dump: users, tables, rows, views and topics as SQL, to be run on another\n"
-                             "server; -o FILE writes it there\n"
+                             "server; -o FILE writes it there; --postgres: for PostgreSQL, to be run by psql\n"
                              "\n"
                              "kalam types: tables and queries as types\n"
                              "      --format FORMAT    ts, drizzle or json-schema (default ts)\n"
@@ -118,6 +118,7 @@ enum {
     OPT_CONSUME_LIMIT,
     OPT_NAMESPACE,
     OPT_BIGINT,
+    OPT_POSTGRES,
     OPT_QUERIES,
     OPT_WATCH,
     OPT_CREATE,
@@ -157,6 +158,7 @@ static const struct option long_options[] = {
     {"consume-limit", required_argument, NULL, OPT_CONSUME_LIMIT},
     {"output", required_argument, NULL, 'o'},
     {"namespace", required_argument, NULL, OPT_NAMESPACE},
+    {"postgres", no_argument, NULL, OPT_POSTGRES},
     {"bigint", required_argument, NULL, OPT_BIGINT},
     {"queries", required_argument, NULL, OPT_QUERIES},
     {"watch", no_argument, NULL, OPT_WATCH},
@@ -426,6 +428,9 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
     case OPT_NAMESPACE:
         o->types.namespace_id = optarg;
         return KL_OK;
+    case OPT_POSTGRES:
+        o->copy.postgres = true;
+        return KL_OK;
     case OPT_BIGINT:
         return parse_bigint(&o->types.bigint, err);
     case OPT_QUERIES:
@@ -449,6 +454,8 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
     } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || t->namespace_id || t->bigint ||
                                  t->n_queries > 0 || t->watch)) {
         text = "--output, --namespace, --bigint, --queries and --watch are for kalam types";
+    } else if (o->copy.postgres && o->copy.way != KL_COPY_DUMP) {
+        text = "--postgres is for kalam dump";
     } else if (t->wanted && t->format != KL_TYPES_TS && t->n_queries > 0) {
         text = "--queries needs --format ts";
     } else if (t->wanted && t->watch && !t->output) {

@@ -85,13 +85,14 @@ static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
 static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice message) {
     struct kl_wire__startup *u = s->startup;
     struct kl_reader r;
-    struct kl_slice name, value, replication = KL_S("0");
+    struct kl_slice name, value, replication = KL_S("0"), program = KL_S("");
     uint32_t n_extensions = 0;
     u->message = keep(s, message);
     for (kl_reader_init(&r, u->message); next_parameter(&r, &name, &value);) {
         u->login.user = kl_slice_eq_str(name, "user") ? value : u->login.user;
         s->connection.database = kl_slice_eq_str(name, "database") ? value : s->connection.database;
         replication = kl_slice_eq_str(name, "replication") ? value : replication;
+        program = kl_slice_eq_str(name, "application_name") ? value : program;
         n_extensions += is_extension(name);
     }
     if (r.failed || r.ptr != r.end || !kl_utf8_valid(u->message)) {
@@ -101,6 +102,9 @@ static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice mess
     } else if (!kl_slice_eq_str(replication, "0") && !kl_slice_eq_str(replication, "false") &&
                !kl_slice_eq_str(replication, "off") && !kl_slice_eq_str(replication, "no")) {
         kl_pg_end(s, "0A000", "PostgreSQL's replication is not supported: a topic carries the changes of a table");
+    } else if (kl_slice_eq_str(program, "pg_dump") || kl_slice_eq_str(program, "pg_dumpall")) {
+        kl_pg_end(s, "0A000",
+            "pg_dump would miss the rows of other users: kalam dump --postgres writes a dump that PostgreSQL loads");
     } else {
         s->connection.database =
             kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, 63);

@@ -26,6 +26,9 @@ test('a dump runs on an empty server, and that one has the same dump', async () 
       '2001:db8::5/64');
     INSERT INTO d.all_types (id, ratio, body) VALUES (9007199254740993, 'NaN', ''), (3, 'Infinity', NULL);
     CREATE TABLE d.own (n INT CHECK (n > 0), word TEXT UNIQUE) WITH (TYPE = 'USER');
+    CREATE TYPE d.size AS ENUM ('s', 'it''s'); CREATE TABLE d.first (id INT PRIMARY KEY, size d.size, next INT);
+    CREATE TABLE d.second (id INT PRIMARY KEY); INSERT INTO d.second VALUES (1); INSERT INTO d.first VALUES (1, 's', 1);
+    ALTER TABLE d.first ADD FOREIGN KEY (next) REFERENCES d.second ON DELETE CASCADE;
     CREATE INDEX own_n ON d.own (n); COMMENT ON TABLE d.own IS 'it''s';
     CREATE TABLE odd."order" ("group" INT); INSERT INTO odd."order" VALUES (1);
     CREATE TABLE d.live (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);

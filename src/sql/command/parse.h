@@ -244,6 +244,11 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
 /* The statement that makes the table or view anew, and its indexes and comments. */
 void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out);
 
+/* ---- show_postgres.c ---- */
+/* The same for PostgreSQL: the table; what follows its rows; its foreign keys; what holds expressions. */
+#define KL_POSTGRES_PARTS 4
+void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, struct kl_buf parts[KL_POSTGRES_PARTS]);
+
 /* ---- ddl_sql.c: PostgreSQL's SQL inside our statements ---- */
 /* What stands between brackets, as written. */
 enum kl_rc kl_sql__take_parens(struct kl_parser *p, struct kl_slice *ret);

@@ -29,7 +29,7 @@ struct kl_dp_cols {
     struct kl_dp_col {
         const char *name;
         struct kl_type type;
-        bool untyped; /* see kl_dp__is_untyped */
+        bool untyped;                    /* see kl_dp__is_untyped */
         const struct kl_enum *enum_type; /* or NULL */
     } cols[];
 };

@@ -1,0 +1,190 @@
+/* `kalam dump --postgres`: a script for psql. The server words the definitions (SHOW CREATE TABLE .. FOR POSTGRESQL).
+ *
+ *   one transaction     schemas and types; each table, its rows, its keys and indexes; the foreign keys
+ *   one by one          what holds expressions, which PostgreSQL may not know: a refusal leaves the rest standing */
+#include "cli/dump.h"
+
+#include <stdlib.h>
+
+#define FLUSH_BYTES ((size_t)256 << 10)
+
+static const char head[] = "-- kalam dump --postgres: load it into an empty database with psql -f\n"
+                           "-- It grants no rights and makes no users: a user is the role of the same name.\n"
+                           "-- Texts were ordered by their bytes; here the database's collation counts.\n"
+                           "\\set ON_ERROR_STOP on\n"
+                           "SET client_encoding = 'UTF8';\n"
+                           "SET standard_conforming_strings = on;\n"
+                           "SET TIME ZONE 'UTC';\n"
+                           "BEGIN;\n";
+
+/* Each is made unless it is there, as on Supabase. */
+static const struct {
+    const char *word, *sql;
+} needed[] = {
+    {" anon", "CREATE ROLE anon"},
+    {" authenticated", "CREATE ROLE authenticated"},
+    {" service_role", "CREATE ROLE service_role"},
+    {"auth.", "CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC"},
+    {"auth.uid", "CREATE FUNCTION auth.uid() RETURNS text STABLE RETURN current_user::text"},
+};
+
+/* ---- rows, in the text format of COPY ---- */
+
+static enum kl_rc put_value(struct kl_buf *out, struct kl_slice text, struct kl_err *err) {
+    for (size_t i = 0; i < text.len; i++) {
+        static const char special[] = "\\\n\r\t", letters[] = "\\nrt";
+        if (text.ptr[i] == '\0') {
+            return kl_fail(err, KL_E_EXEC, "a text has a NUL character, which PostgreSQL cannot store");
+        }
+        const char *at = strchr(special, text.ptr[i]);
+        if (at != NULL) {
+            kl_buf_putc(out, '\\');
+        }
+        kl_buf_putc(out, at != NULL ? letters[at - special] : text.ptr[i]);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type, struct kl_err *err) {
+    struct kl_buf text;
+    if (json_is_null(cell)) {
+        kl_buf_puts(out, "\\N");
+        return KL_OK;
+    }
+    kl_buf_init(&text, 4 * KL_COPY_ROW_MAX);
+    kl_cli__cell_text(cell, type, &text);
+    if (type.id == KL_T_EMBEDDING && text.len > 1) {
+        text.data[0] = '{';
+        text.data[text.len - 1] = '}';
+    }
+    enum kl_rc rc = put_value(out, kl_buf_view(&text), err);
+    out->failed |= text.failed;
+    kl_buf_deinit(&text);
+    return rc;
+}
+
+/* owner NULL: the rows of a SHARED table. */
+static enum kl_rc put_rows(struct kl_dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
+    struct kl_copy_pages p = {
+        .cli = d->cli, .owner = owner && strcmp(owner, "root") != 0 ? owner : NULL, .table = table};
+    const json_t *row;
+    enum kl_rc rc = kl_copy__open_table(&p, err);
+    while (rc == KL_OK && (rc = kl_copy__next_row(&p, &row, err)) == KL_OK) {
+        for (size_t i = 0; rc == KL_OK && i < p.columns.n; i++) {
+            kl_buf_puts(&d->out, i > 0 ? "\t" : "");
+            rc = put_cell(&d->out, json_array_get(row, i), p.columns.all[i].type, err);
+        }
+        if (rc == KL_OK && owner != NULL) {
+            kl_buf_putc(&d->out, '\t');
+            rc = put_value(&d->out, kl_slice_str(owner), err);
+        }
+        kl_buf_putc(&d->out, '\n');
+        rc = rc == KL_OK && d->out.len > FLUSH_BYTES ? kl_dump__flush(d, err) : rc;
+    }
+    kl_copy__close_pages(&p);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static enum kl_rc put_copy(struct kl_dump *d, struct kl_slice table, const json_t *listed, struct kl_err *err) {
+    const char *kind = kl_dump__text(&d->tables, listed, "table_type");
+    size_t i;
+    json_t *user;
+    if (strcmp(kind, "shared") != 0 && strcmp(kind, "user") != 0) {
+        return KL_OK;
+    }
+    kl_buf_puts(&d->out, "COPY ");
+    kl_dump__name(
+        d, kl_dump__text(&d->tables, listed, "namespace_id"), kl_dump__text(&d->tables, listed, "table_name"), &d->out);
+    kl_buf_puts(&d->out, " FROM stdin;\n");
+    if (strcmp(kind, "shared") == 0) {
+        KL_TRY(put_rows(d, table, NULL, err));
+    } else {
+        KL_DUMP_EACH_ROW(&d->users, i, user) {
+            KL_TRY(put_rows(d, table, kl_dump__text(&d->users, user, "user_id"), err));
+        }
+    }
+    kl_buf_puts(&d->out, "\\.\n");
+    return KL_OK;
+}
+
+/* ---- tables and views ---- */
+
+static enum kl_rc put_table(struct kl_dump *d, const json_t *listed, struct kl_buf *expressions, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    kl_autofree char *table = kl_xprintf("\"%s\".\"%s\"", kl_dump__text(&d->tables, listed, "namespace_id"),
+        kl_dump__text(&d->tables, listed, "table_name"));
+    kl_autofree char *sql = kl_xprintf("SHOW CREATE TABLE %s FOR POSTGRESQL", table);
+    enum kl_rc rc = kl_dump__ask(d->cli, sql, &reply, err);
+    const json_t *row = json_array_get(json_object_get(kl_dump__result(&reply), "rows"), 0);
+    if (rc == KL_OK) {
+        const char *definition = kl_dump__text(&reply, row, "definition");
+        kl_buf_printf(&d->out, "%s%s", definition[0] != '\0' ? "\n" : "", definition);
+        rc = put_copy(d, kl_slice_str(table), listed, err);
+        kl_buf_puts(&d->out, kl_dump__text(&reply, row, "indexes"));
+        kl_buf_puts(&d->later, kl_dump__text(&reply, row, "foreign_keys"));
+        kl_buf_puts(expressions, kl_dump__text(&reply, row, "expressions"));
+    }
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "%s", table);
+    }
+    d->n_tables++;
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
+static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_buf *expressions, struct kl_err *err) {
+    size_t i;
+    json_t *row;
+    KL_DUMP_EACH_ROW(&d->tables, i, row) {
+        bool is_view = strcmp(kl_dump__text(&d->tables, row, "table_type"), "view") == 0;
+        if (is_view == views && kl_dump__wants(d, kl_dump__text(&d->tables, row, "namespace_id"))) {
+            KL_TRY(put_table(d, row, expressions, err));
+        }
+    }
+    return KL_OK;
+}
+
+static void put_expressions(struct kl_dump *d, const struct kl_buf *expressions) {
+    kl_buf_puts(&d->out,
+        "\n-- Defaults, checks, policies and views, as they were written. Where PostgreSQL lacks a function or\n"
+        "-- spells a name otherwise, it says so and goes on: mend those statements.\n"
+        "\\set ON_ERROR_STOP off\n");
+    for (size_t i = 0; i < KL_LEN(needed); i++) {
+        if (memmem(expressions->data, expressions->len, needed[i].word, strlen(needed[i].word)) != NULL) {
+            kl_buf_printf(&d->out,
+                "DO $$ BEGIN %s; EXCEPTION WHEN duplicate_object OR duplicate_schema OR duplicate_function THEN END "
+                "$$;\n",
+                needed[i].sql);
+        }
+    }
+    kl_buf_slice(&d->out, kl_buf_view(expressions));
+}
+
+static void put_topics(struct kl_dump *d) {
+    size_t i;
+    json_t *row;
+    KL_DUMP_EACH_ROW(&d->topics, i, row) {
+        const char *id = kl_dump__text(&d->topics, row, "topic_id");
+        kl_autofree char *space = kl_xprintf("%.*s", (int)strcspn(id, "."), id);
+        if (kl_dump__wants(d, space)) {
+            kl_buf_printf(&d->out, "-- Topic %s has no counterpart.\n", id);
+        }
+    }
+}
+
+enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
+    struct kl_buf expressions;
+    kl_buf_init(&expressions, (size_t)1 << 30);
+    kl_buf_puts(&d->out, head);
+    enum kl_rc rc = kl_dump__namespaces(d, err);
+    rc = rc == KL_OK ? put_tables(d, false, &expressions, err) : rc;
+    rc = rc == KL_OK ? put_tables(d, true, &expressions, err) : rc;
+    kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->later)));
+    if (expressions.len > 0) {
+        put_expressions(d, &expressions);
+    }
+    put_topics(d);
+    d->out.failed |= d->later.failed || expressions.failed;
+    kl_buf_deinit(&expressions);
+    return rc == KL_OK ? kl_dump__flush(d, err) : rc;
+}
