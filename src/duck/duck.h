@@ -107,7 +107,7 @@ struct kl_duck_query {
     size_t n_known;
     bool known_in_order;
     bool no_columns;   /* the sink is told of none: it gets rows to count */
-    bool columns_only; /* the sink's `begin` refuses the result: where possible nothing runs */
+    bool columns_only; /* the sink's `begin` refuses the result: nothing is computed, unless plan_id is 0 */
 };
 /* Runs to the end; rows go to the sink with the types of types.h. DuckDB's errors become ours:
  * KL_E_EXEC with its message cleaned of internals (no kl_scan_n, no file names), conversion and

@@ -46,8 +46,13 @@ static struct kl_sink_col result_column(
     if (is_list || (known.id == type.id && type.pg == KL_PG_DEFAULT && known.scale == type.scale)) {
         c.type.pg = known.pg;
         c.type.dim = type.id == KL_T_TEXT ? known.dim : type.dim;
-    } else if (known.id == KL_T_FILE) {
-        c.type.pg = kl_pg_type_id(known);
+    } else if (known.id == KL_T_FILE ||
+               (kl_type_is_integer(type.id) && known.id != KL_T_NULL &&
+                   (kl_type_is_integer(known.id) || (q->columns_only && type.id == KL_T_INT)))) {
+        c.type.pg = kl_pg_type_id(known); /* DuckDB widens integers, and takes a NULL for an INTEGER */
+    }
+    if (q->columns_only && q->known_in_order && q->n_known == n) { /* below a LIMIT 0 no name may stand twice */
+        c.name = q->known[i].name;
     }
     return c;
 }
@@ -168,25 +173,47 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
     return rc;
 }
 
-/* DuckDB knows no columns of a statement that has a parameter of unknown type. */
-static bool knows_columns(duckdb_prepared_statement stmt) {
-    return kl_dk.prepared_statement_column_type(stmt, 0) != DUCKDB_TYPE_INVALID;
-}
-
 static enum kl_rc send_columns(
     duckdb_prepared_statement stmt, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
     size_t n = kl_dk.prepared_statement_column_count(stmt);
     kl_autofree struct kl_sink_col *cols = kl_xcalloc(n + 1, sizeof(*cols));
+    kl_autofree const char **names = kl_xcalloc(n + 1, sizeof(*names));
     for (size_t i = 0; i < n; i++) {
         duckdb_logical_type t = kl_dk.prepared_statement_column_logical_type(stmt, i);
-        cols[i] = result_column(q, kl_dk.prepared_statement_column_name(stmt, i), kl_duck__type_of(t), i, n);
+        names[i] = kl_dk.prepared_statement_column_name(stmt, i);
+        cols[i] = result_column(q, names[i], kl_duck__type_of(t), i, n);
         kl_dk.destroy_logical_type(&t);
     }
     enum kl_rc rc = sink->begin(sink, cols, q->no_columns ? 0 : n, err);
     for (size_t i = 0; i < n; i++) {
-        kl_dk.free((void *)cols[i].name.ptr);
+        kl_dk.free((void *)names[i]);
     }
     return rc;
+}
+
+/* DuckDB knows no columns of a prepared statement with a parameter of unknown type, or with one in the arguments of a
+ * table function. Such a statement runs with its values, under a LIMIT 0 that lets nothing be computed. */
+static enum kl_rc describe(struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan *plan,
+    struct kl_sink *sink, struct kl_err *err) {
+    if (kl_dk.prepared_statement_column_type(plan->stmt, 0) != DUCKDB_TYPE_INVALID) {
+        return send_columns(plan->stmt, q, sink, err);
+    }
+    kl_autofree char *sql = kl_xprintf("SELECT * FROM (%.*s) LIMIT 0", KL_FMT(q->sql));
+    struct kl_duck_query empty = *q;
+    empty.sql = kl_slice_str(sql);
+    empty.plan_id = ~q->plan_id;
+    kl_autofree struct kl_val *params = kl_xcalloc(q->n_params + 1, sizeof(*params));
+    for (size_t i = 0; i < q->n_params; i++) { /* some functions refuse a NULL while they are planned */
+        const struct kl_val one = kl_val_i64(1), *v = &q->params[i];
+        params[i] = *v;
+        if (v->null && kl_type_is_number(v->type)) {
+            KL_TRY(kl_val_cast(&one, (struct kl_type){.id = v->type}, KL_CAST_ASSIGN, NULL, &params[i], err));
+        }
+    }
+    empty.params = params;
+    KL_TRY(kl_duck__prepare(d, &empty, &plan, err));
+    KL_TRY(kl_duck__bind_params(plan, &empty, err));
+    return execute(d, plan, sink, err);
 }
 
 static enum kl_rc run_query(
@@ -195,8 +222,8 @@ static enum kl_rc run_query(
     struct kl_duck_plan *plan = NULL;
     if (q->plan_id) {
         KL_TRY(kl_duck__prepare(d, q, &plan, err));
-        if (q->columns_only && knows_columns(plan->stmt)) {
-            return send_columns(plan->stmt, q, sink, err);
+        if (q->columns_only) {
+            return describe(d, q, plan, sink, err);
         }
         KL_TRY(kl_duck__bind_params(plan, q, err));
     }

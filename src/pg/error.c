@@ -29,10 +29,13 @@ void kl_pg_error_of(const struct kl_err *err, enum kl_rc rc, struct kl_slice sql
     if (err->position > 0 && (size_t)err->position <= sql.len + 1) {
         ret->position = (int)kl_utf8_len(kl_slice_head(sql, (size_t)err->position - 1)) + 1;
     }
-    if (strncmp(ret->sqlstate, "23", 2) == 0) { /* integrity constraint violation */
+    if (strncmp(ret->sqlstate, "23", 2) == 0) {                       /* integrity constraint violation */
+        const struct kl_slice lead = KL_S("Primary key violation: "); /* drivers match the rest from its start */
+        ret->message = kl_slice_from(ret->message, kl_slice_starts_with(ret->message, lead) ? lead.len : 0);
         split_detail(ret);
         ret->constraint = name_after(ret->message, "constraint ");
-        ret->column = name_after(ret->message, "column ");
+        ret->constraint = ret->constraint.len > 0 ? ret->constraint : name_after(ret->message, "unique index ");
+        ret->column = name_after(ret->message, "olumn ");
         ret->table = name_after(ret->message, "relation ");
         ret->table = ret->table.len > 0 ? ret->table : name_after(ret->message, "table ");
     }

@@ -222,12 +222,12 @@ static enum kl_rc bad_binary(uint8_t pg, struct kl_err *err) {
         kl_pg_types[pg & ~KL_PG_ARRAY].sql_name, pg & KL_PG_ARRAY ? "[]" : "");
 }
 
-/* The value is of the type that it meets, as a literal is. */
-static enum kl_rc read_open_text(struct kl_slice text, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc read_open_text(struct kl_type t, struct kl_slice text, struct kl_val *ret, struct kl_err *err) {
     if (!kl_utf8_valid(text) || (text.len > 0 && memchr(text.ptr, 0, text.len) != NULL)) {
         return kl_fail(err, KL_E_TYPE, "invalid byte sequence for encoding \"UTF8\"");
     }
-    return kl_val_parse(KL_TYPE(NULL), text, NULL, ret, err);
+    *ret = kl_pg_open_text(t, text);
+    return KL_OK;
 }
 
 static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struct kl_val *ret, struct kl_err *err) {
@@ -239,7 +239,7 @@ static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struc
         return bytes.len == 4 ? KL_OK : bad_binary(pg, err);
     }
     if (!kl_parse_i64(kl_slice_trim(bytes), &oid)) { /* a regclass may be given by name */
-        return read_open_text(bytes, ret, err);
+        return read_open_text(KL_TYPE(TEXT), bytes, ret, err);
     }
     *ret = kl_val_i64((uint32_t)oid);
     return oid >= INT32_MIN && oid <= UINT32_MAX ? KL_OK : kl_fail(err, KL_E_TYPE, "OID out of range");
@@ -263,7 +263,7 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
     if (binary && t.id != KL_T_TEXT && t.id != KL_T_NULL) {
         return kl_val_from_binary(t, bytes, arena, ret, err);
     }
-    KL_TRY(read_open_text(bytes, ret, err));
+    KL_TRY(read_open_text(t, bytes, ret, err));
     return t.id == KL_T_TEXT ? KL_OK : kl_val_parse(t, bytes, arena, ret, err);
 }
 
@@ -324,5 +324,5 @@ enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes
         return read_scalar(t, binary, bytes, arena, ret, err);
     }
     KL_TRY(binary ? read_binary_array(pg, bytes, arena, &bytes, err) : KL_OK);
-    return read_open_text(bytes, ret, err);
+    return read_open_text(t, bytes, ret, err);
 }

@@ -14,8 +14,8 @@ struct kl_pg_field {
     int32_t modifier; /* -1: none */
 };
 struct kl_pg_field kl_pg_field_of(struct kl_type t);
-/* The type that a client names for a parameter. OID 0 and `unknown` give KL_T_NULL: the statement decides. KL_E_NOT_FOUND
- * for a type that this server does not have. */
+/* The type that a client names for a parameter. OID 0 and `unknown` give KL_T_NULL: the statement decides.
+ * KL_E_NOT_FOUND for a type that this server does not have. */
 enum kl_rc kl_pg_type_of_oid(uint32_t oid, struct kl_type *ret, struct kl_err *err);
 
 /* Appends a field of a DataRow, without its length. v is not NULL. It is cast if it is not of type t, so the bytes are

@@ -113,7 +113,7 @@ static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl
     for (size_t i = 0; i < b->n_params; i++) {
         struct kl_type t = kl_sql__param_type(&b->params[i]);
         *out++ = (char)t.id;
-        *out++ = (char)t.precision;
+        *out++ = (char)(t.id == KL_T_NULL ? t.pg : t.precision);
         *out++ = (char)t.scale;
         memcpy(out, &t.dim, 2);
         out += 2;

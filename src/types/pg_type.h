@@ -39,9 +39,17 @@ static inline bool kl_pg_is_reg(struct kl_type t) {
 }
 static inline struct kl_type kl_pg_array_of(struct kl_type t) { return kl_pg_type(kl_pg_type_id(t) | KL_PG_ARRAY); }
 static inline struct kl_type kl_pg_element_of(struct kl_type t) { return kl_pg_type(t.pg & ~(unsigned)KL_PG_ARRAY); }
-/* The NULL of a parameter. Texts and arrays take the type of what they meet, as literals do; so do their NULLs. */
+/* A parameter that is a text, or an array as text: it takes the type of what it meets, as a literal does. Where it
+ * meets nothing, an array stays one. */
+static inline struct kl_val kl_pg_open_text(struct kl_type t, struct kl_slice text) {
+    struct kl_val v = text.ptr != NULL ? kl_val_text(text) : kl_val_null(KL_T_NULL);
+    v.flags = KL_VAL_UNKNOWN;
+    v.scale = kl_pg_is_array(t) ? t.pg : 0;
+    return v;
+}
+/* The NULL of a parameter. */
 static inline struct kl_val kl_pg_null(struct kl_type t) {
-    return kl_val_null(t.id == KL_T_TEXT || kl_pg_is_array(t) ? KL_T_NULL : t.id);
+    return t.id == KL_T_TEXT || kl_pg_is_array(t) ? kl_pg_open_text(t, KL_SLICE_NONE) : kl_val_null(t.id);
 }
 
 #endif

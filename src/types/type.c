@@ -21,8 +21,12 @@ const uint8_t kl_types__repr[] = {
 
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err) {
     struct kl_slice cut = kl_utf8_cut(text, EXCERPT_BYTES);
-    return kl_fail(err, KL_E_TYPE, "invalid input syntax for type %s: \"%.*s%s\"", kl_type_ops(id)->name, KL_FMT(cut),
+    kl_fail(err, KL_E_TYPE, "invalid input syntax for type %s: \"%.*s%s\"", kl_type_ops(id)->name, KL_FMT(cut),
         cut.len < text.len ? "..." : "");
+    if (err && (kl_type_is_temporal(id) || id == KL_T_INTERVAL)) {
+        err->cause = "invalid datetime format"; /* which has a SQLSTATE of its own */
+    }
+    return KL_E_TYPE;
 }
 
 enum kl_rc kl_types__bad_range(uint8_t id, struct kl_slice text, struct kl_err *err) {

@@ -36,7 +36,7 @@ struct kl_interval {
 struct kl_val {
     uint8_t type; /* enum kl_type_id; for a NULL the type it is a NULL of */
     bool null;
-    uint8_t scale; /* DECIMAL */
+    uint8_t scale; /* DECIMAL; of a text or NULL whose type is open: the array that it holds (pg_type.h), or 0 */
     uint8_t flags; /* KL_VAL_UNKNOWN, KL_VAL_ABSENT, KL_VAL_JSON_STRING */
     uint32_t len;  /* of s */
     union {

@@ -131,7 +131,7 @@ const catalogue: Record<string, Provoked> = {
     { sql: 'CREATE TABLE e.x (id INT) WITH (WIBBLE = 1)', message: /Unknown table option 'WIBBLE'/, at: 'WIBBLE' },
     { sql: "CREATE USER x WITH PASSWORD 'Long-Enough-7!' ROLE 'wibble'",
       message: /^Unknown role 'wibble'/, at: "'wibble'" },
-    { sql: 'SELECT max(max(n)) FROM e.t', message: /cannot be nested/, at: 'max(max' },
+    { sql: 'SELECT max(max(n)) FROM e.t', message: /cannot be nested/, at: 'max(n)' },
   ],
   BATCH_PARSE: [
     { sql: "SELECT 1; SELECT 'open", message: /^Unterminated quoted string in SQL batch$/, at: "'open" },

@@ -81,6 +81,8 @@ void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct k
         kl_buf_puts(out, tag);
         kl_buf_putc(out, ' ');
         kl_buf_u64(out, row_count);
+    } else if (s->is_bound && s->bound.plan->kind == KL_PLAN_CREATE_TABLE_AS) {
+        kl_buf_puts(out, "CREATE TABLE AS");
     } else {
         put_words(s->inner.len > 0 ? s->inner : s->text.text, out);
     }

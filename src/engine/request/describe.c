@@ -18,12 +18,6 @@ static enum kl_rc fail_memory(struct kl_err *err) {
 
 /* ---- parameters ---- */
 
-static struct kl_val open_text(const char *text) {
-    struct kl_val v = kl_val_text(kl_slice_str(text));
-    v.flags = KL_VAL_UNKNOWN;
-    return v;
-}
-
 /* Whoever `EXECUTE AS USER $1` will name, the statement inside has the same columns. */
 static void unwrap(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice user, inner;
@@ -53,14 +47,14 @@ static enum kl_rc bind_query(
     enum kl_rc rc = any_open ? bind_steps(r, cache) : KL_OK;
     r->inferred = NULL;
     for (size_t i = 0; i < n; i++) { /* with an array that is not NULL, `= ANY($1)` is the IN list that it will be */
-        vals[i] = kl_pg_is_array(types[i]) ? open_text("{NULL}") : kl_pg_null(types[i]);
+        vals[i] = kl_pg_is_array(types[i]) ? kl_pg_open_text(types[i], KL_S("{NULL}")) : kl_pg_null(types[i]);
     }
     return rc == KL_OK ? bind_steps(r, cache) : rc;
 }
 
 static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache) {
     enum kl_rc rc = bind_steps(r, cache);
-    if (rc == KL_E_INVALID_SQL && r->x->describe->n_params == 0) {
+    if (rc == KL_E_INVALID_SQL && (r->x->describe->n_params == 0 || strncmp(r->err->msg, "syntax error", 12) == 0)) {
         return rc;
     }
     kl_err_clear(r->err);
@@ -81,7 +75,7 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     }
     for (size_t i = 0; i < n; i++) {
         types[i] = i < d->n_params ? d->params[i] : KL_TYPE(NULL);
-        vals[i] = open_text(any_text);
+        vals[i] = kl_pg_open_text(KL_TYPE(TEXT), kl_slice_str(any_text));
     }
     *d = (struct kl_description){.params = types, .n_params = n};
     *part = (struct kl_exec_part){r->x->parts[0].sql, vals, n};

@@ -91,6 +91,7 @@ struct kl_exec {
     struct kl_err err; /* message prefixed "Statement N failed: " when execution of statement N failed; position is in
                           the text of the request or part */
     struct kl_slice failed_sql; /* text of the failing statement */
+    char failed_table[64 + 1];  /* that it writes, when it has violated a constraint; else empty */
     struct kl__lent *lent;      /* messages of topics that the answer hands out, or NULL */
     /* the engine's own */
     void *run;

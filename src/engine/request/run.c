@@ -14,6 +14,7 @@
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*go_on)(struct kl__run *r)) {
     struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
     x->failed_sql = KL_SLICE_NONE;
+    x->failed_table[0] = '\0';
     kl_err_clear(&x->err);
     if (r == NULL) {
         return NULL;
@@ -126,6 +127,9 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     }
     if (r->stmts[r->n - 1].number > 1 && r->x->session.connection == NULL) {
         kl_err_prefix(r->err, "Statement %zu failed", s->number);
+    }
+    if (rc == KL_E_CONSTRAINT && s->is_bound && s->bound.plan->table != NULL) {
+        snprintf(r->x->failed_table, sizeof(r->x->failed_table), "%s", s->bound.plan->table->name);
     }
     kl__run_keep_failed(r, s);
     end_run(r, rc);

@@ -69,7 +69,8 @@ static enum kl_rc bind_param(
             "Parameter $%d has no value (%u given)", p->number, b->n_types);
     }
     unsigned i = (unsigned)p->number - 1;
-    const struct kl_type *met = b->eb.inferred && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
+    const struct kl_type *met =
+        b->eb.inferred && !b->column_type && b->types[i].id == KL_T_NULL ? &b->eb.inferred[i] : NULL;
     bool decided = met && !kl_type_is_text(met->id) && met->id != KL_T_DECIMAL; /* by an earlier use */
     return kl_expr_param(&b->eb, i, decided ? *met : b->types[i], ret, err);
 }
@@ -528,6 +529,13 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     struct kl_type to;
     struct kl_expr *arg;
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
+    if (b->narrow && to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0 && !c->type_name->pct_type) {
+        enum kl_rc rc = kl_sql__bind_expr(b, c->arg, &arg, err);
+        KL_TRY(b->column_type ? KL_OK : rc);
+        to = kl_sql__numeric_for(rc == KL_OK ? kl_expr_type(arg) : KL_TYPE(NULL), to);
+        return b->column_type ? kl_expr_slot(&b->eb, 0, to, true, ret, err)
+                              : kl_expr_cast(&b->eb, arg, to, kl_sql__at(b, c->location), ret, err);
+    }
     if (b->column_type) {
         return kl_expr_slot(&b->eb, 0, to, true, ret, err);
     }

@@ -57,14 +57,25 @@ static enum kl_rc bind_aggregate(
         }
         b->collect_aggs = false;
         enum kl_rc rc = kl_sql__has_aggregate(f->args[0])
-                            ? kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate function calls cannot be nested")
+                            ? kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, kl_pg__leftmost(f->args[0])),
+                                  "aggregate function calls cannot be nested")
                             : kl_sql__bind_expr(b, f->args[0], &arg, err);
         b->collect_aggs = true;
         KL_TRY(rc);
         agg.arg = arg;
         arg_type = kl_expr_type(arg);
     }
-    KL_TRY(kl_agg_type(kind, arg_type, &agg.type, err));
+    enum kl_rc typed = kl_agg_type(kind, arg_type, &agg.type, err);
+    if (typed != KL_OK) {
+        if (err) {
+            err->position = at;
+        }
+        return typed;
+    }
+    if (agg.type.pg == KL_PG_VARCHAR || agg.type.pg == KL_PG_NUMERIC) { /* as in PostgreSQL: text, and no modifier */
+        agg.type.pg = KL_PG_DEFAULT;
+        agg.type.dim = 0;
+    }
     KL_TRY(add_aggregate(b, &agg, err));
     bool counts = kind == KL_AGG_COUNT_STAR || kind == KL_AGG_COUNT;
     return kl_expr_slot(&b->eb, (unsigned)b->n_aggs - 1, agg.type, !counts, ret, err);
@@ -184,7 +195,7 @@ static bool duck_only(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl
         }
         struct kl_expr *arg;
         struct kl_err ignored = {0};
-        *ret = (struct kl_type){.id = known[i].type};
+        *ret = known[i].type == KL_T_JSON ? kl_func__json_type(known[i].name) : (struct kl_type){.id = known[i].type};
         if (known[i].type == KL_T_NULL && first && kl_sql__bind_expr(b, first, &arg, &ignored) == KL_OK) {
             *ret = kl_expr_type(arg).id == KL_T_NULL ? KL_TYPE(TEXT) : kl_expr_type(arg);
         }

@@ -60,10 +60,13 @@ static enum kl_rc count_outputs(
 
 static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct kl_sink_col col, int from,
     struct kl_expr *e, struct kl_err *err) {
+    if (kl_expr_type(e).id == KL_T_NULL && kl_pg_is_array(kl_expr_type(e))) {
+        return not_native(err, "an array");
+    }
     if (kl_expr_type(e).id == KL_T_NULL) { /* an untyped literal is text in a result */
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
     }
-    col.type = kl_expr_type(e);
+    col.type = from >= 0 ? col.type : kl_expr_type(e); /* a plain column is shown as it was declared */
     KL_TRY(kl_sql__plan_dup(b->plan, col.name, &col.name, err));
     o->exprs[o->n] = e;
     o->from[o->n] = (int16_t)from;

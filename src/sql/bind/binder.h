@@ -85,6 +85,12 @@ enum kl_rc kl_sql__bind_condition(
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
 /* The type of a cast, by its name with modifiers: also what PostgreSQL's clients see it as. */
 enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
+/* PostgreSQL's `numeric` without digits keeps those that an exact number has. Anything else becomes `otherwise`. */
+static inline struct kl_type kl_sql__numeric_for(struct kl_type from, struct kl_type otherwise) {
+    const struct kl_type whole = {.id = KL_T_DECIMAL, .precision = 19};
+    from.pg = KL_PG_DEFAULT;
+    return from.id == KL_T_DECIMAL ? from : kl_type_is_integer(from.id) ? whole : otherwise;
+}
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);
 /* Column of the relation in scope that a reference names; KL_E_UNSUPPORTED for t.* and whole rows.
  */

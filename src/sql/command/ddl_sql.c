@@ -95,7 +95,7 @@ static enum kl_rc starts_query(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query) {
-    struct kl_query_input in = {.plain = true, .declared = true};
+    struct kl_query_input in = {.plain = true, .declared = true, .narrow = ctx->session->connection != NULL};
     char *text;
     KL_TRY(in_place(p, query, "", "", &text));
     in.text = text;

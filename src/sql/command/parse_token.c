@@ -224,7 +224,11 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
     va_start(ap, fmt);
     vsnprintf(text, sizeof(text), fmt, ap);
     va_end(ap);
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, position, "Invalid CREATE TABLE statement: %s", text);
+    kl_fail_at(p->err, KL_E_INVALID_SQL, position, "Invalid CREATE TABLE statement: %s", text);
+    if (p->err) {
+        p->err->cause = fmt;
+    }
+    return KL_E_INVALID_SQL;
 }
 
 enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret) {

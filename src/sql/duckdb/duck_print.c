@@ -30,7 +30,7 @@ static enum kl_rc output(struct kl_dp *p, PgQuery__Node *n) {
     struct kl_buf *out = p->out, text;
     kl_buf_init(&text, KL_DP_MAX_TEXT);
     p->out = &text;
-    enum kl_rc rc = kl_dp__arg(p, n);
+    enum kl_rc rc = kl_dp__arg_or_array(p, n);
     p->out = out;
     static const char *const makes_null[] = {"NULL AS ", "nullif(", "CASE "};
     bool null = false;
@@ -303,6 +303,8 @@ static enum kl_rc set_operation(struct kl_dp *p, PgQuery__SelectStmt *s, bool wa
     p->want_cols = true;
     KL_TRY(kl_dp__operand(p, s->rarg));
     const struct kl_dp_cols *right = p->told;
+    kl_dp__expect_outputs(p, s->larg, right);
+    kl_dp__expect_outputs(p, s->rarg, left);
     bool counted = kl_dp__is_counted(left) && kl_dp__is_counted(right);
     if (counted && left->n != right->n) {
         return kl_fail_at(

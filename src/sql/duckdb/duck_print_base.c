@@ -80,6 +80,19 @@ enum kl_rc kl_dp__arg(struct kl_dp *p, PgQuery__Node *n) {
     return kl_dp__print(p, "%s%e%s", open ? "CAST(" : "", n, open ? " AS VARCHAR)" : "");
 }
 
+enum kl_rc kl_dp__arg_or_array(struct kl_dp *p, PgQuery__Node *n) {
+    struct kl_type t = kl_dp__open_param(p, n) ? p->param_types[n->param_ref->number - 1] : KL_TYPE(NULL);
+    if (!kl_pg_is_array(t)) {
+        return kl_dp__arg(p, n);
+    }
+    PgQuery__Node *cast = kl_pg__cast_node(p->arena, n, kl_pg_types[kl_pg_element_of(t).pg].name);
+    if (!cast) {
+        return kl_dp__nomem(p);
+    }
+    cast->type_cast->type_name->n_array_bounds = 1; /* the bound itself is never read */
+    return kl_dp__expr(p, cast);
+}
+
 enum kl_rc kl_dp__print(struct kl_dp *p, const char *text, ...) {
     va_list all;
     enum kl_rc rc = KL_OK;

@@ -78,7 +78,7 @@ enum kl_rc kl_dp__expand(struct kl_dp *p, PgQuery__FuncCall *f, const char *temp
         bool digit = (t[0] == '$' || t[0] == '#') && t[1] >= '1' && t[1] <= '9';
         if (digit) {
             PgQuery__Node *arg = f->args[t[1] - '1'];
-            KL_TRY(t[0] == '$' ? kl_dp__arg(p, arg) : kl_dp__expr(p, arg));
+            KL_TRY(t[0] == '$' ? kl_dp__arg_or_array(p, arg) : kl_dp__expr(p, arg));
             t++;
         } else if (t[0] == '@') {
             kl_buf_i64(p->out, kl_dp__first_subscript(p, f->args[*++t - '1']));

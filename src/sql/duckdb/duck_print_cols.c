@@ -119,16 +119,13 @@ const struct kl_dp_cols *kl_dp__cols_of_targets(struct kl_dp *p, const PgQuery__
     return c;
 }
 
-static bool same(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
-}
-
 /* Of columns of a set operation, and of rows of VALUES. Numbers meet in DuckDB as here, but for
  * FLOAT. */
 static struct kl_type met(struct kl_type a, struct kl_type b) {
     bool numbers = kl_type_is_number(a.id) && kl_type_is_number(b.id) && a.id != KL_T_FLOAT && b.id != KL_T_FLOAT;
     struct kl_type t;
-    return same(a, b) ? a : numbers && kl_type_common(a, b, &t) ? t : KL_TYPE(NULL);
+    a.dim = a.dim == b.dim || a.id != KL_T_TEXT ? a.dim : 0;
+    return kl_dp__same_type(a, b) ? a : numbers && kl_type_common(a, b, &t) ? t : KL_TYPE(NULL);
 }
 
 const struct kl_dp_cols *kl_dp__cols_of(

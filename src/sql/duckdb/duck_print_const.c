@@ -289,9 +289,17 @@ static enum kl_rc own_cast(struct kl_dp *p, PgQuery__TypeCast *c, struct kl_type
 }
 
 enum kl_rc kl_dp__array_text(struct kl_dp *p, PgQuery__Node *n, struct kl_type element) {
-    kl_dp__puts(p, "CAST(from_json(");
+    char reader[16], name[64];
+    bool own = element.id == KL_T_BYTES || element.id == KL_T_INTERVAL; /* DuckDB reads these by other rules */
+    own = own && reader_of(element, false, reader, sizeof(reader));
+    KL_TRY(own ? kl_dp__native_name(p, reader, "t", name, sizeof(name)) : KL_OK);
+    kl_dp__puts(p, own ? "CAST(list_transform(from_json(" : "CAST(from_json(");
     KL_TRY(kl_dp__native(p, ":array", &n, 1, kl_pg__location(n)));
-    kl_dp__puts(p, ", '[\"VARCHAR\"]') AS ");
+    kl_dp__puts(p, ", '[\"VARCHAR\"]')");
+    if (own) {
+        kl_buf_printf(p->out, ", lambda kl_x: %s(kl_x))", name);
+    }
+    kl_dp__puts(p, " AS ");
     kl_duck_type_name(element, p->out);
     kl_dp__puts(p, "[])");
     return KL_OK;
@@ -303,6 +311,9 @@ enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     KL_TRY(kl_dp__type(p, c->type_name, &t, &array));
     if (c->type_name->pct_type) {
         return try_cast(p, c, t, array);
+    }
+    if (p->narrow && !array && t.id == KL_T_DECIMAL && c->type_name->n_typmods == 0) {
+        t = kl_sql__numeric_for(kl_dp__infer(p, c->arg), t);
     }
     bool done;
     KL_TRY(kl_dp__catalog_cast(p, c, t, array, &done));

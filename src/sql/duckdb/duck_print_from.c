@@ -173,7 +173,10 @@ static enum kl_rc range_subselect(struct kl_dp *p, PgQuery__RangeSubselect *r) {
 static struct kl_type type_of_rows(const struct kl_dp *p, const PgQuery__FuncCall *f, const char *name) {
     struct kl_type t = kl_dp__infer(p, f->n_args ? f->args[0] : NULL);
     if (strcmp(name, "generate_series") == 0) {
-        return kl_type_is_integer(t.id) ? KL_TYPE(BIGINT) : t.id == KL_T_TIMESTAMP ? t : KL_TYPE(NULL);
+        return kl_dp__is_int_series(p, f) ? KL_TYPE(INT)
+               : kl_type_is_integer(t.id) ? KL_TYPE(BIGINT)
+               : t.id == KL_T_TIMESTAMP   ? t
+                                          : KL_TYPE(NULL);
     }
     if (strstr(name, "to_tsquery")) {
         return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSQUERY};

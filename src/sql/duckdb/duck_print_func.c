@@ -138,7 +138,10 @@ static enum kl_rc series_args(struct kl_dp *p, PgQuery__FuncCall *f) {
 /* In FROM: row after row, however long it is. */
 static enum kl_rc series_rows(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinality) {
     KL_TRY(kl_dp__want_args(p, f, 2, 3));
-    kl_dp__puts(p, "(SELECT * FROM generate_series(");
+    kl_dp__puts(p, kl_dp__is_int_series(p, f)
+                       ? "(SELECT * REPLACE (CAST(generate_series AS INTEGER) AS generate_series)"
+                       : "(SELECT *");
+    kl_dp__puts(p, " FROM generate_series(");
     KL_TRY(series_args(p, f));
     kl_dp__puts(p, ordinality ? ") WITH ORDINALITY)" : "))");
     return KL_OK;
@@ -175,7 +178,7 @@ static enum kl_rc rows_of_arrays(struct kl_dp *p, PgQuery__FuncCall *f, bool ord
     kl_dp__puts(p, "(SELECT ");
     for (size_t i = 0; i < f->n_args; i++) {
         kl_dp__puts(p, i ? ", unnest(" : "unnest(");
-        KL_TRY(kl_dp__arg(p, f->args[i]));
+        KL_TRY(kl_dp__arg_or_array(p, f->args[i]));
         kl_buf_printf(p->out, ") AS kl_%zu", i);
     }
     if (ordinality) {
@@ -251,7 +254,8 @@ enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinal
 /* In a select list. DuckDB's function for that makes the list outside its memory limit and cannot be interrupted
  * meanwhile, the aggregate is held to both. */
 enum kl_rc kl_dp__call_generate_series(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
-    kl_dp__puts(p, "unnest((SELECT list(kl_i) FROM generate_series(");
+    kl_buf_printf(p->out, "unnest((SELECT list(%s) FROM generate_series(",
+        kl_dp__is_int_series(p, f) ? "CAST(kl_i AS INTEGER)" : "kl_i");
     KL_TRY(series_args(p, f));
     kl_dp__puts(p, ") kl_s(kl_i)))");
     return KL_OK;

@@ -14,7 +14,7 @@
 static struct kl_type list_of(uint8_t pg) { return (struct kl_type){.id = KL_T_NULL, .pg = pg}; }
 
 struct kl_type kl_dp__table_column(const struct kl_table *t, size_t i) {
-    struct kl_type type = t->cols[i].type;
+    struct kl_type type = kl_column_pg_type(&t->cols[i]);
     return kl_table_is_pg_relation(t) && kl_dp__is_list(type) ? list_of(type.pg) : type;
 }
 
@@ -48,7 +48,7 @@ static struct kl_type column_type(const struct kl_dp *p, const char *rel, const 
             if (t.id == KL_T_NULL && kl_dp__is_list(t)) {
                 return t;
             }
-            if (t.id != KL_T_NULL && found.id != KL_T_NULL && memcmp(&t, &found, sizeof(t)) != 0) {
+            if (t.id != KL_T_NULL && found.id != KL_T_NULL && !kl_dp__same_type(t, found)) {
                 return KL_TYPE(NULL);
             }
             found = t.id != KL_T_NULL ? t : found;
@@ -133,6 +133,24 @@ int kl_dp__first_subscript(const struct kl_dp *p, const PgQuery__Node *list) {
     return kl_dp__is_list(t) && !kl_pg_is_array(t) ? 0 : 1;
 }
 
+bool kl_dp__is_int_series(const struct kl_dp *p, const PgQuery__FuncCall *f) {
+    bool is = p->narrow && kl_slice_eq_str(kl_sql__func_name(f), "generate_series");
+    for (size_t i = 0; is && i < f->n_args; i++) {
+        uint8_t id = kl_dp__infer(p, f->args[i]).id;
+        is = id == KL_T_INT || id == KL_T_SMALLINT;
+    }
+    return is;
+}
+
+/* Where all elements are of one type. */
+static struct kl_type type_of_array(const struct kl_dp *p, const PgQuery__AArrayExpr *a) {
+    struct kl_type t = a->n_elements > 0 ? kl_dp__infer(p, a->elements[0]) : KL_TYPE(NULL);
+    for (size_t i = 1; i < a->n_elements && t.pg != KL_PG_DEFAULT; i++) {
+        t.pg = kl_dp__infer(p, a->elements[i]).pg == t.pg ? t.pg : KL_PG_DEFAULT;
+    }
+    return t.pg != KL_PG_DEFAULT ? list_with(t) : KL_TYPE(NULL); /* DuckDB tells the others itself */
+}
+
 static struct kl_type type_of_call(const struct kl_dp *p, const PgQuery__FuncCall *f) {
     const struct kl_pg_function *fn = kl_sql__pg_function(f);
     struct kl_slice name = kl_sql__func_name(f);
@@ -140,7 +158,8 @@ static struct kl_type type_of_call(const struct kl_dp *p, const PgQuery__FuncCal
         struct kl_type t = kl_pg_relation_type(kl_slice_str(fn->result));
         return kl_dp__is_list(t) ? list_of(t.pg) : t;
     }
-    if (kl_slice_eq_str(name, "generate_subscripts")) {
+    bool counts = kl_slice_eq_str(name, "cardinality") || kl_slice_eq_str(name, "array_length");
+    if (kl_slice_eq_str(name, "generate_subscripts") || (p->narrow && counts) || kl_dp__is_int_series(p, f)) {
         return KL_TYPE(INT);
     }
     if (kl_slice_eq_str(name, "current_schema")) {
@@ -195,6 +214,8 @@ static struct kl_type list_type(const struct kl_dp *p, const PgQuery__Node *n) {
         t = type_of_call(p, n->func_call);
     } else if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK) {
         t = kl_dp__link_type(p, n->sub_link);
+    } else if (n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR && p->narrow) {
+        t = type_of_array(p, n->a_array_expr);
     }
     return t.id == KL_T_NULL ? t : KL_TYPE(NULL);
 }

@@ -133,6 +133,10 @@ struct kl_dp {
     size_t n_files;
 };
 
+/* Whatever they are shown as. */
+static inline bool kl_dp__same_type(struct kl_type a, struct kl_type b) {
+    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && (a.dim == b.dim || a.id == KL_T_TEXT);
+}
 static inline void kl_dp__puts(struct kl_dp *p, const char *s) { kl_buf_puts(p->out, s); }
 static inline int kl_dp__pos(int32_t location) { return location >= 0 ? location + 1 : 0; }
 
@@ -149,6 +153,8 @@ enum kl_rc kl_dp__as(struct kl_dp *p, PgQuery__Node *n, struct kl_type t); /* ca
 void kl_dp__close_cast(struct kl_dp *p, struct kl_type t);                 /* AS type) */
 /* As an argument of a function: a text whose type is open is TEXT there. */
 enum kl_rc kl_dp__arg(struct kl_dp *p, PgQuery__Node *n);
+/* As kl_dp__arg, but a parameter that is an array becomes a list. */
+enum kl_rc kl_dp__arg_or_array(struct kl_dp *p, PgQuery__Node *n);
 bool kl_dp__open_param(const struct kl_dp *p, const PgQuery__Node *n);
 /* A text with %s, a string, %e, a node as an expression, and %a, one as an argument. */
 enum kl_rc kl_dp__print(struct kl_dp *p, const char *text, ...);
@@ -183,6 +189,8 @@ struct kl_type kl_dp__infer_call(const struct kl_dp *p, PgQuery__FuncCall *f);
 void kl_dp__infer_operands(const struct kl_dp *p, const PgQuery__Node *n);
 /* The type of the only column of any subquery. */
 struct kl_type kl_dp__query_type(const struct kl_dp *p, const PgQuery__SubLink *s);
+/* generate_series that gives INTs, as in PostgreSQL: DuckDB's gives BIGINTs. */
+bool kl_dp__is_int_series(const struct kl_dp *p, const PgQuery__FuncCall *f);
 /* The type of a scalar subquery below, which is printed for that. */
 struct kl_type kl_dp__link_type(const struct kl_dp *p, const PgQuery__SubLink *s);
 /* A list has the type KL_T_NULL, as all that the native binder does not know. Its `pg` may say of what it is. */
@@ -225,7 +233,9 @@ void kl_dp__widened(struct kl_dp *p, struct kl_slice query, const struct kl_dp_c
 /* ---- duck_print_params.c: with p->inferred ---- */
 void kl_dp__expect(const struct kl_dp *p, const PgQuery__Node *n, struct kl_type t); /* where n is an open parameter */
 void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f); /* of a function that DuckDB alone has */
-void kl_dp__infer_params(const struct kl_dp *p, const PgQuery__Node *n);    /* those that are operands of n */
+/* Of one side of a set operation; cols: those of the other, or NULL. */
+void kl_dp__expect_outputs(const struct kl_dp *p, const PgQuery__SelectStmt *s, const struct kl_dp_cols *cols);
+void kl_dp__infer_params(const struct kl_dp *p, const PgQuery__Node *n); /* those that are operands of n */
 
 /* ---- duck_natives.c: functions of func.def that DuckDB runs ---- */
 /* A letter that stands for one type: the type, KL_T_NULL for any other letter. */

@@ -612,6 +612,10 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
     }
     bool open = kl_dp__is_open(p, e->rexpr) || kl_dp__infer(p, e->rexpr).id == KL_T_JSON;
     struct kl_type t = kl_dp__infer(p, e->lexpr);
+    if (t.id == KL_T_DECIMAL) { /* elements are not rounded to the scale of x */
+        int scale = KL_MAX(t.scale, KL_MIN(38 - (t.precision - t.scale), 18));
+        t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)scale};
+    }
     if (in && open && t.id != KL_T_NULL) {
         return in_array_text(p, e, t, all);
     }

@@ -197,6 +197,10 @@ static enum kl_rc frame(struct kl_dp *p, PgQuery__WindowDef *w) {
     if (!(f & FRAME_NONDEFAULT)) {
         return KL_OK;
     }
+    if (f & (FRAME_ROWS | FRAME_GROUPS)) {
+        kl_dp__expect(p, w->start_offset, KL_TYPE(BIGINT));
+        kl_dp__expect(p, w->end_offset, KL_TYPE(BIGINT));
+    }
     kl_dp__puts(p, f & FRAME_ROWS ? " ROWS" : f & FRAME_GROUPS ? " GROUPS" : " RANGE");
     kl_dp__puts(p, " BETWEEN ");
     if (f & (FRAME_START_PRECEDING | FRAME_START_FOLLOWING)) {

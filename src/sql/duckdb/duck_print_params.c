@@ -86,6 +86,10 @@ void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f) {
             kl_dp__expect(p, f->args[known[i].arg], kl_pg_type(known[i].pg));
         }
     }
+    if (f->n_args > 0 && kl_slice_starts_with(name, KL_S("json")) && !kl_expr_has_function(name) &&
+        !strstr(name.ptr, "_agg")) {
+        kl_dp__expect(p, f->args[0], kl_func__json_type(name.ptr));
+    }
     if (f->n_args == 3 && (kl_slice_eq_str(name, "lag") || kl_slice_eq_str(name, "lead"))) {
         kl_dp__expect(p, f->args[2], kl_dp__infer(p, f->args[0]));
     }
@@ -94,6 +98,12 @@ void kl_dp__expect_args(const struct kl_dp *p, const PgQuery__FuncCall *f) {
             kl_type_is_point(kl_dp__infer(p, f->args[0]).id) || kl_type_is_point(kl_dp__infer(p, f->args[1]).id);
         kl_dp__expect(p, times && f->n_args > 2 ? f->args[2] : NULL, KL_TYPE(INTERVAL));
         expect_alike(p, f->args, times ? 2 : f->n_args);
+    }
+}
+
+void kl_dp__expect_outputs(const struct kl_dp *p, const PgQuery__SelectStmt *s, const struct kl_dp_cols *cols) {
+    for (size_t i = 0; kl_dp__is_counted(cols) && cols->n == s->n_target_list && i < cols->n; i++) {
+        kl_dp__expect(p, s->target_list[i]->res_target->val, cols->cols[i].type);
     }
 }
 

@@ -50,6 +50,7 @@ enum kl_rc kl_dp__record(
     struct kl_dp *p, PgQuery__FuncCall *f, PgQuery__Node **defs, size_t n, const struct kl_dp_cols **ret_cols) {
     static const PgQuery__SelectStmt no_outputs = PG_QUERY__SELECT_STMT__INIT;
     const char *called = kl_pg__string(f->funcname[f->n_funcname - 1]), *value = RECORD_VALUE;
+    kl_dp__expect_args(p, f);
     bool set = strstr(called, "_recordset") != NULL;
     bool known = strcmp(called, "json_to_record") == 0 || strcmp(called, "jsonb_to_record") == 0 ||
                  strcmp(called, "json_to_recordset") == 0 || strcmp(called, "jsonb_to_recordset") == 0;

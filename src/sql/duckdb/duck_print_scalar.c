@@ -215,7 +215,10 @@ enum kl_rc kl_dp__call_extract(struct kl_dp *p, PgQuery__FuncCall *f, const char
     }
     for (size_t i = 0; field && i < KL_LEN(fields); i++) {
         if (strcmp(field, fields[i]) == 0) {
-            return kl_dp__expand(p, f, "date_part($1, $2)");
+            return kl_dp__expand(p, f,
+                !p->narrow || strcmp(name, "extract") != 0 ? "date_part($1, $2)"
+                : strcmp(field, "epoch") == 0              ? "CAST(date_part($1, $2) AS DECIMAL(24,6))"
+                                                           : "CAST(date_part($1, $2) AS DECIMAL(18,0))");
         }
     }
     return kl_dp__native(p, "date_part", f->args, 2, f->location);
@@ -252,7 +255,8 @@ enum kl_rc kl_dp__call_typeof(struct kl_dp *p, PgQuery__FuncCall *f, const char 
     if (t.id == KL_T_NULL && !kl_pg__text_const(f->args[0])) {
         return kl_dp__refuse(p, f->location, "pg_typeof of this expression");
     }
-    kl_buf_printf(p->out, "'%s'", kl_type_ops(t.id)->name);
+    bool postgres = p->narrow && t.id != KL_T_NULL && !kl_pg_is_array(t);
+    kl_buf_printf(p->out, "'%s'", postgres ? kl_pg_types[kl_pg_type_id(t)].sql_name : kl_type_ops(t.id)->name);
     return KL_OK;
 }
 

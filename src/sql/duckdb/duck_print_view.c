@@ -102,6 +102,7 @@ static enum kl_rc in_its_world(
     p->scope = NULL;
     p->links = &links;
     p->plain = true;
+    p->narrow = false; /* what fits through one door must not overflow through the other */
     p->subqueries = 0;
     p->laterals = 0;
     p->views++;
@@ -112,6 +113,7 @@ static enum kl_rc in_its_world(
     p->scope = outside.scope;
     p->links = outside.links;
     p->plain = outside.plain;
+    p->narrow = outside.narrow;
     p->subqueries = outside.subqueries;
     p->laterals = outside.laterals;
     p->reach = outside.reach;

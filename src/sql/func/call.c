@@ -5,6 +5,7 @@
  * Unless a function says otherwise it is strict: all arguments are evaluated, and if any is NULL so
  * is the result. */
 #include "sql/func/family.h"
+#include "types/pg_type.h"
 
 #include <stdio.h>
 
@@ -181,6 +182,11 @@ static uint8_t whole_digits(struct kl_expr *const *args) {
     return t.id == KL_T_DECIMAL ? (uint8_t)KL_MIN(38, t.precision - t.scale + 1) : 38;
 }
 
+struct kl_type kl_func__json_type(const char *name) {
+    bool plain = name[0] != ':' && strstr(name, "json") != NULL && strstr(name, "jsonb") == NULL;
+    return plain ? kl_pg_type(KL_PG_JSON) : KL_TYPE(JSON);
+}
+
 static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const *args) {
     switch (f->ret) {
     case '0':
@@ -195,9 +201,22 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
         return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : args[1]->type;
     case '1':
         return args[0]->type;
+    case 'j': /* an operator keeps json and jsonb apart as its operand does */
+        return kl_func__json_type(f->args[0] == 'j' && args[0]->type.pg == KL_PG_JSON ? "json" : f->name);
     default:
         return kl_func__type(f->ret);
     }
+}
+
+/* What a client sends for a parameter that the function reads as text: JSON, or an array of keys. KL_T_NULL: text. */
+static struct kl_type text_form(const struct kl_func *f, size_t i) {
+    static const char *const with_keys[] = {"#>", "#>>", "#-", "?|", "?&", "jsonb_set"};
+    for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
+        if (strcmp(f->name, with_keys[k]) == 0) {
+            return kl_pg_array_of(KL_TYPE(TEXT));
+        }
+    }
+    return kl_func__letter(f->args, i) == 'j' ? kl_func__json_type(f->name) : KL_TYPE(NULL);
 }
 
 static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given, size_t n,
@@ -210,6 +229,7 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         struct kl_type to;
         kl_func__fits(kl_func__letter(f->args, i), given[i]->type, &to);
         args[i] = given[i];
+        kl_expr_expect(b, given[i], text_form(f, i));
         if (to.id != KL_T_NULL) {
             KL_TRY(kl_expr__coerce(b, given[i], to, position, &args[i], err));
         }

@@ -23,6 +23,7 @@ char kl_func__letter(const char *args, size_t i);
 size_t kl_func__least_args(const char *args);
 /* A letter that stands for one type, in whatever place. KL_T_NULL: it has another meaning. */
 struct kl_type kl_func__type(char letter);
+struct kl_type kl_func__json_type(const char *name); /* to_json gives json, to_jsonb and operators jsonb */
 /* Whether an argument fits a letter, and the type that it is coerced to (KL_T_NULL: stays as it
  * is). */
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);

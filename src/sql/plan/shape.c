@@ -5,6 +5,7 @@
  * nothing but the text, the key and the values: no parser, no memory besides the arena. */
 #include "sql/plan/shape.h"
 #include "sql/func/func.h"
+#include "types/pg_type.h"
 
 #define MAX_LEVELS 64
 #define MAX_SPREAD ((size_t)1 << 22) /* values of a list's rows with what follows the list */
@@ -138,6 +139,9 @@ static enum outcome emit_marker(struct shaper *s, const struct kl_val *v, bool o
     *out++ = MARK_VALUE;
     if (open) {
         *out++ = 'o';
+    } else if (kl_sql__param_type(v).pg != 0) {
+        *out++ = 'a';
+        *out++ = (char)v->scale;
     } else if (kl_sql__param_type(v).id == KL_T_NULL) {
         *out++ = 's';
     } else if (v->type == KL_T_DECIMAL) {
@@ -160,7 +164,7 @@ static enum outcome emit_marker(struct shaper *s, const struct kl_val *v, bool o
 
 struct kl_type kl_sql__param_type(const struct kl_val *v) {
     if ((v->flags & KL_VAL_UNKNOWN) || (v->null && v->type == KL_T_EMBEDDING)) {
-        return KL_TYPE(NULL);
+        return (struct kl_type){.id = KL_T_NULL, .pg = v->scale};
     }
     struct kl_type t = {.id = v->type};
     if (v->type == KL_T_DECIMAL) {
@@ -347,6 +351,9 @@ static enum outcome on_literal(struct shaper *s) {
     if (may_replace(s)) {
         struct kl_val v;
         enum kl_rc rc = literal(s, &s->tok, false, &v);
+        if (rc == KL_OK && s->in->narrow && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
+            return UNUSABLE; /* behind a minus it is an INT */
+        }
         o = rc == KL_OK ? emit_marker(s, &v, false) : rc == KL_E_TOO_LARGE ? fail(s, rc) : UNUSABLE;
     } else {
         bool number = s->tok.kind == KL_TOK_INT || s->tok.kind == KL_TOK_NUMBER;
@@ -432,6 +439,7 @@ static bool any_array(
     struct kl_tok t;
     size_t n;
     struct kl_slice text;
+    bool decimals = false; /* as texts, DuckDB would round them to the scale of what they are compared with */
     kl_sql__scan(scan, &t);
     bool any = kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "some");
     if (t.kind != KL_TOK_WORD || !(all ? kl_slice_ieq_str(t.text, "all") : any) || !kl_sql__scan_punct(scan, '(')) {
@@ -443,6 +451,7 @@ static bool any_array(
     } else if (t.kind == KL_TOK_PARAM && param_value(s, t.text, &n) == KL_OK &&
                kl_type_is_text(s->in->params[n].type) && !s->in->params[n].null) {
         text = kl_val_slice(&s->in->params[n]);
+        decimals = s->in->params[n].scale == (KL_PG_NUMERIC | KL_PG_ARRAY);
     } else {
         return false;
     }
@@ -457,8 +466,13 @@ static bool any_array(
         }
         *scan = ahead;
     }
-    return kl_sql__scan_punct(scan, ')') && kl_sql__read_array(text, s->in->arena, ret) && ret->n > 0 &&
-           ret->n <= MAX_ELEMENTS;
+    bool is = kl_sql__scan_punct(scan, ')') && kl_sql__read_array(text, s->in->arena, ret) && ret->n > 0 &&
+              ret->n <= MAX_ELEMENTS;
+    for (size_t i = 0; is && decimals && i < ret->n; i++) {
+        const struct kl_val v = ret->vals[i];
+        is = kl_val_cast(&v, KL_TYPE(DECIMAL), KL_CAST_EXPLICIT, s->in->arena, &ret->vals[i], NULL) == KL_OK;
+    }
+    return is;
 }
 
 static enum outcome on_operator(struct shaper *s) {

@@ -6,6 +6,7 @@
  *
  *     0x01 o        open: a whole cell of an INSERT, of any type, cast when the row is made
  *     0x01 s        a quoted literal, a string or untyped NULL parameter: its type is still open
+ *     0x01 a N      the same, of a parameter that is an array; N: its type (types/pg_type.h)
  *     0x01 i f b x t   BIGINT, DOUBLE, BOOLEAN, BYTES, TEXT
  *     0x01 d P S    DECIMAL; P: 1 up to 18 digits, 2 up to 38; S: 0x20 + scale
  *     0x01 T N      another type; N: 0x20 + its number

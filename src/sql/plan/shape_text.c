@@ -20,6 +20,8 @@ static struct kl_type kind_type(const char **p) {
         uint8_t precision = *(*p)++ == '1' ? 18 : 38;
         return (struct kl_type){.id = KL_T_DECIMAL, .precision = precision, .scale = (uint8_t)(*(*p)++ - 0x20)};
     }
+    case 'a':
+        return (struct kl_type){.id = KL_T_NULL, .pg = (uint8_t) * (*p)++};
     case 'T':
         return (struct kl_type){.id = (uint8_t)(*(*p)++ - 0x20)};
     default:

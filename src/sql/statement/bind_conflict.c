@@ -163,7 +163,7 @@ enum kl_rc kl_sql__bind_set_exprs(
         }
         KL_TRY(kl_sql__bind_expr(b, val, &e, err));
         int col = kl_sql__column(b->table, kl_pg__slice(list[i]->res_target->name));
-        kl_expr_expect(&b->eb, e, col >= 0 ? b->table->cols[col].type : KL_TYPE(NULL));
+        kl_expr_expect(&b->eb, e, col >= 0 ? kl_column_pg_type(&b->table->cols[col]) : KL_TYPE(NULL));
         exprs[i] = e;
     }
     *ret = exprs;

@@ -103,7 +103,7 @@ static enum kl_rc cells(
             if (!kl_pg__is_default(row->items[i])) {
                 KL_TRY(kl_sql__bind_expr(b, row->items[i], &e, err));
             }
-            kl_expr_expect(&b->eb, e, b->table->cols[ins->targets[i]].type);
+            kl_expr_expect(&b->eb, e, kl_column_pg_type(&b->table->cols[ins->targets[i]]));
             ins->cells[r * ins->n_targets + i] = e;
         }
     }
