@@ -100,6 +100,23 @@ function fromPg(text: string | null, kind: Class): unknown {
   }
 }
 
+// What this server has answered over PostgreSQL's protocol, as its JSON would have it.
+export function asReply({ columns, rows, error }: PgReply): Reply {
+  if (error !== undefined) {
+    const message = `${pgErrorClass(error.code) === 'other' ? ranInto : ''}${error.message}`;
+    return { status: 'error', results: [], error: { message } } as unknown as Reply;
+  }
+  const kinds = columns.map((c) => oids[c.oid]);
+  const scale = (i: number) => Math.max(0, ...rows.map((row) => row[i]?.split('.')[1]?.length ?? 0));
+  const schema = columns.map(({ name }, i) => ({
+    name,
+    data_type: kinds[i] === 'num' ? { Decimal: { precision: 38, scale: scale(i) } } :
+      Object.keys(classes).find((type) => classes[type] === kinds[i]) ?? 'Text',
+  }));
+  const result = { schema, rows: rows.map((row) => row.map((v, i) => fromPg(v, kinds[i]))) };
+  return { status: 'success', results: [columns.length > 0 ? result : {}] } as unknown as Reply;
+}
+
 const trimmed = (n: string) => (n.includes('.') ? n.replace(/0+$/, '').replace(/\.$/, '') : n).replace(/^-0$/, '0');
 // docs/differences.md, Decimals: "A decimal has the scale of its type", "Quotients and averages have 16 digits after
 // the point".

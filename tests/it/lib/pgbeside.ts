@@ -1,0 +1,93 @@
+// One statement over PostgreSQL's protocol, here and on PostgreSQL 15, with all that a driver learns of it.
+import { join } from 'node:path';
+import { Postgres } from './pg.js';
+import { Server } from './server.js';
+import { Wire, bind, describe, execute, fieldsOf, parse, query, rowOf, sync, type Message } from './wire.js';
+
+export type Value = string | Buffer | null; // a Buffer goes in binary
+export interface Ask {
+  sql: string;
+  values?: Value[];
+  oids?: number[]; // of the parameters; without them the statement decides
+  binary?: boolean; // results
+  simple?: boolean; // one Query
+}
+export interface Column {
+  name: string;
+  oid: number;
+  length: number;
+  modifier: number;
+}
+export interface Answer {
+  params?: number[];
+  columns?: Column[];
+  rows: (Buffer | null)[][];
+  tags: string[];
+  error?: Record<string, string>; // by the letters of its fields
+  state: string; // of the transaction
+}
+
+function columnsOf({ body }: Message): Column[] {
+  const columns = [];
+  for (let n = body.readInt16BE(0), at = 2; n > 0; n--) {
+    const end = body.indexOf(0, at);
+    const [oid, length, modifier] = [body.readInt32BE(end + 7), body.readInt16BE(end + 11), body.readInt32BE(end + 13)];
+    columns.push({ name: body.toString('utf8', at, end), oid, length, modifier });
+    at = end + 19;
+  }
+  return columns;
+}
+
+// The columns are those that the statement was described with, before it had values.
+export async function ask(wire: Wire, a: Ask): Promise<Answer> {
+  wire.send(...(a.simple ? [query(a.sql)] :
+    [parse(a.sql, '', a.oids), describe('S'), bind(a.values, '', '', [a.binary ? 1 : 0]), execute(), sync]));
+  const all = await wire.until();
+  const of = (letter: string) => all.filter((m) => m.letter === letter);
+  const [types] = of('t');
+  if (all.at(-1)?.letter !== 'Z') {
+    throw new Error(`the connection ended at ${a.sql}`);
+  }
+  return {
+    params: types && Array.from({ length: types.body.readUInt16BE(0) }, (_, i) => types.body.readInt32BE(2 + 4 * i)),
+    columns: of('T').map(columnsOf).at(-1),
+    rows: of('D').map(rowOf),
+    tags: of('C').map((m) => m.body.toString().slice(0, -1)),
+    error: of('E').map(fieldsOf)[0],
+    state: all.at(-1)!.body.toString(),
+  };
+}
+
+// A connection to each.
+export class Pair {
+  constructor(readonly here: Wire, readonly there: Wire) {}
+  ask(a: Ask): Promise<[here: Answer, there: Answer]> {
+    return Promise.all([ask(this.here, a), ask(this.there, a)]);
+  }
+  async ok(sql: string): Promise<void> {
+    await Promise.all([this.here.rows(sql), this.there.rows(sql)]);
+  }
+}
+
+export class Beside {
+  private readonly wires: Wire[] = [];
+  private constructor(readonly server: Server, private readonly postgres: Postgres) {}
+  static async start(): Promise<Beside> {
+    const [server, postgres] = await Promise.all([Server.start(), Postgres.start()]);
+    await server.createUser('ada', 'dba');
+    return new Beside(server, postgres);
+  }
+  // In a new schema of this name.
+  async connect(schema: string): Promise<Pair> {
+    const pair = new Pair(await Wire.connect(this.server, { user: 'ada' }),
+      await Wire.connect(join(this.postgres.dir, '.s.PGSQL.5432'), { user: 'postgres' }));
+    this.wires.push(pair.here, pair.there);
+    await pair.ok(`CREATE SCHEMA ${schema}`);
+    await pair.ok(`SET search_path = ${schema}`);
+    return pair;
+  }
+  async stop(): Promise<void> {
+    this.wires.forEach((w) => w.close());
+    await Promise.all([this.server.stop(), this.postgres.stop()]);
+  }
+}

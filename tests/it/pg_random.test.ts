@@ -1,0 +1,184 @@
+// Random statements over PostgreSQL's protocol, here and on PostgreSQL 15. Some of their literals go as parameters, in
+// text or binary, and results come in both. Types, names, values, tags, states of the transaction, SQLSTATEs and
+// positions have to agree, but for what docs/differences.md lists.
+//
+// KL_IT_SEED repeats a run, KL_WIRE_STATEMENTS says how long it is. Skipped, with the reason, without PostgreSQL.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Postgres, type PgReply } from './lib/pg.js';
+import { Beside, ask, type Answer, type Ask, type Pair } from './lib/pgbeside.js';
+import { asReply, compare } from './lib/pgcompare.js';
+import { Generator, forKalam, type Statement, type Table } from './lib/pgrandom.js';
+import { scaled, seeded, type Random } from './lib/random.js';
+
+const skip = Postgres.missing();
+const total = Number(process.env.KL_WIRE_STATEMENTS ?? scaled(600));
+const perRound = 100;
+const options = { skip, timeout: 600_000 + 300 * total };
+
+let beside: Beside;
+before(async () => {
+  beside = skip === undefined ? await Beside.start() : beside;
+});
+after(() => beside?.stop());
+
+const typed = /(?<![\w.)'-])('[^']*'|\d+)::(SMALLINT|INT|REAL|DOUBLE PRECISION|UUID|INET|BYTEA|JSONB)\b/;
+const temporal = /\b(DATE|TIMESTAMP|TIME|INTERVAL) ('[^']*')/;
+const literal = new RegExp(`${typed.source}|${temporal.source}`, 'g');
+
+// A literal that stands twice is one parameter, so that expressions still match those of GROUP BY.
+async function withParameters(pair: Pair, r: Random, sql: string): Promise<Ask> {
+  const a = { sql, values: [] as (string | Buffer)[], oids: [] as number[] };
+  const places = new Map<string, string>();
+  for (const m of sql.matchAll(literal)) {
+    if (places.has(m[0]) || r.chance(0.5)) {
+      places.set(m[0], places.get(m[0]) ?? m[0]);
+      continue;
+    }
+    const [text, type] = [(m[1] ?? m[4]).replaceAll("'", ''), m[2] ?? m[3]];
+    const known = await ask(pair.there, { sql: `SELECT $1::${type}`, values: [text], binary: true });
+    const named = r.chance(0.5);
+    a.values.push(r.chance(0.5) && type !== 'JSONB' ? known.rows[0][0]! : text);
+    a.oids.push(named ? known.params![0] : 0);
+    places.set(m[0], named ? `$${a.values.length}` : `$${a.values.length}::${type}`);
+  }
+  return { ...a, sql: sql.replace(literal, (whole) => places.get(whole)!) };
+}
+
+// One name becomes one that nothing has.
+function misspelled(r: Random, sql: string): string {
+  const names = [...sql.matchAll(/\b(c\d+|t\d)\b/g)];
+  const index = names.length > 0 ? r.pick(names).index : 0;
+  return `${sql.slice(0, index)}no_${sql.slice(index)}`;
+}
+
+function asText(a: Answer): PgReply {
+  const error = a.error && { code: a.error.C, message: a.error.M };
+  return { columns: a.columns ?? [], rows: a.rows.map((row) => row.map((v) => v && v.toString())), tag: '', error };
+}
+
+class Run {
+  readonly differences: string[] = [];
+  same = 0;
+  private tables: Table[] = [];
+  private next = 1000;
+  constructor(private readonly pair: Pair, private readonly r: Random) {}
+
+  // How many statements it had: fewer when the two no longer hold the same rows.
+  async round(statements: number): Promise<number> {
+    const g = new Generator(this.r, this.r.chance(0.3) ? 0.15 : 0);
+    this.tables = Array.from({ length: this.r.range(1, 3) }, (_, i) => g.table(`t${i}`));
+    for (const t of this.tables) {
+      await this.pair.ok(g.create(t));
+      await this.pair.ok(forKalam(g.rows(t, 1, this.r.pick([1, 5, 12]))));
+    }
+    let done = 1;
+    while ((await this.statement(g)) && done < statements) {
+      done++;
+    }
+    for (const t of this.tables) {
+      await this.pair.ok(`DROP TABLE ${t.name}`);
+    }
+    return done;
+  }
+
+  private async statement(g: Generator): Promise<boolean> {
+    const choice = this.r.next();
+    const single = choice >= 0.1 && choice < 0.6;
+    const s = choice < 0.1 ? g.write(this.tables, () => this.next++) :
+      single ? g.single(this.r.pick(this.tables), this.r.range(1, 8)) :
+      g.select(this.tables, choice < 0.8 ? 0 : 2);
+    const a = await withParameters(this.pair, this.r, forKalam(s.sql));
+    const [here, there] = await this.pair.ask({ ...a, simple: a.values!.length === 0 && this.r.chance(0.5) });
+    const what = (await this.difference(s, single, here, there)) ??
+      (here.error || there.error ? undefined : await this.variants(s, a, here, there));
+    if (what !== undefined) {
+      this.differences.push(`${what}\n    ${a.sql}\n    ${JSON.stringify([a.oids, a.values?.map(String)])}`);
+    }
+    return s.writes === undefined || (what === undefined && !here.error === !there.error);
+  }
+
+  private async difference(s: Statement, single: boolean, here: Answer, there: Answer) {
+    const sql = forKalam(s.sql);
+    const plan = single && !here.error !== !there.error ?
+      await ask(this.pair.there, { sql: `EXPLAIN VERBOSE ${sql}` }) : undefined;
+    const how = { strict: single, sorted: s.sorted, sql, planning: plan?.error !== undefined,
+      known: plan?.rows.some(([line]) => /^ *Output: \(?NULL::/.test(String(line))) };
+    const verdict = compare(asReply(asText(here)), asText(there), how);
+    if (verdict.kind === 'different' && !verdict.tied) {
+      return verdict.what;
+    }
+    if (verdict.kind === 'error' && single && here.error!.C !== there.error!.C) {
+      return `SQLSTATE ${here.error!.C} ${here.error!.M}; PostgreSQL ${there.error!.C} ${there.error!.M}`;
+    }
+    if (here.error && !there.error && verdict.kind === 'unsupported' && s.writes === undefined) {
+      return (await ask(this.pair.here, { sql })).error ? undefined : `only with parameters: ${here.error.M}`;
+    }
+    if (verdict.kind !== 'same') {
+      return undefined;
+    }
+    this.same++;
+    // docs/differences.md, Statements that run in DuckDB: "A number may have another type".
+    const oid = (n: number) => (/\bvariance\(/.test(sql) && n === 701 ? 1700 : n);
+    const [mine, theirs] = [here, there].map(
+      (x) => JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${oid(c.oid)}`), x.tags, x.state]));
+    return mine === theirs ? undefined : `described as ${mine}; PostgreSQL ${theirs}`;
+  }
+
+  // What has worked, again: with binary results, or with a mistake in it.
+  private async variants(s: Statement, a: Ask, here: Answer, there: Answer): Promise<string | undefined> {
+    if (this.r.chance(0.2)) {
+      const sql = misspelled(this.r, a.sql);
+      const [mine, theirs] = s.writes ? [] : await this.pair.ask({ ...a, sql });
+      const [x, y] = [mine, theirs].map((answer) => `${answer?.error?.C} at ${answer?.error?.P}`);
+      return x === y ? undefined : `${x} ${mine?.error?.M}; PostgreSQL ${y} ${theirs?.error?.M}\n    ${sql}`;
+    }
+    if (s.writes !== undefined || !(s.sorted || here.rows.length === 1)) {
+      return undefined;
+    }
+    const [mine, theirs] = await this.pair.ask({ ...a, binary: true });
+    for (const [i, row] of here.rows.entries()) {
+      for (const [k, text] of row.entries()) {
+        const same = text && here.columns![k].oid === there.columns![k].oid && there.rows[i]?.[k]?.equals(text);
+        if (same && String(text) !== 'NaN' && !mine.rows[i]?.[k]?.equals(theirs.rows[i][k]!)) {
+          return `binary of ${text}: ${mine.rows[i]?.[k]?.toString('hex') ?? mine.error?.M}`;
+        }
+      }
+    }
+    return undefined;
+  }
+}
+
+test('random statements, with parameters and results in text and binary', options, async () => {
+  const run = new Run(await beside.connect('statements'), seeded('pg_random', 2026));
+  for (let left = total; left > 0; ) {
+    left -= await run.round(Math.min(left, perRound));
+  }
+  const shortest = run.differences.sort((a, b) => a.length - b.length).slice(0, 25);
+  assert.ok(run.same > total / 2, `${run.same} answers of ${total} are alike: too wild to tell anything`);
+  assert.ok(shortest.length === 0, `${run.differences.length} answers differ, among them:\n${shortest.join('\n')}`);
+});
+
+test('random transactions have the same states, tags and errors', options, async () => {
+  const pair = await beside.connect('transactions');
+  const r = seeded('pg_transactions', 2026);
+  const id = () => r.range(1, 6);
+  const statements = [
+    () => 'BEGIN', () => 'BEGIN', () => 'COMMIT', () => 'ROLLBACK', () => `SAVEPOINT s${r.int(2)}`,
+    () => `ROLLBACK TO s${r.int(2)}`, () => `RELEASE s${r.int(2)}`, () => `INSERT INTO t VALUES (${id()}, ${id()})`,
+    () => `INSERT INTO t VALUES (${id()}, 1) ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING *`,
+    () => `UPDATE t SET n = n - 1 WHERE id >= ${id()}`, () => `DELETE FROM t WHERE id = ${id()}`,
+    () => 'SELECT * FROM t ORDER BY id', () => 'SELECT count(*) FROM t JOIN t AS u USING (n)',
+    () => r.pick(['SELECT nope FROM t', 'SELECT 1']),
+  ];
+  await pair.ok('CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n >= 0))');
+  const history: string[] = [];
+  for (let i = 0; i < total; i++) {
+    const simple = r.chance(0.5);
+    const sql = Array.from({ length: simple ? r.range(1, 3) : 1 }, () => r.pick(statements)()).join('; ');
+    const [here, there] = (await pair.ask({ sql, simple })).map(
+      (a) => JSON.stringify([a.rows.map(String), a.tags, a.error?.C, a.error?.P, a.state]));
+    history.push(`${simple ? 'Query' : 'Execute'} ${sql}: ${there}`);
+    assert.equal(here, there, `${here} at the last of\n${history.slice(-12).join('\n')}`);
+  }
+});
