@@ -223,5 +223,9 @@ int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
     return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* both are rounded down */
 }
 
+int64_t kl_cluster_led_since_ms(struct kl_cluster *c) {
+    return kl_cluster_may_read(c) || kl_cluster_staleness_ms(c) < KL_CLUSTER_SILENT_MS ? c->led_since_ms : 0;
+}
+
 void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number) { c->told_beside = number; }
 uint64_t kl_cluster_heard_beside(const struct kl_cluster *c) { return c->heard_beside; }

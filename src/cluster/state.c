@@ -53,7 +53,3 @@ enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
 }
 
 bool kl_cluster_may_read(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }
-
-int64_t kl_cluster_led_since_ms(struct kl_cluster *c) {
-    return kl_cluster_may_read(c) || kl_cluster_staleness_ms(c) < KL_CLUSTER_SILENT_MS ? c->led_since_ms : 0;
-}

@@ -312,7 +312,7 @@ void kl_wire__run_move(struct kl_wire__words *w, struct kl_wire__portal *p) { st
 void kl_wire__run_close(struct kl_wire__words *w, struct kl_wire__portal *p) {
     struct kl_slice name;
     if (kl_wire__take(w, "all")) {
-        strcpy(p->result.tag, "CLOSE CURSOR ALL");
+        snprintf(p->result.tag, sizeof p->result.tag, "CLOSE CURSOR ALL");
         if (kl_wire__need_end(w) == KL_OK) {
             kl_wire__portals_close(w->s);
         }

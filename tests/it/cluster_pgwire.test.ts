@@ -5,7 +5,8 @@ import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.
 import { scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
-import { ENDLESS, Wire, bind, brief, copyData, copyDone, describe, execute, int32, parse, run, sync } from './lib/wire.js';
+import { ENDLESS, Wire, bind, brief, copyData, copyDone, describe, execute, int32, parse, run,
+    sync } from './lib/wire.js';
 
 const insert = (id: number) => `INSERT INTO t VALUES (${id}, 0)`;
 const ids = async (wire: Wire) => (await wire.rows('SELECT id FROM t ORDER BY id')).flat().join();
@@ -101,7 +102,8 @@ test('an advisory lock has one holder among all servers, whichever of them goes'
   const tries = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');
   await atLeader.rows('SELECT pg_advisory_lock(2)');
-  assert.deepEqual([await tries(atLeader, 1), await tries(other, 1), await tries(other, 2), await tries(other, 3), await tries(holder, 3)],
+  assert.deepEqual([await tries(atLeader, 1), await tries(other, 1), await tries(other, 2), await tries(other, 3),
+    await tries(holder, 3)],
     ['f', 'f', 'f', 't', 't']);
   process.kill(leader.pid, 'SIGSTOP');
   try {

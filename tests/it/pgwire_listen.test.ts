@@ -4,7 +4,9 @@ import { after, before, test } from 'node:test';
 import { scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { Wire, bind, brief, close, describe, execute, fieldsOf, flush, parse, query, rowOf, run, sync } from './lib/wire.js';
+import {
+  Wire, bind, brief, close, describe, execute, fieldsOf, flush, parse, query, rowOf, run, sync,
+} from './lib/wire.js';
 
 let server: Server, admin: Wire, alice: Wire, bob: Wire;
 const wires: Wire[] = [];
@@ -68,7 +70,8 @@ test('SUBSCRIBE takes parameters, limits of rows, the search path and the role',
   await alice.rows("INSERT INTO app.marks VALUES (1, 'a'), (2, 'b')");
   const wire = await connect('admin');
   await wire.rows('SET search_path = app; SET ROLE alice; BEGIN');
-  wire.send(parse('SUBSCRIBE TO SELECT * FROM marks WHERE id > $1'), describe('S'), bind(['1'], '', 'p'), execute('p', 2), flush);
+  wire.send(parse('SUBSCRIBE TO SELECT * FROM marks WHERE id > $1'), describe('S'), bind(['1'], '', 'p'),
+    execute('p', 2), flush);
   assert.deepEqual(await events(wire, 2), ['snapshot 2', 'ready']);
   assert.deepEqual(await wire.ask(sync), ['s', 'Z T']);
   await admin.rows('ALTER TABLE app.marks ADD COLUMN n INT');
@@ -137,7 +140,8 @@ test('NOTIFY publishes to a topic, with its transaction, for those who may use t
   await admin.rows("BEGIN; NOTIFY app.events, 'never'; ROLLBACK");
   assert.deepEqual(await admin.ask(`NOTIFY "app.events", 'it''s "é"'`), ['C NOTIFY', 'Z I']);
   assert.deepEqual(await notification(wire), ['app.events', 'it\'s "é"']);
-  assert.deepEqual(await admin.ask(run('select pg_notify($1, $2)', 'app.events', ''), sync), ['1', '2', 'D ', 'C SELECT 1', 'Z I']);
+  assert.deepEqual(await admin.ask(run('select pg_notify($1, $2)', 'app.events', ''), sync),
+    ['1', '2', 'D ', 'C SELECT 1', 'Z I']);
   assert.deepEqual(await notification(wire), ['app.events', '']);
   const sent = Array.from({ length: 30 }, (_, i) => `m${i}`), got = [];
   await admin.rows(sent.map((m) => `NOTIFY app.events, '${m}';`).join(''));

@@ -13,7 +13,8 @@ async function converse(wire: Wire, turns: Turn[]): Promise<string[]> {
   await wire.rows('DROP TABLE IF EXISTS t');
   await wire.rows("CREATE TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')");
   for (const [i, turn] of turns.entries()) {
-    const { send, until } = typeof turn === 'string' ? { send: [query(turn)], until: 'Z' } : Array.isArray(turn) ? { send: turn, until: 'Z' } : turn;
+    const { send, until } = typeof turn === 'string' ? { send: [query(turn)], until: 'Z' }
+      : Array.isArray(turn) ? { send: turn, until: 'Z' } : turn;
     wire.send(...send);
     said.push(`${typeof turn === 'string' ? turn : i}: ${(await wire.until(until)).map(brief).join(' | ')}`);
   }
