@@ -94,7 +94,9 @@ const conversations: Record<string, Turn[]> = {
     'COMMIT'],
   'advisory locks of one connection': [[run('SELECT pg_advisory_unlock(1)'), sync], 'SET client_min_messages = error',
     'SELECT pg_advisory_lock(1)', 'select PG_CATALOG.pg_try_advisory_lock(1) AS "Got"',
-    'SELECT pg_advisory_unlock(1), pg_advisory_unlock_shared(1) b, pg_advisory_unlock(0, 1), pg_advisory_unlock(1), pg_advisory_unlock(1)',
+    'SELECT pg_advisory_unlock(1), pg_advisory_unlock_shared(1) b, pg_advisory_unlock(0, 1)',
+    'SELECT pg_advisory_unlock(1), pg_advisory_unlock(1)', "SELECT pg_advisory_xact_lock(hashtext('a'))",
+    "SELECT hashtext(left('größer als vierundzwanzig Zeichen', i::int)) FROM generate_series(0, 30) g(i) ORDER BY i",
     'SELECT pg_try_advisory_lock(NULL), pg_advisory_lock(1, NULL)',
     'SELECT * FROM pg_try_advisory_lock_shared(-9223372036854775807)',
     'SELECT pg_advisory_xact_lock((SELECT max(id) FROM t) + 1)::text', 'SELECT pg_advisory_unlock(4)',
@@ -158,7 +160,8 @@ test('an advisory lock has one holder among the connections of a user', async ()
   await a.rows('DISCARD ALL');
   assert.ok(await tries(b, 1));
 
-  await a.rows('BEGIN; SELECT pg_advisory_xact_lock(3); SAVEPOINT s; SELECT pg_advisory_xact_lock(4), pg_advisory_xact_lock(3)');
+  await a.rows('BEGIN; SELECT pg_advisory_xact_lock(3)');
+  await a.rows('SAVEPOINT s; SELECT pg_advisory_xact_lock(4), pg_advisory_xact_lock(3)');
   await a.rows('ROLLBACK TO s; SELECT pg_advisory_unlock_all()');
   assert.deepEqual([await tries(b, 3), await tries(b, 4)], [false, true]);
   await a.rows('COMMIT');

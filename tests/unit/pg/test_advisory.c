@@ -1,0 +1,110 @@
+/* The table of advisory locks, on a clock of the test's own: order, deadlocks, leases and new leaders. */
+#include <stdarg.h>
+#include <stddef.h>
+#include <setjmp.h>
+#include <stdint.h>
+#include <cmocka.h>
+
+#include "pg/advisory.h"
+
+#include <ctype.h>
+
+static struct kl_advisory *table;
+static int64_t now_ms, led_since_ms;
+static uint64_t number;
+
+/* A letter is a key; a capital one is exclusive. */
+static struct kl_advisory_lock lock_of(char c) {
+    return (struct kl_advisory_lock){.n_keys = 1, .key = {(uint8_t)tolower(c)}, .shared = islower(c) != 0};
+}
+
+/* wanted 0: it only says what it holds. Through the codec. */
+static enum kl_advisory_answer claim(uint64_t holder, const char *held, char wanted) {
+    struct kl_advisory_lock locks[8];
+    struct kl_buf bytes = {0};
+    for (size_t i = 0; held[i] != '\0'; i++) {
+        locks[i] = lock_of(held[i]);
+    }
+    struct kl_advisory_claim c = {KL_S("alice"), holder, ++number, kl_slice(locks, strlen(held) * sizeof locks[0]),
+        wanted != 0 ? KL_ADVISORY_WAIT : KL_ADVISORY_NOTHING, lock_of(wanted)};
+    kl_advisory_claim_encode(&c, &bytes);
+    assert_true(kl_advisory_claim_decode(kl_buf_view(&bytes), &c));
+    enum kl_advisory_answer answer = kl_advisory_decide(table, &c, now_ms, led_since_ms);
+    kl_buf_deinit(&bytes);
+    return answer;
+}
+#define CLAIM(holder, held, wanted, answer) assert_int_equal(claim(holder, held, wanted), KL_ADVISORY_##answer)
+
+static int set_up(void **state) {
+    table = kl_advisory_new();
+    led_since_ms = 1;
+    now_ms = 1 + KL_ADVISORY_KEPT_MS;
+    return 0;
+}
+
+static int tear_down(void **state) {
+    kl_advisory_free(table);
+    return 0;
+}
+
+static void waiters_are_served_in_order(void **state) {
+    CLAIM(1, "", 'a', GRANTED);
+    CLAIM(2, "", 'A', BUSY);
+    CLAIM(3, "", 'a', BUSY);
+    CLAIM(1, "a", 'A', GRANTED); /* a holder passes those that wait for it */
+    CLAIM(1, "", 0, GRANTED);
+    CLAIM(3, "", 'a', BUSY);
+    CLAIM(2, "", 'A', GRANTED);
+    CLAIM(2, "", 0, GRANTED);
+    CLAIM(3, "", 'a', GRANTED);
+    CLAIM(3, "", 'a', GRANTED); /* the answer was lost */
+    CLAIM(3, "", 0, GRANTED);
+    CLAIM(1, "", 'A', GRANTED);
+}
+
+static void the_last_of_a_circle_is_refused(void **state) {
+    CLAIM(1, "", 'A', GRANTED);
+    CLAIM(2, "", 'B', GRANTED);
+    CLAIM(3, "", 'C', GRANTED);
+    CLAIM(1, "A", 'B', BUSY);
+    CLAIM(2, "B", 'c', BUSY);
+    CLAIM(4, "", 'A', BUSY);
+    CLAIM(3, "C", 'a', DEADLOCK);
+    CLAIM(3, "", 0, GRANTED);
+    CLAIM(2, "B", 'c', GRANTED);
+}
+
+static void a_silent_holder_loses_its_locks_after_its_lease(void **state) {
+    CLAIM(1, "", 'A', GRANTED);
+    now_ms += KL_ADVISORY_LEASE_MS + 1;
+    CLAIM(2, "", 'A', BUSY);
+    now_ms += KL_ADVISORY_KEPT_MS - KL_ADVISORY_LEASE_MS;
+    CLAIM(2, "", 'A', GRANTED);
+    CLAIM(1, "A", 0, LOST);
+    number -= 3; /* a release that was overtaken */
+    CLAIM(2, "", 0, UNHEARD);
+    CLAIM(3, "", 'A', BUSY);
+}
+
+static void a_new_leader_learns_before_it_grants(void **state) {
+    CLAIM(9, "", 'B', GRANTED);
+    led_since_ms = now_ms;
+    CLAIM(2, "", 'A', EARLY);
+    now_ms += KL_ADVISORY_LEASE_MS;
+    CLAIM(1, "A", 0, GRANTED);
+    CLAIM(3, "a", 0, LOST);
+    now_ms = led_since_ms + KL_ADVISORY_KEPT_MS;
+    CLAIM(2, "", 'A', BUSY);
+    CLAIM(9, "B", 0, LOST);
+    CLAIM(1, "A", 'B', GRANTED);
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(waiters_are_served_in_order, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(the_last_of_a_circle_is_refused, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_silent_holder_loses_its_locks_after_its_lease, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_new_leader_learns_before_it_grants, set_up, tear_down),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
