@@ -22,6 +22,30 @@ enum kl_rc kl_func__md5(KL_FUNC_ARGS) {
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }
 
+static uint32_t rotate(uint32_t x, unsigned bits) { return x << bits | x >> (32 - bits); }
+
+/* Bob Jenkins' lookup3 with PostgreSQL's start values: programs make keys of advisory locks with it, and may store it.
+ * Of the last block, the third word is shifted by a byte. */
+enum kl_rc kl_func__hashtext(KL_FUNC_ARGS) {
+    static const uint8_t mixing[] = {4, 6, 8, 16, 19, 4}, ending[] = {14, 11, 25, 16, 4, 14, 24};
+    struct kl_slice text = kl_val_slice(&args[0]);
+    uint32_t start = 0x9e3779b9u + (uint32_t)text.len + 3923095u, h[3] = {start, start, start};
+    for (size_t at = 0; at < text.len; at++) {
+        size_t i = at % 12;
+        bool is_shifted = i >= 8 && at >= text.len - text.len % 12;
+        h[i / 4] += (uint32_t)(uint8_t)text.ptr[at] << 8 * (i % 4 + is_shifted);
+        for (size_t k = 0; i == 11 && k < KL_LEN(mixing); k++) {
+            h[k % 3] = (h[k % 3] - h[(k + 2) % 3]) ^ rotate(h[(k + 2) % 3], mixing[k]);
+            h[(k + 2) % 3] += h[(k + 1) % 3];
+        }
+    }
+    for (size_t k = 0; k < KL_LEN(ending); k++) {
+        h[(k + 2) % 3] = (h[(k + 2) % 3] ^ h[(k + 1) % 3]) - rotate(h[(k + 1) % 3], ending[k]);
+    }
+    *ret = (struct kl_val){.type = KL_T_INT, .i = (int32_t)h[2]};
+    return KL_OK;
+}
+
 static enum kl_rc sha(
     const EVP_MD *md, struct kl_eval *ev, const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
     unsigned char raw[EVP_MAX_MD_SIZE];
