@@ -13,8 +13,6 @@
 #include <ctype.h>
 #include <stdio.h>
 
-#define NAME_MAX_LEN 63 /* of a name that is made up, as PostgreSQL's */
-
 /* ---- names ---- */
 
 static bool index_named(const struct kl_table *t, struct kl_slice name) {
@@ -46,7 +44,7 @@ enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl
 
 /* A table whose name differs in the last of 64 bytes alone: statements could not tell the two. */
 static bool table_cut_alike(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
-    for (size_t i = 0; name.len >= NAME_MAX_LEN && i < kl_cat_n_tables(cat); i++) {
+    for (size_t i = 0; name.len >= KL__MADE_NAME_MAX && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (kl_slice_ieq_str(ns, t->ns) && kl_name_same(name, kl_slice_str(t->name))) {
             return true;
@@ -61,26 +59,6 @@ bool kl_catalog__name_taken(
     struct kl_table *t;
     return kl_cat_table(cat, ns, name) || table_cut_alike(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
            (spec && (kl_slice_ieq_str(name, spec->name) || index_named(spec, name)));
-}
-
-/* The longer part is cut first until all fits, so that both stay recognisable. */
-const char *kl_catalog__compose_name(
-    const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena) {
-    char tail[32];
-    int n = number ? snprintf(tail, sizeof(tail), "%s%u", label, number) : snprintf(tail, sizeof(tail), "%s", label);
-    size_t a = strlen(table), b = middle.len, fixed = (size_t)n + 1 + (b > 0);
-    while (a + b + fixed > NAME_MAX_LEN) {
-        if (a > b) {
-            a--;
-        } else {
-            b--;
-        }
-    }
-    char *name = kl_arena_printf(arena, "%.*s%s%.*s_%s", (int)a, table, b ? "_" : "", (int)b, middle.ptr, tail);
-    if (name) {
-        kl_name_make_plain(name);
-    }
-    return name;
 }
 
 const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,

@@ -186,6 +186,7 @@ enum kl_rc kl_catalog__first_free_id(struct kl_store *s, const struct kl_cat *ca
 /* Whether a table, view or index of the namespace has the name. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name);
+#define KL__MADE_NAME_MAX 63 /* of a name that is made up, as PostgreSQL's */
 /* table_middle_label, and the number unless it is 0, cut to PostgreSQL's length. NULL: no memory. */
 const char *kl_catalog__compose_name(
     const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena);

@@ -219,7 +219,8 @@ static bool end_statement(struct kl__run *r) {
         r->message = KL_SLICE_NONE;
     }
     if (r->gathering != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
-        if (kl__pieces_commit(r)) {
+        if (kl__pieces_must_commit(r)) {
+            kl__open_commit(r);
             return false;
         }
         kl__pieces_end(r, true);
@@ -461,7 +462,10 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
     if (r == NULL) {
         x->rc = kl_fail(&x->err, KL_E_TOO_LARGE, "the request is larger than its memory");
         x->done(x);
-    } else if (!is_fresh_enough(l->engine->cluster, x) && !asks_how_things_are(r)) {
+        return;
+    }
+    r->sequences.call = kl__sequence_call;
+    if (!is_fresh_enough(l->engine->cluster, x) && !asks_how_things_are(r)) {
         kl__run_when_fresh(r, begin_fresh);
     } else {
         begin_request(r);

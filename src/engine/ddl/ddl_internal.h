@@ -41,6 +41,9 @@ enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *
 /* KL_E_CONFLICT, KL_E_STALE_PLAN: others have changed the parent since the watch began. On the metadata writer. */
 enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, struct kl_err *err);
 
+/* ---- ddl_alter_words.c ---- */
+void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a, struct kl_buf *out);
+
 /* ---- ddl_rewrite.c ---- */
 /* ALTER TABLE that gives every row a value, inside a transaction. */
 enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err);

@@ -39,13 +39,7 @@ enum kl_rc kl__pieces_begin(struct kl__run *r) {
     return KL_OK;
 }
 
-bool kl__pieces_commit(struct kl__run *r) {
-    if (!r->gathering->has_own_transaction || r->open == NULL) {
-        return false;
-    }
-    kl__open_commit(r);
-    return true;
-}
+bool kl__pieces_must_commit(const struct kl__run *r) { return r->gathering->has_own_transaction && r->open != NULL; }
 
 void kl__pieces_end(struct kl__run *r, bool done) {
     struct kl__gathering *g = r->gathering;

@@ -34,7 +34,6 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->timeout_given = x->sets_timeout;
     r->ctx = (struct kl__context){
         .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .brings_files = x->brings_files};
-    r->sequences.call = kl__sequence_call;
     r->ctx.last_ids =
         x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
     x->run = r;

@@ -197,8 +197,8 @@ void kl__run_store_counters(struct kl__run *r);
 /* ---- a statement in pieces (pieces.c); on the loop ---- */
 /* Before the first piece: their transaction begins, unless one is open, and their answers are gathered. */
 enum kl_rc kl__pieces_begin(struct kl__run *r);
-/* After the last: commits that transaction, and ends in r->go_on. False: there is none, or it is committed. */
-bool kl__pieces_commit(struct kl__run *r);
+/* After the last: whether the open transaction is theirs, and still to be committed. */
+bool kl__pieces_must_commit(const struct kl__run *r);
 /* Gives their one answer, or takes them back. */
 void kl__pieces_end(struct kl__run *r, bool done);
 

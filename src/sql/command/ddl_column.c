@@ -3,14 +3,6 @@
  * ignored. */
 #include "sql/command/parse.h"
 
-enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char *hint) {
-    enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "%s is not available in this version", what);
-    if (hint) {
-        kl_err_hint(p->err, "%s", hint);
-    }
-    return rc;
-}
-
 static enum kl_rc refuse(struct kl_parser *p, const char *what) { return kl_sql__refuse_here(p, what, NULL); }
 
 /* ---- types ---- */
@@ -321,28 +313,6 @@ static enum kl_rc column_auto_increment(struct kl_parser *p, struct kl_column_de
         p->plan->notice = "the options of an identity column have no effect, its ids are numbers that rise with time";
     }
     return KL_OK;
-}
-
-enum kl_rc kl_sql__constraint_tail(struct kl_parser *p) {
-    for (;;) {
-        if (kl_sql__take(p, "not deferrable") || kl_sql__take(p, "initially immediate")) {
-            continue;
-        }
-        struct kl_parser look = *p;
-        if (kl_sql__take(&look, "deferrable") || kl_sql__take(&look, "initially deferred")) {
-            return refuse(p, "a deferred constraint");
-        }
-        if (kl_sql__take(&look, "not valid")) {
-            return refuse(p, "NOT VALID");
-        }
-        if (kl_sql__take(&look, "no inherit")) {
-            return refuse(p, "NO INHERIT");
-        }
-        if (kl_sql__take(&look, "include") || kl_sql__take(&look, "using index")) {
-            return refuse(p, "INCLUDE or USING INDEX");
-        }
-        return KL_OK;
-    }
 }
 
 /* Flags of a column while its constraints are read. */

@@ -460,28 +460,6 @@ enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type pr
 }
 enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p) { return create_table(p, 0, true); }
 
-void kl_sql__take_cascade(struct kl_parser *p) {
-    p->plan->cascade = kl_sql__take(p, "cascade");
-    if (!p->plan->cascade) {
-        kl_sql__take(p, "restrict");
-    }
-}
-
-/* DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. several: what a list of them is called, which comes
- * here only from inside another statement. */
-enum kl_rc kl_sql__take_dropped(
-    struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret) {
-    kl_sql__start_plan(p, kind);
-    p->plan->if_exists = kl_sql__take(p, "if exists");
-    KL_TRY(kl_sql__take_table(p, ret));
-    if (p->tok.punct == ',') {
-        return kl_sql__refuse_here(p, several, "Write one statement each.");
-    }
-    kl_sql__take_cascade(p);
-    KL_TRY(kl_sql__need_end(p));
-    return kl_sql__table_label(p, ret, &p->plan->name);
-}
-
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p) {
     struct kl_table_name name;
     KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_TABLE, "DROP TABLE of several tables", &name));

@@ -1,0 +1,54 @@
+/* What the definitions of tables, columns, keys and indexes have in common. */
+#include "sql/command/parse.h"
+
+enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char *hint) {
+    enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "%s is not available in this version", what);
+    if (hint) {
+        kl_err_hint(p->err, "%s", hint);
+    }
+    return rc;
+}
+
+enum kl_rc kl_sql__constraint_tail(struct kl_parser *p) {
+    for (;;) {
+        if (kl_sql__take(p, "not deferrable") || kl_sql__take(p, "initially immediate")) {
+            continue;
+        }
+        struct kl_parser look = *p;
+        if (kl_sql__take(&look, "deferrable") || kl_sql__take(&look, "initially deferred")) {
+            return kl_sql__refuse_here(p, "a deferred constraint", NULL);
+        }
+        if (kl_sql__take(&look, "not valid")) {
+            return kl_sql__refuse_here(p, "NOT VALID", NULL);
+        }
+        if (kl_sql__take(&look, "no inherit")) {
+            return kl_sql__refuse_here(p, "NO INHERIT", NULL);
+        }
+        if (kl_sql__take(&look, "include") || kl_sql__take(&look, "using index")) {
+            return kl_sql__refuse_here(p, "INCLUDE or USING INDEX", NULL);
+        }
+        return KL_OK;
+    }
+}
+
+void kl_sql__take_cascade(struct kl_parser *p) {
+    p->plan->cascade = kl_sql__take(p, "cascade");
+    if (!p->plan->cascade) {
+        kl_sql__take(p, "restrict");
+    }
+}
+
+/* DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. several: what a list of them is called, which comes
+ * here only from inside another statement. */
+enum kl_rc kl_sql__take_dropped(
+    struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret) {
+    kl_sql__start_plan(p, kind);
+    p->plan->if_exists = kl_sql__take(p, "if exists");
+    KL_TRY(kl_sql__take_table(p, ret));
+    if (p->tok.punct == ',') {
+        return kl_sql__refuse_here(p, several, "Write one statement each.");
+    }
+    kl_sql__take_cascade(p);
+    KL_TRY(kl_sql__need_end(p));
+    return kl_sql__table_label(p, ret, &p->plan->name);
+}
