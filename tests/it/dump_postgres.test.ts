@@ -19,12 +19,15 @@ const run = (program: string, ...args: string[]) =>
 
 const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE TABLE all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), small SMALLINT, price DECIMAL(38, 10),
-    ratio DOUBLE, part FLOAT, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50), day DATE DEFAULT CURRENT_DATE, at TIMESTAMP(3),
+    ratio DOUBLE, part FLOAT, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50), day DATE DEFAULT CURRENT_DATE,
+     at TIMESTAMP(3),
     seen DATETIME DEFAULT NOW(), clock TIME, meta JSON, raw BYTES, vec EMBEDDING(3) DEFAULT '[1,2,3]',
     key UUID DEFAULT UUID_V7(), ip INET, mood "Mood" DEFAULT 'sad' CHECK (mood <= 'it''s fine'::"Mood"), doc FILE);
   INSERT INTO all_types VALUES (5, -32768, -1234567890123456789012345678.0123456789, -1e-300, 0.1, FALSE,
-    'it''s\n\\.\n\t"two" \\N :x é', '0001-01-01', '2026-01-31 23:59:59.999', '2026-01-31T23:59:59+02:00', '00:00:00.000001',
-    '{"a": 1.10}', '\\x00ff0a', '[0.1,-2,3.5]', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64', 'it''s fine', NULL);
+    'it''s\n\\.\n\t"two" \\N :x é', '0001-01-01', '2026-01-31 23:59:59.999', '2026-01-31T23:59:59+02:00',
+     '00:00:00.000001',
+    '{"a": 1.10}', '\\x00ff0a', '[0.1,-2,3.5]', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64',
+     'it''s fine', NULL);
   INSERT INTO all_types (id, ratio, "Body") VALUES (9007199254740993, 'NaN', ''), (3, 'Infinity', NULL);
   CREATE INDEX words ON all_types USING text ("Body"); COMMENT ON COLUMN all_types.small IS 'it''s';
   CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, list INT, owner TEXT DEFAULT CURRENT_USER(), n INT DEFAULT 1);
@@ -59,7 +62,8 @@ test('PostgreSQL loads the dump, and has the same rows, keys and rules', { skip 
   const all = `SELECT ${columns.map((c) => `${c}::text`).join(', ')} FROM all_types ORDER BY mood, all_types.id`;
   assert.deepEqual(await rows(all), await root.rows(all));
   assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);
-  assert.deepEqual(await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood'), [['9007199254740994', 't', 'sad']]);
+  const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood');
+  assert.deepEqual(added, [['9007199254740994', 't', 'sad']]);
   assert.deepEqual(await rows("SELECT count(*) FROM pg_indexes WHERE indexname = 'words'"), [['1']]);
 
   await pg.ok(`CREATE ROLE ann IN ROLE authenticated; GRANT USAGE ON SCHEMA app TO ann;

@@ -9,6 +9,7 @@ import { Open } from './lib/open.js';
 import { Postgres } from './lib/pg.js';
 import { eventually, scaled, seeded, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
+import { Wire, copyData, copyDone } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
 let server: Server;
@@ -27,7 +28,8 @@ const state = async (sql: string, client = root) => (await client.sql(sql)).erro
 
 function randomSchema(r: Random, ns: string): string {
   const action = () => r.pick(['NO ACTION', 'RESTRICT', 'CASCADE', 'CASCADE', 'SET NULL', 'SET DEFAULT']);
-  const key = (parent: string) => `DEFAULT 1 REFERENCES ${ns}.${parent} (${r.pick(['id', 'u'])}) ON DELETE ${action()} ` +
+  const key = (parent: string) =>
+    `DEFAULT 1 REFERENCES ${ns}.${parent} (${r.pick(['id', 'u'])}) ON DELETE ${action()} ` +
     `ON UPDATE ${action()} ${r.pick(['', '', 'DEFERRABLE', 'DEFERRABLE INITIALLY DEFERRED'])}`;
   return [
     `CREATE SCHEMA ${ns}`,
@@ -96,7 +98,8 @@ test('of a child and the removal of its parent, whichever commits second fails',
     ['INSERT INTO two.c VALUES (1, NULL, 1)', 'DELETE FROM two.p WHERE id = 1'],
     ['INSERT INTO two.c VALUES (1, NULL, 1)', 'UPDATE two.p SET u = 2 WHERE id = 1'],
   ];
-  const reset = () => root.all('DELETE FROM two.c WHERE TRUE; DELETE FROM two.p WHERE TRUE; INSERT INTO two.p VALUES (1, 1, 0)');
+  const reset = () =>
+    root.all('DELETE FROM two.c WHERE TRUE; DELETE FROM two.p WHERE TRUE; INSERT INTO two.p VALUES (1, 1, 0)');
   for (const [first, second] of pairs.flatMap(([a, b]) => [[a, b], [b, a]])) {
     await reset();
     const open = await Open.begin(root, `BEGIN; ${first}`);
@@ -105,7 +108,8 @@ test('of a child and the removal of its parent, whichever commits second fails',
   }
   await reset();
   const open = await Open.begin(root, 'BEGIN; INSERT INTO two.c VALUES (1, 1, 1)');
-  await root.all('UPDATE two.p SET n = 1 WHERE id = 1; INSERT INTO two.p VALUES (2, 2, 0); DELETE FROM two.p WHERE id = 2');
+  await root.all('UPDATE two.p SET n = 1 WHERE id = 1; INSERT INTO two.p VALUES (2, 2, 0)');
+  await root.all('DELETE FROM two.p WHERE id = 2');
   await open.all('COMMIT');
 });
 
@@ -132,7 +136,8 @@ test('a key that a transaction adds holds for what others write before its commi
 test('writers of every kind at once leave no orphan', async () => {
   await root.all(`CREATE TABLE race.p (id INT PRIMARY KEY, u INT UNIQUE);
     CREATE TABLE race.c (id INT PRIMARY KEY, p INT REFERENCES race.p ON DELETE CASCADE);
-    CREATE TABLE race.d (id INT PRIMARY KEY, u INT REFERENCES race.p (u) ON DELETE SET NULL DEFERRABLE INITIALLY DEFERRED);
+    CREATE TABLE race.d (id INT PRIMARY KEY, u INT REFERENCES race.p (u) ON DELETE SET NULL
+      DEFERRABLE INITIALLY DEFERRED);
     CREATE INDEX ON race.c (p)`);
   const r = seeded('orphans');
   const write = () => {
@@ -148,7 +153,8 @@ test('writers of every kind at once leave no orphan', async () => {
       `INSERT INTO race.d VALUES (${m}, ${n}) ON CONFLICT (id) DO UPDATE SET u = ${n}`,
     ]);
   };
-  const expected = (reply: Reply) => assert.match(reply.error?.sqlstate ?? '', /^(|23503|23505|40001)$/, reply.error?.message);
+  const expected = (reply: Reply) =>
+    assert.match(reply.error?.sqlstate ?? '', /^(|23503|23505|40001)$/, reply.error?.message);
   await Promise.all(Array.from({ length: 6 }, async (_, client) => {
     for (let i = 0; i < scaled(60); i++) {
       if (client < 3) {
@@ -159,7 +165,9 @@ test('writers of every kind at once leave no orphan', async () => {
         expected(answer);
         expected(open.id === undefined ? answer : await open.send(answer.error ? 'ROLLBACK' : 'COMMIT'));
       }
-      const [, p, c, d] = await root.all('BEGIN; SELECT id, u FROM race.p; SELECT p FROM race.c; SELECT u FROM race.d; COMMIT');
+      const [, p, c, d] = await root.all(
+        'BEGIN; SELECT id, u FROM race.p; SELECT p FROM race.c; SELECT u FROM race.d; COMMIT',
+      );
       assert.deepEqual(c.rows!.filter(([id]) => !p.rows!.some((row) => row[0] === id)), []);
       assert.deepEqual(d.rows!.filter(([u]) => u !== null && !p.rows!.some((row) => row[1] === u)), []);
     }
@@ -235,14 +243,45 @@ test('every server of a cluster has the keys and their effects', async () => {
   const nodes = await startCluster();
   const [a, b, c] = nodes.map((n) => n.root());
   await eventually(() => a.all('CREATE TABLE IF NOT EXISTS p (id INT PRIMARY KEY)'), 30_000);
-  await b.all('CREATE TABLE c (p INT REFERENCES p ON DELETE CASCADE); INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)');
+  await b.all('CREATE TABLE c (p INT REFERENCES p ON DELETE CASCADE)');
+  await b.all('INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)');
   await a.all('ALTER TABLE p RENAME TO parents');
   for (const node of [a, b, c]) {
-    assert.match(JSON.stringify(await node.rows('SHOW CREATE TABLE c')), /REFERENCES \S*parents \(id\) ON DELETE CASCADE/);
+    const shown = JSON.stringify(await node.rows('SHOW CREATE TABLE c'));
+    assert.match(shown, /REFERENCES \S*parents \(id\) ON DELETE CASCADE/);
     assert.equal(await state('INSERT INTO c VALUES (2)', node), '23503');
   }
   await c.all('DELETE FROM parents WHERE id = 1');
   assert.equal(await count('c', a), 0);
   await assertSameData(nodes);
   await Promise.all(nodes.map((n) => n.stop()));
+});
+
+test("on PostgreSQL's door: READ COMMITTED, and COPY in a transaction", async () => {
+  const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
+  const [a, b] = [await connect(), await connect()];
+  const said = async (wire: Wire, ...what: (string | Buffer)[]) => (await wire.ask(...what)).join('|');
+  await root.all(`CREATE NAMESPACE door; CREATE SHARED TABLE door.p (id INT PRIMARY KEY);
+    CREATE SHARED TABLE door.c (id INT PRIMARY KEY, p INT REFERENCES door.p DEFERRABLE);
+    INSERT INTO door.p VALUES (1), (2)`);
+  const [child, parent] = ['INSERT INTO door.c VALUES (#, #)', 'DELETE FROM door.p WHERE id = #'];
+  for (const [id, first, second] of [['1', child, parent], ['2', parent, child]] as const) {
+    await a.rows(`BEGIN; ${first.replaceAll('#', id)}`);
+    await b.rows(second.replaceAll('#', id));
+    await a.ask('SELECT count(*) FROM door.p');
+    assert.doesNotMatch(await said(a, 'COMMIT'), /COMMIT/);
+  }
+  assert.equal(await count('door.c WHERE p NOT IN (SELECT id FROM door.p)'), 0);
+
+  const copy = (row: string) => said(a, 'COPY door.c FROM STDIN', copyData(row), copyDone);
+  assert.match(await copy('7\t7\n'), /23503/);
+  await a.rows('BEGIN; SET CONSTRAINTS ALL DEFERRED');
+  assert.match(await copy('7\t7\n'), /COPY 1/);
+  assert.match(await said(a, 'COMMIT'), /23503/);
+  await a.rows('BEGIN; SET CONSTRAINTS ALL DEFERRED');
+  await copy('7\t7\n');
+  assert.match(await said(a, 'INSERT INTO door.p VALUES (7); COMMIT'), /COMMIT/);
+  assert.equal(await count('door.c WHERE p = 7'), 1);
+  a.close();
+  b.close();
 });

@@ -2,8 +2,8 @@
  *
  * The statement that changes it has looked at all rows that were there (ddl/ddl_alter.c). From before that look until
  * the commit the table is watched, so the commit knows every row that came since. Each has to fit the definition that
- * is being published: types, NOT NULL, CHECK, foreign keys. One that does not is a conflict: the transaction begins anew,
- * and its statement says what is wrong. */
+ * is being published: types, NOT NULL, CHECK, foreign keys. One that does not is a conflict: the transaction begins
+ * anew, and its statement says what is wrong. */
 #include "engine/txn/internal.h"
 
 #include <stdlib.h>

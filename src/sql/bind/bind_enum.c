@@ -204,7 +204,8 @@ static const PgQuery__Node *rewrite_comparison(struct rewriting *w, const PgQuer
     if (e) {
         x.lexpr = compared(w, x.lexpr, e, ordered);
         x.rexpr = compared(w, x.rexpr, e, ordered);
-    } else if (ordered && kl_sql__is_row(x.lexpr) && kl_sql__is_row(x.rexpr)) {
+    } else if (ordered && x.lexpr != NULL && x.lexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR &&
+               x.rexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR) {
         compare_rows(w, &x);
     }
     return x.lexpr == n->a_expr->lexpr && x.rexpr == n->a_expr->rexpr ? n : node_around(w, n->node_case, &x.base);

@@ -1,0 +1,127 @@
+/* One INSERT, UPDATE or DELETE, start to end: is its plan still good, its policies, its foreign keys. */
+#include "engine/dml/foreign_keys.h"
+#include "engine/dml/length.h"
+#include "engine/scan/tiers.h"
+
+static size_t bytes_of_values(const struct kl_bound *b) {
+    size_t bytes = 0;
+    for (size_t i = 0; i < b->n_vals; i++) {
+        bytes += b->vals[i].len;
+    }
+    return bytes;
+}
+
+/* Columns of what RETURNING answers, before the first row. */
+static enum kl_rc begin_returning(struct kl__write *x, struct kl_err *err) {
+    const struct kl_plan_write *p = x->bound->plan->write;
+    if (p->n_returning == 0) {
+        return KL_OK;
+    }
+    if (x->returning == NULL) {
+        x->returning = kl__rows_new(x->ctx->charge);
+    }
+    kl__rows_clear(x->returning);
+    return x->returning->sink.begin(&x->returning->sink, p->ret_cols, p->n_returning, err);
+}
+
+/* Indexes come and go without a new version of their table. */
+static bool conflict_target_is_there(const struct kl_plan *plan, const struct kl_table *t) {
+    const struct kl_plan_conflict *c = plan->kind == KL_PLAN_INSERT ? plan->insert->conflict : NULL;
+    return c == NULL || c->index_id == 0 || kl_table_index(t, c->index_id) != NULL;
+}
+
+/* Subqueries of policies read through the batch, with the tables as the plan knows them. */
+static bool subqueries_hold(const struct kl_plan *plan, const struct kl_cat *cat) {
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        const struct kl_table *had = plan->subqueries[i]->table, *now = kl_cat_table_by_id(cat, had->id);
+        if (now == NULL || now->version != had->version) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static enum kl_rc write_rows(struct kl__dml *d) {
+    return d->cmd->bound->plan->kind == KL_PLAN_INSERT ? kl__dml_insert(d) : kl__dml_update_delete(d);
+}
+
+/* Policies see the tables as they were before the statement. Its new rows are passed over by their _seq; those that it
+ * replaces are gone from the batch, so a set over the same table is read before the first of several. */
+static enum kl_rc write_guarded(struct kl__dml *d) {
+    const struct kl_bound *b = d->cmd->bound;
+    const struct kl_plan *p = b->plan;
+    struct kl_guarding g;
+    kl_guarding_init(&g, d->w->engine, p, &d->ev);
+    g.writer = d->w;
+    g.moment =
+        (struct kl_scan){.batch = d->shard->batch, .is_asked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
+    g.subqueries.unseen_seq = d->first_seq;
+    g.subqueries.sets = kl_sets_ref(d->cmd->sets);
+    d->guarding = &g;
+    bool one = d->cmd->given != NULL       ? d->cmd->given->n <= 1
+               : p->kind == KL_PLAN_INSERT ? b->n_rows == 1
+                                           : p->access.pk != NULL;
+    enum kl_rc rc = p->write->update_guard != NULL && !one ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
+    rc = rc == KL_OK ? write_rows(d) : rc;
+    kl_guarding_deinit(&g);
+    return rc;
+}
+
+enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    const struct kl_plan *plan = x->bound->plan;
+    struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
+    if (t == NULL || t->version != plan->table->version || !conflict_target_is_there(plan, t) ||
+        !subqueries_hold(plan, w->cat)) {
+        return KL_E_STALE_PLAN;
+    }
+    if (kl_until_over(&x->ctx->until) == KL_E_CANCELLED) {
+        return kl_until_fail(KL_E_CANCELLED, err);
+    }
+    bool gone = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
+                kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
+    KL_TRY(gone ? kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user)) : KL_OK);
+    bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
+    KL_TRY(adds ? kl__check_room(w->engine, err) : KL_OK);
+    KL_TRY(kl__dml_check_length(w, t, x->given != NULL ? x->given->n : x->bound->n_rows, bytes_of_values(x->bound)));
+    KL_TRY(begin_returning(x, err));
+    x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_until(x->ctx->until) : kl_steps_brief();
+    struct kl__dml d = {
+        .cmd = x,
+        .w = w,
+        .shard = s,
+        .t = t,
+        .err = err,
+        .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
+        .user = x->ctx->session->user,
+        .first_seq = kl__writer_first_seq(w),
+        .serials = {kl__dml_next_id},
+        .ev = {.params = x->bound->vals,
+            .n_params = x->bound->n_vals,
+            .session = x->ctx->session,
+            .now_us = x->ctx->now_us,
+            .ids = w->engine->o.ids,
+            .serials = &d.serials,
+            .arena = &w->scratch,
+            .steps = &x->ctx->steps},
+    };
+    x->affected = x->unchanged = 0;
+    w->engine->writes++;
+    bool guarded = plan->guard != NULL || plan->write->insert_guard != NULL;
+    KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));
+    kl__keys_begin(&d);
+    enum kl_rc rc = kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d));
+    KL_TRY(kl__dml_end_counters(&d, rc));
+    return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
+}
+
+enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    return kl__dml_run(KL_CONTAINER_OF(c, struct kl__write, cmd), w, s, &c->err);
+}
+
+void kl__write_deinit(struct kl__write *x) {
+    kl__rows_free(x->given);
+    kl__rows_free(x->returning);
+    kl_sets_unref(x->sets);
+    x->given = x->returning = NULL;
+    x->sets = NULL;
+}

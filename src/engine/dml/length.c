@@ -1,0 +1,20 @@
+/* When a statement has had the writer long enough. */
+#include "engine/dml/length.h"
+
+#define CHECK_EVERY 256
+/* Written or looked at: more keep others waiting for tens of milliseconds. */
+#define LONG_ROWS 2000
+#define LONG_BYTES ((size_t)2 << 20)
+
+enum kl_rc kl__dml_check_length(const struct kl__writer *w, const struct kl_table *t, size_t rows, size_t bytes) {
+    bool is_long = rows > LONG_ROWS || bytes > LONG_BYTES;
+    return is_long && !kl__writer_may_wait(w) && t->type != KL_TABLE_STREAM ? KL_E_COSTLY : KL_OK;
+}
+
+enum kl_rc kl__dml_check_stop(struct kl__dml *d, size_t i) {
+    if (i % CHECK_EVERY != 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl__dml_check_length(d->w, d->t, i, d->bytes));
+    return kl_until_check(&d->cmd->ctx->until, d->err);
+}
