@@ -34,6 +34,9 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
     if (is_query(p) && s->step == NULL) {
         return !b->read_committed || kl__row_locking(s) != KL__LOCKS_NONE;
     }
+    if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
+        return !b->read_only; /* it is about the writes to come */
+    }
     if (s->step != NULL || can_be_taken_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
         return true;
     }
