@@ -62,7 +62,10 @@ static enum kl_rc target(struct kl_dp *p, PgQuery__ResTarget *t, bool wide, bool
         return KL_OK;
     }
     bool bare_null = v && v->node_case == PG_QUERY__NODE__NODE_A_CONST && v->a_const->isnull;
-    if (bare_null) {
+    struct kl_type shown = p->views > 0 && !p->scope->outer ? kl_dp__infer(p, v) : KL_TYPE(NULL);
+    if (shown.id != KL_T_NULL && kl_pg_is_reg(shown)) { /* a view has the name of a regclass, as a result does */
+        KL_TRY(kl_dp__text(p, t->val));
+    } else if (bare_null) {
         kl_dp__puts(p, untyped ? "NULL" : "CAST(NULL AS VARCHAR)"); /* unknown becomes text at last */
     } else {
         KL_TRY(output(p, t->val));

@@ -35,8 +35,8 @@ enum kl__pg_kind {
     KL__PG_CONSTRAINT,
     KL__PG_DEFAULT,
     KL__PG_POLICY,
-    KL__PG_RULE, /* the query of a view */
-    KL__PG_LABEL,
+    KL__PG_RULE,  /* the query of a view */
+    KL__PG_LABEL, /* of an enum */
     KL__PG_KINDS
 };
 struct kl__pg_object {
@@ -48,7 +48,7 @@ struct kl__pg_object {
     const struct kl__pg_object *schema;
     const struct kl__pg_object *relation; /* the table or view that it is a part of */
     /* Of a table: its row type. Of a type: its array type. Of an index: its constraint. Of a constraint: its index,
-     * which for a foreign key is that of the referenced table. */
+     * which for a foreign key is that of the referenced table. Of a label: its type. */
     const struct kl__pg_object *partner;
     const struct kl__pg_object *element; /* of an array type */
     struct kl_table *table;              /* of a table or view, and of its parts */
@@ -61,6 +61,7 @@ struct kl__pg_object {
         const struct kl_policy *policy;
         const struct kl_column *column; /* of a default or sequence */
         uint8_t builtin;                /* of a base or pseudo type: its place in kl_pg_types */
+        size_t position;                /* of a label, from 1 */
         uint32_t returns;               /* of a function: OID of the type */
         struct {
             enum kl_role role;

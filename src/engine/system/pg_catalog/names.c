@@ -168,6 +168,13 @@ enum kl_rc kl__pg_write_oid(
 }
 
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
+    const struct kl_enum *e = col->declared.enum_type;
+    const struct kl__pg_object *schema = e != NULL ? find_schema(c, kl_slice_str(e->ns)) : NULL;
+    const struct kl__pg_object *own =
+        schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(e->name)) : NULL;
+    if (own != NULL) {
+        return (struct kl__pg_column_type){own, -1};
+    }
     struct kl_type t = kl_column_pg_type(col);
     uint8_t pg = kl_pg_type_id(t);
     const struct kl__pg_object *type = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg & ~KL_PG_ARRAY].oid);

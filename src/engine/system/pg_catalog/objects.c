@@ -202,6 +202,20 @@ static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
     return c->failed ? KL_E_TOO_LARGE : KL_OK;
 }
 
+static void add_enums(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
+    const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, ns->name));
+    for (size_t i = 0; schema != NULL && ns->enums != NULL && i < ns->enums->n; i++) {
+        const struct kl_enum *e = &ns->enums->all[i];
+        struct kl__pg_object *type =
+            ADD(c, TYPE, .oid = oid_of_id(e->id, ITSELF), .letter = 'e', .name = e->name, .schema = schema);
+        add_array_type(c, type, oid_of_id(e->id, ARRAY_TYPE));
+        for (size_t k = 0; k < e->n_labels; k++) {
+            ADD(c, LABEL, .oid = oid_of_name(KL__PG_LABEL, type->oid, kl_slice_str(e->labels[k])), .name = e->labels[k],
+                .partner = type, .position = k + 1);
+        }
+    }
+}
+
 static void add_index(struct kl__pg_catalog *c, struct kl__pg_object index, uint32_t constraint_oid, char contype) {
     struct kl__pg_object constraint = index, *made;
     index.kind = KL__PG_CLASS;
@@ -332,6 +346,9 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
             ADD(c, CLASS, .oid = r->oid, .letter = r->kind, .name = r->table.name, .schema = schema_of(c, r->table.ns),
                 .table = &r->table);
         }
+    }
+    for (size_t i = 0; i < kl_cat_n_namespaces(c->cat); i++) {
+        add_enums(c, kl_cat_namespace_at(c->cat, i));
     }
     for (size_t i = 0; i < kl_cat_n_tables(c->cat) && !c->failed; i++) {
         add_table(c, kl_cat_table_at(c->cat, i));

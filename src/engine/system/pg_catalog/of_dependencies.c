@@ -44,6 +44,13 @@ static void of_class(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     } else {
         depends(r, o, o->schema, 0, 'n');
     }
+    for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
+        const struct kl_column *col = &o->table->cols[i];
+        if (col->declared.enum_type != NULL) {
+            depends(r, o, kl__pg_type_of(r->c, col).type, 0, 'n');
+            SET(r, COL(objsubid, kl__pg_attnum(o->table, col)));
+        }
+    }
     if (o->letter == 'S') {
         depends(r, o, o->relation, kl__pg_attnum(o->table, o->column), kl__pg_is_identity(o->column) ? 'i' : 'a');
     }

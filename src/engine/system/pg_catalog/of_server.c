@@ -94,7 +94,8 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
     }
     r->failed |=
         kl_settings_get(a->connection->settings, KL_S("application_name"), &r->arena, &application, &ignored) != KL_OK;
-    if (kl_sql_has_secret(query) || !kl_utf8_valid(query)) {
+    /* As in system.queries, an administrator does not learn the values in other people's statements. */
+    if (!kl_slice_eq(a->user, r->c->session->user) || kl_sql_has_secret(query) || !kl_utf8_valid(query)) {
         kl_sql_redact(query, KL_ACTIVITY_QUERY_MAX, &r->text);
     } else {
         kl_buf_slice(&r->text, query);

@@ -82,6 +82,14 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+static enum kl_rc fill_enum(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_LABEL) {
+        ROW(r, COL(oid, o->oid), COL(enumtypid, o->partner->oid), COL(enumsortorder, o->position),
+            COL(enumlabel, o->name));
+    }
+    return KL_OK;
+}
+
 static enum kl_rc fill_proc(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->c, KL__PG_FUNCTION) {
         ROW(r, COL(oid, o->oid), COL(proname, o->name), COL(pronamespace, o->schema->oid), COL(proowner, KL__OID_OWNER),
@@ -159,6 +167,6 @@ static enum kl_rc fill_keywords(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-const struct kl__pg_filler kl__pg_of_types[] = {{"pg_type", fill_type}, {"pg_proc", fill_proc},
+const struct kl__pg_filler kl__pg_of_types[] = {{"pg_type", fill_type}, {"pg_enum", fill_enum}, {"pg_proc", fill_proc},
     {"pg_opclass", fill_opclass}, {"pg_am", fill_am}, {"pg_collation", fill_collation}, {"pg_language", fill_language},
     {"pg_get_keywords", fill_keywords}, {NULL}};

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 static int kind_named_by(struct kl_type t) {
-    switch (t.pg & ~KL_PG_ARRAY) {
+    switch (t.id == KL_T_BIGINT || kl_pg_is_array(t) ? t.pg & ~KL_PG_ARRAY : KL_PG_DEFAULT) {
     case KL_PG_REGCLASS:
         return KL__PG_CLASS;
     case KL_PG_REGTYPE:
