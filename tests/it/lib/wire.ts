@@ -62,7 +62,7 @@ export function rowOf({ body }: Message): (Buffer | null)[] {
   }
   return row;
 }
-function columnsOf({ body }: Message): string[] {
+export function columnsOf({ body }: Message): string[] {
   const columns = [];
   for (let n = body.readInt16BE(0), at = 2; n > 0; n--) {
     const end = body.indexOf(0, at);
