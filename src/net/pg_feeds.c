@@ -22,7 +22,7 @@ struct listener {
     struct listener *next;
     struct kl_net__pg *c; /* NULL: it has ended, and is freed when no request is open */
     struct kl_net__loop *loop;
-    char *topic, *user;
+    char *channel, *topic, *user; /* channel: the topic as the client spells it */
     struct kl_session session;
     _Atomic bool cancelled;
     size_t n, n_asking, n_begun;
@@ -40,16 +40,17 @@ struct kl_net__pg_feeds {
 
 static void free_if_unused(struct listener *l) {
     if (l->c == NULL && l->n_asking == 0) {
+        free(l->channel);
         free(l->topic);
         free(l->user);
         free(l);
     }
 }
 
-/* topic.ptr NULL: all. */
-static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice topic) {
+/* channel.ptr NULL: all. */
+static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice channel) {
     for (struct listener **at = &f->listeners, *l; (l = *at) != NULL;) {
-        if (topic.ptr != NULL && !kl_slice_eq_str(topic, l->topic)) {
+        if (channel.ptr != NULL && !kl_slice_eq_str(channel, l->channel)) {
             at = &l->next;
             continue;
         }
@@ -87,7 +88,7 @@ static void ask(struct partition *p) {
 static void queue_message(const struct listener *l, const char *type, struct kl_slice payloads) {
     struct kl_buf json = {0};
     kl_buf_printf(&json, "{\"type\":\"%s\",\"subscription_id\":", type);
-    kl_json_str(&json, kl_slice_str(l->topic));
+    kl_json_str(&json, kl_slice_str(l->channel));
     kl_buf_printf(&json, ",\"payloads\":[%.*s]}", KL_FMT(payloads));
     kl_live_client_send(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_buf_view(&json));
     kl_buf_deinit(&json);
@@ -108,12 +109,12 @@ static void take_messages(struct kl_topic_request *x) {
         }
         p->has_begun = true;
     } else if (l->c != NULL && !kl_rc_retryable(x->rc)) {
-        kl_live_client_error(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->topic),
+        kl_live_client_error(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel),
             x->rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED"
             : x->rc == KL_E_NOT_FOUND       ? "NOT_FOUND"
                                             : "INTERNAL_ERROR",
             kl_slice_str(x->err.msg));
-        end_listeners(l->c->feeds, kl_slice_str(l->topic));
+        end_listeners(l->c->feeds, kl_slice_str(l->channel));
     }
     kl_buf_deinit(&p->payloads);
     if (l->c != NULL && x->rc == KL_OK) {
@@ -132,27 +133,31 @@ void kl_net__pg_feeds_look(struct kl_net__pg *c) {
     }
 }
 
-/* 0: it is no topic, or none that this user may know of. */
-static uint32_t count_partitions(const struct kl_net__pg *c, struct kl_slice name) {
+/* Counted. NULL: it is no topic, or none that this user may know of. */
+static struct kl_topic *find_topic(const struct kl_net__pg *c, struct kl_slice name) {
     const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
     struct kl_err ignored;
     if (dot == NULL || kl_auth_may((enum kl_role)c->login->grant.role, KL_MAY_CONSUME, &ignored) != KL_OK) {
-        return 0;
+        return NULL;
     }
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->loop->net->o.engine));
     struct kl_slice ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
-    const struct kl_topic *topic = kl_cat_topic(cat, ns, kl_slice_from(name, ns.len + 1));
-    uint32_t n = topic != NULL ? topic->options.partitions : 0;
+    struct kl_topic *topic = kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), kl_slice_from(name, ns.len + 1));
+    if (topic != NULL) {
+        kl_topic_ref(topic);
+    }
     kl_cat_release(cat);
-    return n;
+    return topic;
 }
 
-static void add_listener(struct kl_net__pg *c, struct kl_slice topic, size_t n) {
+static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const struct kl_topic *topic) {
+    size_t n = topic->options.partitions;
     struct listener *l = kl_xcalloc(1, sizeof *l + n * sizeof l->partitions[0]);
     l->next = c->feeds->listeners;
     l->c = c;
     l->loop = c->loop;
-    l->topic = kl_xprintf("%.*s", KL_FMT(topic));
+    l->channel = kl_xprintf("%.*s", KL_FMT(channel));
+    l->topic = kl_xprintf("%s.%s", topic->ns, topic->name);
     l->user = kl_xprintf("%.*s", KL_FMT(kl_net__login_user(c->login)));
     l->session.user = l->session.actor = kl_slice_str(l->user);
     l->session.role = l->session.actor_role = (enum kl_role)c->login->grant.role;
@@ -202,18 +207,18 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
     struct kl_net__pg *c = ctx;
     const struct kl_net *n = c->loop->net;
     struct kl_live_client *client = client_of(c, feed);
-    uint32_t partitions = count_partitions(c, u->topic);
     if (!kl_net__pg_check_login(c)) {
         return;
     }
+    struct kl_topic *topic = find_topic(c, u->topic);
     if (n->o.max_queries_per_sec > 0 &&
         !kl_limiter_take(n->queries, kl_net__login_user(c->login), kl_clock_mono_ns())) {
         kl_live_client_error(client, u->id, "RATE_LIMIT_EXCEEDED", KL_S("Too many queries per second: try again"));
-    } else if (c->feeds->n_partitions + partitions > PARTITIONS_MAX) {
+    } else if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
         kl_live_client_error(
             client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("A connection listens on at most 1024 partitions"));
-    } else if (partitions > 0) {
-        add_listener(c, u->topic, partitions);
+    } else if (topic != NULL) {
+        add_listener(c, u->id, topic);
     } else {
         kl_live_subscribe(client, &(struct kl_live_subscribe){.id = u->id,
                                       .sql = u->sql,
@@ -225,6 +230,7 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
                                       .params = u->params,
                                       .client_ip = kl_slice_str(c->ip_text)});
     }
+    kl_topic_unref(topic);
 }
 
 static void give_back(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {

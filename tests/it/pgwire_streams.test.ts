@@ -138,6 +138,26 @@ test('COPY stays in its partition, names the line that is wrong, and has no file
   assert.equal(await (await connect('bob')).value('SELECT count(*) FROM notes'), '0');
 });
 
+test('COPY within small limits: batches shrink, and what cannot fit fails as a whole', async (t) => {
+  const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20, 'limits.max_result_bytes': 65536,
+    'execution.max_parameters': 50 } });
+  t.after(() => small.stop());
+  await small.createUser('admin', 'dba');
+  const wire = await Wire.connect(small, { user: 'admin' });
+  const hint = async (...messages: Buffer[]) => {
+    wire.send(...messages);
+    return fieldsOf((await wire.until()).find((m) => m.letter === 'E')!).H;
+  };
+  const lines = (from: number, n: number) => Array.from({ length: n }, (_, i) => `${from + i}\t${'x'.repeat(1000)}\n`);
+  await wire.rows('CREATE TABLE t (id INT PRIMARY KEY, v TEXT)');
+  assert.equal((await wire.ask(...copy('COPY t FROM STDIN', ...lines(0, 100))))[1], 'C COPY 100');
+  const endless = Array.from({ length: 100 }, () => 'x'.repeat(65536));
+  assert.match((await wire.ask(...copy('COPY t FROM STDIN', ...lines(100, 100), ...endless)))[1], /^E 5/);
+  assert.equal(await wire.value('SELECT count(*) FROM t'), '100');
+  assert.match(await hint(query('COPY t TO STDOUT')), /in parts/);
+  wire.close();
+});
+
 const tries = async (wire: Wire, key: number | string,
     how = '') => (await wire.value(`SELECT pg_try_advisory_xact_lock${how}(${key})`)) === 't';
 /** Returns when the lock is waited for, which keeps out even those who could share it with its holder. */
