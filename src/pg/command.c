@@ -35,6 +35,8 @@ static const struct kl_wire__command commands[] = {
         .query = kl_wire__query_of_subscribe},
     {"select", kl_wire__run_call, .tag = "SELECT 1", .matches = kl_wire__is_call, .describe = kl_wire__describe_call,
         .query = kl_wire__query_of_call},
+    {"with", kl_wire__run_call, .tag = "SELECT 1", .matches = kl_wire__is_call, .describe = kl_wire__describe_call,
+        .query = kl_wire__query_of_call},
 };
 
 const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql) {

@@ -2,7 +2,8 @@
  *
  * The engine may evaluate an expression twice, or on another server, and cannot wait in the middle of one. So it only
  * computes the arguments, as the list of a SELECT, and the session makes the calls, each once and in order. That is why
- * they have to stand by themselves. */
+ * they have to stand by themselves. A WITH before them and a FROM behind them go into that SELECT, which must give
+ * one row. */
 #include "pg/internal.h"
 
 #define CALLS_MAX 100
@@ -37,7 +38,8 @@ struct calls {
     struct kl_sink_col *cols;
     struct kl_val *results;
     size_t n, n_made;
-    struct kl_slice query; /* of all arguments; empty: there are none */
+    struct kl_slice with, from; /* the clauses as written */
+    struct kl_slice query;      /* of all arguments; empty: there are none */
 };
 
 static bool answers_boolean(const struct function *f) { return f->action == TRY || f->action == UNLOCK; }
@@ -66,6 +68,25 @@ static bool contains(struct kl_slice text, const char *part) {
     return memmem(text.ptr, text.len, part, strlen(part)) != NULL;
 }
 
+static bool is_word(const struct kl_wire__words *w, const char *word) {
+    return w->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(w->tok.text, word);
+}
+
+/* The WITH that the statement begins with, if it does; `w` has passed the first word, and is left behind SELECT. */
+static struct kl_slice take_with(struct kl_wire__words *w) {
+    struct kl_wire__words first;
+    kl_wire__words_init(&first, w->s, kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start)));
+    if (!is_word(&first, "with")) {
+        return KL_S("");
+    }
+    for (long depth = 0; w->tok.kind != KL_TOK_END && (depth > 0 || !is_word(w, "select")); kl_wire__advance(w)) {
+        depth += (w->tok.punct == '(') - (w->tok.punct == ')');
+    }
+    struct kl_slice all = kl_wire__rest(&first), with = kl_slice(all.ptr, all.len - kl_wire__rest(w).len);
+    kl_wire__advance(w);
+    return with;
+}
+
 static size_t count_calls(struct kl_wire__words w) {
     size_t n = 0;
     for (; w.tok.kind != KL_TOK_END; kl_wire__advance(&w)) {
@@ -82,8 +103,8 @@ bool kl_wire__is_call(struct kl_wire__words *w) {
 
 static enum kl_rc refuse_form(struct kl_pg *s) {
     kl_wire__fail(s, "0A000", "advisory lock functions and pg_notify must stand by themselves in a SELECT");
-    kl_err_hint(kl_wire__err(s), "Write SELECT pg_try_advisory_lock($1), without FROM or WHERE. An argument may be "
-                                 "any expression or a subquery.");
+    kl_err_hint(kl_wire__err(s), "Write SELECT pg_try_advisory_lock($1). An argument may be any expression or a "
+                                 "subquery, and a FROM must give one row.");
     return s->rc;
 }
 
@@ -111,17 +132,23 @@ static enum kl_rc take_column(
         KL_TRY(kl_wire__take(w, "text") ? KL_OK : refuse_form(w->s));
         ret->type = KL_TYPE(TEXT);
     }
-    bool has_name = kl_wire__take(w, "as") || w->tok.kind == KL_TOK_IDENT || w->tok.kind == KL_TOK_WORD;
+    bool has_name =
+        kl_wire__take(w, "as") || w->tok.kind == KL_TOK_IDENT || (w->tok.kind == KL_TOK_WORD && !is_word(w, "from"));
     return has_name ? kl_wire__take_name(w, arena, &ret->name) : KL_OK;
 }
 
 static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena *arena) {
     struct kl_buf text = {0};
+    size_t n = 0;
+    kl_buf_slice(&text, k->with);
     for (const struct call *c = k->all; c < k->all + k->n; c++) {
         const char *type = c->f->action == NOTIFY ? "text" : c->n_args == 1 ? "bigint" : "integer";
         for (size_t i = 0; i < c->n_args; i++) {
-            kl_buf_printf(&text, "%sCAST(%.*s AS %s)", text.len == 0 ? "SELECT " : ", ", KL_FMT(c->args[i]), type);
+            kl_buf_printf(&text, "%sCAST(%.*s AS %s)", n++ == 0 ? "SELECT " : ", ", KL_FMT(c->args[i]), type);
         }
+    }
+    if (k->with.len + k->from.len > 0) {
+        kl_buf_printf(&text, "%s %.*s", n == 0 ? "SELECT 1" : "", KL_FMT(k->from));
     }
     return text.len > 0 ? kl_wire__keep_text(s, &text, arena, &k->query) : KL_OK;
 }
@@ -134,6 +161,8 @@ static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, s
     if (ret->all == NULL || ret->cols == NULL || ret->results == NULL) {
         return kl_wire__no_memory(w->s);
     }
+    ret->with = take_with(w);
+    ret->from = KL_S("");
     if (kl_wire__take_sign(w, '*') && !kl_wire__take(w, "from")) {
         return refuse_form(w->s);
     }
@@ -147,7 +176,10 @@ static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, s
         KL_TRY(take_arguments(w, &ret->all[ret->n]));
         KL_TRY(take_column(w, f, arena, &ret->cols[ret->n++]));
     } while (kl_wire__take_sign(w, ','));
-    return w->tok.kind == KL_TOK_END ? write_query(w->s, ret, arena) : refuse_form(w->s);
+    if (is_word(w, "from")) {
+        ret->from = kl_wire__rest(w);
+    }
+    return w->tok.kind == KL_TOK_END || ret->from.len > 0 ? write_query(w->s, ret, arena) : refuse_form(w->s);
 }
 
 enum kl_rc kl_wire__query_of_call(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
@@ -227,7 +259,7 @@ static void take_values(struct kl_pg *s) {
         return;
     }
     const struct kl_pg_result *result = &s->helper->result;
-    if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) { /* a function that gives a set */
+    if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) { /* not one row */
         refuse_form(s);
         return;
     }
@@ -251,7 +283,7 @@ void kl_wire__run_call(struct kl_wire__words *w, struct kl_wire__portal *p) {
     if ((k != NULL ? read_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
         return;
     }
-    s->is_last = s->is_last && k->n == 1;
+    s->is_last = s->is_last && k->n == 1 && k->with.len == 0; /* a WITH may write */
     kl_wire__then(s, k->query.len > 0 ? take_values : next_call);
     if (k->query.len > 0) {
         kl_wire__exec_inner(s, kl_wire__inner_portal(s, k->query, p->params, p->n_params));

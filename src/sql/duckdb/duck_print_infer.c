@@ -216,6 +216,8 @@ static struct kl_type list_type(const struct kl_dp *p, const PgQuery__Node *n) {
         t = kl_dp__link_type(p, n->sub_link);
     } else if (n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR && p->narrow) {
         t = type_of_array(p, n->a_array_expr);
+    } else if (n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR) {
+        t = list_type(p, n->case_expr->args[0]->case_when->result);
     }
     return t.id == KL_T_NULL ? t : KL_TYPE(NULL);
 }
