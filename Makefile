@@ -6,7 +6,7 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test sdk bench-build bench bench-live bench-cold bench-topics bench-search bench-policies bench-pgwire fuzz soak soak-cluster asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-search bench-policies bench-pgwire fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -35,8 +35,14 @@ check: ## format, rules, types, folders' order and faults in what changed, witho
 
 test: ## install what tests need and is missing, build, then check and all tests; ends with "N passed, N failed"
 	@scripts/setup.sh test check
+	@scripts/setup-clients.sh node python
 	@scripts/build.sh release
 	@scripts/test.sh
+
+test-clients: build ## PostgreSQL's drivers and tools, from their registries; `make test` has the quick ones
+	@scripts/setup.sh test
+	@scripts/setup-clients.sh
+	@scripts/test.sh clients slow-clients
 
 sdk: ## the npm packages of the SDK, in build/sdk, ready for npm pack
 	@scripts/setup.sh test

@@ -121,7 +121,7 @@ function checkPaths(): Result {
     let count = 0;
     for (const file of these(/\.md$/).filter((f) => !/^Status: withdrawn/m.test(read(f)))) {
         read(file).split("\n").forEach((line, i) => {
-            const links = [...line.matchAll(/\]\((?!\w+:|#)([^)#]+)/g)].map((m) => join(dirname(file), m[1]!));
+            const links = [...line.matchAll(/\]\((?!\w+:|#)([^)# ]+)[)#]/g)].map((m) => join(dirname(file), m[1]!));
             const named = [...line.matchAll(/`([\w.*<>/-]+)`/g)].map((m) => m[1]!).filter((path) =>
                 /^(src|tests|docs|scripts|bench|api|cmake)\/|^[\w*<>/-]+\.(c|h|def|ts|sh|md|slt)$/.test(path));
             for (const path of [...links, ...named].map((p) => p.replace(/\/$/, ""))) {

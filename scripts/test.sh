@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs scripts/check.ts, then every test against the build in $KALAMDB_BUILD (build/release): unit tests and fuzz
-# corpora with ctest, the black-box tests tests/it/*.test.ts, those of the SDK, sdk/test/*.test.ts, and of the Admin UI,
-# ui/test/*.test.ts, with node:test, the SQL files of tests/sql with tests/sql/run.ts.
+# corpora with ctest; with node:test the black-box tests tests/it/*.test.ts, those of PostgreSQL's drivers,
+# tests/clients/*.test.ts, of the SDK, sdk/test/*.test.ts, and of the Admin UI, ui/test/*.test.ts; the SQL files of
+# tests/sql with tests/sql/run.ts.
 #
 # Shows what each suite prints, then one line for each, and ends with "N passed, N failed". Exits with 1 when something
 # failed or when nothing ran. A suite that ends badly without having counted a failure is one failure.
@@ -13,7 +14,7 @@
 # such a test, or what it tests, has a fault that shows now and then, and is to be mended first.
 #
 #   scripts/test.sh            everything
-#   scripts/test.sh unit it    only these suites (check, unit, it, sdk, ui, sql)
+#   scripts/test.sh unit it    only these suites (check, unit, it, clients, sdk, ui, sql; slow-clients if named)
 #   IT=resume scripts/test.sh it   only the files of tests/it whose name holds "resume"; the same for sdk and ui
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -161,15 +162,17 @@ add_files() {
     done
 }
 
-[ $# -gt 0 ] || set -- check unit sql it sdk ui
+[ $# -gt 0 ] || set -- check unit sql it clients sdk ui
 for suite in "$@"; do
     case "$suite" in
     check | unit) "run_$suite" ;;
     sql) together+=("$sql") ;;
     it) add_files tests/it/*.test.ts ;;
+    clients) add_files tests/clients/*.test.ts ;;
+    slow-clients) add_files tests/clients/slow/*.test.ts ;;
     sdk | ui) add_files "$suite"/test/*.test.ts{,x} ;;
     *)
-        echo "unknown suite $suite: check, unit, it, sdk, ui or sql" >&2
+        echo "unknown suite $suite: check, unit, it, clients, slow-clients, sdk, ui or sql" >&2
         exit 2
         ;;
     esac

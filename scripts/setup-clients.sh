@@ -1,0 +1,69 @@
+#!/usr/bin/env bash
+# setup-clients.sh [SET...]: installs the drivers and tools of PostgreSQL that tests/clients tries, all or some, each
+# set as scripts/clients/SET pins it, into build/deps/clients/SET. A set whose toolchain is not on this machine is left
+# out, and its tests are skipped by name. Run scripts/setup.sh test first.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+pins=$PWD/scripts/clients
+mkdir -p build/deps/clients
+cd -P build/deps/clients
+exec 9>>lock
+flock 9
+
+# Each of these runs in the folder of its set, which holds a copy of the pins.
+from_npm() {
+    npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+}
+from_pypi() {
+    python3 -m venv .
+    bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-deps --requirement requirements.txt
+}
+from_go() {
+    go build github.com/jackc/pgx/v5
+}
+from_crates() {
+    mkdir src
+    echo 'fn main() {}' >src/main.rs
+    cargo build --quiet --locked
+}
+from_maven() {
+    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy \
+        -Dartifact="$(cat artifact.txt)" -DoutputDirectory=.
+    sha256sum --quiet --check sha256
+}
+from_conda() {
+    micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
+}
+
+# install_set SET TOOL HOW
+install_set() {
+    local hash
+    hash=$(cat "$pins/$1"/* | sha256sum)
+    [ "$(cat "$1/stamp" 2>/dev/null)" != "$hash" ] || return 0
+    if ! command -v "$2" >/dev/null; then
+        echo "Not installing $1: there is no $2 here"
+        return
+    fi
+    echo "Installing $1"
+    rm -rf "$1"
+    cp -r "$pins/$1" "$1"
+    (cd "$1" && "$3")
+    echo "$hash" >"$1/stamp"
+}
+
+[ $# -gt 0 ] || set -- node python prisma prisma6 dbt pgx sqlx jdbc psql17
+for name in "$@"; do
+    case "$name" in
+    node | prisma | prisma6) install_set "$name" npm from_npm ;;
+    python | dbt) install_set "$name" python3 from_pypi ;;
+    pgx) install_set pgx go from_go ;;
+    sqlx) install_set sqlx cargo from_crates ;;
+    jdbc) install_set jdbc mvn from_maven ;;
+    psql17) install_set psql17 micromamba from_conda ;;
+    *)
+        echo "unknown set $name: see the folders of scripts/clients" >&2
+        exit 2
+        ;;
+    esac
+done

@@ -1,0 +1,82 @@
+// The server that a client is tried against: KalamDB, or with KL_CLIENTS_POSTGRES=1 PostgreSQL, which shows that the
+// tests themselves are right. KL_CLIENTS_TRACE=file notes the statements and errors of clients.
+import { appendFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { connect, createServer, type AddressInfo, type NetConnectOpts, type Socket } from 'node:net';
+import { join } from 'node:path';
+import { Postgres } from '../it/lib/pg.js';
+import { Server } from '../it/lib/server.js';
+
+export interface Database {
+  port: number;
+  stop(): Promise<void>;
+}
+
+const trace = process.env.KL_CLIENTS_TRACE;
+
+// A client's first messages have no type, and begin with the 0 of their length. A server's first answer may be a
+// lone N: no TLS.
+function onMessages(socket: Socket, take: (type: string, fields: string[]) => void): void {
+  let pending = Buffer.alloc(0);
+  let first = true;
+  socket.on('data', (chunk) => {
+    if (first && chunk.toString() === 'N') {
+      return;
+    }
+    first = false;
+    pending = Buffer.concat([pending, chunk]);
+    while (pending.length >= 5) {
+      const typed = pending[0] === 0 ? 0 : 1;
+      const end = typed + pending.readInt32BE(typed);
+      if (pending.length < end) {
+        break;
+      }
+      take(pending.toString('latin1', 0, typed), pending.toString('utf8', typed + 4, end).split('\0'));
+      pending = pending.subarray(end);
+    }
+  });
+}
+
+function note(client: Socket, server: Socket, file: string): void {
+  onMessages(client, (type, fields) => {
+    if (type === 'Q' || type === 'P') {
+      appendFileSync(file, `${fields[type === 'Q' ? 0 : 1].trim().replace(/;$/, '')};\n`);
+    }
+  });
+  onMessages(server, (type, fields) => {
+    if (type === 'E') {
+      appendFileSync(file, `-- ERROR ${fields.filter((f) => /^[CM]/.test(f)).map((f) => f.slice(1)).join(' ')}\n`);
+    }
+  });
+}
+
+async function relay(to: NetConnectOpts, stop: () => Promise<void>): Promise<Database> {
+  const listener = createServer({ noDelay: true }, (client) => {
+    const server = connect(to).setNoDelay();
+    client.on('error', () => server.destroy()).pipe(server).on('error', () => client.destroy()).pipe(client);
+    if (trace) {
+      note(client, server, trace);
+    }
+  });
+  await once(listener.listen(0, '127.0.0.1').unref(), 'listening');
+  return { port: (listener.address() as AddressInfo).port, stop };
+}
+
+async function startPostgres(account: string): Promise<Database> {
+  const postgres = await Postgres.start();
+  const admin = await postgres.connect();
+  await admin.ok(account.replace("'app'", 'app').replace("ROLE 'dba'", 'SUPERUSER'));
+  await admin.ok('CREATE DATABASE kalam');
+  return await relay({ path: join(postgres.dir, '.s.PGSQL.5432') }, () => postgres.stop());
+}
+
+/** An empty database, and the account that this statement makes. */
+export async function startDatabase(account: string): Promise<Database> {
+  if (process.env.KL_CLIENTS_POSTGRES) {
+    return await startPostgres(account);
+  }
+  const server = await Server.start();
+  await server.root().ok(account);
+  const stop = () => server.stop();
+  return trace ? await relay({ host: '127.0.0.1', port: server.port }, stop) : { port: server.port, stop };
+}

@@ -1,0 +1,111 @@
+// Runs a section of docs/drivers.md or postgres.md in a folder of its own, against a server of its own.
+//
+// A block whose first line is a comment with a file's name is that file. A `sh` block must succeed. In a `console`
+// block each line that begins with `$ ` is a command, and the lines after it are what it must print.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { Postgres } from '../it/lib/pg.js';
+import { makeTempDir } from '../it/lib/server.js';
+import { startDatabase } from './database.js';
+
+export const root = resolve(fileURLToPath(import.meta.url), '../../..');
+
+/** Where scripts/setup-clients.sh installs a set of clients. */
+export const installed = (set: string, ...path: string[]) => join(root, 'build/deps/clients', set, ...path);
+
+export function missing(set: string): string | undefined {
+  return existsSync(installed(set, 'stamp')) ? undefined : `${set} is not installed: scripts/setup-clients.sh ${set}`;
+}
+
+function blocksOf(section: string): { kind: string; text: string }[] {
+  const text = ['docs/drivers.md', 'docs/postgres.md']
+    .flatMap((page) => readFileSync(join(root, page), 'utf8').split(/^## /m))
+    .find((s) => s.startsWith(`${section}\n`));
+  assert.ok(text, `there is no section ${section}`);
+  return [...text.matchAll(/^```(\w*)\n([^]*?)^```/gm)].map((m) => ({ kind: m[1], text: m[2] }));
+}
+
+const tidy = (text: string) => text.replace(/ +$/gm, '').trimEnd();
+
+export class Example {
+  readonly dir = makeTempDir();
+  readonly env: NodeJS.ProcessEnv;
+
+  constructor(private readonly section: string, port: number) {
+    this.env = {
+      ...process.env, LANG: 'C.UTF-8', LC_ALL: 'C.UTF-8', TZ: 'UTC', NO_COLOR: '1', PSQLRC: '/dev/null',
+      PGHOST: '127.0.0.1', PGPORT: String(port), PGUSER: 'app', PGPASSWORD: 'SecureKey123!', PGDATABASE: 'kalam',
+      DATABASE_URL: `postgres://app:SecureKey123!@127.0.0.1:${port}/kalam`,
+      NODE_TEST_CONTEXT: undefined, FORCE_COLOR: undefined,
+      DO_NOT_TRACK: '1', CHECKPOINT_DISABLE: '1', // dbt and Prisma report to their makers otherwise
+    };
+    for (const { text } of blocksOf(section)) {
+      const name = /^(?:#|\/\/) ([\w./]+\.\w+)\n/.exec(text)?.[1];
+      if (name) {
+        this.write(name, text);
+      }
+    }
+  }
+
+  write(name: string, text: string): void {
+    mkdirSync(dirname(join(this.dir, name)), { recursive: true });
+    writeFileSync(join(this.dir, name), text);
+  }
+  read(name: string): string {
+    return readFileSync(join(this.dir, name), 'utf8');
+  }
+  addToPath(folder: string): void {
+    this.env.PATH = `${folder}:${this.env.PATH}`;
+  }
+
+  /** The packages of a set from npm, and a Node that is new enough for all of them. */
+  usePackages(set: string): void {
+    symlinkSync(installed(set, 'node_modules'), join(this.dir, 'node_modules'));
+    this.addToPath(join(root, `build/deps/nodes/node_modules/node22-${process.arch}/bin`));
+  }
+
+  /** What the commands print. Fails when one of them does. */
+  shell(commands: string): Promise<string> {
+    return new Promise((done, fail) => {
+      const options = { cwd: this.dir, env: this.env, timeout: 600_000 };
+      execFile('bash', ['-e', '-o', 'pipefail', '-c', commands], options, (error, out, complaints) =>
+        error ? fail(new Error(`${commands}\n${out.slice(-3000)}${complaints.slice(-3000)}`)) : done(tidy(out)),
+      ).stdin!.end();
+    });
+  }
+
+  /** The commands of the section, in their order. */
+  async run(): Promise<void> {
+    const blocks = blocksOf(this.section).filter(({ kind }) => kind === 'sh' || kind === 'console');
+    assert.ok(blocks.length > 0);
+    for (const { kind, text } of blocks) {
+      if (kind === 'sh') {
+        await this.shell(text);
+        continue;
+      }
+      for (const [command, ...printed] of text.split(/^\$ /m).slice(1).map((step) => step.split('\n'))) {
+        assert.equal(await this.shell(command), tidy(printed.join('\n')));
+      }
+    }
+  }
+}
+
+/** The body finds the files of the section written, and the account and table of "Before you begin" made. */
+export function testExample(section: string, options: { name?: string; skip: string | undefined },
+  body: (example: Example) => Promise<void>): void {
+  test(options.name ?? section, { skip: options.skip ?? Postgres.missing() }, async () => {
+    const [account, , table] = blocksOf('Before you begin');
+    const database = await startDatabase(account.text);
+    try {
+      const example = new Example(section, database.port);
+      await example.shell(table.text);
+      await body(example);
+    } finally {
+      await database.stop();
+    }
+  });
+}

@@ -1,0 +1,16 @@
+// Drivers and a query builder from npm.
+import { missing, testExample } from './example.js';
+
+for (const section of ['node-postgres', 'postgres.js', 'Kysely']) {
+  testExample(section, { skip: missing('node') }, async (example) => {
+    example.usePackages('node');
+    await example.run();
+  });
+}
+
+// It asks for the types of arrays when it connects.
+testExample('postgres.js', { name: 'postgres.js 3', skip: missing('node') }, async (example) => {
+  example.usePackages('node');
+  example.write('books.mjs', example.read('books.mjs').replace("from 'postgres'", "from 'postgres3'"));
+  await example.run();
+});

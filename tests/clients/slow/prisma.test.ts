@@ -1,0 +1,37 @@
+// Prisma's client, of version 7, over tables that Prisma Migrate has made.
+//
+// Version 7 migrates with a program that it downloads from its makers, which no registry has. Version 6 has the same
+// engine as WebAssembly in its package, and that runs the migrations here. It cannot read a catalog through its
+// adapter, not PostgreSQL's either: `db push`, `db pull` and `migrate dev` are not tried.
+import assert from 'node:assert/strict';
+import { installed, missing, testExample } from '../example.js';
+
+const config = `
+  import { PrismaPg } from '@prisma/adapter-pg';
+  export default {
+    experimental: { adapter: true }, engine: 'js', schema: 'schema.prisma',
+    adapter: async () => new PrismaPg({ connectionString: process.env.DATABASE_URL }),
+  };`;
+
+testExample('Prisma', { skip: missing('prisma') ?? missing('prisma6') }, async (example) => {
+  example.usePackages('prisma');
+  example.env.PRISMA_SCHEMA_ENGINE_BINARY = example.env.PRISMA_QUERY_ENGINE_LIBRARY = '/bin/false'; // no downloads
+  await example.shell(`psql -c 'DROP TABLE books'; mkdir six; ln -s '${installed('prisma6', 'node_modules')}' six`);
+  const schema = example.read('schema.prisma').replace('"postgresql"', '$&\n  url = env("DATABASE_URL")');
+  example.write('six/schema.prisma', schema);
+  example.write('six/prisma.config.mjs', config);
+  const prisma = (command: string) => example.shell(`cd six; node_modules/.bin/prisma ${command}`);
+
+  const first = await prisma('migrate diff --from-empty --to-schema-datamodel schema.prisma --script');
+  example.write('six/migrations/1_first/migration.sql', first.slice(first.indexOf('-- Create')));
+  assert.match(await prisma('migrate deploy'), /successfully applied/);
+  await example.run();
+
+  const more = 'name String? @db.VarChar(80)\n@@index([name])';
+  example.write('six/next.prisma', schema.replace('posts Post[]', `$&\n${more}`));
+  const second =
+    await prisma('migrate diff --from-schema-datamodel schema.prisma --to-schema-datamodel next.prisma --script');
+  example.write('six/migrations/2_second/migration.sql', second.slice(second.indexOf('-- Alter')));
+  assert.match(await prisma('migrate deploy'), /2_second[^]*successfully applied/);
+  assert.match(await prisma('migrate status'), /up to date/);
+});
