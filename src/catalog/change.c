@@ -34,7 +34,7 @@ enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, i
     return KL_OK;
 }
 
-static enum kl_rc find_namespace(
+enum kl_rc kl_catalog__find_namespace(
     struct kl_catalog *c, struct kl_slice name, const struct kl_namespace **ret, struct kl_err *err) {
     if (kl_namespace_is_system(name)) {
         return kl_fail(err, KL_E_EXEC, "Namespace '%.*s' is reserved and cannot be changed", KL_FMT(name));
@@ -81,7 +81,7 @@ static void merge_options(struct kl_slice old, struct kl_slice json, struct kl_b
 enum kl_rc kl_cat_set_namespace_options(
     struct kl_catalog *c, struct kl_slice name, struct kl_slice json, struct kl_err *err) {
     const struct kl_namespace *old;
-    KL_TRY(find_namespace(c, name, &old, err));
+    KL_TRY(kl_catalog__find_namespace(c, name, &old, err));
     if (!kl_json_is_document(json)) {
         return kl_fail(err, KL_E_INVALID_SQL, "Namespace options must be a JSON object");
     }
@@ -99,8 +99,7 @@ enum kl_rc kl_cat_set_namespace_options(
     return KL_OK;
 }
 
-/* With the foreign keys that reference it. */
-static enum kl_rc drop_table(struct kl_catalog *c, struct kl_table *t, struct kl_err *err) {
+enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, struct kl_err *err) {
     struct kl_catalog__key key;
     kl_catalog__key_table(&key, t->id);
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
@@ -116,39 +115,6 @@ void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t) {
     kl_catalog__key_topic(&key, t->id);
     kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
     kl_catalog__cat_del_topic(kl_catalog__draft(c), t);
-}
-
-enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
-    const struct kl_namespace *ns;
-    KL_TRY(find_namespace(c, name, &ns, err));
-    struct kl_cat *draft = kl_catalog__draft(c);
-    for (size_t i = draft->n_tables; i-- > 0;) {
-        struct kl_table *t = draft->tables[i];
-        if (kl_slice_ieq_str(name, t->ns)) {
-            KL_TRY(drop_table(c, t, err));
-        }
-    }
-    for (size_t i = draft->n_topics; i-- > 0;) {
-        if (kl_slice_ieq_str(name, draft->topics[i]->ns)) {
-            kl_cat_drop_topic(c, draft->topics[i]);
-        }
-    }
-    return kl_catalog__drop_enums(c, name, err);
-}
-
-enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
-    const struct kl_namespace *ns;
-    KL_TRY(find_namespace(c, name, &ns, err));
-    struct kl_catalog__key key;
-    kl_catalog__key(&key, KL_META_NAMESPACE, kl_slice_str(ns->name));
-    name = kl_slice_from(kl_catalog__key_view(&key), 1); /* as it is spelled; `ns` goes with the first table */
-    if (kl_slice_eq(name, KL_S("default")) || kl_slice_eq(name, KL_S("dba"))) {
-        return kl_fail(err, KL_E_EXEC, "Namespace '%.*s' is reserved and cannot be dropped", KL_FMT(name));
-    }
-    KL_TRY(kl_cat_empty_namespace(c, name, err));
-    kl_batch_del(c->batch, KL_CF_META, kl_catalog__key_view(&key));
-    kl_catalog__cat_del_ns(kl_catalog__draft(c), name);
-    return KL_OK;
 }
 
 /* ---- tables ---- */
@@ -495,5 +461,5 @@ enum kl_rc kl_cat_create_table(
 enum kl_rc kl_cat_drop_table(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl_table *t;
     KL_TRY(kl_catalog__find_table(c, "drop", ns, name, &t, err));
-    return drop_table(c, t, err);
+    return kl_catalog__drop_table(c, t, err);
 }

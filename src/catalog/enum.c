@@ -3,16 +3,6 @@
  * Thread: reading any; changes the metadata writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 
-const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
-    const struct kl_namespace *space = kl_cat_namespace(cat, ns);
-    for (size_t i = 0; space && space->enums && i < space->enums->n; i++) {
-        if (kl_slice_ieq_str(name, space->enums->all[i].name)) {
-            return &space->enums->all[i];
-        }
-    }
-    return NULL;
-}
-
 int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e) {
     for (size_t i = 0; i < t->n_cols; i++) {
         if (kl_catalog__has_enum(&t->cols[i], e)) {
@@ -20,10 +10,6 @@ int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e) {
         }
     }
     return -1;
-}
-
-bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum *e) {
-    return !e || kl_catalog__same_enum(e, kl_cat_enum(cat, kl_slice_str(e->ns), kl_slice_str(e->name)));
 }
 
 enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {

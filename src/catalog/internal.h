@@ -157,6 +157,10 @@ const struct kl_cat *kl_catalog__base(struct kl_catalog *c);
 struct kl_cat *kl_catalog__draft(struct kl_catalog *c);
 enum kl_rc kl_catalog__find_table(struct kl_catalog *c, const char *verb, struct kl_slice ns, struct kl_slice name,
     struct kl_table **ret, struct kl_err *err);
+enum kl_rc kl_catalog__find_namespace(
+    struct kl_catalog *c, struct kl_slice name, const struct kl_namespace **ret, struct kl_err *err);
+/* With the foreign keys that reference it. */
+enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, struct kl_err *err);
 /* KL_E_NOT_FOUND, or that the namespace is the system's. */
 enum kl_rc kl_catalog__check_namespace(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
