@@ -115,6 +115,11 @@ describe('beside PostgreSQL', { skip: Postgres.missing() }, () => {
   });
 });
 
+test('functions that repeat an argument are not nested without end', async () => {
+  const nested = 'array_upper(ARRAY['.repeat(14) + '1' + '], 1)'.repeat(14);
+  await assert.rejects(alice.rows(`SELECT ${nested}`), /nested too deeply/);
+});
+
 describe('who sees what', () => {
   before(async () => {
     for (const sql of [

@@ -29,19 +29,44 @@ static void close_as(struct kl_dp *p, struct kl_type t) {
     kl_dp__puts(p, list ? "[])" : ")");
 }
 
+static bool repeats_argument(const char *template) {
+    unsigned seen = 0;
+    for (const char *t = strpbrk(template, "$#"); t; t = strpbrk(t + 1, "$#")) {
+        unsigned bit = 1u << (t[1] & 15);
+        if (seen & bit) {
+            return true;
+        }
+        seen |= bit;
+    }
+    return false;
+}
+
+/* Inside each other such templates double the text at each level, and DuckDB's planning cannot be stopped. */
+static enum kl_rc expand_bounded(struct kl_dp *p, const struct kl_pg_function *fn, PgQuery__FuncCall *f) {
+    bool repeats = repeats_argument(fn->template);
+    if (repeats && p->doubled == KL_DP_MAX_DOUBLED) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(f->location),
+            "%s() and its like are nested too deeply (at most %d levels)", fn->name, KL_DP_MAX_DOUBLED);
+    }
+    p->doubled += repeats;
+    enum kl_rc rc = kl_dp__expand(p, f, fn->template);
+    p->doubled -= repeats;
+    return rc;
+}
+
 enum kl_rc kl_dp__catalog_call(struct kl_dp *p, const struct kl_pg_function *fn, PgQuery__FuncCall *f) {
     KL_TRY(kl_dp__check_plain(p, f));
     if (fn->columns) {
         p->plan->uses |= KL_USES_SETS;
         kl_dp__puts(p, "unnest(");
-        KL_TRY(kl_dp__expand(p, f, fn->template));
+        KL_TRY(expand_bounded(p, fn, f));
         kl_dp__puts(p, ")");
         return KL_OK;
     }
     struct kl_type result = kl_pg_relation_type(kl_slice_str(fn->result));
     kl_dp__puts(p, "CAST(");
     if (fn->template) {
-        KL_TRY(kl_dp__expand(p, f, fn->template));
+        KL_TRY(expand_bounded(p, fn, f));
     } else {
         kl_dp__puts(p, kl_dp__is_list(result) ? "from_json(" : "");
         open_call(p, fn);

@@ -105,11 +105,12 @@ struct kl_dp {
     struct kl_err *err;
     struct kl_buf *out;
     unsigned depth, subqueries, laterals, views, nullifs; /* inside each other */
-    unsigned deepest;                                     /* depth so far */
-    unsigned n_rels;                                      /* so far */
-    unsigned reach;                                       /* the lowest level of a scope that a column was found in */
-    struct kl_dp_cte *ctes;                               /* innermost first */
-    unsigned n_ctes;                                      /* so far: numbers are never used again */
+    unsigned doubled;       /* likewise: forms of the catalog's that write an argument twice */
+    unsigned deepest;       /* depth so far */
+    unsigned n_rels;        /* so far */
+    unsigned reach;         /* the lowest level of a scope that a column was found in */
+    struct kl_dp_cte *ctes; /* innermost first */
+    unsigned n_ctes;        /* so far: numbers are never used again */
     struct kl_dp_scope *scope;
     const PgQuery__Node *filter; /* the WHERE or ON that is being printed; NULL: none */
     struct kl_dp_link **links;   /* those of the tree that is being printed */

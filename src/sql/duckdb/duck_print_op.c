@@ -619,8 +619,12 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
     if (in && open && t.id != KL_T_NULL) {
         return in_array_text(p, e, t, all);
     }
-    if (in && p->reads_catalog && !open && !kl_dp__has_subquery(e->rexpr) && !kl_dp__is_open(p, e->lexpr)) {
-        return in_array_text(p, e, KL_TYPE(NULL), all);
+    if (in && p->reads_catalog && p->doubled == 0 && !open && !kl_dp__has_subquery(e->rexpr) &&
+        !kl_dp__is_open(p, e->lexpr)) {
+        p->doubled++;
+        enum kl_rc rc = in_array_text(p, e, KL_TYPE(NULL), all);
+        p->doubled--;
+        return rc;
     }
     KL_TRY(kl_dp__print(p, "(%e %s %s(SELECT unnest(", e->lexpr, cmp, word));
     if (open) {
