@@ -1,5 +1,5 @@
-/* The advisory locks of PostgreSQL connections on their way to the table that decides (pg/advisory.h): this server's, or
- * in a cluster the leader's. A connection has one claim under way at a time.
+/* The advisory locks of PostgreSQL connections on their way to the table that decides (pg/advisory.h): this server's,
+ * or in a cluster the leader's. A connection has one claim under way at a time.
  *
  *     advisory/claim   a claim of pg/advisory.c; the answer is one byte, an enum kl_advisory_answer */
 #include "cluster/bulk.h"

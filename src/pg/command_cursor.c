@@ -1,8 +1,8 @@
 /* DECLARE, FETCH, MOVE and CLOSE. A cursor is a portal whose query has run at DECLARE, so every portal can be fetched
  * from, and every cursor described and executed.
  *
- * Rows are kept as text, and FETCH gives them the form that its client asks for. Positions are PostgreSQL's: 0 is before
- * the first row, n + 1 behind the last. */
+ * Rows are kept as text, and FETCH gives them the form that its client asks for. Positions are PostgreSQL's: 0 is
+ * before the first row, n + 1 behind the last. */
 #include "pg/internal.h"
 
 #include <stdio.h>

@@ -96,7 +96,7 @@ void kl_wire__read_row(struct kl_reader *r, struct kl_slice row) {
     kl_reader_init(r, kl_slice_from(row, 7)); /* behind its letter, its length and the number of fields */
 }
 
-/* The element of an array that begins at text[*at], without its quotes; ptr NULL: NULL. `room` is as long as the text. */
+/* The array's element at text[*at], without its quotes; ptr NULL: NULL. `room` is as long as the text. */
 static struct kl_slice take_element(struct kl_slice text, size_t *at, char *room) {
     bool quoted = text.ptr[*at] == '"';
     size_t n = 0;

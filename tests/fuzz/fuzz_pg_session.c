@@ -24,7 +24,8 @@ struct owner {
 
 static bool has(struct kl_slice sql, const char *part) { return memmem(sql.ptr, sql.len, part, strlen(part)) != NULL; }
 
-/* A text with SELECT has three rows, or with CAST one; one with "fail" fails, and one with INSERT needs a transaction. */
+/* A text with SELECT has three rows, or with CAST one. One with "fail" fails, and one with INSERT needs a
+ * transaction. */
 static void run_engine(struct owner *o, struct kl_pg_request *r) {
     static const struct kl_sink_col cols[] = {{.name = {"n", 1}, .type.id = KL_T_INT}};
     static const struct kl_type params[] = {{.id = KL_T_INT}, {.id = KL_T_TEXT}};
