@@ -1,0 +1,15 @@
+// The examples of docs/postgres.md for live queries, notifications, COPY, cursors and advisory locks.
+import { installed, missing, testExample } from './example.js';
+
+const ours = process.env.KL_CLIENTS_POSTGRES ? 'PostgreSQL has no live queries or topics' : undefined;
+
+for (const section of ['Rows that keep coming', 'LISTEN and NOTIFY']) {
+  testExample(section, { skip: ours ?? missing('python') ?? missing('node') }, async (example) => {
+    example.addToPath(installed('python', 'bin'));
+    example.usePackages('node');
+    await example.run();
+  });
+}
+for (const section of ['COPY and cursors', 'Advisory locks']) {
+  testExample(section, { skip: undefined }, (example) => example.run());
+}
