@@ -205,16 +205,9 @@ static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed fe
 
 void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
     struct kl_net__pg *c = ctx;
-    const struct kl_net *n = c->loop->net;
     struct kl_live_client *client = client_of(c, feed);
-    if (!kl_net__pg_check_login(c)) {
-        return;
-    }
     struct kl_topic *topic = find_topic(c, u->topic);
-    if (n->o.max_queries_per_sec > 0 &&
-        !kl_limiter_take(n->queries, kl_net__login_user(c->login), kl_clock_mono_ns())) {
-        kl_live_client_error(client, u->id, "RATE_LIMIT_EXCEEDED", KL_S("Too many queries per second: try again"));
-    } else if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
+    if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
         kl_live_client_error(
             client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("A connection listens on at most 1024 partitions"));
     } else if (topic != NULL) {

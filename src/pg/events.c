@@ -73,6 +73,17 @@ static bool take_error(struct kl_pg *s, struct kl_slice message) {
     return true;
 }
 
+/* A subscription begins behind a request to the engine, whatever that asks. So it obeys its user's rate of queries,
+ * and in a cluster it knows the tables and topics that were made through other servers. */
+static void take_turn(struct kl_pg *s, kl_wire__step *start) {
+    struct kl_wire__statement *any = kl_wire__statement_new(s, KL_S(""), KL_S("SELECT 1"));
+    kl_wire__then(s, start);
+    if (any != NULL) {
+        kl_wire__describe(s, any);
+        kl_wire__statement_unref(any);
+    }
+}
+
 /* As the role that the session has set. Unqualified names are those of its search_path. */
 static void start_query(struct kl_pg *s, enum kl_pg_feed feed, struct kl_pg_subscription u) {
     struct kl_slice role = kl_wire__current(s)->role;
@@ -147,16 +158,25 @@ static void await_first(struct kl_pg *s) {
     }
 }
 
+static void start_rows(struct kl_pg *s) {
+    struct kl_wire__portal *p = s->live;
+    if (s->rc != KL_OK) {
+        kl_wire__end_live(s, p);
+        return;
+    }
+    kl_wire__then(s, await_first);
+    start_query(s, KL_PG_ROWS,
+        (struct kl_pg_subscription){
+            .id = SUBSCRIPTION, .sql = p->text.sql, .params = {p->params, p->n_params}, .snapshot = true});
+}
+
 void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_sink *sink = &p->result.sink;
     if (s->live != NULL) {
         kl_wire__fail(s, "55006", "a connection has one SUBSCRIBE at a time: close its portal, or use LISTEN");
     } else if ((s->rc = sink->begin(sink, event_columns, KL_LEN(event_columns), kl_wire__err(s))) == KL_OK) {
         s->live = p;
-        start_query(s, KL_PG_ROWS,
-            (struct kl_pg_subscription){
-                .id = SUBSCRIPTION, .sql = p->text.sql, .params = {p->params, p->n_params}, .snapshot = true});
-        kl_wire__then(s, await_first);
+        take_turn(s, start_rows);
     }
 }
 
@@ -267,13 +287,21 @@ static void await_channel(struct kl_pg *s) {
     }
 }
 
-void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel) {
+static void start_channel(struct kl_pg *s) {
+    const struct kl_slice *channel = s->portal->state;
     struct kl_buf sql = {0};
+    if (s->rc != KL_OK) {
+        return;
+    }
     kl_buf_printf(&sql, "SUBSCRIBE TO %.*s", KL_FMT(*channel));
     kl_map_put(&s->channels, *channel, s);
-    s->portal->state = channel;
+    kl_wire__then(s, await_channel);
     start_query(s, KL_PG_NOTIFICATIONS,
         (struct kl_pg_subscription){.id = *channel, .topic = *channel, .sql = kl_buf_view(&sql)});
     kl_buf_deinit(&sql);
-    kl_wire__then(s, await_channel);
+}
+
+void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel) {
+    s->portal->state = channel;
+    take_turn(s, start_channel);
 }
