@@ -450,6 +450,7 @@ static enum kl_rc change_table(
         return KL_E_UNCHANGED;
     }
     KL_TRY(a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY ? kl__ddl_key_entries(d, t, err) : KL_OK);
+    KL_TRY(a->op == KL_ALTER_RENAME_TABLE ? kl__ddl_rename_in_views(d, t, a->new_name, err) : KL_OK);
     KL_TRY(d->stmt->bound.plan->cascade && a->op == KL_ALTER_DROP ? kl__ddl_drop_dependents(d, t, err) : KL_OK);
     KL_TRY(a->op != KL_ALTER_POLICY && kl_table_is_shared(t)
                ? kl__ddl_check_policies(d->catalog, &d->stmt->session, err)

@@ -67,6 +67,9 @@ enum kl_rc kl__ddl_columns(
     struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err);
 void kl__ddl_view_start(struct kl__ddl *d);
 kl__ddl_op kl__ddl_drop_view;
+/* After t was renamed: the views that name it get the new name. */
+enum kl_rc kl__ddl_rename_in_views(
+    struct kl__ddl *d, const struct kl_table *t, struct kl_slice name, struct kl_err *err);
 /* CASCADE, after t or a column of it was dropped: the views go that cannot be read without. */
 enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
 

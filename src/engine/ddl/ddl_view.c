@@ -133,6 +133,57 @@ void kl__ddl_view_start(struct kl__ddl *d) {
     kl__ddl_to_writer(d, create_view);
 }
 
+/* ---- a table that is renamed ---- */
+
+static enum kl_rc replace_text(struct kl__ddl *d, const struct kl_table *v, struct kl_slice sql, struct kl_err *err) {
+    struct kl_column_def *cols = KL_ARENA_ARRAY(d->run->x->arena, struct kl_column_def, v->n_cols + 1);
+    KL_TRY(cols != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
+    for (size_t i = 0; i < v->n_cols; i++) {
+        cols[i] =
+            (struct kl_column_def){.name = kl_slice_str(v->cols[i].name), .type = v->cols[i].type, .nullable = true};
+    }
+    struct kl_table_def def = {.ns = kl_slice_str(v->ns),
+        .name = kl_slice_str(v->name),
+        .type = KL_TABLE_VIEW,
+        .cols = cols,
+        .n_cols = v->n_cols,
+        .view_sql = sql,
+        .view_ns = kl_slice_str(v->view_ns)};
+    uint32_t id;
+    return kl_cat_create_view(d->catalog, &def, true, kl_clock_wall_us(), &id, err);
+}
+
+static bool may_name(const struct kl_table *v, const struct kl_table *t) {
+    return v->type == KL_TABLE_VIEW && v->id != t->id && strcasestr(v->view_sql, t->name) != NULL;
+}
+
+enum kl_rc kl__ddl_rename_in_views(
+    struct kl__ddl *d, const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
+    struct kl_cat *before = kl__writer_current()->cat;
+    for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
+        const struct kl_table *v = kl_cat_table_at(before, i);
+        struct kl_buf sql = {0};
+        enum kl_rc rc = may_name(v, t) ? kl_sql_rename_relation(before, v, t, name, &sql, err) : KL_OK;
+        if (rc == KL_OK && sql.len > 0 && !kl_slice_eq_str(kl_buf_view(&sql), v->view_sql)) {
+            rc = replace_text(d, v, kl_buf_view(&sql), err);
+        }
+        kl_buf_deinit(&sql);
+        KL_TRY(rc);
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(before); i++) { /* when all have it, since they may read each other */
+        const struct kl_table *v = kl_cat_table_at(before, i);
+        struct kl_slice ns = kl_slice_str(v->ns), own = kl_slice_str(v->name);
+        struct kl_err ignored;
+        if (may_name(v, t) && try_view(d, kl_catalog_draft(d->catalog), ns, own, &ignored) != KL_OK &&
+            try_view(d, before, ns, own, &ignored) == KL_OK) {
+            kl_fail(err, KL_E_EXEC, "View %s cannot follow the new name of %s", v->qualified.ptr, t->qualified.ptr);
+            kl_err_hint(err, "Give the table an alias in the view, and name its columns by that.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- DROP VIEW ---- */
 
 /* Views name what they read, and nothing lists them. Those depend on t that name it, could be read, and cannot now. */

@@ -53,6 +53,9 @@ size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint
 /* Every name in a FROM of a query, as written (ns may be empty), unless a WITH anywhere in it has that name. */
 typedef void kl_visit_relation(void *ctx, struct kl_slice ns, struct kl_slice name);
 enum kl_rc kl_sql_each_relation(const char *query, kl_visit_relation *visit, void *ctx, struct kl_err *err);
+/* The text of a view, in which `t` has a new name; the old one stays as its alias. `cat` has the old name. */
+enum kl_rc kl_sql_rename_relation(const struct kl_cat *cat, const struct kl_table *view, const struct kl_table *t,
+    struct kl_slice new_name, struct kl_buf *out, struct kl_err *err);
 /* category: as catcode of pg_get_keywords(). */
 void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char category), void *ctx);
 
