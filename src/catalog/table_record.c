@@ -10,9 +10,9 @@
  *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
  *       | each of the others:
  *           v id (ascending) | u8 flags (1 nullable, 2 has comment, 4 alone: the same as in the version before, nothing
- *           follows; 8 declared, 32 enum) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale | u16 dim
- *           | u8 place in the primary key | u8 default kind | [value, for LITERAL; s, for EXPR; for SEQUENCE: u8 kind
- *           | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
+ *           follows; 8 declared, 32 enum) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale
+ *           | u16 dim | u8 place in the primary key | u8 default kind | [value, for LITERAL; s, for EXPR; for SEQUENCE:
+ *           u8 kind | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
  *           | [u8 declared name | v modifier + 1, or 0] | [its enum: enum_record.c]
  *   | v indexes, each:
  *       u32 id | s name | u8 flags (1 unique, 2 constraint, 4 of a method) | u8 state | i64 created

@@ -165,7 +165,7 @@ enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__w
 /* EXPLAIN (explain.c): on the loop; with ANALYZE in the query pool. */
 enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
 enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err);
-/* The columns of one of KalamDB's own statements, and of EXPLAIN; n 0: it has none, or its plan has them (columns.c). */
+/* The columns of one of KalamDB's own statements, and of EXPLAIN; n 0: none, or its plan has them (columns.c). */
 struct kl__columns {
     const struct kl_sink_col *list;
     size_t n;
