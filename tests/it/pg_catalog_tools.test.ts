@@ -112,6 +112,15 @@ describe('beside PostgreSQL', { skip: Postgres.missing() }, () => {
   for (const command of commands) {
     test(`psql ${command}`, async () => assert.equal(await ours.psql(command), await theirs.psql(command)));
   }
+  test('psql describes a table that has a policy', async () => {
+    const make = `CREATE TABLE guarded (id INT PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+      CREATE POLICY few ON guarded FOR SELECT USING (id < 3)`;
+    await ours.psql(make);
+    const told = await ours.psql('\\dp guarded');
+    await ours.psql('\\d guarded');
+    await ours.psql('DROP TABLE guarded');
+    assert.match(told, /few \(r\):\n.*id < 3/);
+  });
   for (const [command, line] of ofTheServer) {
     test(`psql ${command}`, async () => {
       const [got, expected] = [await ours.psql(command), await theirs.psql(command)];

@@ -392,15 +392,45 @@ static bool is_json_pair(struct kl_dp *p, PgQuery__AExpr *e, bool minus) {
     return minus ? l : (l || r) && (l || kl_dp__is_open(p, e->lexpr)) && (r || kl_dp__is_open(p, e->rexpr));
 }
 
-/* @>, <@ and && of arrays. */
-static enum kl_rc compare_sets(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
-    PgQuery__Node *sides[] = {name[0] == '<' ? e->rexpr : e->lexpr, name[0] == '<' ? e->lexpr : e->rexpr};
-    for (int i = 0; i < 2; i++) {
-        kl_dp__puts(p, i ? ", " : name[0] == '&' ? "list_has_any(" : "list_has_all(");
-        KL_TRY(kl_dp__is_open(p, sides[i]) ? kl_dp__array_text(p, sides[i], kl_dp__infer_element(p, sides[!i]))
-                                           : kl_dp__expr(p, sides[i]));
+/* One of two arrays. A text of open type is read as an array like the other. */
+static enum kl_rc array_beside(struct kl_dp *p, PgQuery__Node *n, const PgQuery__Node *other) {
+    if (!kl_dp__is_open(p, n)) {
+        return kl_dp__expr(p, n);
     }
+    struct kl_type t = kl_dp__infer_element(p, other);
+    if (t.id == KL_T_NULL && other->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR && other->a_array_expr->n_elements) {
+        t = kl_dp__infer(p, other->a_array_expr->elements[0]);
+        t = t.id == KL_T_DECIMAL ? KL_TYPE(DOUBLE) : t; /* the others may have more digits */
+    }
+    return kl_dp__array_text(p, n, t);
+}
+
+/* An array beside a text of open type, which holds another. */
+static bool is_array_and_text(const struct kl_dp *p, const PgQuery__Node *array, const PgQuery__Node *text) {
+    return kl_dp__is_open(p, text) && !kl_pg__is_null(text) &&
+           (kl_dp__is_array(array) || kl_pg_is_array(kl_dp__infer(p, array)));
+}
+
+static enum kl_rc compare_arrays(struct kl_dp *p, PgQuery__AExpr *e, const char *comparison) {
+    kl_dp__puts(p, "(");
+    KL_TRY(array_beside(p, e->lexpr, e->rexpr));
+    kl_buf_printf(p->out, " %s ", comparison);
+    KL_TRY(array_beside(p, e->rexpr, e->lexpr));
     kl_dp__puts(p, ")");
+    return KL_OK;
+}
+
+/* @>, <@ and && of arrays. DuckDB's list_has_all passes over a NULL, which no array contains. */
+static enum kl_rc compare_sets(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
+    PgQuery__Node *whole = name[0] == '<' ? e->rexpr : e->lexpr, *part = name[0] == '<' ? e->lexpr : e->rexpr;
+    bool any = name[0] == '&';
+    kl_dp__puts(p, any ? "list_has_any(" : "list_transform([struct_pack(w := ");
+    KL_TRY(array_beside(p, whole, part));
+    kl_dp__puts(p, any ? ", " : ", p := ");
+    KL_TRY(array_beside(p, part, whole));
+    kl_dp__puts(p, any ? ")"
+                       : ")], lambda kl_s: CASE WHEN kl_s['w'] IS NOT NULL THEN list_has_all(kl_s['w'], kl_s['p']) AND "
+                         "list_count(kl_s['p']) = len(kl_s['p']) END)[1]");
     return KL_OK;
 }
 
@@ -410,7 +440,7 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
         return unary_op(p, e, name);
     }
     bool sets = name && (strcmp(name, "@>") == 0 || strcmp(name, "<@") == 0 || strcmp(name, "&&") == 0);
-    if (sets && (is_list(p, e->lexpr) || (name[0] == '<' && is_list(p, e->rexpr)))) {
+    if (sets && (is_list(p, e->lexpr) || is_list(p, e->rexpr))) {
         return compare_sets(p, e, name);
     }
     bool two = name && (strcmp(name, "-") == 0 || strcmp(name, "||") == 0);
@@ -424,6 +454,9 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
     if (e->lexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR && e->rexpr->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
         e->rexpr->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK && comparison) {
         return kl_dp__row_beside(p, e->lexpr->row_expr, comparison, e->rexpr->sub_link);
+    }
+    if (comparison && (is_array_and_text(p, e->lexpr, e->rexpr) || is_array_and_text(p, e->rexpr, e->lexpr))) {
+        return compare_arrays(p, e, comparison);
     }
     if (comparison && is_json_pair(p, e, false)) {
         kl_dp__puts(p, "(");
@@ -578,6 +611,24 @@ static enum kl_rc any_element(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
     return KL_OK;
 }
 
+/* x LIKE ANY (array), of an array that is not written out. One answer decides, else a NULL leaves it open. */
+static enum kl_rc any_pattern(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
+    const char *name = kl_dp__operator_name(e->name, e->n_name);
+    PgQuery__AExprKind kind = name ? kl_sql__kind_of(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
+    if (kind != PG_QUERY__A__EXPR__KIND__AEXPR_LIKE && kind != PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE) {
+        return kl_dp__no_operator(p, name, e->location);
+    }
+    const char *decides = all ? "FALSE" : "TRUE";
+    bool text = kl_dp__is_open(p, e->rexpr) || kl_dp__infer(p, e->rexpr).id == KL_T_JSON;
+    KL_TRY(kl_dp__print(p, "list_transform(list_transform([struct_pack(x := %a, p := ", e->lexpr));
+    KL_TRY(text ? kl_dp__array_text(p, e->rexpr, KL_TYPE(TEXT)) : kl_dp__expr(p, e->rexpr));
+    return kl_dp__print(p,
+        ")], lambda kl_s: list_transform(kl_s['p'], lambda kl_p: kl_s['x'] %s%s kl_p ESCAPE '\\')), lambda kl_l: "
+        "CASE WHEN list_contains(kl_l, %s) THEN %s WHEN list_count(kl_l) = len(kl_l) THEN NOT %s END)[1]",
+        is_negated(e) ? "NOT " : "", kind == PG_QUERY__A__EXPR__KIND__AEXPR_LIKE ? "LIKE" : "ILIKE", decides, decides,
+        decides);
+}
+
 /* x = ANY ('{1,2}'), without a subquery: it may stand where none can. t KL_T_NULL: the array is a list already. */
 static enum kl_rc in_array_text(struct kl_dp *p, PgQuery__AExpr *e, struct kl_type t, bool negate) {
     static const char *const parts[] = {"(CASE WHEN len(", ") = 0 THEN FALSE ELSE list_contains(", ", ",
@@ -602,8 +653,7 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
     bool all = word[1] == 'L', in = cmp && strcmp(cmp, all ? "<>" : "=") == 0;
     bool listed = e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR && e->rexpr->a_array_expr->n_elements > 0;
     if (!cmp) {
-        return listed ? any_element(p, e, all)
-                      : kl_dp__no_operator(p, kl_dp__operator_name(e->name, e->n_name), e->location);
+        return listed ? any_element(p, e, all) : any_pattern(p, e, all);
     }
     if (listed) {
         PgQuery__AArrayExpr *a = e->rexpr->a_array_expr;
