@@ -7,6 +7,7 @@
  * The password's bytes are taken as they are. Clients normalise it first (SASLprep), which changes none that is ASCII
  * or in Unicode's form NFKC. */
 #include "auth/internal.h"
+#include "base/format.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -23,6 +24,9 @@ static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
     struct kl_scram v;
     uint8_t salted[32], client_key[32];
+    if (kl_format() < KL_FORMAT_POSTGRES) { /* an older program would refuse the right password */
+        return;
+    }
     kl_random_bytes(v.salt, sizeof v.salt);
     KL_ASSERT(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v.salt, sizeof v.salt,
                   KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);

@@ -1,11 +1,12 @@
 /* Formats so far:
  *
- *   1   the first one of clusters */
+ *   1   the first one of clusters
+ *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST 1
+#define NEWEST KL_FORMAT_POSTGRES
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -8,6 +8,7 @@
 #define KL_BASE_FORMAT_H
 
 #define KL_FORMAT_FIRST 1
+#define KL_FORMAT_POSTGRES 2
 
 unsigned kl_format_newest(void); /* that this program knows */
 unsigned kl_format(void);        /* in use in this process; it rises while the server runs */

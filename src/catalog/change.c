@@ -4,6 +4,7 @@
  *
  * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "base/format.h"
 #include "base/json.h"
 #include <stdlib.h>
 
@@ -170,26 +171,45 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .next_column_id = t->next_column_id};
 }
 
+enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still writes what older programs read", what);
+    kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
+    return KL_E_UNSUPPORTED;
+}
+
+/* Refuses what a record of the first format cannot hold. */
+static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
+    const char *what = t->n_foreign_keys > 0 || t->n_children > 0 ? "A foreign key"
+                       : t->has_pk_name                           ? "A named primary key"
+                                                                  : NULL;
+    for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions; v++) {
+        for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols && what == NULL; c++) {
+            what = c->def.kind == KL_DEFAULT_SEQUENCE ? "A SERIAL or IDENTITY column"
+                   : c->declared.enum_type != NULL    ? "An enum"
+                   : c->declared.has_modifier         ? "A type with a length or precision"
+                                                      : NULL;
+        }
+    }
+    return what != NULL ? kl_catalog__need_upgrade(what, err) : KL_OK;
+}
+
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
+    KL_TRY(kl_format() < KL_FORMAT_POSTGRES ? check_first_format(spec, err) : KL_OK);
     KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
     enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
     if (rc == KL_OK) {
-        kl_catalog__store_table(c, t, kl_buf_view(&rec));
+        struct kl_catalog__key key;
+        kl_catalog__key_table(&key, t->id);
+        kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), kl_buf_view(&rec));
+        kl_catalog__cat_put_table(kl_catalog__draft(c), t); /* which takes the reference over */
     } else {
         kl_table_unref(t);
     }
     kl_buf_deinit(&rec);
     return rc;
-}
-
-void kl_catalog__store_table(struct kl_catalog *c, struct kl_table *t, struct kl_slice rec) {
-    struct kl_catalog__key key;
-    kl_catalog__key_table(&key, t->id);
-    kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), rec);
-    kl_catalog__cat_put_table(kl_catalog__draft(c), t);
 }
 
 enum kl_rc kl_catalog__default_fit(

@@ -169,8 +169,8 @@ void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns
 /* Casts a literal default to its column's type. */
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
-/* Record into the batch, table into the draft (takes the reference over). */
-void kl_catalog__store_table(struct kl_catalog *c, struct kl_table *t, struct kl_slice rec);
+/* The error for a definition that the cluster's format cannot hold (base/format.h). */
+enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err);
 
 /* The same table field by field, to be changed and stored again; borrows from it. */
 struct kl_table kl_catalog__spec(const struct kl_table *t);

@@ -25,6 +25,7 @@
  *
  * value, of the column's type: u8 0 for NULL, else u8 1 and kl_val_encode */
 #include "catalog/internal.h"
+#include "base/format.h"
 #include <stdlib.h>
 
 #define FORMAT 3
@@ -67,7 +68,9 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 /* ---- tables: out ---- */
 
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
-    bool declared = c->declared.name != KL_DECLARED_PLAIN || c->declared.has_modifier;
+    /* The first format has one name a type: JSONB is JSON there, and VARCHAR is TEXT. */
+    bool has_name = c->declared.name != KL_DECLARED_PLAIN && kl_format() >= KL_FORMAT_POSTGRES;
+    bool declared = has_name || c->declared.has_modifier;
     kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
                        (declared ? COLUMN_DECLARED : 0) | (c->declared.enum_type ? COLUMN_ENUM : 0));
     kl_buf_varint(out, c->ordinal);

@@ -1,5 +1,6 @@
 /* Passwords: policy, hashing, and what verification must refuse. */
 #include "helper.h"
+#include "base/format.h"
 
 static void check(const struct kl_password_policy *p, const char *password, const char *text) {
     struct kl_err err = {0};
@@ -107,8 +108,19 @@ static void same_work(void **state) {
     assert_true(none > real / 4); /* generous: a busy machine */
 }
 
+/* Programs of the first format refuse every password when something stands behind the hash. */
+static void verifiers_wait_for_the_upgrade(void **state) {
+    char hash[KL_PASSWORD_HASH_MAX];
+    kl_format_use(KL_FORMAT_FIRST);
+    OK(kl_password_hash(4, KL_S("x"), hash, &world.err));
+    assert_int_equal(strlen(hash), 60);
+    kl_format_use(kl_format_newest());
+    kl_scram_add(KL_S("x"), hash);
+    assert_true(kl_scram_of(kl_slice_str(hash), &(struct kl_scram){0}));
+}
+
 int main(void) {
-    const struct CMUnitTest tests[] = {
-        CASE(policy), CASE(hash_and_verify), CASE(known_hash), CASE(no_hash_no_entry), CASE(same_work)};
+    const struct CMUnitTest tests[] = {CASE(policy), CASE(hash_and_verify), CASE(known_hash), CASE(no_hash_no_entry),
+        CASE(same_work), CASE(verifiers_wait_for_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

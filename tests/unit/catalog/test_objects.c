@@ -1,6 +1,7 @@
 /* Indexes, constraints, every ALTER, views and storages: what they refuse, what they store, and that a restart brings
  * it back. */
 #include "helper.h"
+#include "base/format.h"
 
 static struct kl_slice S(const char *s) {
     return kl_slice_str(s);
@@ -458,11 +459,37 @@ static void records_of_the_first_format(void **state) {
     expect_index(0, "x", KL_INDEX_BUILDING, false);
 }
 
+/* Before CLUSTER UPGRADE nothing is written that the program before would take for damage. */
+static void new_definitions_wait_for_the_upgrade(void **state) {
+    const char *labels[] = {"sad", "glad"};
+    const struct kl_enum_change mood = {
+        .op = KL_ENUM_CREATE, .ns = S("app"), .name = S("mood"), .labels = labels, .n_labels = 2};
+    struct kl_alter serial = alter_add("n", KL_TYPE(INT)), bounded = alter_add("v", KL_TYPE(TEXT));
+    struct kl_alter jsonb = alter_add("doc", KL_TYPE(JSON));
+    serial.add.def = (struct kl_default){.kind = KL_DEFAULT_SEQUENCE, .sequence = {.step = 1, .max = 9}};
+    bounded.add.declared = (struct kl_declared){.name = KL_DECLARED_VARCHAR, .has_modifier = true, .modifier = 5};
+    jsonb.add.declared.name = KL_DECLARED_JSONB;
+    kl_format_use(KL_FORMAT_FIRST);
+    make_items();
+    assert_int_equal(alter("app", "t", &serial, NULL), KL_E_UNSUPPORTED);
+    assert_non_null(strstr(world.err.msg, "SERIAL or IDENTITY column needs CLUSTER UPGRADE"));
+    assert_int_equal(alter("app", "t", &bounded, NULL), KL_E_UNSUPPORTED);
+    assert_int_equal(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)), KL_E_UNSUPPORTED);
+    OK(alter("app", "t", &jsonb, NULL));
+    struct kl_table *t = get_table("app", "t");
+    assert_int_equal(t->cols[t->n_cols - 1].declared.name, KL_DECLARED_PLAIN);
+    kl_table_unref(t);
+    kl_format_use(kl_format_newest());
+    OK(alter("app", "t", &serial, NULL));
+    OK(alter("app", "t", &bounded, NULL));
+    OK(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)));
+}
+
 #define CASE(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(indexes_come_and_go), CASE(indexes_that_are_refused),
         CASE(long_names_are_cut), CASE(constraints_of_a_new_table), CASE(every_alter),
         CASE(a_value_keeps_what_each_type_made_of_it), CASE(words_of_conditions), CASE(views), CASE(storages),
-        CASE(records_of_the_first_format)};
+        CASE(records_of_the_first_format), CASE(new_definitions_wait_for_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
