@@ -7,6 +7,7 @@
  * the plain text succeeded is remembered as of no use, and the plain plan is kept under the text
  * itself. */
 #include "sql/stmt.h"
+#include "sql/bind/search_path.h"
 
 #define MAX_PLAIN_KEY 4096
 
@@ -256,9 +257,12 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
     return rc;
 }
 
+#define PATH_BYTES (KL_SEARCH_PATH_MAX * (1 + 64))
+#define PREFIX_BYTES (160 + PATH_BYTES)
+
 /* What a plan depends on besides the shape and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
-    size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES);
+    size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     uint64_t temporary = kl_session_temporary(ctx->session);
     buf[0] = (char)((kl_auth_passes_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
     buf[1] =
@@ -271,6 +275,14 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         kl_temporary_name(temporary, buf + 3 + n);
         n += KL_TEMPORARY_NAME_BYTES;
     }
+    struct kl_search_path path;
+    kl_sql_search_path(ctx->cat, ctx->session, &path);
+    for (size_t i = 0; i < path.n; i++) {
+        size_t len = strnlen(path.names[i], 64);
+        buf[2 + n] = '\2';
+        memcpy(buf + 3 + n, path.names[i], len);
+        n += 1 + len;
+    }
     buf[2 + n] = '\0';
     return kl_slice(buf, n + 3);
 }
@@ -278,7 +290,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err) {
     struct binding b = {.ctx = ctx, .stmt = stmt, .arena = arena, .ret = ret, .err = err};
-    char buf[160];
+    char buf[PREFIX_BYTES];
     return bind_by_shape(&b, key_prefix(ctx, buf, sizeof(buf)));
 }
 
@@ -351,7 +363,7 @@ static enum kl_rc bind_explain(struct binding *b, struct kl_slice prefix) {
 }
 
 static enum kl_rc bind_any(struct binding *b) {
-    char buf[160];
+    char buf[PREFIX_BYTES];
     switch (form_of(b->stmt)) {
     case FORM_SHAPE:
         return (b->ctx->inferred ? bind_plain : bind_by_shape)(b, key_prefix(b->ctx, buf, sizeof(buf)));

@@ -63,6 +63,22 @@ test('search_path and USE say where unqualified names are', async () => {
   assert.equal(await a.value(first), 'shop');
 });
 
+test('a name is found along the whole search_path, and made in its first schema', async () => {
+  await a.rows(`CREATE SCHEMA tenant; CREATE SCHEMA one; CREATE SCHEMA two; CREATE TYPE one.mood AS ENUM ('sad');
+    CREATE TABLE one.tree (id INT PRIMARY KEY); INSERT INTO one.tree VALUES (1);
+    CREATE TABLE two.tree (id INT PRIMARY KEY); INSERT INTO two.tree VALUES (2)`);
+  const id = 'SELECT id FROM tree';
+  assert.equal(await a.value(`SET search_path = tenant, two, one; ${id}`), '2');
+  assert.equal(await a.value(`SET search_path = tenant, nowhere, one, two; ${id}`), '1');
+  assert.deepEqual(await a.rows("SELECT current_schemas(false), 'one.tree'::regclass, 'two.tree'::regclass"),
+    [['{tenant,one,two}', 'tree', 'two.tree']]);
+  await assert.rejects(a.rows(`CREATE VIEW v AS ${id}`), /tenant.tree/);
+  await a.rows(`CREATE TABLE tree (id INT PRIMARY KEY, up INT REFERENCES tree, m mood);
+    INSERT INTO tree VALUES (3, 3, 'sad'::mood); CREATE TYPE mood AS ENUM ('glad')`);
+  assert.equal(await a.value(id), '3');
+  await a.rows('RESET search_path');
+});
+
 test('READ COMMITTED sees each commit; SERIALIZABLE fails where that would show', async () => {
   await a.rows(`BEGIN; ${add(1)}; ${counters}`);
   assert.deepEqual(await b.rows(`${add(2)}; ${counters}`), [['0'], ['1']]);

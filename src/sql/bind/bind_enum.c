@@ -7,6 +7,7 @@
  * T is the type as a constant (func/func_enum.c). What has been rewritten is no enum any more, so a second pass leaves
  * it alone. New nodes are in the arena, and share the old ones. */
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/search_path.h"
 
 #define DEPTH_MAX 16 /* of COALESCE and the like around an enum */
 
@@ -17,6 +18,13 @@ const struct kl_enum *kl_sql__enum_named(const struct kl_enum_scope *s, struct k
     if (s->ctx && s->ctx->cat) {
         e = kl_cat_enum(
             s->ctx->cat, kl_cat_resolve_namespace(s->ctx->cat, ns.len > 0 ? ns : s->ctx->session->ns), name);
+    }
+    if (!e && s->ctx && s->ctx->cat && ns.len == 0) {
+        struct kl_search_path path;
+        kl_sql_search_path(s->ctx->cat, s->ctx->session, &path);
+        for (size_t i = 0; !e && i < path.n; i++) {
+            e = kl_cat_enum(s->ctx->cat, kl_slice_str(path.names[i]), name);
+        }
     }
     for (size_t i = 0; !e && (ns.len == 0 || !s->ctx) && s->table && i < s->table->n_cols; i++) {
         const struct kl_enum *own = s->table->cols[i].declared.enum_type;

@@ -2,6 +2,7 @@
  * quotes, and are found in any. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
+#include "sql/bind/search_path.h"
 
 #define MAX_DEPTH 512 /* of names inside names */
 
@@ -38,6 +39,28 @@ static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, str
     return t || (ns.len != CUT_AT && name.len != CUT_AT) ? t : find_cut(cat, ns, name);
 }
 
+static bool has_name(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
+    struct kl_table *t;
+    return lookup(cat, ns, name) || kl_cat_enum(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
+           kl_cat_sequence(cat, ns, name, &t);
+}
+
+/* The first of the search path that has the name, else the session's. */
+static struct kl_slice along_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
+    struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
+    struct kl_search_path path;
+    kl_sql_search_path(cat, s, &path);
+    if (path.n == 0 || name.len == 0 || has_name(cat, first, name)) {
+        return first;
+    }
+    for (size_t i = 0; i < path.n; i++) {
+        if (has_name(cat, kl_slice_str(path.names[i]), name)) {
+            return kl_slice_str(path.names[i]);
+        }
+    }
+    return first;
+}
+
 struct kl_slice kl_sql_namespace_of(
     const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns, struct kl_slice name) {
     uint64_t own = kl_session_temporary(s);
@@ -52,7 +75,7 @@ struct kl_slice kl_sql_namespace_of(
             return kl_slice_str(temporary->name);
         }
     }
-    ns = kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : s->ns);
+    ns = ns.len > 0 ? kl_cat_resolve_namespace(cat, ns) : along_path(cat, s, name);
     uint64_t number = kl_temporary_number(ns);
     return number != 0 && number != own ? KL_S("pg_temp") : ns; /* no namespace has that name */
 }

@@ -60,7 +60,14 @@ static enum kl_rc take_rules(struct kl_parser *p, struct kl_key_rules *r) {
 /* A key tells which values the parent has, and holds back its deletions: it takes the right to alter the parent. */
 enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def) {
     struct kl_table_name name;
+    struct kl_parser ahead = *p;
+    kl_sql__advance(&ahead);
     KL_TRY(kl_sql__take_table(p, &name));
+    const struct kl_table_def *made = p->plan->kind == KL_PLAN_CREATE_TABLE ? p->plan->create : NULL;
+    if (made != NULL && ahead.tok.punct != '.' && kl_name_same(made->name, name.name) &&
+        kl_name_same(made->ns, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns))) {
+        name.ns = made->ns; /* the new table hides one further along the search path */
+    }
     const struct kl_table *parent = kl_cat_table(p->ctx->cat, name.ns, name.name);
     KL_TRY(parent && parent->type != KL_TABLE_SYSTEM ? kl_sql__may_alter(p, parent) : KL_OK);
     def->parent_ns = name.ns;

@@ -447,6 +447,8 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     temporary = kl_temporary_number(name.ns) != 0;
     clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
     cols->table = name.name;
+    p->plan->create->ns = name.ns; /* for a foreign key to itself */
+    p->plan->create->name = name.name;
     KL_TRY(is_table_as(*p) ? create_as(p, &name, &clauses) : create_columns(p, &name, cols, &clauses));
     if (temporary ? clauses.type != KL_TABLE_USER : clauses.has_on_commit) {
         return kl_sql__bad_table(

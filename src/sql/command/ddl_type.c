@@ -19,7 +19,7 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
     KL_TRY(x ? kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err) : kl_sql__no_room(p->err));
     kl_sql__start_plan(p, kind);
     p->plan->if_exists = op == KL_ENUM_DROP && kl_sql__take(p, "if exists");
-    KL_TRY(kl_sql__take_table(p, &name));
+    KL_TRY(op == KL_ENUM_CREATE ? kl_sql__take_new_table(p, &name) : kl_sql__take_table(p, &name));
     KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
     *x = (struct kl_enum_change){.op = op, .ns = name.ns, .name = name.name};
     p->plan->enum_change = x;

@@ -1,5 +1,6 @@
 /* CREATE VIEW, DROP VIEW. A view is the text of a SELECT, found again by name and run with the
  * rights and rows of the user who queries it; binding it here says whether it means something now. */
+#include "sql/bind/search_path.h"
 #include "sql/command/parse.h"
 
 /* WITH (security_invoker = true): so they always are. */
@@ -36,6 +37,21 @@ static enum kl_rc check_name(struct kl_parser *p, const struct kl_table_name *na
     return rc;
 }
 
+/* A view finds names in one namespace when it is read, so those further along the search path are not found now. */
+static enum kl_rc take_view_query(struct kl_parser *p, struct kl_slice *ret) {
+    const struct kl_sql_ctx *outside = p->ctx;
+    struct kl_session session = *outside->session;
+    struct kl_sql_ctx ctx = *outside;
+    struct kl_search_path path;
+    kl_sql_search_path(ctx.cat, &session, &path);
+    session.in_view = path.n > 0;
+    ctx.session = &session;
+    p->ctx = &ctx;
+    enum kl_rc rc = kl_sql__take_query(p, NULL, ret);
+    p->ctx = outside;
+    return rc;
+}
+
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     struct kl_table_name name;
     struct kl_slice text;
@@ -53,7 +69,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     KL_TRY(options(p));
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
-    KL_TRY(kl_sql__take_query(p, NULL, &text));
+    KL_TRY(take_view_query(p, &text));
     if (p->plan->query->kind == KL_PLAN_DUCK && p->plan->query->duck->n_files > 0) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "a view cannot read files: CREATE TABLE .. AS keeps what is in them");
     }

@@ -137,7 +137,7 @@ enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p) {
     KL_TRY(kl_sql__take_backup_location(p));
     KL_TRY(take_moment(p));
     if (kl_sql__take(p, "into")) {
-        KL_TRY(kl_sql__take_table(p, &into));
+        KL_TRY(kl_sql__take_new_table(p, &into));
     }
     r->ns = from.ns;
     r->name = from.name;

@@ -2,6 +2,7 @@
  * that nothing has is an error, and an OID that nothing has gives NULL. */
 #include "engine/jobs/connections.h"
 #include "engine/system/pg_catalog/internal.h"
+#include "sql/bind/search_path.h"
 
 static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
 
@@ -223,6 +224,12 @@ enum kl_rc kl__pg_call_current_schemas(struct kl__pg_call *f) {
     if (current != NULL) {
         kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
         kl_json_str(&f->out, kl_slice_str(current));
+    }
+    struct kl_search_path path;
+    kl_sql_search_path(f->c->cat, f->c->session, &path);
+    for (size_t i = 0; i < path.n; i++) {
+        kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
+        kl_json_str(&f->out, kl_slice_str(kl_cat_schema_name(f->c->cat, path.names[i])));
     }
     kl_buf_putc(&f->out, ']');
     return KL_OK;

@@ -9,6 +9,7 @@
  * So OIDs need no storage, and are the same after a restart and on every server of a cluster. An object whose OID is
  * taken gets the next free one. */
 #include "engine/system/pg_catalog/internal.h"
+#include "sql/bind/search_path.h"
 
 #include <xxhash.h>
 
@@ -70,7 +71,15 @@ const struct kl__pg_object *kl__pg_by_name(
     }
     const struct kl__pg_object *o = c->temporary != NULL ? in_schema(c, kind, c->temporary, name) : NULL;
     o = o != NULL ? o : in_schema(c, kind, schema_of(c, "pg_catalog"), name);
-    return o != NULL ? o : in_schema(c, kind, schema_of(c, kl__pg_current_schema(c)), name);
+    o = o != NULL ? o : in_schema(c, kind, schema_of(c, kl__pg_current_schema(c)), name);
+    if (o == NULL) {
+        struct kl_search_path path;
+        kl_sql_search_path(c->cat, c->session, &path);
+        for (size_t i = 0; o == NULL && i < path.n; i++) {
+            o = in_schema(c, kind, schema_of(c, kl_cat_schema_name(c->cat, path.names[i])), name);
+        }
+    }
+    return o;
 }
 
 bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_object *o) {

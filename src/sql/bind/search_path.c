@@ -1,0 +1,39 @@
+/* search_path is read from the connection's settings, which travel with a statement to the server that runs it. */
+#include "sql/bind/search_path.h"
+#include "sql/bind/bind.h"
+#include "sql/settings/settings.h"
+
+static void add(const struct kl_cat *cat, struct kl_slice first, struct kl_slice name, struct kl_search_path *path) {
+    const struct kl_namespace *ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, name));
+    if (ns == NULL || kl_slice_eq_str(first, ns->name) || kl_temporary_number(kl_slice_str(ns->name)) != 0) {
+        return;
+    }
+    for (size_t i = 0; i < path->n; i++) {
+        if (path->names[i] == ns->name) {
+            return;
+        }
+    }
+    path->names[path->n++] = ns->name;
+}
+
+void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret) {
+    ret->n = 0;
+    if (s->connection == NULL || s->in_view) {
+        return;
+    }
+    struct kl_arena arena;
+    struct kl_slice text;
+    kl_arena_init(&arena, 1 << 20); /* no setting is long enough to fill it */
+    if (kl_settings_get(s->connection->settings, KL_S("search_path"), &arena, &text, NULL) == KL_OK) {
+        struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
+        struct kl_lexer scan;
+        struct kl_tok t;
+        kl_sql__scan_init(&scan, text);
+        for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && ret->n < KL_SEARCH_PATH_MAX; kl_sql__scan(&scan, &t)) {
+            if (t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT) {
+                add(cat, first, kl_sql__name(&t, &arena), ret);
+            }
+        }
+    }
+    kl_arena_deinit(&arena);
+}
