@@ -50,6 +50,11 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
     if (password.len < p->min_len) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Password is too short (minimum %u characters)", p->min_len);
     }
+    if (kl_slice_starts_with(password, KL_S("SCRAM-SHA-256$"))) { /* what psql's \password sends */
+        kl_fail(err, KL_E_INVALID_INPUT, "Password is hashed already");
+        kl_err_hint(err, "Give the password itself: ALTER USER alice WITH PASSWORD '..'.");
+        return KL_E_INVALID_INPUT;
+    }
     if (password.len > max) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Password is too long (maximum %u bytes)", max);
     }

@@ -24,6 +24,7 @@ static void policy(void **state) {
     check(&p, "tr0ub4do", NULL);
     check(&p, p72, NULL);
     check(&p, p73, "Password is too long (maximum 72 bytes)");
+    check(&p, "SCRAM-SHA-256$4096:c2FsdA==$a2V5:a2V5", "Password is hashed already");
     check(&p, "password", "Password is too common");
     check(&p, "PassWord", "Password is too common");
     check(&p, "12345678", "Password is too common");
