@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach, test } from 'node:test';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { ENDLESS, Wire, brief, run, sync } from './lib/wire.js';
+import { ENDLESS, Wire, brief, fieldsOf, query, run, sync } from './lib/wire.js';
 
 const add = (id: number, by = 1) => `UPDATE counters SET n = n + ${by} WHERE id = ${id}`;
 const counters = 'SELECT n FROM counters ORDER BY id';
@@ -77,6 +77,18 @@ test('a name is found along the whole search_path, and made in its first schema'
     INSERT INTO tree VALUES (3, 3, 'sad'::mood); CREATE TYPE mood AS ENUM ('glad')`);
   assert.equal(await a.value(id), '3');
   await a.rows('RESET search_path');
+});
+
+test('what tutorials write and is not here is refused with what takes its place', async () => {
+  const hints: [string, RegExp][] = [
+    ['CREATE ROLE carol', /CREATE USER/], ['DO $$ BEGIN END $$', /one by one/],
+    ['CREATE INDEX ON notes (lower(body))', /in a column/], ['CREATE TABLE t (took INTERVAL)', /seconds/],
+    ['CREATE TABLE t (words TSVECTOR)', /USING text/], ['ALTER TABLE notes OWNER TO admin', /leave it out/],
+  ];
+  for (const [sql, hint] of hints) {
+    a.send(query(sql));
+    assert.match(fieldsOf((await a.until()).find((m) => m.letter === 'E')!).H, hint);
+  }
 });
 
 test('READ COMMITTED sees each commit; SERIALIZABLE fails where that would show', async () => {

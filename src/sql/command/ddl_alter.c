@@ -419,7 +419,8 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
     for (size_t i = 0; i < KL_LEN(known); i++) {
         struct kl_parser look = *p;
         if (kl_sql__take(&look, known[i].words)) {
-            return kl_sql__refuse_here(p, known[i].what, NULL);
+            bool owner = kl_sql__at_word(p, "owner");
+            return kl_sql__refuse_here(p, known[i].what, owner ? "Tables have no owner: leave it out." : NULL);
         }
     }
     return kl_sql__syntax_error(p);

@@ -131,6 +131,11 @@ enum kl_rc kl_sql__take_type(
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
     if (rc == KL_OK && ret->id == KL_T_INTERVAL) {
         rc = kl_fail(p->err, KL_E_INVALID_SQL, "Unsupported data type: INTERVAL is no type for a column");
+        kl_err_hint(p->err, "Keep seconds in a BIGINT, and read them as seconds * INTERVAL '1 second'.");
+    } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "tsvector")) {
+        kl_err_hint(p->err, "Search the text itself with @@. CREATE INDEX .. USING text (body) serves that.");
+    } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "money")) {
+        kl_err_hint(p->err, "NUMERIC(19,2) holds the same values.");
     }
     if (rc != KL_OK) {
         if (p->err) {
@@ -363,7 +368,8 @@ static enum kl_rc constraint(
     } else if (kl_sql__at_word(p, "generated")) {
         nulls->not_null = true;
         enum kl_rc rc = kl_sql__take_identity(p, c->def.type, &c->def.def);
-        return rc == KL_E_DECLINED ? refuse(p, "a generated column") : rc;
+        return rc == KL_E_DECLINED ? kl_sql__refuse_here(p, "a generated column", "Compute it in a view or the query.")
+                                   : rc;
     } else if (kl_sql__take(p, "unique")) {
         if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
             return refuse(p, "UNIQUE NULLS NOT DISTINCT");

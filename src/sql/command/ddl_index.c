@@ -83,18 +83,23 @@ static void take_operator_class(struct kl_parser *p) {
     }
 }
 
+static enum kl_rc refuse_expression(struct kl_parser *p) {
+    return kl_sql__refuse_here(p, "an index on an expression",
+        "Keep the value in a column and index that. A CHECK holds it true: CHECK (email = lower(email)).");
+}
+
 static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, bool *ret_down) {
     struct kl_slice name;
     int at = kl_sql__here(p);
     struct kl_parser before = *p;
     if (p->tok.punct == '(') {
-        return LATER(p, "an index on an expression");
+        return refuse_expression(p);
     }
     KL_TRY(kl_sql__take_name(p, &name));
     if (p->tok.punct == '(') {
         p->scan = before.scan;
         p->tok = before.tok;
-        return LATER(p, "an index on an expression");
+        return refuse_expression(p);
     }
     if (kl_sql__at_word(p, "collate")) {
         return LATER(p, "COLLATE in an index");

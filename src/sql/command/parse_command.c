@@ -101,7 +101,9 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
     static const char rights[] = "Rights come from an account's role, and from CREATE POLICY: leave it out.",
                       database[] = "A namespace takes its place: CREATE NAMESPACE. For `prisma migrate dev`, set "
                                    "shadowDatabaseUrl to a second server.",
-                      feed[] = "Every table can be followed by a live query as it is: leave it out.";
+                      feed[] = "Every table can be followed by a live query as it is: leave it out.",
+                      account[] = "Accounts are users: CREATE USER, ALTER USER, DROP USER.",
+                      none[] = "There are none here: leave it out.";
     static const struct {
         const char *name, *hint;
     } instead[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
@@ -109,7 +111,11 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
         {"CREATE FUNCTION", "In a policy, write the function's subquery in its place: it reads past the policies of "
                             "its tables. Several statements go into a transaction."},
         {"CREATE TRIGGER", "A topic hands each change to a worker of yours, after its commit: CREATE TOPIC."},
-        {"GRANT", rights}, {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}};
+        {"GRANT", rights}, {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed},
+        {"CREATE ROLE", account}, {"ALTER ROLE", account}, {"DROP ROLE", account}, {"DROP FUNCTION", none},
+        {"DROP TRIGGER", none}, {"CREATE DOMAIN", "Give each column the type, and a CHECK."},
+        {"MERGE", "Write INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."},
+        {"DO", "Send its statements one by one. Most definitions take IF NOT EXISTS or IF EXISTS."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(instead); i++) {
         if (strcmp(name, instead[i].name) == 0) {
