@@ -226,7 +226,7 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
     }
     for (size_t i = 0; i < to->n_cols; i++) {
         if (kl_pg_field_of(to->cols[i].type).oid != kl_pg_field_of(from->cols[i].type).oid) {
-            return kl_wire__fail(s, "0A000", "cached plan must not change result type");
+            return kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
         }
         if (from->binary != NULL && from->binary[i]) {
             return kl_wire__fail(s, "0A000", "a portal that was bound with binary columns is read by Execute");

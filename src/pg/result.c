@@ -82,7 +82,8 @@ static bool says_more_than_tag(const char *tag, struct kl_slice message) {
     }
     for (size_t i = 0; i < KL_LEN(definitions); i++) {
         if (kl_slice_eq_str(verb, definitions[i])) {
-            return contains(message, " exist") || contains(message, "skip") || contains(message, "Notice");
+            return contains(message, " already exists") || contains(message, " does not exist") ||
+                   contains(message, " (skipped)") || contains(message, " Notice: ");
         }
     }
     return true;

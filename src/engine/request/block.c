@@ -53,6 +53,10 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
                                                        : kl_plan_kind_name(p->kind);
         return kl_fail(r->err, KL_E_EXEC, "cannot execute %s in a read-only transaction", verb);
     }
+    if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) &&
+        kl__row_locking(s) != KL__LOCKS_NONE) {
+        return kl_fail(r->err, KL_E_EXEC, "cannot execute SELECT FOR UPDATE in a read-only transaction");
+    }
     if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
         return KL_OK;
     }

@@ -13,7 +13,8 @@ static bool is_one_of(struct kl_slice word, const char *const *list, size_t n) {
 
 static void put_word(struct kl_slice word, struct kl_buf *out) {
     static const char *const spellings[][2] = {{"abort", "ROLLBACK"}, {"desc", "DESCRIBE"}, {"end", "COMMIT"},
-        {"namespace", "SCHEMA"}, {"start", "START TRANSACTION"}, {"truncate", "TRUNCATE TABLE"}, {"user", "ROLE"}};
+        {"lock", "LOCK TABLE"}, {"namespace", "SCHEMA"}, {"start", "START TRANSACTION"}, {"truncate", "TRUNCATE TABLE"},
+        {"user", "ROLE"}};
     for (size_t i = 0; i < KL_LEN(spellings); i++) {
         if (kl_slice_ieq_str(word, spellings[i][0])) {
             kl_buf_puts(out, spellings[i][1]);

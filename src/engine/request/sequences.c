@@ -57,7 +57,7 @@ static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const stru
     struct kl__held_counters *held = &r->counters;
     struct kl_batch *own = NULL;
     KL_TRY(may_move(c->session, t, err));
-    if (r->open != NULL && r->open->read_only) {
+    if (r->x->block.read_only || (r->open != NULL && r->open->read_only)) {
         return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
             c->op == KL_SETVAL ? "setval()" : "nextval()");
     }
