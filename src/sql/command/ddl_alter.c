@@ -129,14 +129,11 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
     if (a->add.pk_pos > 0) {
         return kl_sql__unavailable(p->err, "ADD COLUMN ... PRIMARY KEY");
     }
-    if (c.references.n_cols > 0) {
-        return kl_sql__unavailable(p->err, "ADD COLUMN ... REFERENCES");
-    }
-    if (c.unique || c.n_checks > 0) {
-        enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-            "ADD COLUMN IF NOT EXISTS with %s is not available in this version", c.unique ? "UNIQUE" : "CHECK");
-        kl_err_hint(p->err, "Add the column, then ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified),
-            c.unique ? "UNIQUE" : "CHECK");
+    if (c.unique || c.n_checks > 0 || c.references.n_cols > 0) {
+        const char *what = c.unique ? "UNIQUE" : c.n_checks > 0 ? "CHECK" : "FOREIGN KEY";
+        enum kl_rc rc = kl_fail_at(
+            p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN IF NOT EXISTS with %s is not available in this version", what);
+        kl_err_hint(p->err, "Add the column, then ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), what);
         return rc;
     }
     KL_TRY(kl_name_check("column", a->add.name, p->err));

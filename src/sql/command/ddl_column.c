@@ -325,12 +325,12 @@ struct nulls {
     bool not_null, null;
 };
 
-static enum kl_rc column_default(struct kl_parser *p, struct kl_column_def *c) {
+static enum kl_rc refuse_second_default(struct kl_parser *p, const struct kl_column_def *c) {
     if (c->def.kind != KL_DEFAULT_NONE) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p),
             "multiple default values specified for column \"%.*s\"", KL_FMT(c->name));
     }
-    return kl_sql__take_default(p, c->name, c->type, &c->def);
+    return KL_OK;
 }
 
 static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, struct kl_slice label) {
@@ -361,12 +361,14 @@ static enum kl_rc constraint(
         c->pk_name = label;
         return kl_sql__constraint_tail(p);
     } else if (kl_sql__take(p, "default")) {
-        return column_default(p, &c->def);
+        KL_TRY(refuse_second_default(p, &c->def));
+        return kl_sql__take_default(p, c->def.name, c->def.type, &c->def.def);
     } else if (take_auto_increment(p)) {
         nulls->not_null = true;
         return column_auto_increment(p, &c->def);
     } else if (kl_sql__at_word(p, "generated")) {
         nulls->not_null = true;
+        KL_TRY(refuse_second_default(p, &c->def));
         enum kl_rc rc = kl_sql__take_identity(p, c->def.type, &c->def.def);
         return rc == KL_E_DECLINED ? kl_sql__refuse_here(p, "a generated column", "Compute it in a view or the query.")
                                    : rc;

@@ -155,6 +155,7 @@ static void create_refusals(void **state) {
     FAILS("CREATE TABLE app.t (a INT DEFAULT SNOWFLAKE_ID())", KL_E_TYPE, "needs a BIGINT");
     FAILS("CREATE TABLE app.t (a INT DEFAULT SNOWFLAKE_ID())", KL_E_TYPE, "needs a BIGINT");
     FAILS("CREATE TABLE app.t (a INT DEFAULT 1 DEFAULT 2)", KL_E_INVALID_SQL, "multiple default values");
+    FAILS("CREATE TABLE app.t (a INT DEFAULT 1 GENERATED ALWAYS AS IDENTITY)", KL_E_INVALID_SQL, "multiple default");
     FAILS("CREATE TABLE app.t (a INT NULL NOT NULL)", KL_E_INVALID_SQL, "conflicting NULL/NOT NULL");
     FAILS("CREATE TABLE app.t (a INT[])", KL_E_UNSUPPORTED, "array");
     FAILS("CREATE TABLE app.t (a INTERVAL)", KL_E_INVALID_SQL, "Unsupported data type");
