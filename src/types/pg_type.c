@@ -26,9 +26,9 @@ uint8_t kl_pg_type_id(struct kl_type t) {
 }
 
 uint8_t kl_pg_type_named(struct kl_slice name) {
-    for (uint8_t pg = 1; pg < KL_PG_LIMIT; pg++) {
+    for (unsigned pg = 1; pg < KL_PG_LIMIT; pg++) {
         if (kl_slice_eq_str(name, kl_pg_types[pg].name)) {
-            return pg;
+            return (uint8_t)pg;
         }
     }
     return KL_PG_DEFAULT;

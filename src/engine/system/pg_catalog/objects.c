@@ -156,7 +156,7 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
     uint32_t function_oid = OID_FIRST_FUNCTION;
     add_codecs(c, "array_", 2277, function_oid);
     add_codecs(c, "enum_", 3500, function_oid += 4);
-    for (uint8_t i = 1; i < KL_PG_LIMIT; i++) {
+    for (uint8_t i = 1; i < (uint8_t)KL_PG_LIMIT; i++) {
         const struct kl_pg_type *t = &kl_pg_types[i];
         struct kl__pg_object *o = ADD(c, TYPE, .oid = t->oid, .letter = strchr("PX", t->category) ? 'p' : 'b',
             .name = t->name, .schema = schema_of(c, "pg_catalog"), .builtin = i);
