@@ -89,7 +89,7 @@ static uint16_t other_leader(const struct kl_net *n) {
     return leader != NULL && leader != &s.members[0] && kl_cluster_is_heard(leader) ? leader->node : 0;
 }
 
-/* What the session holds and wants; without a request, what it held last. */
+/* Sends the locks that the session holds and the one that it wants. Without a request, renews the last claim. */
 static void send_claim(struct kl_net__pg_locks *k) {
     const struct kl_net *n = k->c->loop->net;
     const struct kl_pg_locking *r = k->request;

@@ -1,4 +1,4 @@
-/* Who may come in by PostgreSQL's door. The server has to choose how it asks before it has seen a password:
+/* Logins on PostgreSQL's door. The server has to choose how it asks before it has seen a password:
  *
  *     the user name `token`              in clear: the password is a token, and the session is that token's user
  *     an account without a verifier      in clear: its password, from which the verifier is made then, or its token

@@ -186,7 +186,7 @@ void kl_net__pg_relay_stop(struct kl_net__pg *c) {
 
 /* ---- at the session's server ---- */
 
-/* What a transaction has done is nowhere before its COMMIT. */
+/* The leader has not answered. A transaction without its COMMIT has written nothing, so its outcome is known. */
 static void explain_silence(struct kl_pg_request *r, const struct kl_err *problem) {
     struct kl_exec *x = &r->x;
     bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);

@@ -1,5 +1,4 @@
-/* Who runs a statement: the session itself, if it is in the table below, else the engine. And how its result goes to
- * the client. */
+/* Runs a statement and sends its result. The session itself runs those in the table below, the engine all others. */
 #include "pg/internal.h"
 
 #include <stdio.h>

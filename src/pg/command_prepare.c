@@ -26,7 +26,7 @@ static enum kl_rc take_list(struct kl_wire__words *w, const char *before, const 
     return out->failed ? kl_wire__no_memory(w->s) : KL_OK;
 }
 
-/* What went wrong in a helper has no place in the client's text. */
+/* Clears the error's position, which is in the session's own query and not in the client's text. */
 static bool helper_failed(struct kl_pg *s) {
     kl_wire__err(s)->position = 0;
     return s->rc != KL_OK;
@@ -65,7 +65,7 @@ static void take_types(struct kl_pg *s) {
 }
 
 static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *types) {
-    static const char *const verbs[] = {"select", "insert", "update", "delete", "with", "values", "table", "("};
+    static const char *const verbs[] = {"insert", "update", "delete"};
     struct kl_pg *s = w->s;
     struct kl_slice name;
     KL_TRY(kl_wire__take_name(w, &p->arena, &name));
@@ -73,7 +73,7 @@ static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal 
         return kl_wire__fail(s, "0A000", "prepared transactions are not supported");
     }
     KL_TRY(kl_wire__take_sign(w, '(') ? take_list(w, "CAST(NULL AS ", ")", types) : KL_OK);
-    bool has_as = kl_wire__take(w, "as"), can = false;
+    bool has_as = kl_wire__take(w, "as"), can = has_as && kl_wire__is_query(w);
     for (size_t i = 0; i < KL_LEN(verbs) && has_as; i++) {
         can = can || kl_slice_ieq_str(w->tok.text, verbs[i]);
     }

@@ -43,12 +43,7 @@ static void put_identifier(struct kl_slice name, struct kl_buf *out) {
         char c = name.ptr[i];
         plain = plain && ((c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_');
     }
-    kl_buf_puts(out, plain ? "" : "\"");
-    for (size_t i = 0; i < name.len; i++) {
-        kl_buf_append(out, "\"", name.ptr[i] == '"');
-        kl_buf_putc(out, name.ptr[i]);
-    }
-    kl_buf_puts(out, plain ? "" : "\"");
+    (plain ? kl_buf_slice : kl_wire__put_name)(out, name);
 }
 
 /* A number, a word or a string. */

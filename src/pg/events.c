@@ -150,7 +150,7 @@ void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     }
 }
 
-/* What is wrong with the query is said before its columns. */
+/* Waits for the first message, so that an error of the query is sent before its RowDescription. */
 static void await_first(struct kl_pg *s) {
     if (!take_rows(s, s->live)) {
         kl_wire__then(s, await_first);

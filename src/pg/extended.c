@@ -59,7 +59,7 @@ void kl_wire__parse(struct kl_pg *s, struct kl_reader *body) {
 
 /* ---- Bind ---- */
 
-/* None for text, one for all, or one for each. */
+/* The format codes of a Bind: none (all values are text), one for all values, or one for each. */
 struct formats {
     struct kl_slice codes;
     size_t n;

@@ -1,4 +1,4 @@
-/* What the server says, and the fields of what it is told. A message is a letter, its length with the length's own four
+/* Writes the server's messages, reads the client's. A message is a letter, its length with the length's own four
  * bytes, and its body; integers are big-endian, strings end with a NUL. */
 #include "pg/internal.h"
 

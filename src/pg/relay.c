@@ -30,7 +30,7 @@ enum {
     DESCRIBES = 64
 };
 
-/* What is read is copied into the arena. Without room there, the reader has failed. */
+/* A reader that copies texts and arrays into the arena, and fails when that is full. */
 struct source {
     struct kl_reader r;
     struct kl_arena *arena;
@@ -331,7 +331,7 @@ static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
     return err->rc = rc < KL_E_COUNT_ ? (enum kl_rc)rc : KL_E_INTERNAL;
 }
 
-/* They are sent by their lengths. */
+/* Checks the lengths of the DataRow messages: the session trusts them when it sends the rows. */
 static bool are_messages(struct kl_slice rows) {
     struct kl_reader r;
     for (kl_reader_init(&r, rows); !r.failed && r.ptr != r.end;) {

@@ -1,4 +1,4 @@
-/* What a write does with the counters of its SERIAL and identity columns (shard/sequence.h). */
+/* The counters of SERIAL and identity columns during a write (shard/sequence.h). */
 #include "engine/dml/dml.h"
 #include "engine/shard/sequence.h"
 

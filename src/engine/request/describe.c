@@ -18,7 +18,7 @@ static enum kl_rc fail_memory(struct kl_err *err) {
 
 /* ---- parameters ---- */
 
-/* Whoever `EXECUTE AS USER $1` will name, the statement inside has the same columns. */
+/* The statement inside `EXECUTE AS USER $1` has the same columns for every user. */
 static void unwrap(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice user, inner;
     const struct kl_params params = {s->part->params, s->part->n_params};

@@ -41,7 +41,7 @@ static enum kl_rc find_last(
     return KL_E_EXEC;
 }
 
-/* Whom policies bind could use up or repeat the ids of everybody. */
+/* A caller under policies may not move a counter: it could use up or repeat the ids of all users. */
 static enum kl_rc may_move(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
     if (kl_auth_is_guarded(s, t)) {
         return kl_fail(

@@ -32,7 +32,7 @@ void kl__locks_free(struct kl__locks *l) {
 
 /* ---- with the mutex held ---- */
 
-/* NULL: the lock is free, or as good as free. */
+/* NULL: the lock is free, or its holder has been idle for KL__LOCK_IDLE_MS. */
 static struct kl__locker *holder_of(const struct kl__locks *l, uint64_t id) {
     struct kl__locker *holder = id != 0 ? kl_map_get(&l->holders, kl_slice(&id, sizeof(id))) : NULL;
     int64_t idle_since_ns = holder != NULL ? holder->idle_since_ns : 0;

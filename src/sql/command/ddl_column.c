@@ -42,7 +42,7 @@ static bool is_one_of(struct kl_slice word, const char *const *names) {
     return *names != NULL;
 }
 
-/* What the words of a type say beyond it. `look` is at the first. */
+/* Reads a type's declared name and its length or precision. `look` is at the type's first word. */
 static enum kl_rc take_declared(struct kl_parser look, const char *end, struct kl_type type, struct kl_declared *d) {
     static const char *const varying[] = {"varchar", "nvarchar", "varying", NULL};
     static const char *const fixed[] = {"char", "character", "nchar", NULL};

@@ -186,7 +186,7 @@ enum kl_rc kl_sql__alter_identity(
 void kl_sql__without_sequence(struct kl_parser *p, struct kl_column_def *c);
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
 
-/* ---- parse_idle.c: statements of PostgreSQL that have little or nothing to do here ---- */
+/* ---- parse_maintenance.c: statements of PostgreSQL that have little or nothing to do here ---- */
 enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p);
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p);
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p);

@@ -1,5 +1,5 @@
-/* What expressions over enums become (bind/bind_enum.c). The second argument is the type as a text: its name, then its
- * labels, each behind one character that tells its length. */
+/* Functions that enum expressions bind to (bind/bind_enum.c). The second argument is the type as a text: its name,
+ * then its labels, each behind one character that tells its length. */
 #include "sql/func/family.h"
 
 /* False: there are no more, or the text is none of ours. */

@@ -1,4 +1,4 @@
-/* What tools send to look after a PostgreSQL, and what has little or nothing to do here. Each answers why. */
+/* VACUUM, ANALYZE, CREATE EXTENSION, LOCK and storage parameters. Most have no effect here, and a notice says why. */
 #include "sql/command/parse.h"
 
 static enum kl_rc do_nothing(struct kl_parser *p, const char *statement, const char *why) {
