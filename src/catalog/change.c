@@ -31,6 +31,7 @@ enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, i
     if (kl_cat_namespace(kl_catalog__base(c), name)) {
         return kl_fail(err, KL_E_EXISTS, "Already exists: Namespace '%.*s' already exists", KL_FMT(name));
     }
+    KL_TRY(kl_catalog__check_spelling(name, err));
     kl_catalog__store_namespace(c, kl_catalog__ns_new(name, KL_SLICE_NONE, now_us, 0));
     return KL_OK;
 }
@@ -171,12 +172,6 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .next_column_id = t->next_column_id};
 }
 
-enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err) {
-    kl_fail(err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still writes what older programs read", what);
-    kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
-    return KL_E_UNSUPPORTED;
-}
-
 /* Refuses what a record of the first format cannot hold. */
 static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
     const char *what = t->n_foreign_keys > 0 || t->n_children > 0 ? "A foreign key"
@@ -190,7 +185,7 @@ static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *er
                                                       : NULL;
         }
     }
-    return what != NULL ? kl_catalog__need_upgrade(what, err) : KL_OK;
+    return what != NULL ? kl_catalog__need_upgrade(what, err) : kl_catalog__check_spelling(kl_slice_str(t->name), err);
 }
 
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {

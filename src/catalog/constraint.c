@@ -165,6 +165,7 @@ static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, 
         return x->name ? KL_OK : kl_catalog__too_large(err);
     }
     KL_TRY(kl_name_check("index", def->name, err));
+    KL_TRY(kl_catalog__check_spelling(def->name, err));
     if (kl_catalog__name_taken(cat, spec, kl_slice_str(spec->ns), def->name) ||
         (def->constraint && check_named(spec, def->name))) {
         return kl_fail(err, KL_E_EXISTS, "Already exists: relation \"%.*s\" already exists", KL_FMT(def->name));

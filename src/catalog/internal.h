@@ -171,6 +171,8 @@ enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
 /* The error for a definition that the cluster's format cannot hold (base/format.h). */
 enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err);
+/* Programs of the first format look for names in lower case only, so that format takes no others. */
+enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err);
 
 /* The same table field by field, to be changed and stored again; borrows from it. */
 struct kl_table kl_catalog__spec(const struct kl_table *t);

@@ -1,6 +1,7 @@
 /* Names: which ones namespaces, tables and columns may have. The texts are read by clients. Any
  * thread. */
 #include "catalog/internal.h"
+#include "base/format.h"
 
 static const char *const reserved_namespaces[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql",
     "admin", "internal", "information_schema", "pg_catalog", "datafusion", "pg_temp"};
@@ -93,6 +94,21 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     KL_TRY(check_characters(name, err));
     if (strcmp(what, "namespace") == 0 && listed(reserved_namespaces, KL_LEN(reserved_namespaces), name)) {
         return kl_fail(err, KL_E_INVALID_SQL, "Namespace '%.*s' is reserved and cannot be used", KL_FMT(name));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still writes what older programs read", what);
+    kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
+    return KL_E_UNSUPPORTED;
+}
+
+enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err) {
+    for (size_t i = 0; i < name.len && kl_format() < KL_FORMAT_POSTGRES; i++) {
+        if (name.ptr[i] >= 'A' && name.ptr[i] <= 'Z') {
+            return kl_catalog__need_upgrade("A quoted name with capital letters", err);
+        }
     }
     return KL_OK;
 }

@@ -88,6 +88,7 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
 enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *options, int64_t now_us, uint32_t *ret_id, struct kl_err *err) {
     KL_TRY(kl_name_check("topic", name, err));
+    KL_TRY(kl_catalog__check_spelling(name, err));
     KL_TRY(kl_catalog__check_namespace(c, ns, name, err));
     const struct kl_cat *base = kl_catalog__base(c);
     if (kl_cat_topic(base, ns, name)) {

@@ -475,6 +475,8 @@ static void new_definitions_wait_for_the_upgrade(void **state) {
     assert_non_null(strstr(world.err.msg, "SERIAL or IDENTITY column needs CLUSTER UPGRADE"));
     assert_int_equal(alter("app", "t", &bounded, NULL), KL_E_UNSUPPORTED);
     assert_int_equal(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)), KL_E_UNSUPPORTED);
+    assert_int_equal(make_table("app", "Mixed", NULL), KL_E_UNSUPPORTED);
+    assert_int_equal(make_ns("Mixed"), KL_E_UNSUPPORTED);
     OK(alter("app", "t", &jsonb, NULL));
     struct kl_table *t = get_table("app", "t");
     assert_int_equal(t->cols[t->n_cols - 1].declared.name, KL_DECLARED_PLAIN);
