@@ -132,7 +132,8 @@ static void commit_large(void) {
     assert_int_equal(kl_bulk_new(from, &none, &bulk, NULL), KL_OK);
     change_record(batches[1]);
     kl_batch_take_bulk(batches[1], bulk);
-    change_scope(batches[1], 1);
+    kl_key_row(&key, &scope, 3, 1); /* no key of the files: nothing beside them may have one */
+    kl_batch_put(batches[1], KL_CF_ROW, kl_key_view(&key), kl_slice(&value, 1));
     assert_int_equal(kl_commit_log_commit(log_, &commit, 1, NULL), KL_OK);
     kl_batch_clear(batches[1]);
     kl_bulk_free(bulk);
