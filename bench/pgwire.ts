@@ -1,5 +1,6 @@
 // pgbench against KalamDB and against PostgreSQL: the same tables, 64 clients over TCP, prepared statements, every
-// commit synced. The two take turns, and the medians of the rounds are compared.
+// commit synced. The two take turns, and the medians of the rounds are compared. KalamDB runs without its limit on
+// the queries of one user.
 //
 //   make bench-pgwire    KL_BENCH_SECONDS=5 is how long each run lasts, KL_BENCH_ROUNDS=3, KL_BENCH_SCALE=10
 import { execFile } from 'node:child_process';

@@ -35,6 +35,7 @@ struct kl_net__pg {
     bool local;
     bool closed;                    /* its transport: the session still winds up */
     bool listed;                    /* by kl_engine_connect */
+    bool was_slowed;                /* by its user's rate of queries, and told so */
     bool has_turn;                  /* `turn` is posted */
     _Atomic uint32_t *same_address; /* where it is counted until it has logged in; or NULL */
     int64_t opened_ms, stuck_ms;    /* stuck: since when its client takes nothing; 0: it does */

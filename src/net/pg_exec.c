@@ -106,6 +106,15 @@ static bool is_within_rate(struct kl_net__pg *c) {
            kl_limiter_take(r->x.describe != NULL ? n->prepares : n->queries, r->x.session.user, kl_clock_mono_ns());
 }
 
+static void wait_for_rate(struct kl_net__pg *c) {
+    if (!c->was_slowed) {
+        c->was_slowed = true;
+        kl_pg_warn(c->session, "01000",
+            "statements are delayed: this user sends more than the server's rate_limit.max_queries_per_sec");
+    }
+    kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);
+}
+
 static bool is_for_leader(const struct kl_net__pg *c) {
     const struct kl_pg_request *r = c->request;
     struct kl_slice verb = kl_slice_head(r->part.sql, 6);
@@ -125,7 +134,7 @@ static void start(struct kl_task *t) {
     if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_locks_hold(c) || r->x.cancelled)) {
         fail(c, kl_until_fail(KL_E_CANCELLED, &r->x.err));
     } else if (!is_within_rate(c)) {
-        kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);
+        wait_for_rate(c);
     } else if (leader != 0) {
         kl_net__pg_relay_send(c, leader);
     } else {

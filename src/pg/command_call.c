@@ -229,7 +229,7 @@ static void make_call(struct kl_pg *s, const struct call *c, struct kl_val *ret)
     } else if (c->f->action != UNLOCK) {
         kl_wire__lock(s, lock, c->f->action == LOCK, c->f->for_transaction);
     } else if (!(s->is_granted = kl_wire__unlock(s, lock))) {
-        kl_wire__put_warning(s, "01000",
+        kl_pg_warn(s, "01000",
             lock.shared ? "you don't own a lock of type ShareLock" : "you don't own a lock of type ExclusiveLock");
     }
 }

@@ -144,7 +144,7 @@ void kl_wire__run_set(struct kl_wire__words *w, struct kl_wire__portal *p) {
         return;
     }
     if (local && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
-        kl_wire__put_warning(s, "25P01", "SET LOCAL can only be used in transaction blocks");
+        kl_pg_warn(s, "25P01", "SET LOCAL can only be used in transaction blocks");
     }
     apply(s, name, resets ? KL_SLICE_NONE : kl_buf_view(&value), local ? KL_SETTING_LOCAL : KL_SETTING_SESSION);
 }

@@ -56,7 +56,7 @@ void kl_wire__run_set_transaction(struct kl_wire__words *w, struct kl_wire__port
     if (kl_wire__take(w, "snapshot")) {
         kl_wire__fail(s, "0A000", "SET TRANSACTION SNAPSHOT is not supported");
     } else if (take_modes(w, "") == KL_OK && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
-        kl_wire__put_warning(s, "25P01", "SET TRANSACTION can only be used in transaction blocks");
+        kl_pg_warn(s, "25P01", "SET TRANSACTION can only be used in transaction blocks");
     }
 }
 
@@ -79,7 +79,7 @@ void kl_wire__run_begin(struct kl_wire__words *w, struct kl_wire__portal *p) {
         return;
     }
     if (s->transaction.block == KL_WIRE__BEGUN) {
-        kl_wire__put_warning(s, "25001", "there is already a transaction in progress");
+        kl_pg_warn(s, "25001", "there is already a transaction in progress");
     }
     s->transaction.block = KL_WIRE__BEGUN;
 }
@@ -124,7 +124,7 @@ static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p,
         return;
     }
     if (block == KL_WIRE__IDLE) {
-        kl_wire__put_warning(s, "25P01", NO_TRANSACTION);
+        kl_pg_warn(s, "25P01", NO_TRANSACTION);
     }
     if (chain) {
         kl_wire__then(s, begin_chained);

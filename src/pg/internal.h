@@ -177,7 +177,6 @@ void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_
 void kl_wire__put_complete(struct kl_pg *s, const char *tag);
 void kl_wire__put_error(struct kl_pg *s, const char *severity); /* s->rc, which is KL_OK again afterwards */
 void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message);
-void kl_wire__put_warning(struct kl_pg *s, const char *sqlstate, const char *message);
 static inline void kl_wire__flush(struct kl_pg *s) { s->out_due = s->out.len; }
 struct kl_slice kl_wire__read_string(struct kl_reader *r);
 struct kl_slice kl_wire__read_field(struct kl_reader *r);                 /* with its length in front; ptr NULL: NULL */

@@ -112,7 +112,7 @@ void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message) {
     }
 }
 
-void kl_wire__put_warning(struct kl_pg *s, const char *sqlstate, const char *message) {
+void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message) {
     if (s->current.warnings) {
         put_report(
             &s->out, 'N', "WARNING", &(struct kl_pg_error){.sqlstate = sqlstate, .message = kl_slice_str(message)});

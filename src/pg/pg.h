@@ -129,7 +129,8 @@ bool kl_pg_wants_input(const struct kl_pg *s);            /* false: enough is qu
 bool kl_pg_run(struct kl_pg *s);
 struct kl_slice kl_pg_output(const struct kl_pg *s); /* that is due; good until the next call of any other function */
 void kl_pg_sent(struct kl_pg *s, size_t bytes);
-bool kl_pg_waits(const struct kl_pg *s); /* for its owner */
+bool kl_pg_waits(const struct kl_pg *s);                                     /* for its owner */
+void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message); /* goes out with the next answer */
 /* There is news for it. Like kl_pg_locked, this may end in ops->wake. */
 void kl_pg_wake(struct kl_pg *s);
 void kl_pg_locked(struct kl_pg *s);

@@ -296,7 +296,7 @@ static void set_at_start(struct kl_pg *s, struct kl_slice name, struct kl_slice 
     if (kl_settings_set(s->connection.settings, name, value, KL_SETTING_START, err) != KL_OK &&
         (*warnings)++ < WARNINGS_MAX) {
         snprintf(message, sizeof message, "%s: it is left as it is. %s", err->msg, err->hint);
-        kl_wire__put_warning(s, "01000", message);
+        kl_pg_warn(s, "01000", message);
     }
 }
 

@@ -124,13 +124,15 @@ test('10,000 starts that never end take little, and not for long', async () => {
   all.forEach((wire) => wire.close());
 });
 
-test("a user's rate of queries slows a session down, and fails nothing", async () => {
+test("a user's rate of queries slows a session down, says so once, and fails nothing", async () => {
   server.configure({ 'rate_limit.max_queries_per_sec': 50 });
   await server.restart();
   neighbour = await Wire.connect(server, { user: 'alice' });
   const wire = await mallory();
   const begun = performance.now();
-  assert.equal((await wire.rows('SELECT 1;'.repeat(125))).length, 125);
+  wire.send(query('SELECT 1;'.repeat(125)));
+  const letters = (await wire.until()).map((m) => m.letter).join('');
+  assert.deepEqual([letters.match(/D/g)?.length, letters.match(/[NE]/g)], [125, ['N']]);
   assert.ok(performance.now() - begun > 400);
   wire.close();
 });
