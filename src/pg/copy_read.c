@@ -2,6 +2,8 @@
 #include "copy/copy.h"
 #include "pg/copy.h"
 
+#define FORCED_MAX 1664 /* names, each of which is looked for among all columns; PostgreSQL has no more columns */
+
 static enum kl_rc need_sign(struct kl_wire__words *w, char sign) {
     return kl_wire__take_sign(w, sign) ? KL_OK : kl_wire__syntax_error(w);
 }
@@ -224,7 +226,12 @@ const bool *kl_wire__forced_columns(
     }
     memset(forced, f->all, n);
     kl_wire__words_init(&w, s, f->names.len > 0 ? f->names : KL_S(""));
-    for (struct kl_slice name; w.tok.kind != KL_TOK_END; kl_wire__take_sign(&w, ',')) {
+    for (size_t n_names = 0; w.tok.kind != KL_TOK_END; kl_wire__take_sign(&w, ',')) {
+        struct kl_slice name;
+        if (++n_names > FORCED_MAX) {
+            kl_wire__fail(s, "54011", "a FORCE option of COPY names at most %d columns: * means all", FORCED_MAX);
+            return NULL;
+        }
         if (kl_wire__take_name(&w, &s->portal->arena, &name) != KL_OK) {
             return NULL;
         }

@@ -12,6 +12,8 @@
 #define INPUT_BYTES ((size_t)256 << 10)
 #define IDLE_BYTES ((size_t)16 << 10) /* that an empty buffer keeps */
 #define TURN_REQUESTS 64
+#define TURN_NS 2000000   /* what a session does by itself is no request, and may be slow */
+#define STEPS_PER_LOOK 16 /* at the clock */
 
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     struct kl_pg *s = kl_xcalloc(1, sizeof *s);
@@ -252,9 +254,16 @@ bool kl_pg_run(struct kl_pg *s) {
     s->runs = true;
     s->pauses = false;
     s->requests = 0;
-    while (s->requests < TURN_REQUESTS && go_on(s)) {
+    bool is_late = false;
+    int64_t until_ns = 0;
+    for (unsigned steps = 1; !is_late && s->requests < TURN_REQUESTS && go_on(s); steps++) {
+        if (steps % STEPS_PER_LOOK == 0) {
+            int64_t now_ns = kl_clock_mono_ns();
+            until_ns = until_ns != 0 ? until_ns : now_ns + TURN_NS;
+            is_late = now_ns > until_ns;
+        }
     }
     s->runs = false;
     s->in_at -= drop_front(&s->in, s->in_at);
-    return s->requests >= TURN_REQUESTS && !s->waits;
+    return (is_late || s->requests >= TURN_REQUESTS) && !s->waits;
 }

@@ -78,6 +78,22 @@ test('results, portals, statements and settings have limits that say so', async 
   wire.close();
 });
 
+test('statements that a session runs by itself leave the loop to others', async () => {
+  const others = await Promise.all(Array.from({ length: 8 }, () => Wire.connect(server, { user: 'alice' })));
+  const wire = await mallory();
+  const watcher = await mallory();
+  await assert.rejects(wire.rows(`COPY (SELECT 1 a) TO STDOUT (FORMAT csv, FORCE_QUOTE (${'a,'.repeat(2000)}a))`),
+    /54011/);
+  await wire.rows(Array.from({ length: 480 }, (_, i) => `SET a.b${i} = 1`).join(';'));
+  let hasEnded = false;
+  void wire.ask('RESET ALL; ROLLBACK;'.repeat(2000)).then(() => (hasEnded = true));
+  await eventually(async () =>
+    assert.equal(await watcher.value("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'RESET%'"), '1'));
+  await Promise.all(others.map((other) => other.rows('SELECT 1')));
+  assert.equal(hasEnded, false);
+  [wire, watcher, ...others].forEach((one) => one.close());
+});
+
 test('a client that sends and never reads is not read from, and is cut off', async () => {
   await eventually(async () => assert.equal(await connections(), 1));
   const wire = await mallory();
