@@ -1,11 +1,13 @@
 // pgbench against KalamDB and against PostgreSQL: the same tables, 64 clients over TCP, prepared statements, every
 // commit synced. The two take turns, and the medians of the rounds are compared. KalamDB runs without its limit on
-// the queries of one user.
+// the queries of one user, and three times: with hot rows; with archived ones, as those of a table without a
+// FLUSH_POLICY are after a minute, and as much cache as PostgreSQL; and with the cache that it has by default.
 //
 //   make bench-pgwire    KL_BENCH_SECONDS=5 is how long each run lasts, KL_BENCH_ROUNDS=3, KL_BENCH_SCALE=10
 import { execFile } from 'node:child_process';
 import { loadavg } from 'node:os';
 import { promisify } from 'node:util';
+import { flush } from '../tests/it/lib/cold.js';
 import { Postgres } from '../tests/it/lib/pg.js';
 import { freePort } from '../tests/it/lib/ports.js';
 import { Server } from '../tests/it/lib/server.js';
@@ -52,22 +54,35 @@ for (const sql of tables) {
 await theirs!.rows('VACUUM ANALYZE');
 await theirs!.rows('CHECKPOINT');
 
-const sides = [server.port, peerPort];
-for (const [script, what] of [['-S', 'one row by its key'], ['-N', 'UPDATE, SELECT and INSERT in a transaction']]) {
-  const rates = sides.map((): number[] => []);
-  for (let round = -1; round < rounds; round++) { // the first fills the caches
-    for (const [i, port] of sides.entries()) {
-      rates[i]!.push(await pgbench(port, script!));
+async function compare(state: string): Promise<void> {
+  const sides = [server.port, peerPort];
+  console.log(state);
+  for (const [script, what] of [['-S', 'one row by its key'], ['-N', 'UPDATE, SELECT and INSERT in a transaction']]) {
+    const rates = sides.map((): number[] => []);
+    for (let round = -1; round < rounds; round++) { // the first fills the caches
+      for (const [i, port] of sides.entries()) {
+        rates[i]!.push(await pgbench(port, script!));
+      }
     }
+    const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
+    console.log(`  pgbench ${script}, ${what}: ${a.toFixed(0)} a second, PostgreSQL ${b.toFixed(0)}: ` +
+      `${(a / b).toFixed(2)} times (wanted: at least 1.0)`);
   }
-  const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
-  console.log(`pgbench ${script}, ${what}: ${a.toFixed(0)} a second, PostgreSQL ${b.toFixed(0)}: ` +
-    `${(a / b).toFixed(2)} times (wanted: at least 1.0)`);
+}
+
+await compare('hot rows');
+ours!.close();
+for (const megabytes of [512, 64]) {
+  await flush(server.root(), 'default.pgbench_accounts');
+  server.configure({ 'storage.cold_cache_bytes': megabytes << 20 });
+  await server.restart();
+  await compare(`archived rows, storage.cold_cache_bytes of ${megabytes} MiB`);
 }
 const sums =
-  await ours!.rows('SELECT (SELECT sum(abalance) FROM pgbench_accounts), (SELECT sum(delta) FROM pgbench_history)');
+  await server.root().rows('SELECT (SELECT sum(abalance) FROM pgbench_accounts), ' +
+    '(SELECT sum(delta) FROM pgbench_history)');
 if (sums[0]![0] !== sums[0]![1]) {
   throw new Error(`an update was lost: balances and history add up to ${sums[0]!.join(' and ')}`);
 }
-[ours!, theirs!].forEach((wire) => wire.close());
+theirs!.close();
 await Promise.all([server.stop(), peer.stop()]);
