@@ -1,7 +1,7 @@
 // pgbench against KalamDB and against PostgreSQL: the same tables, 64 clients over TCP, prepared statements, every
 // commit synced. The two take turns, and the medians of the rounds are compared. KalamDB runs without its limit on
 // the queries of one user, and three times: with hot rows; with archived ones, as those of a table without a
-// FLUSH_POLICY are after a minute, and as much cache as PostgreSQL; and with the cache that it has by default.
+// FLUSH_POLICY are after a minute; and with a cache that holds half of these.
 //
 //   make bench-pgwire    KL_BENCH_SECONDS=5 is how long each run lasts, KL_BENCH_ROUNDS=3, KL_BENCH_SCALE=10
 import { execFile } from 'node:child_process';
@@ -72,7 +72,7 @@ async function compare(state: string): Promise<void> {
 
 await compare('hot rows');
 ours!.close();
-for (const megabytes of [512, 64]) {
+for (const megabytes of [256, 64]) {
   await flush(server.root(), 'default.pgbench_accounts');
   server.configure({ 'storage.cold_cache_bytes': megabytes << 20 });
   await server.restart();
