@@ -280,7 +280,7 @@ test('a table is made, changed and dropped by its forms', async () => {
   await dialog.getByLabel('Type of column 3').fill('FILE');
   await dialog.getByText('body TEXT,\n  photo FILE').waitFor();
   await dialog.getByRole('button', { name: 'Create table' }).click();
-  await page.getByRole('heading', { name: 'fresh.notes' }).waitFor();
+  await page.getByRole('heading', { name: 'fresh.Notes' }).waitFor();
   await page.getByText('You have no rows here').waitFor();
 
   await page.getByRole('link', { name: 'Structure' }).click();
@@ -303,10 +303,10 @@ test('a table is made, changed and dropped by its forms', async () => {
 
   await page.getByRole('button', { name: 'Table', exact: true }).click();
   await page.getByRole('menuitem', { name: 'Drop table' }).click();
-  await dialog.getByLabel('Type notes to go on').fill('notes');
+  await dialog.getByLabel('Type Notes to go on').fill('Notes');
   await dialog.getByRole('button', { name: 'Drop table' }).click();
   await dialog.waitFor({ state: 'detached' });
-  await page.getByRole('link', { name: /^notes/ }).waitFor({ state: 'detached' });
+  await page.getByRole('link', { name: /^Notes/ }).waitFor({ state: 'detached' });
   check();
 });
 

@@ -51,10 +51,10 @@ test('what a statement will touch can be counted, or is not guessed', () => {
     'SELECT count(*) FROM  t  WHERE c IN (1)');
   assert.equal(counting('TRUNCATE TABLE a.b'), 'SELECT count(*) FROM a.b');
   assert.equal(counting('DROP TABLE b'), 'SELECT count(*) FROM b');
-  const everybodys = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE namespace_id =';
-  assert.equal(counting('DROP TABLE IF EXISTS A."B\'s"'), `${everybodys} 'a' AND table_name = 'B''s'`);
+  const everybodys = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE lower(namespace_id) =';
+  assert.equal(counting('DROP TABLE IF EXISTS A."B\'s"'), `${everybodys} 'a' AND lower(table_name) = 'b''s'`);
   assert.equal(counting('DROP NAMESPACE IF EXISTS a CASCADE'), `${everybodys} 'a'`);
-  assert.equal(counting('DROP SCHEMA "A b"'), `${everybodys} 'A b'`);
+  assert.equal(counting('DROP SCHEMA "A b"'), `${everybodys} 'a b'`);
   for (const unclear of ['UPDATE t SET a = u.a FROM u WHERE u.b = t.b', 'DELETE FROM t USING u WHERE u.b = t.b',
     "DROP USER 'a'", 'WITH a AS (SELECT 1) DELETE FROM t WHERE b IN (SELECT * FROM a)']) {
     assert.equal(counting(unclear), undefined, unclear);

@@ -87,7 +87,7 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
       stays.current = true;
       setTold(answer);
     }
-    go(href('data', name.toLowerCase()));
+    go(href('data', name));
   }
 
   if (told) {

@@ -70,7 +70,7 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
     <Act
       title="Create table" wide close={close}
       sql={name && space && used.length ? toSql(space, name, kind, used) : undefined}
-      done={() => void readCatalog().then(() => go(href('data', `${space}.${name}`.toLowerCase())))}
+      done={() => void readCatalog().then(() => go(href('data', `${space}.${name}`)))}
     >
       <div class="new-table">
         <Field label="Namespace" value={space} set={setSpace} proposals={spaces} />

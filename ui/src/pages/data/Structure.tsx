@@ -93,7 +93,7 @@ export function Structure({ table }: { table: DataTable }) {
     {
       title: 'Rename table', questions: [{ name: 'to', label: 'New name', value: table.name }],
       sql: ({ to }) => `ALTER TABLE ${name} RENAME TO ${quoteName(to!)}`,
-      then: ({ to }) => leave({ ...table, name: to!.toLowerCase() }),
+      then: ({ to }) => leave({ ...table, name: to! }),
     },
     {
       title: 'Comment on table', questions: [{ name: 'text', label: 'Comment', optional: true }],

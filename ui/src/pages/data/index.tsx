@@ -62,7 +62,7 @@ export default function Data() {
   const [imports, setImports] = useState(false);
   const canCreate = !isUser();
   const all = tables.value;
-  const table = all?.find((one) => nameOf(one) === name);
+  const table = all?.find((one) => nameOf(one).toLowerCase() === name?.toLowerCase());
 
   useCatalog();
   useEffect(() => {

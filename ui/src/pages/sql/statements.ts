@@ -147,9 +147,9 @@ export function group(statements: Statement[]): Statement[][] {
 /** Whether nothing of it will stay. */
 export const isTried = (together: Statement[]) => /^(ROLLBACK|ABORT)$/.test(together.at(-1)!.words[0]?.text ?? '');
 
-/** A name as the catalog has it, in quotes for SQL. */
+/** A name in lower case, as a text of SQL: tables are found in any spelling. */
 const literal = (name: string) =>
-  `'${(name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase()).replaceAll("'", "''")}'`;
+  `'${(name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name).toLowerCase().replaceAll("'", "''")}'`;
 
 /** About how many rows of everybody a DROP takes along. */
 function countingDropped(sql: string): string | undefined {
@@ -157,9 +157,9 @@ function countingDropped(sql: string): string | undefined {
   const exists = '(?:IF\\s+EXISTS\\s+)?';
   const [, space] = new RegExp(`^DROP\\s+(?:NAMESPACE|SCHEMA)\\s+${exists}${name}`, 'i').exec(sql) ?? [];
   const [, of, table] = new RegExp(`^DROP\\s+TABLE\\s+${exists}${name}\\.${name}`, 'i').exec(sql) ?? [];
-  const rows = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE namespace_id =';
+  const rows = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE lower(namespace_id) =';
   return space ? `${rows} ${literal(space)}`
-    : of ? `${rows} ${literal(of)} AND table_name = ${literal(table!)}` : undefined;
+    : of ? `${rows} ${literal(of)} AND lower(table_name) = ${literal(table!)}` : undefined;
 }
 
 /** A SELECT of how many rows an UPDATE, DELETE, TRUNCATE or DROP will touch; none where it is not clear. */
