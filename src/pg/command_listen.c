@@ -26,10 +26,17 @@ void kl_wire__run_listen(struct kl_wire__words *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
     struct kl_slice *channel = KL_ARENA_NEW(&p->arena, struct kl_slice);
     if ((channel != NULL ? take_channel(w, &p->arena, channel) : kl_wire__no_memory(s)) != KL_OK ||
-        kl_wire__need_end(w) != KL_OK || kl_map_get(&s->channels, *channel) != NULL) {
+        kl_wire__need_end(w) != KL_OK) {
         return;
     }
-    if (s->channels.count == CHANNELS_MAX) {
+    const void *listener = kl_map_get(&s->channels, *channel);
+    if (listener == kl_wire__listener(s)) {
+        return;
+    }
+    if (listener != NULL) {
+        kl_wire__fail(
+            s, "55006", "channel \"%.*s\" brings the rows of another role: UNLISTEN it first", KL_FMT(*channel));
+    } else if (s->channels.count == CHANNELS_MAX) {
         kl_wire__fail(s, "54000", "a connection listens on at most %d channels: UNLISTEN some", CHANNELS_MAX);
     } else {
         kl_wire__listen(s, channel);

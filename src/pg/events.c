@@ -243,9 +243,10 @@ static bool take_notification(struct kl_pg *s, struct kl_slice awaited, bool *re
     }
     bool has_failed = take_error(s, message);
     *ret_answers = kl_slice_eq(channel, awaited) && (has_failed || is(member(message, "type"), "subscription_ack"));
-    if (!has_failed) {
+    /* What comes before its answer was queued for an earlier LISTEN, perhaps of another role. */
+    if (!has_failed && !kl_slice_eq(channel, awaited)) {
         put_notifications(s, channel, message);
-    } else if (!*ret_answers) {
+    } else if (has_failed && !*ret_answers) {
         end_with_channel(s, channel);
     }
     return true;
@@ -287,6 +288,8 @@ static void await_channel(struct kl_pg *s) {
     }
 }
 
+void *kl_wire__listener(struct kl_pg *s) { return (void *)(uintptr_t)(kl_slice_hash(kl_wire__current(s)->role) | 1); }
+
 static void start_channel(struct kl_pg *s) {
     const struct kl_slice *channel = s->portal->state;
     struct kl_buf sql = {0};
@@ -294,7 +297,7 @@ static void start_channel(struct kl_pg *s) {
         return;
     }
     kl_buf_printf(&sql, "SUBSCRIBE TO %.*s", KL_FMT(*channel));
-    kl_map_put(&s->channels, *channel, s);
+    kl_map_put(&s->channels, *channel, kl_wire__listener(s));
     kl_wire__then(s, await_channel);
     start_query(s, KL_PG_NOTIFICATIONS,
         (struct kl_pg_subscription){.id = *channel, .topic = *channel, .sql = kl_buf_view(&sql)});

@@ -130,7 +130,7 @@ struct kl_pg {
     uint64_t serial;              /* rises with each portal and lock, so that a rollback can tell which are newer */
     struct kl_wire__locks *locks; /* NULL: it has never asked for one */
     struct kl_wire__portal *live; /* whose rows are those of a SUBSCRIBE, and do not end; or NULL */
-    struct kl_map channels;       /* that it listens on */
+    struct kl_map channels;       /* that it listens on -> kl_wire__listener at that time */
     /* the message under way */
     struct kl_wire__copy_in *copy_in;     /* or NULL */
     bool reads_copy;                      /* its steps wait for the next CopyData */
@@ -281,6 +281,7 @@ bool kl_wire__has_stopped(struct kl_pg *s); /* by an error or a cancel request; 
 void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p); /* which becomes s->live */
 /* In place of the rows of s->live, which are all sent. Without any, the session pauses before its next step. */
 void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p);
+void *kl_wire__listener(struct kl_pg *s);                         /* stands for the current role; never NULL */
 void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel);  /* which is in the arena of s->portal */
 void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel); /* ptr NULL: all */
 bool kl_wire__send_notifications(struct kl_pg *s);                /* false: there are none, or it is not idle */

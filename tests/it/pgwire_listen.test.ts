@@ -152,3 +152,18 @@ test('NOTIFY publishes to a topic, with its transaction, for those who may use t
   assert.deepEqual(await alice.ask("NOTIFY app.events, 'x'"), ['E 42501', 'Z I']);
   assert.deepEqual(await admin.ask('NOTIFY free_name'), ['E 42P01', 'Z I']);
 });
+
+test('a new LISTEN never brings the rows of the role before', async () => {
+  await makeTable('mail');
+  await makeTable('unused');
+  const [wire, witness] = await Promise.all(['admin', 'alice'].map(connect));
+  await wire.rows('SET ROLE alice; LISTEN mail; LISTEN unused; LISTEN mail; SET ROLE bob; COMMIT; BEGIN');
+  await witness.rows('LISTEN mail');
+  await alice.rows("INSERT INTO mail VALUES (1, 'of alice')");
+  await witness.until('A');
+  const said = await wire.ask('UNLISTEN mail; LISTEN mail; COMMIT');
+  assert.deepEqual(said, ['C UNLISTEN', 'C LISTEN', 'C COMMIT', 'Z I']);
+  await bob.rows("INSERT INTO mail VALUES (1, 'of bob')");
+  assert.match(brief((await wire.until('A')).at(-1)!), /of bob/);
+  await assert.rejects(wire.rows('SET ROLE alice; LISTEN mail'), /55006 .*another role/);
+});
