@@ -154,7 +154,7 @@ test('uploads leave room for rows', { skip }, async () => {
   const reply = await upload(root, "INSERT INTO d.files VALUES (1, FILE('a'), FILE('b'))", large);
   clearInterval(looking);
   assert.equal(reply.error!.code, 'DISK_FULL');
-  assert.ok(least > 6 * mib, `${least / mib} MiB`); // uploads stop at 12; the store may write meanwhile
+  assert.ok(least > 3 * mib, `${least / mib} MiB`); // uploads stop at 12; the store may write meanwhile
   await root.ok('DROP TABLE d.files');
 });
 

@@ -176,7 +176,7 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
         }
       }
     });
-    const how = ['alter', 'drop table', 'drop index', 'disconnect'][round % 4];
+    const how = ['alter', 'drop table', 'drop column', 'drop index', 'disconnect'][round % 4];
     const abort = new AbortController();
     const made = fetch(`${server.url}/v1/api/sql`, {
       method: 'POST',
@@ -194,7 +194,9 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
         await sleep(random.int(10));
       }
       await root.message(`ALTER TABLE ${table} DROP COLUMN spare`);
-      await root.fail(`ALTER TABLE ${table} DROP COLUMN k`, undefined, /index/);
+      await root.fail(`ALTER TABLE ${table} ALTER COLUMN k TYPE BYTES`, undefined, /index/);
+    } else if (how === 'drop column') { // which takes its index along
+      await root.message(`ALTER TABLE ${table} DROP COLUMN k`);
     } else if (how === 'drop table') {
       await root.message(`DROP TABLE ${table}`);
     } else if (how === 'drop index') {
@@ -216,8 +218,8 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
     if (how === 'alter') {
       assert.equal(reply?.status, 'success', JSON.stringify(reply));
     }
-    if (how === 'drop table') {
-      assert.deepEqual(left, []);
+    if (how === 'drop table' || how === 'drop column') {
+      assert.deepEqual(left, how === 'drop table' ? [] : [`alter_${round}_pkey`]);
       continue;
     }
     if (!left.includes(`k_${round}`)) {
