@@ -176,7 +176,7 @@ test('ALTER, DROP and a client that goes, while an index is being built', { time
         }
       }
     });
-    const how = ['alter', 'drop table', 'drop column', 'drop index', 'disconnect'][round % 4];
+    const how = ['alter', 'drop table', 'drop column', 'drop index', 'disconnect'][round % 5];
     const abort = new AbortController();
     const made = fetch(`${server.url}/v1/api/sql`, {
       method: 'POST',
