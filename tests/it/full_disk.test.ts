@@ -159,11 +159,11 @@ test('uploads leave room for rows', { skip }, async () => {
 });
 
 test('a large statement is there as a whole or not at all when the disk fills meanwhile', { skip }, async () => {
-  await root.ok('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
   const text = "md5(i::text) || md5((-i)::text) || md5((2 * i)::text)";
-  const rows = 15_000; // enough for files of its own, and few enough to be deleted on this small disk
+  const rows = 15_000; // enough for files of its own
   let there = 0;
   for (let i = 0; i < scaled(8); i++) {
+    await soon('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
     const reply = root.sql(`INSERT INTO d.many SELECT i, ${text} FROM generate_series(1, ${rows}) AS g(i)`);
     await sleep(random.range(0, 300)); // in the middle of it, mostly
     fill(random.pick([0, mib, 6 * mib]));
@@ -171,10 +171,9 @@ test('a large statement is there as a whole or not at all when the disk fills me
     there = Number(await root.value('SELECT count(*) FROM d.many'));
     assert.deepEqual([there, error?.code], status === 'success' ? [rows, undefined] : [0, 'DISK_FULL']);
     makeRoom();
-    await soon('DELETE FROM d.many WHERE TRUE');
+    await soon('DROP TABLE d.many'); // deleted rows would be remembered, and fill this small disk
   }
   await eventually(() => assert.deepEqual(readdirSync(join(disk, 'data/rocksdb/bulk')), []));
-  await soon('DROP TABLE d.many');
 });
 
 /** Inserts rows until it is told to stop or the server is gone. */

@@ -412,7 +412,7 @@ static void who_differs_is_refused_and_both_say_why(void **state) {
         start(&b, cases[i].cluster, cases[i].secret, &a);
         WAIT_FOR(strstr(state_of(&a, &b).problem, cases[i].at_a));
         WAIT_FOR(!cases[i].at_b || strstr(state_of(&b, &a).problem, cases[i].at_b));
-        assert_false(state_of(&a, &b).connected);
+        WAIT_FOR(!state_of(&a, &b).connected); /* it accepts a hello of b, until it reads the refusal */
         assert_false(state_of(&b, &a).connected);
         stop(&a);
         stop(&b);
