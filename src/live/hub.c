@@ -94,18 +94,15 @@ void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c) {
 
 /* ---- slots for loads ---- */
 
-static bool take_slot(struct kl_live__hub *h, struct kl_live__lane *lane) {
-    if (h->n_loads == LOADS_MAX || lane->n_loads == LANE_LOADS_MAX) {
-        return false;
-    }
-    h->n_loads++;
-    lane->n_loads++;
-    return true;
+static bool has_slot(const struct kl_live__hub *h, const struct kl_live__lane *lane) {
+    return h->n_loads < LOADS_MAX && lane->n_loads < LANE_LOADS_MAX;
 }
 
 bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void (*ready)(struct kl_live__sub *s)) {
     struct kl_live__lane *lane = &h->lanes[s->lane];
-    if (take_slot(h, lane)) {
+    if (has_slot(h, lane)) {
+        h->n_loads++;
+        lane->n_loads++;
         return true;
     }
     struct kl_live__slot_waiter *w = kl_xmalloc(sizeof(*w));
@@ -125,7 +122,7 @@ void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s
         passed++;
         h->last_lane = (h->last_lane + 1) % KL_LIVE__LANES;
         struct kl_live__lane *lane = &h->lanes[h->last_lane];
-        if (lane->first != NULL && lane->n_loads < LANE_LOADS_MAX) {
+        if (lane->first != NULL && has_slot(h, lane)) {
             struct kl_live__slot_waiter w = *lane->first;
             free(lane->first);
             lane->first = w.next;
