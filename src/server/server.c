@@ -175,6 +175,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .job_retries = (unsigned)c->jobs_max_retries,
         .job_pause_ms = c->jobs_retry_backoff_ms,
         .executor = executor_of(c),
+        .random_ways = (uint64_t)c->execution_random_ways,
         .query_memory_bytes = (size_t)c->execution_query_memory_bytes / query_threads,
         .data_dir = c->storage_data_path,
         .backups_dir = c->storage_backups_path,

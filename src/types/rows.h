@@ -5,6 +5,8 @@
 
 #include "types/types.h"
 
+struct kl_eval; /* sql/expr/expr.h */
+
 /* A scan. What the slots of a row mean is agreed when the source is opened (a list of columns). */
 struct kl_source {
     /* Fills row[0..n_slots). KL_E_END after the last. Values are borrowed until the next call. */
@@ -14,6 +16,9 @@ struct kl_source {
      * the same row. NULL: next() fills everything, whatever n_first is. */
     enum kl_rc (*fill)(struct kl_source *s, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
     size_t n_first; /* opened with all the slots; whoever calls fill() lowers it before the first next() */
+    /* Begins anew: the path that it was opened with, for the values that ev has now, at the same moment. What it has
+     * put into its arena since it was opened is gone. NULL: it has to be closed and opened instead. */
+    enum kl_rc (*again)(struct kl_source *s, struct kl_eval *ev, struct kl_err *err);
 };
 
 enum kl_col_flag {

@@ -81,6 +81,10 @@ struct kl__run {
     struct kl__read_view *view;   /* the moment that the statement under way reads, or NULL */
     struct kl_guarding *guarding; /* of the query under way, if it has guards; else NULL */
     int64_t *turns_us;            /* for struct kl_eval, or NULL */
+    struct kl_budget *budget;     /* likewise */
+    struct kl_joins *joins;       /* likewise */
+    uint64_t dice;                /* likewise, with execution.random_ways */
+    uint64_t gave_up;             /* what the statement had spent natively when it went to DuckDB; 0: it did not */
     bool no_rows;                 /* tables read as empty: only the columns of a query are wanted */
     struct kl__copy *copy;        /* a COPY .. FROM STDIN under way */
     struct kl__beside *beside;    /* what runs beside the writers, or NULL */

@@ -99,6 +99,7 @@ struct kl_engine_options {
     unsigned job_retries;   /* of one that fails for a reason that may pass */
     int64_t job_pause_ms;   /* before the first retry; four times as long before each further one */
     enum kl_executor executor;
+    uint64_t random_ways;      /* for tests: the seed of kl_eval_pick; 0: none */
     size_t query_memory_bytes; /* of one DuckDB instance */
     const char *data_dir;      /* which no backup is made in; NULL: there are no backups */
     const char *backups_dir;   /* where relative paths of backups begin; NULL or empty: beside data_dir */

@@ -40,6 +40,20 @@ struct kl_select {
     size_t n_order;
     size_t n_order_asked;                 /* the same, also when n_order is 0 because rows come in that order */
     const struct kl_expr *limit, *offset; /* NULL: none; no row needed; NULL value: no limit; negative: KL_E_EXEC */
+    /* In a plan with steps (plan/step.h) these fill the row: n_slots is what they have together, slots is NULL and
+     * staged false. None: there is no FROM. */
+    const struct kl_step *steps;
+    size_t n_steps;
+    const struct kl_select *other; /* the same query, beginning with another relation; counting chooses. Or NULL */
+};
+/* What work costs, in rows of a scan in memory (0.08 us). */
+enum kl_price {
+    KL_PRICE_ROW = 1,   /* of a scan, DuckDB's too */
+    KL_PRICE_ENTRY = 2, /* the next one of an index in memory, with its row */
+    KL_PRICE_STORED_ENTRY = 5,
+    KL_PRICE_LOOKUP = 5, /* in memory */
+    KL_PRICE_STORED_LOOKUP = 60,
+    KL_PRICE_DUCKDB = 4000, /* to begin */
 };
 struct kl_select_limits {
     struct kl_until until;  /* looked at every few hundred rows */

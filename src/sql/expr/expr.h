@@ -29,6 +29,11 @@ struct kl_sequence_calls {
     enum kl_rc (*call)(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
 };
 
+/* What a statement may spend on one way to its rows before another one starts over; prices are in exec/exec.h. */
+struct kl_budget {
+    uint64_t spent, most;
+};
+
 struct kl_eval {
     const struct kl_val *row;    /* slots of the current row */
     const struct kl_val *params; /* values of the statement, see struct kl_bound */
@@ -44,7 +49,23 @@ struct kl_eval {
     /* Lowered to the time, in microseconds, after which a comparison of a row's time with the clock comes out
      * differently. NULL: nobody asks. */
     int64_t *turns_us;
+    const struct kl_val *given; /* to the query under way, by those around it: plan/step.h */
+    struct kl_joins *joins;     /* of a plan with steps or subqueries: exec/join.h */
+    struct kl_budget *budget;   /* one for all of the statement; NULL: there is none */
+    uint64_t *dice;             /* in tests, for kl_eval_pick; else NULL */
 };
+/* KL_E_COSTLY, without a message: the budget is spent. */
+static inline enum kl_rc kl_eval_spend(struct kl_eval *ev, uint64_t price) {
+    return ev->budget == NULL || (ev->budget->spent += price) <= ev->budget->most ? KL_OK : KL_E_COSTLY;
+}
+/* One of n ways, all of which give the same answer: the best one, but any under execution.random_ways. */
+static inline size_t kl_eval_pick(const struct kl_eval *ev, size_t n, size_t best) {
+    if (ev->dice == NULL) {
+        return best;
+    }
+    *ev->dice = *ev->dice * 6364136223846793005u + 1442695040888963407u;
+    return (size_t)(*ev->dice >> 33) % n;
+}
 static inline enum kl_rc kl_eval_charge(struct kl_eval *ev, uint64_t n, struct kl_err *err) {
     return kl_steps_charge(ev->steps, n, err);
 }

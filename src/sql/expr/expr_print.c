@@ -132,6 +132,10 @@ static void print(const struct kl_expr *e, const struct names *s, struct kl_buf 
     case KL_EXPR_KIND_CALL:
         print_call(e, s, out);
         return;
+    case KL_EXPR_KIND_GIVEN:
+        kl_buf_printf(out, "outer#%u", e->index + 1);
+        return;
+    case KL_EXPR_KIND_QUERY:
     case KL_EXPR_KIND_SUBQUERY:
         kl_buf_puts(out, "(subquery)");
         return;

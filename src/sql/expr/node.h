@@ -35,6 +35,8 @@ enum kl_expr_kind {
                           operand with condition i */
     KL_EXPR_KIND_CALL,     /* func */
     KL_EXPR_KIND_SUBQUERY, /* of a policy: index among the plan's; args: the outer values that it names */
+    KL_EXPR_KIND_QUERY,    /* a subquery of the statement: query */
+    KL_EXPR_KIND_GIVEN,    /* ev->given[index] */
 };
 
 enum kl_expr_flag {
@@ -42,7 +44,9 @@ enum kl_expr_flag {
     KL_EXPR_VOLATILE = 2,  /* another value at each evaluation */
     KL_EXPR_ROW = 4,       /* reads the row */
     KL_EXPR_STATEMENT = 8, /* reads the statement: parameters, clock, session */
-    KL_EXPR_SUBQUERY = 16, /* has one */
+    KL_EXPR_SUBQUERY = 16, /* has one of a policy */
+    KL_EXPR_GIVEN = 32,    /* with STATEMENT: reads a given value, which is another one each time its query runs */
+    KL_EXPR_QUERY = 64,    /* with STATEMENT: has a subquery of the statement, which only ev->joins can answer */
 };
 
 enum kl_expr_opcode {
@@ -102,11 +106,12 @@ struct kl_expr {
     bool negate, fold, has_operand, has_else;
     struct kl_expr_set *set; /* IN over constants: expr_in.c */
     union {
-        struct kl_val value;        /* CONST */
-        unsigned index;             /* SLOT, PARAM (of the statement's values), SUBQUERY */
-        kl_expr_cmp_fn *cmp;        /* CMP, DISTINCT */
-        kl_expr_cmp_fn **cmps;      /* IN, BETWEEN, ROWS, CASE */
-        const struct kl_func *func; /* CALL */
+        struct kl_val value;               /* CONST */
+        unsigned index;                    /* SLOT, PARAM (of the statement's values), SUBQUERY, GIVEN */
+        kl_expr_cmp_fn *cmp;               /* CMP, DISTINCT */
+        kl_expr_cmp_fn **cmps;             /* IN, BETWEEN, ROWS, CASE */
+        const struct kl_func *func;        /* CALL */
+        const struct kl_expr_query *query; /* QUERY: plan/step.h */
     };
 };
 

@@ -1,5 +1,7 @@
 /* Plans: made once, shared by many executions, counted. */
 #include "sql/plan/guard.h"
+#include "sql/plan/step.h"
+
 #include <stdatomic.h>
 #include <stdlib.h>
 
@@ -24,6 +26,9 @@ static void drop_content(struct kl_plan *p) {
     }
     for (size_t i = 0; i < p->n_subqueries; i++) {
         kl_table_unref(p->subqueries[i]->table);
+    }
+    for (size_t i = 0; i < p->n_steps; i++) {
+        kl_table_unref(p->steps[i]->table);
     }
     if (p->write) {
         kl_plan_unref(p->write->query);
@@ -50,6 +55,16 @@ void kl_sql__plan_set_table(struct kl_plan *p, struct kl_table *t) {
 enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slice *ret, struct kl_err *err) {
     *ret = kl_arena_dup(&p->arena, s);
     return ret->ptr ? KL_OK : kl_sql__no_room(err);
+}
+
+struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
+    size_t n = p->kind == KL_PLAN_DUCK ? p->duck->n_scans : p->n_steps;
+    struct kl_table *t = NULL;
+    while (t == NULL && *position <= n) {
+        size_t i = (*position)++;
+        t = i == n ? p->table : p->kind == KL_PLAN_DUCK ? p->duck->scans[i].table : p->steps[i]->table;
+    }
+    return t;
 }
 
 void kl_plan_ref(struct kl_plan *p) { atomic_fetch_add_explicit(&p->refs, 1, memory_order_relaxed); }

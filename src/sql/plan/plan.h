@@ -10,9 +10,10 @@
 struct kl_select;   /* sql/exec/exec.h */
 struct kl_guard;    /* sql/plan/guard.h */
 struct kl_subquery; /* likewise */
+struct kl_step;     /* sql/plan/step.h */
 
 enum kl_plan_kind {
-    KL_PLAN_SELECT,    /* native: select, table, access */
+    KL_PLAN_SELECT,    /* native: select; table and access, or steps */
     KL_PLAN_DUCK,      /* DuckDB: duck */
     KL_PLAN_INSERT,    /* insert, table */
     KL_PLAN_UPDATE,    /* dml, table, access */
@@ -393,6 +394,9 @@ struct kl_plan {
     const struct kl_guard *guard;          /* of the rows that `table` has; NULL: the caller has them all */
     const struct kl_subquery **subqueries; /* of all its guards, inner ones first */
     size_t n_subqueries;
+    const struct kl_step **steps; /* SELECT: of all its queries, by their numbers; their tables are counted */
+    size_t n_steps;
+    size_t n_queries;            /* SELECT: subqueries in its expressions */
     struct kl_plan_write *write; /* INSERT, UPDATE, DELETE */
     struct kl_plan *query; /* CREATE VIEW, CREATE TABLE AS, SUBSCRIBE, COPY_TO: a SELECT or DUCK plan; COPY; counted */
     const uint16_t *row_key; /* SUBSCRIBE with a query: output columns that tell its rows apart, the primary key of its
@@ -438,6 +442,10 @@ struct kl_plan {
 void kl_plan_ref(struct kl_plan *p);
 void kl_plan_unref(struct kl_plan *p);          /* accepts NULL */
 bool kl_plan_is_write(const struct kl_plan *p); /* DML or DDL */
+static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_steps > 0 || p->n_queries > 0; }
+/* The tables that it names, one by one, some perhaps twice: `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`.
+ * Not those of its policies, nor those of a query inside it. */
+struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position);
 const char *kl_plan_kind_name(enum kl_plan_kind k);
 
 /* A plan cache belongs to one thread. */

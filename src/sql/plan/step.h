@@ -1,0 +1,67 @@
+/* Steps: a native SELECT that reads more than one table, as nested loops (docs/adr/065). exec/join.h runs them.
+ *
+ * A query (struct kl_select) has one step for each relation of its FROM, in the order in which they are read. Each step
+ * fills its own stretch of the query's row, and sees the stretches before it. What a query names of the queries around
+ * it is *given* to it: whoever runs it works these values out, and nodes of kind KL_EXPR_KIND_GIVEN read them. Like
+ * parameters they need no row, so they may stand in paths, in LIMIT and beside aggregates.
+ *
+ * A plan either has no steps and no subqueries, and then reads plan->table by plan->access; or plan->table is NULL,
+ * and every table of every query in it is a step. */
+#ifndef KL_SQL_PLAN_STEP_H
+#define KL_SQL_PLAN_STEP_H
+
+#include "sql/plan/plan.h"
+
+#define KL_PLAN_STEPS_MAX 128 /* of all queries of a plan, in all their orders; of its subqueries likewise */
+
+/* `row[slot] = value`: a condition of a step whose value needs nothing of the step's own row. */
+struct kl_step_key {
+    unsigned slot;
+    const struct kl_expr *value;
+};
+
+struct kl_step {
+    struct kl_table *table;        /* NULL: its rows are those of `query` */
+    const struct kl_guard *guard;  /* of the table; NULL: the caller has every row */
+    const struct kl_select *query; /* LATERAL, a derived table, a view, an item of WITH */
+    const struct kl_expr **given;  /* what the query is given, over the row so far; none: it runs once a statement */
+    size_t n_given;
+    struct kl_slice name; /* its alias, for EXPLAIN; may be empty */
+    /* row[first + i] is column slots[i] of the table, or output column slots[i] of the query. `on` sees only the first
+     * n_filter_slots of them. */
+    const int16_t *slots;
+    size_t first, n_slots, n_filter_slots;
+    bool left;                    /* LEFT JOIN: if no row meets `on`, its slots are NULL, once */
+    const struct kl_expr *on;     /* left: what ON says; else all that can be decided once this row is there */
+    const struct kl_expr *filter; /* left: what WHERE says that can be decided then, of a row of NULLs too */
+    /* Of a table. Their values may read row[0] .. row[first - 1]. The first one is taken, unless counting finds a
+     * better one. */
+    const struct kl_access_path *paths;
+    size_t n_paths;
+
+    /* Set by kl_sql__add_step. A step that is asked often may be read once and kept (exec/kept.h). */
+    unsigned number;                /* among the plan's steps */
+    const struct kl_expr *fixed;    /* the conditions of `on` that are the same for all outer rows; NULL: none */
+    struct kl_access_path whole;    /* by those alone */
+    const struct kl_step_key *keys; /* by which kept rows are found */
+    size_t n_keys;
+    bool is_tied; /* its rows depend on outer values even before `on` is asked: through a path, or `given` */
+};
+
+/* A subquery in an expression. Its node (KL_EXPR_KIND_QUERY) has as arguments what the query is given, then the values
+ * to the left of ANY or ALL. Without given values it runs once a statement. */
+struct kl_expr_query {
+    enum kl_expr_query_kind {
+        KL_QUERY_EXISTS,
+        KL_QUERY_VALUE, /* of its only row; NULL without one; more are an error */
+        KL_QUERY_ANY,   /* IN too */
+        KL_QUERY_ALL,
+    } kind;
+    const struct kl_select *select;
+    size_t n_given, n_left;
+    const struct kl_expr *test; /* ANY, ALL: the comparison, over a row of the left values and then the query's */
+    bool is_set;                /* IN or <> ALL without given values, of types whose equal values hash alike */
+    unsigned number;            /* among the plan's */
+};
+
+#endif
