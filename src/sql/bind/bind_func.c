@@ -78,7 +78,7 @@ static enum kl_rc bind_aggregate(
     }
     KL_TRY(add_aggregate(b, &agg, err));
     bool counts = kind == KL_AGG_COUNT_STAR || kind == KL_AGG_COUNT;
-    return kl_expr_slot(&b->eb, (unsigned)b->n_aggs - 1, agg.type, !counts, ret, err);
+    return kl_expr_result(&b->eb, (unsigned)b->n_aggs - 1, agg.type, !counts, ret, err);
 }
 
 /* As func.def says: what is stable there reads the session or the clock. */

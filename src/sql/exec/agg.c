@@ -81,6 +81,8 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
         return extreme_type("min", arg, ret, err);
     case KL_AGG_MAX:
         return extreme_type("max", arg, ret, err);
+    default:
+        break;
     }
     KL_UNREACHABLE();
 }

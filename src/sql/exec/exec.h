@@ -4,11 +4,30 @@
 
 #include "sql/plan/plan.h"
 
-enum kl_agg_kind { KL_AGG_COUNT_STAR, KL_AGG_COUNT, KL_AGG_SUM, KL_AGG_MIN, KL_AGG_MAX, KL_AGG_AVG };
+enum kl_agg_kind {
+    KL_AGG_COUNT_STAR,
+    KL_AGG_COUNT,
+    KL_AGG_SUM,
+    KL_AGG_MIN,
+    KL_AGG_MAX,
+    KL_AGG_AVG,
+    KL_AGG_BOOL_AND,
+    KL_AGG_BOOL_OR,
+    /* From here on the result is a text that grows with each value. */
+    KL_AGG_STRING,
+    KL_AGG_ARRAY,
+    KL_AGG_JSON,
+    KL_AGG_JSON_OBJECT,
+};
 struct kl_agg {
     enum kl_agg_kind kind;
-    const struct kl_expr *arg; /* NULL for COUNT(*) */
-    struct kl_type type;       /* of the result: kl_agg_type */
+    const struct kl_expr *arg;    /* NULL for COUNT(*) */
+    struct kl_type type;          /* of the result: kl_agg_type */
+    const struct kl_expr *second; /* the separator of string_agg, the value of json_object_agg; else NULL */
+    const struct kl_expr *filter; /* FILTER (WHERE ..), or NULL */
+    const struct kl_order_key *order;
+    size_t n_order;
+    bool distinct;
 };
 /* PostgreSQL's result type of an aggregate (sum(int) is bigint, sum(bigint) decimal, avg(int) decimal ...); KL_E_TYPE
  * when there is none. */
@@ -28,14 +47,16 @@ struct kl_select {
     size_t n_filter_slots, n_order_slots;
     bool tombstones;              /* the source delivers rows that are deleted too */
     const struct kl_expr *filter; /* NULL: every row */
-    /* Without aggregates: one expression per output column, over the table's slots. With aggregates (n_aggs > 0): the
-     * output expressions see a row whose slots are the aggregates' results, exactly one row comes out, and order is
-     * empty. */
+    /* Without aggregates: one expression per output column, over the table's slots. With aggregates (n_aggs > 0) they
+     * read ev->results; without stages exactly one row comes out then, and order is empty. */
     const struct kl_expr **output;
     const struct kl_sink_col *cols;
     size_t n_output;
     struct kl_agg *aggs;
     size_t n_aggs;
+    /* GROUP BY, HAVING, windows and DISTINCT (stages.h), or NULL. With stages, LIMIT does not count rows of the source:
+     * a path may give the order, but may leave out no row. */
+    const struct kl_stages *stages;
     struct kl_order_key *order; /* ties keep the order of the source */
     size_t n_order;
     size_t n_order_asked;                 /* the same, also when n_order is 0 because rows come in that order */

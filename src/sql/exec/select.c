@@ -199,7 +199,7 @@ static enum kl_rc send_aggregates(struct run *r, struct kl_agg_state *s, struct 
         return kl_sql__no_room(err);
     }
     KL_TRY(kl_agg__finish(s, results, err));
-    r->ev->row = results;
+    r->ev->results = results;
     KL_TRY(project(r, err));
     KL_TRY(begin(r, err));
     if (r->limit > 0 && r->offset == 0) {

@@ -138,6 +138,19 @@ enum kl_rc kl_expr_slot(struct kl_expr_builder *b, unsigned slot, struct kl_type
     return KL_OK;
 }
 
+static enum kl_rc eval_result(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    *ret = ev->results[e->index];
+    return KL_OK;
+}
+
+enum kl_rc kl_expr_result(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
+    struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_expr_slot(b, index, type, nullable, ret, err));
+    (*ret)->kind = KL_EXPR_KIND_RESULT;
+    (*ret)->eval = eval_result;
+    return KL_OK;
+}
+
 static bool over_constants(const struct kl_expr *e) {
     if (e->flags & (KL_EXPR_VOLATILE | KL_EXPR_ROW | KL_EXPR_STATEMENT)) {
         return false;

@@ -35,8 +35,9 @@ struct kl_budget {
 };
 
 struct kl_eval {
-    const struct kl_val *row;    /* slots of the current row */
-    const struct kl_val *params; /* values of the statement, see struct kl_bound */
+    const struct kl_val *row;     /* slots of the current row */
+    const struct kl_val *results; /* of the aggregates and window functions, for that row */
+    const struct kl_val *params;  /* values of the statement, see struct kl_bound */
     size_t n_params;
     const struct kl_session *session;
     int64_t now_us; /* NOW(): one instant a statement */
@@ -95,6 +96,9 @@ enum kl_rc kl_expr_const(struct kl_expr_builder *b, struct kl_val v, struct kl_e
 enum kl_rc kl_expr_param(
     struct kl_expr_builder *b, unsigned index, struct kl_type type, struct kl_expr **ret, struct kl_err *err);
 enum kl_rc kl_expr_slot(struct kl_expr_builder *b, unsigned slot, struct kl_type type, bool nullable,
+    struct kl_expr **ret, struct kl_err *err);
+/* The result of an aggregate or window function: ev->results[index]. */
+enum kl_rc kl_expr_result(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
     struct kl_expr **ret, struct kl_err *err);
 enum kl_expr_bool { KL_EXPR_AND, KL_EXPR_OR, KL_EXPR_NOT };
 enum kl_rc kl_expr_logic(struct kl_expr_builder *b, enum kl_expr_bool op, struct kl_expr *const *args, size_t n,

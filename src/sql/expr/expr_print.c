@@ -119,6 +119,9 @@ static void print(const struct kl_expr *e, const struct names *s, struct kl_buf 
     case KL_EXPR_KIND_CONST:
         print_value(&e->value, out);
         return;
+    case KL_EXPR_KIND_RESULT:
+        kl_buf_printf(out, "result %u", e->index + 1);
+        return;
     case KL_EXPR_KIND_PARAM:
         kl_buf_printf(out, "$%u", e->index + 1);
         return;

@@ -20,6 +20,7 @@ enum kl_expr_kind {
     KL_EXPR_KIND_CONST,
     KL_EXPR_KIND_PARAM,
     KL_EXPR_KIND_SLOT,
+    KL_EXPR_KIND_RESULT,   /* of an aggregate or window function: index */
     KL_EXPR_KIND_OP,       /* op: enum kl_expr_opcode; one or two arguments */
     KL_EXPR_KIND_CMP,      /* op: a comparison; cmp */
     KL_EXPR_KIND_LOGIC,    /* op: enum kl_expr_bool */

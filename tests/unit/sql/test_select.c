@@ -419,7 +419,7 @@ static void agg(enum kl_agg_kind kind, const char *arg) {
     struct kl_expr_builder b = {.arena = &f.arena};
     *a = (struct kl_agg){.kind = kind, .arg = arg ? ex(arg) : NULL};
     assert_int_equal(kl_agg_type(kind, arg ? kl_expr_type(a->arg) : KL_TYPE(NULL), &a->type, NULL), KL_OK);
-    assert_int_equal(kl_expr_slot(&b, (unsigned)f.sel.n_aggs++, a->type, true, &e, NULL), KL_OK);
+    assert_int_equal(kl_expr_result(&b, (unsigned)f.sel.n_aggs++, a->type, true, &e, NULL), KL_OK);
     f.output[f.sel.n_output++] = e;
 }
 
