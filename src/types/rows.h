@@ -5,7 +5,8 @@
 
 #include "types/types.h"
 
-struct kl_eval; /* sql/expr/expr.h */
+struct kl_eval;      /* sql/expr/expr.h */
+struct kl_row_batch; /* row_batch.h */
 
 /* A scan. What the slots of a row mean is agreed when the source is opened (a list of columns). */
 struct kl_source {
@@ -19,6 +20,9 @@ struct kl_source {
     /* Begins anew: the path that it was opened with, for the values that ev has now, at the same moment. What it has
      * put into its arena since it was opened is gone. NULL: it has to be closed and opened instead. */
     enum kl_rc (*again)(struct kl_source *s, struct kl_eval *ev, struct kl_err *err);
+    /* Many rows at once, in place of as many next(); they stay until the next call of either. KL_E_DECLINED: the rows
+     * that come now are to be had from next() alone. NULL: all are. */
+    enum kl_rc (*batch)(struct kl_source *s, struct kl_row_batch **ret, struct kl_err *err);
 };
 
 enum kl_col_flag {
