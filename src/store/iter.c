@@ -93,6 +93,16 @@ void kl_iter_free(struct kl_iter *it) {
     free(it);
 }
 
+/* RocksDB's iterator reads its bounds through the read options, at every seek. */
+void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to) {
+    if (!it->failed) {
+        copy_key(&it->lower, from);
+        copy_key(&it->upper, to);
+        rocksdb_readoptions_set_iterate_lower_bound(it->read, it->lower.data, it->lower.len);
+        rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
+    }
+}
+
 void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
     struct kl_slice first = kl_key_view(&it->prefix);
     struct kl_slice to = kl_slice_cmp(key, first) < 0 ? first : key;

@@ -1,0 +1,287 @@
+/* Cursors over the entries of a key or index: see cursor.h.
+ *
+ * In the store all cursors of an index share one iterator, and each copies a stretch of entries at a time.
+ *
+ * Backward. RocksDB's memtable has no way back: each step searches from the top, and takes eight times as long as one
+ * forward. So only the first stretches are read backward. Then the keys are taken for numbers, the distance that the last
+ * stretch covered says where the next one should begin, and it is read forward from there. After a bad guess one stretch
+ * is read backward again. */
+#include "engine/scan/cursor.h"
+
+#include "engine/scan/scan_internal.h"
+
+#include <stdlib.h>
+
+#define FIRST_STRETCH 2 /* a look-up finds its entry, and that there is no other */
+#define STRETCH 256
+#define GUESS_FROM 32 /* entries of a stretch */
+#define SEQ_BYTES 8
+
+struct kl__entries {
+    struct kl__partition partition;
+    uint32_t index;
+    uint64_t max_deleted;
+    struct kl_iter *it;                /* NULL: not needed so far */
+    const struct kl__cursor *positioned; /* the iterator is on the last entry that this one has read; or NULL */
+    size_t prefix_len;
+    struct kl_key from, to; /* whole keys: the iterator's bounds */
+};
+
+struct kl__entries *kl__entries_open(struct kl_engine *e, const struct kl_scan *scan, uint32_t index) {
+    KL_ASSERT(scan->snap != NULL || scan->batch != NULL);
+    struct kl__entries *x = kl_xmalloc(sizeof(*x));
+    x->partition = kl__partition_of(e, scan);
+    x->index = index;
+    x->max_deleted = kl__scan_max_deleted(scan);
+    x->it = NULL;
+    x->positioned = NULL;
+    return x;
+}
+
+void kl__entries_close(struct kl__entries *x) {
+    if (x != NULL) {
+        kl_iter_free(x->it);
+        free(x);
+    }
+}
+
+bool kl__entries_in_memory(const struct kl__entries *x) { return false; }
+
+/* ---- the store ---- */
+
+static void whole_key(const struct kl__entries *x, struct kl_slice columns, struct kl_key *ret) {
+    const struct kl__partition *p = &x->partition;
+    kl_key_pk(ret, &p->scope, x->index != 0 ? x->index : p->table->id, columns);
+}
+
+/* False: the range is empty. */
+static bool narrow_to(struct kl__entries *x, struct kl__key_range range) {
+    const struct kl__partition *p = &x->partition;
+    x->positioned = NULL;
+    if (x->it == NULL) {
+        whole_key(x, KL_SLICE_NONE, &x->from);
+        x->prefix_len = x->from.len;
+        struct kl_iter_options o = {.cf = x->index != 0 ? KL_CF_IDX : KL_CF_PK,
+            .prefix = kl_key_view(&x->from),
+            .snap = p->snap,
+            .max_deleted = x->max_deleted};
+        x->it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
+    }
+    whole_key(x, range.from, &x->from);
+    whole_key(x, range.to.ptr != NULL ? range.to : KL_SLICE_NONE, &x->to);
+    if (range.to.ptr == NULL) {
+        kl_key_next_prefix(&x->to);
+    }
+    if (kl_slice_cmp(kl_key_view(&x->from), kl_key_view(&x->to)) >= 0) {
+        return false;
+    }
+    kl_iter_narrow(x->it, kl_key_view(&x->from), kl_key_view(&x->to));
+    return true;
+}
+
+static bool is_below(struct kl_iter *it, struct kl_slice to) {
+    return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), to) < 0;
+}
+
+/* Appends the iterator's entry to the stretch. Its key is only a length until the stretch is whole. */
+static enum kl_rc copy_entry(struct kl__cursor *c, struct kl_err *err) {
+    const struct kl__entries *x = c->entries;
+    struct kl_slice whole = kl_iter_key(x->it), value = kl_iter_value(x->it), key = kl_slice_from(whole, x->prefix_len);
+    int64_t seq = 0;
+    if (x->index == 0) {
+        seq = kl__place_decode(value, &seq) ? seq : 0;
+    } else if (value.len == SEQ_BYTES) {
+        seq = kl_key_row_seq(value);
+    } else if (value.len == 0 && key.len > SEQ_BYTES) {
+        seq = kl_key_row_seq(key);
+        key.len -= SEQ_BYTES;
+    }
+    if (seq <= 0) {
+        return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s is damaged", x->partition.table->qualified.ptr);
+    }
+    KL_GROW(c->ahead, c->cap, c->n + 1);
+    c->ahead[c->n++] = (struct kl__entry){.key.len = key.len, .seq = seq};
+    kl_buf_slice(&c->keys, key);
+    return KL_OK;
+}
+
+static void set_bytes(struct kl_buf *b, struct kl_slice bytes) {
+    kl_buf_clear(b);
+    kl_buf_slice(b, bytes);
+}
+
+static void point_at_keys(struct kl__cursor *c) {
+    const char *at = c->keys.data;
+    for (size_t i = 0; i < c->n && !c->keys.failed; at += c->ahead[i++].key.len) {
+        c->ahead[i].key.ptr = at;
+    }
+}
+
+static enum kl_rc read_forward(struct kl__cursor *c, bool in_place, struct kl_err *err) {
+    struct kl__entries *x = c->entries;
+    if (!in_place) {
+        kl_iter_seek(x->it, c->resume.len > 0 ? kl_buf_view(&c->resume) : kl_key_view(&x->from));
+    }
+    if (c->resume.len > 0 && kl_iter_valid(x->it)) {
+        kl_iter_next(x->it);
+    }
+    for (; is_below(x->it, kl_key_view(&x->to)); kl_iter_next(x->it)) {
+        KL_TRY(copy_entry(c, err));
+        if (c->n == c->want) {
+            set_bytes(&c->resume, kl_iter_key(x->it));
+            x->positioned = c;
+            return KL_OK;
+        }
+    }
+    c->ended = true;
+    return kl_iter_status(x->it, err);
+}
+
+/* a - b, as fractions with a digit a byte, in `len` digits. False: it would be negative. */
+static bool subtract(struct kl_slice a, struct kl_slice b, size_t len, char *ret) {
+    int borrow = 0;
+    for (size_t i = len; i-- > 0;) {
+        int digit = (i < a.len ? (uint8_t)a.ptr[i] : 0) - (i < b.len ? (uint8_t)b.ptr[i] : 0) - borrow;
+        borrow = digit < 0;
+        ret[i] = (char)digit;
+    }
+    return borrow == 0;
+}
+
+static void double_span(struct kl_buf *span) {
+    int carry = 0;
+    for (size_t i = span->len; i-- > 0;) {
+        int digit = (uint8_t)span->data[i] * 2 + carry;
+        carry = digit >> 8;
+        span->data[i] = (char)digit;
+    }
+}
+
+static enum kl_rc read_backward(struct kl__cursor *c, bool in_place, struct kl_err *err) {
+    struct kl__entries *x = c->entries;
+    if (in_place) {
+        kl_iter_prev(x->it);
+    } else {
+        kl__iter_before(x->it, c->resume.len > 0 ? kl_buf_view(&c->resume) : kl_key_view(&x->to));
+    }
+    for (; kl_iter_valid(x->it) && kl_slice_cmp(kl_iter_key(x->it), kl_key_view(&x->from)) >= 0; kl_iter_prev(x->it)) {
+        KL_TRY(copy_entry(c, err));
+        if (c->n == c->want) {
+            struct kl_key span;
+            span.len = (uint16_t)KL_MAX(c->resume.len, kl_iter_key(x->it).len);
+            if (c->want >= GUESS_FROM && subtract(kl_buf_view(&c->resume), kl_iter_key(x->it), span.len, span.data)) {
+                set_bytes(&c->span, kl_key_view(&span));
+            }
+            set_bytes(&c->resume, kl_iter_key(x->it));
+            x->positioned = c;
+            return KL_OK;
+        }
+    }
+    c->ended = true;
+    return kl_iter_status(x->it, err);
+}
+
+/* The entries of c->span below the last stretch, still in the order of their keys; none after a bad guess. */
+static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
+    struct kl__entries *x = c->entries;
+    struct kl_key guess;
+    guess.len = (uint16_t)c->span.len;
+    bool inside = subtract(kl_buf_view(&c->resume), kl_buf_view(&c->span), guess.len, guess.data) &&
+                  kl_slice_cmp(kl_key_view(&guess), kl_key_view(&x->from)) > 0;
+    struct kl_slice begin = kl_key_view(inside ? &guess : &x->from);
+    x->positioned = NULL;
+    for (kl_iter_seek(x->it, begin); is_below(x->it, kl_buf_view(&c->resume)); kl_iter_next(x->it)) {
+        if (c->n == 4 * c->want) {
+            c->n = 0;
+            kl_buf_clear(&c->keys);
+            return KL_OK;
+        }
+        KL_TRY(copy_entry(c, err));
+    }
+    KL_TRY(kl_iter_status(x->it, err));
+    set_bytes(&c->resume, begin);
+    c->ended = !inside;
+    if (c->n < c->want * 2 / 3) {
+        double_span(&c->span);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
+    bool in_place = c->entries->positioned == c && c->resume.len > 0;
+    kl_buf_clear(&c->keys);
+    if (!in_place && !narrow_to(c->entries, c->range)) {
+        c->ended = true;
+        return KL_OK;
+    }
+    c->entries->positioned = NULL;
+    if (c->span.len > 0) {
+        KL_TRY(read_guessed(c, err));
+        point_at_keys(c);
+        for (size_t i = 0; i < c->n / 2; i++) {
+            struct kl__entry first = c->ahead[i];
+            c->ahead[i] = c->ahead[c->n - 1 - i];
+            c->ahead[c->n - 1 - i] = first;
+        }
+        if (c->n > 0 || c->ended) {
+            return KL_OK;
+        }
+        kl_buf_clear(&c->span);
+        in_place = false;
+    }
+    KL_TRY(c->backward ? read_backward(c, in_place, err) : read_forward(c, in_place, err));
+    point_at_keys(c);
+    return KL_OK;
+}
+
+/* ---- either ---- */
+
+enum kl_rc kl__entries_count(
+    struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    *ret = 0;
+    if (most == 0 || !narrow_to(x, range)) {
+        return KL_OK;
+    }
+    for (kl_iter_seek(x->it, kl_key_view(&x->from)); is_below(x->it, kl_key_view(&x->to)); kl_iter_next(x->it)) {
+        if (++*ret == most) {
+            break;
+        }
+        KL_TRY(*ret % 4096 == 0 && x->partition.until != NULL ? kl_until_check(x->partition.until, err) : KL_OK);
+    }
+    return kl_iter_status(x->it, err);
+}
+
+void kl__cursor_seek(struct kl__cursor *c, struct kl__entries *x, struct kl__key_range range, bool backward) {
+    c->entries = x;
+    c->range = range;
+    c->backward = backward;
+    c->ended = false;
+    c->i = c->n = c->want = 0;
+    kl_buf_clear(&c->resume);
+    kl_buf_clear(&c->span);
+}
+
+enum kl_rc kl__cursor_refill(struct kl__cursor *c, struct kl_err *err) {
+    c->i = c->n = 0;
+    if (c->ended) {
+        return KL_E_END;
+    }
+    c->want = c->want == 0 ? FIRST_STRETCH : KL_MIN(c->want * 2, (size_t)STRETCH);
+    enum kl_rc rc = read_stretch(c, err);
+    if (rc == KL_OK && (c->keys.failed || c->resume.failed || c->span.failed)) {
+        rc = kl__scan_no_memory(err);
+    }
+    if (rc != KL_OK) {
+        c->n = 0;
+        return rc;
+    }
+    return c->n > 0 ? KL_OK : KL_E_END;
+}
+
+void kl__cursor_deinit(struct kl__cursor *c) {
+    free(c->ahead);
+    kl_buf_deinit(&c->keys);
+    kl_buf_deinit(&c->resume);
+    kl_buf_deinit(&c->span);
+    *c = (struct kl__cursor){0};
+}
