@@ -294,6 +294,7 @@ struct kl_live__sub {
     _Atomic uint64_t run_us;              /* of the query pool: its loads, and its share of the runs of its query */
     uint32_t created_cs;                  /* times are hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
+    _Atomic uint32_t runs; /* of its re-run query, since it has joined */
     uint32_t sets_kb;      /* that count against its user's limit */
     _Atomic uint8_t state; /* enum kl_live__state; kl_live__sub_move changes it */
     uint8_t flags;         /* KL_LIVE__SUB_... */
@@ -500,7 +501,7 @@ struct kl_live__hub {
     struct kl_live_client *clients, *last_client;
     /* any thread */
     _Atomic size_t backlog; /* bytes of change batches that were posted and not delivered */
-    _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, queued_bytes, n_stalled; /* written by the loop */
+    _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes, n_stalled; /* written by the loop */
     struct kl_histogram event; /* from a commit until its events were given to the sockets */
 };
 struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop); /* on that loop; made when needed */

@@ -100,6 +100,7 @@ void kl_live_stats(struct kl_live *l, struct kl_live_stats *ret) {
         ret->delivered += h->delivered;
         ret->dropped_to_catch_up += h->to_catch_up;
         ret->resyncs += h->resyncs;
+        ret->runs += h->runs;
         ret->queued_bytes += h->queued_bytes;
         ret->stalled_clients += h->n_stalled;
         kl_histogram_add(&h->event, &ret->event_ns);

@@ -107,7 +107,7 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
 void kl_live_unsubscribe(struct kl_live_client *c, struct kl_slice id);
 
 struct kl_live_stats {
-    uint64_t subscriptions, clients, delivered, dropped_to_catch_up, resyncs;
+    uint64_t subscriptions, clients, delivered, dropped_to_catch_up, resyncs, runs;
     uint64_t subscriptions_peak;      /* since the start */
     uint64_t queued_bytes;            /* not sent yet */
     uint64_t stalled_clients;         /* a subscription waits until they read */

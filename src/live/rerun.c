@@ -231,6 +231,7 @@ static void tell_subscribers(struct kl_live__rerun *r) {
     for (uint32_t i = 0; i < g->n_subs; i++) {
         struct kl_live__sub *s = kl_live__group_sub(g, i);
         kl_count(&s->run_us, (uint64_t)r->run_us / g->n_subs);
+        s->runs++;
         if (s->flags & KL_LIVE__SUB_NEXT_RUN) {
             s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
             r->dirty = true;
@@ -360,6 +361,7 @@ static void run_back(struct kl_task *t) {
     struct kl_live__hub *h = r->group->hub;
     kl_live__hub_begin(h);
     h->n_runs--;
+    kl_count(&h->runs, 1);
     move_run(r, IDLE);
     if (r->rc == KL_OK) {
         tell_subscribers(r);

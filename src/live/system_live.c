@@ -89,6 +89,7 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
         kl_val_i64((int64_t)atomic_load(&s->rows)),
         kl_val_i64((int64_t)atomic_load(&s->run_us)),
         kl_val_i64((int64_t)atomic_load(&c->bytes)),
+        kl_val_i64(atomic_load(&s->runs)),
     };
     return v->visit(v->ctx, vals);
 }

@@ -289,6 +289,7 @@ static const struct metric metrics[] = {
     {"live_catch_ups_total", COUNTER, "Subscriptions that went on from storage because they had fallen behind.",
         AT(live.dropped_to_catch_up)},
     {"live_resyncs_total", COUNTER, "Resumes that needed a full snapshot.", AT(live.resyncs)},
+    {"live_runs_total", COUNTER, "Runs of live queries that run again as a whole.", AT(live.runs)},
     {"live_event_latency_seconds", DURATIONS, "From a commit until its events were given to the sockets.",
         AT(live.event_ns)},
     {"live_output_bytes", GAUGE, "Messages of live queries that are not sent yet.", AT(live.queued_bytes)},

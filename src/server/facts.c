@@ -199,6 +199,7 @@ static enum kl_rc network_figures(struct kl_server *s, visit_stat *visit, void *
         {"live_messages_delivered", live.delivered},
         {"live_catch_ups", live.dropped_to_catch_up},
         {"live_resyncs", live.resyncs},
+        {"live_runs", live.runs},
         {"live_stalled_clients", live.stalled_clients},
     };
     return visit_figures(all, sizeof all / sizeof all[0], visit, vctx);

@@ -117,6 +117,7 @@ struct kl_query_run {
     const _Atomic bool *cancelled;    /* looked at now and then: KL_E_CANCELLED; NULL: never */
     int64_t timeout_ms;               /* 0: that of statements; KL_E_TIMEOUT */
     int64_t *turns_us;                /* as in struct kl_eval, when the native executor runs it; NULL */
+    struct kl_reads *reads;           /* gets the rows on which the result depends (sql/exec/reads.h); NULL */
 };
 /* Runs it on the calling thread, which is one of the query pool, within the limits on memory and rows that any SELECT
  * has. All that it reads is of one moment after the call began: it sees every change that the listener has heard of by

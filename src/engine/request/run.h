@@ -81,6 +81,7 @@ struct kl__run {
     struct kl__read_view *view;   /* the moment that the statement under way reads, or NULL */
     struct kl_guarding *guarding; /* of the query under way, if it has guards; else NULL */
     int64_t *turns_us;            /* for struct kl_eval, or NULL */
+    struct kl_reads *reads;       /* likewise */
     struct kl_budget *budget;     /* likewise */
     struct kl_joins *joins;       /* likewise */
     uint64_t dice;                /* likewise, with execution.random_ways */

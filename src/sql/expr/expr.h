@@ -54,6 +54,7 @@ struct kl_eval {
     struct kl_joins *joins;     /* of a plan with steps or subqueries: exec/join.h */
     struct kl_budget *budget;   /* one for all of the statement; NULL: there is none */
     uint64_t *dice;             /* in tests, for kl_eval_pick; else NULL */
+    struct kl_reads *reads;     /* notes what a live query reads: exec/reads.h; NULL: nobody asks */
 };
 /* KL_E_COSTLY, without a message: the budget is spent. */
 static inline enum kl_rc kl_eval_spend(struct kl_eval *ev, uint64_t price) {
