@@ -167,6 +167,8 @@ struct kl_shard_call {
 enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c) KL_MUST_CHECK;
 /* Same, never refused: for ending things. */
 void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c);
+/* Same, but the batch under way is not committed first: frequent calls would cost a sync each. */
+void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c);
 /* The query pool, for snapshot reads. KL_E_OVERLOADED, KL_E_SHUTTING_DOWN. */
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) KL_MUST_CHECK;
 /* Same, for a user's work that its poster bounds itself: never refused. Users take turns. */

@@ -633,6 +633,16 @@ void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c) {
     kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
 }
 
+static void run_call_in_batch(struct kl_task *t) {
+    struct kl_shard_call *c = KL_CONTAINER_OF(t, struct kl_shard_call, task);
+    c->run(c);
+}
+
+void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c) {
+    c->task.run = run_call_in_batch;
+    kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
+}
+
 /* ---- the thread ---- */
 
 /* Work that time brings; returns milliseconds until there is more, -1 for none. */
