@@ -122,34 +122,67 @@ static const char *partition(const struct kl_table *t) {
     }
 }
 
-/* "a = 1, b > 2" of the range's columns. */
-static void bounds(struct print *p, const struct kl_access_path *a, const uint16_t *cols) {
-    const char *comma = ": ";
-    for (size_t i = 0; i < a->n_eq; i++, comma = ", ") {
-        kl_buf_printf(p->out, "%s%s = ", comma, p->table->cols[cols[i]].name);
-        expr(p, a->eq[i]);
+static void list(struct print *p, const struct kl_access_path *a) {
+    if (a->in_set && a->in_set->kind == KL_EXPR_KIND_SUBQUERY) {
+        kl_buf_printf(p->out, "the caller's set of %s", p->plan->subqueries[a->in_set->index]->table->qualified.ptr);
+    } else if (a->in_set) {
+        text(p, "the values of the subquery");
     }
-    const char *next = a->lo || a->hi || a->n_in > 0 || a->in_set ? p->table->cols[cols[a->n_eq]].name : "";
-    if (a->lo) {
-        kl_buf_printf(p->out, "%s%s %s ", comma, next, a->lo_excl ? ">" : ">=");
-        expr(p, a->lo);
-        comma = ", ";
+    for (size_t i = 0; i < a->n_in; i++) {
+        text(p, i > 0 ? ", " : "");
+        expr(p, a->in[i]);
     }
-    if (a->hi) {
-        kl_buf_printf(p->out, "%s%s %s ", comma, next, a->hi_excl ? "<" : "<=");
-        expr(p, a->hi);
-    }
-    if (a->in_set) {
-        kl_buf_printf(p->out, "%s%s IN (the caller's set of %s)", comma, next,
-            p->plan->subqueries[a->in_set->index]->table->qualified.ptr);
-    }
-    if (a->n_in > 0) {
-        kl_buf_printf(p->out, "%s%s IN (", comma, next);
-        for (size_t i = 0; i < a->n_in; i++) {
-            text(p, i > 0 ? ", " : "");
-            expr(p, a->in[i]);
+}
+
+/* "a = 1, b > 2" of the range's columns, after `comma`. */
+static void bounds(struct print *p, const struct kl_access_path *a, const uint16_t *cols, const char *comma) {
+    static const char *const ops[] = {" > ", " >= ", " < ", " <= ", " IS NOT NULL", " LIKE "};
+    bool listed = a->n_in > 0 || a->in_set;
+    size_t n = a->n_eq + listed + a->n_eq_after;
+    for (size_t col = 0, i = 0; col < n; col++, comma = ", ") {
+        kl_buf_printf(p->out, "%s%s", comma, p->table->cols[cols[col]].name);
+        if (listed && col == a->n_eq) {
+            text(p, " IN (");
+            list(p, a);
+            text(p, ")");
+        } else if (a->null_eqs >> i++ & 1) {
+            text(p, " IS NULL");
+        } else {
+            text(p, " = ");
+            expr(p, a->eq[i - 1]);
         }
-        text(p, ")");
+    }
+    for (size_t i = 0; i < a->n_bounds; i++, comma = ", ") {
+        kl_buf_printf(p->out, "%s%s%s", comma, p->table->cols[cols[n]].name, ops[a->bounds[i].op]);
+        if (a->bounds[i].value) {
+            expr(p, a->bounds[i].value);
+        }
+    }
+}
+
+static void ranges(struct print *p, const struct kl_access_path *a) {
+    if (!a->index_id && !a->by_key) {
+        for (size_t i = 0; i < a->n_arms; i++) {
+            text(p, i > 0 ? "; and " : "");
+            ranges(p, &a->arms[i]);
+        }
+        return;
+    }
+    const struct kl_index *x = a->index_id ? kl_table_index(p->table, a->index_id) : NULL;
+    const uint16_t *cols = x ? x->cols : p->table->pk;
+    kl_buf_printf(p->out, "%s%s%s%s", x ? "index " : "primary key", x ? x->name : "", a->backward ? " backward" : "",
+        a->n_merged > 0 ? ", merged" : "");
+    bounds(p, a, cols, ": ");
+    for (size_t i = 0; i < a->n_arms; i++) {
+        bounds(p, &a->arms[i], cols, i > 0 ? "; and " : ": ");
+    }
+}
+
+static void ranges_and_others(struct print *p, const struct kl_access_path *a) {
+    ranges(p, a);
+    for (size_t i = 0; i < a->n_others; i++) {
+        line(p, "Or, if that is less to read: ");
+        ranges(p, &a->others[i]);
     }
 }
 
@@ -201,20 +234,18 @@ static void access_path(struct print *p, const struct kl_access_path *a) {
         }
         return;
     }
-    if (!a->index_id && !a->by_key) {
+    if (!kl_access_reads_entries(a)) {
         rows(p, a);
-        return;
+    } else if (a->n_ends == 0) {
+        ranges_and_others(p, a);
     }
-    const uint16_t *cols = t->pk;
-    text(p, a->index_id ? "index " : "primary key");
-    for (size_t i = 0; a->index_id && i < t->n_indexes; i++) {
-        if (t->indexes[i].id == a->index_id) {
-            text(p, t->indexes[i].name);
-            cols = t->indexes[i].cols;
+    for (size_t i = 0; i < a->n_ends; i++) {
+        if (i > 0) {
+            line(p, "Access: ");
         }
+        text(p, "the first row of ");
+        ranges_and_others(p, &a->ends[i]);
     }
-    text(p, a->backward ? " backward" : "");
-    bounds(p, a, cols);
 }
 
 /* The names of the policies, as they add up. */

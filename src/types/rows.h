@@ -16,6 +16,9 @@ struct kl_source {
     /* A source that can take rows apart step by step: after next() filled row[0..n_first), this fills row[from..to) of
      * the same row. NULL: next() fills everything, whatever n_first is. */
     enum kl_rc (*fill)(struct kl_source *s, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
+    /* Passes over up to n rows without reading them, before the first next(); *ret says over how many. They all meet
+     * the filter that the source was opened for. NULL: it cannot. */
+    enum kl_rc (*skip)(struct kl_source *s, uint64_t n, uint64_t *ret, struct kl_err *err);
     size_t n_first; /* opened with all the slots; whoever calls fill() lowers it before the first next() */
     /* Begins anew: the path that it was opened with, for the values that ev has now, at the same moment. What it has
      * put into its arena since it was opened is gone. NULL: it has to be closed and opened instead. */

@@ -35,8 +35,8 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
 static bool has_many_archived(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch) {
     const struct kl_plan *p = b->plan;
     const struct kl_access_path *a = &p->access;
-    bool few = p->guard != NULL || a->search != NULL || a->nearest != NULL || a->pk != NULL || a->index_id != 0 ||
-               a->by_key || (a->ordered && p->select->limit != NULL);
+    bool few = p->guard != NULL || a->search != NULL || a->nearest != NULL || a->pk != NULL ||
+               kl_access_reads_entries(a) || (a->ordered && p->select->limit != NULL);
     struct kl_eval ev;
     uint64_t rows;
     if (p->table == NULL || !kl_table_is_stored(p->table) || few || r->e->o.executor != KL_EXECUTOR_AUTO ||

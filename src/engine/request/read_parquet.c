@@ -87,7 +87,7 @@ struct rewrite {
 /* Of the whole partition. */
 static bool is_scan(const struct kl__partition *at, const struct kl_access_path *p) {
     bool nearest = p->nearest != NULL && kl__vector_knows(at->engine, at->table, p->nearest->index_id, at->scope.user);
-    return p->pk == NULL && p->index_id == 0 && !p->by_key && p->search == NULL && !nearest;
+    return p->pk == NULL && !kl_access_reads_entries(p) && p->search == NULL && !nearest;
 }
 
 static void put_hot(const struct kl_table *t, size_t n, struct kl_buf *out) {

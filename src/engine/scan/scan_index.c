@@ -138,16 +138,15 @@ static enum kl_rc one_range(struct builder *b) {
         return kl__scan_no_memory(b->err);
     }
     KL_TRY(make_key(b, false, &r->from));
-    if (b->index && p->lo && !p->hi && p->n_eq < n_cols(b)) { /* NULLs are last and match no bound */
+    if (b->index && p->n_bounds > 0) { /* NULLs are last and match no bound */
         kl_buf_u8(&b->cols, 2);
         KL_TRY(make_key(b, false, &r->to));
         b->cols.len--;
     }
-    if (p->lo) {
-        KL_TRY(encode_bound(b, p->lo, p->lo_excl && is_exact(b, p->lo), &r->from));
-    }
-    if (p->hi) {
-        KL_TRY(encode_bound(b, p->hi, !(p->hi_excl && is_exact(b, p->hi)), &r->to));
+    for (const struct kl_access_bound *x = p->bounds; x < p->bounds + p->n_bounds; x++) {
+        bool lower = x->op <= KL_BOUND_GE;
+        bool strict = (x->op == KL_BOUND_GT || x->op == KL_BOUND_LT) && is_exact(b, x->value);
+        KL_TRY(encode_bound(b, x->value, lower == strict, lower ? &r->from : &r->to));
     }
     b->s->ranges = r;
     b->s->n_ranges = 1;

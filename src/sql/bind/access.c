@@ -76,13 +76,22 @@ static int column(const struct chooser *c, const struct kl_expr *e) {
     if (slot && c->in_guard) {
         return (int)slot->index;
     }
-    int col = slot && slot->index < c->in->n_slots ? c->in->slots[slot->index] : KL_COL_NONE;
+    size_t i = slot ? slot->index - c->in->first : SIZE_MAX;
+    int col = i < c->in->n_slots ? c->in->slots[i] : KL_COL_NONE;
     return col == KL_COL_SEQ || (col >= 0 && (size_t)col < c->in->table->n_cols) ? col : KL_COL_NONE;
+}
+
+static bool is_known(const struct chooser *c, const struct kl_expr *e) {
+    bool known = e->kind != KL_EXPR_KIND_SLOT || (!c->in_guard && e->index < c->in->first);
+    for (uint32_t i = 0; known && e->flags & KL_EXPR_ROW && i < e->n_args; i++) {
+        known = is_known(c, e->args[i]);
+    }
+    return known && !(e->flags & KL_EXPR_VOLATILE);
 }
 
 /* The same, when it compares with `value` as its index does. */
 static int column_of(const struct chooser *c, const struct kl_expr *e, const struct kl_expr *value) {
-    int col = value->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE) ? KL_COL_NONE : column(c, e);
+    int col = is_known(c, value) ? column(c, e) : KL_COL_NONE;
     return col != KL_COL_NONE && usable(col_type(c->in->table, col), value->type) ? col : KL_COL_NONE;
 }
 
@@ -292,7 +301,7 @@ struct entries {
 
 static int order_column(const struct chooser *c, const struct kl_order_key *k) {
     const struct kl_expr *slot = k->expr->kind == KL_EXPR_KIND_SLOT ? k->expr : NULL;
-    return slot && slot->index < c->in->n_slots ? c->in->slots[slot->index] : KL_COL_NONE;
+    return slot ? column(c, slot) : KL_COL_NONE;
 }
 
 static bool nullable(const struct chooser *c, int col) {
@@ -421,21 +430,26 @@ static void add_range(const struct chooser *c, int col, struct kl_access_path *p
         p->n_in = in->n;
         return;
     }
-    const struct kl_expr *above = find_value(c, col, KL_OP_GT), *below = find_value(c, col, KL_OP_LT);
-    p->lo = above ? above : find_value(c, col, KL_OP_GE);
-    p->hi = below ? below : find_value(c, col, KL_OP_LE);
-    p->lo_excl = above;
-    p->hi_excl = below;
-    p->in_set = p->lo || p->hi ? NULL : find_value(c, col, OP_IN_SET);
+    static const unsigned ops[] = {KL_OP_GT, KL_OP_GE, KL_OP_LT, KL_OP_LE};
+    struct kl_access_bound *bounds = KL_ARENA_ARRAY(c->in->arena, struct kl_access_bound, 2);
+    for (size_t i = 0; bounds && i < KL_LEN(ops); i++) {
+        const struct kl_expr *value = find_value(c, col, ops[i]);
+        if (value) {
+            bounds[p->n_bounds++] = (struct kl_access_bound){(enum kl_bound_op)i, value};
+            i |= 1; /* one a side */
+        }
+    }
+    p->bounds = bounds;
+    p->in_set = p->n_bounds > 0 ? NULL : find_value(c, col, OP_IN_SET);
 }
 
 static int score_of(const struct kl_access_path *p, const struct entries *e) {
     int score = p->n_eq > 0 ? SCORE_PREFIX + 40 * (int)p->n_eq : 0;
-    int more = p->n_in > 0      ? SCORE_IN
-               : p->lo && p->hi ? SCORE_RANGE
-               : p->in_set      ? SCORE_SET
-               : p->lo || p->hi ? SCORE_HALF
-                                : 0;
+    int more = p->n_in > 0       ? SCORE_IN
+               : p->n_bounds > 1 ? SCORE_RANGE
+               : p->in_set       ? SCORE_SET
+               : p->n_bounds > 0 ? SCORE_HALF
+                                 : 0;
     if (e->unique && p->n_eq == e->n && e->index_id) {
         return SCORE_UNIQUE;
     }
@@ -459,7 +473,7 @@ static enum kl_rc try_entries(struct chooser *c, const struct entries *e, struct
         add_range(c, e->cols[p->n_eq], p);
     }
     x.score = score_of(p, e);
-    bool bounded = p->lo || p->hi || p->n_in > 0;
+    bool bounded = p->n_bounds > 0 || p->n_in > 0;
     p->ordered = c->in->n_order > 0 && serves_order(c, e, p->n_eq, bounded, &p->backward);
     if (p->ordered && x.score > 0) {
         x.score += SCORE_ORDERED * (1 + (c->in->limit != NULL));
@@ -512,12 +526,13 @@ static struct kl_predicate_range range_of(const struct chooser *c, int col) {
     add_range(c, col, &p);
     d.in = p.in;
     d.n_in = p.n_in;
-    d.lo = p.lo;
-    d.hi = p.hi;
     d.in_set = p.in_set;
-    d.lo_excl = p.lo_excl;
-    d.hi_excl = p.hi_excl;
-    bool compared = p.n_in > 0 || p.lo || p.hi; /* which no NULL stands */
+    for (size_t i = 0; i < p.n_bounds; i++) {
+        *(p.bounds[i].op <= KL_BOUND_GE ? &d.lo : &d.hi) = p.bounds[i].value;
+        d.lo_excl |= p.bounds[i].op == KL_BOUND_GT;
+        d.hi_excl |= p.bounds[i].op == KL_BOUND_LT;
+    }
+    bool compared = p.n_in > 0 || p.n_bounds > 0; /* which no NULL stands */
     d.null = !compared && find(c, col, OP_IS_NULL) ? KL_RANGE_NULL : KL_RANGE_VALUE;
     return d;
 }
@@ -575,6 +590,7 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     KL_TRY(find_ranges(&c, &filter_ranges, &best.path.n_filter_ranges, err));
     best.path.filter_ranges = filter_ranges;
     best.path.newest_likely = !best.path.ordered && in->limit && in->n_order > 0 && in->order[0].descending;
+    best.path.score = best.score;
     *ret = best.path;
     return KL_OK;
 }

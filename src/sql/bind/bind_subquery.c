@@ -228,7 +228,10 @@ static int slot_side(const struct kl_expr *e) {
 }
 
 static bool uses_outer_value(const struct kl_table *t, const struct kl_access_path *p) {
-    bool uses = (p->lo != NULL && has_parameter(p->lo)) || (p->hi != NULL && has_parameter(p->hi));
+    bool uses = false;
+    for (size_t i = 0; i < p->n_bounds; i++) {
+        uses |= p->bounds[i].value != NULL && has_parameter(p->bounds[i].value);
+    }
     for (size_t i = 0; i < (p->pk != NULL ? t->n_pk : p->n_eq); i++) {
         uses |= has_parameter(p->pk != NULL ? p->pk[i] : p->eq[i]);
     }

@@ -206,7 +206,8 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
 /* ---- access.c: how a statement reaches the rows of a table ---- */
 struct kl_access_input {
     const struct kl_table *table;
-    const int16_t *slots; /* what the slots of filter and order are */
+    size_t first;         /* row[0] .. row[first - 1] are known before the table is read: they count as values */
+    const int16_t *slots; /* row[first + i] is column slots[i] */
     size_t n_slots;
     const struct kl_expr *filter; /* NULL: every row */
     size_t n_filter_slots;        /* that it sees */
@@ -216,9 +217,11 @@ struct kl_access_input {
     size_t n_order;
     const struct kl_expr *limit, *offset; /* limit NULL: all rows are wanted, not only the first of that order */
     bool counts;                          /* no column of a row is looked at */
+    const struct kl_agg *aggs; /* all that is wanted of the rows: no groups, no other relation or condition; or none */
+    size_t n_aggs;
     struct kl_arena *arena;
 };
-/* The best path. It only narrows: every row that meets the filter is on it. When no index, key or bound helps it
+/* The likeliest path, with its alternatives. It only narrows: every row that meets the filter is on it. When no index, key or bound helps it
  * is the plain scan of the partition. */
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err);
 

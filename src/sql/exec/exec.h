@@ -59,7 +59,8 @@ struct kl_select {
     const struct kl_stages *stages;
     struct kl_order_key *order; /* ties keep the order of the source */
     size_t n_order;
-    size_t n_order_asked;                 /* the same, also when n_order is 0 because rows come in that order */
+    size_t n_order_asked; /* the same, also when n_order is 0 because rows come in that order */
+    size_t n_presorted;   /* leading keys in whose order the source delivers: kl_access_path.n_ordered */
     const struct kl_expr *limit, *offset; /* NULL: none; no row needed; NULL value: no limit; negative: KL_E_EXEC */
     /* In a plan with steps (plan/step.h) these fill the row: n_slots is what they have together, slots is NULL and
      * staged false. None: there is no FROM. */

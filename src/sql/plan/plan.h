@@ -126,37 +126,82 @@ struct kl_access_nearest {
     const struct kl_access_search *search; /* ORDER BY HYBRID(..): rows that it finds are wanted too; else NULL */
 };
 
+/* A condition that limits the values of one column of a key or index. */
+struct kl_access_bound {
+    enum kl_bound_op { KL_BOUND_GT, KL_BOUND_GE, KL_BOUND_LT, KL_BOUND_LE, KL_BOUND_NOT_NULL, KL_BOUND_LIKE } op;
+    const struct kl_expr *value; /* LIKE: the pattern; NOT_NULL: none */
+};
+
+/* The parts of a filter that a source may evaluate itself: they read one table, and give the same answer each time. */
+struct kl_access_sieve {
+    const struct kl_expr **tests;
+    size_t n_tests;
+    const int16_t *slots; /* row[first + i] is column slots[i] */
+    size_t first, n_slots;
+};
+
 /* How a native statement reaches its rows: by primary key, else by an index, else by the partition in _seq order. None
- * of the expressions needs a row. The filter is still evaluated on what comes out. A value that is NULL matches
- * nothing. */
+ * of the expressions reads the table's own row. The filter is still evaluated on what comes out. A value that is NULL
+ * matches nothing. */
 struct kl_access_path {
     const struct kl_expr **pk; /* one per key column: point access; NULL: not by key */
     bool key_alone;            /* with pk: the filter looks at no other column */
     uint32_t index_id;         /* 0: not by index. Else a READY index of the table */
-    size_t n_eq;               /* leading index columns with `= value` */
-    const struct kl_expr **eq;
-    const struct kl_expr *lo, *hi; /* bounds of the column after those, or NULL */
-    bool lo_excl, hi_excl;
-    const struct kl_expr *after_seq,
-        *upto_seq; /* partition scans: no `_seq` below after_seq or above upto_seq matters, or NULL */
-    bool by_key;   /* index_id 0: a range of the primary key; eq, in, lo and hi are about its columns */
-    size_t n_in;   /* instead of bounds: the column after the equalities is one of these values */
+    bool by_key;               /* index_id 0: ranges of the primary key */
+
+    /* Ranges of that key or index, column by column: equalities, a list, more equalities, bounds. Any may be absent. */
+    size_t n_eq, n_eq_after;   /* columns with `= value` before the list, and after it */
+    const struct kl_expr **eq; /* of both */
+    uint32_t null_eqs;         /* bit i: eq[i] is no value but the test `column IS NULL` */
+    size_t n_in;               /* the list */
     const struct kl_expr **in;
     const struct kl_expr *in_set; /* instead of `in`: a subquery of a policy, whose set has the values as its keys */
+    const struct kl_access_bound *bounds;
+    size_t n_bounds;
+    /* OR, instead: the rows of all these ranges, each once. With index_id or by_key they are all ranges of that one. */
+    const struct kl_access_path *arms;
+    size_t n_arms;
+    bool exact;   /* the ranges say all that the filter says, and there is no guard: entries can be counted */
+    bool is_weak; /* they may well hold most rows: they come of flags, NULL tests, patterns or OR */
+
+    const struct kl_expr *after_seq,
+        *upto_seq; /* partition scans: no `_seq` below after_seq or above upto_seq matters, or NULL */
+
     bool ordered;       /* rows come out in the order that ORDER BY asks for: nothing to sort, stop at the LIMIT */
+    size_t n_ordered;   /* else: in the order of so many of its leading keys */
     bool backward;      /* from the end of the range to its start */
+    size_t n_merged;    /* not 0: ranges differ in so many leading columns, and are merged by the columns after them */
+    bool nulls_moved;   /* NULLs of column `nulls_col` come at the other end than they have in the index */
+    size_t nulls_col;   /* of the index */
     bool newest_likely; /* ORDER BY .. DESC LIMIT, not served by the path: what was written last is likely to be among
                          * the first, so a scan that may as well start there leaves the sorter less to do */
+
+    /* Other ranges that hold every row of the filter. The engine counts entries when the statement runs, and may read
+     * one of them or the whole partition instead. Rows come in the order that is promised above all the same. */
+    const struct kl_access_path *others;
+    size_t n_others;
+    const struct kl_access_sieve *sieve;  /* of a path with an order; NULL: the ranges leave nothing to test */
+    const struct kl_expr *limit, *offset; /* of the statement, for that choice; NULL: it has none */
+    /* MIN and MAX, instead of all the above: only the first row of each of these paths that passes its sieve. */
+    const struct kl_access_path *ends;
+    size_t n_ends;
+
     const struct kl_access_search *search;   /* rows that it finds, where a statement reads at a snapshot. Then nothing
                                               of the above is set: the partition is what is read otherwise */
     const struct kl_access_nearest *nearest; /* may be used in place of reading the whole partition, which is what the
                                                 rest of the path says; NULL: none */
     const struct kl_predicate_range *filter_ranges; /* one a column that the filter names; independent of the path */
     size_t n_filter_ranges;
+    int score; /* how much it is likely to narrow: 1000 one row by key, 900 by a unique index, from 400 equalities, from
+                  200 a list or range, less: not at all */
 };
+/* It reads entries of the primary key or of indexes. */
+static inline bool kl_access_reads_entries(const struct kl_access_path *p) {
+    return p->index_id != 0 || p->by_key || p->n_arms > 0 || p->n_ends > 0;
+}
 /* It is the scan of a whole partition. */
 static inline bool kl_access_reads_all(const struct kl_access_path *p) {
-    return p->pk == NULL && p->index_id == 0 && !p->by_key && p->search == NULL && p->after_seq == NULL &&
+    return p->pk == NULL && !kl_access_reads_entries(p) && p->search == NULL && p->after_seq == NULL &&
            p->upto_seq == NULL;
 }
 
