@@ -1,85 +1,6 @@
-/* Calls: scalar functions by name, PostgreSQL's value functions without parentheses, plain
- * aggregates. */
-#include "sql/bind/binder.h"
+/* Calls: scalar functions by name, and PostgreSQL's value functions without parentheses. */
+#include "sql/bind/bind_group.h"
 #include "sql/func/func.h"
-
-static bool aggregate_kind(struct kl_slice name, bool star, enum kl_agg_kind *ret) {
-    static const struct {
-        const char *name;
-        enum kl_agg_kind kind;
-    } known[] = {
-        {"count", KL_AGG_COUNT}, {"sum", KL_AGG_SUM}, {"min", KL_AGG_MIN}, {"max", KL_AGG_MAX}, {"avg", KL_AGG_AVG}};
-    for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (kl_slice_eq_str(name, known[i].name)) {
-            *ret = star ? KL_AGG_COUNT_STAR : known[i].kind;
-            return !star || known[i].kind == KL_AGG_COUNT;
-        }
-    }
-    return false;
-}
-
-static bool is_aggregate(const PgQuery__Node *n) {
-    enum kl_agg_kind kind;
-    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
-    return f && !f->over && aggregate_kind(kl_sql__func_name(f), f->agg_star, &kind);
-}
-
-bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
-
-/* ---- aggregates ---- */
-static enum kl_rc add_aggregate(struct kl_binder *b, const struct kl_agg *agg, struct kl_err *err) {
-    struct kl_agg *grown = KL_ARENA_ARRAY(b->eb.arena, struct kl_agg, b->n_aggs + 1);
-    if (!grown) {
-        return kl_sql__no_room(err);
-    }
-    if (b->n_aggs > 0) {
-        memcpy(grown, b->aggs, b->n_aggs * sizeof(*grown));
-    }
-    grown[b->n_aggs++] = *agg;
-    b->aggs = grown;
-    return KL_OK;
-}
-
-/* The call becomes a slot of the row of aggregate results. */
-static enum kl_rc bind_aggregate(
-    struct kl_binder *b, const PgQuery__FuncCall *f, enum kl_agg_kind kind, struct kl_expr **ret, struct kl_err *err) {
-    int at = kl_sql__at(b, f->location);
-    struct kl_agg agg = {.kind = kind};
-    struct kl_type arg_type = KL_TYPE(NULL);
-    if (b->n_aggs == 256) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "too many aggregates");
-    }
-    if (kind != KL_AGG_COUNT_STAR) {
-        struct kl_expr *arg;
-        if (f->n_args != 1) {
-            return kl_fail_at(
-                err, KL_E_INVALID_SQL, at, "aggregate %.*s takes one argument", KL_FMT(kl_sql__func_name(f)));
-        }
-        b->collect_aggs = false;
-        enum kl_rc rc = kl_sql__has_aggregate(f->args[0])
-                            ? kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, kl_pg__leftmost(f->args[0])),
-                                  "aggregate function calls cannot be nested")
-                            : kl_sql__bind_expr(b, f->args[0], &arg, err);
-        b->collect_aggs = true;
-        KL_TRY(rc);
-        agg.arg = arg;
-        arg_type = kl_expr_type(arg);
-    }
-    enum kl_rc typed = kl_agg_type(kind, arg_type, &agg.type, err);
-    if (typed != KL_OK) {
-        if (err) {
-            err->position = at;
-        }
-        return typed;
-    }
-    if (agg.type.pg == KL_PG_VARCHAR || agg.type.pg == KL_PG_NUMERIC) { /* as in PostgreSQL: text, and no modifier */
-        agg.type.pg = KL_PG_DEFAULT;
-        agg.type.dim = 0;
-    }
-    KL_TRY(add_aggregate(b, &agg, err));
-    bool counts = kind == KL_AGG_COUNT_STAR || kind == KL_AGG_COUNT;
-    return kl_expr_result(&b->eb, (unsigned)b->n_aggs - 1, agg.type, !counts, ret, err);
-}
 
 /* As func.def says: what is stable there reads the session or the clock. */
 uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
@@ -204,28 +125,37 @@ static bool duck_only(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl
     return false;
 }
 
+/* Whether the function makes JSON of its argument number i. */
+static bool takes_json(struct kl_slice name, size_t i) {
+    static const char *const names[] = {
+        "to_json", "to_jsonb", "json_build_array", "jsonb_build_array", "json_build_object", "jsonb_build_object"};
+    for (size_t k = 0; k < KL_LEN(names); k++) {
+        if (kl_slice_eq_str(name, names[k])) {
+            return i % 2 == 1 || strstr(names[k], "object") == NULL;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl_sql__bind_call(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, f->location);
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));
-    bool aggregate = aggregate_kind(name, f->agg_star, &kind);
+    bool aggregate = kl_sql__aggregate_kind(f, &kind) && (!b->column_type || kind <= KL_AGG_AVG);
     struct kl_type known;
     if (b->column_type && !aggregate && !(f->n_args == 2 && kl_slice_eq_str(name, "rank")) &&
         duck_only(b, f, name, &known)) {
         return kl_expr_slot(&b->eb, 0, known, true, ret, err);
     }
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
-    if ((!plain && !(b->column_type && aggregate)) || f->agg_within_group || f->func_variadic || name.len == 0) {
+    bool window = f->over && !b->column_type;
+    if (!(plain || aggregate || window) || f->agg_within_group || f->func_variadic || name.len == 0) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this form of function call is not supported here");
     }
-    if (aggregate) {
-        if (!b->collect_aggs) {
-            return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate functions are not allowed in %s",
-                b->no_columns ? b->no_columns : "WHERE");
-        }
-        return bind_aggregate(b, f, kind, ret, err);
+    if (window || aggregate) {
+        return window ? kl_sql__bind_window(b, f, ret, err) : kl_sql__bind_aggregate(b, f, kind, ret, err);
     }
     if (f->agg_star) {
         return kl_fail_at(err, KL_E_INVALID_SQL, at, "%.*s(*) is not an aggregate function", KL_FMT(name));
@@ -245,7 +175,8 @@ enum kl_rc kl_sql__bind_call(
         return kl_sql__no_room(err);
     }
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_sql__bind_expr(b, given[i], &args[i], err));
+        KL_TRY((takes_json(name, i) && !b->column_type ? kl_sql__bind_as_json : kl_sql__bind_expr)(
+            b, given[i], &args[i], err));
     }
     if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {
         return kl_sql__bind_search(b, name, args[0], args[1], at, ret, err);

@@ -5,6 +5,7 @@
  * tables without asking for an order, and get the same answer whatever executor runs it. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/bind_group.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
@@ -13,9 +14,6 @@ static enum kl_rc not_native(struct kl_err *err, const char *what) {
 static enum kl_rc check_form(const PgQuery__SelectStmt *s, struct kl_err *err) {
     if (s->op != PG_QUERY__SET_OPERATION__SETOP_NONE) {
         return not_native(err, "a set operation");
-    }
-    if (s->n_distinct_clause > 0 || s->n_group_clause > 0 || s->having_clause || s->n_window_clause > 0) {
-        return not_native(err, "DISTINCT, GROUP BY, HAVING or WINDOW");
     }
     if (s->with_clause || s->n_values_lists > 0) {
         return not_native(err, "WITH or VALUES");
@@ -322,14 +320,14 @@ static enum kl_rc choose_access(struct kl_binder *b, struct kl_select *sel, stru
         .plan = b->plan,
         .order = sel->order,
         .n_order = sel->n_order,
-        .limit = sel->limit,
+        .limit = sel->n_order > 0 || sel->n_aggs == 0 ? sel->limit : NULL,
         .offset = sel->offset,
         .counts = sel->n_aggs > 0 && b->n_slots == 0 && !b->plan->guard,
         .arena = b->eb.arena,
     };
     if (!b->tombstones) { /* entries name live rows only */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
-        KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
+        KL_TRY(sel->stages == NULL ? kl_sql__choose_nearest(&in, NULL, &b->plan->access, err) : KL_OK);
     }
     sel->n_order_asked = sel->n_order;
     if (b->plan->access.ordered) {
@@ -354,23 +352,14 @@ static enum kl_rc bind_body(
     }
     sel->n_filter_slots = b->n_slots;
     meet_order(b, s);
-    for (size_t i = 0; i < s->n_target_list; i++) {
-        b->collect_aggs |= kl_sql__has_aggregate(s->target_list[i]->res_target->val);
-    }
-    if (b->collect_aggs && (s->n_sort_clause > 0 || s->limit_count || s->limit_offset)) {
-        return not_native(err, "an aggregate with ORDER BY or LIMIT");
-    }
-    bool aggregates = b->collect_aggs;
+    KL_TRY(kl_sql__begin_stages(b, s, err));
     KL_TRY(kl_sql__bind_outputs(b, s->target_list, s->n_target_list, &o, err));
-    b->collect_aggs = false;
     sel->output = o.exprs;
     sel->cols = o.cols;
     sel->n_output = o.n;
-    sel->aggs = b->aggs;
-    sel->n_aggs = b->n_aggs;
-    if (s->n_sort_clause > 0) {
-        KL_TRY(bind_order(b, s, &o, sel, err));
-    } else if (!aggregates && (!b->in->unordered || s->limit_count || s->limit_offset)) {
+    KL_TRY(s->n_sort_clause > 0 ? bind_order(b, s, &o, sel, err) : KL_OK);
+    KL_TRY(kl_sql__bind_stages(b, sel, err));
+    if (sel->n_order == 0 && kl_sql__keeps_rows(sel) && (!b->in->unordered || s->limit_count || s->limit_offset)) {
         KL_TRY(key_order(b, sel, err));
     }
     KL_TRY(bind_count(b, s->limit_count, "LIMIT", &sel->limit, err));

@@ -34,9 +34,10 @@ struct kl_binder {
     const char *no_columns; /* set: where columns may not be named, for the message */
     struct kl_agg *aggs;    /* met so far */
     size_t n_aggs;
-    bool collect_aggs;          /* in the outputs of an aggregate query: plain columns are refused */
-    uint8_t uses;               /* enum kl_plan_uses, of what was met */
-    const PgQuery__Node *where; /* of the SELECT that is bound: what RANK() goes by */
+    bool collect_aggs;              /* in the outputs of an aggregate query: plain columns are refused */
+    struct kl_stage_binder *stages; /* where a SELECT may call aggregates and window functions: bind_group.h */
+    uint8_t uses;                   /* enum kl_plan_uses, of what was met */
+    const PgQuery__Node *where;     /* of the SELECT that is bound: what RANK() goes by */
     /* Set to learn an expression's type without a relation in scope (duck_print_infer.c): the type
      * of a column, KL_T_NULL when it is not known. Nothing bound so is ever evaluated. */
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
@@ -56,6 +57,24 @@ static inline int kl_sql__at(const struct kl_binder *b, int location) {
     return b->plain && location >= 0 ? location + 1 : 0;
 }
 static inline struct kl_slice kl_pg__slice(const char *s) { return kl_slice_str(s ? s : ""); }
+
+/* PostgreSQL's FRAMEOPTION_* bits. */
+enum {
+    KL_PG_FRAME_NONDEFAULT = 0x1,
+    KL_PG_FRAME_ROWS = 0x4,
+    KL_PG_FRAME_GROUPS = 0x8,
+    KL_PG_FRAME_START_UNBOUNDED_PRECEDING = 0x20,
+    KL_PG_FRAME_END_UNBOUNDED_FOLLOWING = 0x100,
+    KL_PG_FRAME_START_CURRENT = 0x200,
+    KL_PG_FRAME_END_CURRENT = 0x400,
+    KL_PG_FRAME_START_PRECEDING = 0x800,
+    KL_PG_FRAME_END_PRECEDING = 0x1000,
+    KL_PG_FRAME_START_FOLLOWING = 0x2000,
+    KL_PG_FRAME_END_FOLLOWING = 0x4000,
+    KL_PG_FRAME_EXCLUDE_CURRENT = 0x8000,
+    KL_PG_FRAME_EXCLUDE_GROUP = 0x10000,
+    KL_PG_FRAME_EXCLUDE_TIES = 0x20000,
+};
 
 /* ---- binder.c ---- */
 void kl_sql__binder_init(

@@ -174,60 +174,42 @@ enum kl_rc kl_dp__group_dependents(struct kl_dp *p, const PgQuery__SelectStmt *s
 
 /* ---- windows ---- */
 
-/* PostgreSQL's FRAMEOPTION_* bits. */
-enum {
-    FRAME_NONDEFAULT = 0x1,
-    FRAME_ROWS = 0x4,
-    FRAME_GROUPS = 0x8,
-    FRAME_START_UNBOUNDED_PRECEDING = 0x20,
-    FRAME_END_UNBOUNDED_FOLLOWING = 0x100,
-    FRAME_START_CURRENT = 0x200,
-    FRAME_END_CURRENT = 0x400,
-    FRAME_START_PRECEDING = 0x800,
-    FRAME_END_PRECEDING = 0x1000,
-    FRAME_START_FOLLOWING = 0x2000,
-    FRAME_END_FOLLOWING = 0x4000,
-    FRAME_EXCLUDE_CURRENT = 0x8000,
-    FRAME_EXCLUDE_GROUP = 0x10000,
-    FRAME_EXCLUDE_TIES = 0x20000,
-};
-
 static enum kl_rc frame(struct kl_dp *p, PgQuery__WindowDef *w) {
     int f = w->frame_options;
-    if (!(f & FRAME_NONDEFAULT)) {
+    if (!(f & KL_PG_FRAME_NONDEFAULT)) {
         return KL_OK;
     }
-    if (f & (FRAME_ROWS | FRAME_GROUPS)) {
+    if (f & (KL_PG_FRAME_ROWS | KL_PG_FRAME_GROUPS)) {
         kl_dp__expect(p, w->start_offset, KL_TYPE(BIGINT));
         kl_dp__expect(p, w->end_offset, KL_TYPE(BIGINT));
     }
-    kl_dp__puts(p, f & FRAME_ROWS ? " ROWS" : f & FRAME_GROUPS ? " GROUPS" : " RANGE");
+    kl_dp__puts(p, f & KL_PG_FRAME_ROWS ? " ROWS" : f & KL_PG_FRAME_GROUPS ? " GROUPS" : " RANGE");
     kl_dp__puts(p, " BETWEEN ");
-    if (f & (FRAME_START_PRECEDING | FRAME_START_FOLLOWING)) {
+    if (f & (KL_PG_FRAME_START_PRECEDING | KL_PG_FRAME_START_FOLLOWING)) {
         KL_TRY(kl_dp__expr(p, w->start_offset));
-        kl_dp__puts(p, f & FRAME_START_PRECEDING ? " PRECEDING" : " FOLLOWING");
-    } else if (f & FRAME_START_UNBOUNDED_PRECEDING) {
+        kl_dp__puts(p, f & KL_PG_FRAME_START_PRECEDING ? " PRECEDING" : " FOLLOWING");
+    } else if (f & KL_PG_FRAME_START_UNBOUNDED_PRECEDING) {
         kl_dp__puts(p, "UNBOUNDED PRECEDING");
-    } else if (f & FRAME_START_CURRENT) {
+    } else if (f & KL_PG_FRAME_START_CURRENT) {
         kl_dp__puts(p, "CURRENT ROW");
     } else {
         return kl_dp__refuse(p, w->location, "this window frame");
     }
     kl_dp__puts(p, " AND ");
-    if (f & (FRAME_END_PRECEDING | FRAME_END_FOLLOWING)) {
+    if (f & (KL_PG_FRAME_END_PRECEDING | KL_PG_FRAME_END_FOLLOWING)) {
         KL_TRY(kl_dp__expr(p, w->end_offset));
-        kl_dp__puts(p, f & FRAME_END_PRECEDING ? " PRECEDING" : " FOLLOWING");
-    } else if (f & FRAME_END_UNBOUNDED_FOLLOWING) {
+        kl_dp__puts(p, f & KL_PG_FRAME_END_PRECEDING ? " PRECEDING" : " FOLLOWING");
+    } else if (f & KL_PG_FRAME_END_UNBOUNDED_FOLLOWING) {
         kl_dp__puts(p, "UNBOUNDED FOLLOWING");
-    } else if (f & FRAME_END_CURRENT) {
+    } else if (f & KL_PG_FRAME_END_CURRENT) {
         kl_dp__puts(p, "CURRENT ROW");
     } else {
         return kl_dp__refuse(p, w->location, "this window frame");
     }
-    kl_dp__puts(p, f & FRAME_EXCLUDE_CURRENT ? " EXCLUDE CURRENT ROW"
-                   : f & FRAME_EXCLUDE_GROUP ? " EXCLUDE GROUP"
-                   : f & FRAME_EXCLUDE_TIES  ? " EXCLUDE TIES"
-                                             : "");
+    kl_dp__puts(p, f & KL_PG_FRAME_EXCLUDE_CURRENT ? " EXCLUDE CURRENT ROW"
+                   : f & KL_PG_FRAME_EXCLUDE_GROUP ? " EXCLUDE GROUP"
+                   : f & KL_PG_FRAME_EXCLUDE_TIES  ? " EXCLUDE TIES"
+                                                   : "");
     return KL_OK;
 }
 

@@ -1,13 +1,18 @@
-/* Aggregates over a whole scan, with PostgreSQL's result types and NULL rules: NULLs are passed
- * over; sum, avg, min and max of nothing are NULL, counts are 0.
+/* Aggregates, with PostgreSQL's result types and rules for NULL. NULLs are passed over, except by those that make
+ * arrays and JSON. Counts of nothing are 0, all other results NULL.
  *
- *   sum   smallint, integer -> bigint; bigint -> decimal; decimal -> decimal; float -> float;
- * double -> double; interval -> interval avg   integers, decimal -> decimal (the scale of a
- * division); float, double -> double; interval -> interval min, max   numbers, text, dates and
- * times, intervals -> the same type */
+ *   sum        smallint, integer -> bigint; bigint -> decimal; else the same type
+ *   avg        integers, decimal -> decimal (the scale of a division); float, double -> double; interval -> interval
+ *   min, max   numbers, text, dates and times, intervals -> the same type
+ *
+ * string_agg, array_agg, json_agg and json_object_agg make each value a piece of text at once: a separator and what
+ * follows it. Pieces are joined as they come; with ORDER BY they are kept with their keys, and joined at the end. */
+#include "sql/exec/agg.h"
+#include "base/json.h"
 #include "sql/exec/rows.h"
+#include "sql/func/func.h"
+#include "types/pg_type.h"
 
-#include <math.h>
 #include <stdlib.h>
 
 static enum kl_rc no_aggregate(const char *name, struct kl_type arg, struct kl_err *err) {
@@ -81,170 +86,311 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
         return extreme_type("min", arg, ret, err);
     case KL_AGG_MAX:
         return extreme_type("max", arg, ret, err);
-    default:
-        break;
+    case KL_AGG_BOOL_AND:
+    case KL_AGG_BOOL_OR:
+        *ret = KL_TYPE(BOOLEAN);
+        return arg.id == KL_T_BOOLEAN ? KL_OK : no_aggregate(kind == KL_AGG_BOOL_OR ? "bool_or" : "bool_and", arg, err);
+    case KL_AGG_STRING:
+        *ret = KL_TYPE(TEXT);
+        return arg.id == KL_T_TEXT ? KL_OK : no_aggregate("string_agg", arg, err);
+    case KL_AGG_ARRAY:
+        *ret = (struct kl_type){.id = KL_T_TEXT, .pg = kl_pg_array_of(arg).pg};
+        return KL_OK;
+    case KL_AGG_JSON:
+    case KL_AGG_JSON_OBJECT:
+        *ret = KL_TYPE(JSON);
+        return KL_OK;
     }
     KL_UNREACHABLE();
 }
 
+/* ---- memory ---- */
+
+void kl_agg__init(struct kl_aggregator *a, const struct kl_agg *aggs, size_t n, struct kl_eval *ev, size_t max_bytes) {
+    *a = (struct kl_aggregator){.aggs = aggs, .n = n, .ev = ev, .seen = {.arena = &a->arena, .n_keys = 2}};
+    kl_arena_init(&a->arena, max_bytes);
+    a->arena.charge = ev->arena->charge;
+}
+
+void kl_agg__deinit(struct kl_aggregator *a) {
+    kl_arena_deinit(&a->arena);
+    kl_buf_deinit(&a->piece);
+}
+
+void kl_agg__reset(struct kl_aggregator *a) {
+    kl_arena_reset(&a->arena);
+    a->seen = (struct kl_key_table){.arena = &a->arena, .n_keys = 2};
+}
+
+enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err) {
+    struct kl_budget *budget = a->ev->budget;
+    if (budget != NULL && budget->most != UINT64_MAX) {
+        return kl_eval_spend(a->ev, budget->most + 1);
+    }
+    kl_fail(err, KL_E_TOO_LARGE, "the groups, aggregates or windows of this query do not fit in its memory");
+    kl_err_hint(err, "Add a WHERE clause, or ask for fewer columns.");
+    return KL_E_TOO_LARGE;
+}
+
+/* Room for `more` bytes behind those that it has. */
+static bool reserve(struct kl_agg_room *room, struct kl_arena *arena, size_t more) {
+    if (room->bytes != NULL && more <= room->cap - room->len) {
+        return true;
+    }
+    size_t cap = KL_MAX(room->len + more, 2 * room->cap);
+    char *bytes = kl_arena_alloc(arena, cap);
+    if (bytes != NULL) {
+        room->bytes = room->len > 0 ? memcpy(bytes, room->bytes, room->len) : bytes;
+        room->cap = cap;
+    }
+    return bytes != NULL;
+}
+
+static bool append(struct kl_agg_room *room, struct kl_arena *arena, const void *p, size_t n) {
+    if (!reserve(room, arena, n)) {
+        return false;
+    }
+    if (n > 0) {
+        memcpy(room->bytes + room->len, p, n);
+    }
+    room->len += n;
+    return true;
+}
+
+struct kl_val *kl_agg__keep(struct kl_agg_room *room, struct kl_arena *arena, const struct kl_val *vals, size_t n) {
+    size_t size = n * sizeof(*vals);
+    for (size_t i = 0; i < n; i++) {
+        size += kl_val_borrowed(&vals[i]);
+    }
+    room->len = 0;
+    if (!reserve(room, arena, size)) {
+        return NULL;
+    }
+    struct kl_val *copy = (struct kl_val *)room->bytes;
+    char *bytes = (char *)(copy + n);
+    for (size_t i = 0; i < n; i++) {
+        size_t len = kl_val_borrowed(&vals[i]);
+        copy[i] = vals[i];
+        if (len > 0) {
+            copy[i].s = memcpy(bytes, vals[i].s, len);
+            bytes += len;
+        }
+    }
+    return copy;
+}
+
+/* ---- results that grow ---- */
+
+struct piece {
+    size_t number; /* in the order of arrival */
+    size_t separator_len;
+    struct kl_slice text;
+    struct kl_val keys[];
+};
+
+/* Elements of an array are written as duck/nested.c does it. */
+static void put_element(struct kl_buf *out, const struct kl_val *v) {
+    if (!v->null && kl_type_is_point(v->type)) {
+        kl_buf_putc(out, '"');
+        kl_val_to_text(v, out);
+        kl_buf_putc(out, '"');
+    } else {
+        kl_func__put_json(out, v);
+    }
+}
+
+static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_val *v,
+    size_t *ret_separator_len, struct kl_err *err) {
+    struct kl_val second = kl_val_text(KL_S(","));
+    KL_TRY(agg->second != NULL ? kl_expr_eval(agg->second, a->ev, &second, err) : KL_OK);
+    kl_buf_clear(&a->piece);
+    kl_buf_slice(&a->piece, agg->kind != KL_AGG_STRING ? KL_S(",") : second.null ? KL_S("") : kl_val_slice(&second));
+    *ret_separator_len = a->piece.len;
+    if (agg->kind == KL_AGG_STRING) {
+        kl_buf_slice(&a->piece, kl_val_slice(v));
+    } else if (agg->kind == KL_AGG_ARRAY) {
+        put_element(&a->piece, v);
+    } else if (agg->kind == KL_AGG_JSON) {
+        kl_func__put_json(&a->piece, v);
+    } else if (v->null) {
+        return kl_fail(err, KL_E_EXEC, "argument 1 cannot be null");
+    } else {
+        kl_json_str(&a->piece, kl_val_slice(v));
+        kl_buf_putc(&a->piece, ':');
+        kl_func__put_json(&a->piece, &second);
+    }
+    KL_TRY(a->piece.failed ? kl_agg__full(a, err) : KL_OK);
+    return kl_eval_charge(a->ev, a->piece.len, err);
+}
+
+/* The first piece has the opening bracket in place of its separator. */
+static bool join(
+    struct kl_aggregator *a, const struct kl_agg *agg, const struct piece *p, bool first, struct kl_agg_room *to) {
+    struct kl_slice text = first ? kl_slice_from(p->text, p->separator_len) : p->text;
+    bool opens = first && agg->kind != KL_AGG_STRING;
+    return reserve(to, &a->arena, text.len + 2) &&
+           append(to, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "{" : "[", opens) &&
+           append(to, &a->arena, text.ptr, text.len);
+}
+
+static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
+    const struct kl_val *v, struct kl_err *err) {
+    struct piece now = {.number = s->count};
+    KL_TRY(write_piece(a, agg, v, &now.separator_len, err));
+    now.text = kl_buf_view(&a->piece);
+    if (agg->n_order == 0) {
+        return join(a, agg, &now, s->count == 1, &s->room) ? KL_OK : kl_agg__full(a, err);
+    }
+    struct piece *p = kl_arena_alloc(&a->arena, sizeof(*p) + agg->n_order * sizeof(p->keys[0]));
+    now.text = kl_arena_dup(&a->arena, now.text);
+    KL_TRY(p != NULL && now.text.ptr != NULL ? KL_OK : kl_agg__full(a, err));
+    *p = now;
+    for (size_t i = 0; i < agg->n_order; i++) {
+        struct kl_val key;
+        KL_TRY(kl_expr_eval(agg->order[i].expr, a->ev, &key, err));
+        KL_TRY(kl_val_dup(&a->arena, &key, &p->keys[i]) ? KL_OK : kl_agg__full(a, err));
+    }
+    return append(&s->room, &a->arena, &p, sizeof(p)) ? KL_OK : kl_agg__full(a, err);
+}
+
+static int compare_pieces(const void *left, const void *right, void *ctx) {
+    const struct kl_agg *agg = ctx;
+    const struct piece *a = *(struct piece *const *)left, *b = *(struct piece *const *)right;
+    int c = kl_order_compare(agg->order, agg->n_order, a->keys, b->keys);
+    return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
+}
+
+static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret) {
+    struct kl_agg_room text = s->room;
+    bool ok = true;
+    if (agg->n_order > 0) {
+        struct piece **pieces = (struct piece **)s->room.bytes;
+        size_t len = 2;
+        qsort_r(pieces, s->count, sizeof(*pieces), compare_pieces, (void *)agg);
+        for (size_t i = 0; i < s->count; i++) {
+            len += pieces[i]->text.len;
+        }
+        text = (struct kl_agg_room){0};
+        ok = reserve(&text, &a->arena, len);
+        for (size_t i = 0; ok && i < s->count; i++) {
+            ok = join(a, agg, pieces[i], i == 0, &text);
+        }
+    }
+    ok = ok && append(&text, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "}" : "]", agg->kind != KL_AGG_STRING);
+    *ret = kl_val_str(agg->type.id, kl_slice(text.bytes, text.len));
+    return ok;
+}
+
 /* ---- accumulating ---- */
 
-struct one {
-    const struct kl_agg *agg;
-    uint64_t count; /* of rows, or of values that are not NULL */
-    __int128 exact; /* sum of integers */
-    double real;
-    struct kl_val best;  /* min, max; sum of decimals and intervals */
-    struct kl_buf bytes; /* what `best` borrows */
-};
-struct kl_agg_state {
-    size_t n;
-    struct one each[];
-};
-
-struct kl_agg_state *kl_agg__new(const struct kl_agg *aggs, size_t n) {
-    struct kl_agg_state *s = kl_xcalloc(1, sizeof(*s) + n * sizeof(s->each[0]));
-    s->n = n;
-    for (size_t i = 0; i < n; i++) {
-        s->each[i].agg = &aggs[i];
-    }
-    return s;
-}
-
-void kl_agg__free(struct kl_agg_state *s) {
-    for (size_t i = 0; s && i < s->n; i++) {
-        kl_buf_deinit(&s->each[i].bytes);
-    }
-    free(s);
-}
-
-static enum kl_rc add_extreme(struct one *o, const struct kl_val *v, struct kl_err *err) {
-    if (o->count > 1) {
-        int c =
-            kl_type_is_text(v->type) ? kl_slice_cmp(kl_val_slice(v), kl_val_slice(&o->best)) : kl_val_cmp(v, &o->best);
-        if (o->agg->kind == KL_AGG_MIN ? c >= 0 : c <= 0) {
+static enum kl_rc add_extreme(
+    struct kl_aggregator *a, bool least, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
+    if (s->count > 1) {
+        int c = kl_type_is_text(v->type) ? kl_slice_cmp(kl_val_slice(v), kl_val_slice(&s->value))
+                                         : kl_val_cmp(v, &s->value);
+        if (least ? c >= 0 : c <= 0) {
             return KL_OK;
         }
     }
-    o->best = *v;
-    if (kl_type_is_varlen(v->type)) {
-        kl_buf_clear(&o->bytes);
-        kl_buf_append(&o->bytes, v->s, v->len);
-        if (o->bytes.failed) {
-            return kl_sql__no_room(err);
-        }
-        o->best.s = o->bytes.data;
-    }
+    const struct kl_val *kept = kl_val_borrowed(v) > 0 ? kl_agg__keep(&s->room, &a->arena, v, 1) : v;
+    KL_TRY(kept != NULL ? KL_OK : kl_agg__full(a, err));
+    s->value = *kept;
     return KL_OK;
 }
 
-static enum kl_rc add_real(struct one *o, const struct kl_val *v, struct kl_err *err) {
-    bool single = v->type == KL_T_FLOAT && o->agg->kind == KL_AGG_SUM; /* sum(float) adds up in its own precision */
-    struct kl_val sum;
-    KL_TRY(kl_expr__float_op(single ? KL_T_FLOAT : KL_T_DOUBLE, KL_OP_ADD, o->real, v->d, &sum, err));
-    o->real = sum.d;
-    return KL_OK;
-}
-
-static enum kl_rc add_number(struct one *o, const struct kl_val *v, struct kl_err *err) {
-    switch (v->type) {
-    case KL_T_FLOAT:
-    case KL_T_DOUBLE:
-        return add_real(o, v, err);
-    case KL_T_DECIMAL:
-        if (o->count == 1) {
-            o->best = *v;
-            return KL_OK;
-        }
-        return kl_expr__dec_add(kl_expr__to_dec(&o->best), kl_expr__to_dec(v), &o->best, err);
-    case KL_T_INTERVAL:
-        if (o->count == 1) {
-            o->best = *v;
-            return KL_OK;
-        }
-        return kl_expr__interval_op(KL_OP_ADD, o->best.iv, v->iv, &o->best, err);
-    default:
-        o->exact += v->i; /* 2^64 values of 2^63 fit */
+static enum kl_rc add_number(
+    const struct kl_agg *agg, struct kl_agg_state *s, const struct kl_val *v, struct kl_err *err) {
+    if (kl_type_is_integer(v->type)) {
+        s->value = kl_val_decimal(kl_val_dec(&s->value) + v->i, 0); /* 2^64 values of 2^63 fit */
         return KL_OK;
     }
+    if (kl_type_is_float(v->type)) { /* sum(float) adds up in its own precision */
+        return kl_expr__float_op(agg->type.id, KL_OP_ADD, s->value.d, v->d, &s->value, err);
+    }
+    if (s->count == 1) {
+        s->value = *v;
+        return KL_OK;
+    }
+    return v->type == KL_T_DECIMAL ? kl_expr__dec_add(kl_expr__to_dec(&s->value), kl_expr__to_dec(v), &s->value, err)
+                                   : kl_expr__interval_op(KL_OP_ADD, s->value.iv, v->iv, &s->value, err);
 }
 
-enum kl_rc kl_agg__add(struct kl_agg_state *s, struct kl_eval *ev, struct kl_err *err) {
-    for (size_t i = 0; i < s->n; i++) {
-        struct one *o = &s->each[i];
-        if (o->agg->kind == KL_AGG_COUNT_STAR) {
-            o->count++;
-            continue;
-        }
-        struct kl_val v;
-        KL_TRY(kl_expr_eval(o->agg->arg, ev, &v, err));
-        if (v.null) {
-            continue;
-        }
-        o->count++;
-        if (o->agg->kind == KL_AGG_MIN || o->agg->kind == KL_AGG_MAX) {
-            KL_TRY(add_extreme(o, &v, err));
-        } else if (o->agg->kind != KL_AGG_COUNT) {
-            KL_TRY(add_number(o, &v, err));
-        }
+static enum kl_rc add_one(
+    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_err *err) {
+    struct kl_val v;
+    bool counts = true;
+    KL_TRY(agg->filter != NULL ? kl_expr_test_row(agg->filter, a->ev, &counts, err) : KL_OK);
+    if (!counts || agg->arg == NULL) {
+        s->count += counts;
+        return KL_OK;
+    }
+    KL_TRY(agg->arg->eval(agg->arg, a->ev, &v, err));
+    counts = !v.null || agg->kind >= KL_AGG_ARRAY;
+    if (counts && agg->distinct &&
+        !kl_key_table_enter(&a->seen, (struct kl_val[]){kl_val_i64((intptr_t)s), v}, &counts)) {
+        return kl_agg__full(a, err);
+    }
+    if (!counts) {
+        return KL_OK;
+    }
+    s->count++;
+    switch (agg->kind) {
+    case KL_AGG_COUNT:
+        return KL_OK;
+    case KL_AGG_SUM:
+    case KL_AGG_AVG:
+        return add_number(agg, s, &v, err);
+    case KL_AGG_MIN:
+    case KL_AGG_BOOL_AND:
+        return add_extreme(a, true, s, &v, err);
+    case KL_AGG_MAX:
+    case KL_AGG_BOOL_OR:
+        return add_extreme(a, false, s, &v, err);
+    default:
+        return add_piece(a, agg, s, &v, err);
+    }
+}
+
+enum kl_rc kl_agg__add(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_err *err) {
+    for (size_t i = 0; i < a->n; i++) {
+        KL_TRY(add_one(a, &a->aggs[i], &states[i], err));
     }
     return KL_OK;
 }
 
 /* ---- results ---- */
 
-static uint8_t arg_type(const struct one *o) { return kl_expr_type(o->agg->arg).id; }
-
-static enum kl_rc finish_sum(const struct one *o, struct kl_val *ret, struct kl_err *err) {
-    switch (o->agg->type.id) {
-    case KL_T_BIGINT:
-        if (o->exact < INT64_MIN || o->exact > INT64_MAX) {
-            return kl_expr__out_of_range(KL_T_BIGINT, err);
-        }
-        *ret = kl_val_i64((int64_t)o->exact);
-        return KL_OK;
-    case KL_T_FLOAT:
-    case KL_T_DOUBLE:
-        *ret = (struct kl_val){.type = o->agg->type.id, .d = o->real};
-        return KL_OK;
-    default:
-        *ret = arg_type(o) == KL_T_BIGINT ? kl_val_decimal(o->exact, 0) : o->best;
+static enum kl_rc finish_avg(
+    const struct kl_agg *agg, const struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
+    if (agg->type.id == KL_T_DOUBLE) {
+        *ret = kl_val_double(s->value.d / (double)s->count);
         return KL_OK;
     }
+    return agg->type.id == KL_T_INTERVAL ? kl_expr__interval_scale(s->value.iv, (double)s->count, true, ret, err)
+                                         : kl_expr__dec_quotient(kl_expr__to_dec(&s->value),
+                                               (struct kl_dec){(__int128)s->count, 0}, agg->type.scale, ret, err);
 }
 
-static enum kl_rc finish_avg(const struct one *o, struct kl_val *ret, struct kl_err *err) {
-    switch (arg_type(o)) {
-    case KL_T_FLOAT:
-    case KL_T_DOUBLE:
-        *ret = kl_val_double(o->real / (double)o->count);
-        return KL_OK;
-    case KL_T_INTERVAL:
-        return kl_expr__interval_scale(o->best.iv, (double)o->count, true, ret, err);
-    case KL_T_DECIMAL:
-        return kl_expr__dec_quotient(
-            kl_expr__to_dec(&o->best), (struct kl_dec){(__int128)o->count, 0}, o->agg->type.scale, ret, err);
-    default:
-        return kl_expr__dec_quotient(
-            (struct kl_dec){o->exact, 0}, (struct kl_dec){(__int128)o->count, 0}, o->agg->type.scale, ret, err);
-    }
-}
-
-enum kl_rc kl_agg__finish(struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
-    for (size_t i = 0; i < s->n; i++) {
-        const struct one *o = &s->each[i];
-        ret[i] = kl_val_null(o->agg->type.id);
-        if (o->agg->kind == KL_AGG_COUNT_STAR || o->agg->kind == KL_AGG_COUNT) {
-            ret[i] = kl_val_i64((int64_t)o->count);
-        } else if (o->count == 0) {
-            continue;
-        } else if (o->agg->kind == KL_AGG_SUM) {
-            KL_TRY(finish_sum(o, &ret[i], err));
-        } else if (o->agg->kind == KL_AGG_AVG) {
-            KL_TRY(finish_avg(o, &ret[i], err));
+enum kl_rc kl_agg__finish(
+    struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err) {
+    for (size_t i = 0; i < a->n; i++) {
+        const struct kl_agg *agg = &a->aggs[i];
+        struct kl_agg_state *s = &states[i];
+        if (agg->kind == KL_AGG_COUNT_STAR || agg->kind == KL_AGG_COUNT) {
+            ret[i] = kl_val_i64((int64_t)s->count);
+        } else if (s->count == 0) {
+            ret[i] = kl_val_null(agg->type.id);
+        } else if (agg->kind >= KL_AGG_STRING) {
+            KL_TRY(finish_text(a, agg, s, &ret[i]) ? KL_OK : kl_agg__full(a, err));
+        } else if (agg->kind == KL_AGG_AVG) {
+            KL_TRY(finish_avg(agg, s, &ret[i], err));
+        } else if (agg->kind == KL_AGG_SUM && agg->type.id == KL_T_BIGINT) {
+            __int128 sum = kl_val_dec(&s->value);
+            KL_TRY(sum < INT64_MIN || sum > INT64_MAX ? kl_expr__out_of_range(KL_T_BIGINT, err) : KL_OK);
+            ret[i] = kl_val_i64((int64_t)sum);
         } else {
-            ret[i] = o->best;
-            ret[i].type = o->agg->type.id;
+            ret[i] = s->value;
+            ret[i].type = agg->type.id;
         }
     }
     return KL_OK;

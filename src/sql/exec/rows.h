@@ -1,21 +1,13 @@
-/* Shared inside the native executor: aggregates, and the rows that ORDER BY or a scan budget hold
- * back. */
+/* Shared inside the native executor: the rows that ORDER BY or a scan budget hold back. */
 #ifndef KL_SQL_EXEC_ROWS_H
 #define KL_SQL_EXEC_ROWS_H
 
 #include "sql/expr/node.h"
 #include "sql/exec/exec.h"
 
-/* ---- agg.c ---- */
-struct kl_agg_state;
-/* From kl_xmalloc; kl_agg__free accepts NULL. */
-struct kl_agg_state *kl_agg__new(const struct kl_agg *aggs, size_t n);
-void kl_agg__free(struct kl_agg_state *s);
-enum kl_rc kl_agg__add(struct kl_agg_state *s, struct kl_eval *ev, struct kl_err *err); /* ev->row */
-/* One value an aggregate, borrowed from s. */
-enum kl_rc kl_agg__finish(struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err);
-
 /* ---- sort.c ---- */
+/* Compares the values of n keys of two rows: negative if a comes first. */
+int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b);
 /* Holds copies of rows of n_keys + n_out values. With keys it orders them, ties in the order of
  * arrival; with a bound it keeps only the first `bound` of that order (a heap with the last of them
  * on top). */

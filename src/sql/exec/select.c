@@ -2,13 +2,17 @@
  *
  *   stream      no ORDER BY: each row that passes goes out at once; stops at the limit
  *   hold back   as stream, but with max_scan_rows: rows wait until the scan is known to be short
- *   sort        ORDER BY: keys and outputs are copied, ordered, then sent; with a LIMIT only that
- * many are kept aggregate   one row comes out
+ *   sort        ORDER BY: keys and outputs are copied, ordered, then sent; with a LIMIT only that many are kept
+ *   aggregate   one row comes out
+ *
+ * Groups, windows and DISTINCT are stages between the filter and one of the first three shapes (stages.h).
  *
  * Nothing goes into the sink before it is certain that the scan stays within max_scan_rows: another
  * executor can then start over. A row is evaluated in ev->arena, which is rewound behind it.
  * Cancellation and the deadline are looked at every 256 rows. */
+#include "sql/exec/agg.h"
 #include "sql/exec/rows.h"
+#include "sql/exec/stages.h"
 
 #include <stdlib.h>
 
@@ -19,6 +23,7 @@ struct run {
     const struct kl_select *sel;
     struct kl_eval *ev;
     struct kl_source *src;
+    struct kl_source matches; /* src behind the filter, for stages */
     struct kl_sink *sink;
     const struct kl_select_limits *limits;
     struct kl_val *row, *keys, *out;
@@ -57,6 +62,10 @@ static enum kl_rc count_of(
 static uint64_t wanted(const struct run *r) {
     uint64_t n;
     return r->limit == UINT64_MAX || __builtin_add_overflow(r->limit, r->offset, &n) ? UINT64_MAX : n;
+}
+
+static size_t max_bytes(const struct run *r) {
+    return r->limits->max_sort_bytes ? r->limits->max_sort_bytes : DEFAULT_SORT_BYTES;
 }
 
 /* ---- pulling ---- */
@@ -183,8 +192,7 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
 /* Also holds rows back when nothing is ordered: without keys the sorter keeps them as they come. */
 static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     struct kl_sorter s;
-    size_t max = r->limits->max_sort_bytes ? r->limits->max_sort_bytes : DEFAULT_SORT_BYTES;
-    kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max);
+    kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max_bytes(r));
     enum kl_rc rc = fill_sorter(r, &s, err);
     if (rc == KL_OK) {
         rc = send_sorted(r, &s, err);
@@ -193,36 +201,70 @@ static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     return rc;
 }
 
-static enum kl_rc send_aggregates(struct run *r, struct kl_agg_state *s, struct kl_err *err) {
-    struct kl_val *results = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, r->sel->n_aggs);
-    if (!results) {
-        return kl_sql__no_room(err);
+static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
+    return r->sel->n_order > 0 || r->limits->max_scan_rows ? run_sorted(r, err) : run_stream(r, err);
+}
+
+/* The rows that pass the filter, with all their slots. */
+static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
+    struct run *r = KL_CONTAINER_OF(s, struct run, matches);
+    KL_TRY(next_match(r, err));
+    return fill(r, r->sel->n_filter_slots, r->sel->n_slots, err);
+}
+
+static void close_filled(struct kl_source *s) {}
+
+static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_err *err) {
+    struct kl_agg_state *states = KL_ARENA_ARRAY(r->ev->arena, struct kl_agg_state, a->n);
+    enum kl_rc rc = states != NULL ? KL_OK : kl_sql__no_room(err);
+    while (rc == KL_OK && (rc = next_filled(&r->matches, r->row, err)) == KL_OK) {
+        rc = kl_agg__add(a, states, err);
     }
-    KL_TRY(kl_agg__finish(s, results, err));
-    r->ev->results = results;
-    KL_TRY(project(r, err));
+    KL_TRY(rc == KL_E_END ? kl_agg__finish(a, states, r->row + r->sel->n_slots, err) : rc);
+    bool wanted = r->limit > 0 && r->offset == 0;
+    KL_TRY(wanted ? project(r, err) : KL_OK);
     KL_TRY(begin(r, err));
-    if (r->limit > 0 && r->offset == 0) {
-        KL_TRY(send(r, r->out, err));
-    }
+    KL_TRY(wanted ? send(r, r->out, err) : KL_OK);
     r->sink->end(r->sink, r->sent);
     return KL_OK;
 }
 
 static enum kl_rc run_aggregates(struct run *r, struct kl_err *err) {
-    struct kl_agg_state *s = kl_agg__new(r->sel->aggs, r->sel->n_aggs);
-    enum kl_rc rc;
-    while ((rc = next_match(r, err)) == KL_OK) {
-        rc = fill(r, r->sel->n_filter_slots, r->sel->n_slots, err);
-        rc = rc == KL_OK ? kl_agg__add(s, r->ev, err) : rc;
-        if (rc != KL_OK) {
-            break;
-        }
-    }
-    if (rc == KL_E_END) {
-        rc = send_aggregates(r, s, err);
-    }
-    kl_agg__free(s);
+    struct kl_aggregator a;
+    kl_agg__init(&a, r->sel->aggs, r->sel->n_aggs, r->ev, max_bytes(r));
+    enum kl_rc rc = aggregate(r, &a, err);
+    kl_agg__deinit(&a);
+    return rc;
+}
+
+static size_t row_width(const struct kl_select *sel) {
+    return sel->n_slots + sel->n_aggs + (sel->stages != NULL ? sel->stages->n_windows : 0);
+}
+
+/* The last stage is the source of a second run, which orders and limits. */
+static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
+    const struct kl_stages *stages = r->sel->stages;
+    struct kl_stage_input in = {.sel = r->sel,
+        .ev = r->ev,
+        .from = &r->matches,
+        .width = row_width(r->sel),
+        .n_ordered = r->sel->n_order == 0 ? r->sel->n_order_asked : r->sel->n_presorted,
+        .max_bytes = max_bytes(r)};
+    r->matches = (struct kl_source){.next = next_filled, .close = close_filled};
+    enum kl_rc rc = stages->grouped ? kl_stage__groups(&in, err) : KL_OK;
+    rc = rc == KL_OK && stages->n_windows > 0 ? kl_stage__windows(&in, err) : rc;
+    rc = rc == KL_OK && stages->distinct.n_keys > 0 ? kl_stage__distinct(&in, err) : rc;
+    struct kl_select rest = *r->sel;
+    struct kl_select_limits limits = *r->limits;
+    struct run after = *r;
+    rest.filter = NULL;
+    limits.first = NULL;
+    after.sel = &rest;
+    after.limits = &limits;
+    after.src = in.from;
+    after.staged = false;
+    rc = rc == KL_OK ? run_rows(&after, err) : rc;
+    in.from->close(in.from);
     return rc;
 }
 
@@ -230,21 +272,19 @@ static enum kl_rc run_shape(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     KL_TRY(count_of(r, sel->limit, "LIMIT", UINT64_MAX, &r->limit, err));
     KL_TRY(count_of(r, sel->offset, "OFFSET", 0, &r->offset, err));
-    r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_slots + 1);
+    r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_order + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + 1);
     if (!r->row || !r->keys || !r->out) {
         return kl_sql__no_room(err);
     }
     r->ev->row = r->row;
+    r->ev->results = r->row + sel->n_slots;
     r->staged = sel->staged && r->src->fill && sel->n_filter_slots < sel->n_slots;
     if (r->staged) {
         r->src->n_first = sel->n_filter_slots;
     }
-    if (sel->n_aggs > 0) {
-        return run_aggregates(r, err);
-    }
-    return sel->n_order > 0 || r->limits->max_scan_rows ? run_sorted(r, err) : run_stream(r, err);
+    return sel->stages != NULL ? run_stages(r, err) : sel->n_aggs > 0 ? run_aggregates(r, err) : run_rows(r, err);
 }
 
 enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,

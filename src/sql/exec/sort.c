@@ -33,9 +33,9 @@ void kl_sorter__deinit(struct kl_sorter *s) {
 
 /* ---- order ---- */
 
-static int compare_keys(const struct kl_sorter *s, const struct kl_val *a, const struct kl_val *b) {
-    for (size_t i = 0; i < s->n_keys; i++) {
-        const struct kl_order_key *k = &s->order[i];
+int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b) {
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_order_key *k = &order[i];
         int c;
         if (a[i].null || b[i].null) {
             c = (int)b[i].null - (int)a[i].null; /* as if NULL came first */
@@ -51,6 +51,10 @@ static int compare_keys(const struct kl_sorter *s, const struct kl_val *a, const
         }
     }
     return 0;
+}
+
+static int compare_keys(const struct kl_sorter *s, const struct kl_val *a, const struct kl_val *b) {
+    return kl_order_compare(s->order, s->n_keys, a, b);
 }
 
 static int compare_rows(const struct kl_sorter *s, const struct kl_sort_row *a, const struct kl_sort_row *b) {

@@ -10,6 +10,7 @@
  * type. A decimal's scale is that of the value, its node's type says the widest. A built node never
  * changes, so any number of threads may evaluate it. */
 #include "sql/expr/node.h"
+#include "types/pg_type.h"
 
 struct kl_type kl_expr_type(const struct kl_expr *e) {
     return e->type;
@@ -42,6 +43,9 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     }
     unsigned deepest = 0;
     for (size_t i = 0; i < n; i++) {
+        if (args[i]->type.id == KL_T_TEXT && kl_pg_is_array(args[i]->type)) { /* it would be taken for a text */
+            return kl_fail(err, KL_E_UNSUPPORTED, "an array is not supported here");
+        }
         e->args[i] = args[i];
         e->flags |= args[i]->flags;
         deepest = KL_MAX(deepest, args[i]->depth);

@@ -28,6 +28,8 @@ struct kl_type kl_func__json_type(const char *name); /* to_json gives json, to_j
  * is). */
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to);
 
+/* A value as to_json() gives it; NULL is null. */
+void kl_func__put_json(struct kl_buf *out, const struct kl_val *v);
 /* A name as quote_ident() gives it: in quotes only where it needs them. */
 void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out);
 /* An offset in microseconds east of Greenwich; false: not UTC and no offset. */

@@ -295,19 +295,16 @@ enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
 /* ---- building ---- */
 
 static void put_point(struct kl_buf *out, const struct kl_val *v) {
-    struct kl_buf text;
-    kl_buf_init(&text, 128);
-    kl_val_to_text(v, &text);
-    for (size_t i = 0; i < text.len; i++) { /* ISO 8601: a T between date and time */
-        text.data[i] = text.data[i] == ' ' ? 'T' : text.data[i];
-    }
     kl_buf_putc(out, '"');
-    kl_buf_slice(out, kl_buf_view(&text));
+    size_t from = out->len;
+    kl_val_to_text(v, out);
+    for (size_t i = from; i < out->len; i++) { /* ISO 8601: a T between date and time */
+        out->data[i] = out->data[i] == ' ' ? 'T' : out->data[i];
+    }
     kl_buf_puts(out, v->type == KL_T_DATETIME ? ":00\"" : "\"");
-    kl_buf_deinit(&text);
 }
 
-static void put_value(struct kl_buf *out, const struct kl_val *v) {
+void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
     struct kl_buf text;
     if (v->null) {
         kl_buf_puts(out, "null");
@@ -334,9 +331,13 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
     bool plain =
         (kl_type_is_number(v->type) && !((v->type == KL_T_DOUBLE || v->type == KL_T_FLOAT) && !isfinite(v->d))) ||
         v->type == KL_T_EMBEDDING;
+    if (plain) {
+        kl_val_to_text(v, out);
+        return;
+    }
     kl_buf_init(&text, 0);
     kl_val_to_text(v, &text);
-    plain ? kl_buf_slice(out, kl_buf_view(&text)) : kl_json_str(out, kl_buf_view(&text));
+    kl_json_str(out, kl_buf_view(&text));
     out->failed |= text.failed;
     kl_buf_deinit(&text);
 }
@@ -344,7 +345,7 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
 enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
-    put_value(&out, &args[0]);
+    kl_func__put_json(&out, &args[0]);
     return finish(ev, &out, e->type.id, ret, err);
 }
 
@@ -369,6 +370,8 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
         kl_buf_puts(&out, i == 0 ? "" : object && !is_key ? ":" : ",");
         if (is_key && args[i].null) {
             rc = kl_fail(err, KL_E_EXEC, "argument %u cannot be null", i + 1);
+        } else if (is_key && args[i].type == KL_T_TEXT) {
+            kl_json_str(&out, kl_val_slice(&args[i]));
         } else if (is_key) {
             kl_buf_clear(&key);
             kl_val_to_text(&args[i], &key);
@@ -376,7 +379,7 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
         } else if (ready) {
             put_json_text(&out, &args[i]);
         } else {
-            put_value(&out, &args[i]);
+            kl_func__put_json(&out, &args[i]);
         }
     }
     kl_buf_putc(&out, object ? '}' : ']');

@@ -279,12 +279,13 @@ static bool is_window(const struct kl_expr *filter) {
 }
 
 static bool reads_window(const struct kl_select *s) {
-    bool is = s->filter && is_window(s->filter);
+    bool is = s->filter && is_window(s->filter) && s->stages == NULL;
     for (size_t i = 0; is && i < s->n_output; i++) {
         is = !reads_clock(s->output[i]);
     }
     for (size_t i = 0; is && i < s->n_aggs; i++) {
-        is = !s->aggs[i].arg || !reads_clock(s->aggs[i].arg);
+        const struct kl_agg *a = &s->aggs[i];
+        is = (!a->arg || !reads_clock(a->arg)) && !a->second && !a->filter && a->n_order == 0;
     }
     for (size_t i = 0; is && i < s->n_order; i++) {
         is = !reads_clock(s->order[i].expr);

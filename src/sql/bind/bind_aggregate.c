@@ -1,0 +1,344 @@
+/* Calls of aggregates and window functions. Each becomes a node that reads one of ev->results; equal calls of an
+ * aggregate share theirs. A form that is wrong, or that only DuckDB has, is KL_E_UNSUPPORTED. */
+#include "sql/bind/bind_enum.h"
+#include "sql/bind/bind_group.h"
+
+static enum kl_rc other_form(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
+    return kl_fail_at(
+        err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this form of function call is not supported here");
+}
+
+/* ---- equal expressions ---- */
+
+static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
+    switch (a->kind) {
+    case KL_EXPR_KIND_CONST:
+        return kl_val_same(&a->value, &b->value);
+    case KL_EXPR_KIND_PARAM:
+    case KL_EXPR_KIND_SLOT:
+    case KL_EXPR_KIND_RESULT:
+    case KL_EXPR_KIND_GIVEN:
+    case KL_EXPR_KIND_SUBQUERY:
+        return a->index == b->index;
+    case KL_EXPR_KIND_CALL:
+        return a->func == b->func;
+    case KL_EXPR_KIND_QUERY:
+        return a->query == b->query;
+    default:
+        return a->op == b->op && a->negate == b->negate && a->fold == b->fold && a->has_operand == b->has_operand &&
+               a->has_else == b->has_else;
+    }
+}
+
+bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b) {
+    if (a == b || a == NULL || b == NULL) {
+        return a == b;
+    }
+    bool same = a->kind == b->kind && a->eval == b->eval && a->n_args == b->n_args && a->type.id == b->type.id &&
+                a->type.precision == b->type.precision && a->type.scale == b->type.scale &&
+                a->type.dim == b->type.dim && !kl_expr_volatile(a) && same_node(a, b);
+    for (uint32_t i = 0; same && i < a->n_args; i++) {
+        same = kl_sql__same_expr(a->args[i], b->args[i]);
+    }
+    return same;
+}
+
+bool kl_sql__same_order(const struct kl_order_key *a, const struct kl_order_key *b, size_t n) {
+    size_t i = 0;
+    while (i < n && kl_sql__same_expr(a[i].expr, b[i].expr) && a[i].descending == b[i].descending &&
+           a[i].nulls_first == b[i].nulls_first) {
+        i++;
+    }
+    return i == n;
+}
+
+/* ---- aggregates ---- */
+
+bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
+    static const struct {
+        const char *name;
+        enum kl_agg_kind kind;
+    } known[] = {{"count", KL_AGG_COUNT}, {"sum", KL_AGG_SUM}, {"min", KL_AGG_MIN}, {"max", KL_AGG_MAX},
+        {"avg", KL_AGG_AVG}, {"bool_and", KL_AGG_BOOL_AND}, {"every", KL_AGG_BOOL_AND}, {"bool_or", KL_AGG_BOOL_OR},
+        {"string_agg", KL_AGG_STRING}, {"array_agg", KL_AGG_ARRAY}, {"json_agg", KL_AGG_JSON},
+        {"jsonb_agg", KL_AGG_JSON}, {"json_object_agg", KL_AGG_JSON_OBJECT}, {"jsonb_object_agg", KL_AGG_JSON_OBJECT}};
+    struct kl_slice name = kl_sql__func_name(f);
+    for (size_t i = 0; i < KL_LEN(known); i++) {
+        if (kl_slice_eq_str(name, known[i].name)) {
+            *ret = f->agg_star ? KL_AGG_COUNT_STAR : known[i].kind;
+            return !f->agg_star || known[i].kind == KL_AGG_COUNT;
+        }
+    }
+    return false;
+}
+
+static bool is_aggregate(const PgQuery__Node *n) {
+    enum kl_agg_kind kind;
+    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+    return f && !f->over && kl_sql__aggregate_kind(f, &kind);
+}
+
+bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
+
+/* Arrays and embeddings have no order here. */
+static bool is_comparable(const struct kl_expr *e) { return !kl_expr__is_array(e) && e->type.id != KL_T_EMBEDDING; }
+
+/* An item of ORDER BY inside a call or a window: never a position or the name of an output column. */
+static enum kl_rc bind_sort_key(struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__SortBy *sort,
+    struct kl_order_key *ret, struct kl_err *err) {
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    const PgQuery__Node *n = sort->node;
+    struct kl_expr *e;
+    KL_TRY(sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING ? other_form(b, f, err) : KL_OK);
+    KL_TRY(kl_sql__enum_sort_key(&enums, NULL, &n, err));
+    KL_TRY(kl_sql__bind_expr(b, n, &e, err));
+    ret->expr = e;
+    kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
+    return is_comparable(e) ? KL_OK : other_form(b, f, err);
+}
+
+/* With DISTINCT, the values of a text that grows come in their own order, as in PostgreSQL. */
+static enum kl_rc bind_inner_order(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
+    struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, f->n_agg_order + 1);
+    if (keys == NULL) {
+        return kl_sql__no_room(err);
+    }
+    keys[0].expr = agg->arg;
+    for (size_t i = 0; i < f->n_agg_order; i++) {
+        KL_TRY(bind_sort_key(b, f, f->agg_order[i]->sort_by, &keys[i], err));
+        KL_TRY(agg->distinct && !kl_sql__same_expr(keys[i].expr, agg->arg) ? other_form(b, f, err) : KL_OK);
+    }
+    agg->order = keys;
+    agg->n_order = agg->kind < KL_AGG_STRING ? 0 : KL_MAX(f->n_agg_order, (size_t)agg->distinct);
+    return KL_OK;
+}
+
+static enum kl_rc bind_arguments(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
+    size_t n = agg->kind == KL_AGG_STRING || agg->kind == KL_AGG_JSON_OBJECT ? 2 : 1;
+    int at = kl_sql__at(b, f->location);
+    struct kl_expr *args[2] = {NULL, NULL};
+    if (f->n_args != n) {
+        return agg->kind > KL_AGG_AVG || f->over
+                   ? other_form(b, f, err)
+                   : kl_fail_at(
+                         err, KL_E_INVALID_SQL, at, "aggregate %.*s takes one argument", KL_FMT(kl_sql__func_name(f)));
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (!f->over && kl_sql__has_aggregate(f->args[i])) {
+            return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, kl_pg__leftmost(f->args[i])),
+                "aggregate function calls cannot be nested");
+        }
+        bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
+        KL_TRY((as_json ? kl_sql__bind_as_json : kl_sql__bind_expr)(b, f->args[i], &args[i], err));
+        bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG) || kl_expr__is_array(args[i]);
+        KL_TRY(needs_order && !is_comparable(args[i]) ? other_form(b, f, err) : KL_OK);
+        if (agg->kind >= KL_AGG_STRING && kl_expr__is_unknown(args[i])) {
+            KL_TRY(kl_pg_is_array(args[i]->type) ? other_form(b, f, err) : KL_OK);
+            KL_TRY(kl_expr__coerce(&b->eb, args[i], KL_TYPE(TEXT), at, &args[i], err));
+        }
+    }
+    if (agg->kind == KL_AGG_JSON_OBJECT) {
+        KL_TRY(kl_expr_cast(&b->eb, args[0], KL_TYPE(TEXT), at, &args[0], err));
+    }
+    agg->arg = args[0];
+    agg->second = args[1];
+    bool separates = agg->kind != KL_AGG_STRING || args[1]->type.id == KL_T_TEXT;
+    return separates && !(agg->distinct && n == 2 && args[1]->flags & KL_EXPR_ROW) ? KL_OK : other_form(b, f, err);
+}
+
+static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
+    enum kl_rc rc = kl_agg_type(agg->kind, agg->arg ? agg->arg->type : KL_TYPE(NULL), &agg->type, err);
+    if (rc != KL_OK && agg->kind > KL_AGG_AVG) {
+        kl_err_clear(err);
+        return other_form(b, f, err);
+    }
+    if (rc != KL_OK && err) {
+        err->position = kl_sql__at(b, f->location);
+    }
+    if (agg->type.pg == KL_PG_VARCHAR || agg->type.pg == KL_PG_NUMERIC) { /* as in PostgreSQL: text, and no modifier */
+        agg->type.pg = KL_PG_DEFAULT;
+        agg->type.dim = 0;
+    }
+    agg->type = agg->kind >= KL_AGG_JSON ? kl_func__json_type(kl_sql__func_name(f).ptr) : agg->type;
+    return rc;
+}
+
+/* Where only the type is asked for, FILTER and ORDER BY are left out. */
+static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
+    agg->distinct = f->agg_distinct && !b->column_type;
+    KL_TRY(agg->kind != KL_AGG_COUNT_STAR ? bind_arguments(b, f, agg, err) : KL_OK);
+    if (f->agg_filter && !b->column_type) {
+        struct kl_expr *filter;
+        KL_TRY(kl_sql__bind_condition(b, f->agg_filter, "FILTER", &filter, err));
+        agg->filter = filter;
+    }
+    KL_TRY((agg->distinct || f->n_agg_order > 0) && !b->column_type ? bind_inner_order(b, f, agg, err) : KL_OK);
+    return bind_type(b, f, agg, err);
+}
+
+static bool same_aggregate(const struct kl_agg *a, const struct kl_agg *b) {
+    return a->kind == b->kind && a->distinct == b->distinct && kl_sql__same_expr(a->arg, b->arg) &&
+           kl_sql__same_expr(a->second, b->second) && kl_sql__same_expr(a->filter, b->filter) &&
+           a->n_order == b->n_order && kl_sql__same_order(a->order, b->order, a->n_order);
+}
+
+/* The list with room for one more item; NULL without memory. It doubles when its length is a power of two. */
+static void *with_room(struct kl_arena *arena, void *list, size_t n, size_t size) {
+    void *grown = n & (n - 1) ? list : kl_arena_calloc(arena, 2 * n + 1, size);
+    return grown != NULL && grown != list && n > 0 ? memcpy(grown, list, n * size) : grown;
+}
+
+enum kl_rc kl_sql__bind_aggregate(
+    struct kl_binder *b, const PgQuery__FuncCall *f, enum kl_agg_kind kind, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_agg agg = {.kind = kind};
+    struct kl_stage_binder *stages = b->stages, inside = {.no_aggregates = true, .no_windows = true};
+    bool collects = b->collect_aggs;
+    int at = kl_sql__at(b, f->location);
+    if (stages != NULL ? stages->no_aggregates : !collects) {
+        return stages != NULL ? other_form(b, f, err)
+                              : kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate functions are not allowed in %s",
+                                    b->no_columns ? b->no_columns : "WHERE");
+    }
+    b->collect_aggs = false;
+    b->stages = &inside;
+    enum kl_rc rc = bind_parts(b, f, &agg, err);
+    b->collect_aggs = collects;
+    b->stages = stages;
+    KL_TRY(rc);
+    size_t i = 0;
+    while (i < b->n_aggs && !same_aggregate(&b->aggs[i], &agg)) {
+        i++;
+    }
+    if (i == KL_RESULTS_MAX) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "too many aggregates");
+    }
+    if (i == b->n_aggs) {
+        b->aggs = with_room(b->eb.arena, b->aggs, b->n_aggs, sizeof(agg));
+        KL_TRY(b->aggs != NULL ? KL_OK : kl_sql__no_room(err));
+        b->aggs[b->n_aggs++] = agg;
+    }
+    return kl_expr_result(&b->eb, (unsigned)i, agg.type, kind > KL_AGG_COUNT, ret, err);
+}
+
+/* ---- window functions ---- */
+
+/* The window of the WINDOW clause with this name, if it builds on no other; else NULL. */
+static const PgQuery__WindowDef *named_window(const PgQuery__SelectStmt *s, const char *name) {
+    for (size_t i = 0; i < s->n_window_clause; i++) {
+        const PgQuery__WindowDef *w = s->window_clause[i]->window_def;
+        if (strcmp(w->name, name) == 0 && kl_pg__slice(w->refname).len == 0) {
+            return w;
+        }
+    }
+    return NULL;
+}
+
+static bool frame_rows(const PgQuery__Node *offset, bool preceding, struct kl_frame_bound *ret) {
+    int64_t rows = kl_pg__is_integer(offset) ? offset->a_const->ival->ival : -1;
+    *ret = (struct kl_frame_bound){KL_FRAME_ROWS, preceding ? -rows : rows};
+    return rows >= 0;
+}
+
+/* Frames that count ROWS, and those of RANGE and GROUPS that have no offset. */
+static bool bind_frame(const PgQuery__WindowDef *def, struct kl_window *w) {
+    int f = def->frame_options;
+    bool rows = f & KL_PG_FRAME_ROWS, ok = f < KL_PG_FRAME_EXCLUDE_CURRENT;
+    const struct kl_frame_bound current = {.kind = rows ? KL_FRAME_ROWS : KL_FRAME_PEERS};
+    if (f & (KL_PG_FRAME_START_PRECEDING | KL_PG_FRAME_START_FOLLOWING)) {
+        ok = ok && rows && frame_rows(def->start_offset, f & KL_PG_FRAME_START_PRECEDING, &w->start);
+    } else if (f & KL_PG_FRAME_START_CURRENT) {
+        w->start = current;
+    }
+    if (f & (KL_PG_FRAME_END_PRECEDING | KL_PG_FRAME_END_FOLLOWING)) {
+        ok = ok && rows && frame_rows(def->end_offset, f & KL_PG_FRAME_END_PRECEDING, &w->end);
+    } else if (!(f & KL_PG_FRAME_END_UNBOUNDED_FOLLOWING)) {
+        w->end = current;
+    }
+    return ok && !(f & KL_PG_FRAME_GROUPS && def->n_order_clause == 0);
+}
+
+static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
+    bool named = kl_pg__slice(f->over->name).len > 0;
+    const PgQuery__WindowDef *def = named ? named_window(b->stages->select, f->over->name) : f->over;
+    if (def == NULL || kl_pg__slice(def->refname).len > 0 || !bind_frame(def, w)) {
+        return other_form(b, f, err);
+    }
+    w->n_partition = def->n_partition_clause;
+    w->n_keys = w->n_partition + def->n_order_clause;
+    struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, w->n_keys + 1);
+    KL_TRY(keys != NULL ? KL_OK : kl_sql__no_room(err));
+    for (size_t i = 0; i < w->n_keys; i++) {
+        PgQuery__SortBy ascending = PG_QUERY__SORT_BY__INIT;
+        ascending.node = i < w->n_partition ? def->partition_clause[i] : NULL;
+        ascending.sortby_nulls = PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_DEFAULT;
+        KL_TRY(bind_sort_key(
+            b, f, ascending.node ? &ascending : def->order_clause[i - w->n_partition]->sort_by, &keys[i], err));
+    }
+    w->keys = keys;
+    return KL_OK;
+}
+
+/* (value [, distance [, default]]) */
+static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
+    struct kl_expr *both[2] = {NULL, NULL}, *distance = NULL;
+    int at = kl_sql__at(b, f->location);
+    KL_TRY(kl_sql__bind_expr(b, f->args[0], &both[0], err));
+    KL_TRY(is_comparable(both[0]) && !kl_expr__is_unknown(both[0]) ? KL_OK : other_form(b, f, err));
+    w->call.type = both[0]->type;
+    if (f->n_args > 1) {
+        KL_TRY(kl_sql__bind_expr(b, f->args[1], &distance, err));
+        KL_TRY(kl_expr__is_unknown(distance) || kl_type_is_integer(distance->type.id) ? KL_OK : other_form(b, f, err));
+        kl_expr_expect(&b->eb, distance, KL_TYPE(INT));
+        KL_TRY(kl_expr__coerce(&b->eb, distance, KL_TYPE(BIGINT), at, &distance, err));
+    }
+    if (f->n_args > 2) {
+        KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
+        KL_TRY(kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) ? other_form(b, f, err) : KL_OK);
+    }
+    w->call.arg = both[0];
+    w->call.second = both[1];
+    w->distance = distance;
+    return KL_OK;
+}
+
+static enum kl_rc bind_function(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
+    static const struct {
+        const char *name;
+        enum kl_window_kind kind;
+        size_t most_args;
+    } known[] = {{"row_number", KL_WINDOW_ROW_NUMBER, 0}, {"rank", KL_WINDOW_RANK, 0},
+        {"dense_rank", KL_WINDOW_DENSE_RANK, 0}, {"lag", KL_WINDOW_LAG, 3}, {"lead", KL_WINDOW_LEAD, 3},
+        {"first_value", KL_WINDOW_FIRST_VALUE, 1}, {"last_value", KL_WINDOW_LAST_VALUE, 1}};
+    if (kl_sql__aggregate_kind(f, &w->call.kind)) {
+        return w->call.kind < KL_AGG_STRING ? bind_parts(b, f, &w->call, err) : other_form(b, f, err);
+    }
+    for (size_t i = 0; i < KL_LEN(known) && !f->agg_filter && !f->agg_star; i++) {
+        if (kl_slice_eq_str(kl_sql__func_name(f), known[i].name) && f->n_args <= known[i].most_args &&
+            (f->n_args > 0 || known[i].most_args == 0)) {
+            w->kind = known[i].kind;
+            w->call.type = KL_TYPE(BIGINT);
+            return f->n_args > 0 ? bind_value(b, f, w, err) : KL_OK;
+        }
+    }
+    return other_form(b, f, err);
+}
+
+enum kl_rc kl_sql__bind_window(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_stage_binder *s = b->stages;
+    struct kl_window w = {.kind = KL_WINDOW_AGGREGATE};
+    if (s == NULL || s->no_windows || s->n_windows == KL_RESULTS_MAX || f->agg_distinct || f->n_agg_order > 0) {
+        return other_form(b, f, err);
+    }
+    s->no_windows = true;
+    KL_TRY(bind_function(b, f, &w, err));
+    KL_TRY(bind_over(b, f, &w, err));
+    s->no_windows = false;
+    s->windows = with_room(b->eb.arena, s->windows, s->n_windows, sizeof(w));
+    KL_TRY(s->windows != NULL ? KL_OK : kl_sql__no_room(err));
+    s->windows[s->n_windows] = w;
+    return kl_expr_result(&b->eb, (unsigned)(2 * KL_RESULTS_MAX + s->n_windows++), w.call.type, true, ret, err);
+}

@@ -1,0 +1,304 @@
+/* GROUP BY, HAVING and DISTINCT, and the place of windows among them.
+ *
+ * All clauses are bound against the rows of FROM, since a group is represented by its first row (exec/stages.h). What
+ * follows GROUP BY is checked afterwards: it has to be the same for all rows of a group. A query that fails this check
+ * is KL_E_UNSUPPORTED, and DuckDB says which column is wrong. */
+#include "sql/bind/bind_group.h"
+
+static enum kl_rc not_native(struct kl_err *err, const char *what) {
+    return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
+}
+
+/* ---- what is the same within a group ---- */
+
+static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping *g, int col) {
+    for (size_t i = 0; i < g->n_keys; i++) {
+        if (g->keys[i]->kind == KL_EXPR_KIND_SLOT && b->slots[g->keys[i]->index] == col) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A primary key determines the other columns of its table. */
+static bool is_determined(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *slot) {
+    const struct kl_table *t = b->table;
+    bool is = t != NULL && kl_table_is_stored(t) && t->n_pk > 0;
+    for (size_t i = 0; is && i < t->n_pk; i++) {
+        is = groups_by_column(b, g, t->pk[i]);
+    }
+    return is;
+}
+
+/* Whether e has one value for a group. after: its results count, and what is volatile is evaluated once a group. */
+static bool is_grouped(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *e, bool after) {
+    if (e == NULL || !(e->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE))) {
+        return true;
+    }
+    for (size_t i = 0; i < g->n_keys; i++) {
+        if (kl_sql__same_expr(g->keys[i], e)) {
+            return true;
+        }
+    }
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        return is_determined(b, g, e);
+    }
+    bool is = after || (e->kind != KL_EXPR_KIND_RESULT && !kl_expr_volatile(e));
+    for (uint32_t i = 0; is && i < e->n_args; i++) {
+        is = is_grouped(b, g, e->args[i], after);
+    }
+    return is;
+}
+
+static void count_grouped_order(const struct kl_binder *b, const struct kl_select *sel, struct kl_grouping *g) {
+    while (g->n_keys > 0 && g->n_order < sel->n_order && is_grouped(b, g, sel->order[g->n_order].expr, false)) {
+        g->n_order++;
+    }
+}
+
+static bool is_grouped_window(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_window *w) {
+    const struct kl_expr *parts[] = {w->call.arg, w->call.second, w->call.filter, w->distance};
+    bool is = true;
+    for (size_t i = 0; is && i < KL_LEN(parts) + w->n_keys; i++) {
+        is = is_grouped(b, g, i < KL_LEN(parts) ? parts[i] : w->keys[i - KL_LEN(parts)].expr, true);
+    }
+    return is;
+}
+
+/* An aggregate of nothing but columns of outer queries belongs to one of those. */
+static bool is_outer_aggregate(const struct kl_agg *a) {
+    uint8_t flags =
+        (a->arg ? a->arg->flags : 0) | (a->second ? a->second->flags : 0) | (a->filter ? a->filter->flags : 0);
+    return flags & KL_EXPR_GIVEN && !(flags & KL_EXPR_ROW);
+}
+
+static enum kl_rc check_groups(
+    const struct kl_binder *b, const struct kl_select *sel, const struct kl_stages *s, struct kl_err *err) {
+    bool ok = is_grouped(b, &s->groups, s->having, true);
+    for (size_t i = 0; ok && i < sel->n_output; i++) {
+        ok = is_grouped(b, &s->groups, sel->output[i], true);
+    }
+    for (size_t i = 0; ok && i < sel->n_order; i++) {
+        ok = is_grouped(b, &s->groups, sel->order[i].expr, true);
+    }
+    for (size_t i = 0; ok && i < s->distinct.n_keys; i++) {
+        ok = is_grouped(b, &s->groups, s->distinct.keys[i], true);
+    }
+    for (size_t i = 0; ok && i < s->n_windows; i++) {
+        ok = is_grouped_window(b, &s->groups, &s->windows[i]);
+    }
+    for (size_t i = 0; ok && i < sel->n_aggs; i++) {
+        ok = !is_outer_aggregate(&sel->aggs[i]);
+    }
+    return ok ? KL_OK : not_native(err, "a column outside GROUP BY");
+}
+
+/* ---- keys ---- */
+
+static bool reads_results(const struct kl_expr *e) {
+    bool reads = e->kind == KL_EXPR_KIND_RESULT;
+    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
+        reads = reads_results(e->args[i]);
+    }
+    return reads;
+}
+
+/* The output column that a bare name stands for; NULL: none. *ret_twice: others have the name too. */
+static const struct kl_expr *named_output(const struct kl_select *sel, const PgQuery__Node *n, bool *ret_twice) {
+    bool bare = n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields == 1;
+    const char *name = bare ? kl_pg__string(n->column_ref->fields[0]) : NULL;
+    const struct kl_expr *found = NULL;
+    *ret_twice = false;
+    for (size_t i = 0; name != NULL && i < sel->n_output; i++) {
+        if (kl_slice_eq_str(sel->cols[i].name, name)) {
+            *ret_twice |= found != NULL && !kl_sql__same_expr(found, sel->output[i]);
+            found = sel->output[i];
+        }
+    }
+    return found;
+}
+
+/* A position, a name or an expression. In GROUP BY a name is first a column of FROM, else first an output column. */
+static enum kl_rc bind_key(struct kl_binder *b, const struct kl_select *sel, const PgQuery__Node *n, bool in_group_by,
+    const struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *e;
+    bool twice;
+    if (n->node_case == PG_QUERY__NODE__NODE_A_CONST) {
+        int64_t position = kl_pg__is_integer(n) ? n->a_const->ival->ival : 0;
+        *ret = position >= 1 && position <= (int64_t)sel->n_output ? sel->output[position - 1] : NULL;
+        return *ret != NULL ? KL_OK : not_native(err, "this constant");
+    }
+    *ret = named_output(sel, n, &twice);
+    if (*ret == NULL) {
+        KL_TRY(kl_sql__bind_expr(b, n, &e, err));
+        *ret = e;
+    } else if (in_group_by && kl_sql__bind_expr(b, n, &e, NULL) == KL_OK && e->flags & KL_EXPR_ROW) {
+        *ret = e;
+    } else if (twice) {
+        return not_native(err, "an ambiguous name");
+    }
+    return KL_OK;
+}
+
+/* Keys are evaluated again for the row that stands for their group, so they have to come out the same. */
+static enum kl_rc check_keys(const struct kl_grouping *g, bool in_group_by, struct kl_err *err) {
+    for (size_t i = 0; i < g->n_keys; i++) {
+        const struct kl_expr *e = g->keys[i];
+        if (kl_expr_volatile(e) || e->type.id == KL_T_EMBEDDING || (in_group_by && reads_results(e))) {
+            return not_native(err, "this key of GROUP BY or DISTINCT");
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc bind_keys(
+    struct kl_binder *b, const struct kl_select *sel, bool in_group_by, struct kl_grouping *g, struct kl_err *err) {
+    const PgQuery__SelectStmt *s = b->stages->select;
+    PgQuery__Node *const *items = in_group_by ? s->group_clause : s->distinct_clause;
+    size_t n = in_group_by ? s->n_group_clause : s->n_distinct_clause;
+    if (n == 1 && (items[0] == NULL || items[0]->node_case == PG_QUERY__NODE__NODE__NOT_SET)) { /* no ON */
+        *g = (struct kl_grouping){.keys = sel->output, .n_keys = sel->n_output};
+        count_grouped_order(b, sel, g);
+        return g->n_order == sel->n_order ? check_keys(g, false, err) : not_native(err, "this ORDER BY with DISTINCT");
+    }
+    if (n > 0 && (g->keys = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, n)) == NULL) {
+        return kl_sql__no_room(err);
+    }
+    for (; g->n_keys < n; g->n_keys++) {
+        KL_TRY(bind_key(b, sel, items[g->n_keys], in_group_by, &g->keys[g->n_keys], err));
+    }
+    return check_keys(g, in_group_by, err);
+}
+
+/* ---- windows ---- */
+
+/* The results of window functions follow those of the aggregates, whose number is known only now. */
+static void place_results(const struct kl_expr *e, size_t n_aggs) {
+    if (e->kind == KL_EXPR_KIND_RESULT && e->index >= 2 * KL_RESULTS_MAX) {
+        ((struct kl_expr *)e)->index += (unsigned)n_aggs - 2 * KL_RESULTS_MAX;
+    }
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        place_results(e->args[i], n_aggs);
+    }
+}
+
+/* A window's expressions may be evaluated several times for a row. */
+static bool is_volatile_window(const struct kl_window *w) {
+    const struct kl_expr *parts[] = {w->call.arg, w->call.second, w->call.filter, w->distance};
+    bool is = false;
+    for (size_t i = 0; !is && i < KL_LEN(parts) + w->n_keys; i++) {
+        const struct kl_expr *e = i < KL_LEN(parts) ? parts[i] : w->keys[i - KL_LEN(parts)].expr;
+        is = e != NULL && kl_expr_volatile(e);
+    }
+    return is;
+}
+
+static enum kl_rc finish_windows(
+    struct kl_window *windows, const struct kl_stages *s, const struct kl_select *sel, struct kl_err *err) {
+    for (size_t i = 0; i < s->n_windows; i++) {
+        struct kl_window *w = &windows[i];
+        KL_TRY(is_volatile_window(w) ? not_native(err, "a volatile function in a window") : KL_OK);
+        w->same_keys = i > 0 && w[-1].n_keys == w->n_keys && kl_sql__same_order(w[-1].keys, w->keys, w->n_keys);
+        w->leads_order = w->n_keys <= sel->n_order && kl_sql__same_order(w->keys, sel->order, w->n_keys);
+        w->result = (unsigned)(sel->n_aggs + i);
+    }
+    for (size_t i = 0; i < sel->n_output; i++) {
+        place_results(sel->output[i], sel->n_aggs);
+    }
+    for (size_t i = 0; i < sel->n_order; i++) {
+        place_results(sel->order[i].expr, sel->n_aggs);
+    }
+    for (size_t i = 0; i < s->distinct.n_keys; i++) {
+        place_results(s->distinct.keys[i], sel->n_aggs);
+    }
+    return KL_OK;
+}
+
+/* ---- the whole ---- */
+
+/* Without ORDER BY, rows come in the order of the first window, as they do from PostgreSQL. Groups under a LIMIT come
+ * in the order of their keys: pages then follow each other, and an index may spare reading all rows. */
+static enum kl_rc default_order(
+    struct kl_binder *b, const struct kl_stages *s, struct kl_select *sel, struct kl_err *err) {
+    const struct kl_window *w = s->n_windows > 0 && s->windows[0].n_keys > 0 ? &s->windows[0] : NULL;
+    bool limited = b->stages->select->limit_count != NULL || b->stages->select->limit_offset != NULL;
+    if (sel->n_order > 0 || s->distinct.n_keys > 0 || !(limited || (w != NULL && !b->in->unordered))) {
+        return KL_OK;
+    }
+    size_t n = w != NULL ? w->n_keys : s->groups.n_keys;
+    if (n > 0 && (sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, n)) == NULL) {
+        return kl_sql__no_room(err);
+    }
+    for (; sel->n_order < n; sel->n_order++) {
+        sel->order[sel->n_order] =
+            w != NULL ? w->keys[sel->n_order] : (struct kl_order_key){.expr = s->groups.keys[sel->n_order]};
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
+    b->stages = KL_ARENA_NEW(b->eb.arena, struct kl_stage_binder);
+    if (b->stages == NULL) {
+        return kl_sql__no_room(err);
+    }
+    b->stages->select = s;
+    for (size_t i = 0; s->n_group_clause == 0 && i < s->n_target_list; i++) {
+        b->collect_aggs |= kl_sql__has_aggregate(s->target_list[i]->res_target->val);
+    }
+    if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) { /* `*` is without _seq */
+        struct kl_query_input *in = KL_ARENA_NEW(b->eb.arena, struct kl_query_input);
+        KL_TRY(in != NULL ? KL_OK : kl_sql__no_room(err));
+        *in = *b->in;
+        in->declared = true;
+        b->in = in;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struct kl_stages *s, struct kl_err *err) {
+    const PgQuery__SelectStmt *select = b->stages->select;
+    for (size_t i = 0; i < sel->n_order; i++) {
+        KL_TRY(kl_expr__is_array(sel->order[i].expr) ? not_native(err, "ORDER BY an array") : KL_OK);
+    }
+    KL_TRY(bind_keys(b, sel, false, &s->distinct, err));
+    b->stages->no_windows = true;
+    if (select->having_clause != NULL) {
+        struct kl_expr *having;
+        KL_TRY(kl_sql__bind_condition(b, select->having_clause, "HAVING", &having, err));
+        s->having = having;
+    }
+    b->stages->no_aggregates = true;
+    KL_TRY(bind_keys(b, sel, true, &s->groups, err));
+    sel->aggs = b->aggs;
+    sel->n_aggs = b->n_aggs;
+    s->windows = b->stages->windows;
+    s->n_windows = b->stages->n_windows;
+    s->grouped = s->groups.n_keys > 0 || s->having != NULL || sel->n_aggs > 0;
+    KL_TRY(s->grouped ? check_groups(b, sel, s, err) : KL_OK);
+    KL_TRY(default_order(b, s, sel, err));
+    count_grouped_order(b, sel, &s->groups);
+    count_grouped_order(b, sel, &s->distinct);
+    if (s->n_windows == 0 && select->n_window_clause > 0) {
+        return not_native(err, "a window that is not used");
+    }
+    return s->n_windows > 0 ? finish_windows(b->stages->windows, s, sel, err) : KL_OK;
+}
+
+enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
+    struct kl_stages s = {0};
+    b->collect_aggs = false;
+    KL_TRY(bind_clauses(b, sel, &s, err));
+    b->stages = NULL;
+    if (s.grouped && s.groups.n_keys == 0) { /* one row */
+        sel->n_order = s.distinct.n_keys = s.distinct.n_order = 0;
+    }
+    sel->n_order_asked = sel->n_order;
+    if (s.groups.n_keys == 0 && s.having == NULL && s.n_windows == 0 && s.distinct.n_keys == 0) {
+        return KL_OK;
+    }
+    struct kl_stages *kept = KL_ARENA_NEW(b->eb.arena, struct kl_stages);
+    KL_TRY(kept != NULL ? KL_OK : kl_sql__no_room(err));
+    *kept = s;
+    sel->stages = kept;
+    return KL_OK;
+}

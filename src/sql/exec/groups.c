@@ -1,0 +1,208 @@
+/* The stages that hash rows by keys: GROUP BY with HAVING, DISTINCT, and DISTINCT ON. See stages.h.
+ *
+ * Rows are read a batch at a time, and the groups of a batch go out in the order in which they were first met. A batch
+ * is the whole input, unless rows come in the order of something that is the same within a group: then it ends where
+ * that changes, since no later row can belong to one of its groups.
+ *
+ * DISTINCT needs no batches where the first row of a group is the one that stays: that row goes out at once. */
+#include "sql/exec/agg.h"
+#include "sql/exec/rows.h"
+#include "sql/exec/stages.h"
+
+#define GROUP_STEPS 100 /* for kl_eval_charge, of a group that goes out */
+
+struct group {
+    struct group *next;
+    struct kl_agg_room row; /* the values of the row that stands for it; DISTINCT ON: then its keys of ORDER BY */
+    struct kl_agg_state states[];
+};
+
+struct stage {
+    struct kl_source source;
+    struct kl_stage_input in;
+    const struct kl_grouping *by;
+    const struct kl_expr *having;
+    size_t n_kept;   /* values of a row that are there before this stage */
+    size_t n_rivals; /* DISTINCT ON: keys of ORDER BY, by which a later row may replace the first */
+    size_t n_batch;  /* keys of ORDER BY whose change ends a batch */
+    struct kl_aggregator aggs;
+    struct kl_key_table table;
+    struct group *first, **last; /* of the batch, that have not gone out */
+    struct kl_agg_room batch;    /* the keys of this batch */
+    struct kl_val *keys;         /* of the row at hand: for the table, or for its batch */
+    struct kl_val *copy;         /* a row and its keys of ORDER BY; between batches, the first row of the next */
+    bool has_waiting, ended;
+};
+
+static enum kl_rc eval_order(struct stage *s, size_t n, struct kl_val *ret, struct kl_err *err) {
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_expr_eval(s->in.sel->order[i].expr, s->in.ev, &ret[i], err));
+    }
+    return KL_OK;
+}
+
+/* The group of the row at hand. */
+static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new, struct kl_err *err) {
+    for (size_t i = 0; i < s->by->n_keys; i++) {
+        const struct kl_expr *key = s->by->keys[i];
+        KL_TRY(key->eval(key, s->in.ev, &s->keys[i], err));
+    }
+    *ret = kl_key_table_enter(&s->table, s->keys, ret_new);
+    return *ret != NULL ? KL_OK : kl_agg__full(&s->aggs, err);
+}
+
+/* *ret_other: the row at hand is the first of another batch. */
+static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *err) {
+    KL_TRY(eval_order(s, s->n_batch, s->keys, err));
+    *ret_other = s->batch.bytes != NULL && !kl_keys_equal((struct kl_val *)s->batch.bytes, s->keys, s->n_batch);
+    return s->batch.bytes != NULL || kl_agg__keep(&s->batch, &s->aggs.arena, s->keys, s->n_batch)
+               ? KL_OK
+               : kl_agg__full(&s->aggs, err);
+}
+
+static void begin_batch(struct stage *s) {
+    kl_agg__reset(&s->aggs);
+    s->table.buckets = NULL;
+    s->table.n = s->table.n_buckets = 0;
+    s->batch = (struct kl_agg_room){0};
+    s->last = &s->first;
+}
+
+static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_err *err) {
+    struct group *g;
+    bool keep;
+    KL_TRY(find_group(s, &g, &keep, err));
+    if (keep) {
+        *s->last = g;
+        s->last = &g->next;
+    }
+    if (s->n_rivals > 0) {
+        KL_TRY(eval_order(s, s->n_rivals, s->copy + s->n_kept, err));
+        keep = keep || kl_order_compare(s->in.sel->order, s->n_rivals, s->copy + s->n_kept,
+                           (struct kl_val *)g->row.bytes + s->n_kept) < 0;
+        row = keep ? memcpy(s->copy, row, s->n_kept * sizeof(*row)) : row;
+    }
+    if (keep && !kl_agg__keep(&g->row, &s->aggs.arena, row, s->n_kept + s->n_rivals)) {
+        return kl_agg__full(&s->aggs, err);
+    }
+    return kl_agg__add(&s->aggs, g->states, err);
+}
+
+/* Aggregates without GROUP BY have a result for no rows too. No expression reads a slot then. */
+static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl_err *err) {
+    for (size_t i = 0; i < s->n_kept; i++) {
+        row[i] = kl_val_null(KL_T_NULL);
+    }
+    s->first = kl_arena_calloc(&s->aggs.arena, 1, s->table.entry_bytes);
+    return s->first != NULL && kl_agg__keep(&s->first->row, &s->aggs.arena, row, s->n_kept)
+               ? KL_OK
+               : kl_agg__full(&s->aggs, err);
+}
+
+/* The row that ends a batch waits in s->copy. What it borrows stays, since its source is not asked meanwhile; and the
+ * source finds the row as it left it. */
+static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err *err) {
+    begin_batch(s);
+    if (s->has_waiting) {
+        memcpy(row, s->copy, s->n_kept * sizeof(*row));
+    }
+    for (;;) {
+        enum kl_rc rc = s->has_waiting ? KL_OK : s->in.from->next(s->in.from, row, err);
+        if (rc == KL_E_END) {
+            s->ended = true;
+            return s->by->n_keys == 0 && s->first == NULL ? add_empty_group(s, row, err) : KL_OK;
+        }
+        KL_TRY(rc);
+        KL_TRY(s->n_batch > 0 ? check_batch(s, &s->has_waiting, err) : KL_OK);
+        if (s->has_waiting) {
+            memcpy(s->copy, row, s->n_kept * sizeof(*row));
+            return KL_OK;
+        }
+        KL_TRY(add_row(s, row, err));
+    }
+}
+
+static enum kl_rc next_group(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
+    struct kl_eval *ev = s->in.ev;
+    for (bool passes = false; !passes;) {
+        KL_TRY(s->first == NULL && !s->ended ? read_batch(s, row, err) : KL_OK);
+        struct group *g = s->first;
+        if (g == NULL) {
+            return KL_E_END;
+        }
+        s->first = g->next;
+        memcpy(row, g->row.bytes, s->n_kept * sizeof(*row));
+        KL_TRY(kl_eval_charge(ev, GROUP_STEPS, err));
+        KL_TRY(kl_agg__finish(&s->aggs, g->states, row + s->n_kept, err));
+        struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+        KL_TRY(kl_expr_test_row(s->having, ev, &passes, err));
+        kl_arena_rewind(ev->arena, mark);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc next_unseen(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
+    for (bool is_new = false; !is_new;) {
+        struct group *unused;
+        KL_TRY(s->in.from->next(s->in.from, row, err));
+        struct kl_arena_mark mark = kl_arena_mark(s->in.ev->arena);
+        KL_TRY(find_group(s, &unused, &is_new, err));
+        kl_arena_rewind(s->in.ev->arena, mark);
+    }
+    return KL_OK;
+}
+
+static void close_stage(struct kl_source *source) {
+    struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
+    kl_agg__deinit(&s->aggs);
+    s->in.from->close(s->in.from);
+}
+
+static struct stage *new_stage(struct kl_stage_input *in, const struct kl_grouping *by, size_t n_aggs) {
+    size_t n_order = in->sel->n_order_asked;
+    struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);
+    struct kl_val *vals = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, by->n_keys + in->width + 2 * n_order);
+    if (s == NULL || vals == NULL) {
+        return NULL;
+    }
+    s->source = (struct kl_source){.next = next_group, .close = close_stage};
+    s->in = *in;
+    s->by = by;
+    s->n_batch = KL_MIN(by->n_order, in->n_ordered);
+    s->keys = vals;
+    s->copy = vals + by->n_keys + n_order;
+    kl_agg__init(&s->aggs, in->sel->aggs, n_aggs, in->ev, in->max_bytes);
+    s->table = (struct kl_key_table){.arena = &s->aggs.arena,
+        .n_keys = by->n_keys,
+        .entry_bytes = sizeof(struct group) + n_aggs * sizeof(struct kl_agg_state)};
+    in->from = &s->source;
+    return s;
+}
+
+enum kl_rc kl_stage__groups(struct kl_stage_input *in, struct kl_err *err) {
+    struct stage *s = new_stage(in, &in->sel->stages->groups, in->sel->n_aggs);
+    if (s == NULL) {
+        return kl_sql__no_room(err);
+    }
+    s->having = in->sel->stages->having;
+    s->n_kept = in->sel->n_slots;
+    return KL_OK;
+}
+
+enum kl_rc kl_stage__distinct(struct kl_stage_input *in, struct kl_err *err) {
+    struct stage *s = new_stage(in, &in->sel->stages->distinct, 0);
+    size_t n_order = in->sel->n_order_asked;
+    if (s == NULL) {
+        return kl_sql__no_room(err);
+    }
+    s->n_kept = in->width;
+    if (s->by->n_order < n_order && in->n_ordered < n_order) {
+        s->n_rivals = n_order;
+    } else {
+        s->source.next = next_unseen;
+        s->table.entry_bytes = 0;
+    }
+    return KL_OK;
+}

@@ -1,0 +1,287 @@
+/* The stage of window functions. See stages.h.
+ *
+ * Rows are kept as they come, and go out in the same order. Each window sorts pointers to them by its keys, and writes
+ * its result into every row, one partition after the other.
+ *
+ * Under a LIMIT, and if rows come in the order of every window, only some rows are read at first. A row goes out once
+ * none of its results has looked past the last row that was read. When more are wanted, their number is doubled and the
+ * results are worked out again, which costs twice the work at most. */
+#include "sql/exec/agg.h"
+#include "sql/exec/rows.h"
+#include "sql/exec/stages.h"
+
+#include <stdlib.h>
+
+#define FIRST_ROWS 32
+#define ROW_STEPS 50 /* for kl_eval_charge */
+
+struct sorted_row {
+    struct kl_val *keys;
+    size_t number; /* in the order of arrival */
+};
+
+struct stage {
+    struct kl_source source;
+    struct kl_stage_input in;
+    struct kl_aggregator kept; /* its arena has the rows and their results */
+    struct kl_val **rows;
+    size_t n, cap;
+    size_t n_ready, n_sent;
+    struct kl_val *last; /* the row that was read last, with what it borrows from its source */
+    bool stops_early, ended;
+};
+
+/* One window over one partition. */
+struct pass {
+    struct stage *s;
+    const struct kl_window *w;
+    const struct sorted_row *rows;
+    size_t n;
+    bool is_open;             /* more of its rows may come */
+    size_t at, peers, beyond; /* the current row; the first of its peers, and the first row after them */
+    int64_t dense_rank;
+    struct kl_aggregator aggs;
+    struct kl_agg_state state;
+    size_t added_from, added_to; /* the rows that are in the state */
+};
+
+static void look_at(struct stage *s, size_t number) {
+    s->in.ev->row = s->rows[number];
+    s->in.ev->results = s->rows[number] + s->in.sel->n_slots;
+}
+
+/* Row i has an effect on the current row, whether it is there or not. */
+static void depend_on(struct pass *p, size_t i) {
+    if (p->is_open && i >= p->n) {
+        p->s->n_ready = KL_MIN(p->s->n_ready, p->rows[p->at].number);
+    }
+}
+
+static size_t moved(size_t at, int64_t rows) { return rows < -(int64_t)at ? 0 : at + (size_t)rows; }
+
+/* The rows of the current one's frame are [*ret_from, *ret_to). */
+static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
+    const struct kl_frame_bound *start = &p->w->start, *end = &p->w->end;
+    size_t from = start->kind == KL_FRAME_ROWS    ? moved(p->at, start->rows)
+                  : start->kind == KL_FRAME_PEERS ? p->peers
+                                                  : 0;
+    size_t to = end->kind == KL_FRAME_ROWS    ? moved(p->at + 1, end->rows)
+                : end->kind == KL_FRAME_PEERS ? p->beyond
+                                              : p->n;
+    depend_on(p, to);
+    *ret_to = KL_MIN(to, p->n);
+    *ret_from = KL_MIN(from, *ret_to);
+}
+
+static enum kl_rc aggregate(struct pass *p, struct kl_val *ret, struct kl_err *err) {
+    struct kl_eval *ev = p->s->in.ev;
+    size_t from, to;
+    find_frame(p, &from, &to);
+    if (from != p->added_from) { /* nothing can be taken out of a state */
+        p->state = (struct kl_agg_state){.room = p->state.room};
+        p->added_from = p->added_to = from;
+        KL_TRY(kl_eval_spend(ev, (to - from) / 8));
+    }
+    for (; p->added_to < to; p->added_to++) {
+        struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+        look_at(p->s, p->rows[p->added_to].number);
+        KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
+        KL_TRY(kl_agg__add(&p->aggs, &p->state, err));
+        kl_arena_rewind(ev->arena, mark);
+    }
+    return kl_agg__finish(&p->aggs, &p->state, ret, err);
+}
+
+static enum kl_rc value_at(struct pass *p, const struct kl_expr *e, size_t i, struct kl_val *ret, struct kl_err *err) {
+    look_at(p->s, p->rows[i].number);
+    return e != NULL ? kl_expr_eval(e, p->s->in.ev, ret, err) : KL_OK;
+}
+
+static enum kl_rc neighbour(struct pass *p, struct kl_val *ret, struct kl_err *err) {
+    struct kl_val distance = kl_val_i64(1);
+    KL_TRY(value_at(p, p->w->distance, p->at, &distance, err));
+    if (distance.null) {
+        return KL_OK;
+    }
+    __int128 i = p->w->kind == KL_WINDOW_LAG ? (__int128)p->at - distance.i : (__int128)p->at + distance.i;
+    bool exists = i >= 0 && i < (__int128)p->n;
+    depend_on(p, exists || i < 0 ? 0 : p->n);
+    return exists ? value_at(p, p->w->call.arg, (size_t)i, ret, err) : value_at(p, p->w->call.second, p->at, ret, err);
+}
+
+/* *ret comes as NULL. */
+static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *err) {
+    size_t from, to;
+    switch (p->w->kind) {
+    case KL_WINDOW_AGGREGATE:
+        return aggregate(p, ret, err);
+    case KL_WINDOW_ROW_NUMBER:
+    case KL_WINDOW_RANK:
+        *ret = kl_val_i64((int64_t)(p->w->kind == KL_WINDOW_RANK ? p->peers : p->at) + 1);
+        return KL_OK;
+    case KL_WINDOW_DENSE_RANK:
+        *ret = kl_val_i64(p->dense_rank);
+        return KL_OK;
+    case KL_WINDOW_LAG:
+    case KL_WINDOW_LEAD:
+        return neighbour(p, ret, err);
+    case KL_WINDOW_FIRST_VALUE:
+    case KL_WINDOW_LAST_VALUE:
+        find_frame(p, &from, &to);
+        return from < to ? value_at(p, p->w->call.arg, p->w->kind == KL_WINDOW_FIRST_VALUE ? from : to - 1, ret, err)
+                         : KL_OK;
+    }
+    KL_UNREACHABLE();
+}
+
+/* The first row from `from` on whose first n_keys differ from those at `from`. */
+static size_t end_of_equal(const struct sorted_row *rows, size_t n, size_t from, size_t n_keys) {
+    size_t i = n_keys == 0 ? n : from + 1;
+    while (i < n && kl_keys_equal(rows[from].keys, rows[i].keys, n_keys)) {
+        i++;
+    }
+    return i;
+}
+
+static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
+    struct stage *s = p->s;
+    struct kl_eval *ev = s->in.ev;
+    p->beyond = p->added_from = p->added_to = 0;
+    p->dense_rank = 0;
+    p->state = (struct kl_agg_state){.room = p->state.room};
+    for (p->at = 0; p->at < p->n; p->at++) {
+        struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+        struct kl_val v = kl_val_null(p->w->call.type.id);
+        if (p->at == p->beyond) {
+            p->peers = p->at;
+            p->beyond = end_of_equal(p->rows, p->n, p->at, p->w->n_keys);
+            p->dense_rank++;
+        }
+        KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
+        KL_TRY(result_of(p, &v, err));
+        if (!kl_val_dup(&s->kept.arena, &v, &s->rows[p->rows[p->at].number][s->in.sel->n_slots + p->w->result])) {
+            return kl_agg__full(&s->kept, err);
+        }
+        kl_arena_rewind(ev->arena, mark);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc run_window(
+    struct stage *s, const struct kl_window *w, const struct sorted_row *sorted, struct kl_err *err) {
+    struct pass p = {.s = s, .w = w};
+    enum kl_rc rc = KL_OK;
+    kl_agg__init(&p.aggs, &w->call, 1, s->in.ev, s->in.max_bytes);
+    for (size_t from = 0; rc == KL_OK && from < s->n; from += p.n) {
+        p.rows = sorted + from;
+        p.n = end_of_equal(sorted, s->n, from, w->n_partition) - from;
+        p.is_open = !s->ended && from + p.n == s->n;
+        rc = run_partition(&p, err);
+    }
+    kl_agg__deinit(&p.aggs);
+    return rc;
+}
+
+static int compare_rows(const void *left, const void *right, void *ctx) {
+    const struct kl_window *w = ctx;
+    const struct sorted_row *a = left, *b = right;
+    int c = kl_order_compare(w->keys, w->n_keys, a->keys, b->keys);
+    return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
+}
+
+static enum kl_rc sort_rows(struct stage *s, const struct kl_window *w, struct sorted_row *sorted, struct kl_err *err) {
+    struct kl_eval *ev = s->in.ev;
+    struct kl_val *keys = KL_ARENA_ARRAY(&s->kept.arena, struct kl_val, s->n * w->n_keys);
+    bool in_order = true;
+    KL_TRY(keys != NULL ? KL_OK : kl_agg__full(&s->kept, err));
+    for (size_t i = 0; i < s->n; i++, keys += w->n_keys) {
+        struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+        look_at(s, i);
+        KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
+        for (size_t k = 0; k < w->n_keys; k++) {
+            struct kl_val v;
+            KL_TRY(kl_expr_eval(w->keys[k].expr, ev, &v, err));
+            KL_TRY(kl_val_dup(&s->kept.arena, &v, &keys[k]) ? KL_OK : kl_agg__full(&s->kept, err));
+        }
+        kl_arena_rewind(ev->arena, mark);
+        sorted[i] = (struct sorted_row){keys, i};
+        in_order = in_order && (i == 0 || compare_rows(&sorted[i - 1], &sorted[i], (void *)w) < 0);
+    }
+    if (!in_order) {
+        qsort_r(sorted, s->n, sizeof(*sorted), compare_rows, (void *)w);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
+    const struct kl_stages *stages = s->in.sel->stages;
+    struct sorted_row *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct sorted_row, s->n);
+    KL_TRY(sorted != NULL ? KL_OK : kl_agg__full(&s->kept, err));
+    s->n_ready = s->n;
+    for (size_t i = 0; i < stages->n_windows; i++) {
+        KL_TRY(stages->windows[i].same_keys ? KL_OK : sort_rows(s, &stages->windows[i], sorted, err));
+        KL_TRY(run_window(s, &stages->windows[i], sorted, err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc read_rows(struct stage *s, struct kl_val *row, struct kl_err *err) {
+    size_t most = s->stops_early ? KL_MAX(2 * s->n, (size_t)FIRST_ROWS) : SIZE_MAX;
+    if (s->n > 0) { /* the source finds the row as it left it */
+        memcpy(row, s->last, s->in.width * sizeof(*row));
+    }
+    while (s->n < most) {
+        struct kl_agg_room room = {0};
+        enum kl_rc rc = s->in.from->next(s->in.from, row, err);
+        s->ended = rc == KL_E_END;
+        if (rc != KL_OK) {
+            return s->ended ? KL_OK : rc;
+        }
+        KL_GROW(s->rows, s->cap, s->n + 1);
+        s->rows[s->n] = kl_agg__keep(&room, &s->kept.arena, row, s->in.width);
+        KL_TRY(s->rows[s->n++] != NULL ? KL_OK : kl_agg__full(&s->kept, err));
+    }
+    memcpy(s->last, row, s->in.width * sizeof(*row));
+    return KL_OK;
+}
+
+static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
+    while (s->n_sent >= s->n_ready && !s->ended) {
+        KL_TRY(read_rows(s, row, err));
+        enum kl_rc rc = run_windows(s, err);
+        s->in.ev->row = row;
+        s->in.ev->results = row + s->in.sel->n_slots;
+        KL_TRY(rc);
+    }
+    if (s->n_sent == s->n) {
+        return KL_E_END;
+    }
+    memcpy(row, s->rows[s->n_sent++], s->in.width * sizeof(*row));
+    return KL_OK;
+}
+
+static void close_stage(struct kl_source *source) {
+    struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
+    free(s->rows);
+    kl_agg__deinit(&s->kept);
+    s->in.from->close(s->in.from);
+}
+
+enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err) {
+    struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);
+    if (s == NULL || (s->last = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, in->width)) == NULL) {
+        return kl_sql__no_room(err);
+    }
+    s->source = (struct kl_source){.next = next_row, .close = close_stage};
+    s->in = *in;
+    s->stops_early = in->sel->limit != NULL;
+    for (size_t i = 0; i < in->sel->stages->n_windows; i++) {
+        const struct kl_window *w = &in->sel->stages->windows[i];
+        bool needs_all = w->kind == KL_WINDOW_AGGREGATE && w->n_keys == 0 && w->end.kind != KL_FRAME_ROWS;
+        s->stops_early &= w->leads_order && w->n_keys <= in->n_ordered && !needs_all;
+    }
+    kl_agg__init(&s->kept, NULL, 0, in->ev, in->max_bytes);
+    in->from = &s->source;
+    return KL_OK;
+}
