@@ -2,7 +2,10 @@
  * upper().
  *
  * The matcher is greedy with one place to go back to, the last %; a pattern of m and a text of n
- * characters take at most m * n steps and no memory. The steps are charged. */
+ * characters take at most m * n steps and no memory. The steps are charged.
+ *
+ * The plain characters behind a % are a piece, which is searched for as a whole: with memmem, since in UTF-8 no
+ * character is part of another; for ILIKE by a loop over bytes. Most texts are done with after that one search. */
 #include "sql/expr/node.h"
 
 #define CHARGE_EVERY 4096 /* steps of some nanoseconds */
@@ -46,16 +49,72 @@ static bool same_char(struct kl_slice a, struct kl_slice b, bool fold) {
     return kl_utf8_lower(x) == kl_utf8_lower(y);
 }
 
+/* The characters from p on that stand for themselves. */
+static struct kl_slice piece_at(const struct kl_like *l, size_t p) {
+    const char *from = l->pattern.ptr + p, *end = l->pattern.ptr + l->pattern.len, *at = from;
+    const char escape = l->escape.len > 0 ? l->escape.ptr[0] : '%';
+    while (at < end && *at != '%' && *at != '_' && *at != escape) {
+        at++;
+    }
+    return kl_slice(from, (size_t)(at - from));
+}
+
+static inline unsigned char fold_ascii(unsigned char c) { return (unsigned char)(c - 'A') < 26 ? c + 32 : c; }
+
+#define FOLDED_BYTES 8 /* of a piece that are compared while searching */
+
+/* The first place where the piece may begin, in whatever case; text.len if there is none. Only ASCII is compared: any
+ * other character may be the same letter as another, as the sign for kelvin is a k. */
+static size_t find_folded(struct kl_slice text, size_t from, struct kl_slice piece) {
+    const unsigned char *t = (const unsigned char *)text.ptr, *p = (const unsigned char *)piece.ptr;
+    size_t n = KL_MIN(piece.len, (size_t)FOLDED_BYTES);
+    uint32_t first;
+    kl_utf8_char(piece, &first);
+    first = kl_utf8_lower(first);
+    bool has_twin = first >= 0x80 || first == 'k' || first == 'i';
+    for (size_t at = from; at < text.len; at++) {
+        if (t[at] >= 0x80 ? !has_twin || t[at] < 0xC0 : fold_ascii(t[at]) != first) {
+            continue;
+        }
+        size_t i = 0;
+        while (i < n && at + i < text.len && (t[at + i] | p[i]) < 0x80 && fold_ascii(t[at + i]) == fold_ascii(p[i])) {
+            i++;
+        }
+        if (i == n || (at + i < text.len && (t[at + i] | p[i]) >= 0x80)) {
+            return at;
+        }
+    }
+    return text.len;
+}
+
+static size_t find_piece(struct kl_slice text, size_t from, struct kl_slice piece, bool fold) {
+    if (fold || from == text.len) {
+        return find_folded(text, from, piece);
+    }
+    const char *found = memmem(text.ptr + from, text.len - from, piece.ptr, piece.len);
+    return found != NULL ? (size_t)(found - text.ptr) : text.len;
+}
+
 enum kl_rc kl_expr__like_match(
     const struct kl_like *l, struct kl_slice text, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     struct kl_slice pattern = l->pattern, escape = l->escape;
     size_t t = 0, p = 0;
     size_t retry_t = 0, retry_p = 0;
+    struct kl_slice piece = KL_SLICE_NONE; /* behind the last % */
     bool can_retry = false;
     *ret = false;
     for (uint64_t steps = 1;; steps++) {
         if (steps % CHARGE_EVERY == 0) {
             KL_TRY(kl_eval_charge(ev, CHARGE_EVERY * STEP_COST, err));
+        }
+        if (piece.len > 0 && p == retry_p) {
+            retry_t = find_piece(text, t, piece, l->fold);
+            KL_TRY(kl_eval_charge(ev, retry_t - t + piece.len, err));
+            if (retry_t == text.len) {
+                return KL_OK;
+            }
+            t = retry_t + (l->fold ? 0 : piece.len);
+            p += l->fold ? 0 : piece.len;
         }
         size_t next_p = p;
         struct kl_slice want = KL_SLICE_NONE, rest = kl_slice_from(text, t);
@@ -79,6 +138,7 @@ enum kl_rc kl_expr__like_match(
             can_retry = true;
             retry_p = p = next_p;
             retry_t = t;
+            piece = piece_at(l, p);
             continue;
         case STEP_ANY_ONE:
             ok = rest.len > 0;
