@@ -8,6 +8,7 @@
  *       Limit: 50
  *
  * It shows what the caller wrote and the names that the caller may read, and nothing of the rows. */
+#include "sql/exec/stages.h"
 #include "sql/command/parse.h"
 #include "sql/expr/node.h"
 #include "sql/plan/guard.h"
@@ -305,6 +306,32 @@ static void order(struct print *p, const struct kl_select *s, bool ordered) {
     }
 }
 
+static void grouping(struct print *p, const char *label, const struct kl_grouping *g) {
+    for (size_t i = 0; i < g->n_keys; i++) {
+        i == 0 ? line(p, label) : text(p, ", ");
+        expr(p, g->keys[i]);
+    }
+}
+
+static void stages(struct print *p, const struct kl_select *s) {
+    static const struct kl_stages none;
+    const struct kl_stages *all = s->stages ? s->stages : &none;
+    grouping(p, "Group by: ", &all->groups);
+    if (s->n_aggs > 0) {
+        line(p, "Aggregates: ");
+        kl_buf_printf(p->out, "%zu, over %s", s->n_aggs, all->groups.n_keys > 0 ? "each group" : "all rows");
+    }
+    if (all->having) {
+        line(p, "Having: ");
+        expr(p, all->having);
+    }
+    if (all->n_windows > 0) {
+        line(p, "Window functions: ");
+        kl_buf_printf(p->out, "%zu", all->n_windows);
+    }
+    grouping(p, "Distinct on: ", &all->distinct);
+}
+
 static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
     const struct kl_select *s = plan->select;
     line(p, "Native select");
@@ -318,9 +345,7 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
         guards(p, "Policies", plan->guard);
     }
     filter(p, s->filter);
-    if (s->n_aggs > 0) {
-        kl_buf_printf(p->out, "\n%*sAggregates: %zu, over all rows", 2 * p->indent, "", s->n_aggs);
-    }
+    stages(p, s);
     if (!plan->access.pk) { /* one row has no order */
         order(p, s, plan->access.ordered);
     }
