@@ -24,10 +24,10 @@ static bool needs_user(const struct kl_plan *p) {
     if (p->live != NULL) {
         return !kl_table_is_shared(p->table) || p->live->uses_session;
     }
-    const struct kl_plan *q = p->query;
-    bool needs = p->uses & KL_USES_SESSION || (q->table != NULL && !kl_table_is_shared(q->table));
-    for (size_t i = 0; q->kind == KL_PLAN_DUCK && i < q->duck->n_scans; i++) {
-        needs |= !kl_table_is_shared(q->duck->scans[i].table);
+    const struct kl_table *t;
+    bool needs = p->uses & KL_USES_SESSION;
+    for (size_t i = 0; (t = kl_plan_next_table(p->query, &i)) != NULL;) {
+        needs |= !kl_table_is_shared(t);
     }
     return needs;
 }

@@ -43,7 +43,7 @@ struct visitor {
 /* The table that the query reads, or the first of several. */
 static const struct kl_table *first_table(const struct kl_plan *p) {
     p = p->live != NULL ? p : p->query;
-    return p->table != NULL ? p->table : p->duck->scans[0].table;
+    return kl_plan_next_table(p, &(size_t){0});
 }
 
 static int64_t wall_us(const struct kl_live_client *c, uint32_t cs) { return c->hub->live->started_us + cs * 10000LL; }

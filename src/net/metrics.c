@@ -246,6 +246,8 @@ static const struct metric metrics[] = {
     {"statements_total", COUNTER, "SQL statements started.", AT(engine.statements)},
     {"slow_statements_total", COUNTER, "Statements that took logging.slow_statement_ms or longer.",
         AT(engine.slow_statements)},
+    {"queries_given_up_total", COUNTER, "Queries that spent their native budget, and began again in DuckDB.",
+        AT(engine.queries_given_up)},
     {"plan_cache_entries", GAUGE, "Plans kept by the network loops.", AT(engine.plan_cache_size)},
     {"plan_cache_hits_total", COUNTER, "Statements whose plan was there.", AT(engine.plan_cache_hits)},
     {"plan_cache_misses_total", COUNTER, "Statements that had to be planned.", AT(engine.plan_cache_misses)},

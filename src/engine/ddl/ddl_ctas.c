@@ -217,9 +217,9 @@ static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_er
 }
 
 static enum kl_rc open_tables(struct kl__ddl *d, const struct kl_plan *query, struct kl_err *err) {
-    KL_TRY(open_table(d, query->table, err));
-    for (size_t i = 0; query->kind == KL_PLAN_DUCK && i < query->duck->n_scans; i++) {
-        KL_TRY(open_table(d, query->duck->scans[i].table, err));
+    struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(query, &i)) != NULL;) {
+        KL_TRY(open_table(d, t, err));
     }
     return KL_OK;
 }

@@ -1,28 +1,166 @@
 /* Which executor reads the rows of a SELECT. No other place decides it.
  *
  *   here     the native executor on the request's loop. Nothing is handed over, but everybody else on the loop waits:
- *            it is for keys and for scans of few rows
+ *            it is for keys, for scans of few rows, and for joins that look up a few hundred
  *   native   the native executor in the query pool: longer scans of hot rows, and what may have to wait for a disk
- *   DuckDB   in the query pool: what the binder has no native plan for (joins, GROUP BY, windows), and scans of many
- *            archived rows, which DuckDB reads from their Parquet files itself (read_parquet.c)
+ *   DuckDB   in the query pool: what the binder has no native plan for, joins and groups of many rows, and scans of
+ *            many archived rows, which DuckDB reads from their Parquet files itself (read_parquet.c)
  *
  * It is asked on the loop, where only what is in memory can be known, and again in the query pool, where archived rows
  * can be counted. A scan that looked short on the loop ends with KL_E_COSTLY after KL__LOOP_SCAN_ROWS rows, and with
- * KL_E_ARCHIVED when it needs a file, before it has sent anything; it then begins again in the pool. */
+ * KL_E_ARCHIVED when it needs a file, before it has sent anything; it then begins again in the pool.
+ *
+ * Steps have a budget (enum kl_price) instead: on the loop that of such a scan, in the pool what DuckDB would take.
+ * So a wrong guess costs twice the better way at most (docs/adr/065). */
 #include "engine/index/vector.h"
 #include "engine/request/read_parquet.h"
-#include "engine/request/run.h"
+#include "engine/request/read_steps.h"
+
+#define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_PRICE_STORED_ENTRY)
+#define STORED_ROW 3         /* of a scan of the store, or of files */
+#define ARCHIVED_ENTRY 20    /* its row is in a block that may have to be read first */
+#define COUNTED_ROWS 128     /* a partition that is not in memory is counted up to here */
+#define UNCOUNTED_ROWS 20000 /* and is taken to have so many, unless its keys fill more of the disk */
+#define KEY_BYTES 12         /* there */
+#define GROUPED_ROWS 8000    /* from which on DuckDB is quicker to make groups */
+#define TIED_FACTOR 4        /* DuckDB answers a query for each outer row by hashing and sorting all rows */
+
+/* ---- prices ---- */
+
+struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl_table *t) {
+    if (!kl_table_is_stored(t) || t->id >= KL_ROWS_TABLE_BASE) {
+        return (struct kl_table_prices){KL_PRICE_LOOKUP, KL_PRICE_ENTRY, KL_PRICE_ENTRY, .is_copied = true};
+    }
+    bool archived = kl__cold_any(r->e, t->id);
+    if (r->view != NULL && kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user) > 0) {
+        return (struct kl_table_prices){KL_PRICE_LOOKUP, archived ? KL_PRICE_STORED_ENTRY : KL_PRICE_ENTRY,
+            archived ? STORED_ROW : KL_PRICE_ROW, .in_memory = true};
+    }
+    return (struct kl_table_prices){
+        KL_PRICE_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_PRICE_STORED_ENTRY, STORED_ROW, .in_memory = false};
+}
+
+/* By its primary key, which has an entry for archived rows too. */
+static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct kl_scope *scope) {
+    struct kl_store *store = r->e->o.store;
+    struct kl_key from, to;
+    uint64_t n = 0;
+    kl_key_pk(&from, scope, t->id, KL_SLICE_NONE);
+    struct kl_iter *it = kl_iter_new(
+        store, &(struct kl_iter_options){.cf = KL_CF_PK, .prefix = kl_key_view(&from), .max_deleted = KL__DELETED_MAX});
+    for (kl_iter_seek_first(it); n < COUNTED_ROWS && kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    bool is_all = n < COUNTED_ROWS && kl_iter_status(it, NULL) == KL_OK;
+    kl_iter_free(it);
+    to = from;
+    if (is_all || r->here || !kl_key_next_prefix(&to)) {
+        return is_all ? n : UNCOUNTED_ROWS;
+    }
+    uint64_t bytes = kl_store_range_bytes(store, KL_CF_PK, kl_key_view(&from), kl_key_view(&to));
+    return KL_MAX(UNCOUNTED_ROWS, bytes / KEY_BYTES);
+}
+
+static uint64_t find_rows(struct kl__run *r, struct kl_table *t) {
+    if (t->id >= KL_ROWS_TABLE_BASE) {
+        return r->no_rows ? 0 : r->stmts[t->id - KL_ROWS_TABLE_BASE].rows->n;
+    }
+    if (!kl_table_is_stored(t)) {
+        return KL__LOOP_SCAN_ROWS;
+    }
+    struct kl__partition at = {
+        .engine = r->e, .table = t, .scope = kl_table_scope(t, r->ctx.session->user, r->e->user_shards)};
+    uint64_t hot = kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user), archived = 0;
+    struct kl_err ignored = {0};
+    if (kl__cold_any(r->e, t->id) && kl__archived_rows(&at, &archived, &ignored) != KL_OK) {
+        archived = 0;
+    }
+    return hot > 0 || archived >= COUNTED_ROWS ? hot + archived : count_rows(r, t, &at.scope);
+}
+
+uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct kl_table *t) {
+    for (size_t i = 0; i < known->n; i++) {
+        if (known->of[i].table == t->id) {
+            return known->of[i].rows;
+        }
+    }
+    uint64_t rows = find_rows(r, t);
+    if (known->n < KL_LEN(known->of)) {
+        known->of[known->n].table = t->id;
+        known->of[known->n++].rows = rows;
+    }
+    return rows;
+}
+
+static bool has_tied_query(const struct kl_plan *p) {
+    bool has = p->n_queries > 0;
+    for (size_t i = 0; i < p->n_steps; i++) {
+        has |= p->steps[i]->n_given > 0;
+    }
+    return has;
+}
+
+/* What moves a sequence is never begun twice. */
+uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p) {
+    if (r->here) {
+        return LOOP_BUDGET;
+    }
+    if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
+        return UINT64_MAX;
+    }
+    uint64_t price = 0;
+    for (size_t i = 0; i < p->query->duck->n_scans; i++) {
+        const struct kl_plan_scan *s = &p->query->duck->scans[i];
+        uint64_t each = kl__cold_any(r->e, s->table->id) ? KL_PRICE_ROW : kl__table_prices(r, s->table).scan;
+        price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
+    }
+    return KL_PRICE_DUCKDB + price * (has_tied_query(p) ? TIED_FACTOR : 1);
+}
+
+bool kl__groups_many(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    const struct kl_access_path *a = &p->access;
+    if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
+        return false;
+    }
+    bool many =
+        kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) && find_rows(r, p->table) >= GROUPED_ROWS;
+    return kl_eval_pick(ev, 2, many);
+}
+
+/* ---- where ---- */
+
+static bool may_read_here(const struct kl_table *t) {
+    if (t->type == KL_TABLE_STREAM) { /* all its rows are copied, and a shared one has everybody's */
+        return !kl_table_is_shared(t);
+    }
+    return t->type != KL_TABLE_SYSTEM || t->id == KL_SYS_QUERIES; /* that must answer while the pool is busy */
+}
+
+static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
+    const struct kl_select *sel = p->select;
+    for (size_t i = 0; i < p->n_steps; i++) {
+        const struct kl_step *s = p->steps[i];
+        if (s->table != NULL && (!may_read_here(s->table) || s->paths[0].nearest != NULL)) {
+            return false;
+        }
+    }
+    const struct kl_step *first = sel->n_steps > 0 && sel->other == NULL ? sel->steps : NULL;
+    bool scans = first != NULL && first->table != NULL && kl_access_reads_all(first->paths) &&
+                 (sel->limit == NULL || sel->n_order > 0) && kl_table_is_stored(first->table);
+    return !(p->uses & KL_USES_SEQUENCE) && (!scans || kl__cached_partition_size(r->e->partition_cache, first->table,
+                                                           r->ctx.session->user) <= LOOP_BUDGET / 2);
+}
 
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
+    if (kl_plan_has_steps(p)) {
+        return has_short_steps(r, p);
+    }
     if (p->table == NULL || a->pk != NULL) {
         return true;
     }
-    if (p->table->type == KL_TABLE_STREAM) { /* all its rows are copied, and a shared one has everybody's */
-        return !kl_table_is_shared(p->table);
-    }
-    if (p->table->type == KL_TABLE_SYSTEM) { /* it must answer while the pool is busy */
-        return p->table->id == KL_SYS_QUERIES;
+    if (!kl_table_is_stored(p->table)) {
+        return may_read_here(p->table);
     }
     if (a->nearest != NULL && kl__vector_knows(r->e, p->table, a->nearest->index_id, r->ctx.session->user)) {
         return false; /* a graph may keep its readers waiting, and is there for many rows */

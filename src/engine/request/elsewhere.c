@@ -22,14 +22,11 @@ static bool ask_others(struct kl__run *r, void (*step)(struct kl__run *r)) {
 
 /* ---- what statements read ---- */
 
-/* The ith table that a statement reads; NULL: there are fewer. */
-static const struct kl_table *table_read(const struct kl__stmt *s, size_t i) {
+/* The tables that a statement reads, as kl_plan_next_table has them. COPY .. TO is run by the leader. */
+static const struct kl_table *table_read(const struct kl__stmt *s, size_t *i) {
     const struct kl_plan *p = s->is_bound ? s->bound.plan : NULL;
-    p = p != NULL && p->kind == KL_PLAN_COPY_TO ? NULL : p; /* the leader runs it */
-    if (p != NULL && p->kind == KL_PLAN_DUCK) {
-        return i < p->duck->n_scans ? p->duck->scans[i].table : NULL;
-    }
-    return p != NULL && i == 0 && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_SHOW_STATS) ? p->table : NULL;
+    bool reads = p != NULL && (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_SHOW_STATS);
+    return reads ? kl_plan_next_table(p, i) : NULL;
 }
 
 static bool is_stream(const struct kl_table *t) { return t->type == KL_TABLE_STREAM; }
@@ -38,7 +35,7 @@ static bool is_of_all(const struct kl_table *t) { return t->type == KL_TABLE_SYS
 static bool reads(const struct kl__run *r, bool (*is)(const struct kl_table *t)) {
     const struct kl_table *t;
     for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
-        for (size_t i = 0; (t = table_read(s, i)) != NULL; i++) {
+        for (size_t i = 0; (t = table_read(s, &i)) != NULL;) {
             if (is(t)) {
                 return true;
             }
@@ -50,7 +47,7 @@ static bool reads(const struct kl__run *r, bool (*is)(const struct kl_table *t))
 static void gather_rows(struct kl__run *r) {
     const struct kl_table *t;
     for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
-        for (size_t i = 0; r->rc == KL_OK && (t = table_read(s, i)) != NULL; i++) {
+        for (size_t i = 0; r->rc == KL_OK && (t = table_read(s, &i)) != NULL;) {
             r->rc = is_of_all(t) ? kl__system_gather(r->e, &s->session, t->id, r->x->arena, &r->others, r->err) : KL_OK;
         }
     }

@@ -1,5 +1,6 @@
 /* Is a plan still right? It was bound against an older catalog when a table changes between binding and running. */
 #include "engine/request/run.h"
+#include "sql/plan/step.h"
 
 /* The table is what the plan was made for, and the index that it uses is of use. */
 static bool unchanged(const struct kl_cat *cat, const struct kl_table *t, const struct kl_access_path *path) {
@@ -24,6 +25,11 @@ bool kl__plan_holds(const struct kl_cat *cat, const struct kl_plan *p) {
     for (size_t i = 0; holds && p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
         holds = unchanged(cat, p->duck->scans[i].table, &p->duck->scans[i].access);
     }
+    for (size_t i = 0; holds && i < p->n_steps; i++) {
+        const struct kl_step *s = p->steps[i];
+        holds = unchanged(cat, s->table, s->paths) && unchanged(cat, s->table, &s->whole);
+    }
+    holds = holds && (p->kind != KL_PLAN_SELECT || p->query == NULL || kl__plan_holds(cat, p->query));
     for (size_t i = 0; holds && i < p->n_subqueries; i++) {
         const struct kl_subquery *q = p->subqueries[i];
         holds = unchanged(cat, q->table, &q->lookup) && unchanged(cat, q->table, &q->all);

@@ -20,9 +20,10 @@ static size_t add_partition(
 
 size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struct kl_slice user,
     struct kl_partition ret[KL_QUERY_PARTITIONS_MAX]) {
-    size_t n = p->table != NULL ? add_partition(e, p->table, user, ret, 0) : 0;
-    for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        n = add_partition(e, p->duck->scans[i].table, user, ret, n);
+    struct kl_table *t;
+    size_t n = 0;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        n = add_partition(e, t, user, ret, n);
     }
     for (size_t i = 0; i < p->n_subqueries; i++) {
         n = add_partition(e, p->subqueries[i]->table, user, ret, n);

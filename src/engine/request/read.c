@@ -1,4 +1,4 @@
-/* SELECT: natively over one table, or by DuckDB over as many as the statement names. Runs on a loop (short reads) or in
+/* SELECT: natively, over one table or by steps (read_steps.c), or by DuckDB. Runs on a loop (short reads) or in
  * the query pool.
  *
  * An executor reads only the sources that are opened here, each for the caller's own partition. */
@@ -6,7 +6,7 @@
 #include "engine/index/vector.h"
 #include "engine/request/data_files.h"
 #include "engine/request/read_parquet.h"
-#include "engine/request/run.h"
+#include "engine/request/read_steps.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
 
 #include <stdio.h>
@@ -106,9 +106,8 @@ static void end_guarding(struct kl__run *r) {
 }
 
 /* Opens the rows of one table for the statement's caller. scan->guard is the plan's. */
-static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct kl_table *t,
-    const struct kl_access_path *path, struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
-    struct kl_eval ev;
+static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
+    struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     if (r->no_rows) {
         *ret = kl__scan_nothing();
         return KL_OK;
@@ -124,34 +123,42 @@ static enum kl_rc open_rows(struct kl__run *r, const struct kl_bound *b, struct 
             &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->others}, scan, ret, err);
     }
     scan->user = r->ctx.session->user;
+    bool is_asked = scan->is_asked;
     set_moment(r, t, scan);
+    scan->is_asked |= is_asked;
     scan->scanned = r->scanned;
     scan->sees_all = !kl_auth_is_guarded(r->ctx.session, t);
     scan->guarding = r->guarding;
-    kl__eval_init(r, b, scan->arena, &ev);
-    ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
+    ev->subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
     if (path->search != NULL && scan->snap != NULL && scan->batch == NULL) {
-        enum kl_rc rc = kl__text_open(r->e, scan, path, &ev, ret, err);
+        enum kl_rc rc = kl__text_open(r->e, scan, path, ev, ret, err);
         if (rc != KL_E_NOT_FOUND) {
             return rc;
         }
     }
     if (path->nearest != NULL) {
-        enum kl_rc rc = kl__vector_search(r->e, scan, path->nearest, &ev, ret, err);
+        enum kl_rc rc = kl__vector_search(r->e, scan, path->nearest, ev, ret, err);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
     }
-    return kl__open_path(r->e, scan, path, &ev, r->rows, ret, err);
+    return kl__open_path(r->e, scan, path, ev, r->rows, ret, err);
 }
 
-static enum kl_rc open_table(struct kl__run *r, const struct kl_bound *b, struct kl_table *t,
-    const struct kl_access_path *path, struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
-    KL_TRY(open_rows(r, b, t, path, scan, ret, err));
+static enum kl_rc open_counted(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
+    struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    KL_TRY(open_rows(r, t, path, scan, ev, ret, err));
     if (r->scanned != NULL) {
         *ret = kl__count_rows(*ret, &r->scanned->rows);
     }
     return KL_OK;
+}
+
+static enum kl_rc open_table(struct kl__run *r, const struct kl_bound *b, struct kl_table *t,
+    const struct kl_access_path *path, struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+    struct kl_eval ev;
+    kl__eval_init(r, b, scan->arena, &ev);
+    return open_counted(r, t, path, scan, &ev, ret, err);
 }
 
 /* ---- the moment that is read ---- */
@@ -239,15 +246,29 @@ static enum kl_rc run_select(
     return limit_reached(sink, to, rc);
 }
 
+static enum kl_rc run_steps(
+    struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
+    struct limited limited;
+    struct kl_eval ev;
+    const struct kl__steps_read in = {.plan = b->plan,
+        .open = open_counted,
+        .sink = limit_rows(r, to, b->plan->select->limit != NULL, &limited),
+        .must_finish = r->gave_up != 0};
+    KL_TRY(check_plan(r, b->plan));
+    kl__eval_init(r, b, scratch, &ev);
+    ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
+    return limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
+}
+
 static enum kl_rc select_rows(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     struct kl_guarding guarding;
     struct kl_eval ev;
-    if (b->plan->guard != NULL) {
+    if (b->plan->guard != NULL || kl_plan_has_steps(b->plan)) {
         kl__eval_init(r, b, scratch, &ev);
         begin_guarding(r, b->plan, &ev, &guarding);
     }
-    enum kl_rc rc = run_select(r, b, to, scratch, err);
+    enum kl_rc rc = (kl_plan_has_steps(b->plan) ? run_steps : run_select)(r, b, to, scratch, err);
     end_guarding(r);
     return rc;
 }
@@ -259,7 +280,7 @@ enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_
     r->rows = r->l->rows;
     bool in_memory = p->table != NULL && p->access.pk == NULL && kl_table_is_stored(p->table) &&
                      kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) > 0;
-    bool asks_others = p->n_subqueries > 0 && kl_table_is_stored(p->table); /* memberships, at the same moment */
+    bool asks_others = p->n_steps > 0 || (p->n_subqueries > 0 && kl_table_is_stored(p->table)); /* at one moment */
     if (in_memory || asks_others || p->access.search != NULL) {
         begin_view(r, false, &view);
     }
@@ -277,8 +298,13 @@ static enum kl_rc read_native(
     struct kl__read_view view;
     if (p->table != NULL && kl_table_is_stored(p->table)) {
         begin_view(r, wants_memory(r, p->table, &p->access, p->access.ordered && p->select->limit != NULL), &view);
-    } else if (p->n_subqueries > 0) { /* of a stream's policies */
-        begin_view(r, false, &view);
+    } else if (p->n_steps > 0 || p->n_subqueries > 0) { /* the latter: of a stream's policies */
+        bool may_wait = false;
+        for (size_t i = 0; i < p->n_steps && !r->no_rows; i++) {
+            const struct kl_step *s = p->steps[i];
+            may_wait |= s->table != NULL && wants_memory(r, s->table, s->paths, s->paths->ordered);
+        }
+        begin_view(r, may_wait, &view);
     }
     enum kl_rc rc = select_rows(r, b, to, scratch, err);
     end_view(r);
@@ -484,13 +510,49 @@ static enum kl_rc read_duck(
     return rc;
 }
 
+/* ---- one for the other ---- */
+
+/* KL_E_DECLINED: DuckDB has failed before it answered, in a way that the native executor may not. */
+static enum kl_rc read_stand_in(
+    struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
+    struct kl__stand_in stand_in;
+    struct limited limited;
+    struct kl_bound duck;
+    struct kl_sink *sink = limit_rows(r, to, b->plan->select->limit != NULL, &limited);
+    kl__stand_in_init(&stand_in, b->plan->select, sink);
+    enum kl_rc rc = kl_sql_query_values(b, b->plan->query, &w->scratch, &duck, err);
+    rc = rc == KL_OK ? read_duck(r, &duck, &stand_in.sink, w, err) : rc;
+    kl__stand_in_deinit(&stand_in);
+    bool ends = rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN;
+    return ends || stand_in.has_begun ? limit_reached(sink, to, rc) : KL_E_DECLINED;
+}
+
+static enum kl_rc read_select(
+    struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
+    struct kl_eval ev;
+    kl__eval_init(r, b, &w->scratch, &ev);
+    r->gave_up = b->plan->table != NULL && kl__groups_many(r, b->plan, &ev) ? KL__AT_ONCE : 0;
+    enum kl_rc rc = r->gave_up == 0 ? read_native(r, b, to, &w->scratch, err) : KL_E_COSTLY;
+    if (rc != KL_E_COSTLY || r->gave_up == 0) {
+        return rc;
+    }
+    r->e->gave_up += r->gave_up != KL__AT_ONCE;
+    kl_err_clear(err);
+    rc = read_stand_in(r, b, to, w, err);
+    if (rc == KL_E_DECLINED) {
+        kl_err_clear(err);
+        rc = read_native(r, b, to, &w->scratch, err);
+        r->gave_up = 0;
+    }
+    return rc;
+}
+
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     KL_ASSERT(!r->here && (b->plan->kind == KL_PLAN_SELECT || b->plan->kind == KL_PLAN_DUCK));
     KL_TRY(kl_until_check(&r->ctx.until, err)); /* it may have waited for its turn */
     kl__worker_begin(w, r->ctx.charge);
-    enum kl_rc rc =
-        b->plan->kind == KL_PLAN_DUCK ? read_duck(r, b, to, w, err) : read_native(r, b, to, &w->scratch, err);
+    enum kl_rc rc = (b->plan->kind == KL_PLAN_DUCK ? read_duck : read_select)(r, b, to, w, err);
     kl__worker_end(w);
     return rc;
 }

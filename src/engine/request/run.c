@@ -140,6 +140,7 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     const struct kl__stmt *s = &r->stmts[i];
     KL_ASSERT(i < r->n && s->is_bound);
     r->i = i;
+    r->gave_up = 0;
     r->ctx.session = &s->session;
     r->ctx.now_us = kl_clock_wall_us();
     r->x->as_user = s->session.user;
@@ -167,8 +168,6 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .arena = arena,
         .steps = &r->ctx.steps,
         .turns_us = r->turns_us,
-        .budget = r->budget,
-        .joins = r->joins,
     };
     if (r->e->o.random_ways != 0) {
         r->dice = r->dice != 0 ? r->dice : (r->e->o.random_ways << 32) + r->e->statements;

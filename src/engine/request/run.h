@@ -8,6 +8,7 @@
 #include "engine/txn/txn.h"
 
 #define KL__LOOP_SCAN_ROWS 512 /* a scan longer than this leaves the loop */
+#define KL__AT_ONCE UINT64_MAX
 
 struct kl__copy;
 struct kl__data_files;
@@ -82,14 +83,13 @@ struct kl__run {
     struct kl_guarding *guarding; /* of the query under way, if it has guards; else NULL */
     int64_t *turns_us;            /* for struct kl_eval, or NULL */
     struct kl_reads *reads;       /* likewise */
-    struct kl_budget *budget;     /* likewise */
-    struct kl_joins *joins;       /* likewise */
     uint64_t dice;                /* likewise, with execution.random_ways */
-    uint64_t gave_up;             /* what the statement had spent natively when it went to DuckDB; 0: it did not */
-    bool no_rows;                 /* tables read as empty: only the columns of a query are wanted */
-    struct kl__copy *copy;        /* a COPY .. FROM STDIN under way */
-    struct kl__beside *beside;    /* what runs beside the writers, or NULL */
-    struct kl__data_files *files; /* of COPY .. TO STORAGE; NULL: a query that needs some opens them itself */
+    uint64_t gave_up; /* what the statement had spent natively when it went to DuckDB, or KL__AT_ONCE; 0: it did not */
+    struct kl__analysis *analysis; /* EXPLAIN ANALYZE, else NULL */
+    bool no_rows;                  /* tables read as empty: only the columns of a query are wanted */
+    struct kl__copy *copy;         /* a COPY .. FROM STDIN under way */
+    struct kl__beside *beside;     /* what runs beside the writers, or NULL */
+    struct kl__data_files *files;  /* of COPY .. TO STORAGE; NULL: a query that needs some opens them itself */
     union {
         struct kl__write write;
         struct kl__ddl *ddl;

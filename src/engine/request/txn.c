@@ -128,13 +128,9 @@ static void run_reads(struct kl__run *r) {
 
 static enum kl_rc open_tables(
     struct kl__workspace *ws, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
-    if (kl__txn_keeps_rows(p->table)) {
-        KL_TRY(kl__workspace_open(ws, p->table, s->session.user, err));
-    }
-    for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        if (kl__txn_keeps_rows(p->duck->scans[i].table)) {
-            KL_TRY(kl__workspace_open(ws, p->duck->scans[i].table, s->session.user, err));
-        }
+    struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        KL_TRY(kl__txn_keeps_rows(t) ? kl__workspace_open(ws, t, s->session.user, err) : KL_OK);
     }
     return kl__is_dml(p) && p->write->query != NULL ? open_tables(ws, s, p->write->query, err) : KL_OK;
 }
@@ -250,7 +246,8 @@ static void end_transaction(struct kl__run *r) {
 static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
-        if (x->run->stmts[i].step != NULL || p->kind == KL_PLAN_DUCK || p->kind == KL_PLAN_SET_CONSTRAINTS ||
+        bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
+        if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS ||
             (kl__is_dml(p) && p->write->query != NULL)) {
             return false;
         }

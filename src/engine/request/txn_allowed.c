@@ -71,9 +71,9 @@ static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const s
 
 /* Tables that a plan reads or writes. */
 static enum kl_rc add_tables(struct kl__txn *x, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
-    KL_TRY(add_table(x, p->table, s, err));
-    for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        KL_TRY(add_table(x, p->duck->scans[i].table, s, err));
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        KL_TRY(add_table(x, t, s, err));
     }
     return kl__is_dml(p) && p->write->query != NULL ? add_tables(x, s, p->write->query, err) : KL_OK;
 }

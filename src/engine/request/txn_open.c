@@ -201,14 +201,12 @@ static void change_savepoint(struct kl__run *r, const struct kl_plan *p) {
 }
 
 static bool reads_system(const struct kl_plan *p) {
-    if (p->kind != KL_PLAN_DUCK) {
-        return p->kind == KL_PLAN_SELECT && p->table != NULL && p->table->type == KL_TABLE_SYSTEM;
+    const struct kl_table *t;
+    size_t i = 0, n = 0;
+    while ((t = kl_plan_next_table(p, &i)) != NULL && t->type == KL_TABLE_SYSTEM) {
+        n++;
     }
-    size_t i = 0;
-    while (i < p->duck->n_scans && p->duck->scans[i].table->type == KL_TABLE_SYSTEM) {
-        i++;
-    }
-    return i == p->duck->n_scans && i > 0;
+    return (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && t == NULL && n > 0;
 }
 
 bool kl__open_defines(const struct kl__run *r, const struct kl__stmt *s) {

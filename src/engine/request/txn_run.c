@@ -35,12 +35,10 @@ static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct k
 /* Every row of the tables that a query reads. */
 static void note_query(struct kl__txn *x, const struct kl_plan *p) {
     struct kl_slice user = x->run->ctx.session->user;
-    if (kl__txn_keeps_rows(p->table)) {
-        kl__workspace_reads(x->ws, p->table, user);
-    }
-    for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        if (kl__txn_keeps_rows(p->duck->scans[i].table)) {
-            kl__workspace_reads(x->ws, p->duck->scans[i].table, user);
+    struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (kl__txn_keeps_rows(t)) {
+            kl__workspace_reads(x->ws, t, user);
         }
     }
 }

@@ -183,6 +183,11 @@ static enum kl_rc counted_fill(
     return c->of->fill(c->of, from, to, row, err);
 }
 
+static enum kl_rc counted_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+    struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
+    return c->of->again(c->of, ev, err);
+}
+
 static void counted_close(struct kl_source *source) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
     c->of->close(c->of);
@@ -193,6 +198,7 @@ struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows) {
     struct counted *c = kl_xcalloc(1, sizeof(*c));
     c->source = (struct kl_source){
         .next = counted_next, .close = counted_close, .fill = of->fill ? counted_fill : NULL, .n_first = of->n_first};
+    c->source.again = of->again ? counted_again : NULL;
     c->of = of;
     c->rows = rows;
     return &c->source;

@@ -313,7 +313,7 @@ struct kl_engine {
     pthread_mutex_t gc_horizons_lock;
     struct kl_map gc_horizons; /* table id -> struct in retention.c; guarded by gc_horizons_lock */
     /* counters */
-    _Atomic uint64_t statements, writes, batch_max, plans, slow;
+    _Atomic uint64_t statements, writes, batch_max, plans, slow, gave_up;
     _Atomic unsigned failing_schedules;      /* of backups */
     struct kl__commit_counts *commit_counts; /* one a writer; freed after the writers */
     struct kl__history *history;

@@ -8,6 +8,7 @@
 struct kl_engine_stats {
     uint64_t statements, writes, batch_commands_max, plan_cache_size, stream_rows, stream_bytes;
     uint64_t slow_statements;
+    uint64_t queries_given_up; /* by the native executor, to DuckDB */
     uint64_t plan_cache_hits, plan_cache_misses, row_cache_bytes, row_cache_hits, row_cache_misses; /* of the loops */
     uint64_t resident_partitions, resident_bytes, cold_cache_bytes, vector_bytes;
     uint64_t query_queue, background_queue;                       /* tasks that wait now */

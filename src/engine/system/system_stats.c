@@ -39,6 +39,7 @@ static void work_figures(struct kl__sys *r) {
     const struct figure all[] = {
         {"statements_total", s.statements},
         {"slow_statements_total", s.slow_statements},
+        {"queries_given_up_total", s.queries_given_up},
         {"plan_cache_size", s.plan_cache_size},
         {"plan_cache_hits", s.plan_cache_hits},
         {"plan_cache_misses", s.plan_cache_misses},

@@ -64,6 +64,11 @@ struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
         size_t i = (*position)++;
         t = i == n ? p->table : p->kind == KL_PLAN_DUCK ? p->duck->scans[i].table : p->steps[i]->table;
     }
+    if (t == NULL && p->kind == KL_PLAN_SELECT && p->query != NULL) { /* it may read what the binder saw no need for */
+        size_t i = *position - (n + 1);
+        t = kl_plan_next_table(p->query, &i);
+        *position = i + n + 1;
+    }
     return t;
 }
 

@@ -6,7 +6,8 @@
  * parameters they need no row, so they may stand in paths, in LIMIT and beside aggregates.
  *
  * A plan either has no steps and no subqueries, and then reads plan->table by plan->access; or plan->table is NULL,
- * and every table of every query in it is a step. */
+ * and every table of every query in it is a step. plan->query is the same statement for DuckDB, which takes over when
+ * the steps cost too much; a plan with groups has one too. NULL: there is no such way. */
 #ifndef KL_SQL_PLAN_STEP_H
 #define KL_SQL_PLAN_STEP_H
 
@@ -14,10 +15,12 @@
 
 #define KL_PLAN_STEPS_MAX 128 /* of all queries of a plan, in all their orders; of its subqueries likewise */
 
-/* `row[slot] = value`: a condition of a step whose value needs nothing of the step's own row. */
+/* From which kl_access_path.score on a path has a list or range, equalities, one row. */
+enum { KL_SCORE_RANGE = 200, KL_SCORE_EQUAL = 400, KL_SCORE_UNIQUE = 900 };
+
+/* `own = outer`: a condition of a step, one side of which reads only its own row, and the other only outer values. */
 struct kl_step_key {
-    unsigned slot;
-    const struct kl_expr *value;
+    const struct kl_expr *own, *outer;
 };
 
 struct kl_step {
@@ -34,8 +37,7 @@ struct kl_step {
     bool left;                    /* LEFT JOIN: if no row meets `on`, its slots are NULL, once */
     const struct kl_expr *on;     /* left: what ON says; else all that can be decided once this row is there */
     const struct kl_expr *filter; /* left: what WHERE says that can be decided then, of a row of NULLs too */
-    /* Of a table. Their values may read row[0] .. row[first - 1]. The first one is taken, unless counting finds a
-     * better one. */
+    /* Of a table: one, whose values may read row[0] .. row[first - 1]. */
     const struct kl_access_path *paths;
     size_t n_paths;
 
@@ -45,7 +47,8 @@ struct kl_step {
     struct kl_access_path whole;    /* by those alone */
     const struct kl_step_key *keys; /* by which kept rows are found */
     size_t n_keys;
-    bool is_tied; /* its rows depend on outer values even before `on` is asked: through a path, or `given` */
+    bool is_tied;  /* `on` has other conditions than the fixed ones */
+    bool may_keep; /* of a table: kept rows can stand in for its path */
 };
 
 /* A subquery in an expression. Its node (KL_EXPR_KIND_QUERY) has as arguments what the query is given, then the values

@@ -330,12 +330,12 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     KL_TRY(kl_sql__new_select(ctx, &again, &ordered, &plan->query, err));
     const struct kl_plan *q = plan->query;
     KL_TRY(check_uses(q, err));
-    if (q->kind == KL_PLAN_SELECT ? !q->table : q->duck->n_scans == 0) {
+    if (!kl_plan_next_table(q, &(size_t){0})) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "A subscription must read a table: nothing could ever change the rows of this query");
     }
     plan->uses = q->uses;
-    plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && reads_window(q->select) &&
+    plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && q->table && reads_window(q->select) &&
                       !(q->guard && q->guard->uses & KL_USES_CLOCK);
     plan->n_values = q->n_values;
     plan->derived = q->derived;

@@ -34,6 +34,23 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     return rc == KL_OK ? guard_scans(ctx, plan, err) : rc;
 }
 
+/* Joins, subqueries and groups may turn out to be about many rows. What DuckDB cannot run goes without. */
+static void add_stand_in(
+    const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s, struct kl_plan *plan) {
+    bool wanted = plan->n_steps > 0 || (plan->table != NULL && plan->select->stages != NULL);
+    if (!wanted || ctx->executor != KL_EXECUTOR_AUTO || in->internal || in->inferred != NULL) {
+        return;
+    }
+    struct kl_err ignored = {0};
+    struct kl_plan *duck = kl_sql__plan_new(KL_PLAN_DUCK, ctx);
+    if (bind_duck(ctx, in, s, duck, &ignored) == KL_OK) {
+        plan->query = duck;
+        plan->uses |= duck->uses;
+    } else {
+        kl_plan_unref(duck);
+    }
+}
+
 enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -63,6 +80,9 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     bool duck = ctx->executor == KL_EXECUTOR_DUCKDB && !in->internal;
     if (rc == KL_OK && duck) { /* the native binder has checked it; DuckDB runs it */
         return bind_duck(ctx, in, s, plan, err);
+    }
+    if (rc == KL_OK) {
+        add_stand_in(ctx, in, s, plan);
     }
     if (rc != KL_E_UNSUPPORTED || ctx->executor == KL_EXECUTOR_NATIVE || in->internal) {
         return rc;

@@ -1,0 +1,218 @@
+/* Runs a plan with steps within a budget: see read_steps.h.
+ *
+ * Of the orders that a query has, the one that is hoped to be cheapest runs first. If that hope rests on a LIMIT, it
+ * gets only what the safe order would cost, and then that one starts over. When the statement's budget is spent too,
+ * the caller turns to somebody else. Rows wait meanwhile, so that none is sent twice. */
+#include "engine/request/read_steps.h"
+
+#include <stdlib.h>
+
+#define HELD_BYTES ((size_t)4 << 20)
+
+/* ---- tables ---- */
+
+struct tables {
+    struct kl_opener opener;
+    struct kl__run *run;
+    kl__open_fn *open;
+    struct kl__table_sizes sizes;
+};
+
+static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    struct kl_scan scan = {.slots = step->slots, .n_slots = step->n_slots, .guard = step->guard, .arena = ev->arena};
+    /* The plan held when the moment was taken, and a step may be opened long after: an index that has gone since was
+     * whole then. */
+    scan.is_asked = true;
+    return t->open(t->run, step->table, path, &scan, ev, ret, err);
+}
+
+static void price_step(struct kl_opener *o, const struct kl_step *step, struct kl_table_prices *ret) {
+    *ret = kl__table_prices(KL_CONTAINER_OF(o, struct tables, opener)->run, step->table);
+}
+
+static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
+    struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    return kl__table_rows(t->run, &t->sizes, step->table);
+}
+
+static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
+    struct kl_eval *ev, uint64_t *ret) {
+    return false;
+}
+
+/* ---- rows that wait ---- */
+
+struct held {
+    struct kl_sink sink;
+    struct kl_sink *to;
+    struct kl_budget *budget;
+    bool on_loop, is_flowing;
+    const struct kl_sink_col *cols;
+    size_t n_cols;
+    struct kl_kept rows;
+};
+
+/* From here on nobody starts over. */
+static enum kl_rc let_flow(struct held *h, struct kl_err *err) {
+    h->is_flowing = true;
+    h->budget->most = UINT64_MAX;
+    KL_TRY(h->to->begin(h->to, h->cols, h->n_cols, err));
+    for (const struct kl_kept_row *row = h->rows.first; row != NULL; row = row->next) {
+        KL_TRY(h->to->row(h->to, row->vals, err));
+    }
+    kl_kept_clear(&h->rows);
+    return KL_OK;
+}
+
+static enum kl_rc held_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct held *h = KL_CONTAINER_OF(s, struct held, sink);
+    h->cols = cols;
+    h->n_cols = n;
+    return h->budget->most == UINT64_MAX ? let_flow(h, err) : KL_OK;
+}
+
+/* A query that has found so much within its budget finds rows about as fast as anybody could send them. */
+static enum kl_rc held_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct held *h = KL_CONTAINER_OF(s, struct held, sink);
+    if (!h->is_flowing && h->rows.arena.used < (h->on_loop ? KL__HERE_BYTES : HELD_BYTES) &&
+        kl_kept_add(&h->rows, vals, h->n_cols, 0)) {
+        return KL_OK;
+    }
+    KL_TRY(h->is_flowing ? KL_OK : h->on_loop ? KL_E_COSTLY : let_flow(h, err));
+    return h->to->row(h->to, vals, err);
+}
+
+static void held_end(struct kl_sink *s, uint64_t rows) {
+    struct held *h = KL_CONTAINER_OF(s, struct held, sink);
+    if (h->is_flowing) {
+        h->to->end(h->to, rows);
+    }
+}
+
+static enum kl_rc run_held(
+    struct kl__run *r, const struct kl_select *order, struct kl_sink *to, struct kl_eval *ev, struct kl_err *err) {
+    struct held h = {
+        .sink = {held_begin, held_row, held_end, NULL}, .to = to, .budget = ev->budget, .on_loop = r->here};
+    struct kl_select_limits limits = {
+        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->here ? 0 : r->ctx.until.deadline_ns}};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    if (r->analysis != NULL) {
+        r->analysis->order = order;
+    }
+    kl_kept_init(&h.rows, r->ctx.charge);
+    enum kl_rc rc = kl_joins_run(order, ev, &h.sink, &limits, err);
+    size_t n = h.rows.n;
+    if (rc == KL_OK && !h.is_flowing && (rc = let_flow(&h, err)) == KL_OK) {
+        to->end(to, n);
+    }
+    kl_kept_deinit(&h.rows);
+    kl_arena_rewind(ev->arena, mark);
+    return rc;
+}
+
+/* ---- which way ---- */
+
+/* Under execution.random_ways a budget ends anywhere. */
+static uint64_t any_budget(const struct kl_eval *ev, uint64_t most) {
+    return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
+}
+
+static enum kl_rc run_orders(
+    struct tables *t, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
+    struct kl__run *r = t->run;
+    const struct kl_select *sel = in->plan->select;
+    struct kl_budget *budget = ev->budget;
+    struct kl_query_price best = {.select = sel}, safe = best;
+    uint64_t most = in->must_finish ? UINT64_MAX : any_budget(ev, kl__native_budget(r, &t->sizes, in->plan));
+    budget->most = most;
+    if (sel->other != NULL || (!r->here && most != UINT64_MAX)) {
+        kl_joins_price(sel, ev, &best, &safe);
+    }
+    if (r->analysis != NULL) {
+        r->analysis->budget = most;
+        r->analysis->expected = best.hoped;
+    }
+    if (kl_eval_pick(ev, 8, best.hoped <= (double)most) == 0 && most != UINT64_MAX) {
+        return KL_E_COSTLY;
+    }
+    if (best.select != safe.select && safe.full < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
+        budget->most = KL_MIN(most, budget->spent + any_budget(ev, (uint64_t)safe.full + KL_PRICE_STORED_LOOKUP));
+        enum kl_rc rc = run_held(r, best.select, in->sink, ev, err);
+        if (rc != KL_E_COSTLY || budget->most == UINT64_MAX) {
+            return rc;
+        }
+        kl_err_clear(err);
+        budget->most = most == UINT64_MAX || r->here ? most : most + budget->spent;
+        best = safe;
+    }
+    return run_held(r, best.select, in->sink, ev, err);
+}
+
+enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
+    struct tables tables = {.opener = {open_step, price_step, size_step, count_step}, .run = r, .open = in->open};
+    struct kl_budget budget = {0};
+    struct kl_joins joins;
+    enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
+    joins.is_timed = r->analysis != NULL;
+    ev->joins = &joins;
+    ev->budget = &budget;
+    rc = rc == KL_OK ? run_orders(&tables, in, ev, err) : rc;
+    if (rc == KL_E_COSTLY && !r->here && budget.most != UINT64_MAX) {
+        r->gave_up = budget.spent > budget.most ? budget.spent : KL__AT_ONCE;
+    }
+    for (size_t i = 0; r->analysis != NULL && joins.steps != NULL && i < in->plan->n_steps; i++) {
+        r->analysis->steps[i] = joins.steps[i] != NULL ? joins.steps[i]->stats : (struct kl_step_stats){0};
+    }
+    if (r->analysis != NULL) {
+        r->analysis->spent = budget.spent;
+    }
+    kl_joins_deinit(&joins);
+    return rc;
+}
+
+/* ---- DuckDB in its place ---- */
+
+static enum kl_rc stand_in_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
+    if (n != s->native->n_output) {
+        return kl_fail(err, KL_E_INTERNAL, "the executors do not agree on the columns of a query");
+    }
+    for (size_t i = 0; i < n && s->row == NULL; i++) {
+        s->row = cols[i].type.id != s->native->cols[i].type.id ? kl_xcalloc(n, sizeof(*s->row)) : NULL;
+    }
+    s->has_begun = true;
+    return s->to->begin(s->to, s->native->cols, n, err);
+}
+
+static enum kl_rc stand_in_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
+    if (s->row == NULL) {
+        return s->to->row(s->to, vals, err);
+    }
+    kl_arena_reset(&s->arena);
+    for (size_t i = 0; i < s->native->n_output; i++) {
+        struct kl_type type = s->native->cols[i].type;
+        s->row[i] = vals[i];
+        if (vals[i].type != type.id && type.id != KL_T_NULL) {
+            KL_TRY(kl_val_cast(&vals[i], type, KL_CAST_EXPLICIT, &s->arena, &s->row[i], err));
+        }
+    }
+    return s->to->row(s->to, s->row, err);
+}
+
+static void stand_in_end(struct kl_sink *sink, uint64_t rows) {
+    struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
+    s->to->end(s->to, rows);
+}
+
+void kl__stand_in_init(struct kl__stand_in *s, const struct kl_select *native, struct kl_sink *to) {
+    *s = (struct kl__stand_in){.sink = {stand_in_begin, stand_in_row, stand_in_end, NULL}, .to = to, .native = native};
+    kl_arena_init(&s->arena, 0);
+}
+
+void kl__stand_in_deinit(struct kl__stand_in *s) {
+    free(s->row);
+    kl_arena_deinit(&s->arena);
+}

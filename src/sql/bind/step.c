@@ -1,0 +1,190 @@
+/* Adds steps and subqueries to a plan: see step.h. What a step needs to be read once and kept is worked out here, from
+ * its conditions. */
+#include "sql/bind/step.h"
+#include "sql/bind/binder.h"
+#include "sql/exec/join.h"
+
+static enum kl_rc too_many(struct kl_err *err) {
+    return kl_fail(
+        err, KL_E_UNSUPPORTED, "a query with so many relations and subqueries needs the analytical executor");
+}
+
+/* ---- steps ---- */
+
+enum { READS_OWN = 1, READS_OUTER = 2 }; /* what is volatile counts as both */
+
+static unsigned reads(const struct kl_expr *e, size_t first) {
+    unsigned what = e->flags & KL_EXPR_VOLATILE ? READS_OWN | READS_OUTER : e->flags & KL_EXPR_GIVEN ? READS_OUTER : 0;
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        return e->index >= first ? READS_OWN : READS_OUTER;
+    }
+    for (uint32_t i = 0; e->flags & KL_EXPR_ROW && i < e->n_args; i++) {
+        what |= reads(e->args[i], first);
+    }
+    return what;
+}
+
+static bool is_and(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND; }
+
+static size_t count_conditions(const struct kl_expr *e) {
+    size_t n = !is_and(e);
+    for (uint32_t i = 0; is_and(e) && i < e->n_args; i++) {
+        n += count_conditions(e->args[i]);
+    }
+    return n;
+}
+
+struct sorting {
+    struct kl_step *step;
+    struct kl_step_key *keys;
+    struct kl_expr **fixed;
+    size_t n_fixed;
+};
+
+static void sort_condition(struct sorting *s, const struct kl_expr *e) {
+    size_t first = s->step->first;
+    if (is_and(e)) {
+        for (uint32_t i = 0; i < e->n_args; i++) {
+            sort_condition(s, e->args[i]);
+        }
+        return;
+    }
+    if (!(reads(e, first) & READS_OUTER)) {
+        s->fixed[s->n_fixed++] = (struct kl_expr *)e;
+        return;
+    }
+    s->step->is_tied = true;
+    for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
+        const struct kl_expr *own = e->args[i], *outer = e->args[!i];
+        if (reads(own, first) == READS_OWN && reads(outer, first) == READS_OUTER &&
+            kl_kept_hash_alike(own->type, outer->type)) {
+            s->keys[s->step->n_keys++] = (struct kl_step_key){own, outer};
+        }
+    }
+}
+
+static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+    size_t n = count_conditions(step->on);
+    struct sorting s = {step, KL_ARENA_ARRAY(&plan->arena, struct kl_step_key, n),
+        KL_ARENA_ARRAY(&plan->arena, struct kl_expr *, n), 0};
+    struct kl_expr_builder eb = {.arena = &plan->arena};
+    struct kl_expr *fixed;
+    KL_TRY(s.keys != NULL && s.fixed != NULL ? KL_OK : kl_sql__no_room(err));
+    sort_condition(&s, step->on);
+    fixed = s.fixed[0];
+    KL_TRY(s.n_fixed > 1 ? kl_expr_logic(&eb, KL_EXPR_AND, s.fixed, s.n_fixed, 0, &fixed, err) : KL_OK);
+    step->keys = s.keys;
+    step->fixed = fixed;
+    return KL_OK;
+}
+
+/* A path whose order the query relies on can only be replaced by a walk over all of the same index. */
+static enum kl_rc choose_whole(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+    const struct kl_access_path *p = &step->paths[0];
+    bool narrows = p->score >= KL_SCORE_RANGE || p->search != NULL || p->nearest != NULL;
+    step->may_keep = step->n_keys > 0 || (step->is_tied ? !narrows : p->nearest == NULL);
+    if (p->pk == NULL && (p->ordered || p->n_ordered > 0)) {
+        step->may_keep &= step->is_tied && p->n_eq == 0 && p->n_in == 0 && p->in_set == NULL && p->n_arms == 0;
+        step->whole = (struct kl_access_path){.index_id = p->index_id,
+            .by_key = p->by_key,
+            .ordered = true,
+            .backward = p->backward,
+            .nulls_moved = p->nulls_moved,
+            .nulls_col = p->nulls_col};
+        return KL_OK;
+    }
+    const struct kl_access_input in = {.table = step->table,
+        .first = step->first,
+        .slots = step->slots,
+        .n_slots = step->n_slots,
+        .filter = step->fixed,
+        .n_filter_slots = step->n_filter_slots,
+        .guard = step->guard,
+        .plan = plan,
+        .arena = &plan->arena};
+    return kl_sql__choose_access(&in, &step->whole, err);
+}
+
+enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+    if (plan->steps == NULL) {
+        plan->steps = KL_ARENA_ARRAY(&plan->arena, const struct kl_step *, KL_PLAN_STEPS_MAX);
+    }
+    KL_TRY(plan->steps == NULL ? kl_sql__no_room(err) : plan->n_steps == KL_PLAN_STEPS_MAX ? too_many(err) : KL_OK);
+    step->fixed = NULL;
+    step->n_keys = 0;
+    step->is_tied = false;
+    KL_TRY(step->on != NULL ? sort_conditions(plan, step, err) : KL_OK);
+    if (step->table != NULL) {
+        KL_TRY(choose_whole(plan, step, err));
+        kl_table_ref(step->table);
+        plan->uses |= step->guard != NULL ? step->guard->uses : 0;
+    }
+    step->number = (unsigned)plan->n_steps;
+    plan->steps[plan->n_steps++] = step;
+    return KL_OK;
+}
+
+/* ---- given values ---- */
+
+static enum kl_rc eval_given(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    *ret = ev->given[e->index];
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__given_value(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
+    struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_GIVEN, type, NULL, 0, ret, err));
+    (*ret)->eval = eval_given;
+    (*ret)->index = index;
+    (*ret)->flags = KL_EXPR_STATEMENT | KL_EXPR_GIVEN | (nullable ? KL_EXPR_NULLABLE : 0);
+    return KL_OK;
+}
+
+/* ---- subqueries ---- */
+
+/* left: becomes what is compared, with the type that an untyped value takes from its column. */
+static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_input *in, struct kl_expr **left,
+    struct kl_expr_query *q, struct kl_err *err) {
+    size_t n = in->n_left;
+    struct kl_expr **slots = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n), *test;
+    enum kl_expr_opcode op = kl_expr__opcode(in->op);
+    if (op < KL_OP_EQ || op > KL_OP_GE) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "this operator before ANY or ALL needs the analytical executor");
+    }
+    KL_TRY(slots != NULL ? KL_OK : kl_sql__no_room(err));
+    q->is_set = in->n_given == 0 && op == (in->kind == KL_QUERY_ANY ? KL_OP_EQ : KL_OP_NE);
+    for (size_t i = 0; i < n; i++) {
+        kl_expr_cmp_fn *cmp;
+        KL_TRY(kl_expr_slot(b, (unsigned)(n + i), in->select->output[i]->type, true, &slots[n + i], err));
+        KL_TRY(kl_expr__cmp_resolve(b, op, &left[i], &slots[n + i], in->position, &cmp, err));
+        KL_TRY(kl_expr_slot(b, (unsigned)i, left[i]->type, true, &slots[i], err));
+        q->is_set &= kl_kept_hash_alike(left[i]->type, in->select->output[i]->type);
+    }
+    KL_TRY(kl_expr_rows(b, in->op, slots, slots + n, n, in->position, &test, err));
+    q->test = test;
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__add_subquery(struct kl_expr_builder *b, struct kl_plan *plan, const struct kl_subquery_input *in,
+    struct kl_expr **ret, struct kl_err *err) {
+    size_t n = in->n_given + in->n_left;
+    struct kl_expr_query *q = KL_ARENA_NEW(b->arena, struct kl_expr_query);
+    struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
+    KL_TRY(q == NULL || args == NULL ? kl_sql__no_room(err) : KL_OK);
+    KL_TRY(plan->n_queries == KL_PLAN_STEPS_MAX ? too_many(err) : KL_OK);
+    *q = (struct kl_expr_query){.kind = in->kind, .select = in->select, .n_given = in->n_given, .n_left = in->n_left};
+    for (size_t i = 0; i < n; i++) {
+        args[i] = i < in->n_given ? in->given[i] : in->left[i - in->n_given];
+    }
+    KL_TRY(in->n_left > 0 ? bind_test(b, in, args + in->n_given, q, err) : KL_OK);
+    struct kl_type type = in->kind == KL_QUERY_VALUE ? in->select->output[0]->type : KL_TYPE(BOOLEAN);
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_QUERY, type, args, n, ret, err));
+    struct kl_expr *e = *ret;
+    e->flags &= (uint8_t)~KL_EXPR_NULLABLE;
+    e->flags |= KL_EXPR_STATEMENT | KL_EXPR_QUERY | (in->kind != KL_QUERY_EXISTS ? KL_EXPR_NULLABLE : 0) |
+                (in->is_volatile && in->n_given > 0 ? KL_EXPR_VOLATILE : 0);
+    e->eval = kl_query_eval;
+    e->query = q;
+    q->number = (unsigned)plan->n_queries++;
+    return KL_OK;
+}

@@ -1,0 +1,221 @@
+/* Subqueries in expressions: EXISTS, a single value, ANY and ALL. See plan/step.h.
+ *
+ * One that is given values runs for them, as far as it has to, and remembers its last answer: rows often come with
+ * the same values one after the other. One that is given none runs once; ANY and ALL keep its rows then, IN with an
+ * index over them. */
+#include "sql/exec/join_internal.h"
+
+#include <stdlib.h>
+
+#define TEST_STEPS 50
+
+/* One evaluation of a node. */
+struct asking {
+    struct kl_sink sink;
+    const struct kl_expr_query *q;
+    struct kl_query_run_state *state;
+    struct kl_eval *ev;
+    struct kl_val *pair; /* ANY, ALL: the left values, then room for a row of the query */
+    struct kl_val answer;
+    uint64_t n_rows;
+};
+
+static struct kl_query_run_state *state_of(const struct kl_expr *e, struct kl_joins *j) {
+    struct kl_query_run_state **s = &j->answers[e->query->number];
+    if (*s == NULL && (*s = kl_arena_calloc(&j->arena, 1, sizeof(**s) + e->n_args * sizeof((*s)->args[0]))) != NULL) {
+        kl_kept_init(&(*s)->kept, j->arena.charge);
+    }
+    return *s;
+}
+
+static bool compares(const struct kl_expr_query *q) { return q->kind == KL_QUERY_ANY || q->kind == KL_QUERY_ALL; }
+
+/* ---- row by row; KL_E_END: the answer is certain ---- */
+
+/* ANY is true if one comparison is, ALL is false if one is; else both are NULL if one is. */
+static enum kl_rc compare_row(struct asking *a, const struct kl_val *vals, struct kl_err *err) {
+    const struct kl_val *outer = a->ev->row;
+    struct kl_arena_mark mark = kl_arena_mark(a->ev->arena);
+    struct kl_val holds;
+    KL_TRY(kl_eval_spend(a->ev, KL_PRICE_ROW));
+    KL_TRY(kl_eval_charge(a->ev, TEST_STEPS, err));
+    memcpy(a->pair + a->q->n_left, vals, a->q->n_left * sizeof(*vals));
+    a->ev->row = a->pair;
+    enum kl_rc rc = kl_expr_eval(a->q->test, a->ev, &holds, err);
+    a->ev->row = outer;
+    KL_TRY(rc);
+    kl_arena_rewind(a->ev->arena, mark);
+    bool decides = !holds.null && holds.b == (a->q->kind == KL_QUERY_ANY);
+    if (holds.null || decides) {
+        a->answer = holds;
+    }
+    return decides ? KL_E_END : KL_OK;
+}
+
+static enum kl_rc take_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct asking *a = KL_CONTAINER_OF(sink, struct asking, sink);
+    if (compares(a->q)) {
+        return compare_row(a, vals, err);
+    }
+    if (a->q->kind == KL_QUERY_EXISTS) {
+        a->answer = kl_val_bool(true);
+        return KL_E_END;
+    }
+    if (a->n_rows++ > 0) {
+        return kl_fail(err, KL_E_EXEC, "more than one row returned by a subquery used as an expression");
+    }
+    return vals->null || kl_val_dup(&a->state->kept.arena, vals, &a->answer) ? KL_OK : kl_joins__no_room(a->ev, err);
+}
+
+/* ---- ANY and ALL over kept rows ---- */
+
+/* False: one of them is NULL. */
+static bool hash_row(const struct kl_val *vals, size_t n, uint64_t *ret) {
+    *ret = 0;
+    for (size_t i = 0; i < n; i++) {
+        if (vals[i].null) {
+            return false;
+        }
+        *ret = kl_kept_hash(*ret, &vals[i]);
+    }
+    return true;
+}
+
+/* Rows with a NULL all have the hash 0. */
+static enum kl_rc keep_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct asking *a = KL_CONTAINER_OF(sink, struct asking, sink);
+    uint64_t hash = 0;
+    if (a->q->is_set && !hash_row(vals, a->q->n_left, &hash)) {
+        if (a->state->has_null && a->q->n_left == 1) {
+            return KL_OK;
+        }
+        a->state->has_null = true;
+        hash = 0;
+    }
+    KL_TRY(kl_eval_spend(a->ev, KL_PRICE_ROW));
+    return kl_kept_add(&a->state->kept, vals, a->q->n_left, hash) ? KL_OK : kl_joins__no_room(a->ev, err);
+}
+
+static enum kl_rc keep_rows(struct asking *a, struct kl_err *err) {
+    struct kl_query_run_state *s = a->state;
+    if (s->is_known) {
+        return KL_OK;
+    }
+    struct kl_arena_mark mark = kl_arena_mark(a->ev->arena);
+    a->sink = kl_joins__sink(keep_row);
+    kl_kept_clear(&s->kept);
+    s->has_null = false;
+    KL_TRY(kl_joins__run_inner(a->q->select, &s->select, NULL, a->ev, &a->sink, err));
+    kl_arena_rewind(a->ev->arena, mark);
+    s->is_known = kl_kept_index(&s->kept);
+    return s->is_known ? KL_OK : kl_joins__no_room(a->ev, err);
+}
+
+static enum kl_rc compare_hashed(struct asking *a, uint64_t hash, struct kl_err *err) {
+    for (const struct kl_kept_row *row = kl_kept_find(&a->state->kept, hash); row != NULL; row = row->next) {
+        KL_TRY(row->hash == hash ? compare_row(a, row->vals, err) : kl_eval_charge(a->ev, 1, err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc compare_kept(struct asking *a, struct kl_err *err) {
+    const struct kl_kept *k = &a->state->kept;
+    uint64_t hash = 0;
+    if (!a->q->is_set || hash_row(a->pair, a->q->n_left, &hash)) {
+        KL_TRY(compare_hashed(a, hash, err));
+        return a->state->has_null ? compare_hashed(a, 0, err) : KL_OK;
+    }
+    /* With a NULL on the left no row is equal, but one may be unknown. */
+    if (a->q->n_left == 1) {
+        a->answer = k->n > 0 ? kl_val_null(KL_T_BOOLEAN) : a->answer;
+        return KL_OK;
+    }
+    for (size_t i = 0; i < k->n_buckets && !a->answer.null; i++) {
+        for (const struct kl_kept_row *row = k->buckets[i]; row != NULL; row = row->next) {
+            KL_TRY(compare_row(a, row->vals, err));
+        }
+    }
+    return KL_OK;
+}
+
+static int compare_values(const void *a, const void *b) { return kl_val_cmp(a, b); }
+
+enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_type type, struct kl_arena *arena,
+    struct kl_range_values *ret, struct kl_err *err) {
+    struct asking a = {.q = e->query, .state = state_of(e, ev->joins), .ev = ev};
+    KL_ASSERT(a.q->is_set && a.q->n_left == 1);
+    KL_TRY(a.state != NULL ? keep_rows(&a, err) : kl_sql__no_room(err));
+    const struct kl_kept *k = &a.state->kept;
+    struct kl_val *keys = KL_ARENA_ARRAY(arena, struct kl_val, k->n + 1);
+    size_t n = 0;
+    KL_TRY(keys != NULL ? kl_eval_spend(ev, k->n * KL_PRICE_ROW) : kl_joins__no_room(ev, err));
+    for (size_t i = 0; i < k->n_buckets; i++) {
+        for (const struct kl_kept_row *row = k->buckets[i]; row != NULL; row = row->next) {
+            /* what has no value in the type is equal to none of its values */
+            n += !row->vals->null && kl_val_cast(row->vals, type, KL_CAST_EXPLICIT, arena, &keys[n], NULL) == KL_OK;
+        }
+    }
+    qsort(keys, n, sizeof(*keys), compare_values);
+    ret->in = keys;
+    ret->n_in = 0;
+    for (size_t i = 0; i < n; i++) {
+        if (i == 0 || kl_val_cmp(&keys[ret->n_in - 1], &keys[i]) != 0) {
+            keys[ret->n_in++] = keys[i];
+        }
+    }
+    ret->none = ret->n_in == 0;
+    return KL_OK;
+}
+
+/* ---- the node ---- */
+
+static bool is_remembered(const struct kl_expr *e, const struct kl_query_run_state *s, const struct kl_val *args) {
+    bool same = s->is_known && (e->n_args == 0 || !(e->flags & KL_EXPR_VOLATILE));
+    for (size_t i = 0; same && i < e->n_args; i++) {
+        same = kl_val_same(&s->args[i], &args[i]) && s->args[i].scale == args[i].scale;
+    }
+    return same;
+}
+
+static enum kl_rc run_for(const struct kl_expr *e, struct asking *a, const struct kl_val *args, struct kl_err *err) {
+    struct kl_query_run_state *s = a->state;
+    s->is_known = false;
+    kl_kept_clear(&s->kept);
+    for (size_t i = 0; i < e->n_args; i++) {
+        KL_TRY(kl_val_dup(&s->kept.arena, &args[i], &s->args[i]) ? KL_OK : kl_sql__no_room(err));
+    }
+    a->sink = kl_joins__sink(take_row);
+    KL_TRY(kl_joins__run_inner(a->q->select, &s->select, a->q->n_given > 0 ? args : NULL, a->ev, &a->sink, err));
+    s->answer = a->answer;
+    s->is_known = true;
+    return KL_OK;
+}
+
+enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_expr_query *q = e->query;
+    if (ev->joins == NULL) {
+        return kl_fail(err, KL_E_INTERNAL, "a subquery is evaluated outside of its statement");
+    }
+    struct asking a = {.q = q, .state = state_of(e, ev->joins), .ev = ev};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    struct kl_val *args = kl_arena_alloc(ev->arena, (e->n_args + q->n_left) * sizeof(*args));
+    KL_TRY(a.state != NULL && args != NULL ? KL_OK : kl_sql__no_room(err));
+    for (size_t i = 0; i < e->n_args; i++) {
+        KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
+    }
+    a.pair = args + q->n_given;
+    a.answer = q->kind == KL_QUERY_VALUE ? kl_val_null(e->type.id) : kl_val_bool(q->kind == KL_QUERY_ALL);
+    if (compares(q) && q->n_given == 0) {
+        KL_TRY(keep_rows(&a, err));
+        enum kl_rc rc = compare_kept(&a, err);
+        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    } else {
+        KL_TRY(is_remembered(e, a.state, args) ? KL_OK : run_for(e, &a, args, err));
+        a.answer = a.state->answer;
+    }
+    kl_arena_rewind(ev->arena, mark);
+    *ret = a.answer;
+    /* The next run takes its bytes away, perhaps while they are still in use. */
+    bool stays = q->n_given == 0 || kl_val_borrowed(ret) == 0;
+    return stays || kl_val_dup(ev->arena, &a.answer, ret) ? KL_OK : kl_sql__no_room(err);
+}

@@ -1,0 +1,455 @@
+/* The steps of a query as one source of rows: nested loops. See join.h.
+ *
+ * A step is *asked* once for each row of the steps before it, and answers from one of two places:
+ *
+ *   its source   a table by its path. The source stays open, and begins again with the new outer values
+ *   kept rows    of a query, or of a table that has been asked so often that reading it whole costs no more than was
+ *                spent on it already. They are found by the hash of the step's keys, so a join without an index reads
+ *                its table twice at most
+ *
+ * `on` is evaluated on whatever comes, so both may let in too much. */
+#include "sql/exec/join_internal.h"
+
+#define ROW_STEPS 100 /* struct kl_steps, so that long joins look at their deadline */
+#define KEEP_FROM 64  /* below this price a step is not worth a thought */
+#define KEEP_FACTOR 3 /* keeping a row costs that much more than looking at it */
+
+struct join {
+    struct kl_source source;
+    const struct kl_select *sel;
+    struct kl_eval ev;      /* its row is the one that next() fills */
+    struct kl_val *own_row; /* of join_next_copy */
+    bool is_repeated;       /* the query may run again in this statement */
+    bool has_begun, has_ended;
+};
+
+/* One step at work. */
+struct loop {
+    const struct kl_step *step;
+    struct kl_step_run *run;
+    struct kl_eval *ev;
+    struct kl_val *row;
+};
+
+enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct kl_opener *opener,
+    struct kl_charge *charge, struct kl_err *err) {
+    *j = (struct kl_joins){.plan = plan, .opener = opener};
+    kl_arena_init(&j->arena, 0);
+    j->arena.charge = charge;
+    j->steps = KL_ARENA_ARRAY(&j->arena, struct kl_step_run *, plan->n_steps);
+    j->answers = KL_ARENA_ARRAY(&j->arena, struct kl_query_run_state *, plan->n_queries);
+    return j->steps != NULL && j->answers != NULL ? KL_OK : kl_sql__no_room(err);
+}
+
+static void close_source(struct kl_step_run *run) {
+    if (run->source != NULL) {
+        run->source->close(run->source);
+        run->source = NULL;
+    }
+}
+
+void kl_joins_deinit(struct kl_joins *j) {
+    for (size_t i = 0; j->steps != NULL && i < j->plan->n_steps; i++) {
+        struct kl_step_run *run = j->steps[i];
+        if (run != NULL) {
+            close_source(run);
+            kl_arena_deinit(&run->arena);
+            kl_kept_deinit(&run->kept);
+        }
+    }
+    for (size_t i = 0; j->answers != NULL && i < j->plan->n_queries; i++) {
+        if (j->answers[i] != NULL) {
+            kl_kept_deinit(&j->answers[i]->kept);
+        }
+    }
+    kl_expr__sets_free(j->sets);
+    kl_arena_deinit(&j->arena);
+}
+
+enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err) {
+    if (ev->budget->most == UINT64_MAX) {
+        return kl_sql__no_room(err);
+    }
+    ev->budget->most = 0;
+    return KL_E_COSTLY;
+}
+
+static inline enum kl_rc pay(struct kl_eval *ev, uint64_t price, struct kl_err *err) {
+    KL_TRY(kl_eval_spend(ev, price));
+    return kl_eval_charge(ev, ROW_STEPS, err);
+}
+
+static inline enum kl_rc test(const struct kl_expr *e, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    *ret = true;
+    if (e == NULL) {
+        return KL_OK;
+    }
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    KL_TRY(kl_expr_test_row(e, ev, ret, err));
+    kl_arena_rewind(ev->arena, mark);
+    return KL_OK;
+}
+
+/* ---- rows of a table ---- */
+
+static enum kl_rc open_source(const struct loop *l, const struct kl_access_path *path, struct kl_err *err) {
+    struct kl_step_run *run = l->run;
+    struct kl_opener *opener = l->ev->joins->opener;
+    bool scans = kl_access_reads_all(path);
+    uint64_t before = l->ev->budget->spent;
+    run->ev = *l->ev;
+    run->ev.arena = &run->arena;
+    run->row_price = scans ? run->prices.scan : run->prices.entry;
+    KL_TRY(pay(l->ev, run->prices.lookup, err));
+    if (run->source != NULL && run->source->again != NULL) {
+        kl_arena_rewind(&run->arena, run->opened);
+        KL_TRY(run->source->again(run->source, &run->ev, err));
+    } else {
+        close_source(run);
+        kl_arena_reset(&run->arena);
+        KL_TRY(opener->open(opener, l->step, path, &run->ev, &run->source, err));
+        run->opened = kl_arena_mark(&run->arena);
+        run->n_filled = run->source->fill != NULL ? l->step->n_filter_slots : l->step->n_slots;
+        run->source->n_first = run->n_filled;
+    }
+    run->spent += l->ev->budget->spent - before;
+    return KL_OK;
+}
+
+static inline enum kl_rc next_of_source(const struct loop *l, struct kl_err *err) {
+    struct kl_step_run *run = l->run;
+    uint64_t before = l->ev->budget->spent; /* a source pays for what it passes over */
+    enum kl_rc rc = run->source->next(run->source, l->row + l->step->first, err);
+    if (rc == KL_OK) {
+        run->stats.read++;
+        rc = pay(l->ev, run->row_price, err);
+    }
+    run->spent += l->ev->budget->spent - before;
+    return rc;
+}
+
+/* The step's slots [from, to), as far as next() has left them out. */
+static inline enum kl_rc fill_slots(const struct loop *l, size_t from, size_t to, struct kl_err *err) {
+    struct kl_source *s = l->run->source;
+    from = KL_MAX(from, l->run->n_filled);
+    return l->run->from_source && from < to ? s->fill(s, from, to, l->row + l->step->first, err) : KL_OK;
+}
+
+/* ---- keeping ---- */
+
+/* Of the keys of the step's own row, or of the outer one. KL_E_END: one of them is NULL, which is equal to nothing. */
+static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struct kl_err *err) {
+    struct kl_arena_mark mark = kl_arena_mark(l->ev->arena);
+    bool null = false;
+    *ret = 0;
+    for (size_t i = 0; !null && i < l->step->n_keys; i++) {
+        struct kl_val v;
+        KL_TRY(kl_expr_eval(own ? l->step->keys[i].own : l->step->keys[i].outer, l->ev, &v, err));
+        null = v.null;
+        *ret = kl_kept_hash(*ret, &v);
+    }
+    kl_arena_rewind(l->ev->arena, mark);
+    return null ? KL_E_END : KL_OK;
+}
+
+/* A value was wrong for an expression, as opposed to the statement having to stop. */
+static bool is_bad_value(enum kl_rc rc) { return rc == KL_E_TYPE || rc == KL_E_EXEC || rc == KL_E_INVALID_INPUT; }
+
+/* Keeps the step's row, unless no outer row can want it. A condition that fails for a row which nobody asks for must
+ * not end the statement: `on` fails again if somebody does. KL_E_DECLINED: a key has failed. KL_E_TOO_LARGE. */
+static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
+    uint64_t hash;
+    bool wanted;
+    enum kl_rc rc = test(l->step->fixed, l->ev, &wanted, err);
+    if (is_bad_value(rc)) {
+        kl_err_clear(err);
+    } else if (rc != KL_OK || !wanted) {
+        return rc;
+    }
+    KL_TRY(fill_slots(l, 0, l->step->n_slots, err));
+    rc = hash_keys(l, true, &hash, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_END ? KL_OK : is_bad_value(rc) ? KL_E_DECLINED : rc;
+    }
+    KL_TRY(kl_eval_spend(l->ev, KEEP_FACTOR - 1));
+    return kl_kept_add(&l->run->kept, l->row + l->step->first, l->step->n_slots, hash) ? KL_OK : KL_E_TOO_LARGE;
+}
+
+static bool wants_keeping(const struct loop *l) {
+    struct kl_step_run *run = l->run;
+    if (run->cannot_keep || !l->step->may_keep) {
+        return false;
+    }
+    bool wants = run->prices.is_copied;
+    if (!wants && run->spent >= KEEP_FROM) {
+        uint64_t whole = kl_joins__whole_price(l->step, run, l->ev);
+        wants = run->spent >= whole * KEEP_FACTOR || run->spent / run->stats.asked >= whole / 2;
+    }
+    return kl_eval_pick(l->ev, 4, !wants) == 0;
+}
+
+/* Reads the table whole. It goes on by its path if that does not work out, or if its keys tell so little that looking
+ * through their rows takes longer than the path did. */
+static enum kl_rc keep_table(const struct loop *l, struct kl_err *err) {
+    struct kl_step_run *run = l->run;
+    uint64_t by_path = run->stats.asked > 0 ? run->spent / run->stats.asked : UINT64_MAX;
+    close_source(run);
+    run->from_source = true;
+    enum kl_rc rc = open_source(l, &l->step->whole, err);
+    while (rc == KL_OK && (rc = next_of_source(l, err)) == KL_OK) {
+        rc = keep_row(l, err);
+    }
+    close_source(run);
+    run->stats.is_kept = rc == KL_E_END && kl_kept_index(&run->kept) &&
+                         run->kept.n / KL_MAX(run->kept.n_used, 1) * KL_PRICE_ROW <= by_path;
+    if (run->stats.is_kept) {
+        return KL_OK;
+    }
+    kl_kept_clear(&run->kept);
+    run->cannot_keep = true;
+    if (rc == KL_E_DECLINED || rc == KL_E_TOO_LARGE) {
+        kl_err_clear(err);
+        return KL_OK;
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* ---- rows of a query ---- */
+
+struct keeping {
+    struct kl_sink sink;
+    const struct loop *loop;
+    bool by_keys;
+};
+
+static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    const struct keeping *k = KL_CONTAINER_OF(sink, struct keeping, sink);
+    const struct loop *l = k->loop;
+    struct kl_val *own = l->row + l->step->first;
+    for (size_t i = 0; i < l->step->n_slots; i++) {
+        own[i] = vals[l->step->slots[i]];
+    }
+    l->run->stats.read++;
+    enum kl_rc rc = k->by_keys                                             ? keep_row(l, err)
+                    : kl_kept_add(&l->run->kept, own, l->step->n_slots, 0) ? KL_OK
+                                                                           : KL_E_TOO_LARGE;
+    return rc == KL_E_TOO_LARGE ? kl_joins__no_room(l->ev, err) : rc;
+}
+
+static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
+    const struct kl_step *step = l->step;
+    struct keeping k = {kl_joins__sink(keep_query_row), l, by_keys};
+    struct kl_arena_mark mark = kl_arena_mark(l->ev->arena);
+    struct kl_val *given = kl_arena_alloc(l->ev->arena, step->n_given * sizeof(*given));
+    KL_TRY(given != NULL ? KL_OK : kl_sql__no_room(err));
+    for (size_t i = 0; i < step->n_given; i++) {
+        KL_TRY(kl_expr_eval(step->given[i], l->ev, &given[i], err));
+    }
+    kl_kept_clear(&l->run->kept);
+    KL_TRY(kl_joins__run_inner(step->query, &l->run->query, step->n_given > 0 ? given : NULL, l->ev, &k.sink, err));
+    kl_arena_rewind(l->ev->arena, mark);
+    return !by_keys || kl_kept_index(&l->run->kept) ? KL_OK : kl_joins__no_room(l->ev, err);
+}
+
+/* Without given values it runs once. */
+static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
+    bool once = l->step->n_given == 0, by_keys = once && l->step->n_keys > 0;
+    enum kl_rc rc = run_query(l, by_keys, err);
+    if (rc == KL_E_DECLINED && by_keys) {
+        kl_err_clear(err);
+        rc = run_query(l, false, err);
+    }
+    l->run->stats.is_kept = once && rc == KL_OK;
+    return rc;
+}
+
+/* ---- one step ---- */
+
+/* For the row that the steps before it have now. */
+static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err) {
+    struct kl_step_run *run = l->run;
+    run->has_match = run->has_ended = false;
+    if (!run->stats.is_kept && l->step->query != NULL) {
+        KL_TRY(keep_query(l, err));
+    } else if (!run->stats.is_kept && is_repeated && wants_keeping(l)) {
+        KL_TRY(keep_table(l, err));
+    }
+    run->stats.asked++;
+    run->from_source = l->step->table != NULL && !run->stats.is_kept;
+    if (run->from_source) {
+        return open_source(l, &l->step->paths[0], err);
+    }
+    run->hash = 0;
+    enum kl_rc rc = run->kept.buckets != NULL && run->kept.n > 0 ? hash_keys(l, false, &run->hash, err) : KL_OK;
+    run->next_kept = rc == KL_OK ? kl_kept_find(&run->kept, run->hash) : NULL;
+    return rc == KL_OK || rc == KL_E_END ? pay(l->ev, KL_PRICE_ROW, err) : rc;
+}
+
+static inline enum kl_rc next_of_kept(const struct loop *l, struct kl_err *err) {
+    const struct kl_kept_row *row = l->run->next_kept;
+    while (row != NULL && row->hash != l->run->hash) {
+        KL_TRY(kl_eval_charge(l->ev, 1, err));
+        row = row->next;
+    }
+    if (row == NULL) {
+        return KL_E_END;
+    }
+    l->run->next_kept = row->next;
+    memcpy(l->row + l->step->first, row->vals, l->step->n_slots * sizeof(*row->vals));
+    return pay(l->ev, KL_PRICE_ROW, err);
+}
+
+/* The next row that meets `on`, or the NULLs of a LEFT JOIN. */
+static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
+    struct kl_step_run *run = l->run;
+    enum kl_rc rc = run->has_ended ? KL_E_END : KL_OK;
+    while (rc == KL_OK && (rc = run->from_source ? next_of_source(l, err) : next_of_kept(l, err)) == KL_OK) {
+        bool meets;
+        KL_TRY(test(l->step->on, l->ev, &meets, err));
+        if (meets) {
+            run->has_match = true;
+            return KL_OK;
+        }
+    }
+    if (rc != KL_E_END || !l->step->left || run->has_match) {
+        return rc;
+    }
+    for (size_t i = 0; i < l->step->n_slots; i++) {
+        l->row[l->step->first + i] = kl_val_null(KL_T_NULL); /* whoever reads a slot knows its type */
+    }
+    run->has_match = run->has_ended = true;
+    run->from_source = false;
+    return KL_OK;
+}
+
+/* n_wanted: of its slots. */
+static inline enum kl_rc next_row(const struct loop *l, size_t n_wanted, struct kl_err *err) {
+    for (bool passes = false; !passes;) {
+        KL_TRY(next_match(l, err));
+        KL_TRY(fill_slots(l, 0, l->step->filter != NULL ? l->step->n_slots : n_wanted, err));
+        KL_TRY(test(l->step->filter, l->ev, &passes, err));
+    }
+    l->run->stats.passed++;
+    return KL_OK;
+}
+
+/* ---- all steps ---- */
+
+static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val *row, struct kl_err *err) {
+    const struct kl_step *step = &j->sel->steps[i];
+    struct kl_joins *joins = j->ev.joins;
+    struct loop l = {step, joins->steps[step->number], &j->ev, row};
+    l.run = l.run != NULL ? l.run : kl_joins__step(joins, step);
+    if (l.run == NULL) {
+        return kl_sql__no_room(err);
+    }
+    /* Only the last step can leave slots for later: those of the others are the same for many rows. */
+    size_t wanted =
+        i + 1 < j->sel->n_steps ? step->n_slots : j->source.n_first - KL_MIN(j->source.n_first, step->first);
+    int64_t began = joins->is_timed ? kl_clock_mono_ns() : 0;
+    enum kl_rc rc = begins ? ask(&l, j->is_repeated || i > 0, err) : KL_OK;
+    rc = rc == KL_OK ? next_row(&l, KL_MIN(wanted, step->n_slots), err) : rc;
+    l.run->stats.ns += joins->is_timed ? kl_clock_mono_ns() - began : 0;
+    return rc;
+}
+
+static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct join *j = KL_CONTAINER_OF(source, struct join, source);
+    size_t n = j->sel->n_steps, i = j->has_begun ? n - 1 : 0;
+    bool begins = !j->has_begun;
+    j->has_begun = true;
+    j->ev.row = row;
+    if (n == 0 || j->has_ended) {
+        return begins ? KL_OK : KL_E_END;
+    }
+    for (;;) {
+        enum kl_rc rc = move_step(j, i, begins, row, err);
+        if (rc == KL_OK ? i + 1 == n : rc != KL_E_END || i == 0) {
+            j->has_ended = rc != KL_OK;
+            return rc;
+        }
+        begins = rc == KL_OK;
+        i = begins ? i + 1 : i - 1;
+    }
+}
+
+/* For stages, which put other rows in the caller's place between two calls: the outer steps' slots have to stay. */
+static enum kl_rc join_next_copy(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct join *j = KL_CONTAINER_OF(source, struct join, source);
+    KL_TRY(join_next(source, j->own_row, err));
+    memcpy(row, j->own_row, j->sel->n_slots * sizeof(*row));
+    return KL_OK;
+}
+
+static enum kl_rc join_fill(struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
+    struct join *j = KL_CONTAINER_OF(source, struct join, source);
+    const struct kl_step *last = &j->sel->steps[j->sel->n_steps - 1];
+    const struct loop l = {last, j->ev.joins->steps[last->number], &j->ev, row};
+    from = from - KL_MIN(from, last->first);
+    return to > last->first ? fill_slots(&l, from, KL_MIN(to - last->first, last->n_slots), err) : KL_OK;
+}
+
+static void join_close(struct kl_source *source) {}
+
+static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
+    const struct kl_select_limits *limits, struct kl_err *err) {
+    struct join j = {
+        .source = {.next = join_next,
+            .close = join_close,
+            .fill = sel->n_steps > 0 ? join_fill : NULL,
+            .n_first = sel->n_slots},
+        .sel = sel,
+        .ev = *ev,
+        .is_repeated = is_repeated,
+    };
+    if (sel->stages != NULL && sel->n_steps > 1) {
+        j.source.next = join_next_copy;
+        j.source.fill = NULL;
+        j.own_row = KL_ARENA_ARRAY(ev->arena, struct kl_val, sel->n_slots);
+        KL_TRY(j.own_row != NULL ? KL_OK : kl_sql__no_room(err));
+    }
+    return kl_select_run(sel, ev, &j.source, sink, limits, err);
+}
+
+enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_sink *sink,
+    const struct kl_select_limits *limits, struct kl_err *err) {
+    KL_ASSERT(ev->joins != NULL && ev->budget != NULL);
+    ev->sets = &ev->joins->sets;
+    enum kl_rc rc = run_steps(sel, false, ev, sink, limits, err);
+    for (size_t i = 0; rc != KL_OK && i < ev->joins->plan->n_steps; i++) { /* one that has failed cannot begin again */
+        if (ev->joins->steps[i] != NULL) {
+            close_source(ev->joins->steps[i]);
+        }
+    }
+    return rc;
+}
+
+/* ---- queries inside others ---- */
+
+static enum kl_rc ignore_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+static void ignore_end(struct kl_sink *s, uint64_t rows) {}
+
+struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err)) {
+    return (struct kl_sink){.begin = ignore_begin, .row = row, .end = ignore_end};
+}
+
+enum kl_rc kl_joins__run_inner(const struct kl_select *query, const struct kl_select **order,
+    const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
+    struct kl_eval inner = *ev;
+    inner.row = inner.results = NULL;
+    inner.given = given;
+    inner.sets = &ev->joins->sets;
+    if (*order == NULL) {
+        struct kl_query_price best = {.select = query}, safe;
+        if (query->other != NULL) {
+            kl_joins_price(query, &inner, &best, &safe);
+        }
+        *order = best.select;
+    }
+    KL_TRY(pay(&inner, KL_PRICE_ROW, err));
+    enum kl_rc rc = run_steps(*order, given != NULL, &inner, sink, NULL, err);
+    return rc == KL_E_END ? KL_OK : rc;
+}

@@ -1,0 +1,36 @@
+/* Shared by join.c, expr_query.c and price.c. */
+#ifndef KL_SQL_EXEC_JOIN_INTERNAL_H
+#define KL_SQL_EXEC_JOIN_INTERNAL_H
+
+#include "sql/exec/join.h"
+#include "sql/expr/node.h"
+
+#define KL_STEP_ARENA_BYTES ((size_t)256 << 20)
+
+/* What a subquery has answered last. */
+struct kl_query_run_state {
+    const struct kl_select *select; /* the order that runs; NULL: not chosen yet */
+    bool is_known;
+    bool has_null;       /* a set: in one of its rows */
+    struct kl_kept kept; /* ANY and ALL without given values: its rows. Else only the arena is used, for the next two */
+    struct kl_val answer;
+    struct kl_val args[];
+};
+
+/* ---- join.c ---- */
+/* Runs a query inside another one; KL_E_END from the sink says that it has seen enough. *order: which of query's orders
+ * runs, chosen now if it is NULL. given: NULL if it has no such values. */
+enum kl_rc kl_joins__run_inner(const struct kl_select *query, const struct kl_select **order,
+    const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
+/* A sink that only looks at rows. */
+struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
+/* Memory for kept rows is used up: the budget is too, if there is another way. */
+enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err);
+
+/* ---- price.c ---- */
+/* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */
+struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step);
+/* Of reading the step's table by step->whole. */
+uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev);
+
+#endif

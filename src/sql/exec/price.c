@@ -1,0 +1,220 @@
+/* What a query is likely to cost (enum kl_price), before it runs.
+ *
+ * Rows that a step finds by the statement's own values are counted in its index. What depends on outer rows is guessed:
+ * one row by a unique key, and by any other equality as many as there are for each row of the tables before it, as if
+ * it were a foreign key. A guess may be far off; the budget limits what that costs. */
+#include "sql/exec/join_internal.h"
+
+#define SHARE 0.25     /* of rows that pass a condition about which nothing is known */
+#define KEEP_PRICE 2.0 /* a row, beside reading it */
+#define SORT_PRICE 1.0 /* a row that is sorted or grouped */
+#define MOST 1e15      /* so that products stay numbers */
+#define VISITS 1000    /* queries that are looked into for one answer: orders multiply where they nest */
+
+struct pricing {
+    struct kl_eval *ev;
+    unsigned visits;
+};
+
+/* How a query is run. */
+struct runs {
+    double times;
+    double outer_rows; /* of the largest table around it */
+    bool has_values;   /* ev->given are its own */
+    bool first_only;   /* EXISTS */
+};
+
+struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step) {
+    struct kl_step_run **run = &j->steps[step->number];
+    if (*run == NULL && (*run = KL_ARENA_NEW(&j->arena, struct kl_step_run)) != NULL) {
+        kl_arena_init(&(*run)->arena, KL_STEP_ARENA_BYTES);
+        (*run)->arena.charge = j->arena.charge;
+        kl_kept_init(&(*run)->kept, j->arena.charge);
+        if (step->table != NULL) {
+            j->opener->prices(j->opener, step, &(*run)->prices);
+            (*run)->stats.in_memory = (*run)->prices.in_memory;
+        }
+    }
+    return *run;
+}
+
+/* ---- one table ---- */
+
+/* Rows on a path, whose values are in ev. */
+static uint64_t count_path(
+    const struct kl_step *step, const struct kl_step_run *run, const struct kl_access_path *path, struct kl_eval *ev) {
+    struct kl_opener *opener = ev->joins->opener;
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    uint64_t rows = run->table_rows;
+    if (path->pk != NULL) {
+        return 1;
+    }
+    if (!kl_access_reads_all(path) && (path->in_set != NULL || !opener->count(opener, step, path, ev, &rows))) {
+        rows = (uint64_t)((double)run->table_rows * SHARE * SHARE);
+    }
+    kl_arena_rewind(ev->arena, mark);
+    return rows;
+}
+
+static double path_price(const struct kl_step_run *run, const struct kl_access_path *path, double rows) {
+    const struct kl_table_prices *p = &run->prices;
+    double scan = (double)p->lookup + (double)run->table_rows * (double)p->scan;
+    return kl_access_reads_all(path) ? scan : KL_MIN((double)p->lookup + rows * (double)p->entry, 2 * scan);
+}
+
+uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev) {
+    if (run->whole_price == 0) {
+        run->table_rows = ev->joins->opener->size(ev->joins->opener, step);
+        run->whole_rows = count_path(step, run, &step->whole, ev);
+        run->whole_price = 1 + (uint64_t)path_price(run, &step->whole, (double)run->whole_rows);
+    }
+    return run->whole_price;
+}
+
+/* ---- one step ---- */
+
+struct step_price {
+    double price; /* of all the times that it is asked */
+    double rows;  /* that pass, each time */
+    double read;  /* that `on` is asked about, each time */
+    double size;  /* of its table or query */
+};
+
+static struct kl_query_price price_best(struct pricing *p, const struct kl_select *sel, struct runs runs);
+
+/* Rows that an outer row has among `rows`, by the step's keys. */
+static double matches(const struct kl_step *step, double rows, double size, double outer_rows) {
+    if (step->n_keys == 0) {
+        return step->is_tied ? rows * SHARE : rows;
+    }
+    return KL_MAX(size / KL_MAX(outer_rows, 1), 1) * rows / KL_MAX(size, 1);
+}
+
+static struct step_price price_table(struct pricing *p, const struct kl_step *step, struct runs runs) {
+    struct kl_step_run *run = kl_joins__step(p->ev->joins, step);
+    const struct kl_access_path *path = &step->paths[0];
+    if (run == NULL) {
+        return (struct step_price){.price = MOST};
+    }
+    double whole = (double)kl_joins__whole_price(step, run, p->ev), size = (double)run->table_rows;
+    double fixed = (double)run->whole_rows * (step->fixed != NULL && kl_access_reads_all(&step->whole) ? SHARE : 1);
+    struct step_price s = {.size = size, .rows = matches(step, fixed, size, runs.outer_rows)};
+    if (!step->is_tied || (step->first == 0 && runs.has_values)) {
+        s.read = (double)count_path(step, run, path, p->ev);
+    } else {
+        s.read = path->pk != NULL || path->score >= KL_SCORE_UNIQUE ? 1
+                 : path->score >= KL_SCORE_EQUAL                    ? matches(step, size, size, runs.outer_rows)
+                 : path->score >= KL_SCORE_RANGE                    ? size * SHARE
+                                                                    : size;
+    }
+    s.rows = KL_MIN(s.rows, s.read);
+    double each = path_price(run, path, s.read);
+    s.price = runs.times * each;
+    if (step->may_keep && runs.times > 1) {
+        double found = step->n_keys > 0 ? s.rows : fixed;
+        double kept = KL_MAX(each, whole) + whole + fixed * KEEP_PRICE + runs.times * (1 + found);
+        s.read = kept < s.price ? found : s.read;
+        s.price = KL_MIN(s.price, kept);
+    }
+    return s;
+}
+
+static struct step_price price_query_step(struct pricing *p, const struct kl_step *step, struct runs runs) {
+    bool once = step->n_given == 0;
+    struct kl_query_price q = price_best(
+        p, step->query, (struct runs){.times = once ? 1 : runs.times, .outer_rows = once ? 1 : runs.outer_rows});
+    double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
+    struct step_price s = {.size = q.rows, .rows = once ? matches(step, rows, q.rows, runs.outer_rows) : rows};
+    s.read = once && step->n_keys > 0 ? s.rows : q.rows;
+    s.price = q.hoped + (once ? q.rows * KEEP_PRICE : 0) + runs.times * (1 + s.read);
+    return s;
+}
+
+/* ---- one query ---- */
+
+/* Of the subqueries in an expression that is evaluated so many times. *once: what is paid however soon LIMIT ends. */
+static double price_expr(struct pricing *p, const struct kl_expr *e, double times, double outer_rows, double *once) {
+    double price = 0;
+    if (e == NULL || !(e->flags & KL_EXPR_QUERY)) {
+        return 0;
+    }
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        price += price_expr(p, e->args[i], times, outer_rows, once);
+    }
+    if (e->kind != KL_EXPR_KIND_QUERY) {
+        return price;
+    }
+    const struct kl_expr_query *q = e->query;
+    bool exists = q->kind == KL_QUERY_EXISTS;
+    if (q->n_given > 0) {
+        return price + price_best(p, q->select, (struct runs){times, outer_rows, false, exists}).hoped;
+    }
+    struct kl_query_price all = price_best(p, q->select, (struct runs){1, 1, false, exists});
+    *once += all.hoped + all.rows * KEEP_PRICE;
+    return price + times * (q->n_left == 0 ? 0 : q->is_set ? 1 : all.rows / 2);
+}
+
+static double count_of(struct pricing *p, const struct kl_expr *e, double otherwise) {
+    struct kl_val v;
+    bool known = e != NULL && !(e->flags & (KL_EXPR_GIVEN | KL_EXPR_QUERY | KL_EXPR_VOLATILE)) &&
+                 kl_expr_eval(e, p->ev, &v, NULL) == KL_OK && !v.null;
+    known = known && kl_val_cast(&v, KL_TYPE(BIGINT), KL_CAST_EXPLICIT, p->ev->arena, &v, NULL) == KL_OK && v.i >= 0;
+    return known ? (double)v.i : otherwise;
+}
+
+/* Of all its runs together, but `rows` of one. */
+static struct kl_query_price price_order(struct pricing *p, const struct kl_select *sel, struct runs runs) {
+    double price = runs.times, once = 0, rows = 1;
+    struct runs at = runs;
+    for (size_t i = 0; i < sel->n_steps; i++) {
+        const struct kl_step *step = &sel->steps[i];
+        at.times = KL_MIN(runs.times * rows, MOST);
+        at.has_values = runs.has_values && i == 0;
+        struct step_price s = step->table != NULL ? price_table(p, step, at) : price_query_step(p, step, at);
+        *(step->query != NULL && step->n_given == 0 && at.times <= 1 ? &once : &price) += s.price;
+        at.outer_rows = KL_MAX(at.outer_rows, s.size);
+        price += price_expr(p, step->on, at.times * s.read, at.outer_rows, &once);
+        rows = KL_MIN(rows * (step->left ? KL_MAX(s.rows, 1) : s.rows), MOST);
+        price += price_expr(p, step->filter, runs.times * rows, at.outer_rows, &once);
+        rows *= step->filter != NULL ? SHARE : 1;
+    }
+    price += price_expr(p, sel->filter, runs.times * rows, at.outer_rows, &once);
+    bool gathers = sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL;
+    price += gathers ? runs.times * rows * SORT_PRICE : 0;
+    double out = sel->stages != NULL ? KL_MAX(rows * SHARE, 1) : sel->n_aggs > 0 ? 1 : rows;
+    double limit = runs.first_only ? 1 : count_of(p, sel->limit, MOST), wanted = limit + count_of(p, sel->offset, 0);
+    bool ends_early = !gathers || (sel->n_presorted > 0 && sel->n_aggs == 0);
+    double share = ends_early && out > wanted ? wanted / out : 1;
+    out = KL_MIN(out, limit);
+    for (size_t i = 0; i < sel->n_output; i++) {
+        double each = price_expr(p, sel->output[i], runs.times * out, at.outer_rows, &once);
+        once += each;
+    }
+    double hoped = KL_MIN(price, price * share + runs.times * KL_PRICE_LOOKUP);
+    return (struct kl_query_price){sel, KL_MIN(once + hoped, MOST), KL_MIN(once + price, MOST), out};
+}
+
+static void price_all(struct pricing *p, const struct kl_select *sel, struct runs runs, struct kl_query_price *ret_best,
+    struct kl_query_price *ret_safe) {
+    *ret_best = *ret_safe = (struct kl_query_price){sel, runs.times, runs.times, 1};
+    for (const struct kl_select *s = sel; s != NULL && p->visits++ < VISITS; s = s->other) {
+        struct kl_query_price price = price_order(p, s, runs);
+        *ret_best = s == sel || price.hoped < ret_best->hoped ? price : *ret_best;
+        *ret_safe = s == sel || price.full < ret_safe->full ? price : *ret_safe;
+    }
+}
+
+static struct kl_query_price price_best(struct pricing *p, const struct kl_select *sel, struct runs runs) {
+    struct kl_query_price best, safe;
+    price_all(p, sel, runs, &best, &safe);
+    return best;
+}
+
+void kl_joins_price(
+    const struct kl_select *sel, struct kl_eval *ev, struct kl_query_price *ret_best, struct kl_query_price *ret_safe) {
+    struct pricing p = {.ev = ev};
+    price_all(&p, sel, (struct runs){.times = 1, .outer_rows = 1, .has_values = true}, ret_best, ret_safe);
+    for (size_t n = 1; ev->dice != NULL && sel != NULL; sel = sel->other, n++) {
+        ret_best->select = kl_eval_pick(ev, n, 0) == 0 ? sel : ret_best->select;
+    }
+}
