@@ -6,7 +6,7 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-search bench-policies bench-pgwire fuzz soak soak-cluster asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-search bench-policies bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -77,6 +77,11 @@ bench-policies: bench-build ## what row-level security costs, beside PostgreSQL 
 bench-pgwire: bench-build ## pgbench -S and -N with 64 clients, beside PostgreSQL
 	@scripts/setup.sh test
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/pgwire.ts
+
+bench-queries: build ## statements from a grammar and a new seed, beside PostgreSQL; ARGS=--help
+	@scripts/setup.sh test
+	@scripts/setup-clients.sh prisma
+	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/queries/main.ts $(ARGS)
 
 fuzz: ## each fuzz target for FUZZ_SECONDS (60); FUZZ=name runs one
 	@scripts/setup.sh fuzz

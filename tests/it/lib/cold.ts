@@ -16,8 +16,8 @@ export const objectsIn = (folder: string): string[] =>
   (existsSync(folder) ? readdirSync(folder, { recursive: true, withFileTypes: true }) : [])
     .filter((f) => f.isFile() && !f.name.startsWith('.')).map((f) => f.name);
 
-export async function ended(root: Client, id: string): Promise<Row> {
-  const end = Date.now() + 30_000;
+export async function ended(root: Client, id: string, ms = 30_000): Promise<Row> {
+  const end = Date.now() + ms;
   for (;;) { // a server that is gone is an error at once
     const [job = {}] = await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`);
     if (job.finished_at) {
@@ -31,7 +31,7 @@ export async function ended(root: Client, id: string): Promise<Row> {
 export const jobOf = (message: string) => /Job ID: (\S+)$/.exec(message)?.[1];
 
 // What the jobs say at their end, in the order of the statements.
-async function run(root: Client, statements: string[]): Promise<(string | undefined)[]> {
+async function run(root: Client, statements: string[], ms?: number): Promise<(string | undefined)[]> {
   const results = await root.all(statements.join(';\n'));
   return await Promise.all(
     results.map(async ({ message }, i) => {
@@ -40,7 +40,7 @@ async function run(root: Client, statements: string[]): Promise<(string | undefi
         assert.match(message!, /skipped: no pending/);
         return undefined;
       }
-      const job = await ended(root, id);
+      const job = await ended(root, id, ms);
       assert.ok(job.status === 'completed' || job.status === 'skipped', `${statements[i]}: ${JSON.stringify(job)}`);
       return String(job.message);
     }),
@@ -49,5 +49,6 @@ async function run(root: Client, statements: string[]): Promise<(string | undefi
 export const flushAll = (root: Client, tables: string[]) => run(root, tables.map((t) => `STORAGE FLUSH TABLE ${t}`));
 export const compactAll = (root: Client, tables: string[]) =>
   run(root, tables.map((t) => `STORAGE COMPACT TABLE ${t}`));
-export const flush = async (root: Client, table: string) => (await flushAll(root, [table]))[0];
+export const flush = async (root: Client, table: string, ms?: number) =>
+  (await run(root, [`STORAGE FLUSH TABLE ${table}`], ms))[0];
 export const compact = async (root: Client, table: string) => (await compactAll(root, [table]))[0];

@@ -1,0 +1,98 @@
+// A made-up schema on both servers, reached by PostgreSQL's protocol: loading it, comparing answers, and counting the
+// rows that each side looks at.
+import { ask, type Answer, type Pair } from '../pgbeside.js';
+import { WireError, copyData, copyDone, fieldsOf, query, type Wire } from '../wire.js';
+import { asText, withLiterals, type Statement } from './draw.js';
+import { copyText, createIndexes, createTable, type Schema, type Table } from './schema.js';
+
+const COPY_ROWS = 20_000;
+
+async function copy(wire: Wire, t: Table, text: string): Promise<void> {
+  wire.send(query(`COPY ${t.name} FROM STDIN`), copyData(text), copyDone);
+  const error = (await wire.until()).find((m) => m.letter === 'E');
+  if (error) {
+    throw new WireError(fieldsOf(error));
+  }
+}
+
+/** Into the namespace that the connections are in. `typeOf` is USER or SHARED. */
+export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Table) => string): Promise<void> {
+  for (const t of schema.tables) {
+    await Promise.all([here.rows(`${createTable(t)} WITH (TYPE = '${typeOf(t)}')`), there.rows(createTable(t))]);
+    for (const sql of createIndexes(t)) {
+      await here.rows(sql);
+    }
+    for (let from = 0; from < t.rows; from += COPY_ROWS) {
+      const text = copyText(t, from, Math.min(from + COPY_ROWS, t.rows));
+      await Promise.all([copy(here, t, text), copy(there, t, text)]);
+    }
+    for (const sql of [...createIndexes(t), `VACUUM ANALYZE ${t.name}`]) {
+      await there.rows(sql);
+    }
+  }
+}
+
+export const answer = (wire: Wire, s: Statement, literals: boolean) =>
+  ask(wire, literals ? { sql: withLiterals(s), simple: true } : { sql: s.sql, values: s.values.map(asText) });
+
+// docs/differences.md: decimals have other scales, and JSON other blanks and another order of members.
+function canonical(value: Buffer | null, oid: number): unknown {
+  const sortKeys = (_: string, v: unknown) => (v === null || typeof v !== 'object' || Array.isArray(v) ? v :
+    Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1))));
+  const text = value && value.toString();
+  return text === null ? null : oid === 114 || oid === 3802 ? JSON.parse(text, sortKeys) :
+    oid === 1700 || oid === 701 ? Number(text).toPrecision(13) : text;
+}
+
+function isSorted(sql: string): boolean {
+  const outer = sql.replace(/\([^()]*\)/g, '');
+  return outer === sql ? /order by/i.test(sql) : isSorted(outer);
+}
+
+/** How the answers differ; undefined when they do not. */
+export function difference(sql: string, ours: Answer, theirs: Answer): string | undefined {
+  if (ours.error || theirs.error) {
+    const told = (a: Answer) => (a.error ? `${a.error.C} ${a.error.M}` : `${a.rows.length} rows`);
+    return ours.error?.C === theirs.error?.C ? undefined : `${told(ours)}; PostgreSQL: ${told(theirs)}`;
+  }
+  const [a, b] = [ours, theirs].map(({ columns = [], rows, tags }) => {
+    const lines = rows.map((row) => JSON.stringify(row.map((v, i) => canonical(v, theirs.columns![i]?.oid))));
+    return [tags.join(), columns.map((c) => c.name).join(), ...(isSorted(sql) ? lines : lines.sort())];
+  });
+  const at = a.findIndex((line, i) => line !== b[i]);
+  if (at < 0) {
+    return undefined;
+  }
+  const from = Math.max(0, [...a[at]].findIndex((letter, i) => letter !== b[at][i]) - 60);
+  return `${['tag', 'columns'][at] ?? `row ${at - 1}`}: ${a[at].slice(from, from + 200)}; ` +
+    `PostgreSQL: ${b[at].slice(from, from + 200)}`;
+}
+
+export interface Work {
+  rows: number; // looked at
+  plan: string[];
+}
+
+async function explain(wire: Wire, options: string, s: Statement, literals: boolean): Promise<string[]> {
+  const { rows, error } = await answer(wire, { ...s, sql: `EXPLAIN (${options}) ${s.sql}` }, literals);
+  return error ? [`${error.C} ${error.M}`] : rows.map(String);
+}
+
+export async function ourWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
+  const plan = await explain(wire, 'ANALYZE', s, literals);
+  return { plan, rows: Number(/^\s*Rows read: (\d+)/m.exec(plan.join('\n'))?.[1] ?? Infinity) };
+}
+
+/** Rows of scans and entries of indexes, by the counters of the transaction: a plan rounds them for each loop. */
+export async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
+  const counted = async () => Number(await wire.value('SELECT sum(pg_stat_get_xact_tuples_returned(oid)) ' +
+    'FROM pg_class WHERE relnamespace = current_schema()::regnamespace'));
+  await wire.rows('BEGIN; SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL statement_timeout = 0');
+  const before = await counted();
+  const plan = await explain(wire, 'ANALYZE, COSTS OFF, TIMING OFF, SUMMARY OFF', s, literals);
+  const rows = await counted() - before;
+  await wire.rows('COMMIT');
+  return { plan, rows };
+}
+
+export const isCliff = (ours: Work, theirs: Work) => ours.rows > 4 * theirs.rows + 1000;
