@@ -8,7 +8,7 @@ import { Draw, asLiteral, type Statement } from '../../tests/it/lib/app/draw.js'
 import { sqlKinds } from '../../tests/it/lib/app/grammar.js';
 import { drizzleKinds, kyselyKinds, prismaKinds, type Kinds } from '../../tests/it/lib/app/orms.js';
 import { createIndexes, createTable, drawSchema, type Schema } from '../../tests/it/lib/app/schema.js';
-import { answer, difference, load, ourWork, theirWork } from '../../tests/it/lib/app/sides.js';
+import { answer, difference, load, protect, work } from '../../tests/it/lib/app/sides.js';
 import { flush } from '../../tests/it/lib/cold.js';
 import { Postgres } from '../../tests/it/lib/pg.js';
 import { Pair } from '../../tests/it/lib/pgbeside.js';
@@ -24,6 +24,7 @@ const usage = `make bench-queries ARGS='...'
   --statements N    how many (300)
   --rows N          one schema, hot, whose largest table has N rows, in place of four with 1,000 to 1,000,000
   --archived        with --rows: its rows are archived
+  --policies        all tables are SHARED, and read by a user whom policies show a part of the rows
   --kinds PATTERN   only kinds whose names match, such as 'join|drizzle'
   --only 2.17,3     only these statements and schemas of the seed, and their tables are printed
   --sent MANNER     all statements as ${manners.join(', ')}
@@ -36,7 +37,7 @@ const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
 const { values: options } = parseArgs({
   options: {
     'seed': text, 'statements': text, 'rows': text, 'archived': flag, 'kinds': text, 'only': text, 'sent': text,
-    'rows-only': flag, 'quick': flag, 'worst': text, 'json': text, 'check': flag, 'help': flag,
+    'rows-only': flag, 'quick': flag, 'worst': text, 'json': text, 'check': flag, 'policies': flag, 'help': flag,
   },
 });
 if (options.help || (options.sent && !manners.includes(options.sent as Manner))) {
@@ -73,9 +74,12 @@ console.log(`--seed ${seed}; load of the machine before: ${loadavg()[0].toFixed(
 const peerPort = await freePort();
 const [server, peer] = await Promise.all([Server.start(), Postgres.start([
   'listen_addresses=127.0.0.1', `port=${peerPort}`, 'fsync=on', 'shared_buffers=1GB', 'work_mem=64MB',
-  'max_wal_size=4GB', 'random_page_cost=1.1', 'max_parallel_workers_per_gather=2', 'autovacuum=off', 'statement_timeout=0',
+  'max_wal_size=4GB', 'random_page_cost=1.1', 'max_parallel_workers_per_gather=2', 'autovacuum=off',
+  'statement_timeout=0',
 ])]);
-const { token } = await server.createUser('postgres', 'dba');
+const owner = await server.createUser('postgres', 'dba');
+const client = options.policies ? await server.createUser('reader') : owner;
+await (await peer.connect()).ok('CREATE ROLE reader');
 
 /** One schema on both servers, with the connections to it. */
 class Database {
@@ -89,7 +93,7 @@ class Database {
     const db = new Database(setting, drawSchema(setting.seed, setting.rows), `app_${setting.number}_${setting.rows}`);
     const { tables } = db.schema;
     const r = new Random(setting.seed + 1);
-    const userShare = r.pick([0, 0.5, 1]);
+    const userShare = options.policies ? 0 : r.pick([0, 0.5, 1]);
     const types = new Map(tables.map((t) => [t, r.chance(userShare) ? 'USER' : 'SHARED']));
     console.log(`schema ${setting.number}, ${setting.archived ? 'archived' : 'hot'}: ` +
       tables.map((t) => `${t.rows} ${t.name} (${types.get(t)})`).join(', '));
@@ -106,12 +110,17 @@ class Database {
     await db.pair.there.rows("SET statement_timeout = '1s'");
     await db.pair.here.rows("SET statement_timeout = '10s'");
     const { here, there } = await db.connect();
+    if (options.policies) {
+      await protect(db.pair, db.schema, db.namespace, r);
+      await Promise.all([db.pair, new Pair(here, there)].map((pair) => pair.ok('SET ROLE reader')));
+    }
     db.timers = [new WireTimer(here), new WireTimer(there)];
     return db;
   }
 
   private async connect(): Promise<Pair> {
-    const [here, there] = await Promise.all([server, { port: peerPort }].map((to) => Wire.connect(to, { user: 'postgres' })));
+    const [here, there] =
+      await Promise.all([server, { port: peerPort }].map((to) => Wire.connect(to, { user: 'postgres' })));
     this.wires.push(here, there);
     const pair = new Pair(here, there);
     await pair.ok(`SET search_path = ${this.namespace}`);
@@ -120,6 +129,7 @@ class Database {
 
   async drop(): Promise<void> {
     this.http?.socket.destroy();
+    await this.pair.ok('RESET ROLE');
     await this.pair.ok('SET statement_timeout = 0');
     await this.pair.ok(`DROP SCHEMA ${this.namespace} CASCADE`);
     this.wires.forEach((wire) => wire.close());
@@ -172,8 +182,7 @@ class Database {
   }
 
   async countRows(x: Result): Promise<void> {
-    const literals = x.manner === 'literals';
-    x.work = [await ourWork(this.pair.here, x.statement, literals), await theirWork(this.pair.there, x.statement, literals)];
+    x.work = await work(this.pair, x.statement, x.manner === 'literals');
   }
 
   private async prepare({ statement, manner }: Result): Promise<Both<Run>> {
@@ -182,7 +191,7 @@ class Database {
       return [ours, theirs];
     }
     this.http?.socket.destroy(); // the server closes those that are idle
-    this.http = await HttpTimer.connect(server.port, token, this.namespace);
+    this.http = await HttpTimer.connect(server.port, client.token, this.namespace);
     return [this.http.prepare(statement), theirs];
   }
 
@@ -224,7 +233,6 @@ class Database {
   }
 }
 
-const client = await server.login('postgres');
 const results: Result[] = [];
 let writers: WriterEffect[] = [];
 if (missing('prisma') && !options.quick) {
@@ -244,7 +252,8 @@ for (const setting of drawSettings().filter((s) => !only || only.some((name) => 
   }
   const thorough = timed && !options.quick && !only && setting.number === 1;
   if (thorough) {
-    writers = await db.besideWriters(right.filter((x) => x.statement.sql.includes(db.schema.children.name)).slice(0, 20));
+    const readers = right.filter((x) => x.statement.sql.includes(db.schema.children.name));
+    writers = await db.besideWriters(readers.slice(0, 20));
   }
   await db.drop();
   if (thorough) {

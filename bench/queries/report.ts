@@ -43,7 +43,8 @@ function printTable(title: string, results: Result[], groupOf: (x: Result) => st
 }
 
 function printStatement(x: Result, plans: boolean): void {
-  const facts = [x.difference, x.ms && `${figure(ratio(x))} times: ${x.ms.map((ms) => ms.toFixed(3)).join(' ms, PG ')} ms`,
+  const facts = [x.difference,
+    x.ms && `${figure(ratio(x))} times: ${x.ms.map((ms) => ms.toFixed(3)).join(' ms, PG ')} ms`,
     x.work && `${x.work[0].rows} rows, PG ${x.work[1].rows}`];
   console.log(`\n${x.name} ${x.statement.kind}, ${x.manner}${x.archived ? ', archived' : ''}: ` +
     `${facts.filter(Boolean).join('; ')}\n  ${withLiterals(x.statement).replace(/ +/g, ' ')}`);

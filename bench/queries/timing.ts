@@ -73,8 +73,8 @@ export class HttpTimer {
   }
   prepare(s: Statement): Run {
     const body = JSON.stringify({ sql: s.sql, params: s.values, namespace_id: this.namespace });
-    const request = Buffer.from(`POST /v1/api/sql HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer ${this.token}\r\n` +
-      `Content-Type: application/json\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`);
+    const request = Buffer.from(`POST /v1/api/sql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n` +
+      `Authorization: Bearer ${this.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`);
     return () => {
       let left: number | undefined; // bytes; NaN when the answer comes in chunks
       return exchange(this.socket, request, (chunk) => {
@@ -90,8 +90,8 @@ export class HttpTimer {
 }
 
 /**
- * The medians of statements that take turns, `most` times or until `budgetMs` are spent, but at least 3 times. The first
- * third of the turns does not count.
+ * The medians of statements that take turns, `most` times or until `budgetMs` are spent, but at least 3 times.
+ * The first third of the turns does not count.
  */
 export async function medians(runs: Run[], budgetMs: number, most = 45): Promise<number[]> {
   const times = runs.map((): number[] => []);

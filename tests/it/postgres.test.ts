@@ -1,5 +1,5 @@
-// Three answers to one statement: random schemas, rows and statements run here (once as the server chooses, once all in
-// DuckDB) and on PostgreSQL 15. Values, types, number of rows and errors have to agree, but for what
+// Three answers to one statement: random schemas, rows and statements run here (once by any way that the server knows,
+// once all in DuckDB) and on PostgreSQL 15. Values, types, number of rows and errors have to agree, but for what
 // docs/differences.md lists.
 //
 // KL_IT_SEED repeats a run, KL_DIFF_STATEMENTS says how long it is, KL_IT_ALL prints whatever differs at once, with the
@@ -19,20 +19,20 @@ const total = Number(process.env.KL_DIFF_STATEMENTS ?? scaled(3000));
 const correlated = Number(process.env.KL_DIFF_CORRELATED ?? 1 / 3);
 const perRound = 150;
 const lanes = 3;
+const executors = ['auto', 'duckdb'];
 
 let servers: Server[] = [];
 let postgres: Postgres;
 before(async () => {
   if (missing === undefined) {
-    [postgres, ...servers] = await Promise.all(
-      [Postgres.start(), ...['auto', 'duckdb'].map((e) => Server.start({ config: { 'execution.executor': e } }))]);
+    [postgres, ...servers] = await Promise.all([Postgres.start(),
+      ...executors.map((e) => Server.start({ config: { 'execution.executor': e, 'execution.random_ways': 1 } }))]);
   }
 });
 after(async () => {
   await Promise.all([postgres?.stop(), ...servers.map((s) => s.stop())]);
 });
 
-const executors = ['auto', 'duckdb'];
 const counts = { statements: 0, same: 0, error: 0, refused: 0, lazy: 0, unsupported: 0, different: 0, lost: 0 };
 const reasons = new Map<string, number>();
 const differences = new Map<string, { count: number; example: string }>(); // by what they are about
@@ -71,6 +71,12 @@ class Lane {
       const kind = this.random.pick([" WITH (TYPE = 'USER')", " WITH (TYPE = 'SHARED')"]);
       this.made.push(create);
       await Promise.all([...this.clients.map((c) => c.ok(create + kind, undefined, this.name)), this.pg.ok(create)]);
+      const sortable = t.columns.filter((c) => !c.kind.startsWith('json'));
+      for (let i = this.random.int(4); i > 0; i--) {
+        const columns = new Set([1, 2, 3].slice(this.random.int(3)).map(() => this.random.pick(sortable).name));
+        this.made.push(`CREATE INDEX ${t.name}_${i} ON ${t.name} (${[...columns].join(', ')})`);
+        await this.everywhere(this.made.at(-1)!);
+      }
       const rows = this.random.pick([0, 1, 5, 12, 25]);
       if (rows > 0) {
         const insert = own ? this.subqueries.rows(t.name, 1, rows) : this.generator.rows(t, 1, rows);
@@ -92,7 +98,7 @@ class Lane {
   private async statement(): Promise<boolean> {
     if (this.random.chance(correlated)) {
       return this.random.chance(0.2) ? await this.write(this.subqueries.write()) :
-        await this.read(this.subqueries.select(), false, this.clients.slice(0, 1));
+        await this.read(this.subqueries.select(), false);
     }
     const choice = this.random.next();
     if (choice < 0.08) {
@@ -103,11 +109,10 @@ class Lane {
       this.generator.select(this.tables, choice < 0.55 ? 0 : 2);
     return await this.read(s, single);
   }
-  // Subqueries run in DuckDB on both servers: one answer tells as much as two.
-  private async read(s: Statement, single: boolean, clients = this.clients): Promise<boolean> {
+  private async read(s: Statement, single: boolean): Promise<boolean> {
     const [kalam, pg] = [forKalam(s.sql), forPg(s.sql)];
     const [theirs, ...mine] =
-      await Promise.all([this.pg.query(pg), ...clients.map((c) => c.sql(kalam, undefined, this.name))]);
+      await Promise.all([this.pg.query(pg), ...this.clients.map((c) => c.sql(kalam, undefined, this.name))]);
     const planning = single && theirs.error !== undefined && (await this.pg.query(`EXPLAIN ${pg}`)).error !== undefined;
     const known =
       single && theirs.error === undefined && mine.some((r) => r.status === 'error') && (await this.isPlannedNull(pg));

@@ -109,7 +109,8 @@ export class Draw {
   /** What may leave any share of the rows. */
   filter(t: Table): Condition {
     const r = this.r;
-    const column = this.column(t, 'category', 'category', 'category', 'time', 'time', 'gone', 'flag', 'amount', 'price');
+    const column =
+      this.column(t, 'category', 'category', 'category', 'time', 'time', 'gone', 'flag', 'amount', 'price');
     switch (column.role) {
       case 'category': {
         const op = r.pick(['=', '=', '=', '<>', 'in'] as const);

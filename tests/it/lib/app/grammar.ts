@@ -1,15 +1,16 @@
 // The kinds of SELECT that applications send, written by hand. Each has one right answer: a LIMIT follows an order in
 // which no two rows are equal. A statement that turns out slow is never added here, its kind is.
 import { Draw, likePattern, numbered, param, type Condition, type SortKey, type Statement } from './draw.js';
-import { categories, columnOf, refsOf, type Column, type Relation, type Role, type Table } from './schema.js';
+import { categories, columnOf, refTo, type Column, type Relation, type Role, type Table } from './schema.js';
 
-const where = (...parts: (string | string[])[]) => (parts.flat().length > 0 ? `WHERE ${parts.flat().join(' AND ')}` : '');
+const where = (...parts: (string | string[])[]) =>
+  (parts.flat().length > 0 ? `WHERE ${parts.flat().join(' AND ')}` : '');
 const names = (alias: string, columns: Column[]) => columns.map((c) => `${alias}.${c.name}`).join(', ');
 const keysOf = (alias: string, keys: SortKey[]) =>
   keys.map((k) => `${alias}.${k.column.name}${k.desc ? ' DESC' : ''}`).join(', ');
 
 /** A table under an alias, with the pieces of SQL that can be said about it. */
-export class From {
+class From {
   constructor(private readonly d: Draw, readonly table: Table, readonly alias: string) {}
   toString(): string {
     return `${this.table.name} ${this.alias}`;
@@ -83,11 +84,10 @@ function limit(d: Draw): string {
 }
 const single = (d: Draw, table = d.table()) => new From(d, table, 't');
 /** A parent, its child, and the condition that joins them. */
-export function related(d: Draw, x: Relation = d.relation()): [p: From, c: From, on: string, ref: string] {
+function related(d: Draw, x: Relation = d.relation()): [p: From, c: From, on: string, ref: string] {
   const [ref, key] = [`c.${x.ref.name}`, 'p.id'];
   return [new From(d, x.parent, 'p'), new From(d, x.child, 'c'), d.r.pick([`${ref} = ${key}`, `${key} = ${ref}`]), ref];
 }
-const refTo = (t: Table, to: Table) => refsOf(t).find((c) => c.to === to)!.name;
 /** The rest of a statement that shows one parent, some, or a page of them. */
 const shown = (d: Draw, p: From) =>
   d.r.pick([`WHERE ${p.one()}`, `WHERE ${p.anchor()} ${p.page()}`, `${where(p.filters())} ${p.page()}`]);
@@ -104,7 +104,7 @@ const oneTable: Record<string, (d: Draw, t: From) => string> = {
     const [x, v] = [columns.map((c) => `t.${c.name}`), columns.map((c) => param(d.valueAt(c, row)))];
     const op = desc ? '<' : '>';
     const spelled = (i: number): string =>
-      (i === x.length - 1 ? `${x[i]} ${op} ${v[i]}` : `(${x[i]} ${op} ${v[i]} OR ${x[i]} = ${v[i]} AND ${spelled(i + 1)})`);
+      `(${x[i]} ${op} ${v[i]}${i + 1 < x.length ? ` OR ${x[i]} = ${v[i]} AND ${spelled(i + 1)}` : ''})`;
     const after = d.r.chance(0.7) ? `(${x.join(', ')}) ${op}${d.r.pick(['', '', '='])} (${v.join(', ')})` : spelled(0);
     return `SELECT ${t.list()} FROM ${t} ${where(t.conditions(), after)}
       ORDER BY ${keysOf('t', columns.map((column) => ({ column, desc })))} ${limit(d)}`;
@@ -136,7 +136,8 @@ const oneTable: Record<string, (d: Draw, t: From) => string> = {
   },
   'like': (d, t) => {
     const search = () => t.say(d.search(t.table));
-    const all = where(d.r.chance(0.8) ? search() : `(${search()} OR ${search()})`, d.r.chance(0.3) ? t.conditions() : []);
+    const all =
+      where(d.r.chance(0.8) ? search() : `(${search()} OR ${search()})`, d.r.chance(0.3) ? t.conditions() : []);
     return d.r.chance(0.3) ? `SELECT count(*) FROM ${t} ${all}` : `SELECT ${t.list()} FROM ${t} ${all} ${t.page()}`;
   },
   'json filter': (d, t) => {
@@ -261,7 +262,8 @@ const twoTables: Record<string, (d: Draw, p: From, c: From, on: string, ref: str
       [`LEFT JOIN ${c} ON ${c.col('label')} = (SELECT ${u.col('label')} FROM ${u}
         WHERE ${ref.replace('c.', 'u.')} = p.id ORDER BY ${u.newest()} LIMIT 1) AND ${on}`],
     ]);
-    return `SELECT p.id, ${c.col('body')} FROM ${p} ${join} ${where(p.anchor(), more)} ORDER BY p.id, ${c.key} ${limit(d)}`;
+    return `SELECT p.id, ${c.col('body')} FROM ${p} ${join} ${where(p.anchor(), more)}
+      ORDER BY p.id, ${c.key} ${limit(d)}`;
   },
   'children as one value': (d, p, c, on) => {
     const order = `ORDER BY ${c.newest()}`;
@@ -281,7 +283,8 @@ const twoTables: Record<string, (d: Draw, p: From, c: From, on: string, ref: str
     `SELECT ${p.list()} FROM ${p} WHERE p.id IN (SELECT ${ref} FROM ${c} ${where(c.conditions())}) ${p.page()}`,
     `SELECT ${c.list()} FROM ${c} WHERE ${ref} IN (SELECT p.id FROM ${p} ${where(p.conditions())}) ${c.page()}`,
     `SELECT count(*) FROM ${c} ${where(`EXISTS (SELECT 1 FROM ${p} ${where(on, p.conditions())})`, c.filters())}`,
-    `SELECT DISTINCT p.id, ${p.col('label')} FROM ${p} JOIN ${c} ON ${on} ${where(c.conditions())} ORDER BY 2 ${limit(d)}`,
+    `SELECT DISTINCT p.id, ${p.col('label')} FROM ${p} JOIN ${c} ON ${on} ${where(c.conditions())}
+      ORDER BY 2 ${limit(d)}`,
   ]),
   'anti join': (d, p, c, on, ref) => {
     const none = d.r.pick([
@@ -317,7 +320,8 @@ function whole(d: Draw) {
   const [u, p, c, e, m] = [people, parents, children, details, links].map((t, i) => new From(d, t, 'upcem'[i]));
   const [parent, person] = [(f: From) => `${f.alias}.${refTo(f.table, parents)}`,
     (f: From) => `${f.alias}.${refTo(f.table, people)}`];
-  return { u, p, c, e, m, parent, person, child: `e.${refTo(details, children)}`, me: param(d.value(people, people.key[0])) };
+  const [child, me] = [`e.${refTo(details, children)}`, param(d.value(people, people.key[0]))];
+  return { u, p, c, e, m, parent, person, child, me };
 }
 
 const manyTables: Record<string, (d: Draw, all: ReturnType<typeof whole>) => string> = {
@@ -349,7 +353,8 @@ const manyTables: Record<string, (d: Draw, all: ReturnType<typeof whole>) => str
     `(SELECT count(*) FROM ${f} ${where(`${person(f)} = ${me}`, f.filters())}) AS n${i}`).join(', ')}`,
   'recursive': (d, { c }) => `WITH RECURSIVE thread AS (SELECT c.id, c.follows_id, 1 AS depth FROM ${c} WHERE ${c.one()}
     UNION ALL SELECT c.id, c.follows_id, thread.depth + 1 FROM ${c} JOIN thread
-    ON ${d.r.pick(['c.id = thread.follows_id', 'c.follows_id = thread.id'])} WHERE thread.depth < 4) SELECT * FROM thread`,
+    ON ${d.r.pick(['c.id = thread.follows_id', 'c.follows_id = thread.id'])} WHERE thread.depth < 4)
+    SELECT * FROM thread`,
 };
 
 /** Joins that few applications would write, and that are easy to get wrong. For small tables only. */
@@ -358,11 +363,12 @@ export const oddKinds: Record<string, (d: Draw) => Statement> = {
     const [p, c, on, ref] = related(d);
     const [amountP, amountC] = [p.col('amount'), c.col('amount')];
     const tie = d.r.pick([on, on, `${on} AND ${amountP} < ${amountC}`, `${ref} IS NOT DISTINCT FROM p.id`,
-      `${amountP} = ${amountC}`, `(${on} OR ${p.col('label')} = ${c.col('label')})`, `${ref} > p.id AND ${c.anchor()}`]);
+      `${amountP} = ${amountC}`, `(${on} OR ${p.col('label')} = ${c.col('label')})`,
+      `${ref} > p.id AND ${c.anchor()}`]);
     const more = () => d.r.pick([[], p.filters(), c.filters(), [`(${p.filter()} OR ${c.filter()})`], [c.anchor()]]);
     const right = d.r.pick([`${c}`, `${c}`, `(SELECT *, 1 AS one FROM ${c} ${where(c.filters())}) AS c`]);
     return numbered('odd join', `SELECT p.id, ${c.key}, coalesce(${amountC}, -1) FROM ${p}
-      ${d.r.pick(['JOIN', 'LEFT JOIN', 'LEFT JOIN', 'LEFT JOIN', 'RIGHT JOIN', 'FULL JOIN'])} ${right}
+      ${d.r.pick(['JOIN', 'LEFT JOIN', 'LEFT JOIN', 'RIGHT JOIN', tie === on ? 'FULL JOIN' : 'JOIN'])} ${right}
       ON ${[tie, ...more()].join(' AND ')} ${where(d.r.chance(0.7) ? [p.anchor()] : [], more())}
       ORDER BY ${d.r.pick([`${p.order()}, ${c.order()}`, `${c.order()}, p.id`])} ${limit(d)}`);
   },
@@ -379,6 +385,25 @@ export const oddKinds: Record<string, (d: Draw) => Statement> = {
       `SELECT p.id FROM ${p} WHERE ${d.r.pick([test, `NOT (${test})`, `${test} OR ${p.anchor()}`])} ${p.page()}`]));
   },
 };
+
+/** Changes that move rows in and out of indexes. `unused` gives the number of a row that the table never had. */
+export function drawWrite(d: Draw, unused: (t: Table) => number): Statement {
+  const [p, c, on] = related(d);
+  const t = c.table;
+  const row = (n: number) => `(${t.columns.map((column) => param(column.value(n))).join(', ')})`;
+  const column = d.r.pick(t.columns.filter((x) => !x.unique && !t.key.includes(x)));
+  const some = () => where(d.r.pick([c.one(), c.anchor(), `EXISTS (SELECT 1 FROM ${p} ${where(on, p.anchor())})`]),
+    c.filters(2));
+  const amount = columnOf(t, 'amount').name;
+  return numbered('write', d.r.pick([
+    () => `INSERT INTO ${t.name} VALUES ${Array.from({ length: d.r.pick([1, 3, 100]) }, () => row(unused(t)))}`,
+    () => `INSERT INTO ${t.name} VALUES ${row(t.rows > 0 ? d.row(t) : unused(t))}
+      ON CONFLICT (${t.key.map((x) => x.name)}) DO UPDATE SET ${column.name} = excluded.${column.name}`,
+    () => `UPDATE ${c} SET ${column.name} = ${param(column.value(d.row(t)))} ${some()}`,
+    () => `UPDATE ${c} SET ${amount} = ${amount} + 1 WHERE ${c.filter()}`,
+    () => `DELETE FROM ${c} ${some()} AND ${c.filter()}`,
+  ])());
+}
 
 function kinds<F>(forms: Record<string, F>, text: (form: F, d: Draw) => string) {
   return Object.entries(forms).map(([kind, form]) => [kind, (d: Draw) => numbered(kind, text(form, d))] as const);

@@ -1,4 +1,4 @@
-// What Drizzle, Kysely and Prisma make of random requests over a made-up schema. The libraries themselves write the SQL.
+// What Drizzle, Kysely and Prisma make of random requests over a made-up schema. They write the SQL themselves.
 import { execFile } from 'node:child_process';
 import { symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -101,8 +101,9 @@ export function drizzleKinds(schema: Schema): Kinds {
       const x = d.r.pick(schema.relations.filter((x) => x.parent !== x.child));
       const [p, c] = [tables[x.parent.name], tables[x.child.name]];
       const on = dz.eq(c[x.ref.name], p.id);
-      const page = (query: Loose, t: Table, ...more: Loose[]) => query.where(all(tables[t.name], d.conditions(t), ...more))
-        .orderBy(...sorted(tables[t.name], d.order(t))).limit(d.limit()).offset(d.r.pick([0, 0, 40]));
+      const page = (query: Loose, t: Table, ...more: Loose[]) =>
+        query.where(all(tables[t.name], d.conditions(t), ...more)).orderBy(...sorted(tables[t.name], d.order(t)))
+          .limit(d.limit()).offset(d.r.pick([0, 0, 40]));
       const some = () => db.select().from(c).where(all(c, d.filters(x.child), on));
       return statement('drizzle select', d.r.pick([
         () => page(db.select().from(c), x.child),
@@ -120,7 +121,8 @@ export function kyselyKinds(): Kinds {
   const db: Loose = new ky.Kysely({
     dialect: {
       createAdapter: () => new ky.PostgresAdapter(), createDriver: () => new ky.DummyDriver(),
-      createIntrospector: (of) => new ky.PostgresIntrospector(of), createQueryCompiler: () => new ky.PostgresQueryCompiler(),
+      createIntrospector: (of) => new ky.PostgresIntrospector(of),
+      createQueryCompiler: () => new ky.PostgresQueryCompiler(),
     },
   });
   const test = (eb: Loose, alias: string, c: Condition) => {
@@ -230,7 +232,8 @@ export async function prismaKinds(schema: Schema, namespace: string, connection:
     ...Object.fromEntries(q.parents.map(([x, inner]) => [toParent(x), { select: fields(inner) }])),
     ...Object.fromEntries(q.children.map(([x, inner]) => [toChildren(x), list(inner)])),
   });
-  const list = (q: Request) => ({ select: fields(q), where: all(q.conditions), orderBy: sorted(q.order), take: q.limit });
+  const list = (q: Request) =>
+    ({ select: fields(q), where: all(q.conditions), orderBy: sorted(q.order), take: q.limit });
   const statement = async (kind: string, request: () => Promise<unknown>): Promise<Statement> => {
     sent = [];
     await request().catch((e) => (sent.length > 0 ? undefined : Promise.reject(e))); // it may have run out of time
@@ -253,7 +256,8 @@ export async function prismaKinds(schema: Schema, namespace: string, connection:
         () => parents.findMany(page(x.parent, { [toChildren(x)]: { [quantifier]: all([d.filter(x.child)]) } })),
         () => children.findMany(page(x.child, { [toParent(x)]: all([d.anchor(x.parent)]) })),
         () => parents.findMany({ ...page(x.parent), include: { _count: { select: { [toChildren(x)]: true } } } }),
-        () => parents.findMany({ ...page(x.parent), orderBy: [{ [toChildren(x)]: { _count: 'desc' } }, { id: 'asc' }] }),
+        () =>
+          parents.findMany({ ...page(x.parent), orderBy: [{ [toChildren(x)]: { _count: 'desc' } }, { id: 'asc' }] }),
         () => db[schema.children.name].findMany({
           ...page(schema.children), orderBy: sorted(d.newest(schema.children)), skip: 1,
           cursor: { id: d.value(schema.children, schema.children.key[0]) },

@@ -50,7 +50,7 @@ const names = {
   body: ['body', 'title', 'note'], doc: ['meta', 'payload', 'settings'],
 };
 export const categories = ['open', 'done', 'new', 'held', 'sent', 'failed', 'draft', 'late', 'spam', 'lost', 'void'];
-const syllables = ['ka', 'lo', 'mi', 'ren', 'tu', 'vas', 'ne', 'dor', 'pi', 'sha', 'gu', 'bel', 'fo', 'Zy', 'ö', 'qua'];
+const syllables = 'ka lo mi ren tu vas ne dor pi sha gu bel fo Zy ö qua'.split(' ');
 const words = Array.from({ length: 4096 }, (_, i) => syllables[i & 15] + syllables[(i >> 4) & 15] + syllables[i >> 8]);
 const YEAR_MS = 365 * 86_400_000;
 const timestamp = (ms: number) => new Date(Date.UTC(2024, 0, 1) + ms).toISOString().replace('T', ' ').slice(0, 23);
@@ -123,6 +123,7 @@ function plainColumns(r: Random, rows: number, nulls: () => number): Column[] {
 }
 
 export const columnOf = (t: Table, role: Role) => t.columns.find((c) => c.role === role)!;
+export const refTo = (t: Table, to: Table) => t.columns.find((c) => c.to === to)!.name;
 export const refsOf = (t: Table) => t.columns.filter((c) => c.role === 'ref');
 
 /** Most of what a careful developer would index, and some of what a hopeful one would. */
@@ -150,7 +151,8 @@ export function drawSchema(seed: number, rows: number, odd = false): Schema {
   const r = new Random(seed);
   const theme = r.pick(themes);
   const nulls = () => r.pick(odd ? [0, 0.1, 0.5] : [0, 0, 0, 0.05]);
-  const share = (...divisors: number[]) => Math.max(odd ? r.pick([0, 6, 6, 6]) : 10, Math.round(rows / r.pick(divisors)));
+  const share = (...divisors: number[]) =>
+    Math.max(odd ? r.pick([0, 6, 6, 6]) : 10, Math.round(rows / r.pick(divisors)));
   const table = (name: string, size: number, key: Column[], refs: Column[]): Table => {
     const t: Table = { name: `${name}s`, rows: size, key, columns: [], indexes: [] };
     t.columns = [...key, ...refs, ...plainColumns(r, size, nulls)];

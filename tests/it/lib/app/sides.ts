@@ -1,13 +1,14 @@
 // A made-up schema on both servers, reached by PostgreSQL's protocol: loading it, comparing answers, and counting the
 // rows that each side looks at.
 import { ask, type Answer, type Pair } from '../pgbeside.js';
+import type { Random } from '../random.js';
 import { WireError, copyData, copyDone, fieldsOf, query, type Wire } from '../wire.js';
-import { asText, withLiterals, type Statement } from './draw.js';
-import { copyText, createIndexes, createTable, type Schema, type Table } from './schema.js';
+import { asLiteral, asText, withLiterals, type Statement } from './draw.js';
+import { columnOf, copyText, createIndexes, createTable, refTo, type Schema, type Table } from './schema.js';
 
 const COPY_ROWS = 20_000;
 
-async function copy(wire: Wire, t: Table, text: string): Promise<void> {
+export async function copy(wire: Wire, t: Table, text: string): Promise<void> {
   wire.send(query(`COPY ${t.name} FROM STDIN`), copyData(text), copyDone);
   const error = (await wire.until()).find((m) => m.letter === 'E');
   if (error) {
@@ -15,20 +16,42 @@ async function copy(wire: Wire, t: Table, text: string): Promise<void> {
   }
 }
 
-/** Into the namespace that the connections are in. `typeOf` is USER or SHARED. */
-export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Table) => string): Promise<void> {
+/** Into the namespace that the connections are in. `typeOf` is USER or SHARED; `more` are other servers of ours. */
+export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Table) => string, ...more: Wire[]):
+  Promise<void> {
   for (const t of schema.tables) {
-    await Promise.all([here.rows(`${createTable(t)} WITH (TYPE = '${typeOf(t)}')`), there.rows(createTable(t))]);
-    for (const sql of createIndexes(t)) {
-      await here.rows(sql);
+    await there.rows(createTable(t));
+    for (const sql of [`${createTable(t)} WITH (TYPE = '${typeOf(t)}')`, ...createIndexes(t)]) {
+      await Promise.all([here, ...more].map((wire) => wire.rows(sql)));
     }
     for (let from = 0; from < t.rows; from += COPY_ROWS) {
       const text = copyText(t, from, Math.min(from + COPY_ROWS, t.rows));
-      await Promise.all([copy(here, t, text), copy(there, t, text)]);
+      await Promise.all([here, there, ...more].map((wire) => copy(wire, t, text)));
     }
     for (const sql of [...createIndexes(t), `VACUUM ANALYZE ${t.name}`]) {
       await there.rows(sql);
     }
+  }
+}
+
+/** Lets the role `reader` see what one person is linked to, and rows that are not gone. All tables are SHARED. */
+export async function protect({ here, there }: Pair, schema: Schema, namespace: string, r: Random, ...more: Wire[]):
+  Promise<void> {
+  const { people, parents, children, details, links } = schema;
+  const me = asLiteral(links.key.find((c) => c.to === people)!.value(r.int(links.rows)));
+  const mine = `SELECT m.${refTo(links, parents)} FROM ${links.name} m WHERE m.${refTo(links, people)} = ${me}`;
+  const policies = new Map([
+    [parents, r.pick([`id IN (${mine})`, `${refTo(parents, people)} = ${me} OR id IN (${mine})`])],
+    [children, r.pick([`${refTo(children, parents)} IN (${mine})`,
+      `EXISTS (${mine} AND m.${refTo(links, parents)} = ${children.name}.${refTo(children, parents)})`])],
+    [details, `${columnOf(details, 'gone').name} IS NULL`],
+  ]);
+  await there.rows(`GRANT USAGE ON SCHEMA ${namespace} TO reader;
+    GRANT SELECT ON ALL TABLES IN SCHEMA ${namespace} TO reader`);
+  for (const t of schema.tables) {
+    const sql = `CREATE POLICY sees ON ${t.name} FOR SELECT USING (${policies.get(t) ?? 'TRUE'});
+      ALTER TABLE ${t.name} ENABLE ROW LEVEL SECURITY`;
+    await Promise.all([here, there, ...more].map((wire) => wire.rows(sql)));
   }
 }
 
@@ -78,13 +101,13 @@ async function explain(wire: Wire, options: string, s: Statement, literals: bool
   return error ? [`${error.C} ${error.M}`] : rows.map(String);
 }
 
-export async function ourWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
+async function ourWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
   const plan = await explain(wire, 'ANALYZE', s, literals);
   return { plan, rows: Number(/^\s*Rows read: (\d+)/m.exec(plan.join('\n'))?.[1] ?? Infinity) };
 }
 
 /** Rows of scans and entries of indexes, by the counters of the transaction: a plan rounds them for each loop. */
-export async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
+async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<Work> {
   const counted = async () => Number(await wire.value('SELECT sum(pg_stat_get_xact_tuples_returned(oid)) ' +
     'FROM pg_class WHERE relnamespace = current_schema()::regnamespace'));
   await wire.rows('BEGIN; SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL statement_timeout = 0');
@@ -94,5 +117,8 @@ export async function theirWork(wire: Wire, s: Statement, literals: boolean): Pr
   await wire.rows('COMMIT');
   return { plan, rows };
 }
+
+export const work = ({ here, there }: Pair, s: Statement, literals: boolean) =>
+  Promise.all([ourWork(here, s, literals), theirWork(there, s, literals)]);
 
 export const isCliff = (ours: Work, theirs: Work) => ours.rows > 4 * theirs.rows + 1000;
