@@ -1,4 +1,4 @@
-/* EXPLAIN: its options, and a plan as lines of text.
+/* EXPLAIN: a plan as lines of text.
  *
  *     Native select from app.messages
  *       Partition: the caller's own
@@ -7,77 +7,18 @@
  *       Order: n DESC, sorted
  *       Limit: 50
  *
- * It shows what the caller wrote and the names that the caller may read, and nothing of the rows. */
+ * It shows what the caller wrote and the names that the caller may read, and nothing of the rows. Steps and
+ * subqueries stand below the query that they belong to. */
+#include "sql/explain.h"
 #include "sql/exec/stages.h"
-#include "sql/command/parse.h"
 #include "sql/expr/node.h"
+#include "sql/expr/print.h"
 #include "sql/plan/guard.h"
 #include "sql/stmt.h"
 
-/* ---- options ---- */
-
-static enum kl_rc take_switch(struct kl_parser *p, bool *ret) {
-    static const struct {
-        const char *word;
-        bool on;
-    } known[] = {{"true", true}, {"on", true}, {"false", false}, {"off", false}};
-    *ret = true;
-    if (p->tok.punct == ',' || p->tok.punct == ')') {
-        return KL_OK;
-    }
-    for (size_t i = 0; i < KL_LEN(known); i++) {
-        if (kl_sql__take(p, known[i].word)) {
-            *ret = known[i].on;
-            return KL_OK;
-        }
-    }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "an option of EXPLAIN is TRUE or FALSE, not %.*s",
-        KL_FMT(p->tok.text));
-}
-
-static enum kl_rc take_option(struct kl_parser *p, enum kl_explain *ret) {
-    bool on;
-    if (kl_sql__take(p, "analyze")) {
-        KL_TRY(take_switch(p, &on));
-        *ret = *ret == KL_EXPLAIN_POLICIES ? *ret : on ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
-        return KL_OK;
-    }
-    if (kl_sql__take(p, "policies")) {
-        KL_TRY(take_switch(p, &on));
-        *ret = on ? KL_EXPLAIN_POLICIES : *ret;
-        return KL_OK;
-    }
-    if (kl_sql__take(p, "verbose")) {
-        return take_switch(p, &on); /* the plan is always shown whole */
-    }
-    bool format = kl_sql__take(p, "format");
-    if (format && kl_sql__take(p, "text")) {
-        return KL_OK;
-    }
-    return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "EXPLAIN (%s%.*s) is not available in this version",
-        format ? "FORMAT " : "", KL_FMT(p->tok.text));
-}
-
-enum kl_rc kl_sql__explain_options(
-    struct kl_slice stmt, enum kl_explain *ret, struct kl_slice *ret_inner, struct kl_err *err) {
-    struct kl_parser p;
-    kl_sql__parser_init(&p, NULL, stmt, err);
-    KL_TRY(kl_sql__need(&p, "explain"));
-    *ret = KL_EXPLAIN_PLAN;
-    if (kl_sql__take_punct(&p, '(')) {
-        do {
-            KL_TRY(take_option(&p, ret));
-        } while (kl_sql__take_punct(&p, ','));
-        KL_TRY(kl_sql__need_punct(&p, ')'));
-    } else {
-        *ret = kl_sql__take(&p, "analyze") ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
-        kl_sql__take(&p, "verbose");
-    }
-    *ret_inner = kl_slice_from(stmt, (size_t)(p.tok.text.ptr - stmt.ptr));
-    return ret_inner->len > 0 ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "EXPLAIN needs a statement");
-}
-
 /* ---- the plan ---- */
+
+#define GIVEN_BYTES 200 /* of the text of a given value, which may be made of others */
 
 struct print {
     struct kl_buf *out;
@@ -86,6 +27,13 @@ struct print {
     const struct kl_table *table;
     struct kl_slice *names; /* of the slots */
     size_t n_names;
+    struct kl_arena *arena;
+    const struct kl_slice *given;      /* what the query at hand is given, as text */
+    const struct kl_step_stats *stats; /* by step; NULL: nothing has run */
+    /* subqueries in the order in which they were named; they are shown after the lines that name them */
+    const struct kl_expr *named[KL_PLAN_STEPS_MAX];
+    size_t n_named;
+    bool is_shown[KL_PLAN_STEPS_MAX];
 };
 
 static void line(struct print *p, const char *label) {
@@ -94,7 +42,39 @@ static void line(struct print *p, const char *label) {
 
 static void text(struct print *p, const char *s) { kl_buf_puts(p->out, s); }
 
-static void expr(struct print *p, const struct kl_expr *e) { kl_expr_print_named(e, p->names, p->n_names, p->out); }
+static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *out);
+
+static void put_expr(struct print *p, const struct kl_expr *e, struct kl_buf *out) {
+    kl_expr_print_with(e, &(struct kl_expr_names){p->names, p->n_names, outer_or_query, p}, out);
+}
+
+static void expr(struct print *p, const struct kl_expr *e) { put_expr(p, e, p->out); }
+
+static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *out) {
+    struct print *p = ctx;
+    if (e->kind == KL_EXPR_KIND_GIVEN) {
+        kl_buf_slice(out, p->given != NULL ? p->given[e->index] : KL_S("?"));
+        return;
+    }
+    const struct kl_expr_query *q = e->query;
+    for (size_t i = 0; i < q->n_left; i++) {
+        kl_buf_puts(out, i > 0 ? ", " : q->n_left > 1 ? "((" : "(");
+        put_expr(p, e->args[q->n_given + i], out);
+    }
+    size_t n = 0;
+    while (n < p->n_named && p->named[n]->query != q) {
+        n++;
+    }
+    p->named[n] = e;
+    p->n_named += n == p->n_named;
+    if (q->n_left == 0) {
+        kl_buf_printf(out, "%s(subquery %zu)", q->kind == KL_QUERY_EXISTS ? "EXISTS " : "", n + 1);
+        return;
+    }
+    const struct kl_expr *cmp = q->test->kind == KL_EXPR_KIND_LOGIC ? q->test->args[0] : q->test;
+    kl_buf_printf(out, "%s %s %s (subquery %zu))", q->n_left > 1 ? ")" : "", kl_expr__op_text(cmp->op),
+        q->kind == KL_QUERY_ANY ? "ANY" : "ALL", n + 1);
+}
 
 static struct kl_slice col_name(const struct kl_table *t, int col) {
     return col >= 0 ? kl_slice_str(t->cols[col].name) : col == KL_COL_DELETED ? KL_S("_deleted") : KL_S("_seq");
@@ -332,22 +312,12 @@ static void stages(struct print *p, const struct kl_select *s) {
     grouping(p, "Distinct on: ", &all->distinct);
 }
 
-static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
-    const struct kl_select *s = plan->select;
-    line(p, "Native select");
-    if (plan->table) {
-        kl_buf_printf(p->out, " from %s", plan->table->qualified.ptr);
-    }
-    p->indent++;
-    if (plan->table) {
-        set_names(p, plan->table, s->slots, s->n_slots, arena);
-        access_path(p, &plan->access);
-        guards(p, "Policies", plan->guard);
-    }
+/* All that follows the rows of FROM. path: by which the first of them come, or NULL. */
+static void clauses(struct print *p, const struct kl_select *s, const struct kl_access_path *path, bool one_row) {
     filter(p, s->filter);
     stages(p, s);
-    if (!plan->access.pk) { /* one row has no order */
-        order(p, s, plan->access.ordered);
+    if (!one_row) { /* which has no order */
+        order(p, s, s->n_order == 0 || (path && path->ordered));
     }
     const struct kl_expr *counts[] = {s->limit, s->offset};
     static const char *const labels[] = {"Limit: ", "Offset: "};
@@ -357,6 +327,174 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
             expr(p, counts[i]);
         }
     }
+}
+
+/* ---- steps ---- */
+
+static void query(struct print *p, const struct kl_select *s, const struct kl_expr *const *given, size_t n_given);
+
+static struct kl_slice step_name(const struct kl_step *s) {
+    return s->name.len > 0 ? s->name : kl_slice_str(s->table ? s->table->name : "query");
+}
+
+static void set_step_names(struct print *p, const struct kl_select *sel) {
+    p->names = KL_ARENA_ARRAY(p->arena, struct kl_slice, sel->n_slots + 1);
+    p->n_names = p->names ? sel->n_slots : 0;
+    for (const struct kl_step *s = sel->steps; p->names && s < sel->steps + sel->n_steps; s++) {
+        for (size_t i = 0; i < s->n_slots; i++) {
+            struct kl_slice col = s->table ? col_name(s->table, s->slots[i]) : s->query->cols[s->slots[i]].name;
+            struct kl_slice of = step_name(s);
+            const char *name = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(of), KL_FMT(col));
+            p->names[s->first + i] = name ? kl_slice_str(name) : col;
+        }
+    }
+}
+
+static void step_stats(struct print *p, const struct kl_step *s, const struct kl_step_stats *did) {
+    if (did->asked == 0) {
+        text(p, " (never asked)");
+        return;
+    }
+    kl_buf_printf(p->out, " (%llu of %llu rows", (unsigned long long)did->passed, (unsigned long long)did->read);
+    if (did->asked > 1) {
+        kl_buf_printf(p->out, ", asked %llu times%s", (unsigned long long)did->asked,
+            did->is_kept ? ", read whole and kept" : "");
+    }
+    kl_buf_printf(p->out, "%s, %.3f ms)", s->table && did->in_memory ? ", in memory" : "", (double)did->ns / 1e6);
+}
+
+/* The subqueries from `first` on that have been named and not shown. */
+static void subqueries(struct print *p, size_t first) {
+    for (size_t i = first; i < p->n_named; i++) {
+        const struct kl_expr *e = p->named[i];
+        if (!p->is_shown[i]) {
+            p->is_shown[i] = true;
+            line(p, "Subquery ");
+            kl_buf_printf(p->out, "%zu: %s", i + 1, e->query->n_given > 0 ? "for each row" : "once");
+            query(p, e->query->select, (const struct kl_expr *const *)e->args, e->query->n_given);
+        }
+    }
+}
+
+static void step(struct print *p, const struct kl_step *s, size_t number) {
+    size_t named = p->n_named;
+    line(p, "Step ");
+    kl_buf_printf(
+        p->out, "%zu: %s%s", number, s->left ? "left join " : "", s->table ? s->table->qualified.ptr : "query");
+    if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {
+        kl_buf_printf(p->out, " AS %.*s", KL_FMT(s->name));
+    }
+    text(p, s->table ? "" : s->n_given > 0 ? ", for each row" : ", once");
+    if (p->stats) {
+        step_stats(p, s, &p->stats[s->number]);
+    }
+    if (s->query) {
+        query(p, s->query, s->given, s->n_given);
+    }
+    p->indent++;
+    if (s->table) {
+        p->table = s->table;
+        access_path(p, s->paths);
+        guards(p, "Policies", s->guard);
+    }
+    if (s->on && (s->left || s->query)) {
+        line(p, "On: ");
+        expr(p, s->on);
+    } else {
+        filter(p, s->on);
+    }
+    filter(p, s->filter);
+    subqueries(p, named);
+    p->indent--;
+}
+
+/* Subqueries in what no line shows. */
+static void name_subqueries(struct print *p, const struct kl_expr *e) {
+    struct kl_buf unseen = {0};
+    if (e && e->flags & KL_EXPR_QUERY) {
+        put_expr(p, e, &unseen);
+    }
+    kl_buf_deinit(&unseen);
+}
+
+static bool has_run(const struct print *p, const struct kl_select *s) {
+    return p->stats && s->n_steps > 0 && p->stats[s->steps[0].number].asked > 0;
+}
+
+static void one_order(struct print *p, const struct kl_select *s) {
+    size_t named = p->n_named;
+    set_step_names(p, s);
+    for (size_t i = 0; i < s->n_steps; i++) {
+        step(p, &s->steps[i], i + 1);
+    }
+    clauses(p, s, NULL, false);
+    for (size_t i = 0; i < s->n_output; i++) {
+        name_subqueries(p, s->output[i]);
+    }
+    for (size_t i = 0; i < s->n_aggs; i++) {
+        name_subqueries(p, s->aggs[i].arg);
+    }
+    subqueries(p, named);
+}
+
+/* The order that has run, else the first one; of the others only the names. */
+static void orders(struct print *p, const struct kl_select *all) {
+    const struct kl_select *shown = all;
+    for (const struct kl_select *s = all; s; s = s->other) {
+        bool is_later = has_run(p, s) && (!has_run(p, shown) || p->stats[shown->steps[0].number].gave_up);
+        shown = is_later ? s : shown;
+    }
+    one_order(p, shown);
+    for (const struct kl_select *s = all; s; s = s->other) {
+        for (size_t i = 0; s != shown && i < s->n_steps; i++) {
+            i > 0 ? text(p, ", ")
+                  : line(p, !p->stats       ? "Or, by counting: "
+                            : has_run(p, s) ? "Given up: "
+                                            : "Not taken: ");
+            kl_buf_slice(p->out, step_name(&s->steps[i]));
+        }
+    }
+}
+
+/* given: over the row of the query around it. */
+static void query(struct print *p, const struct kl_select *s, const struct kl_expr *const *given, size_t n_given) {
+    struct kl_slice *texts = KL_ARENA_ARRAY(p->arena, struct kl_slice, n_given + 1), *names = p->names;
+    const struct kl_slice *outer = p->given;
+    size_t n_names = p->n_names;
+    for (size_t i = 0; texts && i < n_given; i++) {
+        struct kl_buf one = {0};
+        put_expr(p, given[i], &one);
+        texts[i] = kl_arena_dup(p->arena, one.len <= GIVEN_BYTES ? kl_buf_view(&one) : KL_S("(..)"));
+        kl_buf_deinit(&one);
+    }
+    p->given = texts;
+    p->indent++;
+    orders(p, s);
+    p->indent--;
+    p->given = outer;
+    p->names = names;
+    p->n_names = n_names;
+}
+
+/* ---- statements ---- */
+
+static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_arena *arena) {
+    const struct kl_select *s = plan->select;
+    line(p, "Native select");
+    if (kl_plan_has_steps(plan)) {
+        query(p, s, NULL, 0);
+        return;
+    }
+    if (plan->table) {
+        kl_buf_printf(p->out, " from %s", plan->table->qualified.ptr);
+    }
+    p->indent++;
+    if (plan->table) {
+        set_names(p, plan->table, s->slots, s->n_slots, arena);
+        access_path(p, &plan->access);
+        guards(p, "Policies", plan->guard);
+    }
+    clauses(p, s, &plan->access, plan->access.pk != NULL);
     p->indent--;
 }
 
@@ -433,10 +571,12 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
     }
 }
 
-void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out) {
-    struct print print = {.out = out};
+void kl_sql_explain_run(const struct kl_plan *p, const struct kl_step_stats *stats, struct kl_buf *out) {
     struct kl_arena arena;
+    struct print print = {.out = out, .arena = &arena, .stats = stats};
     kl_arena_init(&arena, 0);
     any_plan(&print, p, &arena);
     kl_arena_deinit(&arena);
 }
+
+void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out) { kl_sql_explain_run(p, NULL, out); }

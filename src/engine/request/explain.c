@@ -1,7 +1,8 @@
 /* EXPLAIN: the plan's lines as rows of one column; with ANALYZE the statement runs first, in the query pool, into a
  * sink that only counts. POLICIES adds how many rows each policy lets through; only an administrator can ask that. */
-#include "engine/request/run.h"
+#include "engine/request/read_steps.h"
 #include "engine/scan/tiers.h"
+#include "sql/explain.h"
 
 /* ---- a sink that counts ---- */
 
@@ -98,7 +99,7 @@ static enum kl_rc count_policies(
 static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, const struct kl_guard *g,
     struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
-    struct policy_counts c = {.guard = g, .select = p->kind == KL_PLAN_SELECT && p->select->filter ? p->select : NULL};
+    struct policy_counts c = {.guard = g, .select = p->table != NULL && p->select->filter ? p->select : NULL};
     struct kl_guarding guarding;
     struct kl_eval ev;
     kl__worker_begin(w, r->ctx.charge);
@@ -126,6 +127,13 @@ static enum kl_rc explain_policies(
         const struct kl_guard *g = p->duck->scans[i].guard;
         for (size_t k = 0; k < i; k++) { /* scans of one table share their guard */
             g = p->duck->scans[k].guard == g ? NULL : g;
+        }
+        KL_TRY(g != NULL ? put_policies(r, b, g, w, out, err) : KL_OK);
+    }
+    for (size_t i = 0; i < p->n_steps; i++) {
+        const struct kl_guard *g = p->steps[i]->guard;
+        for (size_t k = 0; g != NULL && k < i; k++) {
+            g = p->steps[k]->table == p->steps[i]->table ? NULL : g;
         }
         KL_TRY(g != NULL ? put_policies(r, b, g, w, out, err) : KL_OK);
     }
@@ -169,9 +177,30 @@ enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_er
     return rc;
 }
 
+/* Prices are counts of rows, hidden ones too: a caller with guards is not shown any. */
+static void put_executor(
+    const struct kl__run *r, const struct kl_plan *p, const struct kl__analysis *a, struct kl_buf *out) {
+    bool hides = false;
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        hides |= kl_auth_is_guarded(r->ctx.session, t);
+    }
+    if (p->kind != KL_PLAN_SELECT || (r->gave_up == 0 && (p->n_steps == 0 || a->budget == UINT64_MAX))) {
+        return;
+    }
+    kl_buf_puts(out, r->gave_up == 0             ? "\nNot taken: DuckDB"
+                     : r->gave_up == KL__AT_ONCE ? "\nRun by DuckDB instead, for its many rows"
+                                                 : "\nGave up, then DuckDB");
+    if (!hides && p->n_steps > 0) {
+        kl_buf_printf(out, " (%s %.0f of a budget of %llu)", r->gave_up == KL__AT_ONCE ? "expected" : "spent",
+            r->gave_up == KL__AT_ONCE ? a->expected : (double)a->spent, (unsigned long long)a->budget);
+    }
+}
+
 enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err) {
     struct counting out = {.sink = {count_begin, count_row, count_end, count_message}};
     struct kl__scanned scanned = {0};
+    struct kl__analysis analysis = {0};
     uint64_t files = 0;
     struct kl_buf text;
     if (b->explain == KL_EXPLAIN_POLICIES && r->writer != NULL) {
@@ -180,8 +209,10 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     int64_t start = kl_clock_mono_ns();
     kl_map_init(&scanned.files);
     r->scanned = &scanned;
+    r->analysis = &analysis;
     enum kl_rc rc = kl__read(r, b, &out.sink, w, err);
     r->scanned = NULL;
+    r->analysis = NULL;
     size_t files_read = scanned.files.count;
     kl_map_deinit(&scanned.files);
     KL_TRY(rc);
@@ -193,7 +224,8 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         KL_TRY(kl__cold_count(r->e, reads[i].table, reads[i].user, &files, err));
     }
     kl_buf_init(&text, 0);
-    kl_sql_explain(b->plan, &text);
+    kl_sql_explain_run(b->plan, r->gave_up != KL__AT_ONCE ? analysis.steps : NULL, &text);
+    put_executor(r, b->plan, &analysis, &text);
     kl_buf_printf(&text, "\nRows read: %llu\nRows returned: %llu", (unsigned long long)scanned.rows,
         (unsigned long long)out.rows);
     if (files > 0) {

@@ -98,9 +98,6 @@ static enum kl_rc run_held(
     struct kl_select_limits limits = {
         .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->here ? 0 : r->ctx.until.deadline_ns}};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    if (r->analysis != NULL) {
-        r->analysis->order = order;
-    }
     kl_kept_init(&h.rows, r->ctx.charge);
     enum kl_rc rc = kl_joins_run(order, ev, &h.sink, &limits, err);
     size_t n = h.rows.n;

@@ -29,9 +29,8 @@ bool kl__groups_many(struct kl__run *r, const struct kl_plan *p, struct kl_eval 
 /* What EXPLAIN ANALYZE tells beside the plan. */
 struct kl__analysis {
     struct kl_step_stats steps[KL_PLAN_STEPS_MAX];
-    const struct kl_select *order; /* of the outermost query, that ran last; NULL: none did */
     uint64_t spent, budget;
-    double expected;
+    double expected; /* what the order that was chosen was hoped to cost */
 };
 /* Opens a table for the statement's caller, at its moment. */
 typedef enum kl_rc kl__open_fn(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,

@@ -416,6 +416,10 @@ enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct 
     KL_ASSERT(ev->joins != NULL && ev->budget != NULL);
     ev->sets = &ev->joins->sets;
     enum kl_rc rc = run_steps(sel, false, ev, sink, limits, err);
+    struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;
+    if (first != NULL) {
+        first->stats.gave_up = rc == KL_E_COSTLY;
+    }
     for (size_t i = 0; rc != KL_OK && i < ev->joins->plan->n_steps; i++) { /* one that has failed cannot begin again */
         if (ev->joins->steps[i] != NULL) {
             close_source(ev->joins->steps[i]);

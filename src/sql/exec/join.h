@@ -37,6 +37,7 @@ struct kl_step_stats {
     uint64_t passed; /* to the next step */
     int64_t ns;      /* with that of the queries inside it */
     bool is_kept, in_memory;
+    bool gave_up; /* the first step of an order that has spent its budget */
 };
 
 /* ---- one execution ---- */

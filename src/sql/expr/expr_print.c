@@ -1,14 +1,11 @@
 /* An expression as SQL, for EXPLAIN and messages: operators in parentheses, casts as ::type,
  * columns by the names given, else as their slot (#0), parameters as $1. */
 #include "sql/expr/node.h"
+#include "sql/expr/print.h"
 
-struct names {
-    const struct kl_slice *slots;
-    size_t n;
-};
-static void print(const struct kl_expr *e, const struct names *s, struct kl_buf *out);
+static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out);
 
-static void print_list(const struct kl_expr *e, const struct names *s, uint32_t first, uint32_t end,
+static void print_list(const struct kl_expr *e, const struct kl_expr_names *s, uint32_t first, uint32_t end,
     const char *between, struct kl_buf *out) {
     for (uint32_t i = first; i < end; i++) {
         if (i > first) {
@@ -18,7 +15,7 @@ static void print_list(const struct kl_expr *e, const struct names *s, uint32_t 
     }
 }
 
-static void print_op(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_op(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     if (e->n_args == 1) {
         kl_buf_puts(out, kl_expr__op_text(e->op));
         print_list(e, s, 0, 1, "", out);
@@ -33,21 +30,21 @@ static void print_op(const struct kl_expr *e, const struct names *s, struct kl_b
     }
 }
 
-static void print_logic(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_logic(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     if (e->op == KL_EXPR_NOT) {
         kl_buf_puts(out, "NOT ");
     }
     print_list(e, s, 0, e->n_args, e->op == KL_EXPR_OR ? " OR " : " AND ", out);
 }
 
-static void print_is(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_is(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     static const char *const names[] = {
         "NULL", "NOT NULL", "TRUE", "NOT TRUE", "FALSE", "NOT FALSE", "UNKNOWN", "NOT UNKNOWN"};
     print(e->args[0], s, out);
     kl_buf_printf(out, " IS %s", names[e->op]);
 }
 
-static void print_case(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_case(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     kl_buf_puts(out, "CASE");
     uint32_t first = e->has_operand, end = e->n_args - e->has_else;
     if (first) {
@@ -67,14 +64,14 @@ static void print_case(const struct kl_expr *e, const struct names *s, struct kl
     kl_buf_puts(out, " END");
 }
 
-static void print_in(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_in(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     print(e->args[0], s, out);
     kl_buf_puts(out, e->negate ? " NOT IN (" : " IN (");
     print_list(e, s, 1, e->n_args, ", ", out);
     kl_buf_putc(out, ')');
 }
 
-static void print_rows(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_rows(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     for (uint32_t side = 0; side < 2; side++) {
         if (side == 1) {
             kl_buf_printf(out, " %s ", kl_expr__op_text(e->op));
@@ -87,7 +84,7 @@ static void print_rows(const struct kl_expr *e, const struct names *s, struct kl
     }
 }
 
-static void print_call(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     char first = e->func->name[0];
     if (first == '-' || first == '?') {
         kl_buf_putc(out, '(');
@@ -114,7 +111,7 @@ static void print_value(const struct kl_val *v, struct kl_buf *out) {
         v->len / sizeof(float));
 }
 
-static void print(const struct kl_expr *e, const struct names *s, struct kl_buf *out) {
+static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct kl_buf *out) {
     switch ((enum kl_expr_kind)e->kind) {
     case KL_EXPR_KIND_CONST:
         print_value(&e->value, out);
@@ -136,9 +133,9 @@ static void print(const struct kl_expr *e, const struct names *s, struct kl_buf 
         print_call(e, s, out);
         return;
     case KL_EXPR_KIND_GIVEN:
-        kl_buf_printf(out, "outer#%u", e->index + 1);
-        return;
     case KL_EXPR_KIND_QUERY:
+        s->print != NULL ? s->print(s->ctx, e, out) : kl_buf_puts(out, "(of another query)");
+        return;
     case KL_EXPR_KIND_SUBQUERY:
         kl_buf_puts(out, "(subquery)");
         return;
@@ -183,11 +180,15 @@ static void print(const struct kl_expr *e, const struct names *s, struct kl_buf 
 }
 
 void kl_expr_print(const struct kl_expr *e, struct kl_buf *out) {
-    static const struct names none;
+    static const struct kl_expr_names none;
     print(e, &none, out);
 }
 
 void kl_expr_print_named(const struct kl_expr *e, const struct kl_slice *slots, size_t n, struct kl_buf *out) {
-    struct names s = {slots, n};
+    struct kl_expr_names s = {.slots = slots, .n = n};
     print(e, &s, out);
+}
+
+void kl_expr_print_with(const struct kl_expr *e, const struct kl_expr_names *names, struct kl_buf *out) {
+    print(e, names, out);
 }
