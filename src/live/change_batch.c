@@ -56,13 +56,8 @@ void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g
     }
 }
 
-void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__partition *p, int64_t seq) {
-    for (struct kl_live__watch *w = p->watches; w != NULL; w = w->next) {
-        if (w->commit_no != r->commit_no) {
-            w->commit_no = r->commit_no;
-            add_event(r, &(struct kl_live__event){.kind = KL_LIVE__INVALIDATED, .group = w->group, .seq = seq});
-        }
-    }
+void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__group *g) {
+    add_event(r, &(struct kl_live__event){.kind = KL_LIVE__INVALIDATED, .group = g});
 }
 
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {

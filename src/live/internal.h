@@ -17,7 +17,7 @@
  *   no batch after it is.
  * - A *load* reads rows at that snapshot in the query pool, for a subscription that begins, resumes or catches up.
  * - A *re-run query* cannot be maintained change by change (aggregates, joins, LIMIT). It runs again after a commit to
- *   a partition that it reads.
+ *   rows that its last run has read, which a *watch* at each partition tells it of.
  * - A query is *guarded* when policies decide which rows it has. Their subqueries are answered from *sets*, which the
  *   subscription holds in memory; it has a group of its own then (sets.c, guarded.c).
  *
@@ -30,14 +30,16 @@
  *     act_as, system_live, sync
  *     catch_up
  *     rerun, flush_events, sets                match_changes, table_changed
+ *     rerun_watches
  *     sync_point
- *     subscription                             guarded
+ *     subscription                             guarded, watch
  *     load, load_rows, load_sets, reader       change_batch, registry, versions
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
 
 #include "live/live.h"
+#include "sql/exec/reads.h"
 
 #include <stdlib.h>
 
@@ -54,6 +56,7 @@ struct kl_live__registry;
 struct kl_live__rerun;
 struct kl_live__sub;
 struct kl_live__sync;
+struct kl_live__watch;
 
 /* ---- hash map (hash_map.c) ----
  * Entries embed their link, so an entry needs no allocation and no copy of its key. The owner computes hashes, compares
@@ -107,7 +110,7 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 uint32_t kl_live__query_hash(const struct kl_live__query *q);
 void kl_live__query_text(const struct kl_live__query *q, struct kl_buf *out); /* SQL with its values in place */
 
-/* What the filter requires of one column: a value of `in`, or an order (kl_live__value_order) from lo to hi. */
+/* What the filter requires of one column: a value of `in`, or an order (kl_value_order) from lo to hi. */
 struct kl_live__predicate_range {
     int col; /* -1: the filter requires nothing that an index could use */
     size_t n_in;
@@ -441,17 +444,6 @@ void kl_live__sets_read(
     struct kl_live__sync_point *p, void (*done)(struct kl_live__sync_point *p, const struct kl_err *err));
 
 /* ---- re-run queries (rerun.c); on the loop ---- */
-/* One partition that such a query reads, as its writer knows it. */
-struct kl_live__watch {
-    struct kl_shard_call call; /* to begin and to end */
-    struct kl_task reply;
-    struct kl_live__group *group;
-    uint32_t table_id;
-    struct kl_slice user;
-    struct kl_live__partition *part;     /* writer */
-    struct kl_live__watch *next, **link; /* writer: in part->watches */
-    uint64_t commit_no;                  /* writer: the last commit that the loop was told of */
-};
 /* s->group has a re-run query. altered: called when the query reads other partitions now, or is none any more. */
 void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq));
 void kl_live__rerun_catch_up(struct kl_live__sub *s);     /* BEHIND: sends the whole result if the client has room */
@@ -501,7 +493,8 @@ struct kl_live__hub {
     struct kl_live_client *clients, *last_client;
     /* any thread */
     _Atomic size_t backlog; /* bytes of change batches that were posted and not delivered */
-    _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes, n_stalled; /* written by the loop */
+    _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes,
+        n_stalled;             /* written by the loop */
     struct kl_histogram event; /* from a commit until its events were given to the sockets */
 };
 struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop); /* on that loop; made when needed */
@@ -519,7 +512,7 @@ enum kl_live__event_kind {
     KL_LIVE__CHANGED,      /* text: the event for each subscription (encode.c) */
     KL_LIVE__LOST,         /* the loop is too far behind: nothing more comes until the next sync point */
     KL_LIVE__SETS_CHANGED, /* the same, since the commit that begins at `seq` changes the group's sets */
-    KL_LIVE__INVALIDATED,  /* a partition that the re-run query reads has changed */
+    KL_LIVE__INVALIDATED,  /* a row that the re-run query has read has changed */
     KL_LIVE__ALTERED,      /* the table was altered: the writer has forgotten the group */
     KL_LIVE__GROUP_ENDED,  /* text: of the error `code`; the writer has forgotten the group */
 };
@@ -544,8 +537,7 @@ void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__gr
 /* Ends a group and removes it from the registry. */
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 void kl_live__batch_error(struct kl_live__registry *r, struct kl_live__group *g, const char *code, const char *text);
-/* Tells the re-run queries that read the partition; once a commit. */
-void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__partition *p, int64_t seq);
+void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__group *g); /* of a re-run query */
 void kl_live__batches_begin(struct kl_live__registry *r);
 void kl_live__batches_post(struct kl_live__registry *r);
 void kl_live__deliver(struct kl_task *t); /* live->deliver */

@@ -1,4 +1,4 @@
-/* Intervals, each of a group, sorted by (lower end, group) in blocks of at most 1024. A list holds the lowest lower
+/* Intervals, each of an owner, sorted by (lower end, owner) in blocks of at most 1024. A list holds the lowest lower
  * end and the highest upper end of each block, so a search reads only blocks that can have a match. Among a million
  * intervals that do not overlap it reads one block, and a list that fits into the processor's cache. */
 #include "live/registry.h"
@@ -7,7 +7,7 @@
 
 struct interval {
     uint64_t lo, hi;
-    struct kl_live__group *group;
+    void *owner;
 };
 struct block {
     uint32_t n, cap;
@@ -26,27 +26,27 @@ void kl_live__intervals_deinit(struct kl_live__intervals *t) {
     *t = (struct kl_live__intervals){0};
 }
 
-static bool is_before(uint64_t lo, const struct kl_live__group *g, const struct interval *r) {
-    return lo != r->lo ? lo < r->lo : (uintptr_t)g < (uintptr_t)r->group;
+static bool is_before(uint64_t lo, const void *owner, const struct interval *r) {
+    return lo != r->lo ? lo < r->lo : (uintptr_t)owner < (uintptr_t)r->owner;
 }
 
-/* The last block that begins at or before (lo, g); else the first. */
-static uint32_t find_block(const struct kl_live__intervals *t, uint64_t lo, const struct kl_live__group *g) {
+/* The last block that begins at or before (lo, owner); else the first. */
+static uint32_t find_block(const struct kl_live__intervals *t, uint64_t lo, const void *owner) {
     uint32_t from = 0, to = t->n_blocks;
     while (to - from > 1) {
         uint32_t mid = from + (to - from) / 2;
-        *(is_before(lo, g, &t->blocks[mid].block->at[0]) ? &to : &from) = mid;
+        *(is_before(lo, owner, &t->blocks[mid].block->at[0]) ? &to : &from) = mid;
     }
     return from;
 }
 
-/* How many intervals of the block are before (lo, g). */
-static uint32_t find_place(const struct block *b, uint64_t lo, const struct kl_live__group *g) {
+/* How many intervals of the block are before (lo, owner). */
+static uint32_t find_place(const struct block *b, uint64_t lo, const void *owner) {
     uint32_t from = 0, to = b->n;
     while (from < to) {
         uint32_t mid = from + (to - from) / 2;
         const struct interval *r = &b->at[mid];
-        if (r->group == g || is_before(lo, g, r)) {
+        if ((r->lo == lo && r->owner == owner) || is_before(lo, owner, r)) {
             to = mid;
         } else {
             from = mid + 1;
@@ -96,33 +96,33 @@ static void split_block(struct kl_live__intervals *t, uint32_t i, bool last) {
     update_bounds(&t->blocks[i + 1]);
 }
 
-void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t hi, struct kl_live__group *g) {
+void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t hi, void *owner) {
     if (t->n_blocks == 0) {
         insert_block(t, 0);
     }
-    uint32_t i = find_block(t, lo, g);
+    uint32_t i = find_block(t, lo, owner);
     if (t->blocks[i].block->n == BLOCK_MAX) {
-        bool last = i + 1 == t->n_blocks && !is_before(lo, g, &t->blocks[i].block->at[BLOCK_MAX - 1]);
+        bool last = i + 1 == t->n_blocks && !is_before(lo, owner, &t->blocks[i].block->at[BLOCK_MAX - 1]);
         split_block(t, i, last);
-        i += last || !is_before(lo, g, &t->blocks[i + 1].block->at[0]);
+        i += last || !is_before(lo, owner, &t->blocks[i + 1].block->at[0]);
     }
     struct kl_live__interval_block *head = &t->blocks[i];
     if (head->block->n == head->block->cap) {
         head->block = resize_block(head->block, KL_MIN(2 * head->block->cap, BLOCK_MAX));
     }
     struct block *b = head->block;
-    uint32_t at = find_place(b, lo, g);
+    uint32_t at = find_place(b, lo, owner);
     memmove(&b->at[at + 1], &b->at[at], (b->n - at) * sizeof(b->at[0]));
-    b->at[at] = (struct interval){lo, hi, g};
+    b->at[at] = (struct interval){lo, hi, owner};
     head->max = b->n++ > 0 ? KL_MAX(head->max, hi) : hi;
     head->lo = b->at[0].lo;
 }
 
-void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, struct kl_live__group *g) {
-    uint32_t i = find_block(t, lo, g);
+void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, void *owner) {
+    uint32_t i = find_block(t, lo, owner);
     struct block *b = t->blocks[i].block;
-    uint32_t at = find_place(b, lo, g);
-    KL_ASSERT(at < b->n && b->at[at].group == g);
+    uint32_t at = find_place(b, lo, owner);
+    KL_ASSERT(at < b->n && b->at[at].owner == owner);
     b->n--;
     memmove(&b->at[at], &b->at[at + 1], (b->n - at) * sizeof(b->at[0]));
     if (b->n > 0) {
@@ -139,53 +139,13 @@ void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, struct
 }
 
 void kl_live__intervals_find(
-    const struct kl_live__intervals *t, uint64_t at, void (*visit)(void *ctx, struct kl_live__group *g), void *ctx) {
+    const struct kl_live__intervals *t, uint64_t at, void (*visit)(void *ctx, void *owner), void *ctx) {
     for (uint32_t i = 0; i < t->n_blocks && t->blocks[i].lo <= at; i++) {
         const struct block *b = t->blocks[i].block;
         for (uint32_t k = 0; t->blocks[i].max >= at && k < b->n && b->at[k].lo <= at; k++) {
             if (b->at[k].hi >= at) {
-                visit(ctx, b->at[k].group);
+                visit(ctx, b->at[k].owner);
             }
         }
     }
-}
-
-/* ---- values as numbers ---- */
-
-static uint64_t order_of_double(double d) {
-    uint64_t bits;
-    d = d == 0 ? 0 : d; /* no negative zero */
-    memcpy(&bits, &d, sizeof(bits));
-    if (d != d) { /* above everything */
-        return UINT64_MAX;
-    }
-    return bits >> 63 ? ~bits : bits | 1ull << 63;
-}
-
-uint64_t kl_live__value_order(const struct kl_val *v) {
-    uint64_t order = 0;
-    switch (kl_type_repr(v->type)) {
-    case KL_REPR_BOOL:
-        return v->b;
-    case KL_REPR_INT16:
-    case KL_REPR_INT32:
-    case KL_REPR_INT64:
-        return (uint64_t)v->i ^ 1ull << 63;
-    case KL_REPR_FLOAT32:
-    case KL_REPR_FLOAT64:
-        return order_of_double(v->d);
-    case KL_REPR_DECIMAL:
-        return order_of_double(kl_dec_to_double(kl_val_dec(v), v->scale));
-    case KL_REPR_TEXT: /* the first eight bytes */
-    case KL_REPR_BYTES:
-    case KL_REPR_UUID:
-        for (uint32_t i = 0; i < 8; i++) {
-            order = order << 8 | (i < v->len ? (uint8_t)v->s[i] : 0);
-        }
-        return order;
-    case KL_REPR_FLOATS:
-    case KL_REPR_NONE:
-        break;
-    }
-    return 0; /* lies in no range */
 }

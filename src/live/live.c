@@ -84,6 +84,7 @@ void kl_live_free(struct kl_live *l) {
         free_hub(h);
     }
     for (unsigned i = 0; l->registries != NULL && i < l->n_registries; i++) {
+        kl_live__watches_deinit(&l->registries[i]);
         kl_live__registry_deinit(&l->registries[i]);
     }
     free(l->registries);

@@ -145,12 +145,12 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     }
     KL_ASSERT(c->seq > p->last_seq); /* cursors depend on it */
     p->last_seq = c->seq;
-    kl_live__batch_invalidate(r, p, c->seq);
+    kl_arena_reset(&r->arena);
+    kl_live__watches_match(r, p, &v);
     if (c->op == KL_CHANGE_MANY) {
         lose_groups(r, p, c->prev_seq);
         return;
     }
-    kl_arena_reset(&r->arena);
     kl_live__registry_find_versions(r, p, &v);
     for (size_t i = 0; i < r->n_matches; i++) { /* may end the last group of the partition, which frees p */
         match_group(r, &v, r->matches[i]);

@@ -228,8 +228,8 @@ void kl_live__query_range(const struct kl_live__query *q, const struct kl_subque
     ret->col = v.col;
     ret->n_in = v.n_in;
     ret->in = v.in;
-    ret->lo = v.lo.null ? 0 : kl_live__value_order(&v.lo);
-    ret->hi = v.hi.null ? UINT64_MAX : kl_live__value_order(&v.hi);
+    ret->lo = v.lo.null ? 0 : kl_value_order(&v.lo);
+    ret->hi = v.hi.null ? UINT64_MAX : kl_value_order(&v.hi);
 }
 
 /* A condition over these slots of the row. */

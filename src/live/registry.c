@@ -35,8 +35,9 @@ static void find_begin(struct kl_live__registry *r) {
     }
 }
 
-static void add_match(void *ctx, struct kl_live__group *g) {
+static void add_match(void *ctx, void *group) {
     struct kl_live__registry *r = ctx;
+    struct kl_live__group *g = group;
     if (g->link.tag != r->change_no) {
         g->link.tag = r->change_no;
         KL_GROW(r->matches, r->cap_matches, r->n_matches + 1);
@@ -349,7 +350,7 @@ static void find_values(struct kl_live__registry *r, struct kl_live__partition *
     }
     for (size_t i = 0; i < p->n_range; i++) {
         if (!vals[p->range[i].col].null) {
-            kl_live__intervals_find(&p->range[i].intervals, kl_live__value_order(&vals[p->range[i].col]), add_match, r);
+            kl_live__intervals_find(&p->range[i].intervals, kl_value_order(&vals[p->range[i].col]), add_match, r);
         }
     }
 }
@@ -400,9 +401,12 @@ void kl_live__registry_watch(struct kl_live__registry *r, struct kl_live__watch 
         w->next->link = &w->next;
     }
     p->watches = w;
+    p->n_watches++;
 }
 
 void kl_live__registry_unwatch(struct kl_live__registry *r, struct kl_live__watch *w) {
+    KL_ASSERT(w->reads.n == 0);
+    w->part->n_watches--;
     *w->link = w->next;
     if (w->next != NULL) {
         w->next->link = w->link;

@@ -1,9 +1,12 @@
 /* Re-run queries: those that cannot be maintained change by change, such as ORDER BY with LIMIT, aggregates, joins,
  * subqueries and views.
  *
- * The query runs again after a commit to a partition that it reads, at most every reevaluate_min_interval_ms, and its
+ * The query runs again after a commit to rows that it has read, at most every reevaluate_min_interval_ms, and its
  * subscribers get the differences to the last result. Equal queries of one loop share a group, a run and a result, also
  * those of different users if the result does not depend on who asks.
+ *
+ * Until the first run has ended, whole partitions are watched. After each run the writers get its reads, if they are
+ * others than before (rerun_watches.c), and the next run waits for their replies.
  *
  *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (too many run) --> RUNNING in the query pool
  *       ^                                                                       |
@@ -36,8 +39,7 @@ struct kl_live__rerun {
     };
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
-    struct kl_live__watch *watches; /* n_watches; constant once made */
-    uint32_t n_watches;
+    struct kl_live__watches watches;
     uint32_t n_asked;     /* watches whose writer has not replied */
     enum run_state state; /* move_run changes it */
     bool dirty;           /* something that it reads has changed since the last run began */
@@ -162,9 +164,9 @@ static void keep_change(void *ctx, struct kl_slice event) {
 
 static void run_back(struct kl_task *t);
 
-/* Charges the memory of the result to its payer. */
+/* Charges the memory of the result and its reads to its payer. */
 static enum kl_rc charge_result(struct kl_live__rerun *r) {
-    size_t bytes = kl_live__result_bytes(r->result);
+    size_t bytes = kl_live__result_bytes(r->result) + kl_live__watches_bytes(&r->watches);
     if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
         return kl_charge_error(&r->charge, &r->err);
     }
@@ -181,8 +183,12 @@ static void run_query(struct kl_task *t) {
     struct kl_engine *e = r->group->hub->live->engine;
     struct kl_session session = kl_live__query_session(q);
     struct kl_bound bound = {.plan = q->plan->query, .vals = q->vals, .n_vals = q->n_vals};
-    struct kl_query_run run = {
-        .session = &session, .bound = &bound, .sink = kl_live__result_sink(r->result), .turns_us = &r->turns_us};
+    struct kl_reads reads = {.clock_lets_in = q->plan->uses & KL_USES_CLOCK && !q->plan->is_window};
+    struct kl_query_run run = {.session = &session,
+        .bound = &bound,
+        .sink = kl_live__result_sink(r->result),
+        .turns_us = &r->turns_us,
+        .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
     int64_t began_ns = kl_clock_mono_ns();
     KL_ASSERT(seq >= r->seq); /* equal where another server writes, and has not */
@@ -197,8 +203,10 @@ static void run_query(struct kl_task *t) {
         } else if (kl_live__result_diff(r->result, keep_change, r, &r->err) != KL_OK) {
             r->renewed = true;
         }
+        kl_live__watches_want(&r->watches, &reads, began_ns);
         r->rc = charge_result(r);
     }
+    kl_reads_deinit(&reads);
     r->run_us = (kl_clock_mono_ns() - began_ns) / 1000;
     r->task.run = run_back;
     kl_loop_post(r->group->hub->loop, &r->task);
@@ -258,22 +266,6 @@ static void end_subscribers(struct kl_live__rerun *r, const char *code, const ch
     }
 }
 
-static bool reads_watched(const struct kl_live__rerun *r, const struct kl_live__query *q) {
-    struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
-    size_t n = kl_engine_query_reads(r->group->hub->live->engine, q->plan->query, kl_live__query_user(q), parts);
-    for (size_t i = 0; i < n; i++) {
-        size_t k = 0;
-        while (k < r->n_watches &&
-               (r->watches[k].table_id != parts[i].table->id || !kl_slice_eq(r->watches[k].user, parts[i].user))) {
-            k++;
-        }
-        if (k == r->n_watches) {
-            return false;
-        }
-    }
-    return n == r->n_watches;
-}
-
 /* The catalog has changed. Runs the same text bound to the new one; if that reads other partitions, its subscribers
  * join another group. */
 static void rebind_query(struct kl_live__rerun *r) {
@@ -294,7 +286,7 @@ static void rebind_query(struct kl_live__rerun *r) {
     }
     /* A group that did not read the session may have subscribers with different ones. */
     if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
-        !reads_watched(r, q)) {
+        !kl_live__watches_fit(&r->watches, g->hub->live, q)) {
         kl_live__query_free(q);
         r->over = true;
         while (g->n_subs > 0) {
@@ -356,6 +348,23 @@ static void set_clock(struct kl_live__rerun *r) {
         p->is_window ? KL_MIN(r->turns_us / 1000 + 1, (int64_t)CLOCK_MAX_MS) : CLOCK_MS);
 }
 
+static void run_watched(struct kl_task *t) {
+    struct kl_live__watch *w = KL_CONTAINER_OF(t, struct kl_live__watch, reply);
+    struct kl_live__group *g = w->group;
+    g->rerun->n_asked--;
+    g->rerun->dirty |= w->missed;
+    for (uint32_t i = 0; i < g->n_subs; i++) {
+        struct kl_live_client *c = kl_live__group_sub(g, i)->client;
+        if (c->syncs != NULL) {
+            kl_live__hub_wake(g->hub, c);
+        }
+    }
+    schedule_run(g->rerun);
+    kl_live__group_unhold(g);
+}
+
+static void ask_writers(struct kl_live__rerun *r) { r->n_asked += kl_live__watches_post(&r->watches, run_watched); }
+
 static void run_back(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
     struct kl_live__hub *h = r->group->hub;
@@ -364,6 +373,7 @@ static void run_back(struct kl_task *t) {
     kl_count(&h->runs, 1);
     move_run(r, IDLE);
     if (r->rc == KL_OK) {
+        ask_writers(r);
         tell_subscribers(r);
         set_clock(r);
     } else if (r->rc == KL_E_STALE_PLAN) {
@@ -417,51 +427,8 @@ void kl_live__rerun_invalidate(struct kl_live__group *g) {
     schedule_run(g->rerun);
 }
 
-bool kl_live__rerun_is_current(const struct kl_live__group *g) { return !g->rerun->dirty && g->rerun->state == IDLE; }
-
-/* ---- watching partitions ---- */
-
-static void run_watch(struct kl_shard_call *call) {
-    struct kl_live__watch *w = KL_CONTAINER_OF(call, struct kl_live__watch, call);
-    struct kl_live__registry *registry = kl_live__registry_of(w->group->hub->live, call->shard);
-    if (w->part == NULL) {
-        kl_live__registry_watch(registry, w);
-    } else {
-        kl_live__registry_unwatch(registry, w);
-    }
-    kl_loop_post(w->group->hub->loop, &w->reply);
-}
-
-static void run_watched(struct kl_task *t) {
-    struct kl_live__group *g = KL_CONTAINER_OF(t, struct kl_live__watch, reply)->group;
-    g->rerun->n_asked--;
-    schedule_run(g->rerun);
-    kl_live__group_unhold(g);
-}
-
-/* Begins to watch all partitions, or ends it. */
-static void ask_writers(struct kl_live__rerun *r) {
-    r->n_asked = r->n_watches;
-    for (uint32_t i = 0; i < r->n_watches; i++) {
-        r->group->holds++;
-        if (!kl_live__post(r->group->hub->live, &r->watches[i].call)) { /* the engine has stopped: see reruns_free */
-            r->group->holds--;
-        }
-    }
-}
-
-static void make_watches(struct kl_live__rerun *r) {
-    struct kl_live__group *g = r->group;
-    struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
-    size_t n = kl_engine_query_reads(g->hub->live->engine, g->query->plan->query, kl_live__query_user(g->query), parts);
-    r->watches = kl_xcalloc(n, sizeof(*r->watches));
-    r->n_watches = (uint32_t)n;
-    for (size_t i = 0; i < n; i++) {
-        r->watches[i] = (struct kl_live__watch){.group = g, .table_id = parts[i].table->id, .user = parts[i].user};
-        r->watches[i].call.shard = parts[i].shard;
-        r->watches[i].call.run = run_watch;
-        r->watches[i].reply.run = run_watched;
-    }
+bool kl_live__rerun_is_current(const struct kl_live__group *g) {
+    return !g->rerun->dirty && g->rerun->state == IDLE && g->rerun->n_asked == 0;
 }
 
 /* ---- life ---- */
@@ -474,7 +441,7 @@ static void free_rerun(struct kl_live__group *g) {
     kl_live__result_free(r->result);
     kl_charge_end(&r->charge);
     free(r->payer);
-    free(r->watches);
+    kl_live__watches_free(&r->watches);
     free(r);
     g->rerun = NULL;
     kl_live__group_free(g);
@@ -484,7 +451,8 @@ static void free_rerun(struct kl_live__group *g) {
 static void stop_watching(struct kl_live__group *g) {
     g->rerun->over = true;
     g->unused = free_rerun;
-    if (g->rerun->n_watches > 0) {
+    if (g->rerun->watches.n > 0) {
+        kl_live__watches_end(&g->rerun->watches);
         ask_writers(g->rerun);
     } else {
         free_rerun(g);
@@ -519,7 +487,7 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     g->unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);
     kl_live__map_add(&h->reruns, &g->link);
-    make_watches(r);
+    kl_live__watches_begin(&r->watches, g);
     ask_writers(r);
 }
 

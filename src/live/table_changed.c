@@ -13,7 +13,7 @@ static void invalidate_table(struct kl_live__registry *r, uint32_t table) {
          at = kl_live__map_next(&r->parts, at)) {
         struct kl_live__partition *p = KL_CONTAINER_OF(at, struct kl_live__partition, link);
         if (table == 0 || p->table_id == table) {
-            kl_live__batch_invalidate(r, p, 0);
+            kl_live__watches_tell_all(r, p);
         }
     }
 }

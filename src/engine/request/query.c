@@ -45,6 +45,7 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
         .e = e,
         .err = err,
         .turns_us = q->turns_us,
+        .reads = q->reads,
         .ctx = {.session = q->session,
             .now_us = kl_clock_wall_us(),
             .until = {.cancelled = q->cancelled,

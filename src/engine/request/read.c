@@ -8,6 +8,7 @@
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
+#include "sql/exec/reads.h"
 
 #include <stdio.h>
 
@@ -207,6 +208,17 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     return kl__plan_holds_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
 }
 
+/* For a live query. Noted here, whether or not the table is opened later, and however it is read. */
+static void note_reads(struct kl__run *r, const struct kl_bound *b, const struct kl_table *t,
+    const struct kl_access_path *path, int step, struct kl_arena *arena) {
+    struct kl_eval ev;
+    if (r->reads != NULL) {
+        kl__eval_init(r, b, arena, &ev);
+        ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
+        kl_reads_note(&ev, t, path, step);
+    }
+}
+
 static enum kl_rc run_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
@@ -223,6 +235,7 @@ static enum kl_rc run_select(
     if (p->table == NULL) {
         src = kl__scan_dual();
     } else {
+        note_reads(r, b, p->table, scan.tombstones ? NULL : &p->access, 0, scratch);
         enum kl_rc opened = open_table(r, b, p->table, &p->access, &scan, &src, err);
         if (opened != KL_OK) { /* searches read rows here already: newer ones than the plan knows look damaged */
             enum kl_rc holds = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
@@ -422,6 +435,9 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     struct kl__run *r = d->r;
     struct kl_duck *duck;
     KL_TRY(check_plan(r, d->b->plan));
+    for (size_t i = 0; i < p->n_scans; i++) {
+        note_reads(r, d->b, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
+    }
     KL_TRY(read_directly(d, w, err));
     bool direct = d->direct.sql.len > 0;
     struct kl_slice sql = direct ? d->direct.sql : p->sql;

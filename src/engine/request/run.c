@@ -168,6 +168,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .arena = arena,
         .steps = &r->ctx.steps,
         .turns_us = r->turns_us,
+        .reads = r->reads,
     };
     if (r->e->o.random_ways != 0) {
         r->dice = r->dice != 0 ? r->dice : (r->e->o.random_ways << 32) + r->e->statements;

@@ -1,6 +1,8 @@
 /* Opens the tables that subqueries of policies read. See guard.h. */
 #include "engine/scan/guard.h"
 
+#include "sql/exec/reads.h"
+
 #define ARENA_BYTES ((size_t)256 << 20)
 
 /* A lookup by primary key rests on that key alone, any other read on the whole table. */
@@ -23,6 +25,9 @@ static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquer
     scan.arena = ev->arena;
     if (g->writer != NULL && g->writer->kind == KL__PRIVATE) {
         KL_TRY(note_read(g, q->table, path, ev, err));
+    }
+    if (ev->reads != NULL) {
+        kl_reads_note(ev, q->table, path, KL_READ_NO_STEP);
     }
     return kl__open_path(g->engine, &scan, path, ev, NULL, ret, err);
 }

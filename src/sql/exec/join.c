@@ -9,6 +9,7 @@
  *
  * `on` is evaluated on whatever comes, so both may let in too much. */
 #include "sql/exec/join_internal.h"
+#include "sql/exec/reads.h"
 
 #define ROW_STEPS 100 /* struct kl_steps, so that long joins look at their deadline */
 #define KEEP_FROM 64  /* below this price a step is not worth a thought */
@@ -269,6 +270,9 @@ static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
 static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
+    if (l->ev->reads != NULL && l->step->table != NULL) {
+        kl_reads_note(l->ev, l->step->table, &l->step->paths[0], (int)l->step->number);
+    }
     if (!run->stats.is_kept && l->step->query != NULL) {
         KL_TRY(keep_query(l, err));
     } else if (!run->stats.is_kept && is_repeated && wants_keeping(l)) {

@@ -11,6 +11,7 @@
  * executor can then start over. A row is evaluated in ev->arena, which is rewound behind it.
  * Cancellation and the deadline are looked at every 256 rows. */
 #include "sql/exec/agg.h"
+#include "sql/exec/reads.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
 
@@ -29,6 +30,7 @@ struct run {
     struct kl_val *row, *keys, *out;
     uint64_t limit, offset; /* limit UINT64_MAX: none */
     uint64_t scanned, sent;
+    size_t first_read; /* of ev->reads: those from here on are of this run */
     struct kl_arena_mark mark;
     bool marked, staged;
 };
@@ -120,6 +122,15 @@ static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *
     return KL_OK;
 }
 
+/* LIMIT has been reached. keys: of the last row within it; NULL: rows come in order, and r->row is that one. */
+static void note_end(const struct run *r, const struct kl_val *keys) {
+    const struct kl_select *sel = r->sel;
+    if (r->ev->reads != NULL && sel->stages == NULL && sel->n_order_asked > 0 &&
+        sel->order[0].expr->kind == KL_EXPR_KIND_SLOT) {
+        kl_reads_end_at(r->ev->reads, r->first_read, sel, keys != NULL ? keys : &r->row[sel->order[0].expr->index]);
+    }
+}
+
 /* ---- the shapes ---- */
 
 static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
@@ -137,6 +148,9 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     }
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
+    }
+    if (r->sent > 0 && r->sent == r->limit) {
+        note_end(r, NULL);
     }
     r->sink->end(r->sink, r->sent);
     return KL_OK;
@@ -178,6 +192,9 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
 
 static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err *err) {
     kl_sorter__finish(s);
+    if (s->n > 0 && s->n == s->bound) {
+        note_end(r, s->n_keys > 0 ? s->rows[s->n - 1]->vals : NULL);
+    }
     KL_TRY(begin(r, err));
     for (uint64_t i = r->offset; i < s->n && r->sent < r->limit; i++) {
         if (r->sent % CHECK_EVERY == 0) {
@@ -293,6 +310,7 @@ enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct
     struct run r = {.sel = sel, .ev = ev, .src = src, .sink = sink, .limits = limits ? limits : &no_limits};
     struct kl_expr_set *sets = NULL, **outer = ev->sets;
     ev->sets = outer ? outer : &sets;
+    r.first_read = ev->reads != NULL ? ev->reads->n : 0;
     enum kl_rc rc = run_shape(&r, err);
     ev->row = NULL; /* both pointed into what ends here */
     ev->sets = outer;

@@ -6,6 +6,7 @@
  * Re-run (plan->query): any other SELECT runs again when something that it reads has changed; it is the plan that the
  * same SELECT has over HTTP. One that reads the clock also runs again as time passes. Refused is chance, which would
  * give another answer each time. */
+#include "sql/exec/reads.h"
 #include "sql/statement/write.h"
 
 /* ---- row by row; KL_E_UNSUPPORTED: it has to be run again ---- */
@@ -255,40 +256,32 @@ static enum kl_rc check_uses(const struct kl_plan *p, struct kl_err *err) {
     return KL_OK;
 }
 
-static bool reads_clock(const struct kl_expr *e) {
-    bool reads = e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_STABLE && !(e->func->flags & KL_FUNC_SESSION);
-    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
-        reads = reads_clock(e->args[i]);
-    }
-    return reads;
-}
-
 /* Whether the clock says no more than that a time of the row has to be later: at > NOW() - INTERVAL '1 hour'. */
 static bool is_window(const struct kl_expr *filter) {
     bool is = filter->kind == KL_EXPR_KIND_LOGIC && filter->op == KL_EXPR_AND;
     for (uint32_t i = 0; is && i < filter->n_args; i++) {
         is = is_window(filter->args[i]);
     }
-    if (is || !reads_clock(filter)) {
+    if (is || !kl_sql__reads_clock(filter)) {
         return true;
     }
     bool greater = filter->op == KL_OP_GT || filter->op == KL_OP_GE,
          less = filter->op == KL_OP_LT || filter->op == KL_OP_LE;
     return filter->kind == KL_EXPR_KIND_CMP && (greater || less) && kl_expr__knows_turn(filter) &&
-           reads_clock(filter->args[greater]) && !reads_clock(filter->args[!greater]);
+           kl_sql__reads_clock(filter->args[greater]) && !kl_sql__reads_clock(filter->args[!greater]);
 }
 
 static bool reads_window(const struct kl_select *s) {
     bool is = s->filter && is_window(s->filter) && s->stages == NULL;
     for (size_t i = 0; is && i < s->n_output; i++) {
-        is = !reads_clock(s->output[i]);
+        is = !kl_sql__reads_clock(s->output[i]);
     }
     for (size_t i = 0; is && i < s->n_aggs; i++) {
         const struct kl_agg *a = &s->aggs[i];
-        is = (!a->arg || !reads_clock(a->arg)) && !a->second && !a->filter && a->n_order == 0;
+        is = (!a->arg || !kl_sql__reads_clock(a->arg)) && !a->second && !a->filter && a->n_order == 0;
     }
     for (size_t i = 0; is && i < s->n_order; i++) {
-        is = !reads_clock(s->order[i].expr);
+        is = !kl_sql__reads_clock(s->order[i].expr);
     }
     return is;
 }

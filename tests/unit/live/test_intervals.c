@@ -24,7 +24,7 @@ struct interval {
 static struct interval intervals[N];
 static char groups[N]; /* only their addresses count */
 
-static void found(void *ctx, struct kl_live__group *f) {
+static void found(void *ctx, void *f) {
     (void)ctx;
     intervals[(char *)f - groups].found++;
 }
@@ -46,7 +46,7 @@ static void intervals_that_contain_a_point(void **state) {
     size_t n = 0;
     for (int step = 0; step < 40000; step++) {
         struct interval *x = &intervals[step < N / 2 ? (uint32_t)step : below(N)];
-        struct kl_live__group *f = (struct kl_live__group *)&groups[x - intervals];
+        void *f = &groups[x - intervals];
         if (x->in) {
             kl_live__intervals_remove(&t, x->lo, f);
             n--;
@@ -65,7 +65,7 @@ static void intervals_that_contain_a_point(void **state) {
     check_point(&t, UINT64_MAX);
     for (int i = 0; i < N; i++) {
         if (intervals[i].in) {
-            kl_live__intervals_remove(&t, intervals[i].lo, (struct kl_live__group *)&groups[i]);
+            kl_live__intervals_remove(&t, intervals[i].lo, &groups[i]);
             intervals[i].in = false;
             n--;
         }
@@ -126,34 +126,33 @@ static void order_follows_comparison(void **state) {
     for (size_t i = 1; i < KL_LEN(doubles); i++) {
         a = kl_val_double(doubles[i - 1]);
         b = kl_val_double(doubles[i]);
-        assert_true(kl_live__value_order(&a) <= kl_live__value_order(&b));
-        assert_true((kl_val_cmp(&a, &b) == 0) == (kl_live__value_order(&a) == kl_live__value_order(&b)));
+        assert_true(kl_value_order(&a) <= kl_value_order(&b));
+        assert_true((kl_val_cmp(&a, &b) == 0) == (kl_value_order(&a) == kl_value_order(&b)));
     }
     a = kl_val_double(NAN);
-    assert_true(kl_live__value_order(&a) > kl_live__value_order(&b));
+    assert_true(kl_value_order(&a) > kl_value_order(&b));
     for (size_t i = 1; i < KL_LEN(texts); i++) {
         for (size_t k = 0; k < KL_LEN(types); k++) {
             a = kl_val_str(types[k], kl_slice_str(texts[i - 1]));
             b = kl_val_str(types[k], kl_slice_str(texts[i]));
-            assert_true(kl_live__value_order(&a) <= kl_live__value_order(&b));
+            assert_true(kl_value_order(&a) <= kl_value_order(&b));
         }
     }
     /* not by where they lie in memory */
     static const char uuids[] = "\x02...............\x01...............";
     a = kl_val_str(KL_T_UUID, kl_slice(uuids + 16, 16));
     b = kl_val_str(KL_T_UUID, kl_slice(uuids, 16));
-    assert_true(kl_live__value_order(&a) < kl_live__value_order(&b));
+    assert_true(kl_value_order(&a) < kl_value_order(&b));
     for (int i = 0; i < 10000; i++) {
         a = kl_val_i64((int64_t)seeded_u64() >> below(60));
         b = kl_val_i64((int64_t)seeded_u64() >> below(60));
         int c = kl_val_cmp(&a, &b);
-        assert_true(c == 0 ? kl_live__value_order(&a) == kl_live__value_order(&b)
-                           : (c < 0) == (kl_live__value_order(&a) < kl_live__value_order(&b)));
+        assert_true(
+            c == 0 ? kl_value_order(&a) == kl_value_order(&b) : (c < 0) == (kl_value_order(&a) < kl_value_order(&b)));
         a = kl_val_decimal((int64_t)seeded_u64() >> below(60), 4);
         b = kl_val_decimal((int64_t)seeded_u64() >> below(60), 4);
         c = kl_val_cmp(&a, &b);
-        assert_true(c < 0 ? kl_live__value_order(&a) <= kl_live__value_order(&b)
-                          : kl_live__value_order(&a) >= kl_live__value_order(&b));
+        assert_true(c < 0 ? kl_value_order(&a) <= kl_value_order(&b) : kl_value_order(&a) >= kl_value_order(&b));
     }
 }
 

@@ -1,0 +1,122 @@
+/* The watches of one re-run query: what its writers are to watch, and the calls that tell them. watch.c is the
+ * writer's side. */
+#include "live/registry.h"
+
+#define READ_BYTES 256 /* with its bucket and its interval */
+
+static struct kl_live__reads copy_reads(const struct kl_read *reads, size_t n) {
+    return (struct kl_live__reads){n > 0 ? memcpy(kl_xmalloc(n * sizeof(*reads)), reads, n * sizeof(*reads)) : NULL, n};
+}
+
+static bool are_watched(const struct kl_live__watch *w, const struct kl_read *reads, size_t n) {
+    bool same = n == w->reads.n;
+    for (size_t i = 0; same && i < n; i++) {
+        same = kl_reads_cmp(&reads[i], &w->reads.at[i]) == 0;
+    }
+    return same;
+}
+
+static void give_task(struct kl_live__watch *w, enum kl_live__watch_task task, const struct kl_read *reads, size_t n) {
+    free(w->wanted.at); /* of a run that failed afterwards */
+    w->wanted = copy_reads(reads, n);
+    w->task = task;
+    w->unwatched_ns = 0;
+}
+
+void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g) {
+    struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
+    size_t n = kl_engine_query_reads(g->hub->live->engine, g->query->plan->query, kl_live__query_user(g->query), parts);
+    *x = (struct kl_live__watches){kl_xcalloc(n, sizeof(*x->at)), (uint32_t)n};
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_read whole = kl_reads_whole(parts[i].table->id);
+        x->at[i] = (struct kl_live__watch){
+            .call.shard = parts[i].shard, .group = g, .table_id = parts[i].table->id, .user = parts[i].user};
+        give_task(&x->at[i], KL_LIVE__BEGIN, &whole, 1);
+    }
+}
+
+void kl_live__watches_want(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns) {
+    kl_reads_finish(reads);
+    for (struct kl_live__watch *w = x->at; w < x->at + x->n; w++) {
+        size_t n;
+        const struct kl_read *read = kl_reads_of(reads, w->table_id, &n);
+        if (are_watched(w, read, n)) {
+            give_task(w, KL_LIVE__STAY, NULL, 0);
+        } else {
+            give_task(w, KL_LIVE__MOVE, read, n);
+            w->unwatched_ns = kl_reads_cover(w->reads.at, w->reads.n, read, n) ? 0 : began_ns;
+        }
+    }
+}
+
+void kl_live__watches_end(struct kl_live__watches *x) {
+    for (uint32_t i = 0; i < x->n; i++) {
+        give_task(&x->at[i], KL_LIVE__END, NULL, 0);
+    }
+}
+
+/* On the writer. */
+static void run_task(struct kl_shard_call *call) {
+    struct kl_live__watch *w = KL_CONTAINER_OF(call, struct kl_live__watch, call);
+    struct kl_live__registry *registry = kl_live__registry_of(w->group->hub->live, call->shard);
+    if (w->task == KL_LIVE__BEGIN) {
+        kl_live__registry_watch(registry, w);
+    }
+    kl_live__watch_move(registry, w);
+    if (w->task == KL_LIVE__END) {
+        kl_live__registry_unwatch(registry, w);
+    }
+    w->task = KL_LIVE__STAY;
+    kl_loop_post(w->group->hub->loop, &w->reply);
+}
+
+uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struct kl_task *reply)) {
+    uint32_t asked = 0;
+    for (struct kl_live__watch *w = x->at; w < x->at + x->n; w++) {
+        struct kl_live__group *g = w->group;
+        if (w->task == KL_LIVE__STAY) {
+            continue;
+        }
+        asked++;
+        g->holds++;
+        w->call.run = run_task;
+        w->reply.run = replied;
+        if (w->task == KL_LIVE__MOVE) {
+            kl_engine_call_in_batch(g->hub->live->engine, &w->call);
+        } else if (!kl_live__post(g->hub->live, &w->call)) { /* the engine has stopped: see kl_live__reruns_free */
+            g->holds--;
+        }
+    }
+    return asked;
+}
+
+bool kl_live__watches_fit(const struct kl_live__watches *x, struct kl_live *l, const struct kl_live__query *q) {
+    struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
+    size_t n = kl_engine_query_reads(l->engine, q->plan->query, kl_live__query_user(q), parts);
+    for (size_t i = 0; i < n; i++) {
+        size_t k = 0;
+        while (k < x->n && (x->at[k].table_id != parts[i].table->id || !kl_slice_eq(x->at[k].user, parts[i].user))) {
+            k++;
+        }
+        if (k == x->n) {
+            return false;
+        }
+    }
+    return n == x->n;
+}
+
+size_t kl_live__watches_bytes(const struct kl_live__watches *x) {
+    size_t n = 0;
+    for (uint32_t i = 0; i < x->n; i++) {
+        n += x->at[i].task == KL_LIVE__MOVE ? x->at[i].wanted.n : x->at[i].reads.n;
+    }
+    return n * READ_BYTES;
+}
+
+void kl_live__watches_free(struct kl_live__watches *x) {
+    for (uint32_t i = 0; i < x->n; i++) {
+        free(x->at[i].reads.at);
+        free(x->at[i].wanted.at);
+    }
+    free(x->at);
+}

@@ -1,0 +1,185 @@
+/* Finds the re-run queries that a change concerns. On the writer.
+ *
+ * A watch stands here with the reads of its query's last run (sql/exec/reads.h):
+ *
+ *     partition --> shapes       the columns that reads look at: few, since queries differ mostly in their values
+ *     (shape, key) --> bucket    in one hash map for all partitions
+ *     bucket --> intervals       over the range column, each of a watch
+ *
+ * So each version of a changed row costs one lookup a shape, however many queries wait for other rows.
+ *
+ * A run may read what the one before did not, and the writer learns of that only afterwards. A commit in between would
+ * be missed. So if the partition has had any since the run began, the query runs once more; that run mostly reads the
+ * same rows, which are watched by then. */
+#include "live/registry.h"
+
+struct kl_live__shape {
+    struct kl_read_shape shape;
+    size_t n_buckets;
+    struct kl_live__shape *next; /* of the partition */
+};
+struct bucket {
+    struct kl_live__map_link link; /* in registry->buckets */
+    struct kl_live__shape *shape;
+    uint64_t key;
+    struct kl_live__intervals watches;
+};
+
+static struct bucket *bucket_of(struct kl_live__map_link *at) { return KL_CONTAINER_OF(at, struct bucket, link); }
+
+static uint32_t bucket_hash(const struct kl_live__shape *s, uint64_t key) {
+    return (uint32_t)((key ^ (uintptr_t)s >> 4) * 0xD6E8FEB86659FD93u >> 32);
+}
+
+static struct bucket *find_bucket(const struct kl_live__registry *r, const struct kl_live__shape *s, uint64_t key) {
+    for (struct kl_live__map_link *at = kl_live__map_first(&r->buckets, bucket_hash(s, key)); at != NULL;
+         at = at->next) {
+        if (bucket_of(at)->shape == s && bucket_of(at)->key == key) {
+            return bucket_of(at);
+        }
+    }
+    return NULL;
+}
+
+/* Where the shape stands in the partition's list; at its end if it is not there. */
+static struct kl_live__shape **find_shape(struct kl_live__partition *p, const struct kl_read_shape *shape) {
+    struct kl_live__shape **at = &p->shapes;
+    while (*at != NULL && memcmp(&(*at)->shape, shape, sizeof(*shape)) != 0) {
+        at = &(*at)->next;
+    }
+    return at;
+}
+
+/* ---- placing reads ---- */
+
+static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
+    struct kl_live__shape **s = find_shape(w->part, &x->shape);
+    if (*s == NULL) {
+        *s = kl_xcalloc(1, sizeof(**s));
+        (*s)->shape = x->shape;
+    }
+    struct bucket *b = find_bucket(r, *s, x->key);
+    if (b == NULL) {
+        b = kl_xcalloc(1, sizeof(*b));
+        *b = (struct bucket){.link.hash = bucket_hash(*s, x->key), .shape = *s, .key = x->key};
+        kl_live__map_add(&r->buckets, &b->link);
+        (*s)->n_buckets++;
+    }
+    kl_live__intervals_add(&b->watches, x->lo, x->hi, w);
+}
+
+static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
+    struct kl_live__shape **at = find_shape(w->part, &x->shape), *s = *at;
+    struct bucket *b = find_bucket(r, s, x->key);
+    KL_ASSERT(b != NULL);
+    kl_live__intervals_remove(&b->watches, x->lo, w);
+    if (b->watches.n_blocks > 0) {
+        return;
+    }
+    kl_live__map_remove(&r->buckets, &b->link);
+    free(b);
+    if (--s->n_buckets == 0) {
+        *at = s->next;
+        free(s);
+    }
+}
+
+/* Calls `change` for the reads of a that b does not have. */
+static void for_others(struct kl_live__registry *r, struct kl_live__watch *w, struct kl_live__reads a,
+    struct kl_live__reads b,
+    void (*change)(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x)) {
+    for (size_t i = 0, k = 0; i < a.n; i++) {
+        while (k < b.n && kl_reads_cmp(&b.at[k], &a.at[i]) < 0) {
+            k++;
+        }
+        if (k == b.n || kl_reads_cmp(&b.at[k], &a.at[i]) != 0) {
+            change(r, w, &a.at[i]);
+        }
+    }
+}
+
+void kl_live__watch_move(struct kl_live__registry *r, struct kl_live__watch *w) {
+    for_others(r, w, w->reads, w->wanted, remove_read);
+    for_others(r, w, w->wanted, w->reads, add_read);
+    free(w->reads.at);
+    w->reads = w->wanted;
+    w->wanted = (struct kl_live__reads){0};
+    w->missed = w->unwatched_ns > 0 && w->part->changed_ns >= w->unwatched_ns;
+}
+
+void kl_live__watches_deinit(struct kl_live__registry *r) {
+    for (struct kl_live__map_link *at = kl_live__map_next(&r->buckets, NULL), *next; at != NULL; at = next) {
+        struct bucket *b = bucket_of(at);
+        next = kl_live__map_next(&r->buckets, at);
+        if (--b->shape->n_buckets == 0) {
+            free(b->shape);
+        }
+        kl_live__intervals_deinit(&b->watches);
+        free(b);
+    }
+    kl_live__map_deinit(&r->buckets);
+}
+
+/* ---- after a commit ---- */
+
+static void tell_watch(void *ctx, void *watch) {
+    struct kl_live__registry *r = ctx;
+    struct kl_live__watch *w = watch;
+    if (w->commit_no != r->commit_no) {
+        w->commit_no = r->commit_no;
+        w->part->n_told++;
+        kl_live__batch_invalidate(r, w->group);
+    }
+}
+
+void kl_live__watches_tell_all(struct kl_live__registry *r, struct kl_live__partition *p) {
+    for (struct kl_live__watch *w = p->watches; w != NULL; w = w->next) {
+        tell_watch(r, w);
+    }
+}
+
+static void tell_bucket(struct kl_live__registry *r, const struct kl_live__shape *s, const struct kl_live__row *row) {
+    uint64_t key, at;
+    kl_reads_locate(&s->shape, row->vals, row->seq, &key, &at);
+    const struct bucket *b = find_bucket(r, s, key);
+    if (b != NULL) {
+        kl_live__intervals_find(&b->watches, at, tell_watch, r);
+    }
+}
+
+/* False: the change cannot be compared with this shape. */
+static bool match_shape(struct kl_live__registry *r, const struct kl_live__shape *s, struct kl_live__versions *v) {
+    if (s->shape.n_cols == 0 && s->shape.range_col == KL_READ_NO_RANGE) {
+        tell_bucket(r, s, &(struct kl_live__row){0});
+        return true;
+    }
+    if (s->shape.version != v->change->table->version) { /* until its queries are bound again */
+        return false;
+    }
+    kl_live__decode_versions(&r->arena, v, v->change->table);
+    if (!v->broken && v->new_row.vals != NULL) {
+        tell_bucket(r, s, &v->new_row);
+    }
+    if (!v->broken && v->old.vals != NULL) {
+        tell_bucket(r, s, &v->old);
+    }
+    return !v->broken;
+}
+
+void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v) {
+    if (p->commit_no != r->commit_no) {
+        p->commit_no = r->commit_no;
+        p->changed_ns = r->committed_ns;
+        p->n_told = 0;
+    }
+    if (p->n_told == p->n_watches) { /* the further rows of a large commit */
+        return;
+    }
+    bool compared = v->change->op != KL_CHANGE_MANY;
+    for (const struct kl_live__shape *s = p->shapes; compared && s != NULL; s = s->next) {
+        compared = match_shape(r, s, v);
+    }
+    if (!compared) {
+        kl_live__watches_tell_all(r, p);
+    }
+}
