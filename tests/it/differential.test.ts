@@ -1,9 +1,10 @@
-// Two executors, one meaning: the same random single-table statements on a server that runs everything natively and on
+// Two executors, one meaning: the same random statements on a server that runs everything natively and on
 // one that runs everything in DuckDB. Results, types and error-or-not have to agree. What the native executor does not
 // take is counted; it must stay the exception. KL_IT_SEED repeats a run.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, ranInto, type Client, type Reply } from './lib/http.js';
+import { JoinGenerator, joinTables } from './lib/random-joins.js';
 import { scaled, seeded, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
 
@@ -22,8 +23,11 @@ const columns: Record<string, string[]> = {
   ts: ['ts'],
 };
 before(async () => {
-  [nativeServer, duckServer] =
-    await Promise.all(['native', 'duckdb'].map((e) => Server.start({ config: { 'execution.executor': e } })));
+  const ways = 1 + seeded('differential ways').int(1_000_000);
+  [nativeServer, duckServer] = await Promise.all([
+    Server.start({ config: { 'execution.executor': 'native', 'execution.random_ways': ways } }),
+    Server.start({ config: { 'execution.executor': 'duckdb' } }),
+  ]);
   [native, duck] = [asSecond(nativeServer.root()), asSecond(duckServer.root())];
   const random = seeded('differential data');
   const texts = [
@@ -365,4 +369,28 @@ test('native and DuckDB agree', { timeout: 300_000 }, async () => {
   assert.equal(differences.length, 0,
     `${differences.length} statements differ, among them:\n` +
       differences.sort((a, b) => a.length - b.length).slice(0, 25).join('\n'));
+});
+
+test('they agree on joins and subqueries', { timeout: 300_000 }, async () => {
+  const random = seeded('differential joins');
+  for (const sql of joinTables(random)) {
+    await Promise.all([native.message(sql), duck.message(sql)]);
+  }
+  const generator = new JoinGenerator(random);
+  const total = scaled(250);
+  const differences: string[] = [];
+  let refused = 0;
+  for (let i = 0; i < total; i++) {
+    const sql = generator.statement();
+    const [a, b] = await Promise.all([native.sql(sql), duck.sql(sql)]);
+    const what = a.status === 'error' ? a.error!.message : b.status === 'error' ? undefined : difference(sql, a, b);
+    refused += b.status === 'error' ? 1 : 0;
+    if (what !== undefined) {
+      differences.push(`${sql}\n    ${what}`);
+    }
+  }
+  assert.ok(refused < total * 0.1, `DuckDB refuses ${refused} of ${total} statements`);
+  assert.equal(differences.length, 0,
+    `${differences.length} statements differ, among them:\n` +
+      differences.sort((a, b) => a.length - b.length).slice(0, 10).join('\n'));
 });

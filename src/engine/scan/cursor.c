@@ -21,7 +21,7 @@ struct kl__entries {
     struct kl__partition partition;
     uint32_t index;
     uint64_t max_deleted;
-    struct kl_iter *it;                /* NULL: not needed so far */
+    struct kl_iter *it;                  /* NULL: not needed so far */
     const struct kl__cursor *positioned; /* the iterator is on the last entry that this one has read; or NULL */
     size_t prefix_len;
     struct kl_key from, to; /* whole keys: the iterator's bounds */

@@ -131,7 +131,9 @@ static enum kl_rc bind_arguments(
                 "aggregate function calls cannot be nested");
         }
         bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
-        KL_TRY((as_json ? kl_sql__bind_as_json : kl_sql__bind_expr)(b, f->args[i], &args[i], err));
+        KL_TRY(!as_json                    ? kl_sql__bind_expr(b, f->args[i], &args[i], err)
+               : agg->kind == KL_AGG_COUNT ? kl_sql__bind_counted(b, f->args[i], &args[i], err)
+                                           : kl_sql__bind_as_json(b, f->args[i], &args[i], err));
         bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG) || kl_expr__is_array(args[i]);
         KL_TRY(needs_order && !is_comparable(args[i]) ? other_form(b, f, err) : KL_OK);
         if (agg->kind >= KL_AGG_STRING && kl_expr__is_unknown(args[i])) {

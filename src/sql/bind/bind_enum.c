@@ -7,6 +7,7 @@
  * T is the type as a constant (func/func_enum.c). What has been rewritten is no enum any more, so a second pass leaves
  * it alone. New nodes are in the arena, and share the old ones. */
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/scope.h"
 #include "sql/bind/search_path.h"
 
 #define DEPTH_MAX 16 /* of COALESCE and the like around an enum */
@@ -288,6 +289,10 @@ enum kl_rc kl_sql__enum_sort_key(
 
 static const struct kl_enum *native_column(const void *ctx, const PgQuery__ColumnRef *ref) {
     const struct kl_binder *b = ctx;
+    if (b->scope) {
+        const struct kl_scope_column *c = kl_scope__column(b->scope, ref);
+        return c ? c->enum_type : NULL;
+    }
     const char *name = ref->n_fields > 0 ? kl_pg__string(ref->fields[ref->n_fields - 1]) : NULL;
     const char *rel = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
     int col = name && b->table && !b->column_type ? kl_table_col(b->table, kl_slice_str(name)) : -1;

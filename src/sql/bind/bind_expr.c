@@ -2,6 +2,7 @@
  * KL_E_UNSUPPORTED; the caller then turns to DuckDB or refuses. Recursion is bounded by the guard
  * in front of the parser (scan_guard.c). */
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/scope.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -236,8 +237,9 @@ static enum kl_rc bind_keys(
 enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
     int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[3] = {text, query};
-    bool column = text->kind == KL_EXPR_KIND_SLOT && b->table && text->index < b->n_slots;
-    const char *language = column ? kl_sql__search_language(b->table, b->slots[text->index]) : NULL;
+    int col;
+    const struct kl_table *t = text->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, text->index, &col) : NULL;
+    const char *language = t ? kl_sql__search_language(t, col) : NULL;
     KL_TRY(language ? kl_expr_const(&b->eb, kl_val_text(kl_slice_str(language)), &args[2], err) : KL_OK);
     return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
 }
@@ -248,6 +250,15 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     bool compares = op >= KL_OP_EQ && op <= KL_OP_GE;
     if (compares && kl_sql__is_row(e->lexpr) && kl_sql__is_row(e->rexpr)) {
         return kl_sql__bind_rows(b, e->lexpr->row_expr, op_name(e), e->rexpr->row_expr, e->location, ret, err);
+    }
+    if (compares && b->scope && kl_sql__is_row(e->lexpr) && e->rexpr->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
+        e->rexpr->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK) {
+        PgQuery__SubLink link = *e->rexpr->sub_link;
+        link.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ROWCOMPARE_SUBLINK;
+        link.testexpr = e->lexpr;
+        link.oper_name = e->name;
+        link.n_oper_name = e->n_name;
+        return b->bind_link(b, &link, ret, err);
     }
     if (e->lexpr) {
         KL_TRY(kl_sql__bind_expr(b, e->lexpr, &l, err));

@@ -4,6 +4,7 @@
  * follows GROUP BY is checked afterwards: it has to be the same for all rows of a group. A query that fails this check
  * is KL_E_UNSUPPORTED, and DuckDB says which column is wrong. */
 #include "sql/bind/bind_group.h"
+#include "sql/bind/scope.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
@@ -11,23 +12,27 @@ static enum kl_rc not_native(struct kl_err *err, const char *what) {
 
 /* ---- what is the same within a group ---- */
 
-static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping *g, int col) {
+static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping *g, unsigned relation, int col) {
     for (size_t i = 0; i < g->n_keys; i++) {
-        if (g->keys[i]->kind == KL_EXPR_KIND_SLOT && b->slots[g->keys[i]->index] == col) {
+        const struct kl_expr *key = g->keys[i];
+        int its;
+        if (key->kind == KL_EXPR_KIND_SLOT && kl_variable_relation(key->index) == relation &&
+            kl_sql__slot_column(b, key->index, &its) != NULL && its == col) {
             return true;
         }
     }
     return false;
 }
 
-/* A primary key determines the other columns of its table. */
+/* A primary key determines the other columns of its table. Those of outer queries are the same in all rows. */
 static bool is_determined(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *slot) {
-    const struct kl_table *t = b->table;
+    int col;
+    const struct kl_table *t = kl_sql__slot_column(b, slot->index, &col);
     bool is = t != NULL && kl_table_is_stored(t) && t->n_pk > 0;
     for (size_t i = 0; is && i < t->n_pk; i++) {
-        is = groups_by_column(b, g, t->pk[i]);
+        is = groups_by_column(b, g, kl_variable_relation(slot->index), t->pk[i]);
     }
-    return is;
+    return is || (b->scope != NULL && !kl_variable_is_of(slot->index, b->scope->own));
 }
 
 /* Whether e has one value for a group. after: its results count, and what is volatile is evaluated once a group. */
@@ -65,13 +70,6 @@ static bool is_grouped_window(const struct kl_binder *b, const struct kl_groupin
     return is;
 }
 
-/* An aggregate of nothing but columns of outer queries belongs to one of those. */
-static bool is_outer_aggregate(const struct kl_agg *a) {
-    uint8_t flags =
-        (a->arg ? a->arg->flags : 0) | (a->second ? a->second->flags : 0) | (a->filter ? a->filter->flags : 0);
-    return flags & KL_EXPR_GIVEN && !(flags & KL_EXPR_ROW);
-}
-
 static enum kl_rc check_groups(
     const struct kl_binder *b, const struct kl_select *sel, const struct kl_stages *s, struct kl_err *err) {
     bool ok = is_grouped(b, &s->groups, s->having, true);
@@ -86,9 +84,6 @@ static enum kl_rc check_groups(
     }
     for (size_t i = 0; ok && i < s->n_windows; i++) {
         ok = is_grouped_window(b, &s->groups, &s->windows[i]);
-    }
-    for (size_t i = 0; ok && i < sel->n_aggs; i++) {
-        ok = !is_outer_aggregate(&sel->aggs[i]);
     }
     return ok ? KL_OK : not_native(err, "a column outside GROUP BY");
 }

@@ -1,40 +1,40 @@
-/* SELECT for the native executor: one relation or none, no joins, groups, windows, subqueries.
- * Anything else is KL_E_UNSUPPORTED here and goes to DuckDB.
+/* SELECT of one table or none for the native executor, and the clauses behind WHERE for those with joins or subqueries
+ * too (query.h). What has no native form is KL_E_UNSUPPORTED and goes to DuckDB.
  *
  * Without ORDER BY rows come in primary key order where the table has one: clients page through
  * tables without asking for an order, and get the same answer whatever executor runs it. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
+#include "sql/bind/scope.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
 }
 
-static enum kl_rc check_form(const PgQuery__SelectStmt *s, struct kl_err *err) {
+enum kl_rc kl_sql__check_select(const PgQuery__SelectStmt *s, struct kl_err *err) {
     if (s->op != PG_QUERY__SET_OPERATION__SETOP_NONE) {
         return not_native(err, "a set operation");
     }
-    if (s->with_clause || s->n_values_lists > 0) {
-        return not_native(err, "WITH or VALUES");
+    if (s->n_values_lists > 0 || s->into_clause) {
+        return not_native(err, "VALUES or INTO");
     }
-    if (s->n_from_clause > 1 ||
+    return s->limit_option == PG_QUERY__LIMIT_OPTION__LIMIT_OPTION_WITH_TIES ? not_native(err, "this SELECT") : KL_OK;
+}
+
+static enum kl_rc check_form(const PgQuery__SelectStmt *s, struct kl_err *err) {
+    KL_TRY(kl_sql__check_select(s, err));
+    if (s->with_clause || s->n_from_clause > 1 ||
         (s->n_from_clause == 1 && s->from_clause[0]->node_case != PG_QUERY__NODE__NODE_RANGE_VAR)) {
-        return not_native(err, "a join or a subquery");
+        return not_native(err, "a join, a subquery or WITH");
     }
-    if (s->limit_option == PG_QUERY__LIMIT_OPTION__LIMIT_OPTION_WITH_TIES || s->n_target_list == 0) {
-        return not_native(err, "this SELECT");
-    }
-    return KL_OK;
+    return s->n_target_list == 0 ? not_native(err, "this SELECT") : KL_OK;
 }
 
 /* ---- the select list ---- */
 static size_t star_width(const struct kl_binder *b) {
     bool declared = b->table->type == KL_TABLE_SYSTEM || b->in->declared;
     return b->table->n_cols + (declared ? 0 : 2);
-}
-static int star_col(const struct kl_table *t, size_t i) {
-    return i < t->n_cols ? (int)i : i == t->n_cols ? KL_COL_SEQ : KL_COL_DELETED;
 }
 
 static enum kl_rc count_outputs(
@@ -44,6 +44,13 @@ static enum kl_rc count_outputs(
         const PgQuery__ColumnRef *ref;
         if (!kl_pg__is_star(targets[i]->res_target->val, &ref)) {
             n++;
+            continue;
+        }
+        if (b->scope) {
+            const struct kl_scope_column **columns;
+            size_t width;
+            KL_TRY(kl_scope__star(b->scope, ref, &columns, &width));
+            n += width;
             continue;
         }
         if (!b->table) {
@@ -69,6 +76,28 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
     o->exprs[o->n] = e;
     o->from[o->n] = (int16_t)from;
     o->cols[o->n++] = col;
+    return KL_OK;
+}
+
+/* name: empty for its own. After an outer join nothing is promised of NULLs or keys. */
+static enum kl_rc add_scope_column(
+    struct kl_binder *b, struct kl_outputs *o, const struct kl_scope_column *c, const char *name, struct kl_err *err) {
+    struct kl_sink_col col = c->shown;
+    col.name = name && name[0] ? kl_slice_str(name) : col.name;
+    col.flags = b->scope->has_outer_join ? 0 : col.flags;
+    KL_TRY(add_output(b, o, col, KL_COL_NONE, c->expr, err));
+    o->cols[o->n - 1].type = c->shown.type;
+    return KL_OK;
+}
+
+static enum kl_rc add_scope_star(
+    struct kl_binder *b, struct kl_outputs *o, const PgQuery__ColumnRef *ref, struct kl_err *err) {
+    const struct kl_scope_column **columns;
+    size_t n;
+    KL_TRY(kl_scope__star(b->scope, ref, &columns, &n));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(add_scope_column(b, o, columns[i], NULL, err));
+    }
     return KL_OK;
 }
 
@@ -98,7 +127,7 @@ static enum kl_rc add_star(
     }
     for (size_t i = 0; i < star_width(b); i++) {
         struct kl_expr *e;
-        int col = star_col(b->table, i);
+        int col = kl_sql__nth_column(b->table, i);
         KL_TRY(kl_sql__bind_slot(b, col, &e, err));
         KL_TRY(add_output(b, o, kl_sql__sink_col(b->table, col), col, e, err));
     }
@@ -122,10 +151,14 @@ enum kl_rc kl_sql__bind_outputs(
         struct kl_expr *e;
         int index = KL_COL_NONE;
         if (kl_pg__is_star(target->val, &ref)) {
-            KL_TRY(add_star(b, o, ref, err));
+            KL_TRY((b->scope ? add_scope_star : add_star)(b, o, ref, err));
             continue;
         }
         KL_TRY(kl_sql__bind_expr(b, target->val, &e, err));
+        if (ref && b->scope) {
+            KL_TRY(add_scope_column(b, o, kl_scope__column(b->scope, ref), target->name, err));
+            continue;
+        }
         if (ref) {
             KL_TRY(kl_sql__bind_column(b, ref, &index, err));
             col = kl_sql__sink_col(b->table, index);
@@ -168,7 +201,8 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
         if (!kl_slice_eq(o->cols[i].name, name)) {
             continue;
         }
-        if (*ret && (o->from[i] == KL_COL_NONE || o->from[i] != first)) { /* the same plain column twice is one thing */
+        bool is_same = *ret == o->exprs[i] || (first != KL_COL_NONE && o->from[i] == first); /* one column twice */
+        if (*ret && !is_same) {
             return kl_fail_at(
                 err, KL_E_EXEC, kl_sql__at(b, ref->location), "ORDER BY \"%.*s\" is ambiguous", KL_FMT(name));
         }
@@ -306,7 +340,7 @@ static size_t slots_of(const struct kl_expr *e) {
     return n;
 }
 
-static enum kl_rc choose_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
+enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
     if (!b->table) {
         return KL_OK;
     }
@@ -341,17 +375,9 @@ static enum kl_rc choose_access(struct kl_binder *b, struct kl_select *sel, stru
     return KL_OK;
 }
 
-static enum kl_rc bind_body(
+enum kl_rc kl_sql__bind_results(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err) {
     struct kl_outputs o = {0};
-    b->where = s->where_clause;
-    if (s->where_clause) {
-        struct kl_expr *filter;
-        KL_TRY(kl_sql__bind_condition(b, s->where_clause, "WHERE", &filter, err));
-        sel->filter = filter;
-    }
-    sel->n_filter_slots = b->n_slots;
-    meet_order(b, s);
     KL_TRY(kl_sql__begin_stages(b, s, err));
     KL_TRY(kl_sql__bind_outputs(b, s->target_list, s->n_target_list, &o, err));
     sel->output = o.exprs;
@@ -363,9 +389,22 @@ static enum kl_rc bind_body(
         KL_TRY(key_order(b, sel, err));
     }
     KL_TRY(bind_count(b, s->limit_count, "LIMIT", &sel->limit, err));
-    KL_TRY(bind_count(b, s->limit_offset, "OFFSET", &sel->offset, err));
+    return bind_count(b, s->limit_offset, "OFFSET", &sel->offset, err);
+}
+
+static enum kl_rc bind_body(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err) {
+    b->where = s->where_clause;
+    if (s->where_clause) {
+        struct kl_expr *filter;
+        KL_TRY(kl_sql__bind_condition(b, s->where_clause, "WHERE", &filter, err));
+        sel->filter = filter;
+    }
+    sel->n_filter_slots = b->n_slots;
+    meet_order(b, s);
+    KL_TRY(kl_sql__bind_results(b, s, sel, err));
     KL_TRY(b->table ? kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, &b->plan->guard, err) : KL_OK);
-    return choose_access(b, sel, err);
+    return kl_sql__choose_select_access(b, sel, err);
 }
 
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err) {

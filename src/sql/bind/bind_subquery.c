@@ -13,6 +13,7 @@
  * Of joined tables the one that is compared with the outer row comes first. The caller's memberships then lie
  * innermost, and each set narrows the one around it. */
 #include "sql/bind/policy.h"
+#include "sql/bind/query.h"
 #include "sql/exec/subquery.h"
 
 #define TABLES_MAX 4
@@ -49,12 +50,6 @@ static enum kl_rc refuse(struct kl_err *err, const char *what) {
 }
 
 static struct kl_policy_scope *scope_of(struct kl_binder *b) { return KL_CONTAINER_OF(b, struct kl_policy_scope, b); }
-
-enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
-    struct kl_expr **ret, struct kl_err *err) {
-    *ret = n > 0 ? list[0] : NULL;
-    return n > 1 ? kl_expr_logic(eb, op, list, n, 0, ret, err) : KL_OK;
-}
 
 /* ---- names ---- */
 
@@ -210,17 +205,11 @@ static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, stru
 
 /* ---- what a plan has of a subquery ---- */
 
-/* Values of the two types are equal when, and only when, one cast to the other's type is. */
-static bool is_same_order(struct kl_type a, struct kl_type b) {
-    bool exact = kl_type_ops(a.id)->is_key && !kl_type_is_float(a.id) && a.id != KL_T_DECIMAL;
-    return (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) || (exact && a.id == b.id);
-}
-
 /* Of `slot = value`, where the value needs no row of this table: the side that the slot is on; else -1. */
 static int slot_side(const struct kl_expr *e) {
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         if (e->args[i]->kind == KL_EXPR_KIND_SLOT && !(e->args[!i]->flags & KL_EXPR_ROW) &&
-            is_same_order(e->args[i]->type, e->args[!i]->type)) {
+            kl_sql__is_same_order(e->args[i]->type, e->args[!i]->type)) {
             return i;
         }
     }
@@ -456,7 +445,7 @@ static enum kl_rc bind_in_elements(
     if (!kl_slice_eq_str(c->op, "=") || c->test == KL_EXPR_IS_FALSE) {
         return refuse(err, "anything but IN over the elements of a JSON array");
     }
-    if (!is_same_order(left, type)) {
+    if (!kl_sql__is_same_order(left, type)) {
         return kl_fail(
             err, KL_E_TYPE, "operator does not exist: %s = %s", kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
     }

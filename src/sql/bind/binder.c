@@ -75,3 +75,9 @@ struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__Ra
     return (struct kl_rel_name){
         .ns = kl_pg__slice(v->schemaname), .name = kl_pg__slice(v->relname), .position = kl_sql__at(b, v->location)};
 }
+
+enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
+    struct kl_expr **ret, struct kl_err *err) {
+    *ret = n > 0 ? list[0] : NULL;
+    return n > 1 ? kl_expr_logic(eb, op, list, n, 0, ret, err) : KL_OK;
+}

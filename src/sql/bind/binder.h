@@ -46,7 +46,8 @@ struct kl_binder {
     const void *column_ctx;
     const PgQuery__Node *examined; /* a condition whose operands are bound all the same; or NULL */
     bool reads_columns;            /* a column of the relation was named */
-    /* Set inside a policy, which has subqueries and names columns of outer tables (bind_subquery.c). */
+    struct kl_select_scope *scope; /* instead of `table`, in a statement with joins or subqueries: scope.h */
+    /* Set there, and inside a policy, which has subqueries and names columns of outer tables (bind_subquery.c). */
     enum kl_rc (*bind_column)(
         struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
     enum kl_rc (*bind_link)(
@@ -85,6 +86,9 @@ enum kl_rc kl_sql__binder_scope(
 /* The part of it that needs no plan: b->table's slots. */
 enum kl_rc kl_sql__scope_slots(struct kl_binder *b, bool all_columns, struct kl_err *err);
 struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__RangeVar *v);
+/* All of them by AND or OR; *ret NULL when there is none. */
+enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
+    struct kl_expr **ret, struct kl_err *err);
 /* ---- pg_parse.c ---- */
 /* PostgreSQL's parser; the tree is freed with pg_query__parse_result__free_unpacked. */
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err);
@@ -163,8 +167,21 @@ enum kl_rc kl_sql__bind_outputs(
     struct kl_binder *b, PgQuery__Node *const *targets, size_t n_targets, struct kl_outputs *o, struct kl_err *err);
 
 void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, bool *ret_nulls_first);
-/* The native plan of a SELECT; KL_E_UNSUPPORTED when it cannot be native. */
+/* The native plan of a SELECT of one table or none; KL_E_UNSUPPORTED when it has no such plan. */
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err);
+/* Its parts: whether the kind of SELECT is native at all; all that follows WHERE; the path to b->table. */
+enum kl_rc kl_sql__check_select(const PgQuery__SelectStmt *s, struct kl_err *err);
+enum kl_rc kl_sql__bind_results(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err);
+enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err);
+/* Column i of `*`: those that were declared, then _seq and _deleted. */
+static inline int kl_sql__nth_column(const struct kl_table *t, size_t i) {
+    return i < t->n_cols ? (int)i : i == t->n_cols ? KL_COL_SEQ : KL_COL_DELETED;
+}
+
+/* ---- bind_link.c ---- */
+/* The native plan of a SELECT with joins, subqueries, WITH or views (query.h). Its errors are not for the caller. */
+enum kl_rc kl_sql__bind_joins(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
 /* ---- bind_stored.c: expressions that the catalog keeps as text ---- */
 /* *ret: the expression in *ret_tree, which the caller frees; NULL: the text is more than one. */

@@ -21,8 +21,5 @@ enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_c
 /* A condition of which only "true or not" matters. Its subqueries are added to the plan. */
 enum kl_rc kl_sql__policy_condition(
     struct kl_policy_scope *s, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
-/* All of them by AND or OR; *ret NULL when there is none. */
-enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
-    struct kl_expr **ret, struct kl_err *err);
 
 #endif

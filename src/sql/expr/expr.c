@@ -170,8 +170,7 @@ static bool over_constants(const struct kl_expr *e) {
 /* Of another value for each row. */
 static bool varies(const struct kl_expr *e) { return e->flags & (KL_EXPR_VOLATILE | KL_EXPR_ROW); }
 
-/* NULL when argument i is. */
-static bool is_strict(const struct kl_expr *e, uint32_t i) {
+bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
     switch ((enum kl_expr_kind)e->kind) {
     case KL_EXPR_KIND_OP:
     case KL_EXPR_KIND_CMP:
@@ -190,7 +189,7 @@ static bool is_strict(const struct kl_expr *e, uint32_t i) {
 static enum kl_rc eval_fixed_first(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (uint32_t i = 0; i < e->n_args; i++) {
-        if (varies(e->args[i]) || !is_strict(e, i)) {
+        if (varies(e->args[i]) || !kl_expr__is_strict(e, i)) {
             continue;
         }
         KL_TRY(e->args[i]->eval(e->args[i], ev, ret, err));
@@ -219,7 +218,7 @@ static struct kl_expr *finish_strict(struct kl_expr_builder *b, struct kl_expr *
     bool null = false, maybe_null = false, fixed_work = false, row_work = false;
     for (uint32_t i = 0; i < e->n_args; i++) {
         const struct kl_expr *arg = e->args[i];
-        bool strict = is_strict(e, i);
+        bool strict = kl_expr__is_strict(e, i);
         null |= strict && kl_expr__is_const(arg) && arg->value.null;
         maybe_null |= strict && !varies(arg) && kl_expr_nullable(arg);
         fixed_work |= !varies(arg) && arg->n_args > 0;

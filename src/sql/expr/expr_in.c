@@ -64,8 +64,9 @@ static bool in_set(const struct kl_expr_set *set, const struct kl_val *v) {
     return false;
 }
 
-static enum kl_rc eval_with(const struct kl_expr_set *set, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    const struct kl_expr *e = set->of;
+/* e may be a copy of the node that the set was made for, over other slots. */
+static enum kl_rc eval_with(const struct kl_expr *e, const struct kl_expr_set *set, struct kl_eval *ev,
+    struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
     if (!v.null && in_set(set, &v)) {
@@ -77,7 +78,7 @@ static enum kl_rc eval_with(const struct kl_expr_set *set, struct kl_eval *ev, s
 }
 
 static enum kl_rc eval_const_set(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    return eval_with(e->set, ev, ret, err);
+    return eval_with(e, e->set, ev, ret, err);
 }
 
 static enum kl_rc eval_param_set(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -98,7 +99,7 @@ static enum kl_rc eval_param_set(const struct kl_expr *e, struct kl_eval *ev, st
         set->next = *ev->sets;
         *ev->sets = set;
     }
-    return eval_with(set, ev, ret, err);
+    return eval_with(e, set, ev, ret, err);
 }
 
 void kl_expr__sets_free(struct kl_expr_set *sets) {

@@ -124,6 +124,8 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
  * when, and only when, it is evaluated. A strict node with a NULL that does not depend on the row is NULL: its other
  * arguments are not evaluated, so they cannot fail. */
 struct kl_expr *kl_expr__finish(struct kl_expr_builder *b, struct kl_expr *e);
+/* Whether e is NULL when its argument i is, for the kinds that evaluate all their arguments. */
+bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i);
 /* The steps left for what is evaluated while building. */
 struct kl_steps *kl_expr__folding(struct kl_expr_builder *b);
 static inline bool kl_expr__is_const(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_CONST; }

@@ -51,6 +51,17 @@ static void add_stand_in(
     }
 }
 
+/* Whatever is wrong with it, DuckDB's printer has the last word: each error then has one wording. */
+static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
+    struct kl_plan *plan, struct kl_err *err) {
+    struct kl_binder b;
+    kl_err_clear(err);
+    kl_sql__plan_reset(plan, KL_PLAN_SELECT);
+    kl_sql__binder_init(&b, ctx, in, plan);
+    enum kl_rc rc = kl_sql__bind_joins(&b, s, err);
+    return rc == KL_OK || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
+}
+
 enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -78,6 +89,9 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     KL_TRY(kl_sql__check_deleted_select(&b, s, err));
     enum kl_rc rc = kl_sql__bind_select(&b, s, err);
     bool duck = ctx->executor == KL_EXECUTOR_DUCKDB && !in->internal;
+    if (rc == KL_E_UNSUPPORTED && !duck && !in->internal) {
+        rc = bind_joins(ctx, in, s, plan, err);
+    }
     if (rc == KL_OK && duck) { /* the native binder has checked it; DuckDB runs it */
         return bind_duck(ctx, in, s, plan, err);
     }

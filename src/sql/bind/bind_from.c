@@ -1,0 +1,394 @@
+/* A SELECT and its FROM as a struct kl_query_block: tables, joins, derived tables, items of WITH and views.
+ *
+ * Inner joins leave no trace but their conditions. RIGHT JOIN is LEFT JOIN with its sides changed, and a side that may
+ * be filled with NULLs becomes one relation. A derived table, an item of WITH and a view are the same thing: a query,
+ * bound where it is named. If it only joins, filters and computes, it is *flattened*: its relations and conditions
+ * become those of the query around it, and its columns stand for their expressions. */
+#include "sql/bind/bind_enum.h"
+#include "sql/bind/scope.h"
+
+#define NESTING_MAX 32
+#define STACK_BYTES (512 << 10) /* in use where a query begins: views and WITH nest deeper than any one text */
+#define WITH_ITEMS_MAX 64
+#define FLAT_DEPTH_MAX 64 /* of an expression that takes the place of a column */
+
+/* Where an item of FROM goes. */
+struct side {
+    struct kl_select_scope *s;
+    struct kl_query_block *q;
+    bool is_optional; /* an outer join may fill it with NULLs */
+};
+
+/* The names that an item of FROM gets. */
+struct naming {
+    const char *name;
+    const PgQuery__Alias *alias;
+    const PgQuery__CommonTableExpr *with; /* or NULL */
+    const struct kl_table *view;          /* or NULL */
+};
+
+static enum kl_rc bind_scope(struct kl_select_scope *s);
+static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n);
+
+/* A scope inside `parent`, in which the names of `outer` and `withs` are in sight. */
+static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope *parent,
+    const struct kl_select_scope *outer, const PgQuery__Node *query, struct kl_select_scope **ret) {
+    struct kl_select_scope *s = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
+    const struct kl_binder *b = parent != NULL ? &parent->b : p->top;
+    KL_TRY(s != NULL ? KL_OK : kl_sql__no_room(p->err));
+    KL_TRY(query->node_case == PG_QUERY__NODE__NODE_SELECT_STMT ? KL_OK : kl_planner__decline(p, "this query"));
+    s->depth = parent != NULL ? parent->depth + 1 : 0;
+    if (s->depth > NESTING_MAX || p->stack - (const char *)__builtin_frame_address(0) > STACK_BYTES) {
+        return kl_planner__decline(p, "so deep a nesting");
+    }
+    s->b = (struct kl_binder){.ctx = b->ctx,
+        .plan = b->plan,
+        .in = b->in,
+        .eb = b->eb,
+        .types = b->types,
+        .n_types = b->n_types,
+        .plain = b->plain,
+        .narrow = b->narrow,
+        .scope = s,
+        .bind_column = kl_scope__bind_column,
+        .bind_link = b->bind_link};
+    s->p = p;
+    s->outer = outer;
+    s->withs = parent != NULL ? parent->withs : NULL;
+    s->stmt = query->select_stmt;
+    *ret = s;
+    return kl_planner__new_query(p, NULL, &s->query);
+}
+
+/* ---- names ---- */
+
+static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *item, PgQuery__Node **names, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(i < item->n_columns && !item->columns[i].is_system ? KL_OK : kl_planner__decline(p, "this alias"));
+        item->columns[i].shown.name = kl_pg__slice(kl_pg__string(names[i]));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc add_item(struct kl_select_scope *s, struct kl_scope_item *item, const struct naming *n) {
+    item->name = n->alias != NULL ? n->alias->aliasname : n->name;
+    item->table = n->alias != NULL ? NULL : item->table;
+    KL_TRY(n->with != NULL ? rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames) : KL_OK);
+    KL_TRY(n->alias != NULL ? rename_columns(s->p, item, n->alias->colnames, n->alias->n_colnames) : KL_OK);
+    return kl_scope__add(s, item);
+}
+
+static enum kl_rc add_relation(const struct side *to, struct kl_relation *r, const struct naming *n) {
+    struct kl_planner *p = to->s->p;
+    const char *name = n->alias != NULL ? n->alias->aliasname : r->table == NULL ? n->name : NULL;
+    KL_TRY(kl_sql__plan_dup(p->top->plan, kl_pg__slice(name), &r->name, p->err));
+    return kl_query__add(p, to->q, r, false);
+}
+
+/* ---- tables ---- */
+
+static enum kl_rc bind_guard(struct kl_planner *p, const struct kl_relation *r) {
+    for (unsigned i = 0; i < r->number; i++) {
+        if (p->relations[i]->table == r->table) {
+            p->guards[r->number] = p->guards[i];
+            return KL_OK;
+        }
+    }
+    KL_TRY(kl_sql__bind_guard(p->top->ctx, p->top->plan, r->table, KL_GUARD_READS, &p->guards[r->number], p->err));
+    p->uses |= p->guards[r->number] != NULL ? p->guards[r->number]->uses : 0;
+    return KL_OK;
+}
+
+static enum kl_rc bind_table(const struct side *to, struct kl_table *t, const struct naming *n) {
+    struct kl_planner *p = to->s->p;
+    struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
+    struct kl_relation *r;
+    bool is_read = (kl_table_is_stored(t) || t->type == KL_TABLE_STREAM) && t->id < KL_ROWS_TABLE_BASE;
+    KL_TRY(is_read ? KL_OK : kl_planner__decline(p, "a join with this kind of table"));
+    KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
+    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
+    KL_TRY(item.columns != NULL ? bind_guard(p, r) : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < item.n_columns; i++) {
+        struct kl_scope_column *c = &item.columns[i];
+        c->is_system = i >= t->n_cols;
+        c->shown = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
+        c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
+        bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
+        KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->shown.type : t->cols[i].type, nullable, &c->expr));
+    }
+    item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
+    KL_TRY(add_relation(to, r, n));
+    return add_item(to->s, &item, n);
+}
+
+/* ---- queries in FROM ---- */
+
+static bool is_window(const PgQuery__Node *n) {
+    return n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && n->func_call->over != NULL;
+}
+
+/* Whether the SELECT does more with its rows than to filter them and compute of each. */
+static bool gathers_rows(const PgQuery__SelectStmt *s) {
+    bool does = s->n_group_clause > 0 || s->n_distinct_clause > 0 || s->having_clause != NULL;
+    for (size_t i = 0; !does && i < s->n_target_list; i++) {
+        const PgQuery__Node *val = s->target_list[i]->res_target->val;
+        does = kl_sql__has_aggregate(val) || kl_pg__any(val, is_window);
+    }
+    return does;
+}
+
+static bool can_flatten(const struct side *to, const struct kl_query_block *inner) {
+    const PgQuery__SelectStmt *around = to->s->stmt;
+    bool is_alone = around->n_from_clause == 1 && around->from_clause[0]->node_case != PG_QUERY__NODE__NODE_JOIN_EXPR;
+    bool can = kl_query__is_plain(inner) && !inner->is_volatile && !to->is_optional;
+    for (size_t i = 0; can && i < inner->select.n_output; i++) {
+        can = inner->select.output[i]->depth <= FLAT_DEPTH_MAX;
+    }
+    /* Its order reaches aggregates and the client, unless there is another one. */
+    return can && (inner->select.n_order == 0 || ((is_alone || around->n_sort_clause > 0) && !gathers_rows(around)));
+}
+
+/* The names, types and expressions of its outputs. */
+static enum kl_rc describe_outputs(struct kl_select_scope *inner, struct kl_scope_item *item) {
+    const struct kl_select *sel = &inner->query->select;
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->b);
+    item->columns = KL_ARENA_ARRAY(&inner->p->scratch, struct kl_scope_column, sel->n_output + 1);
+    KL_TRY(item->columns != NULL ? KL_OK : kl_sql__no_room(inner->p->err));
+    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
+        const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
+        const PgQuery__ColumnRef *ref;
+        const struct kl_scope_column **star = NULL;
+        size_t n = 1;
+        KL_TRY(kl_pg__is_star(val, &ref) ? kl_scope__star(inner, ref, &star, &n) : KL_OK);
+        for (size_t k = 0; k < n; k++, item->n_columns++) {
+            item->columns[item->n_columns] = (struct kl_scope_column){
+                .shown = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
+                .expr = (struct kl_expr *)sel->output[item->n_columns],
+                .enum_type = star != NULL ? star[k]->enum_type : kl_sql__enum_of(&enums, val)};
+        }
+    }
+    return KL_OK;
+}
+
+/* A view keeps its columns when a table under its * has got others. */
+static enum kl_rc name_as_view(
+    const struct kl_select_scope *inner, const struct kl_table *view, struct kl_scope_item *item) {
+    bool has_star = false, fits = item->n_columns == view->n_cols;
+    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
+        has_star |= kl_pg__is_star(inner->stmt->target_list[i]->res_target->val, NULL);
+    }
+    for (size_t i = 0; fits && i < view->n_cols; i++) {
+        struct kl_sink_col *shown = &item->columns[i].shown;
+        fits =
+            shown->type.id == view->cols[i].type.id && (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
+        shown->name = kl_slice_str(view->cols[i].name);
+        shown->type.pg = kl_column_pg_type(&view->cols[i]).pg;
+    }
+    item->table = view;
+    return fits ? KL_OK : kl_planner__decline(inner->p, "a view whose tables have changed");
+}
+
+static enum kl_rc bind_query_item(const struct side *to, struct kl_select_scope *inner, const struct naming *n) {
+    struct kl_planner *p = inner->p;
+    struct kl_query_block *q = inner->query;
+    struct kl_scope_item item = {0};
+    struct kl_relation *r;
+    KL_TRY(bind_scope(inner));
+    KL_TRY(n->with != NULL && q->is_volatile ? kl_planner__decline(p, "WITH that is another each time") : KL_OK);
+    KL_TRY(describe_outputs(inner, &item));
+    KL_TRY(n->view != NULL ? name_as_view(inner, n->view, &item) : KL_OK);
+    if (can_flatten(to, q)) {
+        to->q->select.order = q->select.order;
+        to->q->select.n_order = q->select.n_order;
+        KL_TRY(kl_query__merge(p, to->q, q));
+        return add_item(to->s, &item, n);
+    }
+    KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
+    for (size_t i = 0; i < item.n_columns; i++) {
+        struct kl_expr **e = &item.columns[i].expr;
+        KL_TRY(kl_planner__variable(p, r, i, (*e)->type, true, e));
+    }
+    KL_TRY(to->is_optional ? kl_planner__variable(p, r, item.n_columns, KL_TYPE(BOOLEAN), true, &item.marker) : KL_OK);
+    KL_TRY(add_relation(to, r, n));
+    return add_item(to->s, &item, n);
+}
+
+/* Its names are those of its own namespace; what it reads is checked for, and read for, the caller. */
+static enum kl_rc bind_view_text(const struct side *to, const PgQuery__Node *text, const struct naming *n) {
+    struct kl_session session = *to->s->b.ctx->session;
+    struct kl_sql_ctx ctx = *to->s->b.ctx;
+    struct kl_select_scope *inner;
+    KL_TRY(open_scope(to->s->p, to->s, NULL, text, &inner));
+    session.ns = kl_slice_str(n->view->view_ns);
+    session.in_view = true;
+    ctx.session = &session;
+    inner->withs = NULL;
+    inner->b.ctx = &ctx;
+    inner->b.n_types = 0;
+    inner->b.narrow = false; /* what fits through one door must not overflow through the other */
+    return bind_query_item(to, inner, n);
+}
+
+static enum kl_rc bind_view(const struct side *to, const struct naming *n) {
+    struct kl_planner *p = to->s->p;
+    PgQuery__ParseResult *tree;
+    KL_TRY(kl_planner__charge(p, strlen(n->view->view_sql)));
+    KL_TRY(kl_pg__parse(n->view->view_sql, false, &tree, p->err));
+    enum kl_rc rc = tree->n_stmts == 1 ? bind_view_text(to, tree->stmts[0]->stmt, n) : kl_planner__decline(p, "a view");
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return rc;
+}
+
+static enum kl_rc bind_name(const struct side *to, const PgQuery__RangeVar *v) {
+    struct kl_select_scope *s = to->s, *inner;
+    struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
+    struct naming n = {.name = v->relname, .alias = v->alias};
+    struct kl_table *t;
+    for (const struct kl_scope_with *w = s->withs; w != NULL && name.ns.len == 0; w = w->next) {
+        if (strcmp(w->item->ctename, v->relname) == 0) {
+            KL_TRY(open_scope(s->p, s, w->outer, w->item->ctequery, &inner));
+            inner->withs = w->next;
+            ++*w->n_uses;
+            n.with = w->item;
+            return bind_query_item(to, inner, &n);
+        }
+    }
+    KL_TRY(kl_sql__readable_table(s->b.ctx, &name, &t, s->p->err));
+    n.view = t->type == KL_TABLE_VIEW ? t : NULL;
+    return n.view != NULL ? bind_view(to, &n) : bind_table(to, t, &n);
+}
+
+/* ---- joins ---- */
+
+static enum kl_rc bind_on(
+    struct kl_select_scope *s, const PgQuery__Node *n, struct kl_scope_mark join, struct kl_conditions *on) {
+    struct kl_expr *e;
+    s->visible = join;
+    enum kl_rc rc = kl_sql__bind_condition(&s->b, n, "JOIN/ON", &e, s->p->err);
+    s->visible = (struct kl_scope_mark){0};
+    return rc == KL_OK ? kl_conditions__add(s->p, on, e) : rc;
+}
+
+static enum kl_rc add_left_join(const struct side *to, const struct kl_query_block *optional, struct kl_conditions on) {
+    struct kl_planner *p = to->s->p;
+    struct kl_relation *r = p->relations[optional->relations[0]->number];
+    KL_TRY(optional->n_relations > 1 ? kl_planner__new_join(p, optional, &r) : KL_OK);
+    r->on = on;
+    to->s->has_outer_join = true;
+    return kl_query__add(p, to->q, r, true);
+}
+
+static enum kl_rc bind_join(const struct side *to, const PgQuery__JoinExpr *j) {
+    struct kl_select_scope *s = to->s;
+    bool is_left = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_LEFT;
+    bool is_right = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT;
+    bool is_known = is_left || is_right || j->jointype == PG_QUERY__JOIN_TYPE__JOIN_INNER;
+    struct side optional = {.s = s, .is_optional = true};
+    struct kl_scope_mark start = {s->n_items, s->n_columns};
+    struct kl_conditions on = {0};
+    KL_TRY(
+        is_known && j->alias == NULL && j->join_using_alias == NULL ? KL_OK : kl_planner__decline(s->p, "this join"));
+    KL_TRY(is_left || is_right ? kl_planner__new_query(s->p, NULL, &optional.q) : KL_OK);
+    KL_TRY(bind_item(is_right ? &optional : to, j->larg));
+    size_t middle = s->n_columns;
+    KL_TRY(bind_item(is_left ? &optional : to, j->rarg));
+    if (is_right) {
+        kl_relation_set needs;
+        KL_TRY(kl_query__needs(s->p, to->q, &needs));
+        KL_TRY(needs & optional.q->provides ? kl_planner__decline(s->p, "LATERAL after RIGHT JOIN") : KL_OK);
+    }
+    KL_TRY(j->is_natural || j->n_using_clause > 0 ? kl_scope__merge_columns(s, j, start.column, middle, &on) : KL_OK);
+    KL_TRY(j->quals != NULL ? bind_on(s, j->quals, start, &on) : KL_OK);
+    return optional.q != NULL ? add_left_join(to, optional.q, on) : kl_conditions__append(s->p, &to->q->where, on);
+}
+
+static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n) {
+    struct kl_select_scope *s = to->s, *inner;
+    switch (n->node_case) {
+    case PG_QUERY__NODE__NODE_RANGE_VAR:
+        return bind_name(to, n->range_var);
+    case PG_QUERY__NODE__NODE_JOIN_EXPR:
+        return bind_join(to, n->join_expr);
+    case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
+        KL_TRY(open_scope(s->p, s, n->range_subselect->lateral ? s : s->outer, n->range_subselect->subquery, &inner));
+        return bind_query_item(to, inner, &(struct naming){.alias = n->range_subselect->alias});
+    default:
+        return kl_planner__decline(s->p, "a function in FROM");
+    }
+}
+
+/* ---- a SELECT ---- */
+
+/* n_uses: one for each item. */
+static enum kl_rc add_withs(struct kl_select_scope *s, const PgQuery__WithClause *with, unsigned *n_uses) {
+    struct kl_scope_with *list = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with, with->n_ctes);
+    KL_TRY(with->recursive || with->n_ctes > WITH_ITEMS_MAX ? kl_planner__decline(s->p, "this WITH") : KL_OK);
+    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    for (size_t i = 0; i < with->n_ctes; i++) {
+        const PgQuery__CommonTableExpr *item = with->ctes[i]->common_table_expr;
+        bool is_plain = item->search_clause == NULL && item->cycle_clause == NULL;
+        for (size_t k = 0; k < i; k++) {
+            is_plain &= !kl_pg__same_name(list[k].item->ctename, item->ctename);
+        }
+        KL_TRY(is_plain ? KL_OK : kl_planner__decline(s->p, "this WITH"));
+        list[i] = (struct kl_scope_with){.next = s->withs, .item = item, .outer = s->outer, .n_uses = &n_uses[i]};
+        s->withs = &list[i];
+    }
+    return KL_OK;
+}
+
+/* An aggregate over columns of outer queries alone is one of theirs; LIMIT cannot depend on the rows it counts. */
+static enum kl_rc check_levels(struct kl_select_scope *s) {
+    const struct kl_select *sel = &s->query->select;
+    struct kl_planner *p = s->p;
+    for (size_t i = 0; i < sel->n_aggs; i++) {
+        kl_relation_set reads = kl_sql__reads(p, sel->aggs[i].arg) | kl_sql__reads(p, sel->aggs[i].second) |
+                                kl_sql__reads(p, sel->aggs[i].filter);
+        KL_TRY(reads != 0 && !(reads & s->own) ? kl_planner__decline(p, "an aggregate of an outer query") : KL_OK);
+    }
+    bool counts_by_row = (kl_sql__reads(p, sel->limit) | kl_sql__reads(p, sel->offset)) & s->own;
+    return counts_by_row ? kl_planner__decline(p, "this LIMIT") : KL_OK;
+}
+
+static enum kl_rc bind_scope(struct kl_select_scope *s) {
+    const PgQuery__SelectStmt *stmt = s->stmt;
+    struct kl_planner *p = s->p;
+    struct kl_query_block *q = s->query;
+    unsigned n_uses[WITH_ITEMS_MAX] = {0};
+    KL_TRY(kl_sql__check_select(stmt, p->err));
+    KL_TRY(stmt->n_target_list == 0 && s->depth == 0 ? kl_planner__decline(p, "SELECT without columns") : KL_OK);
+    KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
+    KL_TRY(stmt->with_clause != NULL ? add_withs(s, stmt->with_clause, n_uses) : KL_OK);
+    for (size_t i = 0; i < stmt->n_from_clause; i++) {
+        KL_TRY(bind_item(&(struct side){.s = s, .q = q}, stmt->from_clause[i]));
+    }
+    s->own = q->provides;
+    s->b.where = stmt->where_clause;
+    KL_TRY(stmt->where_clause != NULL ? p->bind_where(s, stmt->where_clause) : KL_OK);
+    struct kl_select inherited = q->select; /* the order of a derived table that was flattened */
+    q->select = (struct kl_select){0};
+    KL_TRY(kl_sql__bind_results(&s->b, stmt, &q->select, p->err));
+    if (stmt->n_sort_clause == 0 && inherited.n_order > 0) {
+        q->select.order = inherited.order;
+        q->select.n_order = inherited.n_order;
+    }
+    for (size_t i = 0; stmt->with_clause != NULL && i < stmt->with_clause->n_ctes; i++) {
+        KL_TRY(n_uses[i] > 0 ? KL_OK : kl_planner__decline(p, "WITH that is not read")); /* nobody has checked it */
+    }
+    p->uses |= s->b.uses;
+    q->is_volatile |= (s->b.uses & KL_USES_CHANCE) != 0;
+    return check_levels(s);
+}
+
+enum kl_rc kl_sql__bind_nested(
+    struct kl_planner *p, struct kl_select_scope *outer, const PgQuery__SelectStmt *stmt, struct kl_query_block **ret) {
+    PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)stmt};
+    struct kl_select_scope *s;
+    KL_TRY(open_scope(p, outer, outer, &n, &s));
+    KL_TRY(bind_scope(s));
+    if (outer != NULL && s->query->is_volatile) {
+        outer->b.uses |= KL_USES_CHANCE;
+    }
+    *ret = s->query;
+    return KL_OK;
+}

@@ -1,0 +1,296 @@
+/* Subqueries in expressions, and the statement that has them.
+ *
+ * Most become a node that runs its query (struct kl_expr_query). IN and EXISTS that WHERE asks of every row, where NULL
+ * is as good as false, have better forms:
+ *
+ *     x IN (SELECT y FROM t WHERE c)    EXISTS (SELECT FROM t WHERE c AND x = y), if an index has y; else a set
+ *     EXISTS (SELECT FROM t WHERE c)    a join with t, if c names a unique key of it
+ *
+ * Where only equalities tie the subquery to the outer rows it can also be turned round: its values, each once, are the
+ * first relation, and the outer rows are looked up by them. join_order.c offers that as a start. */
+#include "sql/bind/scope.h"
+#include "sql/bind/step.h"
+#include "sql/exec/stages.h"
+
+#define KEYS_MAX 16 /* columns that are compared at once */
+
+/* `(left..) op (a row of the query)`, or without them EXISTS or a value. */
+struct link {
+    enum kl_expr_query_kind kind;
+    struct kl_query_block *query;
+    struct kl_expr *left[KEYS_MAX];
+    size_t n_left;
+    struct kl_slice op;
+};
+
+/* ---- taking a subquery apart ---- */
+
+/* Neither outputs nor order matter to EXISTS, and of LIMIT only whether it is 0. */
+static enum kl_rc strip_for_exists(struct kl_planner *p, struct kl_query_block *q) {
+    struct kl_select *sel = &q->select;
+    struct kl_expr *zero, *some;
+    if (sel->n_aggs > 0 || sel->stages != NULL || sel->offset != NULL) {
+        return KL_OK;
+    }
+    if (sel->limit != NULL) {
+        KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_BIGINT, 0), &zero, p->err));
+        KL_TRY(kl_expr_distinct(p->eb, false, (struct kl_expr *)sel->limit, zero, 0, &some, p->err));
+        KL_TRY(kl_conditions__add(p, &q->where, some));
+    }
+    *sel = (struct kl_select){0};
+    return KL_OK;
+}
+
+static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, struct link *l) {
+    bool is_row = kl_sql__is_row(n);
+    l->n_left = is_row ? n->row_expr->n_args : 1;
+    KL_TRY(l->n_left > 0 && l->n_left <= KEYS_MAX ? KL_OK : kl_planner__decline(s->p, "this row"));
+    for (size_t i = 0; i < l->n_left; i++) {
+        KL_TRY(kl_sql__bind_expr(&s->b, is_row ? n->row_expr->args[i] : n, &l->left[i], s->p->err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *from, struct link *l) {
+    PgQuery__SubLinkType type = from->sub_link_type;
+    bool is_any = type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK, is_all = type == PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
+    bool is_exists = type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK;
+    if ((!is_any && !is_all && !is_exists && type != PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK) ||
+        from->subselect->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
+        return kl_planner__decline(s->p, "this subquery");
+    }
+    *l = (struct link){.kind = is_any      ? KL_QUERY_ANY
+                               : is_all    ? KL_QUERY_ALL
+                               : is_exists ? KL_QUERY_EXISTS
+                                           : KL_QUERY_VALUE,
+        .op = from->n_oper_name > 0 ? kl_pg__slice(kl_pg__string(from->oper_name[from->n_oper_name - 1])) : KL_S("=")};
+    KL_TRY(is_any || is_all ? bind_left(s, from->testexpr, l) : KL_OK);
+    KL_TRY(kl_sql__bind_nested(s->p, s, from->subselect->select_stmt, &l->query));
+    if (is_exists) {
+        return strip_for_exists(s->p, l->query);
+    }
+    bool fits = l->query->select.n_output == KL_MAX(l->n_left, (size_t)1);
+    return fits ? KL_OK : kl_planner__decline(s->p, "a subquery with so many columns");
+}
+
+static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct kl_expr **ret) {
+    struct kl_query_block q = *l->query;
+    struct kl_laid_out made;
+    if (l->kind == KL_QUERY_EXISTS && kl_query__is_plain(&q)) {
+        struct kl_expr *one;
+        KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_BIGINT, 1), &one, p->err));
+        q.select = (struct kl_select){.limit = one};
+    }
+    KL_TRY(kl_sql__lay_out(p, &q, &made));
+    struct kl_subquery_input in = {.kind = l->kind,
+        .select = made.select,
+        .given = made.given,
+        .n_given = made.n_given,
+        .left = l->left,
+        .n_left = l->n_left,
+        .op = l->op,
+        .is_volatile = q.is_volatile};
+    return kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err);
+}
+
+/* (a, b) < (SELECT x, y ..) is (a, b) < ((SELECT x ..), (SELECT y ..)), which an index can serve. */
+static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
+    struct kl_planner *p = s->p;
+    struct kl_expr *right[KEYS_MAX];
+    PgQuery__SubLink as_any = *from;
+    struct link l;
+    as_any.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK;
+    KL_TRY(take_apart(s, &as_any, &l));
+    if (l.query->is_volatile || l.query->select.limit != NULL || l.query->select.offset != NULL) {
+        return kl_planner__decline(p, "a row of a subquery with LIMIT"); /* of ties, each run might find another */
+    }
+    for (size_t i = 0; i < l.n_left; i++) {
+        struct kl_query_block one = *l.query;
+        one.select.output += i;
+        one.select.cols += i;
+        one.select.n_output = 1;
+        KL_TRY(make_node(p, &(struct link){.kind = KL_QUERY_VALUE, .query = &one}, &right[i]));
+    }
+    return kl_expr_rows(p->eb, l.op, l.left, right, l.n_left, 0, ret, p->err);
+}
+
+static enum kl_rc bind_link(
+    struct kl_binder *b, const PgQuery__SubLink *from, struct kl_expr **ret, struct kl_err *err) {
+    struct link l;
+    if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ROWCOMPARE_SUBLINK) {
+        return bind_row_comparison(b->scope, from, ret);
+    }
+    KL_TRY(take_apart(b->scope, from, &l));
+    return make_node(b->scope->p, &l, ret);
+}
+
+/* ---- IN and EXISTS as joins ---- */
+
+/* The query of the EXISTS that says what the IN does. */
+static enum kl_rc tie_to_left(struct kl_planner *p, const struct link *l, struct kl_query_block **ret) {
+    const struct kl_query_block *inner = l->query;
+    struct kl_relation *r = NULL;
+    KL_TRY(kl_planner__new_query(p, NULL, ret));
+    KL_TRY(kl_query__is_plain(inner) ? kl_query__merge(p, *ret, inner) : kl_planner__new_relation(p, NULL, inner, &r));
+    KL_TRY(r != NULL ? kl_query__add(p, *ret, r, false) : KL_OK);
+    for (size_t i = 0; i < l->n_left; i++) {
+        struct kl_expr *value = (struct kl_expr *)inner->select.output[i], *equal;
+        KL_TRY(r != NULL ? kl_planner__variable(p, r, i, value->type, true, &value) : KL_OK);
+        KL_TRY(kl_expr__compare(p->eb, KL_OP_EQ, l->left[i], value, 0, &equal, p->err));
+        KL_TRY(kl_conditions__add(p, &(*ret)->where, equal));
+    }
+    return KL_OK;
+}
+
+/* Of `inner value = outer value`: the side of the inner one; else -1. */
+static int inner_side(struct kl_planner *p, const struct kl_expr *e, kl_relation_set inner, kl_relation_set outer) {
+    for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
+        if (!(kl_sql__reads(p, e->args[i]) & outer) && !(kl_sql__reads(p, e->args[!i]) & inner) &&
+            kl_sql__is_same_order(e->args[i]->type, e->args[!i]->type)) {
+            return i;
+        }
+    }
+    return -1;
+}
+
+static enum kl_rc add_ties(
+    struct kl_planner *p, struct kl_query_block *keys, struct kl_expr **outer, struct kl_semi_join *j) {
+    struct kl_relation *r;
+    struct kl_stages *distinct = KL_ARENA_NEW(&p->scratch, struct kl_stages);
+    KL_TRY(distinct != NULL ? KL_OK : kl_sql__no_room(p->err));
+    distinct->distinct = (struct kl_grouping){.keys = keys->select.output, .n_keys = keys->select.n_output};
+    keys->select.stages = distinct;
+    KL_TRY(kl_planner__new_relation(p, NULL, keys, &r));
+    for (size_t i = 0; i < keys->select.n_output; i++) {
+        struct kl_expr *key, *equal;
+        KL_TRY(kl_planner__variable(p, r, i, keys->select.output[i]->type, true, &key));
+        KL_TRY(kl_expr__compare(p->eb, KL_OP_EQ, outer[i], key, 0, &equal, p->err));
+        KL_TRY(kl_conditions__add(p, &j->ties, equal));
+    }
+    j->keys = r;
+    return KL_OK;
+}
+
+/* *ret stays NULL unless equalities are all that the query of an EXISTS says of the relations in `outer`. */
+static enum kl_rc turn_round(
+    struct kl_planner *p, const struct kl_query_block *exists, kl_relation_set outer, const struct kl_semi_join **ret) {
+    struct kl_semi_join *j = KL_ARENA_NEW(&p->scratch, struct kl_semi_join);
+    const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, KEYS_MAX);
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, KEYS_MAX);
+    struct kl_expr *values[KEYS_MAX];
+    struct kl_query_block *keys;
+    kl_relation_set needs;
+    size_t n = 0;
+    KL_TRY(j != NULL && output != NULL && cols != NULL ? KL_OK : kl_sql__no_room(p->err));
+    KL_TRY(kl_planner__new_query(p, exists, &keys));
+    keys->where.n = 0;
+    for (size_t i = 0; i < exists->where.n; i++) {
+        const struct kl_condition *c = &exists->where.list[i];
+        int side = c->reads & outer && n < KEYS_MAX ? inner_side(p, c->expr, exists->provides, outer) : -1;
+        if (side < 0) {
+            KL_TRY(kl_conditions__append(p, &keys->where, (struct kl_conditions){c, 1}));
+            continue;
+        }
+        output[n] = c->expr->args[side];
+        cols[n] = (struct kl_sink_col){.name = KL_S("key"), .type = output[n]->type};
+        values[n++] = c->expr->args[!side];
+    }
+    keys->select = (struct kl_select){.output = output, .cols = cols, .n_output = n};
+    KL_TRY(kl_query__needs(p, keys, &needs));
+    if (n == 0 || needs & outer) {
+        return KL_OK;
+    }
+    *ret = j;
+    return add_ties(p, keys, values, j);
+}
+
+/* The best that one of its tables is reached by the conditions that read `outer`, and those beside them. */
+static bool has_index_for(struct kl_planner *p, const struct kl_query_block *exists, size_t n_ties) {
+    struct kl_conditions ties = {exists->where.list + exists->where.n - n_ties, n_ties};
+    struct kl_conditions others = {exists->where.list, exists->where.n - n_ties};
+    bool has = false;
+    for (size_t i = 0; i < exists->n_relations && !has; i++) {
+        const struct kl_relation *r = exists->relations[i];
+        has = r->table != NULL && (kl_sql__reach(p, r, ties, exists->provides) <= KL_REACH_FEW ||
+                                      kl_sql__reach(p, r, exists->where, exists->provides) <
+                                          KL_MIN(kl_sql__reach(p, r, others, exists->provides), KL_REACH_RANGE));
+    }
+    return has;
+}
+
+static bool can_join(const struct link *l) {
+    bool can = !l->query->is_volatile && l->query->n_relations > 0 &&
+               (l->kind == KL_QUERY_EXISTS ? kl_query__is_plain(l->query) : kl_slice_eq_str(l->op, "="));
+    for (size_t i = 0; can && i < l->n_left; i++) {
+        can = !kl_expr_volatile(l->left[i]) && l->left[i]->flags & KL_EXPR_ROW;
+    }
+    return can;
+}
+
+static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLink *from) {
+    struct kl_planner *p = s->p;
+    struct kl_query_block *q = s->query;
+    struct kl_condition c = {0};
+    kl_relation_set needs;
+    struct link l;
+    KL_TRY(take_apart(s, from, &l));
+    if (can_join(&l)) {
+        struct kl_query_block *exists = l.query;
+        KL_TRY(l.kind == KL_QUERY_ANY ? tie_to_left(p, &l, &exists) : KL_OK);
+        const struct kl_relation *r = exists->relations[0];
+        if (exists->n_relations == 1 && r->table != NULL && exists->left == 0 &&
+            kl_sql__reach(p, r, exists->where, exists->provides) == KL_REACH_ONE) {
+            return kl_query__merge(p, q, exists);
+        }
+        KL_TRY(turn_round(p, exists, q->provides, &c.semi));
+        KL_TRY(kl_query__needs(p, l.query, &needs));
+        if (l.kind == KL_QUERY_ANY && kl_query__is_plain(l.query) &&
+            (needs & q->provides || has_index_for(p, exists, KL_MIN(l.n_left, exists->where.n)))) {
+            l = (struct link){.kind = KL_QUERY_EXISTS, .query = exists};
+        }
+    }
+    KL_TRY(make_node(p, &l, &c.expr));
+    c.reads = kl_sql__reads(p, c.expr);
+    return kl_conditions__append(p, &q->where, (struct kl_conditions){&c, 1});
+}
+
+static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) {
+    PgQuery__SubLink array;
+    const PgQuery__SubLink *link = n->node_case == PG_QUERY__NODE__NODE_SUB_LINK ? n->sub_link : NULL;
+    struct kl_expr *e;
+    if (n->node_case == PG_QUERY__NODE__NODE_BOOL_EXPR && n->bool_expr->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR) {
+        for (size_t i = 0; i < n->bool_expr->n_args; i++) {
+            KL_TRY(bind_where(s, n->bool_expr->args[i]));
+        }
+        return KL_OK;
+    }
+    link = n->node_case == PG_QUERY__NODE__NODE_A_EXPR && kl_pg__array_as_link(n->a_expr, &array) ? &array : link;
+    if (link != NULL && (link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK ||
+                            link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK)) {
+        return bind_semi_join(s, link);
+    }
+    KL_TRY(kl_sql__bind_condition(&s->b, n, "WHERE", &e, s->p->err));
+    return kl_conditions__add(s->p, &s->query->where, e);
+}
+
+/* ---- the statement ---- */
+
+static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s) {
+    struct kl_query_block *q;
+    KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
+    /* DuckDB may have to start over, and would move the counter again. */
+    KL_TRY(p->uses & KL_USES_SEQUENCE ? kl_planner__decline(p, "a sequence in a join or subquery") : KL_OK);
+    KL_TRY(kl_sql__lay_out_plan(p, q));
+    p->top->plan->uses = p->uses;
+    return kl_planner__charge(p, 0);
+}
+
+enum kl_rc kl_sql__bind_joins(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
+    struct kl_planner p = {
+        .top = b, .eb = &b->eb, .err = err, .stack = __builtin_frame_address(0), .bind_where = bind_where};
+    b->bind_link = bind_link;
+    kl_arena_init(&p.scratch, (size_t)16 << 20);
+    enum kl_rc rc = plan_statement(&p, s);
+    kl_arena_deinit(&p.scratch);
+    return rc;
+}

@@ -1,0 +1,291 @@
+/* The order in which the relations of a query are read.
+ *
+ * Each relation that needs no other is tried as the start; from there the one that is reached most narrowly comes
+ * next, again and again. Plans are shared among users, so nothing is known here of how many rows there are: costs are
+ * guessed from keys and indexes alone, and only serve to pick the few starts among which counting decides when the
+ * statement runs. */
+#include "sql/bind/query.h"
+
+#define FACTS_MAX 64
+
+/* Rows that one look at a relation is guessed to bring. */
+static const double rows_by_reach[] = {
+    [KL_REACH_ONE] = 1, [KL_REACH_FEW] = 10, [KL_REACH_RANGE] = 100, [KL_REACH_HASHED] = 10, [KL_REACH_ALL] = 1000};
+#define ROWS_BEFORE_LIMIT 20
+#define SHARE_THAT_PASSES 0.5 /* of the rows, for each condition */
+
+/* ---- how narrowly a relation is reached ---- */
+
+/* What conditions say of the columns of one relation. */
+struct facts {
+    struct kl_planner *p;
+    const struct kl_relation *r;
+    kl_relation_set unknown;
+    struct fact {
+        unsigned column;
+        enum kl_reach reach; /* ONE: equal to a value; FEW: so, but perhaps several of its values are; RANGE */
+    } list[FACTS_MAX];
+    size_t n;
+    bool is_joined; /* something of it is equal to something of another relation */
+};
+
+static void add_fact(struct facts *f, const struct kl_expr *column, const struct kl_expr *value, bool is_equal) {
+    kl_relation_set reads = kl_sql__reads(f->p, value);
+    if (reads & f->unknown || kl_expr_volatile(value)) {
+        return;
+    }
+    f->is_joined |= is_equal && reads != 0 && kl_sql__reads(f->p, column) & f->r->provides;
+    if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, f->r->provides) && f->n < FACTS_MAX) {
+        bool is_exact = kl_sql__is_same_order(column->type, value->type);
+        f->list[f->n++] = (struct fact){kl_variable_column(column->index), !is_equal  ? KL_REACH_RANGE
+                                                                           : is_exact ? KL_REACH_ONE
+                                                                                      : KL_REACH_FEW};
+    }
+}
+
+static void add_facts(struct facts *f, const struct kl_expr *e) {
+    bool is_pair = e->kind == KL_EXPR_KIND_ROWS || (e->kind == KL_EXPR_KIND_CMP && e->op != KL_OP_NE);
+    bool is_range = e->kind == KL_EXPR_KIND_IN || e->kind == KL_EXPR_KIND_BETWEEN;
+    if (is_pair) {
+        add_fact(f, e->args[0], e->args[1], e->op == KL_OP_EQ);
+        add_fact(f, e->args[1], e->args[0], e->op == KL_OP_EQ);
+    } else if (is_range && !e->negate && e->n_args > 1) {
+        add_fact(f, e->args[0], e->args[1], false);
+    }
+}
+
+static void find_facts(struct facts *f, struct kl_conditions c) {
+    f->p->work += c.n;
+    for (size_t i = 0; i < c.n; i++) {
+        if (c.list[i].reads & f->r->provides) {
+            add_facts(f, c.list[i].expr);
+        }
+    }
+}
+
+static enum kl_reach best_fact(const struct facts *f, unsigned column) {
+    enum kl_reach best = KL_REACH_ALL;
+    for (size_t i = 0; i < f->n; i++) {
+        best = f->list[i].column == column ? KL_MIN(best, f->list[i].reach) : best;
+    }
+    return best;
+}
+
+/* The primary key, then each index. */
+struct entries {
+    const uint16_t *cols;
+    size_t n; /* 0: it is of no use */
+    bool unique;
+};
+
+static struct entries nth_entries(const struct kl_table *t, size_t i) {
+    const struct kl_index *x = i > 0 ? &t->indexes[i - 1] : NULL;
+    if (!kl_table_is_stored(t) || (x != NULL && (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE))) {
+        return (struct entries){0};
+    }
+    return x != NULL ? (struct entries){x->cols, x->n_cols, x->unique} : (struct entries){t->pk, t->n_pk, true};
+}
+
+static enum kl_reach reach_table(const struct facts *f) {
+    enum kl_reach best = KL_REACH_ALL;
+    for (size_t i = 0; i <= f->r->table->n_indexes; i++) {
+        struct entries e = nth_entries(f->r->table, i);
+        bool is_one = e.unique && e.n > 0;
+        for (size_t k = 0; k < e.n; k++) {
+            is_one &= best_fact(f, e.cols[k]) == KL_REACH_ONE;
+        }
+        best = is_one ? KL_REACH_ONE : e.n > 0 ? KL_MIN(best, KL_MAX(best_fact(f, e.cols[0]), KL_REACH_FEW)) : best;
+    }
+    return best;
+}
+
+static enum kl_reach reach_query(const struct facts *f) {
+    const struct kl_query_block *q = f->r->query;
+    if (kl_query__has_one_row(q)) {
+        return KL_REACH_ONE;
+    }
+    enum kl_reach best = q->select.limit != NULL || q->n_relations == 0 ? KL_REACH_FEW : KL_REACH_ALL;
+    for (size_t i = 0; i < q->n_relations; i++) {
+        best = KL_MIN(best, kl_sql__reach(f->p, q->relations[i], q->where, q->provides));
+    }
+    for (size_t i = 0; i < f->n; i++) { /* such conditions are pushed into it */
+        best = KL_MIN(best, f->list[i].reach);
+    }
+    return KL_MAX(best, KL_REACH_FEW);
+}
+
+enum kl_reach kl_sql__reach(
+    struct kl_planner *p, const struct kl_relation *r, struct kl_conditions c, kl_relation_set unknown) {
+    struct facts f = {.p = p, .r = r, .unknown = unknown | r->provides};
+    find_facts(&f, c);
+    enum kl_reach reach = r->table != NULL ? reach_table(&f) : reach_query(&f);
+    return f.is_joined && reach >= KL_REACH_RANGE ? KL_REACH_HASHED : reach;
+}
+
+/* Whether an index has the first key of ORDER BY, behind columns that are equal to values. */
+static bool has_order(struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r) {
+    const struct kl_expr *key = q->select.n_order > 0 ? q->select.order[0].expr : NULL;
+    struct facts f = {.p = p, .r = r, .unknown = q->provides};
+    if (key == NULL || key->kind != KL_EXPR_KIND_SLOT || r->table == NULL ||
+        !kl_variable_is_of(key->index, r->provides)) {
+        return false;
+    }
+    find_facts(&f, q->where);
+    bool has = kl_variable_column(key->index) == r->table->n_cols; /* _seq */
+    for (size_t i = 0; !has && i <= r->table->n_indexes; i++) {
+        struct entries e = nth_entries(r->table, i);
+        for (size_t k = 0; !has && k < e.n && (k == 0 || best_fact(&f, e.cols[k - 1]) <= KL_REACH_FEW); k++) {
+            has = e.cols[k] == kl_variable_column(key->index);
+        }
+    }
+    return has;
+}
+
+/* ---- one order ---- */
+
+static bool can_be_read(const struct kl_query_block *q, const struct kl_relation *r, kl_relation_set unknown) {
+    kl_relation_set needs = r->needs | (kl_query__is_left(q, r) ? kl_conditions__reads(r->on) : 0);
+    return r->provides & unknown && !(needs & unknown & ~r->provides);
+}
+
+static size_t count_decided(const struct kl_query_block *q, const struct kl_relation *r, kl_relation_set unknown) {
+    size_t n = 0;
+    for (size_t i = 0; i < q->where.n; i++) {
+        n += q->where.list[i].reads & r->provides && !(q->where.list[i].reads & unknown & ~r->provides);
+    }
+    return n;
+}
+
+/* A LEFT JOIN or LATERAL that no condition asks about drops no row, so it waits for those that may. */
+static const struct kl_relation *find_next(
+    struct kl_planner *p, const struct kl_query_block *q, kl_relation_set unknown, enum kl_reach *ret_reach) {
+    const struct kl_relation *best = NULL;
+    size_t best_rank = SIZE_MAX;
+    for (size_t i = 0; i < q->n_relations; i++) {
+        const struct kl_relation *r = q->relations[i];
+        if (!can_be_read(q, r, unknown)) {
+            continue;
+        }
+        enum kl_reach reach = kl_sql__reach(p, r, kl_query__is_left(q, r) ? r->on : q->where, unknown);
+        size_t decided = count_decided(q, r, unknown);
+        bool waits = decided == 0 && (kl_query__is_left(q, r) || r->needs & q->provides);
+        bool is_joined = reach == KL_REACH_ONE || reach < kl_sql__reach(p, r, q->where, ~(kl_relation_set)0) ||
+                         r->needs & q->provides || kl_query__is_left(q, r);
+        size_t group = waits ? 2 : is_joined ? 0 : decided > 0 && reach < KL_REACH_ALL ? 1 : 3;
+        size_t rank = (group * 8 + reach) * 8 + 7 - KL_MIN(decided, (size_t)7);
+        if (rank < best_rank) {
+            best = r;
+            best_rank = rank;
+            *ret_reach = reach;
+        }
+    }
+    return best;
+}
+
+/* KL_E_DECLINED: the others cannot follow. */
+static enum kl_rc order_from(
+    struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r, struct kl_join_order *ret) {
+    kl_relation_set unknown = q->provides;
+    enum kl_reach reach = kl_sql__reach(p, r, q->where, unknown);
+    bool all_count = q->select.limit == NULL || kl_query__has_one_row(q);
+    double rows = 1;
+    *ret = (struct kl_join_order){.query = *q, .start = reach, .ends_early = !all_count && has_order(p, q, r)};
+    for (size_t i = 0; i < q->n_relations; i++) {
+        r = i > 0 ? find_next(p, q, unknown, &reach) : r;
+        KL_TRY(r != NULL ? kl_planner__charge(p, q->n_relations) : KL_E_DECLINED);
+        double each =
+            i == 0 && ret->ends_early ? KL_MIN(rows_by_reach[reach], ROWS_BEFORE_LIMIT) : rows_by_reach[reach];
+        size_t filters = count_decided(q, r, unknown);
+        ret->cost += rows * each + (reach == KL_REACH_HASHED ? rows_by_reach[KL_REACH_ALL] : 0);
+        rows *= each * (filters > (reach < KL_REACH_ALL) ? SHARE_THAT_PASSES : 1);
+        ret->has_product |= i > 0 && reach == KL_REACH_ALL;
+        ret->query.relations[i] = r;
+        unknown &= ~r->provides;
+    }
+    return KL_OK;
+}
+
+/* ---- several ---- */
+
+struct starts {
+    struct kl_join_order *best; /* by cost */
+    size_t n;
+};
+
+static enum kl_rc try_start(
+    struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r, struct starts *s) {
+    struct kl_join_order order;
+    enum kl_rc rc = can_be_read(q, r, q->provides) ? order_from(p, q, r, &order) : KL_E_DECLINED;
+    if (rc != KL_OK) {
+        return rc == KL_E_DECLINED ? KL_OK : rc;
+    }
+    size_t at = s->n;
+    for (; at > 0 && order.cost < s->best[at - 1].cost; at--) {
+        if (at < KL_STARTS_MAX) {
+            s->best[at] = s->best[at - 1];
+        }
+    }
+    if (at < KL_STARTS_MAX) {
+        s->best[at] = order;
+        s->n = KL_MIN(s->n + 1, (size_t)KL_STARTS_MAX);
+    }
+    return KL_OK;
+}
+
+/* With the values of subquery i first, if an index finds the outer rows by them. */
+static enum kl_rc try_turned(struct kl_planner *p, const struct kl_query_block *q, size_t i, struct starts *s) {
+    const struct kl_semi_join *j = q->where.list[i].semi;
+    struct kl_query_block turned = *q;
+    bool is_found = false;
+    if (j == NULL || q->n_relations == KL_QUERY_RELATIONS_MAX) {
+        return KL_OK;
+    }
+    turned.where.n = i;
+    KL_TRY(kl_conditions__append(p, &turned.where, j->ties));
+    KL_TRY(kl_conditions__append(p, &turned.where, (struct kl_conditions){q->where.list + i + 1, q->where.n - i - 1}));
+    for (size_t k = 0; k < q->n_relations; k++) {
+        const struct kl_relation *r = q->relations[k];
+        is_found |= r->provides & kl_conditions__reads(j->ties) &&
+                    kl_sql__reach(p, r, turned.where, q->provides) <= KL_REACH_FEW;
+    }
+    KL_TRY(kl_query__add(p, &turned, j->keys, false));
+    return is_found ? try_start(p, &turned, j->keys, s) : KL_OK;
+}
+
+/* Counting costs time too: a start is offered only if it can be the better one. */
+static bool may_win(const struct kl_join_order *o, const struct kl_join_order *best, bool runs_often) {
+    if (o->has_product && !best->has_product) {
+        return false;
+    }
+    if (best->start == KL_REACH_ONE) {
+        return o->start != KL_REACH_ONE && !runs_often && o->ends_early;
+    }
+    return !runs_often || best->start > KL_REACH_FEW || o->start <= KL_REACH_FEW;
+}
+
+enum kl_rc kl_sql__order_joins(
+    struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n) {
+    struct starts s = {.best = ret};
+    kl_relation_set needs;
+    for (size_t i = 0; i < q->n_relations; i++) {
+        KL_TRY(kl_query__is_left(q, q->relations[i]) ? KL_OK : try_start(p, q, q->relations[i], &s));
+    }
+    for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) { /* (SELECT 1) a LEFT JOIN b */
+        KL_TRY(try_start(p, q, q->relations[i], &s));
+    }
+    for (size_t i = 0; s.n > 0 && i < q->where.n; i++) {
+        KL_TRY(try_turned(p, q, i, &s));
+    }
+    if (s.n == 0) {
+        ret[s.n++] = (struct kl_join_order){.query = *q, .start = KL_REACH_ONE};
+        KL_TRY(q->n_relations == 0 ? KL_OK : kl_planner__decline(p, "this LATERAL"));
+    }
+    KL_TRY(kl_query__needs(p, q, &needs));
+    *ret_n = 1;
+    for (size_t i = 1; i < s.n; i++) {
+        if (may_win(&ret[i], &ret[0], needs != 0)) {
+            ret[(*ret_n)++] = ret[i];
+        }
+    }
+    return KL_OK;
+}

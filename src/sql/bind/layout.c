@@ -1,0 +1,362 @@
+/* From a query over variables (query.h) to steps over a row (plan/step.h), once for each order of its relations.
+ *
+ * Each condition goes to the first step at which it can be decided. Steps are then looked at from the last to the
+ * first, since what a step has to deliver depends on what comes after it: a query in FROM works out only the columns
+ * that are read. At last variables get their slots, and expressions are copied with them. */
+#include "sql/bind/query.h"
+#include "sql/bind/step.h"
+#include "sql/exec/stages.h"
+
+/* Each once, in the order in which they were met. */
+struct variables {
+    struct kl_mapping m; /* adds those of an expression */
+    const struct kl_expr **list;
+    size_t n, cap;
+};
+
+struct layout {
+    struct kl_mapping m; /* from variables to slots and given values */
+    const struct kl_join_order *order;
+    const struct kl_query_block *q;
+    struct kl_step *steps;
+    struct kl_conditions on[KL_QUERY_RELATIONS_MAX], filter[KL_QUERY_RELATIONS_MAX];
+    struct variables delivers[KL_QUERY_RELATIONS_MAX];
+    struct variables read, row;
+    struct variables *given; /* the same for all orders */
+};
+
+/* ---- lists of variables ---- */
+
+static size_t place_of(const struct variables *v, const struct kl_expr *variable) {
+    size_t i = 0;
+    while (i < v->n && v->list[i]->index != variable->index) {
+        i++;
+    }
+    v->m.p->work += i / 16;
+    return i;
+}
+
+static enum kl_rc add_variable(struct variables *v, const struct kl_expr *variable) {
+    if (place_of(v, variable) < v->n) {
+        return KL_OK;
+    }
+    if (v->n == v->cap) {
+        const struct kl_expr **list = KL_ARENA_ARRAY(&v->m.p->scratch, const struct kl_expr *, v->cap * 2 + 8);
+        KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(v->m.p->err));
+        v->list = v->n > 0 ? memcpy(list, v->list, v->n * sizeof(*list)) : list;
+        v->cap = v->cap * 2 + 8;
+    }
+    v->list[v->n++] = variable;
+    return KL_OK;
+}
+
+static enum kl_rc note_variable(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
+    *ret = variable;
+    return add_variable(KL_CONTAINER_OF(m, struct variables, m), variable);
+}
+
+static struct variables no_variables(struct kl_planner *p) {
+    return (struct variables){.m = {.p = p, .variable = note_variable}};
+}
+
+static enum kl_rc note_conditions(struct variables *v, struct kl_conditions c) {
+    for (size_t i = 0; i < c.n; i++) {
+        const struct kl_expr *e = c.list[i].expr;
+        KL_TRY(kl_mapping__expr(&v->m, &e));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc add_provided(struct variables *to, const struct variables *from, kl_relation_set set) {
+    for (size_t i = 0; i < from->n; i++) {
+        KL_TRY(kl_variable_is_of(from->list[i]->index, set) ? add_variable(to, from->list[i]) : KL_OK);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
+    struct layout *l = KL_CONTAINER_OF(m, struct layout, m);
+    bool is_own = kl_variable_is_of(variable->index, l->q->provides), nullable = kl_expr_nullable(variable);
+    struct kl_expr *e;
+    KL_TRY(is_own ? KL_OK : add_variable(l->given, variable));
+    unsigned at = (unsigned)place_of(is_own ? &l->row : l->given, variable);
+    KL_ASSERT(!is_own || at < l->row.n);
+    KL_TRY((is_own ? kl_expr_slot : kl_sql__given_value)(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+    *ret = e;
+    return KL_OK;
+}
+
+/* ---- which step decides and delivers what ---- */
+
+static enum kl_rc place_conditions(struct layout *l) {
+    const struct kl_query_block *q = l->q;
+    for (size_t i = 0; i < q->n_relations; i++) {
+        l->on[i] = kl_query__is_left(q, q->relations[i]) ? q->relations[i]->on : l->on[i];
+    }
+    for (size_t k = 0; k < q->where.n && q->n_relations > 0; k++) {
+        const struct kl_condition *c = &q->where.list[k];
+        size_t i = q->n_relations - 1;
+        while (i > 0 && !(c->reads & q->relations[i]->provides) && !kl_expr_volatile(c->expr)) {
+            i--;
+        }
+        struct kl_conditions *to = kl_query__is_left(q, q->relations[i]) ? &l->filter[i] : &l->on[i];
+        KL_TRY(kl_conditions__append(l->m.p, to, (struct kl_conditions){c, 1}));
+    }
+    return KL_OK;
+}
+
+/* Whether a query may run for each row before step i, rather than once for all. One that gathers rows would do so
+ * again for each outer row with the same values: there have to be few of those, or each with other values. */
+static bool may_repeat(const struct layout *l, size_t i, kl_relation_set before) {
+    const struct kl_relation *first = l->q->relations[0], *r = l->q->relations[i];
+    bool are_few = l->order->start <= KL_REACH_FEW || l->order->ends_early ||
+                   (l->q->select.limit != NULL && l->q->select.n_order == 0);
+    return r->query->select.stages == NULL || are_few || kl_sql__reach(l->m.p, first, l->on[i], before) == KL_REACH_ONE;
+}
+
+/* The outputs of the query are the variables that the step delivers. */
+static enum kl_rc choose_outputs(
+    struct kl_planner *p, const struct kl_relation *r, const struct variables *v, struct kl_select *sel) {
+    const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, v->n + 1);
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, v->n + 1);
+    KL_TRY(output != NULL && cols != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < v->n; i++) {
+        size_t column = kl_variable_column(v->list[i]->index);
+        bool is_output = !r->is_join && column < sel->n_output;
+        struct kl_expr *marker = NULL;
+        KL_TRY(r->is_join || is_output ? KL_OK : kl_expr_const(p->eb, kl_val_bool(true), &marker, p->err));
+        output[i] = is_output ? sel->output[column] : r->is_join ? v->list[i] : marker;
+        cols[i] = is_output ? sel->cols[column] : (struct kl_sink_col){.name = KL_S(""), .type = output[i]->type};
+    }
+    sel->output = output;
+    sel->cols = cols;
+    sel->n_output = v->n;
+    return KL_OK;
+}
+
+static enum kl_rc lay_out_inner(struct layout *l, size_t i, struct kl_query_block *inner) {
+    struct kl_planner *p = l->m.p;
+    struct kl_step *step = &l->steps[i];
+    struct kl_laid_out made;
+    KL_TRY(choose_outputs(p, l->q->relations[i], &l->delivers[i], &inner->select));
+    KL_TRY(kl_sql__lay_out(p, inner, &made));
+    step->query = made.select;
+    step->n_given = made.n_given;
+    step->given = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, made.n_given + 1);
+    KL_TRY(step->given != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t k = 0; k < made.n_given; k++) {
+        step->given[k] = made.given[k];
+        KL_TRY(add_variable(&l->read, made.given[k]));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set before) {
+    struct kl_planner *p = l->m.p;
+    const struct kl_relation *r = l->q->relations[i];
+    struct variables tested = no_variables(p);
+    struct kl_query_block *inner = NULL;
+    if (r->query != NULL) {
+        KL_TRY(kl_planner__new_query(p, r->query, &inner));
+        struct kl_push to = {r, inner, before, i > 0 && may_repeat(l, i, before)};
+        KL_TRY(kl_sql__push_conditions(p, &to, &l->on[i]));
+    }
+    KL_TRY(note_conditions(&tested, l->on[i]));
+    KL_TRY(note_conditions(&l->read, l->on[i]));
+    KL_TRY(note_conditions(&l->read, l->filter[i]));
+    l->delivers[i] = no_variables(p);
+    KL_TRY(add_provided(&l->delivers[i], &tested, r->provides));
+    l->steps[i].n_filter_slots = l->delivers[i].n;
+    KL_TRY(add_provided(&l->delivers[i], &l->read, r->provides));
+    return inner != NULL ? lay_out_inner(l, i, inner) : KL_OK;
+}
+
+/* ---- steps ---- */
+
+/* Those that run a subquery come last, and only for rows that the others let through. */
+static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const struct kl_expr **ret) {
+    struct kl_planner *p = l->m.p;
+    struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
+    size_t n = 0;
+    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < 2 * c.n; i++) {
+        const struct kl_expr *e = c.list[i % c.n].expr;
+        if (((e->flags & KL_EXPR_QUERY) != 0) == (i >= c.n)) {
+            KL_TRY(kl_mapping__expr(&l->m, &e));
+            list[n++] = (struct kl_expr *)e;
+        }
+    }
+    KL_TRY(kl_sql__join_conditions(p->eb, KL_EXPR_AND, list, n, &all, p->err));
+    *ret = all;
+    return KL_OK;
+}
+
+static enum kl_rc fill_step(struct layout *l, size_t i) {
+    struct kl_planner *p = l->m.p;
+    const struct kl_relation *r = l->q->relations[i];
+    const struct variables *v = &l->delivers[i];
+    struct kl_step *step = &l->steps[i];
+    int16_t *slots = KL_ARENA_ARRAY(p->eb->arena, int16_t, v->n + 1);
+    KL_TRY(slots != NULL ? KL_OK : kl_sql__no_room(p->err));
+    step->table = r->table;
+    step->guard = p->guards[r->number];
+    step->name = r->name;
+    step->left = kl_query__is_left(l->q, r);
+    step->slots = slots;
+    step->first = l->row.n;
+    step->n_slots = v->n;
+    for (size_t k = 0; k < v->n; k++) {
+        size_t column = kl_variable_column(v->list[k]->index);
+        slots[k] = (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)k);
+        KL_TRY(add_variable(&l->row, v->list[k]));
+    }
+    for (size_t k = 0; k < step->n_given; k++) {
+        KL_TRY(kl_mapping__expr(&l->m, &step->given[k]));
+    }
+    KL_TRY(map_conditions(l, l->on[i], &step->on));
+    return map_conditions(l, l->filter[i], &step->filter);
+}
+
+static size_t slots_of(const struct kl_expr *e) {
+    size_t n = e->kind == KL_EXPR_KIND_SLOT ? e->index + 1u : e->kind == KL_EXPR_KIND_RESULT ? SIZE_MAX : 0;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        n = KL_MAX(n, slots_of(e->args[i]));
+    }
+    return n;
+}
+
+/* The first step is asked for the leading keys of ORDER BY that are its own, and is told of LIMIT. */
+static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struct kl_step *step) {
+    struct kl_access_path *path = KL_ARENA_NEW(p->eb->arena, struct kl_access_path);
+    struct kl_access_input in = {.table = step->table,
+        .first = step->first,
+        .slots = step->slots,
+        .n_slots = step->n_slots,
+        .filter = step->on,
+        .n_filter_slots = step->n_filter_slots,
+        .guard = step->guard,
+        .plan = p->top->plan,
+        .arena = p->eb->arena};
+    KL_TRY(path != NULL ? KL_OK : kl_sql__no_room(p->err));
+    if (step == sel->steps && !step->left) {
+        bool is_aggregate = sel->n_aggs > 0 && sel->stages == NULL;
+        while (in.n_order < sel->n_order && slots_of(sel->order[in.n_order].expr) <= step->n_slots) {
+            in.n_order++;
+        }
+        in.order = sel->order;
+        in.limit = is_aggregate || (in.n_order == 0 && sel->n_order > 0) ? NULL : sel->limit;
+        in.offset = in.limit != NULL ? sel->offset : NULL;
+        in.aggs = sel->aggs;
+        in.n_aggs = is_aggregate && sel->n_steps == 1 ? sel->n_aggs : 0;
+        in.counts = in.n_aggs > 0 && step->n_slots == 0 && step->guard == NULL;
+    }
+    KL_TRY(kl_sql__choose_access(&in, path, p->err));
+    if (in.n_order > 0) {
+        sel->n_presorted = path->ordered ? in.n_order : path->n_ordered;
+        sel->n_order = sel->n_presorted == sel->n_order ? 0 : sel->n_order;
+        sel->n_presorted = sel->n_order > 0 ? sel->n_presorted : 0;
+    }
+    step->paths = path;
+    step->n_paths = 1;
+    return KL_OK;
+}
+
+/* All but the paths. */
+static enum kl_rc make_select(
+    struct kl_planner *p, const struct kl_join_order *order, struct variables *given, struct kl_select **ret) {
+    const struct kl_query_block *q = &order->query;
+    struct layout *l = KL_ARENA_NEW(&p->scratch, struct layout);
+    struct kl_select *sel = KL_ARENA_NEW(p->eb->arena, struct kl_select);
+    struct kl_step *steps = KL_ARENA_ARRAY(p->eb->arena, struct kl_step, q->n_relations + 1);
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, q->select.n_output + 1);
+    KL_TRY(l != NULL && sel != NULL && steps != NULL && cols != NULL ? KL_OK : kl_sql__no_room(p->err));
+    *l = (struct layout){
+        .m = {.p = p, .variable = to_slot, .is_kept = true}, .order = order, .q = q, .steps = steps, .given = given};
+    l->read = l->row = no_variables(p);
+    *sel = q->select;
+    KL_TRY(place_conditions(l));
+    KL_TRY(kl_mapping__select(&l->read.m, sel));
+    kl_relation_set before = q->provides;
+    for (size_t i = q->n_relations; i-- > 0;) {
+        before &= ~q->relations[i]->provides;
+        KL_TRY(find_columns(l, i, before));
+    }
+    for (size_t i = 0; i < q->n_relations; i++) {
+        KL_TRY(fill_step(l, i));
+    }
+    KL_TRY(kl_mapping__select(&l->m, sel));
+    KL_TRY(q->n_relations == 0 ? map_conditions(l, q->where, &sel->filter) : KL_OK);
+    sel->cols = sel->n_output > 0 ? memcpy(cols, sel->cols, sel->n_output * sizeof(*cols)) : cols;
+    sel->steps = steps;
+    sel->n_steps = q->n_relations;
+    sel->n_slots = l->row.n;
+    sel->n_order_asked = sel->n_order;
+    *ret = sel;
+    return KL_OK;
+}
+
+static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
+    for (size_t i = 0; i < sel->n_steps; i++) {
+        struct kl_step *step = (struct kl_step *)&sel->steps[i];
+        KL_TRY(step->table != NULL ? choose_path(p, sel, step) : KL_OK);
+        KL_TRY(kl_sql__add_step(p->top->plan, step, p->err));
+    }
+    return KL_OK;
+}
+
+/* A table that is all that is left, as of a view, is read as if the statement had named it. */
+static enum kl_rc make_lone_table(struct kl_planner *p, struct kl_select *sel) {
+    const struct kl_step *step = sel->steps;
+    struct kl_binder *b = p->top;
+    kl_sql__plan_set_table(b->plan, step->table);
+    b->plan->guard = step->guard;
+    b->table = step->table;
+    sel->slots = b->slots = (int16_t *)step->slots;
+    b->n_slots = step->n_slots;
+    sel->filter = step->on;
+    sel->n_filter_slots = step->n_filter_slots;
+    sel->steps = NULL;
+    sel->n_steps = 0;
+    return kl_sql__choose_select_access(b, sel, p->err);
+}
+
+static enum kl_rc lay_out(
+    struct kl_planner *p, const struct kl_query_block *q, bool is_statement, struct kl_laid_out *ret) {
+    struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_STARTS_MAX);
+    struct variables given = no_variables(p);
+    struct kl_select *last = NULL, *sel;
+    struct kl_query_block *simple;
+    size_t n;
+    KL_TRY(orders != NULL ? kl_planner__new_query(p, q, &simple) : kl_sql__no_room(p->err));
+    KL_TRY(kl_sql__simplify(p, simple));
+    KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
+    /* Other starts give way when steps get scarce. */
+    for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 2); i++) {
+        KL_TRY(make_select(p, &orders[i], &given, &sel));
+        bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
+                       !kl_plan_has_steps(p->top->plan);
+        KL_TRY(is_lone ? make_lone_table(p, sel) : add_steps(p, sel));
+        if (last != NULL) {
+            last->other = sel;
+        }
+        ret->select = last == NULL ? sel : ret->select;
+        last = sel;
+    }
+    ret->given = (struct kl_expr **)given.list;
+    ret->n_given = given.n;
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret) {
+    return lay_out(p, q, false, ret);
+}
+
+enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q) {
+    struct kl_laid_out made = {0};
+    KL_TRY(lay_out(p, q, true, &made));
+    KL_TRY(kl_planner__charge(p, 0));
+    KL_ASSERT(made.n_given == 0);
+    p->top->plan->kind = KL_PLAN_SELECT;
+    p->top->plan->select = made.select;
+    return KL_OK;
+}

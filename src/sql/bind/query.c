@@ -1,0 +1,252 @@
+/* Queries, relations and conditions over variables: see query.h. */
+#include "sql/bind/query.h"
+#include "sql/exec/stages.h"
+
+#define WORK_MAX 2000000
+
+enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
+    return kl_fail(p->err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
+}
+
+enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
+    p->work += work;
+    return p->work <= WORK_MAX ? KL_OK : kl_planner__decline(p, "so large a statement");
+}
+
+/* ---- relations ---- */
+
+enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret) {
+    *ret = KL_ARENA_NEW(&p->scratch, struct kl_query_block);
+    KL_TRY(*ret != NULL ? kl_planner__charge(p, 100) : kl_sql__no_room(p->err));
+    if (like != NULL) {
+        **ret = *like;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_planner__new_relation(
+    struct kl_planner *p, struct kl_table *t, const struct kl_query_block *q, struct kl_relation **ret) {
+    struct kl_relation *r = KL_ARENA_NEW(&p->scratch, struct kl_relation);
+    KL_TRY(r != NULL ? KL_OK : kl_sql__no_room(p->err));
+    KL_TRY(p->n_relations < KL_RELATIONS_MAX ? KL_OK : kl_planner__decline(p, "so many relations"));
+    *r = (struct kl_relation){
+        .number = p->n_relations, .table = t, .query = q, .provides = (kl_relation_set)1 << p->n_relations};
+    p->relations[p->n_relations++] = *ret = r;
+    return q != NULL ? kl_query__needs(p, q, &r->needs) : KL_OK;
+}
+
+enum kl_rc kl_planner__new_join(struct kl_planner *p, const struct kl_query_block *q, struct kl_relation **ret) {
+    KL_TRY(kl_planner__new_relation(p, NULL, q, ret));
+    (*ret)->is_join = true;
+    (*ret)->provides |= q->provides;
+    return KL_OK;
+}
+
+enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *r, size_t column, struct kl_type type,
+    bool nullable, struct kl_expr **ret) {
+    struct kl_expr_builder eb = {.arena = &p->scratch};
+    KL_TRY(column <= INT16_MAX ? KL_OK : kl_planner__decline(p, "so many columns"));
+    return kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err);
+}
+
+enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left) {
+    KL_TRY(q->n_relations < KL_QUERY_RELATIONS_MAX ? KL_OK : kl_planner__decline(p, "so many joins"));
+    q->relations[q->n_relations++] = r;
+    q->provides |= r->provides;
+    q->left |= (kl_relation_set)left << r->number;
+    q->is_volatile |= r->query != NULL && r->query->is_volatile;
+    return KL_OK;
+}
+
+enum kl_rc kl_query__merge(struct kl_planner *p, struct kl_query_block *q, const struct kl_query_block *from) {
+    for (size_t i = 0; i < from->n_relations; i++) {
+        KL_TRY(kl_query__add(p, q, from->relations[i], kl_query__is_left(from, from->relations[i])));
+    }
+    return kl_conditions__append(p, &q->where, from->where);
+}
+
+bool kl_query__has_one_row(const struct kl_query_block *q) {
+    const struct kl_stages *stages = q->select.stages;
+    return stages != NULL ? stages->grouped && stages->groups.n_keys == 0 : q->select.n_aggs > 0;
+}
+
+struct reading {
+    struct kl_mapping m;
+    kl_relation_set reads;
+};
+
+static enum kl_rc note_relation(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
+    KL_CONTAINER_OF(m, struct reading, m)->reads |= (kl_relation_set)1 << kl_variable_relation(variable->index);
+    *ret = variable;
+    return KL_OK;
+}
+
+enum kl_rc kl_query__needs(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set *ret) {
+    struct reading r = {{.p = p, .variable = note_relation}, kl_conditions__reads(q->where)};
+    struct kl_select select = q->select;
+    KL_TRY(kl_mapping__select(&r.m, &select));
+    for (size_t i = 0; i < q->n_relations; i++) {
+        r.reads |= q->relations[i]->needs | kl_conditions__reads(q->relations[i]->on);
+    }
+    *ret = r.reads & ~q->provides;
+    return KL_OK;
+}
+
+/* ---- conditions ---- */
+
+enum kl_rc kl_conditions__append(struct kl_planner *p, struct kl_conditions *to, struct kl_conditions more) {
+    if (more.n == 0) {
+        return KL_OK;
+    }
+    struct kl_condition *list = KL_ARENA_ARRAY(&p->scratch, struct kl_condition, to->n + more.n);
+    KL_TRY(list != NULL ? kl_planner__charge(p, to->n + more.n) : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < to->n + more.n; i++) {
+        list[i] = i < to->n ? to->list[i] : more.list[i - to->n];
+    }
+    *to = (struct kl_conditions){list, to->n + more.n};
+    return KL_OK;
+}
+
+enum kl_rc kl_conditions__add(struct kl_planner *p, struct kl_conditions *to, const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {
+        for (uint32_t i = 0; i < e->n_args; i++) {
+            KL_TRY(kl_conditions__add(p, to, e->args[i]));
+        }
+        return KL_OK;
+    }
+    struct kl_condition c = {.expr = (struct kl_expr *)e, .reads = kl_sql__reads(p, e)};
+    bool is_true = kl_expr__is_const(e) && !e->value.null && e->value.b;
+    return is_true ? KL_OK : kl_conditions__append(p, to, (struct kl_conditions){&c, 1});
+}
+
+kl_relation_set kl_conditions__reads(struct kl_conditions c) {
+    kl_relation_set reads = 0;
+    for (size_t i = 0; i < c.n; i++) {
+        reads |= c.list[i].reads;
+    }
+    return reads;
+}
+
+/* ---- expressions ---- */
+
+/* Past the limit of work it stops short: the next charge ends the binding. */
+kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e) {
+    if (e == NULL || !(e->flags & KL_EXPR_ROW) || ++p->work > WORK_MAX) {
+        return 0;
+    }
+    kl_relation_set reads = e->kind == KL_EXPR_KIND_SLOT ? (kl_relation_set)1 << kl_variable_relation(e->index) : 0;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        reads |= kl_sql__reads(p, e->args[i]);
+    }
+    return reads;
+}
+
+bool kl_sql__is_same_order(struct kl_type a, struct kl_type b) {
+    bool exact = kl_type_ops(a.id)->is_key && !kl_type_is_float(a.id) && a.id != KL_T_DECIMAL;
+    return (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) || (exact && a.id == b.id);
+}
+
+static enum kl_rc copy_node(struct kl_planner *p, const struct kl_expr *e, struct kl_expr **ret) {
+    struct kl_expr *copy = KL_ARENA_NEW(p->eb->arena, struct kl_expr);
+    struct kl_expr **args = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, e->n_args);
+    KL_TRY(copy != NULL && args != NULL ? KL_OK : kl_sql__no_room(p->err));
+    *copy = *e;
+    copy->args = memcpy(args, e->args, e->n_args * sizeof(*args));
+    *ret = copy;
+    return KL_OK;
+}
+
+enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **place) {
+    const struct kl_expr *e = *place;
+    struct kl_expr *copy = NULL;
+    if (e == NULL || !(e->flags & KL_EXPR_ROW)) {
+        return KL_OK;
+    }
+    KL_TRY(kl_planner__charge(m->p, 1 + e->n_args));
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        return m->variable(m, e, place);
+    }
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        const struct kl_expr *arg = e->args[i];
+        KL_TRY(kl_mapping__expr(m, &arg));
+        if (arg != e->args[i]) {
+            KL_TRY(copy == NULL ? copy_node(m->p, e, &copy) : KL_OK);
+            copy->args[i] = (struct kl_expr *)arg;
+        }
+    }
+    if (copy == NULL) {
+        return KL_OK;
+    }
+    copy->flags &= (uint8_t)~KL_EXPR_ROW;
+    for (uint32_t i = 0; i < copy->n_args; i++) {
+        copy->flags |= copy->args[i]->flags & (uint8_t)~KL_EXPR_NULLABLE;
+        copy->depth = KL_MAX(copy->depth, (uint16_t)(copy->args[i]->depth + (copy->kind != KL_EXPR_KIND_CAST)));
+    }
+    *place = copy;
+    return copy->depth <= KL_EXPR_MAX_DEPTH ? KL_OK : kl_planner__decline(m->p, "so deep an expression");
+}
+
+/* ---- all expressions of a select ---- */
+
+/* NULL: there is no room. */
+static void *copy_array(struct kl_mapping *m, const void *from, size_t n, size_t size) {
+    void *to = kl_arena_calloc(m->is_kept ? m->p->eb->arena : &m->p->scratch, KL_MAX(n, (size_t)1), size);
+    return to != NULL && n > 0 ? memcpy(to, from, n * size) : to;
+}
+
+static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, size_t n) {
+    *list = copy_array(m, *list, n, sizeof(**list));
+    KL_TRY(*list != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_mapping__expr(m, &(*list)[i]));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc map_keys(struct kl_mapping *m, const struct kl_order_key **list, size_t n) {
+    struct kl_order_key *keys = copy_array(m, *list, n, sizeof(*keys));
+    KL_TRY(keys != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_mapping__expr(m, &keys[i].expr));
+    }
+    *list = keys;
+    return KL_OK;
+}
+
+static enum kl_rc map_call(struct kl_mapping *m, struct kl_agg *call) {
+    KL_TRY(kl_mapping__expr(m, &call->arg));
+    KL_TRY(kl_mapping__expr(m, &call->second));
+    KL_TRY(kl_mapping__expr(m, &call->filter));
+    return call->n_order > 0 ? map_keys(m, &call->order, call->n_order) : KL_OK;
+}
+
+static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stages) {
+    struct kl_stages *s = copy_array(m, *stages, 1, sizeof(*s));
+    struct kl_window *windows = copy_array(m, (*stages)->windows, (*stages)->n_windows, sizeof(*windows));
+    KL_TRY(s != NULL && windows != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    for (size_t i = 0; i < s->n_windows; i++) {
+        KL_TRY(map_call(m, &windows[i].call));
+        KL_TRY(kl_mapping__expr(m, &windows[i].distance));
+        KL_TRY(map_keys(m, &windows[i].keys, windows[i].n_keys));
+    }
+    s->windows = windows;
+    *stages = s;
+    KL_TRY(map_list(m, &s->groups.keys, s->groups.n_keys));
+    KL_TRY(map_list(m, &s->distinct.keys, s->distinct.n_keys));
+    return kl_mapping__expr(m, &s->having);
+}
+
+enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
+    const struct kl_order_key *order = s->order;
+    KL_TRY(map_keys(m, &order, s->n_order));
+    s->order = (struct kl_order_key *)order;
+    KL_TRY(map_list(m, &s->output, s->n_output));
+    s->aggs = copy_array(m, s->aggs, s->n_aggs, sizeof(*s->aggs));
+    KL_TRY(s->aggs != NULL ? KL_OK : kl_sql__no_room(m->p->err));
+    for (size_t i = 0; i < s->n_aggs; i++) {
+        KL_TRY(map_call(m, &s->aggs[i]));
+    }
+    KL_TRY(s->stages != NULL ? map_stages(m, &s->stages) : KL_OK);
+    KL_TRY(kl_mapping__expr(m, &s->limit));
+    return kl_mapping__expr(m, &s->offset);
+}

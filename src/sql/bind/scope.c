@@ -1,0 +1,186 @@
+/* Finding columns and relations by name, in a scope and in those around it. */
+#include "sql/bind/scope.h"
+
+#include <strings.h>
+
+#define COLUMNS_MAX 4096
+#define NAME_BYTES 63 /* PostgreSQL's parser cuts longer ones */
+
+static bool is_named(const char *stored, const char *written) {
+    return stored != NULL && written != NULL && strncasecmp(stored, written, NAME_BYTES) == 0;
+}
+
+/* ---- adding ---- */
+
+static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
+    size_t n = s->n_columns + more;
+    const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
+    KL_TRY(n <= COLUMNS_MAX ? kl_planner__charge(s->p, n) : kl_planner__decline(s->p, "so many columns"));
+    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    for (size_t i = 0; i < s->n_columns; i++) {
+        list[i] = s->columns[i];
+    }
+    s->columns = list;
+    return KL_OK;
+}
+
+enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *item) {
+    KL_TRY(s->n_items < KL_LEN(s->items) ? KL_OK : kl_planner__decline(s->p, "so many joins"));
+    for (size_t i = 0; i < s->n_items; i++) {
+        KL_TRY(is_named(s->items[i].name, item->name) ? kl_planner__decline(s->p, "a name that stands twice") : KL_OK);
+    }
+    KL_TRY(make_room(s, item->n_columns));
+    s->items[s->n_items++] = *item;
+    for (size_t i = 0; i < item->n_columns; i++) {
+        s->columns[s->n_columns++] = &item->columns[i];
+    }
+    return KL_OK;
+}
+
+/* ---- USING ---- */
+
+/* How many columns of that stretch have the name; *ret: the place of one. */
+static size_t count_named(const struct kl_select_scope *s, size_t from, size_t to, const char *name, size_t *ret) {
+    size_t n = 0;
+    s->p->work += (to - from) / 8;
+    for (size_t i = from; i < to; i++) {
+        if (s->columns[i] != NULL && is_named(s->columns[i]->shown.name.ptr, name)) {
+            *ret = i;
+            n++;
+        }
+    }
+    return n;
+}
+
+/* Takes the pair out of the scope's columns. */
+static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool is_right, struct kl_conditions *on,
+    const struct kl_scope_column **ret) {
+    const struct kl_scope_column *l = s->columns[at[0]], *r = s->columns[at[1]];
+    struct kl_type a = l->expr->type, b = r->expr->type;
+    struct kl_expr *equal;
+    if (a.id != b.id || a.precision != b.precision || a.scale != b.scale || l->is_system) {
+        return kl_planner__decline(s->p, "USING over different types");
+    }
+    KL_TRY(kl_expr__compare(s->p->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->p->err));
+    *ret = is_right ? r : l;
+    s->columns[at[0]] = s->columns[at[1]] = NULL;
+    return kl_conditions__add(s->p, on, equal);
+}
+
+enum kl_rc kl_scope__merge_columns(
+    struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on) {
+    size_t n = 0, end = s->n_columns;
+    const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, end - l + 1);
+    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    for (size_t i = 0; i < (j->is_natural ? r - l : j->n_using_clause); i++) {
+        const char *name = j->is_natural ? s->columns[l + i]->shown.name.ptr : kl_pg__string(j->using_clause[i]);
+        size_t at[2], n_left = count_named(s, l, r, name, &at[0]), n_right = count_named(s, r, end, name, &at[1]);
+        if (j->is_natural && (n_right == 0 || s->columns[l + i]->is_system)) {
+            continue;
+        }
+        KL_TRY(n_left == 1 && n_right == 1 ? KL_OK : kl_planner__decline(s->p, "this USING"));
+        KL_TRY(merge_pair(s, at, j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT, on, &list[n++]));
+    }
+    for (size_t i = l; i < end; i++) {
+        if (s->columns[i] != NULL) {
+            list[n++] = s->columns[i];
+        }
+    }
+    memcpy(s->columns + l, list, n * sizeof(*list));
+    s->n_columns = l + n;
+    return KL_OK;
+}
+
+/* ---- finding ---- */
+
+/* By the first n names of the reference. One that is spelled the same comes first, however far out it is. */
+static const struct kl_scope_item *find_item(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, size_t n) {
+    const char *name = kl_pg__string(ref->fields[n - 1]), *ns = n > 1 ? kl_pg__string(ref->fields[n - 2]) : NULL;
+    const struct kl_scope_item *found = NULL;
+    for (; s != NULL && n <= 3; s = s->outer) {
+        for (size_t i = s->visible.item; i < s->n_items; i++) {
+            const struct kl_scope_item *item = &s->items[i];
+            bool is_it = is_named(item->name, name) &&
+                         (n == 1 || (item->table && kl_sql__is_in_namespace(s->b.ctx, item->table, kl_pg__slice(ns))));
+            if (is_it && strcmp(item->name, name) == 0) {
+                return item;
+            }
+            found = found == NULL && is_it ? item : found;
+        }
+    }
+    return found;
+}
+
+/* Returns how many there are. */
+static size_t find_column(
+    const struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column **ret) {
+    const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
+    const struct kl_scope_item *item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
+    size_t n = 0, at = 0;
+    for (size_t i = 0; item != NULL && i < item->n_columns; i++) {
+        if (is_named(item->columns[i].shown.name.ptr, name)) {
+            *ret = &item->columns[i];
+            n++;
+        }
+    }
+    s->p->work += item != NULL ? item->n_columns / 8 : 0;
+    for (; ref->n_fields == 1 && s != NULL && n == 0; s = s->outer) {
+        n = count_named(s, s->visible.column, s->n_columns, name, &at);
+        *ret = n > 0 ? s->columns[at] : NULL;
+    }
+    return n;
+}
+
+const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
+    const struct kl_scope_column *c;
+    return find_column(s, ref, &c) == 1 ? c : NULL;
+}
+
+enum kl_rc kl_scope__bind_column(
+    struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
+    const struct kl_scope_column *c = kl_scope__column(b->scope, ref);
+    if (c == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a name that is not that of one column needs the analytical executor");
+    }
+    *ret = c->expr;
+    (void)kl_sql__reads(b->scope->p, c->expr); /* it counts with its size, wherever it is named */
+    return kl_planner__charge(b->scope->p, 1);
+}
+
+enum kl_rc kl_scope__star(
+    struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column ***ret, size_t *ret_n) {
+    const struct kl_scope_item *item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
+    size_t n = item != NULL ? item->n_columns : s->n_columns;
+    bool is_wide = s->depth == 0 && !s->b.in->declared && s->stmt->n_distinct_clause + s->stmt->n_group_clause == 0;
+    KL_TRY((ref->n_fields > 1 ? item != NULL : s->n_items > 0) ? KL_OK : kl_planner__decline(s->p, "this *"));
+    *ret = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
+    KL_TRY(*ret != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    *ret_n = 0;
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];
+        if (is_wide || !c->is_system) {
+            (*ret)[(*ret_n)++] = c;
+            (void)kl_sql__reads(s->p, c->expr);
+        }
+    }
+    return kl_planner__charge(s->p, n);
+}
+
+const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
+    const struct kl_scope_column *c;
+    if (kl_pg__string(ref->fields[ref->n_fields - 1]) == NULL) {
+        return ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
+    }
+    return ref->n_fields == 1 && find_column(s, ref, &c) == 0 ? find_item(s, ref, 1) : NULL;
+}
+
+const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col) {
+    if (b->scope == NULL) {
+        bool is_column = b->table != NULL && slot < b->n_slots;
+        *ret_col = is_column ? b->slots[slot] : KL_COL_NONE;
+        return is_column ? b->table : NULL;
+    }
+    const struct kl_table *t = b->scope->p->relations[kl_variable_relation(slot)]->table;
+    *ret_col = t != NULL ? kl_sql__nth_column(t, kl_variable_column(slot)) : KL_COL_NONE;
+    return t;
+}

@@ -1,0 +1,279 @@
+/* Rewriting a query into one with the same answer that is cheaper to run. */
+#include "sql/bind/query.h"
+#include "sql/exec/stages.h"
+
+#define CARRIED_MAX 16
+#define CONDITIONS_MAX 64 /* among which equalities are carried over */
+
+static bool is_same(const struct kl_expr *a, const struct kl_expr *b) {
+    return a == b || (a->kind == KL_EXPR_KIND_SLOT && b->kind == KL_EXPR_KIND_SLOT && a->index == b->index);
+}
+
+static void remove_relation(struct kl_query_block *q, size_t i) {
+    q->provides &= ~q->relations[i]->provides;
+    q->left &= ~((kl_relation_set)1 << q->relations[i]->number);
+    memmove(&q->relations[i], &q->relations[i + 1], (--q->n_relations - i) * sizeof(*q->relations));
+}
+
+/* ---- LEFT JOIN whose NULLs WHERE drops is an inner join ---- */
+
+/* Whether it is NULL when the variables of these relations are. */
+static bool is_null_with(const struct kl_expr *e, kl_relation_set set) {
+    bool is = e->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(e->index, set);
+    bool by_first = e->kind == KL_EXPR_KIND_CAST || (e->kind == KL_EXPR_KIND_IN && e->n_args > 1) ||
+                    (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_NOT);
+    for (uint32_t i = 0; !is && i < e->n_args; i++) {
+        is = (kl_expr__is_strict(e, i) || (by_first && i == 0)) && is_null_with(e->args[i], set);
+    }
+    return is;
+}
+
+/* Whether it is not true then. */
+static bool drops_nulls(const struct kl_expr *e, kl_relation_set set) {
+    if (e->kind == KL_EXPR_KIND_LOGIC && e->op != KL_EXPR_NOT) {
+        size_t n = 0;
+        for (uint32_t i = 0; i < e->n_args; i++) {
+            n += drops_nulls(e->args[i], set);
+        }
+        return e->op == KL_EXPR_AND ? n > 0 : n == e->n_args;
+    }
+    bool wants_value = e->kind == KL_EXPR_KIND_IS &&
+                       (e->op == KL_EXPR_IS_NOT_NULL || e->op == KL_EXPR_IS_TRUE || e->op == KL_EXPR_IS_FALSE);
+    return is_null_with(wants_value ? e->args[0] : e, set);
+}
+
+static bool any_drops_nulls(struct kl_conditions c, kl_relation_set set) {
+    bool does = false;
+    for (size_t i = 0; !does && i < c.n; i++) {
+        const struct kl_condition *one = &c.list[i];
+        does = one->reads & set && (one->semi ? any_drops_nulls(one->semi->ties, set) : drops_nulls(one->expr, set));
+    }
+    return does;
+}
+
+/* From the last to the first, since ON names earlier ones. */
+static enum kl_rc reduce_left_joins(struct kl_planner *p, struct kl_query_block *q) {
+    for (size_t i = q->n_relations; i-- > 0;) {
+        const struct kl_relation *r = q->relations[i];
+        if (!kl_query__is_left(q, r) || !any_drops_nulls(q->where, r->provides)) {
+            continue;
+        }
+        struct kl_conditions where = r->on; /* first, since WHERE has seen only rows that meet it */
+        KL_TRY(kl_conditions__append(p, &where, q->where));
+        q->where = where;
+        q->left &= ~((kl_relation_set)1 << r->number);
+        if (r->is_join && !r->query->is_volatile) {
+            remove_relation(q, i);
+            KL_TRY(kl_query__merge(p, q, r->query));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- LEFT JOIN that finds one row at most, and whose columns nobody reads ---- */
+
+static bool finds_one_row(struct kl_planner *p, const struct kl_relation *r) {
+    return kl_sql__reach(p, r, r->on, r->provides) == KL_REACH_ONE;
+}
+
+static enum kl_rc drop_unread_joins(struct kl_planner *p, struct kl_query_block *q) {
+    for (size_t i = q->n_relations; i-- > 0;) {
+        const struct kl_relation *r = q->relations[i];
+        if (kl_query__is_left(q, r) && finds_one_row(p, r) && !q->is_volatile && q->n_relations > 1) {
+            struct kl_query_block without = *q;
+            kl_relation_set needs;
+            remove_relation(&without, i);
+            KL_TRY(kl_query__needs(p, &without, &needs));
+            *q = needs & r->provides ? *q : without;
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- a = b AND b = 7 says a = 7 ---- */
+
+static bool is_equality(const struct kl_expr *e) {
+    return e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && !(e->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY)) &&
+           kl_sql__is_same_order(e->args[0]->type, e->args[1]->type);
+}
+
+static bool says_equal(struct kl_conditions c, const struct kl_expr *a, const struct kl_expr *b) {
+    bool does = false;
+    for (size_t i = 0; !does && i < c.n; i++) {
+        const struct kl_expr *e = c.list[i].expr;
+        does = is_equality(e) && ((is_same(e->args[0], a) && is_same(e->args[1], b)) ||
+                                     (is_same(e->args[0], b) && is_same(e->args[1], a)));
+    }
+    return does;
+}
+
+/* `to` is equal to `from`: what `e` says that one is, this one is too. Only columns and given values are carried, which
+ * cannot fail. */
+static enum kl_rc carry(struct kl_planner *p, struct kl_query_block *q, struct kl_expr *to, const struct kl_expr *from,
+    const struct kl_expr *e) {
+    for (int side = 0; is_equality(e) && side < 2; side++) {
+        struct kl_expr *value = e->args[!side], *equal;
+        if (is_same(e->args[side], from) && value->n_args == 0 && kl_variable_is_of(to->index, q->provides) &&
+            kl_sql__reads(p, value) != kl_sql__reads(p, to) && !says_equal(q->where, to, value)) {
+            KL_TRY(kl_expr__compare(p->eb, KL_OP_EQ, to, value, 0, &equal, p->err));
+            KL_TRY(kl_conditions__add(p, &q->where, equal));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc carry_equalities(struct kl_planner *p, struct kl_query_block *q) {
+    size_t most = q->where.n + CARRIED_MAX;
+    for (size_t i = 0; q->n_relations > 1 && q->where.n <= CONDITIONS_MAX && i < q->where.n; i++) {
+        const struct kl_expr *e = q->where.list[i].expr;
+        if (!is_equality(e) || e->args[0]->kind != KL_EXPR_KIND_SLOT || e->args[1]->kind != KL_EXPR_KIND_SLOT) {
+            continue;
+        }
+        for (size_t k = 0; k < q->where.n && q->where.n < most; k++) {
+            KL_TRY(carry(p, q, e->args[0], e->args[1], q->where.list[k].expr));
+            KL_TRY(carry(p, q, e->args[1], e->args[0], q->where.list[k].expr));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- ORDER BY and LIMIT before the work that drops no row ---- */
+
+static bool keeps_rows(const struct kl_query_block *q, const struct kl_relation *r) {
+    const struct kl_select *inner = r->query != NULL ? &r->query->select : NULL;
+    return kl_query__is_left(q, r) ||
+           (inner != NULL && inner->n_aggs > 0 && inner->stages == NULL && !inner->limit && !inner->offset);
+}
+
+/* The LEFT JOINs and subqueries of the select list are worked out for the rows that LIMIT lets through, not for all
+ * that are sorted: the other relations become one, with the order and the limit. */
+static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
+    struct kl_select *sel = &q->select;
+    struct kl_query_block *first, rest = {.select = *sel};
+    struct kl_relation *r;
+    bool has_work = false, may_multiply = false;
+    if (sel->limit == NULL || sel->n_order == 0 || sel->n_aggs > 0 || sel->stages != NULL || q->is_volatile) {
+        return KL_OK;
+    }
+    KL_TRY(kl_planner__new_query(p, q, &first));
+    first->select = (struct kl_select){.order = sel->order, .n_order = sel->n_order, .limit = sel->limit};
+    for (size_t i = q->n_relations; i-- > 0;) {
+        const struct kl_relation *later = q->relations[i];
+        struct kl_query_block without = *first;
+        kl_relation_set needs;
+        remove_relation(&without, i);
+        KL_TRY(keeps_rows(q, later) ? kl_query__needs(p, &without, &needs) : KL_OK);
+        if (keeps_rows(q, later) && !(needs & later->provides)) {
+            *first = without;
+            has_work = true;
+            may_multiply |= !finds_one_row(p, later);
+        }
+    }
+    for (size_t i = 0; i < sel->n_output; i++) {
+        has_work |= (sel->output[i]->flags & KL_EXPR_QUERY) != 0;
+    }
+    if (!has_work || first->n_relations == 0 || (may_multiply && sel->offset != NULL)) {
+        return KL_OK;
+    }
+    first->select.offset = sel->offset;
+    rest.select.n_order = 0;
+    rest.select.offset = NULL;
+    KL_TRY(kl_planner__new_join(p, first, &r));
+    KL_TRY(kl_query__add(p, &rest, r, false));
+    for (size_t i = 0; i < q->n_relations; i++) {
+        const struct kl_relation *later = q->relations[i];
+        KL_TRY(later->provides & first->provides ? KL_OK : kl_query__add(p, &rest, later, kl_query__is_left(q, later)));
+    }
+    *q = rest;
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
+    KL_TRY(reduce_left_joins(p, q));
+    KL_TRY(drop_unread_joins(p, q));
+    KL_TRY(carry_equalities(p, q));
+    return limit_first(p, q);
+}
+
+/* ---- conditions on the columns of a query move into it ---- */
+
+static bool reads_results(const struct kl_expr *e) {
+    bool does = e->kind == KL_EXPR_KIND_RESULT;
+    for (uint32_t i = 0; !does && i < e->n_args; i++) {
+        does = reads_results(e->args[i]);
+    }
+    return does;
+}
+
+/* Whether a condition on this output drops whole groups, partitions of windows and sets of DISTINCT. */
+static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_expr *output) {
+    if (stages == NULL) {
+        return true;
+    }
+    bool is = stages->distinct.n_keys == 0;
+    for (size_t i = 0; i < stages->distinct.n_keys; i++) {
+        is |= is_same(stages->distinct.keys[i], output);
+    }
+    for (size_t w = 0; is && w < stages->n_windows; w++) {
+        is = false;
+        for (size_t i = 0; i < stages->windows[w].n_partition; i++) {
+            is |= is_same(stages->windows[w].keys[i].expr, output);
+        }
+    }
+    return is && !reads_results(output);
+}
+
+struct pushing {
+    struct kl_mapping m;
+    const struct kl_relation *r;
+};
+
+/* KL_E_DECLINED: the condition cannot be decided inside. */
+static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
+    const struct kl_relation *r = KL_CONTAINER_OF(m, struct pushing, m)->r;
+    const struct kl_select *sel = &r->query->select;
+    size_t column = kl_variable_column(variable->index);
+    *ret = variable;
+    if (r->is_join || !kl_variable_is_of(variable->index, r->provides)) {
+        return KL_OK;
+    }
+    if (column >= sel->n_output || !is_same_in_groups(sel->stages, sel->output[column])) {
+        return KL_E_DECLINED;
+    }
+    *ret = sel->output[column];
+    return KL_OK;
+}
+
+/* *ret NULL: it stays outside. */
+static enum kl_rc as_inside(
+    struct kl_planner *p, const struct kl_relation *r, const struct kl_condition *c, const struct kl_expr **ret) {
+    struct pushing to = {{.p = p, .variable = to_output}, r};
+    *ret = c->expr;
+    enum kl_rc rc = c->expr->flags & KL_EXPR_VOLATILE ? KL_E_DECLINED : kl_mapping__expr(&to.m, ret);
+    *ret = rc == KL_OK ? *ret : NULL;
+    return rc == KL_E_DECLINED ? KL_OK : rc;
+}
+
+enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *to, struct kl_conditions *c) {
+    const struct kl_query_block *q = to->r->query;
+    const struct kl_expr **inside = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, c->n + 1);
+    struct kl_conditions all = *c;
+    bool repeats = (to->r->needs & to->before) != 0; /* it runs for each row before it */
+    if (q->select.limit != NULL || q->select.offset != NULL || q->is_volatile || kl_query__has_one_row(q)) {
+        return KL_OK;
+    }
+    KL_TRY(inside != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < all.n; i++) {
+        const struct kl_condition *one = &all.list[i];
+        KL_TRY(as_inside(p, to->r, one, &inside[i]));
+        repeats |= inside[i] != NULL && to->may_repeat && one->reads & to->before && one->reads & to->r->provides &&
+                   one->expr->kind == KL_EXPR_KIND_CMP && one->expr->op == KL_OP_EQ;
+    }
+    c->n = 0;
+    for (size_t i = 0; i < all.n; i++) {
+        bool moves = inside[i] != NULL && (repeats || !(all.list[i].reads & to->before));
+        KL_TRY(moves ? kl_conditions__add(p, &to->inner->where, inside[i])
+                     : kl_conditions__append(p, c, (struct kl_conditions){&all.list[i], 1}));
+    }
+    return KL_OK;
+}
