@@ -158,6 +158,25 @@ test('LIMIT: rows behind the last one do not matter', async () => {
   ]);
 });
 
+test('joins and subqueries: the rows that the outer ones ask for', async () => {
+  await fillTables();
+  const statements = (id: number) => [
+    `-${insert('messages', id, 7, id)}`,
+    `+${insert('messages', id + 1, 4, id)}`,
+    '-UPDATE t.rooms SET team = 5 WHERE id = 7',
+    '+UPDATE t.rooms SET team = 1 WHERE id = 7',
+    `+${insert('messages', id + 2, 7, id + 2)}`,
+    '+UPDATE t.rooms SET team = 2 WHERE id = 7',
+    `-${insert('messages', id + 3, 7, id + 3)}`,
+  ];
+  await expectRuns('SELECT count(*) AS n FROM t.rooms r JOIN t.messages m ON m.room = r.id WHERE r.team = 1',
+    statements(1000));
+  await expectRuns('SELECT count(*) AS n FROM t.messages WHERE room IN (SELECT id FROM t.rooms WHERE team = 1)',
+    statements(2000));
+  await expectRuns(`SELECT id, (SELECT body FROM t.messages WHERE room = r.id ORDER BY at DESC LIMIT 1) AS last
+    FROM t.rooms r WHERE team = 1`, [...statements(3000), "-UPDATE t.messages SET body = 'old' WHERE id = 14"]);
+});
+
 test('policies: the rooms and the memberships of the user', async () => {
   await fillTables();
   await expectRuns('SELECT count(*) AS n FROM t.secrets', [

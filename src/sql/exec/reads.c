@@ -1,6 +1,7 @@
 /* Notes the rows on which a result depends. See reads.h. */
 #include "sql/exec/reads.h"
 
+#include "sql/exec/join.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 #include "sql/func/func.h"
@@ -152,13 +153,25 @@ static bool is_tied(const struct kl_access_path *path) {
     return false;
 }
 
-/* A guard may get along with lookups, but only the whole set says which rows would pass it. */
-static void read_policy_set(struct kl_eval *ev, const struct kl_expr *in_set) {
+/* False: it says nothing. A failure is left to the query, which meets it too if it needs the value. */
+static bool eval_range(
+    const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev, struct kl_range_values *ret) {
     const struct kl_set *set;
     struct kl_err ignored = {0};
-    if (in_set->kind == KL_EXPR_KIND_SUBQUERY && ev->subqueries != NULL && !ev->reads->has_large_set) {
-        ev->reads->has_large_set = kl_subquery_set(ev, in_set->index, &set, &ignored) != KL_OK;
+    if (d->in_set != NULL && ev->reads->has_large_set) {
+        return false;
     }
+    if (d->in_set != NULL && d->in_set->kind == KL_EXPR_KIND_QUERY) {
+        *ret = (struct kl_range_values){.col = d->col};
+        ev->reads->has_large_set = ev->joins == NULL ||
+                                   kl_query_keys(d->in_set, ev, t->cols[d->col].type, ev->arena, ret, &ignored) != KL_OK ||
+                                   ret->n_in > READS_MAX;
+        return !ev->reads->has_large_set;
+    }
+    if (d->in_set != NULL && ev->subqueries != NULL) { /* a guard gets along with lookups, which do not say who passes */
+        ev->reads->has_large_set = kl_subquery_set(ev, d->in_set->index, &set, &ignored) != KL_OK || set->n > NOTES_MAX;
+    }
+    return kl_sql_eval_range(d, t, ev, ret, &ignored) == KL_OK && ret->col >= 0;
 }
 
 /* What the conditions on one table say: a read, for each value of the list if there is one. */
@@ -194,14 +207,10 @@ static bool add_ranges(
     for (size_t i = 0; i < path->n_filter_ranges; i++) {
         const struct kl_predicate_range *d = &path->filter_ranges[i];
         struct kl_range_values v;
-        struct kl_err ignored = {0};
         if ((ev->reads->clock_lets_in && moves_with_clock(d)) || (tied && (d->n_in > 1 || d->in_set != NULL))) {
             continue;
         }
-        if (d->in_set != NULL) {
-            read_policy_set(ev, d->in_set);
-        }
-        if (kl_sql_eval_range(d, t, ev, &v, &ignored) != KL_OK || v.col < 0) {
+        if (!eval_range(d, t, ev, &v)) {
             continue;
         }
         if (v.none) {

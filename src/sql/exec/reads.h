@@ -43,7 +43,7 @@ uint64_t kl_value_order(const struct kl_val *v);
 /* ---- noting them; begins as zero ---- */
 struct kl_reads {
     bool clock_lets_in; /* in: rows may meet a condition later that do not now, so bounds by the clock say nothing */
-    bool has_large_set; /* a set of a policy did not fit into memory: none is asked for any more */
+    bool has_large_set; /* the set of a subquery was too large to be of use: none is asked for any more */
     struct kl_read *all;
     size_t n, cap;
     struct kl_reads_table *tables;
