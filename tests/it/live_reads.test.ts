@@ -299,14 +299,16 @@ test('after random commits every result is that of a fresh SELECT', async () => 
   }
 });
 
-test('the same at a server that follows', async () => {
-  const nodes = await startCluster({ config: { ...config, 'storage.durability': 'sync' } });
+test('the same at a server that follows, by any way to the rows', async () => {
+  const r = seeded('live reads at a follower');
+  const more = { 'storage.durability': 'sync', 'execution.random_ways': r.range(1, 1000) };
+  const nodes = await startCluster({ config: { ...config, ...more } });
   try {
     const leader = await findLeader(nodes);
     const { token, user } = await leader.createUser('amy');
     const follower = nodes.find((node) => node !== leader)!;
     const reader = new Client(() => follower.url, () => token, user);
-    await playRounds(seeded('live reads at a follower'), leader.root(), reader, scaled(15));
+    await playRounds(r, leader.root(), reader, scaled(15));
   } finally {
     await Promise.all(nodes.map((node) => node.stop()));
   }
