@@ -337,16 +337,26 @@ static struct kl_slice step_name(const struct kl_step *s) {
     return s->name.len > 0 ? s->name : kl_slice_str(s->table ? s->table->name : "query");
 }
 
+/* A query that the binder has put around a table has no names of its own. */
+static struct kl_slice slot_name(struct print *p, const struct kl_select *sel, size_t slot) {
+    const struct kl_step *s = sel->steps;
+    while (slot >= s->first + s->n_slots) {
+        s++;
+    }
+    int col = s->slots[slot - s->first];
+    struct kl_slice name = s->table ? col_name(s->table, col) : s->query->cols[col].name, of = step_name(s);
+    if (name.len == 0 && s->query && s->query->output[col]->kind == KL_EXPR_KIND_SLOT) {
+        return slot_name(p, s->query, s->query->output[col]->index);
+    }
+    const char *both = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(of), KL_FMT(name.len > 0 ? name : KL_S("?")));
+    return both ? kl_slice_str(both) : name;
+}
+
 static void set_step_names(struct print *p, const struct kl_select *sel) {
     p->names = KL_ARENA_ARRAY(p->arena, struct kl_slice, sel->n_slots + 1);
     p->n_names = p->names ? sel->n_slots : 0;
-    for (const struct kl_step *s = sel->steps; p->names && s < sel->steps + sel->n_steps; s++) {
-        for (size_t i = 0; i < s->n_slots; i++) {
-            struct kl_slice col = s->table ? col_name(s->table, s->slots[i]) : s->query->cols[s->slots[i]].name;
-            struct kl_slice of = step_name(s);
-            const char *name = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(of), KL_FMT(col));
-            p->names[s->first + i] = name ? kl_slice_str(name) : col;
-        }
+    for (size_t i = 0; i < p->n_names; i++) {
+        p->names[i] = slot_name(p, sel, i);
     }
 }
 

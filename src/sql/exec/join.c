@@ -5,10 +5,11 @@
  *   its source   a table by its path. The source stays open, and begins again with the new outer values
  *   kept rows    of a query, or of a table that has been asked so often that reading it whole costs no more than was
  *                spent on it already. They are found by the hash of the step's keys, so a join without an index reads
- *                its table twice at most
+ *                its table three times at most
  *
  * `on` is evaluated on whatever comes, so both may let in too much. */
 #include "sql/exec/join_internal.h"
+#include "sql/exec/rows.h"
 #include "sql/exec/reads.h"
 
 #define ROW_STEPS 100 /* struct kl_steps, so that long joins look at their deadline */
@@ -18,9 +19,10 @@
 struct join {
     struct kl_source source;
     const struct kl_select *sel;
-    struct kl_eval ev;      /* its row is the one that next() fills */
-    struct kl_val *own_row; /* of join_next_copy */
-    bool is_repeated;       /* the query may run again in this statement */
+    struct kl_eval ev;              /* its row is the one that next() fills */
+    const struct kl_sorter *sorter; /* that its rows go into, or NULL */
+    struct kl_val *own_row;         /* of join_next_copy */
+    bool is_repeated;               /* the query may run again in this statement */
     bool has_begun, has_ended;
 };
 
@@ -30,6 +32,7 @@ struct loop {
     struct kl_step_run *run;
     struct kl_eval *ev;
     struct kl_val *row;
+    const struct join *join;
 };
 
 enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct kl_opener *opener,
@@ -181,10 +184,11 @@ static bool wants_keeping(const struct loop *l) {
     if (run->cannot_keep || !l->step->may_keep) {
         return false;
     }
-    bool wants = run->prices.is_copied;
+    bool wants = run->prices.is_copied || run->scans_often;
     if (!wants && run->spent >= KEEP_FROM) {
         uint64_t whole = kl_joins__whole_price(l->step, run, l->ev);
-        wants = run->spent >= whole * KEEP_FACTOR || run->spent / run->stats.asked >= whole / 2;
+        bool scans = kl_access_reads_all(l->step->paths); /* then it only gets worse */
+        wants = run->spent >= whole * (scans ? 1 : KEEP_FACTOR) || run->spent / run->stats.asked >= whole / 2;
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
 }
@@ -303,13 +307,35 @@ static inline enum kl_rc next_of_kept(const struct loop *l, struct kl_err *err) 
     return pay(l->ev, KL_PRICE_ROW, err);
 }
 
+/* Under ORDER BY with a LIMIT: whether the columns that are known by now put the row behind all that are kept. Then
+ * neither its conditions nor the steps after it have to be asked. ret_key: the one that says so; SIZE_MAX: none. */
+static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct kl_err *err) {
+    const struct kl_sorter *s = l->join->sorter;
+    size_t first = l->step->first, n = kl_joins__known_keys(l->join->sel, l->step), i = 0;
+    int c = 0;
+    for (; c == 0 && i < n; i++) {
+        size_t slot = s->order[i].expr->index;
+        KL_TRY(slot >= first ? fill_slots(l, slot - first, slot - first + 1, err) : KL_OK);
+        c = kl_order_compare(&s->order[i], 1, &l->row[slot], &s->rows[0]->vals[i]);
+    }
+    *ret_key = c > 0 ? i - 1 : c == 0 && i == s->n_keys ? i : SIZE_MAX;
+    return KL_OK;
+}
+
 /* The next row that meets `on`, or the NULLs of a LEFT JOIN. */
 static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     enum kl_rc rc = run->has_ended ? KL_E_END : KL_OK;
     while (rc == KL_OK && (rc = run->from_source ? next_of_source(l, err) : next_of_kept(l, err)) == KL_OK) {
-        bool meets;
-        KL_TRY(test(l->step->on, l->ev, &meets, err));
+        const struct kl_sorter *s = l->join->sorter;
+        size_t late_by = SIZE_MAX;
+        bool meets = false;
+        KL_TRY(s != NULL && s->n > 0 && s->n == s->bound ? comes_too_late(l, &late_by, err) : KL_OK);
+        bool is_late = late_by != SIZE_MAX;
+        if (is_late && l->step == l->join->sel->steps && late_by < l->join->sel->n_presorted) {
+            return KL_E_END; /* so do all that follow */
+        }
+        KL_TRY(is_late ? KL_OK : test(l->step->on, l->ev, &meets, err));
         if (meets) {
             run->has_match = true;
             return KL_OK;
@@ -342,7 +368,7 @@ static inline enum kl_rc next_row(const struct loop *l, size_t n_wanted, struct 
 static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val *row, struct kl_err *err) {
     const struct kl_step *step = &j->sel->steps[i];
     struct kl_joins *joins = j->ev.joins;
-    struct loop l = {step, joins->steps[step->number], &j->ev, row};
+    struct loop l = {step, joins->steps[step->number], &j->ev, row, j};
     l.run = l.run != NULL ? l.run : kl_joins__step(joins, step);
     if (l.run == NULL) {
         return kl_sql__no_room(err);
@@ -388,7 +414,7 @@ static enum kl_rc join_next_copy(struct kl_source *source, struct kl_val *row, s
 static enum kl_rc join_fill(struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
     struct join *j = KL_CONTAINER_OF(source, struct join, source);
     const struct kl_step *last = &j->sel->steps[j->sel->n_steps - 1];
-    const struct loop l = {last, j->ev.joins->steps[last->number], &j->ev, row};
+    const struct loop l = {last, j->ev.joins->steps[last->number], &j->ev, row, j};
     from = from - KL_MIN(from, last->first);
     return to > last->first ? fill_slots(&l, from, KL_MIN(to - last->first, last->n_slots), err) : KL_OK;
 }
@@ -412,7 +438,7 @@ static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struc
         j.own_row = KL_ARENA_ARRAY(ev->arena, struct kl_val, sel->n_slots);
         KL_TRY(j.own_row != NULL ? KL_OK : kl_sql__no_room(err));
     }
-    return kl_select_run(sel, ev, &j.source, sink, limits, err);
+    return kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
 }
 
 enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_sink *sink,

@@ -54,6 +54,7 @@ struct kl_step_run {
     uint64_t whole_price; /* of reading it by step->whole; 0: nobody has asked */
     uint64_t whole_rows;  /* on that path */
     uint64_t table_rows;  /* known with whole_price */
+    bool scans_often;     /* it was expected to be asked several times, and has no better path than a scan */
     bool cannot_keep;
     struct kl_kept kept;
     const struct kl_select *query; /* the order of step->query that runs; NULL: not chosen yet */

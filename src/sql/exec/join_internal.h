@@ -30,6 +30,15 @@ enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err);
 /* ---- price.c ---- */
 /* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */
 struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step);
+/* How many leading keys of ORDER BY are columns that are known with a row of the step, before `on` is asked. */
+static inline size_t kl_joins__known_keys(const struct kl_select *sel, const struct kl_step *step) {
+    size_t n = 0;
+    while (!step->left && n < sel->n_order && sel->order[n].expr->kind == KL_EXPR_KIND_SLOT &&
+           sel->order[n].expr->index < step->first + step->n_slots) {
+        n++;
+    }
+    return n;
+}
 /* Of reading the step's table by step->whole. */
 uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev);
 

@@ -5,11 +5,14 @@
  * it were a foreign key. A guess may be far off; the budget limits what that costs. */
 #include "sql/exec/join_internal.h"
 
+#include <math.h>
+
 #define SHARE 0.25     /* of rows that pass a condition about which nothing is known */
 #define KEEP_PRICE 2.0 /* a row, beside reading it */
 #define SORT_PRICE 1.0 /* a row that is sorted or grouped */
-#define MOST 1e15      /* so that products stay numbers */
-#define VISITS 1000    /* queries that are looked into for one answer: orders multiply where they nest */
+#define OFTEN 4
+#define MOST 1e15   /* so that products stay numbers */
+#define VISITS 1000 /* queries that are looked into for one answer: orders multiply where they nest */
 
 struct pricing {
     struct kl_eval *ev;
@@ -112,7 +115,9 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
     s.price = runs.times * each;
     if (step->may_keep && runs.times > 1) {
         double found = step->n_keys > 0 ? s.rows : fixed;
-        double kept = KL_MAX(each, whole) + whole + fixed * KEEP_PRICE + runs.times * (1 + found);
+        run->scans_often = runs.times >= OFTEN && kl_access_reads_all(path);
+        double kept =
+            (run->scans_often ? 0 : KL_MAX(each, whole)) + whole + fixed * KEEP_PRICE + runs.times * (1 + found);
         s.read = kept < s.price ? found : s.read;
         s.price = KL_MIN(s.price, kept);
     }
@@ -165,6 +170,8 @@ static double count_of(struct pricing *p, const struct kl_expr *e, double otherw
 /* Of all its runs together, but `rows` of one. */
 static struct kl_query_price price_order(struct pricing *p, const struct kl_select *sel, struct runs runs) {
     double price = runs.times, once = 0, rows = 1;
+    double limit = runs.first_only ? 1 : count_of(p, sel->limit, MOST), wanted = limit + count_of(p, sel->offset, 0);
+    bool prunes = sel->stages == NULL && sel->n_presorted == 0;
     struct runs at = runs;
     for (size_t i = 0; i < sel->n_steps; i++) {
         const struct kl_step *step = &sel->steps[i];
@@ -173,6 +180,13 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
         struct step_price s = step->table != NULL ? price_table(p, step, at) : price_query_step(p, step, at);
         *(step->query != NULL && step->n_given == 0 && at.times <= 1 ? &once : &price) += s.price;
         at.outer_rows = KL_MAX(at.outer_rows, s.size);
+        if (prunes && kl_joins__known_keys(sel, step) > 0 && rows * s.rows > wanted) {
+            /* Of rows in no order, so many are among the first when they come. */
+            double share = wanted * (1 + log(rows * s.rows / KL_MAX(wanted, 1))) / (rows * s.rows);
+            s.read *= share;
+            s.rows *= share;
+            prunes = false;
+        }
         price += price_expr(p, step->on, at.times * s.read, at.outer_rows, &once);
         rows = KL_MIN(rows * (step->left ? KL_MAX(s.rows, 1) : s.rows), MOST);
         price += price_expr(p, step->filter, runs.times * rows, at.outer_rows, &once);
@@ -182,7 +196,6 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
     bool gathers = sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL;
     price += gathers ? runs.times * rows * SORT_PRICE : 0;
     double out = sel->stages != NULL ? KL_MAX(rows * SHARE, 1) : sel->n_aggs > 0 ? 1 : rows;
-    double limit = runs.first_only ? 1 : count_of(p, sel->limit, MOST), wanted = limit + count_of(p, sel->offset, 0);
     bool ends_early = !gathers || (sel->n_presorted > 0 && sel->n_aggs == 0);
     double share = ends_early && out > wanted ? wanted / out : 1;
     out = KL_MIN(out, limit);

@@ -34,4 +34,9 @@ bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys);
 enum kl_rc kl_sorter__add(struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err);
 void kl_sorter__finish(struct kl_sorter *s); /* rows[0..n) are in order afterwards */
 
+/* ---- select.c ---- */
+/* kl_select_run. While the source's own rows are being sorted, *sorter has them. */
+enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
+    const struct kl_select_limits *limits, const struct kl_sorter **sorter, struct kl_err *err);
+
 #endif

@@ -27,6 +27,7 @@ struct run {
     struct kl_source matches; /* src behind the filter, for stages */
     struct kl_sink *sink;
     const struct kl_select_limits *limits;
+    const struct kl_sorter **sorter; /* as in kl_select__run */
     struct kl_val *row, *keys, *out;
     uint64_t limit, offset; /* limit UINT64_MAX: none */
     uint64_t scanned, sent;
@@ -210,6 +211,9 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
 static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     struct kl_sorter s;
     kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max_bytes(r));
+    if (r->sorter != NULL && r->sel->stages == NULL) {
+        *r->sorter = &s;
+    }
     enum kl_rc rc = fill_sorter(r, &s, err);
     if (rc == KL_OK) {
         rc = send_sorted(r, &s, err);
@@ -304,10 +308,11 @@ static enum kl_rc run_shape(struct run *r, struct kl_err *err) {
     return sel->stages != NULL ? run_stages(r, err) : sel->n_aggs > 0 ? run_aggregates(r, err) : run_rows(r, err);
 }
 
-enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
-    const struct kl_select_limits *limits, struct kl_err *err) {
+enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
+    const struct kl_select_limits *limits, const struct kl_sorter **sorter, struct kl_err *err) {
     static const struct kl_select_limits no_limits;
     struct run r = {.sel = sel, .ev = ev, .src = src, .sink = sink, .limits = limits ? limits : &no_limits};
+    r.sorter = sorter;
     struct kl_expr_set *sets = NULL, **outer = ev->sets;
     ev->sets = outer ? outer : &sets;
     r.first_read = ev->reads != NULL ? ev->reads->n : 0;
@@ -316,4 +321,9 @@ enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct
     ev->sets = outer;
     kl_expr__sets_free(sets);
     return rc;
+}
+
+enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
+    const struct kl_select_limits *limits, struct kl_err *err) {
+    return kl_select__run(sel, ev, src, sink, limits, NULL, err);
 }

@@ -1,0 +1,148 @@
+// Joins and subqueries as they run (docs/queries.md): how many rows they read, what happens when a budget is spent, and
+// that all their tables are of one moment. postgres_ways.test.ts compares their answers with PostgreSQL's.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from './lib/http.js';
+import { scrape } from './lib/metrics.js';
+import { Server } from './lib/server.js';
+import { PASSWORD, Wire } from './lib/wire.js';
+
+let server: Server;
+let native: Server; // never turns to DuckDB
+let db: Client;
+
+const tables = `
+  CREATE TABLE parents (id BIGINT PRIMARY KEY, name TEXT, rank BIGINT);
+  CREATE TABLE children (id BIGINT PRIMARY KEY, parent BIGINT, loose BIGINT, kind BIGINT);
+  CREATE INDEX by_parent ON children (parent, id);
+  CREATE INDEX by_kind ON children (kind);
+  INSERT INTO parents VALUES ${Array.from({ length: 1000 }, (_, i) => `(${i + 1}, 'p', ${(i + 1) * 7919 % 1000})`)};
+  INSERT INTO children VALUES
+    ${Array.from({ length: 5000 }, (_, i) => `(${i + 1}, ${1 + (i + 1) % 1000}, ${1 + (i + 1) % 1000}, 0)`)}`;
+
+before(async () => {
+  [server, native] = await Promise.all([Server.start({ config: { 'logging.slow_statement_ms': 1 } }),
+    Server.start({ config: { 'execution.executor': 'native' } })]);
+  db = await server.createUser('ada', 'dba');
+  await Promise.all([db.all(tables), native.root().all(tables)]);
+});
+after(() => Promise.all([server.stop(), native.stop()]));
+
+const analyze = async (sql: string, c = db) => (await c.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
+const rowsRead = (plan: string) => Number(/Rows read: (\d+)/.exec(plan)![1]);
+const givenUp = async () =>
+  (await scrape(server.url, { authorization: `Bearer ${db.token}` })).get('queries_given_up_total');
+const connect = () => Wire.connect(server, { user: 'ada', password: PASSWORD });
+
+const lastChild = (order: string) => `SELECT p.id, c.id AS last FROM parents p JOIN LATERAL
+  (SELECT id FROM children WHERE parent = p.id ORDER BY id DESC LIMIT 1) c ON true ORDER BY ${order} LIMIT 5`;
+
+test('each step says what it has done', async () => {
+  const plan = await analyze(lastChild('p.id'));
+  assert.match(plan, /Step 1: default\.parents AS p \(5 of 5 rows.*, \d+\.\d{3} ms\)/);
+  assert.match(plan, /Step 2: query AS c, for each row \(5 of 5 rows, asked 5 times/);
+  assert.match(plan, /Access: index by_parent backward: parent = p\.id/);
+  assert.match(plan, /Not taken: DuckDB \(spent \d+ of a budget of \d+\)/);
+  assert.equal(rowsRead(plan), 10);
+});
+
+test('rows that cannot be among the first are not joined', async () => {
+  assert.deepEqual(await db.rows(lastChild('p.rank')),
+    [['1000', '4999'], ['679', '4678'], ['358', '4357'], ['37', '4036'], ['716', '4715']]);
+  const plan = await analyze(lastChild('p.rank'));
+  assert.ok(rowsRead(plan) < 1100, plan);
+});
+
+test('a table without an index is read three times at most', async () => {
+  for (const [sql, answer] of [
+    ['SELECT count(*) FROM parents p LEFT JOIN children c ON c.loose = p.id WHERE p.id <= 100', '500'],
+    ['SELECT sum((SELECT count(*) FROM children c WHERE c.loose + 1 = p.id)) FROM parents p WHERE id <= 100', '495'],
+    ['SELECT count(*) FROM parents p WHERE NOT EXISTS (SELECT FROM children WHERE loose = p.id + 990)', '990'],
+  ] as const) {
+    assert.equal(await native.root().value(sql), answer);
+    const plan = await analyze(sql, native.root());
+    assert.match(plan, /read whole and kept/);
+    assert.ok(rowsRead(plan) <= 16_100, plan);
+  }
+});
+
+test('keeping a table does not fail for a row that nobody asks for', async () => {
+  assert.equal(await native.root().value(`SELECT count(*) FROM parents p LEFT JOIN children c
+    ON c.loose = p.id AND 10 / (c.loose - 1000) < 5 WHERE p.id <= 100`), '500');
+});
+
+// Every child has the same kind, which no guess expects. One row comes early, and one after the budget has ended.
+const skewed = `SELECT p.id, c.id AS child FROM parents p LEFT JOIN children c ON c.kind = p.rank * 0
+  WHERE p.id <= 50 AND (c.id + p.id = 2 OR c.id + p.id >= 5050 OR c.id IS NULL)`;
+const sorted = (rows: unknown[][]) => rows.map(String).sort();
+
+test('DuckDB starts over when the budget is spent, and no row comes twice', async () => {
+  const before = await givenUp();
+  assert.deepEqual(sorted(await db.rows(skewed)), ['1,1', '50,5000']);
+  assert.equal(await givenUp(), before + 1);
+  assert.match(await analyze(skewed), /Gave up, then DuckDB \(spent \d+ of a budget of \d+\)/);
+  assert.match(server.log(), /gave up natively, then DuckDB: SELECT p\.id/);
+});
+
+test('it does so inside a transaction, over its changes, and inside a write', async () => {
+  const c = await connect();
+  await c.ask('CREATE TABLE found (id BIGINT PRIMARY KEY, child BIGINT)');
+  const before = await givenUp();
+  await c.ask('BEGIN; INSERT INTO children VALUES (5001, NULL, NULL, 0)');
+  assert.deepEqual(sorted(await c.rows(skewed)), ['1,1', '49,5001', '50,5000', '50,5001']);
+  await c.ask('ROLLBACK');
+  await c.ask(`INSERT INTO found ${skewed}`);
+  assert.deepEqual(sorted(await c.rows('SELECT id, child FROM found')), ['1,1', '50,5000']);
+  assert.equal(await givenUp(), before + 2);
+  c.close();
+});
+
+test('a sequence is moved once for each row', async () => {
+  await db.ok('CREATE TABLE numbered (id BIGSERIAL PRIMARY KEY)');
+  const rows = await db.rows(skewed.replace('p.id, c.id AS child', "nextval('numbered_id_seq')"));
+  assert.deepEqual(sorted(rows), ['1', '2']);
+});
+
+test('a long join ends at its timeout', async () => {
+  const reply = await db.sql(`SET statement_timeout = 50;
+    SELECT nextval('numbered_id_seq') FROM children a, children b, children c WHERE a.id + b.id + c.id < 0`);
+  assert.match(JSON.stringify(reply), /timeout|timed out/i);
+});
+
+test('all tables are read at one moment', async () => {
+  await db.all(`
+    CREATE TABLE here (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'USER');
+    CREATE TABLE there (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED');
+    INSERT INTO here SELECT g, 0 FROM generate_series(1, 200) AS t(g);
+    INSERT INTO there SELECT g, 0 FROM generate_series(1, 200) AS t(g)`);
+  let moves = true;
+  const mover = (async () => {
+    for (let i = 0; i < 60; i++) {
+      await db.all('BEGIN; UPDATE here SET n = n + 1 WHERE id = 200; UPDATE there SET n = n - 1 WHERE id = 200; COMMIT');
+    }
+  })().finally(() => moves = false);
+  while (moves) {
+    for (const from of [1, 190]) {
+      assert.equal(await db.value(
+        `SELECT sum(h.n + (SELECT n FROM there WHERE id = h.id)) FROM here h WHERE id >= ${from}`), '0');
+    }
+  }
+  await mover;
+});
+
+test('a transaction rests on every table of a join', async () => {
+  const first = await db.post('/v1/api/sql', { keep_transaction: true, sql: `BEGIN;
+    SELECT (SELECT n FROM there WHERE id = h.id) FROM here h WHERE id = 1; INSERT INTO found VALUES (7, 7)` });
+  const { transaction_id } = await first.json() as { transaction_id: string };
+  await db.ok('UPDATE there SET n = 5 WHERE id = 1');
+  assert.match(await (await db.post('/v1/api/sql', { transaction_id, sql: 'COMMIT' })).text(), /could not serialize access/);
+});
+
+test('streams and system tables are steps too', async () => {
+  await db.all(`CREATE TABLE typing (id BIGINT PRIMARY KEY, parent BIGINT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
+    INSERT INTO typing SELECT g, g * 2 FROM generate_series(1, 50) AS t(g)`);
+  const sql = `SELECT count(t.id), count(s.table_name) FROM parents p LEFT JOIN typing t ON t.parent = p.id
+    LEFT JOIN system.tables s ON s.table_name = 'typing' AND length(s.table_name) = p.id WHERE p.id <= 20`;
+  assert.deepEqual(await db.rows(sql), [['10', '1']]);
+  assert.ok(rowsRead(await analyze(sql)) < 500);
+});
