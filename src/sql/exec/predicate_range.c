@@ -87,7 +87,8 @@ static enum kl_rc work_out(struct work *w, const struct kl_predicate_range *d) {
         return one_of(w, d);
     }
     const struct kl_subqueries *s = w->ev->subqueries;
-    if (d->in_set && d->in_set->kind == KL_EXPR_KIND_SUBQUERY && s && s->sets && s->sets->of[d->in_set->index].is_read) {
+    if (d->in_set && d->in_set->kind == KL_EXPR_KIND_SUBQUERY && s && s->sets &&
+        s->sets->of[d->in_set->index].is_read) {
         unsigned i = d->in_set->index;
         return kl_set_keys(&s->sets->of[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)
                    ? KL_OK

@@ -13,6 +13,7 @@
 
 #include "sql/exec/exec.h"
 
+#define KL_READS_MAX 1024 /* of one table; past it, that is read as a whole */
 #define KL_READ_COLS_MAX 4
 #define KL_READ_NO_RANGE INT16_MIN
 #define KL_READ_NO_STEP (-1)
@@ -63,6 +64,7 @@ const struct kl_read *kl_reads_of(const struct kl_reads *r, uint32_t table, size
 /* Whether every row of b is certain to be in a. Both are finished, and of one table. */
 bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b, size_t n_b);
 
+uint64_t kl_reads__add_to_key(uint64_t key, const struct kl_val *v); /* key: 0 before the first value */
 bool kl_sql__reads_clock(const struct kl_expr *e);
 
 #endif

@@ -1,0 +1,166 @@
+/* Makes reads of the conditions that a table is asked with. See reads.h. */
+#include "sql/exec/join.h"
+#include "sql/exec/reads.h"
+#include "sql/exec/subquery.h"
+#include "sql/expr/node.h"
+#include "sql/func/func.h"
+
+#define NOTES_MAX 4096 /* of one table, before they are merged; past it, it is read as a whole */
+
+struct kl_reads_table {
+    uint32_t id;
+    size_t n_notes;
+};
+
+bool kl_sql__reads_clock(const struct kl_expr *e) {
+    bool reads = e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_STABLE && !(e->func->flags & KL_FUNC_SESSION);
+    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
+        reads = kl_sql__reads_clock(e->args[i]);
+    }
+    return reads;
+}
+
+static bool is_outer_value(const struct kl_expr *e) { return e->flags & (KL_EXPR_ROW | KL_EXPR_GIVEN); }
+
+/* Outer rows and subqueries may bring the clock along. */
+static bool may_read_clock(const struct kl_expr *e) {
+    return e != NULL && (is_outer_value(e) || e->flags & (KL_EXPR_QUERY | KL_EXPR_SUBQUERY) || kl_sql__reads_clock(e));
+}
+
+static bool moves_with_clock(const struct kl_predicate_range *d) {
+    bool moves = may_read_clock(d->lo) || may_read_clock(d->hi) || d->in_set != NULL;
+    for (size_t i = 0; !moves && i < d->n_in; i++) {
+        moves = may_read_clock(d->in[i]);
+    }
+    return moves;
+}
+
+/* Whether a column is equal to a value of the outer row. Lists would be noted again for each such row. */
+static bool is_tied(const struct kl_access_path *path) {
+    for (size_t i = 0; i < path->n_filter_ranges; i++) {
+        if (path->filter_ranges[i].n_in == 1 && is_outer_value(path->filter_ranges[i].in[0])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* False: it says nothing. A failure is left to the query, which meets it too if it needs the value. */
+static bool eval_range(
+    const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev, struct kl_range_values *ret) {
+    const struct kl_set *set;
+    struct kl_err ignored = {0};
+    if (d->in_set != NULL && ev->reads->has_large_set) {
+        return false;
+    }
+    if (d->in_set != NULL && d->in_set->kind == KL_EXPR_KIND_QUERY) {
+        *ret = (struct kl_range_values){.col = d->col};
+        ev->reads->has_large_set =
+            ev->joins == NULL ||
+            kl_query_keys(d->in_set, ev, t->cols[d->col].type, ev->arena, ret, &ignored) != KL_OK ||
+            ret->n_in > KL_READS_MAX;
+        return !ev->reads->has_large_set;
+    }
+    if (d->in_set != NULL && ev->subqueries != NULL) { /* a guard alone may never read its set */
+        ev->reads->has_large_set = kl_subquery_set(ev, d->in_set->index, &set, &ignored) != KL_OK || set->n > NOTES_MAX;
+    }
+    return kl_sql_eval_range(d, t, ev, ret, &ignored) == KL_OK && ret->col >= 0;
+}
+
+/* What the conditions on one table say: a read, for each value of the list if there is one. */
+struct note {
+    struct kl_read read;
+    struct kl_range_values list; /* n_in 0: none */
+    bool is_closed;              /* its range has two bounds */
+};
+
+/* Of several lists the longest is kept, of several ranges the first with two bounds. What is left out only widens. */
+static void add_range(struct note *x, const struct kl_range_values *v) {
+    struct kl_read_shape *s = &x->read.shape;
+    const struct kl_val null = kl_val_null(KL_T_NULL);
+    if (v->n_in == 1 || v->null == KL_RANGE_NULL) {
+        if (s->n_cols < KL_READ_COLS_MAX - 1) { /* one is left for the list */
+            s->cols[s->n_cols++] = v->col;
+            x->read.key = kl_reads__add_to_key(x->read.key, v->null == KL_RANGE_NULL ? &null : &v->in[0]);
+        }
+    } else if (v->n_in > 1) {
+        x->list = v->n_in > x->list.n_in && v->n_in <= KL_READS_MAX ? *v : x->list;
+    } else if (v->null == KL_RANGE_VALUE && !(v->lo.null && v->hi.null) && !x->is_closed) {
+        s->range_col = v->col;
+        x->read.lo = v->lo.null ? 0 : kl_value_order(&v->lo);
+        x->read.hi = kl_value_order(&v->hi);
+        x->is_closed = !v->lo.null && !v->hi.null;
+    }
+}
+
+/* False: no row can meet them. */
+static bool add_ranges(
+    struct note *x, struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path) {
+    bool tied = is_tied(path);
+    for (size_t i = 0; i < path->n_filter_ranges; i++) {
+        const struct kl_predicate_range *d = &path->filter_ranges[i];
+        struct kl_range_values v;
+        if ((ev->reads->clock_lets_in && moves_with_clock(d)) || (tied && (d->n_in > 1 || d->in_set != NULL))) {
+            continue;
+        }
+        if (!eval_range(d, t, ev, &v)) {
+            continue;
+        }
+        if (v.none) {
+            return false;
+        }
+        add_range(x, &v);
+    }
+    return true;
+}
+
+static struct kl_reads_table *find_table(struct kl_reads *r, uint32_t id) {
+    for (size_t i = 0; i < r->n_tables; i++) {
+        if (r->tables[i].id == id) {
+            return &r->tables[i];
+        }
+    }
+    KL_GROW(r->tables, r->cap_tables, r->n_tables + 1);
+    r->tables[r->n_tables] = (struct kl_reads_table){.id = id};
+    return &r->tables[r->n_tables++];
+}
+
+static void append_read(struct kl_reads *r, struct kl_read x) {
+    struct kl_reads_table *table = find_table(r, x.shape.table);
+    if (table->n_notes++ == NOTES_MAX) {
+        x = kl_reads_whole(table->id);
+        x.step = KL_READ_NO_STEP;
+    }
+    if (table->n_notes <= NOTES_MAX + 1) {
+        KL_GROW(r->all, r->cap, r->n + 1);
+        r->all[r->n++] = x;
+    }
+}
+
+static void append_note(struct kl_reads *r, struct note *x) {
+    if (x->list.n_in == 0) {
+        append_read(r, x->read);
+        return;
+    }
+    x->read.shape.cols[x->read.shape.n_cols++] = x->list.col;
+    for (size_t i = 0; i < x->list.n_in; i++) {
+        struct kl_read one = x->read;
+        one.key = kl_reads__add_to_key(one.key, &x->list.in[i]);
+        append_read(r, one);
+    }
+}
+
+void kl_reads_note(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step) {
+    struct note x = {.read = kl_reads_whole(t->id)};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    if (find_table(ev->reads, t->id)->n_notes > NOTES_MAX) {
+        return;
+    }
+    x.read.shape.version = t->version;
+    x.read.step = path != NULL ? step : KL_READ_NO_STEP;
+    /* Which rows a vector index finds depends on all others. */
+    if (path == NULL || path->nearest != NULL || add_ranges(&x, ev, t, path)) {
+        append_note(ev->reads, &x);
+    }
+    kl_arena_rewind(ev->arena, mark);
+}
