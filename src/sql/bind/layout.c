@@ -300,6 +300,12 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
         struct kl_step *step = (struct kl_step *)&sel->steps[i];
         KL_TRY(step->table != NULL ? choose_path(p, sel, step) : KL_OK);
         KL_TRY(kl_sql__add_step(p->top->plan, step, p->err));
+        sel->n_order_slots = sel->n_filter_slots = step->first + step->n_filter_slots;
+    }
+    /* The last step leaves the other slots for the rows that are sent. */
+    sel->staged = sel->n_steps > 0 && sel->stages == NULL;
+    for (size_t i = 0; sel->staged && i < sel->n_order; i++) {
+        sel->n_order_slots = KL_MAX(sel->n_order_slots, slots_of(sel->order[i].expr));
     }
     return KL_OK;
 }

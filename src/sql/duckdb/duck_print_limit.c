@@ -25,7 +25,7 @@ static enum kl_rc row_count(struct kl_dp *p, PgQuery__Node *n, bool is_limit) {
                                 is_limit ? "LIMIT" : "OFFSET");
     }
     bool param = n->node_case == PG_QUERY__NODE__NODE_PARAM_REF;
-    if (!p->plain && (p->scope->outer || !param)) {
+    if (!p->plain && !p->scope->outer && !param) {
         return kl_dp__refuse(p, kl_pg__location(n), "a computed or lifted row count");
     }
     if (param && !p->scope->outer) {
@@ -54,7 +54,7 @@ enum kl_rc kl_dp__limit(struct kl_dp *p, PgQuery__SelectStmt *s) {
 static bool is_computed(const PgQuery__Node *n) { return n && !kl_pg__is_null(n) && !kl_pg__is_integer(n); }
 
 bool kl_dp__is_numbered(const struct kl_dp *p, const PgQuery__SelectStmt *s) {
-    return p->plain && (p->subqueries > 0 || p->laterals > 0) &&
+    return (p->subqueries > 0 || p->laterals > 0) &&
            (is_computed(s->limit_count) || is_computed(s->limit_offset));
 }
 

@@ -336,6 +336,9 @@ static bool may_replace(const struct shaper *s) {
     if ((l & L_TYPE) || ((l & L_ITEMS) && !operand) || (s->only_where && !(l & L_WHERE))) {
         return false;
     }
+    if (s->level > 0 && s->prev == P_WORD && s->prev_word == KL_W_LIMIT) {
+        return false; /* in a subquery DuckDB does better with a number than with a value */
+    }
     if (s->tok.kind == KL_TOK_STRING) { /* DATE '..', timestamp(3) '..' */
         return !(s->prev == P_CLOSE || (s->prev == P_WORD && !value_may_follow(s->prev_word)));
     }
