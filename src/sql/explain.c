@@ -344,6 +344,10 @@ static struct kl_slice slot_name(struct print *p, const struct kl_select *sel, s
         s++;
     }
     int col = s->slots[slot - s->first];
+    if (s->list) {
+        const char *numbered = kl_arena_printf(p->arena, "%.*s.column%d", KL_FMT(step_name(s)), col + 1);
+        return kl_slice_str(numbered ? numbered : "");
+    }
     struct kl_slice name = s->table ? col_name(s->table, col) : s->query->cols[col].name, of = step_name(s);
     if (name.len == 0 && s->query && s->query->output[col]->kind == KL_EXPR_KIND_SLOT) {
         return slot_name(p, s->query, s->query->output[col]->index);
@@ -389,8 +393,9 @@ static void subqueries(struct print *p, size_t first) {
 static void step(struct print *p, const struct kl_step *s, size_t number) {
     size_t named = p->n_named;
     line(p, "Step ");
-    kl_buf_printf(
-        p->out, "%zu: %s%s", number, s->left ? "left join " : "", s->table ? s->table->qualified.ptr : "query");
+    const char *join = s->is_anti ? "anti join " : s->left ? "left join " : "";
+    const char *rows = s->table ? s->table->qualified.ptr : s->list ? "list" : s->n_more > 0 ? "union" : "query";
+    kl_buf_printf(p->out, "%zu: %s%s", number, join, rows);
     if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {
         kl_buf_printf(p->out, " AS %.*s", KL_FMT(s->name));
     }
@@ -398,8 +403,8 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     if (p->stats) {
         step_stats(p, s, &p->stats[s->number]);
     }
-    if (s->query) {
-        query(p, s->query, s->given, s->n_given);
+    for (size_t i = 0; s->query && i <= s->n_more; i++) {
+        query(p, i == 0 ? s->query : s->more[i - 1], s->given, s->n_given);
     }
     p->indent++;
     if (s->table) {

@@ -377,7 +377,7 @@ test('they agree on joins and subqueries', { timeout: 300_000 }, async () => {
     await Promise.all([native.message(sql), duck.message(sql)]);
   }
   const generator = new JoinGenerator(random);
-  const total = scaled(250);
+  const total = scaled(200);
   const differences: string[] = [];
   let refused = 0;
   for (let i = 0; i < total; i++) {

@@ -188,6 +188,23 @@ static enum kl_rc name_as_view(
     return fits ? KL_OK : kl_planner__decline(inner->p, "a view whose tables have changed");
 }
 
+/* The columns of the item become variables of r. */
+static enum kl_rc add_query(
+    const struct side *to, struct kl_relation *r, struct kl_scope_item *item, const struct naming *n) {
+    struct kl_planner *p = to->s->p;
+    for (size_t i = 0; i < item->n_columns; i++) {
+        struct kl_expr **e = &item->columns[i].expr;
+        KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].shown.type, true, e));
+    }
+    if (to->is_optional) {
+        struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
+        KL_TRY(
+            kl_planner__variable(p, r, r->list != NULL ? r->list->width : item->n_columns, type, true, &item->marker));
+    }
+    KL_TRY(add_relation(to, r, n));
+    return add_item(to->s, item, n);
+}
+
 static enum kl_rc bind_query_item(const struct side *to, struct kl_select_scope *inner, const struct naming *n) {
     struct kl_planner *p = inner->p;
     struct kl_query_block *q = inner->query;
@@ -204,13 +221,7 @@ static enum kl_rc bind_query_item(const struct side *to, struct kl_select_scope 
         return add_item(to->s, &item, n);
     }
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
-    for (size_t i = 0; i < item.n_columns; i++) {
-        struct kl_expr **e = &item.columns[i].expr;
-        KL_TRY(kl_planner__variable(p, r, i, (*e)->type, true, e));
-    }
-    KL_TRY(to->is_optional ? kl_planner__variable(p, r, item.n_columns, KL_TYPE(BOOLEAN), true, &item.marker) : KL_OK);
-    KL_TRY(add_relation(to, r, n));
-    return add_item(to->s, &item, n);
+    return add_query(to, r, &item, n);
 }
 
 /* Its names are those of its own namespace; what it reads is checked for, and read for, the caller. */
@@ -256,6 +267,111 @@ static enum kl_rc bind_name(const struct side *to, const PgQuery__RangeVar *v) {
     KL_TRY(kl_sql__readable_table(s->b.ctx, &name, &t, s->p->err));
     n.view = t->type == KL_TABLE_VIEW ? t : NULL;
     return n.view != NULL ? bind_view(to, &n) : bind_table(to, t, &n);
+}
+
+/* ---- lists ---- */
+
+/* name: of its columns; NULL: column1, column2 .. */
+static enum kl_rc add_list(
+    const struct side *to, const struct kl_list *l, const char *name, bool is_numbered, const struct naming *n) {
+    struct kl_planner *p = to->s->p;
+    struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
+    struct kl_scope_item item = {.n_columns = l->width + is_numbered};
+    struct kl_relation *r;
+    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
+    KL_TRY(list != NULL && item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < l->width; i++) {
+        const char *own = name != NULL ? name : kl_arena_printf(&p->scratch, "column%zu", i + 1);
+        KL_TRY(own != NULL ? KL_OK : kl_sql__no_room(p->err));
+        item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
+    }
+    item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
+    *list = (struct kl_step_list){l->width, l->types, l->has_arrays};
+    KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
+    r->list = list;
+    return add_query(to, r, &item, n);
+}
+
+static enum kl_rc bind_function(const struct side *to, const PgQuery__RangeFunction *f) {
+    bool is_one = f->n_functions == 1 && !f->is_rowsfrom && f->n_coldeflist == 0;
+    const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
+    struct kl_list list = {0};
+    KL_TRY(call != NULL && kl_sql__is_unnest(call) ? KL_OK : kl_planner__decline(to->s->p, "a function in FROM"));
+    KL_TRY(kl_sql__bind_unnest(to->s, call->func_call, &list));
+    const char *name = f->alias != NULL && list.width == 1 ? f->alias->aliasname : "unnest";
+    KL_TRY(add_list(to, &list, name, f->ordinality, &(struct naming){.name = "unnest", .alias = f->alias}));
+    to->s->items[to->s->n_items - 1].is_value = list.width == 1 && !f->ordinality;
+    return KL_OK;
+}
+
+/* ---- UNION ---- */
+
+struct arms {
+    struct kl_query_block *queries[KL_ARMS_MAX];
+    struct kl_scope_item items[KL_ARMS_MAX];
+    size_t n;
+};
+
+/* UNION inside UNION, and UNION ALL inside either, only add arms. */
+static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt *u, size_t depth, struct arms *a) {
+    PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)u};
+    bool is_bare = u->n_sort_clause == 0 && !u->limit_count && !u->limit_offset && u->with_clause == NULL;
+    struct kl_select_scope *inner;
+    KL_TRY(depth < KL_ARMS_MAX && a->n < KL_ARMS_MAX ? KL_OK : kl_planner__decline(s->p, "so long a UNION"));
+    if (depth == 0 || (u->op == PG_QUERY__SET_OPERATION__SETOP_UNION && is_bare && (u->all || !s->stmt->all))) {
+        KL_TRY(bind_arms(s, u->larg, depth + 1, a));
+        return bind_arms(s, u->rarg, depth + 1, a);
+    }
+    KL_TRY(open_scope(s->p, s, s->outer, &n, &inner));
+    KL_TRY(bind_scope(inner));
+    KL_TRY(describe_outputs(inner, &a->items[a->n]));
+    bool fits = !inner->query->is_volatile && a->items[a->n].n_columns == a->items[0].n_columns;
+    a->queries[a->n++] = inner->query;
+    return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->p, "this UNION");
+}
+
+/* Column c gets one type in all arms; the first item then describes the union. A NULL or a literal has become a text by
+ * now, so texts meet nothing else. */
+static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c) {
+    struct kl_scope_column *first = &a->items[0].columns[c];
+    struct kl_expr *list[KL_ARMS_MAX];
+    struct kl_type type = {0};
+    bool is_alike = true, is_varchar = true, has_varchar = false;
+    for (size_t i = 0; i < a->n; i++) {
+        const struct kl_scope_column *own = &a->items[i].columns[c];
+        struct kl_type x = first->shown.type, y = own->shown.type;
+        bool meets = x.id == y.id || (kl_type_is_integer(x.id) && kl_type_is_integer(y.id));
+        KL_TRY(meets && own->enum_type == NULL && !kl_pg_is_array(y) ? KL_OK : kl_planner__decline(p, "this UNION"));
+        is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
+        is_varchar &= y.pg == KL_PG_VARCHAR || !(own->expr->flags & KL_EXPR_ROW);
+        has_varchar |= y.pg == KL_PG_VARCHAR;
+        list[i] = own->expr;
+    }
+    KL_TRY(is_alike ? KL_OK : kl_expr__unify(p->eb, list, a->n, "UNION", 0, &type, p->err));
+    type = is_varchar && has_varchar ? kl_pg_type(KL_PG_VARCHAR) : type;
+    for (size_t i = 0; !is_alike && i < a->n; i++) {
+        a->queries[i]->select.output[c] = first->expr = list[i];
+        first->shown.type = type;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc bind_union(const struct side *to) {
+    struct kl_planner *p = to->s->p;
+    struct arms *a = KL_ARENA_NEW(&p->scratch, struct arms);
+    struct kl_relation *r;
+    KL_TRY(a != NULL ? bind_arms(to->s, to->s->stmt, 0, a) : kl_sql__no_room(p->err));
+    for (size_t c = 0; c < a->items[0].n_columns; c++) {
+        KL_TRY(unify_arms(p, a, c));
+    }
+    KL_TRY(kl_planner__new_relation(p, NULL, a->queries[0], &r));
+    r->more = (const struct kl_query_block **)a->queries + 1;
+    for (; r->n_more + 1 < a->n; r->n_more++) {
+        kl_relation_set needs;
+        KL_TRY(kl_query__needs(p, r->more[r->n_more], &needs));
+        r->needs |= needs;
+    }
+    return add_query(to, r, &a->items[0], &(struct naming){0});
 }
 
 /* ---- joins ---- */
@@ -312,8 +428,10 @@ static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n) {
     case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
         KL_TRY(open_scope(s->p, s, n->range_subselect->lateral ? s : s->outer, n->range_subselect->subquery, &inner));
         return bind_query_item(to, inner, &(struct naming){.alias = n->range_subselect->alias});
+    case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
+        return bind_function(to, n->range_function);
     default:
-        return kl_planner__decline(s->p, "a function in FROM");
+        return kl_planner__decline(s->p, "this item of FROM");
     }
 }
 
@@ -350,15 +468,65 @@ static enum kl_rc check_levels(struct kl_select_scope *s) {
     return counts_by_row ? kl_planner__decline(p, "this LIMIT") : KL_OK;
 }
 
+static bool is_lone_unnest(const PgQuery__SelectStmt *s) {
+    const PgQuery__Node *val = s->n_target_list == 1 ? s->target_list[0]->res_target->val : NULL;
+    return val != NULL && kl_sql__is_unnest(val) && val->func_call->n_args == 1 && s->n_from_clause == 0 &&
+           s->where_clause == NULL && !gathers_rows(s);
+}
+
+/* UNION, VALUES and SELECT unnest(..) are one relation, and the statement becomes SELECT [DISTINCT] * of it. */
+static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
+    static PgQuery__Node star = {.node_case = PG_QUERY__NODE__NODE_A_STAR}, *fields[] = {&star};
+    static PgQuery__ColumnRef ref = {.n_fields = 1, .fields = fields, .location = -1};
+    static PgQuery__Node val = {.node_case = PG_QUERY__NODE__NODE_COLUMN_REF, .column_ref = &ref};
+    static PgQuery__ResTarget target = {.val = &val};
+    static PgQuery__Node item = {.node_case = PG_QUERY__NODE__NODE_RES_TARGET, .res_target = &target}, no_on;
+    static PgQuery__Node *targets[] = {&item}, *distinct[] = {&no_on};
+    const PgQuery__SelectStmt *stmt = s->stmt;
+    const struct side to = {.s = s, .q = s->query};
+    PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->p->scratch, PgQuery__SelectStmt);
+    bool is_union = stmt->op == PG_QUERY__SET_OPERATION__SETOP_UNION;
+    struct kl_list list = {0};
+    KL_TRY(all != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    for (size_t i = 0; i < stmt->n_sort_clause; i++) {
+        const PgQuery__Node *key = stmt->sort_clause[i]->sort_by->node;
+        bool is_name = key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && key->column_ref->n_fields == 1;
+        KL_TRY(is_name || kl_pg__is_integer(key) ? KL_OK : kl_planner__decline(s->p, "this ORDER BY"));
+    }
+    if (is_union) {
+        KL_TRY(bind_union(&to));
+    } else if (stmt->n_values_lists > 0) {
+        KL_TRY(kl_sql__bind_values(s, stmt, &list));
+        KL_TRY(add_list(&to, &list, NULL, false, &(struct naming){0}));
+    } else {
+        const PgQuery__ResTarget *t = stmt->target_list[0]->res_target;
+        KL_TRY(kl_sql__bind_unnest(s, t->val->func_call, &list));
+        KL_TRY(add_list(&to, &list, t->name != NULL && t->name[0] ? t->name : "unnest", false, &(struct naming){0}));
+    }
+    *all = *stmt;
+    all->op = PG_QUERY__SET_OPERATION__SETOP_NONE;
+    all->n_values_lists = 0;
+    all->target_list = targets;
+    all->n_target_list = 1;
+    all->distinct_clause = distinct;
+    all->n_distinct_clause = is_union && !stmt->all;
+    s->stmt = all;
+    return KL_OK;
+}
+
 static enum kl_rc bind_scope(struct kl_select_scope *s) {
     const PgQuery__SelectStmt *stmt = s->stmt;
     struct kl_planner *p = s->p;
     struct kl_query_block *q = s->query;
     unsigned n_uses[WITH_ITEMS_MAX] = {0};
-    KL_TRY(kl_sql__check_select(stmt, p->err));
-    KL_TRY(stmt->n_target_list == 0 && s->depth == 0 ? kl_planner__decline(p, "SELECT without columns") : KL_OK);
     KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
     KL_TRY(stmt->with_clause != NULL ? add_withs(s, stmt->with_clause, n_uses) : KL_OK);
+    if (stmt->op == PG_QUERY__SET_OPERATION__SETOP_UNION || stmt->n_values_lists > 0 || is_lone_unnest(stmt)) {
+        KL_TRY(bind_as_relation(s));
+        stmt = s->stmt;
+    }
+    KL_TRY(kl_sql__check_select(stmt, p->err));
+    KL_TRY(stmt->n_target_list == 0 && s->depth == 0 ? kl_planner__decline(p, "SELECT without columns") : KL_OK);
     for (size_t i = 0; i < stmt->n_from_clause; i++) {
         KL_TRY(bind_item(&(struct side){.s = s, .q = q}, stmt->from_clause[i]));
     }

@@ -55,7 +55,7 @@ static enum kl_rc row_as_json(
 
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
-    if (row == NULL || row < b->scope->items || row >= b->scope->items + b->scope->n_items) {
+    if (row == NULL || row->is_value || row < b->scope->items || row >= b->scope->items + b->scope->n_items) {
         return kl_sql__bind_as_json(b, n, ret, err);
     }
     *ret = row->marker;
@@ -64,6 +64,9 @@ enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, str
 
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
+    if (row != NULL && row->is_value) {
+        return kl_planner__decline(b->scope->p, "the row of a function");
+    }
     if (row != NULL) {
         return row_as_json(b, row, ret, err);
     }

@@ -114,11 +114,45 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     return kl_expr_rows(p->eb, l.op, l.left, right, l.n_left, 0, ret, p->err);
 }
 
+/* ARRAY(query) is (SELECT array_agg(x) FROM (query) t(x)), but empty rather than NULL. Arrays are texts that no
+ * function takes, so COALESCE sees it as a plain one. */
+static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
+    struct kl_planner *p = s->p;
+    PgQuery__SubLink as_value = *from;
+    struct kl_query_block all = {0};
+    struct kl_agg agg = {.kind = KL_AGG_ARRAY};
+    struct kl_expr *element, *result, *args[2];
+    struct kl_relation *r;
+    struct link l;
+    as_value.sub_link_type = PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK;
+    KL_TRY(take_apart(s, &as_value, &l));
+    KL_TRY(kl_planner__new_relation(p, NULL, l.query, &r));
+    KL_TRY(kl_query__add(p, &all, r, false));
+    KL_TRY(kl_planner__variable(p, r, 0, l.query->select.output[0]->type, true, &element));
+    KL_TRY(kl_pg_is_array(element->type) ? kl_planner__decline(p, "an array of arrays") : KL_OK);
+    KL_TRY(kl_agg_type(KL_AGG_ARRAY, l.query->select.cols[0].type, &agg.type, p->err));
+    KL_TRY(kl_expr_result(p->eb, 0, KL_TYPE(TEXT), true, &result, p->err));
+    agg.arg = element;
+    all.select = (struct kl_select){.output = (const struct kl_expr **)&result,
+        .cols = &(struct kl_sink_col){.name = KL_S("array"), .type = KL_TYPE(TEXT)},
+        .n_output = 1,
+        .aggs = &agg,
+        .n_aggs = 1};
+    KL_TRY(make_node(p, &(struct link){.kind = KL_QUERY_VALUE, .query = &all}, &args[0]));
+    KL_TRY(kl_expr_const(p->eb, kl_val_text(KL_S("[]")), &args[1], p->err));
+    KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err));
+    (*ret)->type = agg.type;
+    return KL_OK;
+}
+
 static enum kl_rc bind_link(
     struct kl_binder *b, const PgQuery__SubLink *from, struct kl_expr **ret, struct kl_err *err) {
     struct link l;
     if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ROWCOMPARE_SUBLINK) {
         return bind_row_comparison(b->scope, from, ret);
+    }
+    if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK) {
+        return bind_array(b->scope, from, ret);
     }
     KL_TRY(take_apart(b->scope, from, &l));
     return make_node(b->scope->p, &l, ret);

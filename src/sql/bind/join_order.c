@@ -99,14 +99,23 @@ static enum kl_reach reach_table(const struct facts *f) {
     return best;
 }
 
+static enum kl_reach reach_inside(struct kl_planner *p, const struct kl_query_block *q) {
+    bool is_short = q->select.limit != NULL || q->n_relations == 0 || kl_query__has_one_row(q);
+    enum kl_reach best = is_short ? KL_REACH_FEW : KL_REACH_ALL;
+    for (size_t i = 0; !is_short && i < q->n_relations; i++) {
+        best = KL_MIN(best, kl_sql__reach(p, q->relations[i], q->where, q->provides));
+    }
+    return best;
+}
+
 static enum kl_reach reach_query(const struct facts *f) {
-    const struct kl_query_block *q = f->r->query;
-    if (kl_query__has_one_row(q)) {
+    const struct kl_relation *r = f->r;
+    if (kl_relation__is_query(r) && kl_query__has_one_row(r->query)) {
         return KL_REACH_ONE;
     }
-    enum kl_reach best = q->select.limit != NULL || q->n_relations == 0 ? KL_REACH_FEW : KL_REACH_ALL;
-    for (size_t i = 0; i < q->n_relations; i++) {
-        best = KL_MIN(best, kl_sql__reach(f->p, q->relations[i], q->where, q->provides));
+    enum kl_reach best = reach_inside(f->p, r->query);
+    for (size_t i = 0; i < r->n_more; i++) {
+        best = KL_MAX(best, reach_inside(f->p, r->more[i]));
     }
     for (size_t i = 0; i < f->n; i++) { /* such conditions are pushed into it */
         best = KL_MIN(best, f->list[i].reach);

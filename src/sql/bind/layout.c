@@ -25,6 +25,9 @@ struct layout {
     struct variables *given; /* the same for all orders */
 };
 
+static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
+    struct variables *given, struct kl_select **ret);
+
 /* ---- lists of variables ---- */
 
 static size_t place_of(const struct variables *v, const struct kl_expr *variable) {
@@ -107,11 +110,11 @@ static enum kl_rc place_conditions(struct layout *l) {
 
 /* Whether a query may run for each row before step i, rather than once for all. One that gathers rows would do so
  * again for each outer row with the same values: there have to be few of those, or each with other values. */
-static bool may_repeat(const struct layout *l, size_t i, kl_relation_set before) {
-    const struct kl_relation *first = l->q->relations[0], *r = l->q->relations[i];
+static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_block *inner, kl_relation_set before) {
+    const struct kl_relation *first = l->q->relations[0];
     bool are_few = l->order->start <= KL_REACH_FEW || l->order->ends_early ||
                    (l->q->select.limit != NULL && l->q->select.n_order == 0);
-    return r->query->select.stages == NULL || are_few || kl_sql__reach(l->m.p, first, l->on[i], before) == KL_REACH_ONE;
+    return inner->select.stages == NULL || are_few || kl_sql__reach(l->m.p, first, l->on[i], before) == KL_REACH_ONE;
 }
 
 /* The outputs of the query are the variables that the step delivers. */
@@ -134,20 +137,72 @@ static enum kl_rc choose_outputs(
     return KL_OK;
 }
 
-static enum kl_rc lay_out_inner(struct layout *l, size_t i, struct kl_query_block *inner) {
-    struct kl_planner *p = l->m.p;
-    struct kl_step *step = &l->steps[i];
-    struct kl_laid_out made;
-    KL_TRY(choose_outputs(p, l->q->relations[i], &l->delivers[i], &inner->select));
-    KL_TRY(kl_sql__lay_out(p, inner, &made));
-    step->query = made.select;
-    step->n_given = made.n_given;
-    step->given = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, made.n_given + 1);
-    KL_TRY(step->given != NULL ? KL_OK : kl_sql__no_room(p->err));
-    for (size_t k = 0; k < made.n_given; k++) {
-        step->given[k] = made.given[k];
-        KL_TRY(add_variable(&l->read, made.given[k]));
+/* Of a UNION ALL under ORDER BY and LIMIT, each query needs to bring only its own first rows. */
+static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, struct kl_select *inner) {
+    const struct kl_select *sel = &l->q->select;
+    struct kl_order_key *order = KL_ARENA_ARRAY(&l->m.p->scratch, struct kl_order_key, sel->n_order + 1);
+    KL_TRY(order != NULL ? KL_OK : kl_sql__no_room(l->m.p->err));
+    if (sel->limit == NULL || sel->offset != NULL || sel->n_aggs > 0 || sel->stages != NULL ||
+        sel->limit->flags & KL_EXPR_VOLATILE || l->q->n_relations > 1 || l->on[0].n > 0 || l->q->left != 0) {
+        return KL_OK;
     }
+    for (size_t i = 0; i < sel->n_order; i++) {
+        const struct kl_expr *key = sel->order[i].expr;
+        if (key->kind != KL_EXPR_KIND_SLOT || !kl_variable_is_of(key->index, r->provides)) {
+            return KL_OK;
+        }
+        order[i] = sel->order[i];
+        order[i].expr = inner->output[kl_variable_column(key->index)];
+    }
+    inner->order = sel->n_order > 0 ? order : inner->order;
+    inner->n_order = sel->n_order > 0 ? sel->n_order : inner->n_order;
+    inner->limit = sel->limit;
+    return KL_OK;
+}
+
+static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_block **inner) {
+    struct kl_planner *p = l->m.p;
+    const struct kl_relation *r = l->q->relations[i];
+    struct kl_step *step = &l->steps[i];
+    struct variables given = no_variables(p);
+    const struct kl_select **made = KL_ARENA_ARRAY(p->eb->arena, const struct kl_select *, r->n_more + 1);
+    KL_TRY(made != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t k = 0; k <= r->n_more; k++) {
+        struct kl_select *sel;
+        bool takes_limit = r->n_more > 0 && kl_query__is_plain(inner[k]) && !inner[k]->is_volatile;
+        KL_TRY(takes_limit ? push_limit(l, r, &inner[k]->select) : KL_OK);
+        KL_TRY(r->list == NULL ? choose_outputs(p, r, &l->delivers[i], &inner[k]->select) : KL_OK);
+        KL_TRY(lay_out(p, inner[k], false, &given, &sel));
+        made[k] = sel;
+    }
+    step->query = made[0];
+    step->more = made + 1;
+    step->n_more = r->n_more;
+    step->list = r->list;
+    step->n_given = given.n;
+    step->given = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, given.n + 1);
+    KL_TRY(step->given != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t k = 0; k < given.n; k++) {
+        step->given[k] = given.list[k];
+        KL_TRY(add_variable(&l->read, given.list[k]));
+    }
+    return KL_OK;
+}
+
+/* ret: copies of the step's queries, with the conditions that they can decide. If one query of a UNION cannot decide
+ * them all, they are asked again outside. */
+static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set before, struct kl_query_block **ret) {
+    const struct kl_relation *r = l->q->relations[i];
+    struct kl_conditions all = l->on[i];
+    size_t n_left = 0;
+    for (size_t k = 0; k <= r->n_more; k++) {
+        KL_TRY(kl_planner__new_query(l->m.p, k == 0 ? r->query : r->more[k - 1], &ret[k]));
+        struct kl_push to = {r, ret[k], before, i > 0 && may_repeat(l, i, ret[k], before)};
+        l->on[i] = all;
+        KL_TRY(r->list == NULL ? kl_sql__push_conditions(l->m.p, &to, &l->on[i]) : KL_OK);
+        n_left += l->on[i].n;
+    }
+    l->on[i] = r->n_more > 0 && n_left > 0 ? all : l->on[i];
     return KL_OK;
 }
 
@@ -155,12 +210,8 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
     struct variables tested = no_variables(p);
-    struct kl_query_block *inner = NULL;
-    if (r->query != NULL) {
-        KL_TRY(kl_planner__new_query(p, r->query, &inner));
-        struct kl_push to = {r, inner, before, i > 0 && may_repeat(l, i, before)};
-        KL_TRY(kl_sql__push_conditions(p, &to, &l->on[i]));
-    }
+    struct kl_query_block *inner[KL_ARMS_MAX];
+    KL_TRY(r->query != NULL ? push_conditions(l, i, before, inner) : KL_OK);
     KL_TRY(note_conditions(&tested, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->filter[i]));
@@ -168,7 +219,7 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     KL_TRY(add_provided(&l->delivers[i], &tested, r->provides));
     l->steps[i].n_filter_slots = l->delivers[i].n;
     KL_TRY(add_provided(&l->delivers[i], &l->read, r->provides));
-    return inner != NULL ? lay_out_inner(l, i, inner) : KL_OK;
+    return r->query != NULL ? lay_out_queries(l, i, inner) : KL_OK;
 }
 
 /* ---- steps ---- */
@@ -202,12 +253,14 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     step->guard = p->guards[r->number];
     step->name = r->name;
     step->left = kl_query__is_left(l->q, r);
+    step->is_anti = step->left && kl_sql__is_anti_join(r, l->filter[i]);
     step->slots = slots;
     step->first = l->row.n;
     step->n_slots = v->n;
     for (size_t k = 0; k < v->n; k++) {
         size_t column = kl_variable_column(v->list[k]->index);
-        slots[k] = (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)k);
+        slots[k] =
+            (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)(r->list != NULL ? column : k));
         KL_TRY(add_variable(&l->row, v->list[k]));
     }
     for (size_t k = 0; k < step->n_given; k++) {
@@ -326,10 +379,9 @@ static enum kl_rc make_lone_table(struct kl_planner *p, struct kl_select *sel) {
     return kl_sql__choose_select_access(b, sel, p->err);
 }
 
-static enum kl_rc lay_out(
-    struct kl_planner *p, const struct kl_query_block *q, bool is_statement, struct kl_laid_out *ret) {
+static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
+    struct variables *given, struct kl_select **ret) {
     struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_STARTS_MAX);
-    struct variables given = no_variables(p);
     struct kl_select *last = NULL, *sel;
     struct kl_query_block *simple;
     size_t n;
@@ -338,31 +390,34 @@ static enum kl_rc lay_out(
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
     /* Other starts give way when steps get scarce. */
     for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 2); i++) {
-        KL_TRY(make_select(p, &orders[i], &given, &sel));
+        KL_TRY(make_select(p, &orders[i], given, &sel));
         bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
                        !kl_plan_has_steps(p->top->plan);
         KL_TRY(is_lone ? make_lone_table(p, sel) : add_steps(p, sel));
         if (last != NULL) {
             last->other = sel;
         }
-        ret->select = last == NULL ? sel : ret->select;
+        *ret = last == NULL ? sel : *ret;
         last = sel;
     }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret) {
+    struct variables given = no_variables(p);
+    KL_TRY(lay_out(p, q, false, &given, &ret->select));
     ret->given = (struct kl_expr **)given.list;
     ret->n_given = given.n;
     return KL_OK;
 }
 
-enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret) {
-    return lay_out(p, q, false, ret);
-}
-
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q) {
-    struct kl_laid_out made = {0};
-    KL_TRY(lay_out(p, q, true, &made));
+    struct variables given = no_variables(p);
+    struct kl_select *sel = NULL;
+    KL_TRY(lay_out(p, q, true, &given, &sel));
     KL_TRY(kl_planner__charge(p, 0));
-    KL_ASSERT(made.n_given == 0);
+    KL_TRY(given.n == 0 ? KL_OK : kl_fail(p->err, KL_E_INTERNAL, "a column is read that no step delivers"));
     p->top->plan->kind = KL_PLAN_SELECT;
-    p->top->plan->select = made.select;
+    p->top->plan->select = sel;
     return KL_OK;
 }

@@ -15,9 +15,11 @@
 #define KL_SQL_BIND_QUERY_H
 
 #include "sql/bind/binder.h"
+#include "sql/plan/step.h"
 
 #define KL_RELATIONS_MAX 128      /* of a statement */
 #define KL_QUERY_RELATIONS_MAX 32 /* of one query */
+#define KL_ARMS_MAX 16            /* queries of one UNION */
 #define KL_STARTS_MAX 3
 
 /* Bit n is relation n of the statement. */
@@ -52,6 +54,9 @@ struct kl_relation {
     struct kl_slice name;
     struct kl_table *table;
     const struct kl_query_block *query; /* where table is NULL */
+    const struct kl_query_block **more; /* UNION ALL: the queries after that one */
+    size_t n_more;
+    const struct kl_step_list *list; /* the query's row is spread out */
     bool is_join;             /* the query has no columns of its own: it hands on the variables of its relations */
     kl_relation_set provides; /* whose variables its rows have */
     kl_relation_set needs;    /* that the query reads outside itself */
@@ -109,6 +114,10 @@ static inline bool kl_query__is_plain(const struct kl_query_block *q) {
     return s->n_aggs == 0 && s->stages == NULL && s->limit == NULL && s->offset == NULL;
 }
 bool kl_query__has_one_row(const struct kl_query_block *q); /* aggregates without groups: at most */
+/* Its rows are those of one query. */
+static inline bool kl_relation__is_query(const struct kl_relation *r) {
+    return r->query != NULL && r->n_more == 0 && r->list == NULL;
+}
 /* The relations outside of it that it reads. */
 enum kl_rc kl_query__needs(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set *ret);
 
@@ -157,7 +166,7 @@ enum kl_rc kl_sql__order_joins(
 
 /* ---- simplify.c ---- */
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q);
-/* Moves those of the conditions into `inner`, a copy of r's query, that can be decided there. `before`: the relations
+/* Moves those of the conditions into `inner`, a copy of one of r's queries, that can be decided there. `before`: the relations
  * that are read earlier; conditions that read them move only if `may_repeat` the query for each of their rows. */
 struct kl_push {
     const struct kl_relation *r;
@@ -166,6 +175,9 @@ struct kl_push {
     bool may_repeat;
 };
 enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *to, struct kl_conditions *c);
+
+/* Whether a condition of `filter` drops every row that the LEFT JOIN with r finds. */
+bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filter);
 
 /* ---- layout.c ---- */
 struct kl_laid_out {

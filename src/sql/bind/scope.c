@@ -58,11 +58,19 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     const struct kl_scope_column *l = s->columns[at[0]], *r = s->columns[at[1]];
     struct kl_type a = l->expr->type, b = r->expr->type;
     struct kl_expr *equal;
-    if (a.id != b.id || a.precision != b.precision || a.scale != b.scale || l->is_system) {
+    bool are_integers = kl_type_is_integer(a.id) && kl_type_is_integer(b.id);
+    if ((!are_integers && (a.id != b.id || a.precision != b.precision || a.scale != b.scale)) || l->is_system) {
         return kl_planner__decline(s->p, "USING over different types");
     }
     KL_TRY(kl_expr__compare(s->p->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->p->err));
     *ret = is_right ? r : l;
+    if (a.id != b.id) { /* it has the wider type */
+        struct kl_scope_column *wider = KL_ARENA_NEW(&s->p->scratch, struct kl_scope_column);
+        KL_TRY(wider != NULL && kl_type_common(a, b, &a) ? KL_OK : kl_sql__no_room(s->p->err));
+        wider->shown = (struct kl_sink_col){.name = (*ret)->shown.name, .type = a};
+        KL_TRY(kl_expr_cast(s->p->eb, (*ret)->expr, a, 0, &wider->expr, s->p->err));
+        *ret = wider;
+    }
     s->columns[at[0]] = s->columns[at[1]] = NULL;
     return kl_conditions__add(s->p, on, equal);
 }

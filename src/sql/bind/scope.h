@@ -16,6 +16,7 @@ struct kl_scope_item {
     const struct kl_table *table; /* if that is its name: it may then have its namespace in front */
     struct kl_scope_column *columns;
     size_t n_columns;
+    bool is_value;          /* of a function: its name stands for its only column, not for a row */
     struct kl_expr *marker; /* NULL only where a LEFT JOIN has found no row; is NULL itself if there is no such join */
 };
 struct kl_scope_with {
@@ -64,6 +65,17 @@ enum kl_rc kl_scope__star(
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
 /* The table that a slot is a column of, in any binder; NULL: of none. */
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col);
+
+/* ---- bind_list.c ---- */
+struct kl_list {
+    struct kl_query_block *query; /* and the rest as in struct kl_step_list */
+    size_t width;
+    struct kl_type *types;
+    bool has_arrays;
+};
+enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret);
+bool kl_sql__is_unnest(const PgQuery__Node *n);
+enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret);
 
 /* ---- bind_from.c ---- */
 /* Binds a SELECT inside the scope, which it sees. outer NULL: the statement's own. */

@@ -70,6 +70,25 @@ static enum kl_rc reduce_left_joins(struct kl_planner *p, struct kl_query_block 
     return KL_OK;
 }
 
+/* A column that is never NULL in the table, or that ON compares. */
+bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filter) {
+    bool is = false;
+    for (size_t i = 0; !is && i < filter.n; i++) {
+        const struct kl_expr *e = filter.list[i].expr;
+        const struct kl_expr *x = e->kind == KL_EXPR_KIND_IS && e->op == KL_EXPR_IS_NULL ? e->args[0] : NULL;
+        if (x == NULL || x->kind != KL_EXPR_KIND_SLOT || !kl_variable_is_of(x->index, r->provides)) {
+            continue;
+        }
+        size_t column = kl_variable_column(x->index);
+        is = r->table != NULL && (column >= r->table->n_cols || !r->table->cols[column].nullable);
+        for (size_t k = 0; !is && k < r->on.n; k++) {
+            const struct kl_expr *on = r->on.list[k].expr;
+            is = on->kind == KL_EXPR_KIND_CMP && (is_same(on->args[0], x) || is_same(on->args[1], x));
+        }
+    }
+    return is;
+}
+
 /* ---- LEFT JOIN that finds one row at most, and whose columns nobody reads ---- */
 
 static bool finds_one_row(struct kl_planner *p, const struct kl_relation *r) {
@@ -140,7 +159,7 @@ static enum kl_rc carry_equalities(struct kl_planner *p, struct kl_query_block *
 /* ---- ORDER BY and LIMIT before the work that drops no row ---- */
 
 static bool keeps_rows(const struct kl_query_block *q, const struct kl_relation *r) {
-    const struct kl_select *inner = r->query != NULL ? &r->query->select : NULL;
+    const struct kl_select *inner = kl_relation__is_query(r) ? &r->query->select : NULL;
     return kl_query__is_left(q, r) ||
            (inner != NULL && inner->n_aggs > 0 && inner->stages == NULL && !inner->limit && !inner->offset);
 }
@@ -225,13 +244,14 @@ static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_ex
 
 struct pushing {
     struct kl_mapping m;
-    const struct kl_relation *r;
+    const struct kl_push *to;
 };
 
 /* KL_E_DECLINED: the condition cannot be decided inside. */
 static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
-    const struct kl_relation *r = KL_CONTAINER_OF(m, struct pushing, m)->r;
-    const struct kl_select *sel = &r->query->select;
+    const struct kl_push *to = KL_CONTAINER_OF(m, struct pushing, m)->to;
+    const struct kl_relation *r = to->r;
+    const struct kl_select *sel = &to->inner->select;
     size_t column = kl_variable_column(variable->index);
     *ret = variable;
     if (r->is_join || !kl_variable_is_of(variable->index, r->provides)) {
@@ -246,8 +266,8 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
 
 /* *ret NULL: it stays outside. */
 static enum kl_rc as_inside(
-    struct kl_planner *p, const struct kl_relation *r, const struct kl_condition *c, const struct kl_expr **ret) {
-    struct pushing to = {{.p = p, .variable = to_output}, r};
+    struct kl_planner *p, const struct kl_push *push, const struct kl_condition *c, const struct kl_expr **ret) {
+    struct pushing to = {{.p = p, .variable = to_output}, push};
     *ret = c->expr;
     enum kl_rc rc = c->expr->flags & KL_EXPR_VOLATILE ? KL_E_DECLINED : kl_mapping__expr(&to.m, ret);
     *ret = rc == KL_OK ? *ret : NULL;
@@ -255,7 +275,7 @@ static enum kl_rc as_inside(
 }
 
 enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *to, struct kl_conditions *c) {
-    const struct kl_query_block *q = to->r->query;
+    const struct kl_query_block *q = to->inner;
     const struct kl_expr **inside = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, c->n + 1);
     struct kl_conditions all = *c;
     bool repeats = (to->r->needs & to->before) != 0; /* it runs for each row before it */
@@ -265,7 +285,7 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     KL_TRY(inside != NULL ? KL_OK : kl_sql__no_room(p->err));
     for (size_t i = 0; i < all.n; i++) {
         const struct kl_condition *one = &all.list[i];
-        KL_TRY(as_inside(p, to->r, one, &inside[i]));
+        KL_TRY(as_inside(p, to, one, &inside[i]));
         repeats |= inside[i] != NULL && to->may_repeat && one->reads & to->before && one->reads & to->r->provides &&
                    one->expr->kind == KL_EXPR_KIND_CMP && one->expr->op == KL_OP_EQ;
     }

@@ -54,8 +54,7 @@ enum kl_rc kl_dp__limit(struct kl_dp *p, PgQuery__SelectStmt *s) {
 static bool is_computed(const PgQuery__Node *n) { return n && !kl_pg__is_null(n) && !kl_pg__is_integer(n); }
 
 bool kl_dp__is_numbered(const struct kl_dp *p, const PgQuery__SelectStmt *s) {
-    return (p->subqueries > 0 || p->laterals > 0) &&
-           (is_computed(s->limit_count) || is_computed(s->limit_offset));
+    return (p->subqueries > 0 || p->laterals > 0) && (is_computed(s->limit_count) || is_computed(s->limit_offset));
 }
 
 enum kl_rc kl_dp__numbered_start(struct kl_dp *p, const PgQuery__SelectStmt *s) {

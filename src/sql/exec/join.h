@@ -89,6 +89,7 @@ struct kl_query_price {
     double hoped;                   /* if the rows that LIMIT wants are among the first */
     double full;                    /* if they are not */
     double rows;                    /* that come out */
+    double size;                    /* of the largest table in or around it */
 };
 /* Among sel and its others: the one with the least `hoped`, and the one with the least `full`. */
 void kl_joins_price(

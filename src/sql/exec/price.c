@@ -11,8 +11,10 @@
 #define KEEP_PRICE 2.0 /* a row, beside reading it */
 #define SORT_PRICE 1.0 /* a row that is sorted or grouped */
 #define OFTEN 4
-#define MOST 1e15   /* so that products stay numbers */
-#define VISITS 1000 /* queries that are looked into for one answer: orders multiply where they nest */
+#define MOST 1e15      /* so that products stay numbers */
+#define VISITS 1000    /* queries that are looked into for one answer: orders multiply where they nest */
+#define ARRAY_ROWS 10  /* that unnest() is taken to give */
+#define LIST_AMONG 200 /* values, of which a list is taken to name some */
 
 struct pricing {
     struct kl_eval *ev;
@@ -126,10 +128,19 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
 
 static struct step_price price_query_step(struct pricing *p, const struct kl_step *step, struct runs runs) {
     bool once = step->n_given == 0;
-    struct kl_query_price q = price_best(
-        p, step->query, (struct runs){.times = once ? 1 : runs.times, .outer_rows = once ? 1 : runs.outer_rows});
+    const struct runs inner = {.times = once ? 1 : runs.times, .outer_rows = once ? 1 : runs.outer_rows};
+    struct kl_query_price q = price_best(p, step->query, inner);
+    for (size_t i = 0; i < step->n_more; i++) {
+        struct kl_query_price more = price_best(p, step->more[i], inner);
+        q.hoped += more.hoped;
+        q.rows += more.rows;
+    }
+    if (step->list != NULL) {
+        q.rows = step->list->has_arrays ? ARRAY_ROWS : (double)(step->query->n_output / step->list->width);
+    }
     double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
     struct step_price s = {.size = q.rows, .rows = once ? matches(step, rows, q.rows, runs.outer_rows) : rows};
+    s.size = KL_MAX(s.size, step->list != NULL ? LIST_AMONG : q.size); /* its rows are some of these */
     s.read = once && step->n_keys > 0 ? s.rows : q.rows;
     s.price = q.hoped + (once ? q.rows * KEEP_PRICE : 0) + runs.times * (1 + s.read);
     return s;
@@ -204,12 +215,12 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
         once += each;
     }
     double hoped = KL_MIN(price, price * share + runs.times * KL_PRICE_LOOKUP);
-    return (struct kl_query_price){sel, KL_MIN(once + hoped, MOST), KL_MIN(once + price, MOST), out};
+    return (struct kl_query_price){sel, KL_MIN(once + hoped, MOST), KL_MIN(once + price, MOST), out, at.outer_rows};
 }
 
 static void price_all(struct pricing *p, const struct kl_select *sel, struct runs runs, struct kl_query_price *ret_best,
     struct kl_query_price *ret_safe) {
-    *ret_best = *ret_safe = (struct kl_query_price){sel, runs.times, runs.times, 1};
+    *ret_best = *ret_safe = (struct kl_query_price){sel, runs.times, runs.times, 1, 1};
     for (const struct kl_select *s = sel; s != NULL && p->visits++ < VISITS; s = s->other) {
         struct kl_query_price price = price_order(p, s, runs);
         *ret_best = s == sel || price.hoped < ret_best->hoped ? price : *ret_best;

@@ -23,18 +23,29 @@ struct kl_step_key {
     const struct kl_expr *own, *outer;
 };
 
+/* VALUES and unnest(): the one row of a query, spread out to many. Column `width` is the number of the row, from 1. */
+struct kl_step_list {
+    size_t width;
+    const struct kl_type *types;
+    bool has_arrays; /* the row has an array for each column, as text; else all cells, row by row */
+};
+
 struct kl_step {
     struct kl_table *table;        /* NULL: its rows are those of `query` */
     const struct kl_guard *guard;  /* of the table; NULL: the caller has every row */
     const struct kl_select *query; /* LATERAL, a derived table, a view, an item of WITH */
     const struct kl_expr **given;  /* what the query is given, over the row so far; none: it runs once a statement */
     size_t n_given;
-    struct kl_slice name; /* its alias, for EXPLAIN; may be empty */
+    const struct kl_select **more; /* UNION ALL: queries whose rows follow, with the same given values */
+    size_t n_more;
+    const struct kl_step_list *list; /* or NULL */
+    struct kl_slice name;            /* its alias, for EXPLAIN; may be empty */
     /* row[first + i] is column slots[i] of the table, or output column slots[i] of the query. `on` sees only the first
      * n_filter_slots of them. */
     const int16_t *slots;
     size_t first, n_slots, n_filter_slots;
     bool left;                    /* LEFT JOIN: if no row meets `on`, its slots are NULL, once */
+    bool is_anti;                 /* left: `filter` drops every match, so the first one settles it */
     const struct kl_expr *on;     /* left: what ON says; else all that can be decided once this row is there */
     const struct kl_expr *filter; /* left: what WHERE says that can be decided then, of a row of NULLs too */
     /* Of a table: one, whose values may read row[0] .. row[first - 1]. */

@@ -22,6 +22,11 @@ export function joinTables(r: Random): string[] {
   ];
 }
 
+const relations = [
+  'j.a', 'j.a', 'j.a', 'j.b', 'j.b', 'j.b', 'j.c', 'j.c', 'j.e', 'j.small', 'j.counts',
+  '(SELECT * FROM (VALUES (1, 2, NULL), (2, 2, 5), (7, NULL, 1)) list(id, k, v))',
+];
+
 // Every relation has the columns id, k and v. Lists of strings are the aliases in sight.
 export class JoinGenerator {
   private aliases = 0;
@@ -73,7 +78,7 @@ export class JoinGenerator {
     const isLateral = lateral.length > 0 && r.chance(0.5);
     const source = depth > 0 && r.chance(0.3) ?
       `${isLateral ? 'LATERAL ' : ''}(${this.query(isLateral ? lateral : [], depth - 1)})` :
-      this.withs.pop() ?? r.pick(['j.a', 'j.a', 'j.a', 'j.b', 'j.b', 'j.b', 'j.c', 'j.c', 'j.e', 'j.small', 'j.counts']);
+      this.withs.pop() ?? r.pick(relations);
     return { text: `${source} ${alias}`, own: [alias] };
   }
   private joins(n: number, depth: number): { text: string; own: string[] } {
@@ -92,7 +97,7 @@ export class JoinGenerator {
     }
     return { text, own };
   }
-  // FROM and WHERE. DuckDB takes outer columns only in WHERE of a query without outer joins below it.
+  // FROM and WHERE.
   private source(outer: string[], depth: number, n = this.r.pick([1, 1, 2])): { text: string; own: string[] } {
     const { text, own } = this.joins(n, depth);
     const conditions = Array.from({ length: this.r.int(3) }, () => this.condition(own, outer, depth));
@@ -114,6 +119,7 @@ export class JoinGenerator {
     const [x, y] = [this.column(own), this.column(own)];
     const values = () => ['id', 'k', 'v'].map((name) => `${this.value(own, outer, depth)} AS ${name}`).join(', ');
     const select = r.pick([
+      () => `${values()} ${text} UNION ${r.pick(['', 'ALL '])}SELECT * FROM (${this.query(outer, 0)}) u`,
       () => `${values()} ${text}`,
       () => `${values()} ${text}`,
       () => `${values()} ${text}`,

@@ -1,0 +1,95 @@
+/* Rows that the statement brings along: VALUES, and unnest() of arrays that are literals or parameters.
+ *
+ * Both are a query without FROM whose one row has all cells, or all arrays. Its step spreads that row out. */
+#include "sql/bind/bind_enum.h"
+#include "sql/bind/scope.h"
+
+#define CELLS_MAX 16384
+#define ARRAYS_MAX 32
+
+static enum kl_rc new_list(struct kl_planner *p, size_t n_cells, size_t width, struct kl_list *ret) {
+    KL_TRY(n_cells > 0 && n_cells <= CELLS_MAX ? KL_OK : kl_planner__decline(p, "so long a list"));
+    KL_TRY(kl_planner__new_query(p, NULL, &ret->query));
+    struct kl_select *sel = &ret->query->select;
+    sel->output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, n_cells);
+    sel->cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, n_cells);
+    sel->n_output = n_cells;
+    ret->types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, width + 1);
+    ret->width = width;
+    return sel->output != NULL && sel->cols != NULL && ret->types != NULL ? KL_OK : kl_sql__no_room(p->err);
+}
+
+/* The rows have one type. */
+static enum kl_rc bind_column(
+    struct kl_select_scope *s, struct kl_expr **cells, size_t n, size_t c, struct kl_list *l) {
+    KL_TRY(kl_expr__unify(&s->b.eb, cells, n, "VALUES", 0, &l->types[c], s->p->err));
+    for (size_t r = 0; r < n; r++) {
+        KL_TRY(kl_expr_volatile(cells[r]) ? kl_planner__decline(s->p, "VALUES that is another each time") : KL_OK);
+        l->query->select.output[r * l->width + c] = cells[r];
+    }
+    return KL_OK;
+}
+
+/* items: the rows; or, with a width of 0, the cells of the only column. */
+static enum kl_rc bind_cells(
+    struct kl_select_scope *s, PgQuery__Node *const *items, size_t n, size_t width, struct kl_list *ret) {
+    struct kl_expr **cells = KL_ARENA_ARRAY(&s->p->scratch, struct kl_expr *, n + 1);
+    KL_TRY(cells != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    KL_TRY(new_list(s->p, n * KL_MAX(width, (size_t)1), KL_MAX(width, (size_t)1), ret));
+    for (size_t c = 0; c < ret->width; c++) {
+        for (size_t r = 0; r < n; r++) {
+            KL_TRY(width == 0 || items[r]->list->n_items == width ? KL_OK : kl_planner__decline(s->p, "this VALUES"));
+            const PgQuery__Node *cell = width > 0 ? items[r]->list->items[c] : items[r];
+            const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
+            KL_TRY(kl_sql__enum_of(&enums, cell) ? kl_planner__decline(s->p, "an enum in VALUES") : KL_OK);
+            KL_TRY(kl_sql__bind_expr(&s->b, cell, &cells[r], s->p->err));
+            bool is_array = kl_pg_is_array(cells[r]->type);
+            KL_TRY(is_array ? kl_planner__decline(s->p, "an array in VALUES") : KL_OK);
+        }
+        KL_TRY(bind_column(s, cells, n, c, ret));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret) {
+    size_t width = values->values_lists[0]->list->n_items;
+    return bind_cells(s, values->values_lists, values->n_values_lists, width, ret);
+}
+
+bool kl_sql__is_unnest(const PgQuery__Node *n) {
+    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+    return f != NULL && kl_slice_eq_str(kl_sql__func_name(f), "unnest") && f->n_args > 0 && f->over == NULL &&
+           f->agg_filter == NULL && f->n_agg_order == 0 && !f->agg_distinct && !f->func_variadic;
+}
+
+/* '{1,2}'::int[] or $1::int[]: the text, and the type of its elements. */
+static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, size_t i, struct kl_list *l) {
+    const PgQuery__TypeCast *cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast : NULL;
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
+    struct kl_expr *text;
+    /* DuckDB's printer tells clients the types of such parameters. */
+    if (cast == NULL || cast->type_name->n_array_bounds != 1 || s->b.eb.inferred != NULL ||
+        kl_sql__enum_of_type(&enums, cast->type_name) != NULL) {
+        return kl_planner__decline(s->p, "this array");
+    }
+    PgQuery__TypeName element = *cast->type_name;
+    element.n_array_bounds = 0;
+    KL_TRY(kl_sql__bind_type(&s->b, &element, &l->types[i], s->p->err));
+    KL_TRY(kl_sql__bind_expr(&s->b, cast->arg, &text, s->p->err));
+    bool is_key = kl_type_ops(l->types[i].id)->is_key && !kl_pg_is_reg(l->types[i]);
+    KL_TRY(kl_expr__is_unknown(text) && is_key ? KL_OK : kl_planner__decline(s->p, "this array"));
+    l->query->select.output[i] = text;
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
+    if (f->n_args == 1 && f->args[0]->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
+        return bind_cells(s, f->args[0]->a_array_expr->elements, f->args[0]->a_array_expr->n_elements, 0, ret);
+    }
+    KL_TRY(f->n_args <= ARRAYS_MAX ? new_list(s->p, f->n_args, f->n_args, ret) : kl_planner__decline(s->p, "unnest"));
+    ret->has_arrays = true;
+    for (size_t i = 0; i < f->n_args; i++) {
+        KL_TRY(bind_array(s, f->args[i], i, ret));
+    }
+    return KL_OK;
+}

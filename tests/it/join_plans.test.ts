@@ -1,0 +1,72 @@
+// Joins and subqueries are native, and look at about as many rows as their answers need, however they are written.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from './lib/http.js';
+import { Server } from './lib/server.js';
+
+let server: Server;
+let db: Client;
+before(async () => {
+  server = await Server.start();
+  db = server.root();
+  for (const sql of [
+    'CREATE NAMESPACE app',
+    "CREATE TABLE app.p (id INT PRIMARY KEY, name TEXT, code INT) WITH (TYPE='USER')",
+    "CREATE TABLE app.c (id INT PRIMARY KEY, p INT, tag INT, n INT) WITH (TYPE='USER')",
+    'CREATE INDEX c_p ON app.c (p, id)',
+    'CREATE INDEX c_tag ON app.c (tag)',
+    'CREATE VIEW app.named AS SELECT c.id, c.p, p.name FROM app.c JOIN app.p ON p.id = c.p',
+    "INSERT INTO app.p SELECT i, 'p' || (i * 7 % 500), i FROM generate_series(0, 499) AS s(i)",
+    'INSERT INTO app.c SELECT i, i % 500, i / 2, i % 7 FROM generate_series(0, 4999) AS s(i)',
+  ]) {
+    await db.message(sql);
+  }
+});
+after(() => server.stop());
+
+const totals = 'SELECT p, COUNT(*) AS n FROM app.c GROUP BY p';
+// There are 500 parents with 10 children each.
+const kinds: [kind: string, mostRows: number, sql: string][] = [
+  ['a join from one row', 30, 'SELECT c.id FROM app.c, app.p WHERE p.id = c.p AND p.id = 7'],
+  ['an order of the first step ends early', 30, 'SELECT * FROM app.c JOIN app.p ON p.id = c.p ORDER BY c.id LIMIT 5'],
+  ['a LEFT JOIN that WHERE makes inner', 30, 'SELECT p.id FROM app.p LEFT JOIN app.c ON c.p = p.id WHERE c.tag = 9'],
+  ['a LEFT JOIN that nobody reads', 10, 'SELECT c.id FROM app.c LEFT JOIN app.p ON p.id = c.p WHERE c.p = 7'],
+  ['an anti join stops at the first partner', 200,
+    'SELECT p.id FROM app.p LEFT JOIN app.c ON c.p = p.id WHERE c.id IS NULL AND p.id < 50'],
+  ['RIGHT JOIN', 30, 'SELECT c.id FROM app.c RIGHT JOIN app.p ON c.p = p.id WHERE p.id = 7'],
+  ['a join inside a LEFT JOIN', 50,
+    'SELECT q.name FROM app.p LEFT JOIN (app.c JOIN app.p q ON q.id = c.n) ON c.p = p.id WHERE p.id = 7'],
+  ['a view', 30, 'SELECT * FROM app.named WHERE p = 7'],
+  ['WITH', 30, 'WITH x AS (SELECT * FROM app.c) SELECT * FROM x ORDER BY id DESC LIMIT 5'],
+  ['groups of one parent', 30, `SELECT t.n FROM app.p LEFT JOIN (${totals}) t ON t.p = p.id WHERE p.id = 7`],
+  ['IN turned round', 50, 'SELECT id FROM app.c WHERE id IN (SELECT n FROM app.c WHERE tag = 9)'],
+  ['EXISTS turned round', 50, 'SELECT id FROM app.c WHERE EXISTS (SELECT FROM app.c d WHERE d.p = c.id AND tag = 9)'],
+  ['IN for one row', 30, 'SELECT id FROM app.p WHERE id = 7 AND id IN (SELECT p FROM app.c WHERE n > 0)'],
+  ['a value of a subquery', 30, 'SELECT id FROM app.c WHERE p = (SELECT code FROM app.p WHERE id = 7)'],
+  ['subqueries after the LIMIT', 600,
+    'SELECT (SELECT SUM(n) FROM app.c WHERE c.p = p.id) FROM app.p ORDER BY name DESC LIMIT 5'],
+  ['VALUES', 40, 'SELECT c.id FROM (VALUES (1), (2)) v(p) JOIN app.c USING (p)'],
+  ['unnest', 40, "SELECT c.id FROM app.c JOIN unnest('{1,2}'::INT[]) x ON x = c.p"],
+  ['UNION ALL under a LIMIT', 30, 'SELECT id FROM app.p UNION ALL SELECT id FROM app.c ORDER BY id LIMIT 5'],
+  ['ARRAY', 30, 'SELECT ARRAY(SELECT id FROM app.c WHERE c.p = p.id) FROM app.p WHERE id = 7'],
+  ['Drizzle', 600, `SELECT p.id, cs.data FROM app.p LEFT JOIN LATERAL (
+    SELECT COALESCE(json_agg(json_build_array(cs.id) ORDER BY cs.id DESC), '[]'::json) AS data
+    FROM (SELECT * FROM app.c cs WHERE cs.p = p.id ORDER BY cs.id DESC LIMIT 3) cs) cs ON TRUE
+    ORDER BY p.name LIMIT 5`],
+  ['Prisma', 30, `SELECT t1.id, cs.data FROM app.p t1 LEFT JOIN LATERAL (
+    SELECT COALESCE(JSONB_AGG(data), '[]') AS data FROM (SELECT t4.data FROM (
+      SELECT JSONB_BUILD_OBJECT('id', t3.id) AS data, t3.id FROM (SELECT t2.* FROM app.c t2 WHERE t1.id = t2.p) t3
+    ) t4 ORDER BY t4.id DESC LIMIT 3) t5) cs ON TRUE WHERE t1.id = 7`],
+  ['Kysely', 30, `SELECT (SELECT COALESCE(json_agg(agg), '[]')
+    FROM (SELECT id, n FROM app.c WHERE c.p = p.id ORDER BY id) agg) AS cs FROM app.p WHERE id = 7`],
+  ['PostgREST', 30, `WITH source AS (SELECT c.id, row_to_json(p1.*)::jsonb AS p FROM app.c
+    LEFT JOIN LATERAL (SELECT p.name FROM app.p WHERE p.id = c.p) p1 ON TRUE ORDER BY c.id LIMIT 5 OFFSET 0)
+    SELECT pg_catalog.count(t), COALESCE(json_agg(t), '[]') FROM (SELECT * FROM source) t`],
+];
+for (const [kind, mostRows, sql] of kinds) {
+  test(kind, async () => {
+    const plan = (await db.rows(`EXPLAIN ANALYZE ${sql}`)).flat().join('\n');
+    assert.match(plan, /^Native select/m);
+    assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= mostRows, plan);
+  });
+}
