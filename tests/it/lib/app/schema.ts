@@ -171,7 +171,8 @@ export function drawSchema(seed: number, rows: number, odd = false): Schema {
 
   const [each, first] = [r.range(2, 5), fractions(r, r.pick([1, 2]))];
   const parentOf = (row: number) => Math.floor(row / each);
-  const personOf = (row: number) => (Math.floor(first(parentOf(row)) * people.rows) + row % each) % (people.rows || 6);
+  const personOf = (row: number) =>
+    (Math.floor(first(parentOf(row)) * people.rows) + row % each) % Math.max(people.rows, each);
   const pair = [
     { ...refColumn(r, parents, 0, 0), value: (row: number) => parents.key[0].value(parentOf(row)) },
     { ...refColumn(r, people, 0, 0), value: (row: number) => people.key[0].value(personOf(row)) },
