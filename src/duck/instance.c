@@ -152,7 +152,9 @@ enum kl_rc kl_duck_new(const struct kl_duck_options *options, struct kl_duck **r
     d->options = *options;
     d->options.memory_bytes = options->memory_bytes ? options->memory_bytes : DEFAULT_MEMORY_BYTES;
     d->options.temp_dir = NULL;
-    d->temp_dir = options->temp_dir && *options->temp_dir ? kl_xstrdup(options->temp_dir) : NULL;
+    if (options->temp_dir && *options->temp_dir) { /* all instances give their files the same names */
+        d->temp_dir = kl_xprintf("%s/spill-%016llx", options->temp_dir, (unsigned long long)kl_random_u64());
+    }
     kl_map_init(&d->plans);
     kl_arena_init(&d->native_arena, KL_DUCK_NATIVE_BYTES);
     kl_duck_watch_start();
