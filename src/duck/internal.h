@@ -5,6 +5,7 @@
 
 #include "duck/duck.h"
 #include "types/pg_type.h"
+#include "types/row_batch.h"
 #include <duckdb.h>
 
 /* ---- lib.c ---- */
@@ -77,6 +78,8 @@ void kl_duck__memory_enter(void);
 /* Around everything that DuckDB does for d->query, on one thread. */
 void kl_duck__memory_begin(struct kl_duck *d);
 void kl_duck__memory_end(struct kl_duck *d);
+/* Between the two: what the thread has taken less what it has freed, for differences. 0: not known. */
+uint64_t kl_duck__memory_held(void);
 /* Gives unused memory back to the system, which jemalloc keeps until the next queries. Any thread, once the library is
  * loaded. */
 void kl_duck__memory_trim(void);
@@ -87,6 +90,7 @@ struct kl_duck_plan {
     uint64_t id;
     duckdb_prepared_statement stmt;
     unsigned runs;
+    int64_t held;    /* bytes that its last run has left in it */
     size_t n_params; /* that the text names; our $7 may be DuckDB's $1 */
     struct kl_duck_param {
         size_t number;       /* ours, from 1 */
@@ -104,7 +108,7 @@ struct kl_duck_native_slot; /* functions_native.c */
 
 struct kl_duck {
     struct kl_duck_options options;
-    char *temp_dir; /* owned copy, or NULL */
+    char *temp_dir; /* its own, which DuckDB makes and removes; owned; or NULL */
     duckdb_database db;
     duckdb_connection con;
     const struct kl_duck_query *query; /* the one that runs; NULL between */
@@ -120,6 +124,7 @@ struct kl_duck {
     /* prepared statements */
     struct kl_map plans;
     struct kl_duck_plan *newest, *oldest;
+    int64_t held_by_plans;
     /* memory.c: bytes of the thread before the query, and of the query that its user pays for */
     uint64_t held_before;
     size_t charged;
@@ -147,6 +152,8 @@ enum kl_rc kl_duck__prepare(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan **ret, struct kl_err *err);
 void kl_duck__forget(struct kl_duck *d, struct kl_duck_plan *p);
 void kl_duck__forget_all(struct kl_duck *d);
+/* After a run that has left so many bytes more, or fewer, than the last. Any statement may be forgotten, p too. */
+void kl_duck__note_held(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes);
 enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_query *q, struct kl_err *err);
 
 /* ---- watch.c: interrupts queries that nobody asks for any more ---- */
@@ -177,10 +184,14 @@ struct kl_duck_writer {
     uint64_t *validity; /* NULL until the first NULL */
     float *floats;      /* EMBEDDING: elements of the child */
     size_t bytes;       /* of texts and elements that the vector holds outside of its cells */
+    __int128 bound;     /* DECIMAL: above every value */
 };
 void kl_duck__writer_init(struct kl_duck_writer *w, struct kl_type t, duckdb_vector vec);
 /* KL_E_CORRUPT when the value is not of the writer's type. */
 enum kl_rc kl_duck__write(struct kl_duck_writer *w, size_t row, const struct kl_val *v);
+/* The rows of a batch. Long texts are not copied: as with its own tables, DuckDB keeps none beyond the next chunk. */
+enum kl_rc kl_duck__write_vector(
+    struct kl_duck_writer *w, const struct kl_column_vector *v, const struct kl_row_batch *b);
 
 /* ---- read.c: DuckDB's vectors into our values ---- */
 struct kl_duck_reader {

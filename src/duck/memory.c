@@ -138,6 +138,8 @@ void kl_duck__memory_begin(struct kl_duck *d) {
     running = d;
 }
 
+uint64_t kl_duck__memory_held(void) { return allocated ? *allocated - *freed : 0; }
+
 void kl_duck__memory_end(struct kl_duck *d) {
     running = NULL;
     if (d->charged > 0 && d->query->charge) {

@@ -6,7 +6,9 @@
  * PostgreSQL.
  *
  * DuckDB 1.4 adds an operator to the plan at each execution and frees them with the statement, 1.7 KB
- * each (duckdb/duckdb#21089). So a statement is prepared again after MOST_RUNS. */
+ * each (duckdb/duckdb#21089). So a statement is prepared again after MOST_RUNS. It also keeps the hash tables and
+ * sorts of its last run, megabytes each, within the instance's memory. So statements go when they hold a quarter of
+ * that. */
 #include "duck/internal.h"
 
 #include <stdlib.h>
@@ -39,7 +41,21 @@ static void free_plan(struct kl_duck_plan *p) {
 void kl_duck__forget(struct kl_duck *d, struct kl_duck_plan *p) {
     kl_map_del(&d->plans, id_key(&p->id));
     unlink_plan(d, p);
+    d->held_by_plans -= p->held;
     free_plan(p);
+}
+
+void kl_duck__note_held(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes) {
+    const int64_t most = (int64_t)(d->options.memory_bytes / 4);
+    bytes = KL_MAX(bytes, -p->held);
+    p->held += bytes;
+    d->held_by_plans += bytes;
+    if (p->held > most) {
+        kl_duck__forget(d, p);
+    }
+    while (d->held_by_plans > most) {
+        kl_duck__forget(d, d->oldest);
+    }
 }
 
 void kl_duck__forget_all(struct kl_duck *d) {

@@ -227,7 +227,12 @@ static enum kl_rc run_query(
         }
         KL_TRY(kl_duck__bind_params(plan, q, err));
     }
-    return execute(d, plan, sink, err);
+    uint64_t before = kl_duck__memory_held();
+    enum kl_rc rc = execute(d, plan, sink, err);
+    if (plan) {
+        kl_duck__note_held(d, plan, (int64_t)(kl_duck__memory_held() - before));
+    }
+    return rc;
 }
 
 enum kl_rc kl_duck_run(struct kl_duck *d, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {

@@ -132,12 +132,7 @@ static enum kl_rc fill_chunk(struct kl_duck_scan_state *s, size_t max, size_t *r
             close_source(s);
             break;
         }
-        if (rc != KL_OK) {
-            if (err->rc != rc) {
-                kl_fail(err, rc, "reading a table failed");
-            }
-            return rc;
-        }
+        KL_TRY(rc);
         bytes = 0;
         for (size_t c = 0; c < s->n_cols; c++) {
             if (kl_duck__write(&s->writers[c], row, &s->row[c]) != KL_OK) {
@@ -150,6 +145,29 @@ static enum kl_rc fill_chunk(struct kl_duck_scan_state *s, size_t max, size_t *r
     return KL_OK;
 }
 
+/* The next batch that has rows. KL_E_DECLINED: the source has none to give now. */
+static enum kl_rc copy_batch(struct kl_duck_scan_state *s, size_t *ret_n, struct kl_err *err) {
+    struct kl_row_batch *b;
+    do {
+        KL_TRY(kl_duck__check(s->duck, err));
+        enum kl_rc rc = s->source->batch ? s->source->batch(s->source, &b, err) : KL_E_DECLINED;
+        if (rc == KL_E_END) {
+            close_source(s);
+            return KL_OK;
+        }
+        KL_TRY(rc);
+    } while (b->n == 0);
+    for (size_t c = 0; c < s->n_cols; c++) {
+        const struct kl_column_vector *v;
+        KL_TRY(b->vector(b, c, &v, err));
+        if (kl_duck__write_vector(&s->writers[c], v, b) != KL_OK) {
+            return kl_fail(err, KL_E_CORRUPT, "a row holds a value of another type than its column");
+        }
+    }
+    *ret_n = b->n;
+    return KL_OK;
+}
+
 static void scan_function(duckdb_function_info info, duckdb_data_chunk chunk) {
     struct kl_duck_scan_state *s = kl_dk.function_get_init_data(info);
     size_t n = 0;
@@ -158,11 +176,14 @@ static void scan_function(duckdb_function_info info, duckdb_data_chunk chunk) {
         for (size_t c = 0; c < s->n_cols; c++) {
             kl_duck__writer_init(&s->writers[c], s->types[c], kl_dk.data_chunk_get_vector(chunk, c));
         }
-        enum kl_rc rc = kl_duck__check(s->duck, &err);
-        if (rc == KL_OK) {
+        enum kl_rc rc = copy_batch(s, &n, &err);
+        if (rc == KL_E_DECLINED) {
             rc = fill_chunk(s, kl_dk.vector_size(), &n, &err);
         }
         if (rc != KL_OK) {
+            if (err.rc != rc) {
+                kl_fail(&err, rc, "reading a table failed");
+            }
             kl_duck__fail(s->duck, &err);
             kl_dk.function_set_error(info, err.msg);
             n = 0;
@@ -172,6 +193,7 @@ static void scan_function(duckdb_function_info info, duckdb_data_chunk chunk) {
 }
 
 enum kl_rc kl_duck__need_scans(struct kl_duck *d, size_t n, struct kl_err *err) {
+    KL_ASSERT(kl_dk.vector_size() >= KL_BATCH_ROWS);
     for (; d->n_slots < n; d->n_slots++) {
         size_t i = d->n_slots;
         char name[32];

@@ -1,10 +1,14 @@
-/* Our values into DuckDB's vectors, cell by cell. */
+/* Our values into DuckDB's vectors, cell by cell or from the vectors of a batch. */
 #include "duck/internal.h"
 
 void kl_duck__writer_init(struct kl_duck_writer *w, struct kl_type t, duckdb_vector vec) {
     *w = (struct kl_duck_writer){.type = t, .vec = vec, .data = kl_dk.vector_get_data(vec)};
     if (t.id == KL_T_EMBEDDING) {
         w->floats = kl_dk.vector_get_data(kl_dk.array_vector_get_child(vec));
+    }
+    w->bound = 1;
+    for (unsigned i = 0; t.id == KL_T_DECIMAL && i < t.precision; i++) {
+        w->bound *= 10;
     }
 }
 
@@ -26,11 +30,7 @@ static enum kl_rc write_decimal(struct kl_duck_writer *w, size_t row, const stru
     if (v->scale != w->type.scale && kl_dec_rescale(n, v->scale, w->type.scale, &n) != KL_OK) {
         return KL_E_CORRUPT;
     }
-    __int128 bound = 1;
-    for (unsigned i = 0; i < w->type.precision; i++) {
-        bound *= 10;
-    }
-    if (n >= bound || n <= -bound) {
+    if (n >= w->bound || n <= -w->bound) {
         return KL_E_CORRUPT;
     }
     if (w->type.precision <= 4) {
@@ -120,6 +120,73 @@ enum kl_rc kl_duck__write(struct kl_duck_writer *w, size_t row, const struct kl_
         break;
     case KL_REPR_NONE:
         return KL_E_CORRUPT;
+    }
+    return KL_OK;
+}
+
+/* ---- vectors ---- */
+
+_Static_assert(sizeof(union kl_bytes_cell) == sizeof(duckdb_string_t) &&
+                   offsetof(union kl_bytes_cell, ptr) == offsetof(duckdb_string_t, value.pointer.ptr) &&
+                   KL_CELL_INLINE == sizeof(((duckdb_string_t *)0)->value.inlined.inlined),
+    "cells of bytes are handed over as they are");
+
+#define COPY_CELLS(type, from)                                                                                         \
+    for (size_t i = 0; i < n; i++) {                                                                                   \
+        ((type *)to)[i] = (type)(from)[rows[i]];                                                                       \
+    }
+
+/* False: these cells have to be converted one by one. */
+static bool copy_cells(void *restrict to, const struct kl_column_vector *v, const uint16_t *rows, size_t n) {
+    switch (kl_type_repr(v->type.id)) {
+    case KL_REPR_BOOL:
+        COPY_CELLS(bool, v->ints)
+        return true;
+    case KL_REPR_INT16:
+        COPY_CELLS(int16_t, v->ints)
+        return true;
+    case KL_REPR_INT32:
+        COPY_CELLS(int32_t, v->ints)
+        return true;
+    case KL_REPR_INT64:
+        COPY_CELLS(int64_t, v->ints)
+        return true;
+    case KL_REPR_FLOAT32:
+        COPY_CELLS(float, v->reals)
+        return true;
+    case KL_REPR_FLOAT64:
+        COPY_CELLS(double, v->reals)
+        return true;
+    case KL_REPR_TEXT:
+    case KL_REPR_BYTES:
+        for (size_t i = 0; i < n; i++) {
+            ((union kl_bytes_cell *)to)[i] = v->bytes[rows[i]];
+        }
+        return true;
+    case KL_REPR_UUID:
+    case KL_REPR_DECIMAL:
+    case KL_REPR_FLOATS:
+    case KL_REPR_NONE:
+        break;
+    }
+    return false;
+}
+
+enum kl_rc kl_duck__write_vector(
+    struct kl_duck_writer *w, const struct kl_column_vector *v, const struct kl_row_batch *b) {
+    if (v->type.id != w->type.id) {
+        return KL_E_CORRUPT;
+    }
+    bool copied = copy_cells(w->data, v, b->rows, b->n);
+    for (size_t i = 0; copied && v->nulls && i < b->n; i++) {
+        if (v->nulls[b->rows[i]]) {
+            write_null(w, i);
+        }
+    }
+    for (size_t i = 0; !copied && i < b->n; i++) {
+        struct kl_val cell;
+        kl_column_vector_get(v, b->rows[i], &cell);
+        KL_TRY(kl_duck__write(w, i, &cell));
     }
     return KL_OK;
 }
