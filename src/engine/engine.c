@@ -187,6 +187,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__log_readers_free(e->log_readers);
     kl_pool_free(e->building);
     kl_pool_free(e->pool);
+    kl_duck_free(e->spare_duck);
     kl__retention_free(e);
     kl__flush_policy_free(e);
     kl_map_deinit(&e->files_seen);

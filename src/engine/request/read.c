@@ -7,6 +7,7 @@
 #include "engine/request/data_files.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
+#include "engine/shard/spare_duck.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
 #include "sql/exec/reads.h"
 
@@ -400,11 +401,11 @@ static enum kl_rc worker_duck(
     struct kl__worker *w, bool files, const struct kl_plan_duck *p, struct kl_duck **ret, struct kl_err *err) {
     bool many = p->n_scans > MANY_TABLES;
     struct kl_duck **d = many ? &w->duck_joins : is_large(p) ? &w->duck_deep : files ? &w->duck_files : &w->duck;
+    KL_TRY(*d == NULL && d == &w->duck ? kl__spare_duck_take(w->engine, d, err) : KL_OK);
     if (*d == NULL) {
-        struct kl_duck_options o = {.memory_bytes = w->engine->o.query_memory_bytes, .temp_dir = w->engine->o.temp_dir};
+        struct kl_duck_options o = kl__duck_options(w->engine);
         o.joins_as_written = many;
         o.deep_expressions = is_large(p);
-        kl_sql_duck_natives(&o.natives, &o.n_natives);
         if (files) {
             o.folders = kl__cold_folders(w->engine, &o.n_folders);
         }
@@ -428,6 +429,20 @@ static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struc
     return stored ? kl__direct(&in, &d->direct, err) : KL_OK;
 }
 
+/* What DuckDB prepares depends on the text and the columns of its scans alone, and outlives the plan. */
+static uint64_t text_id(const struct kl_plan_duck *p) {
+    uint64_t hash = kl_slice_hash(p->sql);
+    for (size_t i = 0; i < p->n_scans; i++) {
+        for (size_t k = 0; k < p->scans[i].n_slots; k++) {
+            const struct kl_sink_col *c = &p->scans[i].cols[k];
+            const uint64_t parts[] = {
+                hash, i, kl_slice_hash(c->name), c->type.id, c->type.precision, c->type.scale, c->type.pg, c->type.dim};
+            hash = kl_slice_hash(kl_slice(parts, sizeof(parts)));
+        }
+    }
+    return hash | 1;
+}
+
 /* At the statement's moment. */
 static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_sink *to, struct kl_err *err) {
     static const struct kl_sink_col seq[] = {{KL_S("_seq"), KL_TYPE(BIGINT), KL_COL_NOT_NULL}};
@@ -441,7 +456,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     KL_TRY(read_directly(d, w, err));
     bool direct = d->direct.sql.len > 0;
     struct kl_slice sql = direct ? d->direct.sql : p->sql;
-    uint64_t id = direct ? d->direct.plan_id : d->b->plan->id;
+    uint64_t id = direct ? d->direct.plan_id : text_id(p);
     KL_TRY(d->files != NULL ? kl__data_files_text(d->files, &w->scratch, &sql, &duck, &id, err)
                             : worker_duck(w, direct, p, &duck, err));
     struct kl_duck_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duck_scan, d->direct.n_scans + 1);
@@ -467,7 +482,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .user = r->ctx.session->user,
         .session = r->ctx.session,
         .role = kl_slice_str(kl_role_name(r->ctx.session->role)),
-        .now_us = kl_clock_wall_us(),
+        .now_us = r->ctx.now_us,
         .ids = r->e->o.ids,
         .flags = p->flags,
         .n_flags = p->n_flags,
@@ -546,6 +561,9 @@ static enum kl_rc read_stand_in(
 static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;
+    if (b->plan->query != NULL && w->duck == NULL) { /* one of the next runs may need it */
+        kl__spare_duck_want(r->e);
+    }
     kl__eval_init(r, b, &w->scratch, &ev);
     r->gave_up = b->plan->table != NULL && kl__groups_many(r, b->plan, &ev) ? KL__AT_ONCE : 0;
     enum kl_rc rc = r->gave_up == 0 ? read_native(r, b, to, &w->scratch, err) : KL_E_COSTLY;

@@ -1,6 +1,6 @@
 /* The threads beside the writers: the query pool, the background thread with the periodic work, and what each
  * loop and each query thread keeps for itself. */
-#include "engine/shard/writer.h"
+#include "engine/shard/spare_duck.h"
 
 #include <stdlib.h>
 
@@ -26,7 +26,7 @@ void kl__worker_free(struct kl__worker *w) {
     if (w == NULL) {
         return;
     }
-    kl_duck_free(w->duck);
+    kl__spare_duck_give(w->engine, w->duck);
     kl_duck_free(w->duck_files);
     kl_duck_free(w->duck_joins);
     kl_duck_free(w->duck_deep);

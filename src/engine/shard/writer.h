@@ -303,6 +303,8 @@ struct kl_engine {
     struct kl__log_readers *log_readers;
     pthread_mutex_t logged_lock;
     struct kl_map logged; /* backup schedule -> time up to which its log is with its backups; guarded by logged_lock */
+    _Atomic(struct kl_duck *) spare_duck; /* see spare_duck.h */
+    _Atomic bool makes_spare_duck;
     /* background work, one thread */
     struct kl_pool *background;
     struct kl__timer timers[40];

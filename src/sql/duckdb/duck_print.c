@@ -467,6 +467,7 @@ static enum kl_rc select_in_scope(struct kl_dp *p, PgQuery__SelectStmt *s) {
         KL_TRY(kl_dp__order_by(p, s->sort_clause, s->n_sort_clause, true));
         KL_TRY(kl_dp__limit(p, s));
     }
+    kl_dp__hide_origins(p, s, (struct kl_dp_cols *)told); /* made for this query */
     p->told = told;
     mark_ctes(p, ctes, ctes ? s->with_clause->n_ctes : 0);
     return KL_OK;
@@ -552,6 +553,9 @@ enum kl_rc kl_sql__duck_print(const struct kl_sql_ctx *ctx, PgQuery__SelectStmt 
         .print_node = kl_dp__node,
     };
     enum kl_rc rc = kl_dp__select(&p, stmt);
+    if (rc == KL_OK) {
+        rc = kl_dp__push_through(&p);
+    }
     if (rc == KL_OK) {
         rc = finish(&p, &text, plan);
     }

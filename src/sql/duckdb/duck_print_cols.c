@@ -69,7 +69,7 @@ static void add(struct kl_dp_cols *c, const char *name, struct kl_type type) {
     c->cols[c->n++] = (struct kl_dp_col){.name = name, .type = type};
 }
 
-static void add_rel(struct kl_dp_cols *c, const struct kl_dp_rel *r, bool wide) {
+static void add_rel(struct kl_dp *p, struct kl_dp_cols *c, const struct kl_dp_rel *r, bool wide) {
     if (r->cols) {
         for (size_t i = 0; i < r->cols->n; i++) {
             c->cols[c->n++] = r->cols->cols[i];
@@ -79,6 +79,7 @@ static void add_rel(struct kl_dp_cols *c, const struct kl_dp_rel *r, bool wide) 
         for (size_t i = 0; i < r->table->n_cols; i++) {
             add(c, r->table->cols[i].name, kl_dp__table_column(r->table, i));
             c->cols[c->n - 1].enum_type = kl_dp__enum_at(r, i);
+            c->cols[c->n - 1].origin = kl_dp__table_origin(p, r, i);
         }
         if (wide && r->table->type != KL_TABLE_SYSTEM && r->table->type != KL_TABLE_VIEW) {
             add(c, "_seq", KL_TYPE(BIGINT));
@@ -95,7 +96,7 @@ static void add_star(struct kl_dp *p, struct kl_dp_cols *c, const PgQuery__Colum
     size_t rels = 0;
     for (const struct kl_dp_rel *r = p->scope->rels; r; r = r->next) {
         if (!name || strcmp(r->alias, name) == 0) {
-            add_rel(c, r, wide);
+            add_rel(p, c, r, wide);
             rels++;
         }
     }
@@ -114,6 +115,7 @@ const struct kl_dp_cols *kl_dp__cols_of_targets(struct kl_dp *p, const PgQuery__
             add(c, kl_dp__output_name(p, t), type_of(p, t->val));
             c->cols[c->n - 1].untyped = kl_dp__is_untyped(p, s, i);
             c->cols[c->n - 1].enum_type = kl_sql__enum_of(&enums, t->val);
+            c->cols[c->n - 1].origin = kl_dp__own_origin(p, t->val);
         }
     }
     return c;
@@ -187,6 +189,7 @@ const struct kl_dp_cols *kl_dp__cols_met(struct kl_dp *p, const struct kl_dp_col
         add(c, x->name, x->untyped ? y->type : y->untyped ? x->type : met(x->type, y->type));
         c->cols[i].untyped = x->untyped && y->untyped;
         c->cols[i].enum_type = x->enum_type ? x->enum_type : y->enum_type;
+        c->cols[i].origin = c->cols[i].enum_type ? NULL : kl_dp__origins_met(p, c->cols[i].type, x->origin, y->origin);
     }
     return c;
 }
@@ -204,6 +207,7 @@ const struct kl_dp_cols *kl_dp__cols_renamed(
         const char *name = i < n ? kl_pg__string(names[i]) : NULL;
         add(c, name ? name : cols->cols[i].name, cols->cols[i].type);
         c->cols[i].enum_type = cols->cols[i].enum_type;
+        c->cols[i].origin = cols->cols[i].origin;
     }
     return c;
 }

@@ -124,6 +124,7 @@ static enum kl_rc scan_table(
     print_alias(p, name, alias);
     KL_TRY(add_rel(p, name, alias, t, NULL));
     p->scope->rels->scan = p->n_scans;
+    p->scope->rels->origins = KL_ARENA_ARRAY(p->arena, struct kl_dp_origin *, t->n_cols + 1);
     return KL_OK;
 }
 
@@ -138,16 +139,17 @@ static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
         cte->asked++;
         print_cte_name(p, cte);
         print_alias(p, r->relname, r->alias);
-        return add_rel(p, r->relname, r->alias, NULL, cte->cols);
+        return add_rel(p, r->relname, r->alias, NULL, kl_dp__cols_of_cte(p, cte));
     }
     struct kl_table *t;
     KL_TRY(find_table(p, r, &t));
     if (t->type == KL_TABLE_VIEW) {
-        const struct kl_enum **enums = NULL;
-        KL_TRY(kl_dp__view(p, t, kl_dp__pos(r->location), &enums));
+        struct kl_dp_rel known = {0};
+        KL_TRY(kl_dp__view(p, t, kl_dp__pos(r->location), &known));
         print_alias(p, r->relname, r->alias);
         KL_TRY(add_rel(p, r->relname, r->alias, t, NULL));
-        p->scope->rels->enums = enums;
+        p->scope->rels->enums = known.enums;
+        p->scope->rels->origins = known.origins;
         return KL_OK;
     }
     return scan_table(p, t, r->relname, r->alias, r->location);
@@ -445,6 +447,7 @@ static enum kl_rc join(struct kl_dp *p, PgQuery__JoinExpr *j) {
     kl_dp__puts(p, inside ? "LATERAL (SELECT * FROM " : "");
     KL_TRY(item(p, j->rarg, true));
     scope->optional -= right;
+    kl_dp__push_join(p, j, last_left, before);
     if (inside) {
         return condition_inside(p, j);
     }

@@ -22,6 +22,20 @@
 /* Each operator on the way asks for the types below it. What is asked beyond this is not known. */
 #define KL_DP_INFER_BYTES ((size_t)128 << 20)
 
+/* A column, as a node of the graph that duck_print_origin.c describes. */
+struct kl_dp_origin {
+    struct kl_type type;
+    size_t scan; /* 1-based number of the scan whose column `col` it is; 0: of none */
+    int col;
+    const struct kl_dp_cte *cte; /* its edges lead into this, and count only if nothing else reads it; or NULL */
+    struct kl_dp_edge {
+        struct kl_dp_edge *next;
+        struct kl_dp_origin *to;
+    } * edges;
+    const struct kl_dp_test *reached_by; /* last */
+    struct kl_dp_origin *next_reached;
+};
+
 /* What is known of the columns of a query below: KL_T_NULL for a type that is not. */
 struct kl_dp_cols {
     size_t n;
@@ -31,6 +45,7 @@ struct kl_dp_cols {
         struct kl_type type;
         bool untyped;                    /* see kl_dp__is_untyped */
         const struct kl_enum *enum_type; /* or NULL */
+        struct kl_dp_origin *origin;     /* NULL: rows below cannot be left out by its value */
     } cols[];
 };
 static inline bool kl_dp__is_counted(const struct kl_dp_cols *cols) { return cols && cols->complete && cols->ordered; }
@@ -62,11 +77,20 @@ struct kl_dp_rel {
     struct kl_table *table;
     const struct kl_dp_cols *cols; /* of a query; NULL: not known */
     const struct kl_enum **enums;  /* of a view: by column, NULL for others; NULL: none is known */
+    struct kl_dp_origin **origins; /* of a table or view: by column; NULL: none is known */
     size_t scan;                   /* 1-based number of its scan; 0: none */
     bool optional;                 /* an outer join may fill its columns up with NULLs */
 };
 static inline const struct kl_enum *kl_dp__enum_at(const struct kl_dp_rel *r, size_t col) {
     return r->enums ? r->enums[col] : r->table->cols[col].declared.enum_type;
+}
+/* Relations are linked last to first: `end` is the one before those that are meant. */
+static inline bool kl_dp__is_among(
+    const struct kl_dp_rel *r, const struct kl_dp_rel *list, const struct kl_dp_rel *end) {
+    while (list != end && list != r) {
+        list = list->next;
+    }
+    return list != end;
 }
 /* A condition of an inner join that no outer join is around. */
 struct kl_dp_on {
@@ -128,6 +152,9 @@ struct kl_dp {
     /* The dispatchers: the families of printers name neither each other nor these. */
     enum kl_rc (*print_node)(struct kl_dp *p, PgQuery__Node *n);         /* kl_dp__node, through kl_dp__expr */
     enum kl_rc (*print_select)(struct kl_dp *p, PgQuery__SelectStmt *s); /* duck_print.c, through kl_dp__select */
+    struct kl_dp_test *tests;    /* duck_print_push.c: of single columns, to be carried to scans */
+    struct kl_dp_pushed *pushed; /* likewise: what scans know already */
+    unsigned n_tests, n_edges;
     struct kl_plan_scan scans[KL_DUCK_MAX_SCANS];
     size_t n_scans;
     struct kl_plan_file files[KL_PLAN_FILES_MAX];
@@ -170,6 +197,8 @@ void kl_dp__ident(struct kl_dp *p, const char *name);
 void kl_dp__string(struct kl_dp *p, struct kl_slice s);
 void kl_dp__numbered_name(struct kl_dp *p, const char *alias, unsigned number); /* see struct kl_dp_rel */
 void kl_dp__rel_name(struct kl_dp *p, const struct kl_dp_rel *r);
+/* Asks `is` of every message of a tree, until it says yes. */
+bool kl_dp__has(const ProtobufCMessage *m, bool (*is)(const ProtobufCMessage *m, void *arg), void *arg);
 
 /* ---- duck_print_names.c ---- */
 /* An error when it is known that there is no such column, or more than one. ret_rel: what has it, NULL when DuckDB has
@@ -179,6 +208,26 @@ enum kl_rc kl_dp__find_column(struct kl_dp *p, const PgQuery__ColumnRef *c, cons
 int kl_dp__column_of(const struct kl_dp *p, const struct kl_dp_rel *r, const PgQuery__Node *n);
 /* The name of an output column. That of a plain column is spelled as its table has it. */
 const char *kl_dp__output_name(const struct kl_dp *p, const PgQuery__ResTarget *t);
+
+/* The relation that has the column, in this SELECT or one around it; NULL: that is not certain. */
+const struct kl_dp_rel *kl_dp__rel_of(struct kl_dp *p, const PgQuery__ColumnRef *c);
+/* The only relation from `list` to `end` that may have such a column; NULL: there are more, or none. */
+const struct kl_dp_rel *kl_dp__rel_with(const struct kl_dp_rel *list, const struct kl_dp_rel *end, const char *name);
+bool kl_dp__is_output(const PgQuery__SelectStmt *s, const char *name); /* that is no column of that name */
+
+/* ---- duck_print_origin.c. An origin may be NULL everywhere: nothing is known ---- */
+void kl_dp__add_edge(struct kl_dp *p, struct kl_dp_origin *from, struct kl_dp_origin *to);
+struct kl_dp_origin *kl_dp__table_origin(struct kl_dp *p, const struct kl_dp_rel *r, size_t col); /* or a view's */
+struct kl_dp_origin *kl_dp__origin_in(struct kl_dp *p, const struct kl_dp_rel *r, const char *name);
+struct kl_dp_origin *kl_dp__origin_of(struct kl_dp *p, const PgQuery__Node *n, const struct kl_dp_rel **ret_rel);
+struct kl_dp_origin *kl_dp__own_origin(struct kl_dp *p, const PgQuery__Node *n); /* of no SELECT around this one */
+/* Of a column of a set operation. */
+struct kl_dp_origin *kl_dp__origins_met(
+    struct kl_dp *p, struct kl_type type, struct kl_dp_origin *a, struct kl_dp_origin *b);
+/* Its columns, for one place that reads it. */
+const struct kl_dp_cols *kl_dp__cols_of_cte(struct kl_dp *p, const struct kl_dp_cte *cte);
+/* Takes their origins from those outputs of s whose rows depend on rows with other values. Its FROM is in scope. */
+void kl_dp__hide_origins(struct kl_dp *p, const PgQuery__SelectStmt *s, struct kl_dp_cols *cols);
 
 /* ---- duck_print_infer.c, duck_print_cols.c: types as far as they are known ---- */
 struct kl_enum_scope kl_dp__enum_scope(const struct kl_dp *p);
@@ -315,8 +364,6 @@ enum kl_rc kl_dp__rows_condition(struct kl_dp *p, PgQuery__Node *n, const char *
 bool kl_dp__is_asked(const struct kl_dp *p, const void *what);
 bool kl_dp__is_true(const PgQuery__Node *n); /* the constant */
 bool kl_dp__has_subquery(const PgQuery__Node *n);
-/* Asks `is` of every message of a tree, until it says yes. */
-bool kl_dp__has(const ProtobufCMessage *m, bool (*is)(const ProtobufCMessage *m, void *arg), void *arg);
 
 /* ---- duck_print_order.c ---- */
 /* 1 in ORDER BY and GROUP BY is the first output column, not a number. */
@@ -395,8 +442,8 @@ enum kl_rc kl_dp__files(struct kl_dp *p, const PgQuery__FuncCall *f, const char 
 
 /* ---- duck_print_view.c ---- */
 #define KL_DP_MAX_VIEWS 32 /* inside each other */
-/* The subquery that a view is, without an alias. */
-enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position, const struct kl_enum ***ret_enums);
+/* The subquery that a view is, without an alias. ret gets its enums and origins. */
+enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position, struct kl_dp_rel *ret);
 
 /* ---- duck_print_from.c ---- */
 enum kl_rc kl_dp__from(struct kl_dp *p, PgQuery__Node **items, size_t n);
@@ -404,6 +451,12 @@ enum kl_rc kl_dp__from(struct kl_dp *p, PgQuery__Node **items, size_t n);
 /* ---- duck_print_push.c ---- */
 /* Access paths of the scans of this SELECT; where: its WHERE, or NULL. */
 enum kl_rc kl_dp__push_down(struct kl_dp *p, const PgQuery__Node *where);
+/* Notes what a join says. Its right side has just been printed; left, before: the last relations of its left side, and
+ * before the join. */
+void kl_dp__push_join(
+    struct kl_dp *p, const PgQuery__JoinExpr *j, const struct kl_dp_rel *left, const struct kl_dp_rel *before);
+/* When the whole statement is printed: paths by what other places say of a scan's columns. */
+enum kl_rc kl_dp__push_through(struct kl_dp *p);
 /* For native expressions over a table that has a scan. False: no memory. */
 bool kl_dp__open_binder(struct kl_dp *p, const struct kl_dp_rel *rel, struct kl_binder *b);
 

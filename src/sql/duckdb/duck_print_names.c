@@ -53,7 +53,7 @@ const char *kl_dp__output_name(const struct kl_dp *p, const PgQuery__ResTarget *
     return own ? own : name;
 }
 
-static bool is_output(const PgQuery__SelectStmt *s, const char *name) {
+bool kl_dp__is_output(const PgQuery__SelectStmt *s, const char *name) {
     for (size_t i = 0; s && i < s->n_target_list; i++) {
         const PgQuery__Node *n = s->target_list[i];
         if (n->node_case != PG_QUERY__NODE__NODE_RES_TARGET) {
@@ -126,7 +126,7 @@ static enum kl_rc find_name(struct kl_dp *p, const char *name, int at, const str
             return kl_fail_at(p->err, KL_E_EXEC, at, "column reference \"%s\" is ambiguous", name);
         }
         bool outputs = !s->select && s == p->scope;
-        if (found > 0 || outputs || is_output(s->select, name)) {
+        if (found > 0 || outputs || kl_dp__is_output(s->select, name)) {
             reached(p, s);
             *ret_rel = s != p->scope && found == 1 ? has : NULL;
             return KL_OK;
@@ -193,4 +193,28 @@ int kl_dp__column_of(const struct kl_dp *p, const struct kl_dp_rel *r, const PgQ
         }
     }
     return kl_table_col(r->table, kl_slice_str(name));
+}
+
+const struct kl_dp_rel *kl_dp__rel_with(const struct kl_dp_rel *list, const struct kl_dp_rel *end, const char *name) {
+    const struct kl_dp_rel *found = NULL;
+    size_t n = 0;
+    for (const struct kl_dp_rel *r = list; r != end; r = r->next) {
+        if (has_column(r, name) != NO) {
+            found = r;
+            n++;
+        }
+    }
+    return n == 1 ? found : NULL;
+}
+
+const struct kl_dp_rel *kl_dp__rel_of(struct kl_dp *p, const PgQuery__ColumnRef *c) {
+    const char *name = kl_pg__string(c->fields[c->n_fields - 1]);
+    const struct kl_dp_rel *rel;
+    struct kl_err *err = p->err, ignored = {0};
+    unsigned reach = p->reach;
+    p->err = &ignored;
+    bool found = name && kl_dp__find_column(p, c, &rel) == KL_OK;
+    p->err = err;
+    p->reach = reach;
+    return !found ? NULL : rel ? rel : kl_dp__rel_with(p->scope->rels, NULL, name);
 }

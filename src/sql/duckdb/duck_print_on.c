@@ -10,56 +10,7 @@
 
 #include <protobuf-c/protobuf-c.h>
 
-#define MAX_WALK 4096 /* levels of messages; PostgreSQL's own limit is below */
-
 /* ---- what reads columns ---- */
-
-struct sought {
-    bool (*is)(const ProtobufCMessage *m, void *arg);
-    void *arg;
-};
-
-static bool has(const ProtobufCMessage *m, struct sought what, unsigned depth);
-
-static bool field_has(
-    const ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, struct sought what, unsigned depth) {
-    const char *base = (const char *)m + f->offset;
-    if (f->type != PROTOBUF_C_TYPE_MESSAGE) {
-        return false;
-    }
-    if (f->label == PROTOBUF_C_LABEL_REPEATED) {
-        size_t n = *(const size_t *)((const char *)m + f->quantifier_offset);
-        ProtobufCMessage *const *items = *(ProtobufCMessage *const *const *)base;
-        for (size_t i = 0; i < n; i++) {
-            if (has(items[i], what, depth + 1)) {
-                return true;
-            }
-        }
-        return false;
-    }
-    bool one_of = f->flags & PROTOBUF_C_FIELD_FLAG_ONEOF;
-    bool there = !one_of || *(const uint32_t *)((const char *)m + f->quantifier_offset) == f->id;
-    return there && has(*(const ProtobufCMessage *const *)base, what, depth + 1);
-}
-
-static bool has(const ProtobufCMessage *m, struct sought what, unsigned depth) {
-    if (!m) {
-        return false;
-    }
-    if (depth > MAX_WALK || what.is(m, what.arg)) {
-        return true;
-    }
-    for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
-        if (field_has(m, &m->descriptor->fields[i], what, depth)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-bool kl_dp__has(const ProtobufCMessage *m, bool (*is)(const ProtobufCMessage *m, void *arg), void *arg) {
-    return has(m, (struct sought){is, arg}, 0);
-}
 
 static bool is_subquery(const ProtobufCMessage *m, void *arg) {
     return m->descriptor == &pg_query__sub_link__descriptor;

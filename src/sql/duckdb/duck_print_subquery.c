@@ -213,6 +213,9 @@ static enum kl_rc compared(struct kl_dp *p, PgQuery__SubLink *s, const char *op,
     if (kl_dp__is_counted(cols)) {
         met = kl_dp__cols_met(p, cols, kl_dp__cols_of_items(p, items, n));
     }
+    if (!row && !all && strcmp(op, "=") == 0 && kl_dp__is_counted(cols) && kl_dp__is_asked(p, s)) {
+        kl_dp__add_edge(p, kl_dp__own_origin(p, s->testexpr), cols->cols[0].origin);
+    }
     if (row && !counts_rows(s->testexpr->row_expr)) {
         return compared_rows(p, s, s->testexpr->row_expr, op, query, cols);
     }

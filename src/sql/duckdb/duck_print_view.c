@@ -31,41 +31,36 @@ static void columns(struct kl_dp *p, const struct kl_table *view) {
     }
 }
 
-static bool has_enums(const struct kl_cat *cat) {
-    bool any = false;
-    for (size_t i = 0; !any && i < kl_cat_n_namespaces(cat); i++) {
-        any = kl_cat_namespace_at(cat, i)->enums != NULL;
-    }
-    return any;
-}
-
-/* A view's record knows its columns as texts: its query, which has just been printed, tells which are enums. */
-static const struct kl_enum **find_enums(struct kl_dp *p, const struct kl_table *view, bool by_name) {
+/* A view's record knows its columns as texts: its query, which has just been printed, tells which are enums, and
+ * where they come from. */
+static void describe_columns(struct kl_dp *p, const struct kl_table *view, bool by_name, struct kl_dp_rel *ret) {
     const struct kl_dp_cols *told = p->told;
-    const struct kl_enum **enums = told ? KL_ARENA_ARRAY(p->arena, const struct kl_enum *, view->n_cols) : NULL;
-    for (size_t i = 0; enums && i < told->n; i++) {
+    ret->enums = told ? KL_ARENA_ARRAY(p->arena, const struct kl_enum *, view->n_cols) : NULL;
+    ret->origins = told ? KL_ARENA_ARRAY(p->arena, struct kl_dp_origin *, view->n_cols) : NULL;
+    for (size_t i = 0; ret->enums && ret->origins && i < told->n; i++) {
         int col = by_name || !told->ordered ? kl_table_col(view, kl_slice_str(told->cols[i].name)) : (int)i;
         if (col >= 0 && (size_t)col < view->n_cols) {
-            enums[col] = told->cols[i].enum_type;
+            ret->enums[col] = told->cols[i].enum_type;
+            ret->origins[col] = !by_name && kl_dp__is_counted(told) ? told->cols[i].origin : NULL;
         }
     }
-    return enums;
 }
 
 static enum kl_rc print_text(
-    struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s, const struct kl_enum ***ret_enums) {
+    struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s, struct kl_dp_rel *ret) {
     struct kl_binder b = {.ctx = p->ctx};
     struct kl_buf *out = p->out, text;
     KL_TRY(kl_sql__check_deleted_select(&b, s, p->err));
     kl_buf_init(&text, KL_DP_MAX_TEXT);
     p->out = &text;
     p->changed_us = 0;
-    bool asks = has_enums(p->ctx->cat);
-    p->want_cols = asks;
+    p->want_cols = true;
     enum kl_rc rc = kl_dp__select(p, s);
     p->out = out;
     bool by_name = lists_star(s) && p->changed_us > view->updated_us;
-    *ret_enums = asks && rc == KL_OK ? find_enums(p, view, by_name) : NULL;
+    if (rc == KL_OK) {
+        describe_columns(p, view, by_name, ret);
+    }
     kl_dp__puts(p, "(SELECT ");
     if (by_name) {
         columns(p, view);
@@ -88,7 +83,7 @@ static enum kl_rc print_text(
 
 /* As if the view's text were a statement of its own. */
 static enum kl_rc in_its_world(
-    struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s, const struct kl_enum ***ret_enums) {
+    struct kl_dp *p, const struct kl_table *view, PgQuery__SelectStmt *s, struct kl_dp_rel *ret) {
     struct kl_dp outside = *p;
     struct kl_session session = *p->ctx->session;
     struct kl_sql_ctx ctx = *p->ctx;
@@ -106,7 +101,7 @@ static enum kl_rc in_its_world(
     p->subqueries = 0;
     p->laterals = 0;
     p->views++;
-    enum kl_rc rc = print_text(p, view, s, ret_enums);
+    enum kl_rc rc = print_text(p, view, s, ret);
     p->ctx = outside.ctx;
     p->n_params = outside.n_params;
     p->ctes = outside.ctes;
@@ -124,7 +119,7 @@ static enum kl_rc in_its_world(
     return rc;
 }
 
-enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position, const struct kl_enum ***ret_enums) {
+enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int position, struct kl_dp_rel *ret) {
     PgQuery__ParseResult *tree;
     if (p->views == KL_DP_MAX_VIEWS) {
         return kl_fail_at(
@@ -133,7 +128,7 @@ enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int positio
     KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));
     PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     enum kl_rc rc = n && n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT
-                        ? in_its_world(p, view, n->select_stmt, ret_enums)
+                        ? in_its_world(p, view, n->select_stmt, ret)
                         : kl_fail(p->err, KL_E_CORRUPT, "its text is no SELECT");
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc != KL_OK && p->err) {

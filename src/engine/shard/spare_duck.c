@@ -1,0 +1,53 @@
+/* The spare instance of DuckDB: see spare_duck.h. */
+#include "engine/shard/spare_duck.h"
+
+#include <stdlib.h>
+
+struct making {
+    struct kl_task task;
+    struct kl_engine *engine;
+};
+
+struct kl_duck_options kl__duck_options(const struct kl_engine *e) {
+    struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes, .temp_dir = e->o.temp_dir};
+    kl_sql_duck_natives(&o.natives, &o.n_natives);
+    return o;
+}
+
+void kl__spare_duck_give(struct kl_engine *e, struct kl_duck *d) {
+    kl_duck_free(d != NULL ? atomic_exchange(&e->spare_duck, d) : NULL);
+}
+
+/* After a failure nobody tries again here: the statement that needs an instance says what is wrong. */
+static void make_spare(struct kl_task *task) {
+    struct making *m = KL_CONTAINER_OF(task, struct making, task);
+    struct kl_engine *e = m->engine;
+    const struct kl_duck_options o = kl__duck_options(e);
+    struct kl_err ignored = {0};
+    struct kl_duck *d;
+    free(m);
+    if (!e->stopping && kl_duck_new(&o, &d, &ignored) == KL_OK) {
+        kl__spare_duck_give(e, d);
+        e->makes_spare_duck = false;
+    }
+}
+
+void kl__spare_duck_want(struct kl_engine *e) {
+    if (e->spare_duck != NULL || e->makes_spare_duck || atomic_exchange(&e->makes_spare_duck, true)) {
+        return;
+    }
+    struct making *m = kl_xmalloc(sizeof(*m));
+    *m = (struct making){.task.run = make_spare, .engine = e};
+    if (kl_pool_post(e->background, &m->task) != KL_OK) {
+        free(m);
+        e->makes_spare_duck = false;
+    }
+}
+
+enum kl_rc kl__spare_duck_take(struct kl_engine *e, struct kl_duck **ret, struct kl_err *err) {
+    const struct kl_duck_options o = kl__duck_options(e);
+    *ret = atomic_exchange(&e->spare_duck, NULL);
+    KL_TRY(*ret == NULL ? kl_duck_new(&o, ret, err) : KL_OK);
+    kl__spare_duck_want(e);
+    return KL_OK;
+}
