@@ -8,6 +8,7 @@
  * itself. */
 #include "sql/stmt.h"
 #include "sql/bind/search_path.h"
+#include "sql/plan/plan_cache.h"
 
 #define MAX_PLAIN_KEY 4096
 
@@ -98,6 +99,14 @@ static enum kl_rc finish(
     return KL_OK;
 }
 
+static const struct kl_cached *find_cached(const struct kl_sql_ctx *ctx, struct kl_slice key) {
+    if (!ctx->cache) {
+        return NULL;
+    }
+    kl_sql__cache_follow(ctx->cache, ctx->cat);
+    return kl_sql__cache_get(ctx->cache, kl_cat_version(ctx->cat), key);
+}
+
 /* ---- as written ---- */
 static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl_slice *ret) {
     if (b->stmt.len + b->n_params * 5 > MAX_PLAIN_KEY) {
@@ -161,7 +170,7 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
     struct kl_slice key;
     struct kl_plan *plan = NULL;
     KL_TRY(plain_key(b, prefix, &key));
-    const struct kl_cached *known = cache && key.ptr ? kl_sql__cache_get(cache, version, key) : NULL;
+    const struct kl_cached *known = key.ptr ? find_cached(b->ctx, key) : NULL;
     if (known) {
         plan = known->plan;
         kl_plan_ref(plan);
@@ -207,7 +216,7 @@ static enum kl_rc new_shape_plan(struct binding *b, const struct kl_shape *shape
 static enum kl_rc bind_shape(struct binding *b, const struct kl_shape *shape, bool *ret_new) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
-    const struct kl_cached *known = cache ? kl_sql__cache_get(cache, version, shape->key) : NULL;
+    const struct kl_cached *known = find_cached(b->ctx, shape->key);
     struct kl_plan *plan = NULL;
     if (known && !known->plan) {
         return KL_E_DECLINED;

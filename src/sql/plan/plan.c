@@ -1,5 +1,6 @@
 /* Plans: made once, shared by many executions, counted. */
 #include "sql/plan/guard.h"
+#include "sql/plan/plan_cache.h"
 #include "sql/plan/step.h"
 
 #include <stdatomic.h>
@@ -7,15 +8,33 @@
 
 #define PLAN_BYTES ((size_t)64 << 20)
 
+struct allocation {
+    struct kl_plan plan;
+    struct kl_plan *owner; /* of what a renewed plan points to, counted; NULL: the plan itself */
+};
+
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx) {
     static _Atomic uint64_t next_id = 1;
-    struct kl_plan *p = kl_xcalloc(1, sizeof(*p));
+    struct kl_plan *p = kl_xcalloc(1, sizeof(struct allocation));
     p->refs = 1;
     p->kind = kind;
     p->id = atomic_fetch_add_explicit(&next_id, 1, memory_order_relaxed);
     p->catalog_version = kl_cat_version(ctx->cat);
     kl_arena_init(&p->arena, PLAN_BYTES);
     return p;
+}
+
+static struct kl_plan *owner_of(struct kl_plan *p) { return KL_CONTAINER_OF(p, struct allocation, plan)->owner; }
+
+struct kl_plan *kl_sql__plan_renew(struct kl_plan *p, uint64_t catalog_version) {
+    const size_t from = offsetof(struct kl_plan, kind); /* other threads change refs */
+    struct allocation *a = kl_xcalloc(1, sizeof(*a));
+    memcpy((char *)&a->plan + from, (const char *)p + from, sizeof(*p) - from);
+    a->plan.refs = 1;
+    a->plan.catalog_version = catalog_version;
+    a->owner = owner_of(p) ? owner_of(p) : p;
+    kl_plan_ref(a->owner);
+    return &a->plan;
 }
 
 static void drop_content(struct kl_plan *p) {
@@ -76,7 +95,7 @@ void kl_plan_ref(struct kl_plan *p) { atomic_fetch_add_explicit(&p->refs, 1, mem
 
 void kl_plan_unref(struct kl_plan *p) {
     if (p && atomic_fetch_sub_explicit(&p->refs, 1, memory_order_acq_rel) == 1) {
-        drop_content(p);
+        owner_of(p) ? kl_plan_unref(owner_of(p)) : drop_content(p);
         free(p);
     }
 }

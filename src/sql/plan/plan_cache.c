@@ -1,11 +1,17 @@
 /* Plans by shape, least recently used first to go. One thread, no locks; what it hands out is
  * counted, so a plan outlives its place.
  *
- * An entry holds for one catalog version. The cache as a whole is of one version: the first
- * statement that comes with a newer snapshot empties it, so tables that were dropped or altered are
- * not kept alive by plans that can no longer be used. */
-#include "sql/plan/plan.h"
+ * The cache as a whole is of one catalog version. The first statement that comes with a newer snapshot takes out all
+ * plans but those of queries that the change cannot concern, so tables that were dropped or altered are not kept alive.
+ * A query is concerned by every table whose name stands in it, or in a view, or in one of its policies: a new table may
+ * hide another one of its name. */
+#include "sql/plan/plan_cache.h"
+#include "catalog/compare.h"
+#include "sql/plan/guard.h"
+#include <ctype.h>
 #include <stdlib.h>
+
+#define MAX_CHANGED 8 /* tables; with more no plan stays */
 
 struct entry {
     struct kl_cached content; /* first: what callers see */
@@ -18,6 +24,7 @@ struct kl_plan_cache {
     struct entry *newest, *oldest;
     size_t max;
     uint64_t version;
+    struct kl_cat *cat;            /* of that version, counted; NULL before the first statement */
     _Atomic uint64_t hits, misses; /* stored by the owner */
 };
 
@@ -57,6 +64,7 @@ static void clear(struct kl_plan_cache *c) {
 void kl_plan_cache_free(struct kl_plan_cache *c) {
     if (c) {
         clear(c);
+        kl_cat_release(c->cat);
         kl_map_deinit(&c->by_key);
         free(c);
     }
@@ -68,12 +76,91 @@ void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_sta
     *ret = (struct kl_plan_cache_stats){.hits = atomic_load(&c->hits), .misses = atomic_load(&c->misses)};
 }
 
+/* ---- changes of the catalog ---- */
+
+/* In any case, also as a part of a word. A name that may be spelled with escapes counts as mentioned. */
+static bool mentions(struct kl_slice text, const char *table) {
+    struct kl_slice name = kl_slice_str(table);
+    bool found = false;
+    for (size_t i = 0; i < name.len; i++) {
+        found |= !isalnum((unsigned char)name.ptr[i]) && name.ptr[i] != '_';
+    }
+    for (size_t i = 0; !found && i + name.len <= text.len; i++) {
+        found = text.ptr[i] == '&' || kl_slice_ieq(kl_slice(text.ptr + i, name.len), name);
+    }
+    return found;
+}
+
+static bool is_in_a_view(const struct kl_cat *cat, const struct kl_table *t) {
+    bool is = t->type == KL_TABLE_VIEW;
+    for (size_t i = 0; !is && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *view = kl_cat_table_at(cat, i);
+        is = view->view_sql && mentions(kl_slice_str(view->view_sql), t->name);
+    }
+    return is;
+}
+
+static bool concerns(const struct kl_table *changed, const struct entry *e) {
+    const struct kl_plan *p = e->content.plan;
+    bool does = mentions(kl_slice(e->key, e->key_len), changed->name);
+    for (size_t i = 0; !does && i < p->n_subqueries; i++) { /* of policies */
+        does = kl_name_same(kl_slice_str(p->subqueries[i]->table->name), kl_slice_str(changed->name));
+    }
+    return does;
+}
+
+/* Tables as they were and as they are. False: the change may concern any plan. */
+static bool list_changed(
+    const struct kl_cat *from, const struct kl_cat *to, const struct kl_table **list, size_t *ret_n) {
+    bool few = from && kl_cat_same_namespaces(from, to);
+    *ret_n = 0;
+    for (struct kl_cat_diff d = {0}; few && kl_cat_diff(from, to, &d);) {
+        const struct kl_table *both[] = {d.was, d.is};
+        for (size_t i = 0; few && i < KL_LEN(both); i++) {
+            few = !both[i] || (*ret_n < MAX_CHANGED && !is_in_a_view(to, both[i]));
+            if (few && both[i]) {
+                list[(*ret_n)++] = both[i];
+            }
+        }
+    }
+    return few;
+}
+
+static bool may_stay(const struct kl_plan *p) {
+    return p &&
+           (p->kind == KL_PLAN_SELECT || (p->kind == KL_PLAN_DUCK && !p->duck->reads_catalog && p->duck->n_files == 0));
+}
+
+void kl_sql__cache_follow(struct kl_plan_cache *c, const struct kl_cat *cat) {
+    const struct kl_table *changed[MAX_CHANGED];
+    size_t n;
+    if (c->cat && kl_cat_version(cat) <= c->version) {
+        return;
+    }
+    bool few = list_changed(c->cat, cat, changed, &n);
+    c->version = kl_cat_version(cat);
+    for (struct entry *e = c->oldest, *next; e; e = next) {
+        struct kl_plan *old = e->content.plan;
+        bool stays = few && may_stay(old);
+        next = e->newer;
+        for (size_t i = 0; stays && i < n; i++) {
+            stays = !concerns(changed[i], e);
+        }
+        if (stays) {
+            e->content.plan = kl_sql__plan_renew(old, c->version);
+            kl_plan_unref(old);
+        } else {
+            evict(c, e);
+        }
+    }
+    kl_cat_release(c->cat);
+    c->cat = kl_cat_hold(cat);
+}
+
+/* ---- entries ---- */
+
 const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key) {
     if (catalog_version != c->version) {
-        if (catalog_version > c->version) {
-            clear(c);
-            c->version = catalog_version;
-        }
         kl_count(&c->misses, 1);
         return NULL;
     }

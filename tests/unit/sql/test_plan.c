@@ -57,6 +57,24 @@ static void schema_changes(void **state) {
     FAILS("SELECT n FROM app.t WHERE id = 1", KL_E_EXEC, "column \"n\" does not exist");
 }
 
+static void unrelated_changes(void **state) {
+    static const char query[] = "SELECT * FROM app.notes WHERE id = 1", of_view[] = "SELECT * FROM app.shown";
+    tables();
+    RUN("CREATE TABLE app.notes (id INT PRIMARY KEY)");
+    uint64_t id = ID(query);
+    RUN("CREATE TABLE app.other (id INT PRIMARY KEY)");
+    assert_int_equal(ID(query), id);
+    RUN("ALTER TABLE app.other ADD COLUMN n INT");
+    assert_int_equal(ID(query), id);
+    RUN("ALTER TABLE app.notes ADD COLUMN n INT");
+    assert_int_not_equal(ID(query), id);
+
+    RUN("CREATE VIEW app.shown AS SELECT notes.id FROM app.notes LEFT JOIN app.other USING (id)");
+    id = ID(of_view);
+    RUN("ALTER TABLE app.other DROP COLUMN n");
+    assert_int_not_equal(ID(of_view), id);
+}
+
 static void fallbacks(void **state) {
     tables();
     RUN("INSERT INTO app.t (id, a, n) VALUES (1, 'x', 7)");
@@ -305,6 +323,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(sharing, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(schema_changes, db_setup, db_teardown),
+        cmocka_unit_test_setup_teardown(unrelated_changes, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(fallbacks, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(eviction, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(lifetime, db_setup, db_teardown),
