@@ -1,5 +1,6 @@
 /* What sources over row bytes share, and sources of rows that are already there. */
 #include "engine/scan/scan_internal.h"
+#include "types/row_batch.h"
 
 #include <stdlib.h>
 
@@ -188,6 +189,13 @@ static enum kl_rc counted_again(struct kl_source *source, struct kl_eval *ev, st
     return c->of->again(c->of, ev, err);
 }
 
+static enum kl_rc counted_batch(struct kl_source *source, struct kl_row_batch **ret, struct kl_err *err) {
+    struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
+    KL_TRY(c->of->batch(c->of, ret, err));
+    *c->rows += (*ret)->n;
+    return KL_OK;
+}
+
 static void counted_close(struct kl_source *source) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
     c->of->close(c->of);
@@ -199,6 +207,7 @@ struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows) {
     c->source = (struct kl_source){
         .next = counted_next, .close = counted_close, .fill = of->fill ? counted_fill : NULL, .n_first = of->n_first};
     c->source.again = of->again ? counted_again : NULL;
+    c->source.batch = of->batch ? counted_batch : NULL;
     c->of = of;
     c->rows = rows;
     return &c->source;

@@ -315,7 +315,7 @@ static enum kl_rc add_number(
                                    : kl_expr__interval_op(KL_OP_ADD, s->value.iv, v->iv, &s->value, err);
 }
 
-static enum kl_rc add_one(
+enum kl_rc kl_agg__add_one(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_err *err) {
     struct kl_val v;
     bool counts = true;
@@ -353,7 +353,7 @@ static enum kl_rc add_one(
 
 enum kl_rc kl_agg__add(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_err *err) {
     for (size_t i = 0; i < a->n; i++) {
-        KL_TRY(add_one(a, &a->aggs[i], &states[i], err));
+        KL_TRY(kl_agg__add_one(a, &a->aggs[i], &states[i], err));
     }
     return KL_OK;
 }

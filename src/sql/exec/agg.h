@@ -33,6 +33,12 @@ void kl_agg__deinit(struct kl_aggregator *a);
 void kl_agg__reset(struct kl_aggregator *a); /* forgets all that is in the arena */
 /* Adds ev->row to a group, which has a->n states. */
 enum kl_rc kl_agg__add(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_err *err);
+enum kl_rc kl_agg__add_one(
+    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *state, struct kl_err *err);
+/* agg_batch.c: all rows of a batch, if the aggregates take that. row: ev->row, which is written to. */
+bool kl_agg__takes_batches(const struct kl_aggregator *a);
+enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_row_batch *b,
+    struct kl_val *row, struct kl_err *err);
 /* One value an aggregate, borrowed from the arena. More rows may be added to those whose result does not grow. */
 enum kl_rc kl_agg__finish(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err);
 

@@ -8,14 +8,16 @@
  *                its table three times at most
  *
  * `on` is evaluated on whatever comes, so both may let in too much. */
+#include "sql/exec/batch_filter.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/rows.h"
 #include "sql/func/func.h"
 #include "sql/exec/reads.h"
 
-#define ROW_STEPS 100 /* struct kl_steps, so that long joins look at their deadline */
-#define KEEP_FROM 64  /* below this price a step is not worth a thought */
-#define KEEP_FACTOR 3 /* keeping a row costs that much more than looking at it */
+#define ROW_STEPS 100     /* struct kl_steps, so that long joins look at their deadline */
+#define KEEP_FROM 64      /* below this price a step is not worth a thought */
+#define STRUCK_PER_ROW 16 /* so many rows of a batch are left out for the price of one */
+#define KEEP_FACTOR 3     /* keeping a row costs that much more than looking at it */
 
 struct join {
     struct kl_source source;
@@ -46,7 +48,14 @@ enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct 
     return j->steps != NULL && j->answers != NULL ? KL_OK : kl_sql__no_room(err);
 }
 
+static void end_batches(struct kl_step_run *run) {
+    kl_batch_reader_free(run->batches);
+    run->batches = NULL;
+    run->n_opened_rows = 0;
+}
+
 static void close_source(struct kl_step_run *run) {
+    end_batches(run);
     if (run->source != NULL) {
         run->source->close(run->source);
         run->source = NULL;
@@ -107,6 +116,7 @@ static enum kl_rc open_source(const struct loop *l, const struct kl_access_path 
     run->row_price = scans ? run->prices.scan : run->prices.entry;
     KL_TRY(pay(l->ev, run->prices.lookup, err));
     if (run->source != NULL && run->source->again != NULL) {
+        end_batches(run);
         kl_arena_rewind(&run->arena, run->opened);
         KL_TRY(run->source->again(run->source, &run->ev, err));
     } else {
@@ -121,10 +131,32 @@ static enum kl_rc open_source(const struct loop *l, const struct kl_access_path 
     return KL_OK;
 }
 
-static inline enum kl_rc next_of_source(const struct loop *l, struct kl_err *err) {
+static enum kl_rc next_of_batches(const struct loop *l, const struct kl_expr *wanted, struct kl_err *err) {
+    struct kl_step_run *run = l->run;
+    uint64_t before = run->stats.read;
+    if (run->batches == NULL) {
+        run->batches = kl_batch_reader_new(&(struct kl_batch_reading){.source = run->source,
+            .condition = wanted,
+            .ev = l->ev,
+            .row = l->row,
+            .first = l->step->first,
+            .n_slots = l->step->n_slots,
+            .n_often = l->step->n_filter_slots,
+            .may_pass_more = true,
+            .struck = &run->stats.read});
+    }
+    enum kl_rc rc = kl_batch_reader_next(run->batches, err);
+    enum kl_rc paid = kl_eval_spend(l->ev, (run->stats.read - before) / STRUCK_PER_ROW);
+    return rc == KL_OK || rc == KL_E_END ? (paid != KL_OK ? paid : rc) : rc;
+}
+
+/* Rows that do not meet `wanted` may be left out. */
+static inline enum kl_rc next_of_source(const struct loop *l, const struct kl_expr *wanted, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     uint64_t before = l->ev->budget->spent; /* a source pays for what it passes over */
-    enum kl_rc rc = run->source->next(run->source, l->row + l->step->first, err);
+    bool in_batches = run->batches != NULL || kl_batches_begin(run->source, run->n_opened_rows++, l->ev);
+    enum kl_rc rc =
+        in_batches ? next_of_batches(l, wanted, err) : run->source->next(run->source, l->row + l->step->first, err);
     if (rc == KL_OK) {
         run->stats.read++;
         rc = pay(l->ev, run->row_price, err);
@@ -137,7 +169,9 @@ static inline enum kl_rc next_of_source(const struct loop *l, struct kl_err *err
 static inline enum kl_rc fill_slots(const struct loop *l, size_t from, size_t to, struct kl_err *err) {
     struct kl_source *s = l->run->source;
     from = KL_MAX(from, l->run->n_filled);
-    return l->run->from_source && from < to ? s->fill(s, from, to, l->row + l->step->first, err) : KL_OK;
+    return !l->run->from_source || from >= to ? KL_OK
+           : l->run->batches != NULL          ? kl_batch_reader_fill(l->run->batches, from, to, err)
+                                              : s->fill(s, from, to, l->row + l->step->first, err);
 }
 
 /* ---- keeping ---- */
@@ -202,7 +236,7 @@ static enum kl_rc keep_table(const struct loop *l, struct kl_err *err) {
     close_source(run);
     run->from_source = true;
     enum kl_rc rc = open_source(l, &l->step->whole, err);
-    while (rc == KL_OK && (rc = next_of_source(l, err)) == KL_OK) {
+    while (rc == KL_OK && (rc = next_of_source(l, l->step->fixed, err)) == KL_OK) {
         rc = keep_row(l, err);
     }
     close_source(run);
@@ -369,7 +403,8 @@ static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct k
 static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     enum kl_rc rc = run->has_ended ? KL_E_END : KL_OK;
-    while (rc == KL_OK && (rc = run->from_source ? next_of_source(l, err) : next_of_kept(l, err)) == KL_OK) {
+    while (
+        rc == KL_OK && (rc = run->from_source ? next_of_source(l, l->step->on, err) : next_of_kept(l, err)) == KL_OK) {
         const struct kl_sorter *s = l->join->sorter;
         size_t late_by = SIZE_MAX;
         bool meets = false;

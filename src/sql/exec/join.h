@@ -47,8 +47,10 @@ struct kl_step_run {
     struct kl_eval ev;     /* of its source */
     struct kl_arena arena; /* likewise */
     struct kl_arena_mark opened;
-    struct kl_source *source; /* stays open from one outer row to the next; NULL: there is none */
-    size_t n_filled;          /* slots of its row that next() fills */
+    struct kl_source *source;        /* stays open from one outer row to the next; NULL: there is none */
+    struct kl_batch_reader *batches; /* reads the source from some row on; or NULL */
+    uint64_t n_opened_rows;          /* that it has given since it began */
+    size_t n_filled;                 /* slots of its row that next() fills */
     uint64_t row_price;
     uint64_t spent;       /* on reading the table so far */
     uint64_t whole_price; /* of reading it by step->whole; 0: nobody has asked */

@@ -11,6 +11,7 @@
  * executor can then start over. A row is evaluated in ev->arena, which is rewound behind it.
  * Cancellation and the deadline are looked at every 256 rows. */
 #include "sql/exec/agg.h"
+#include "sql/exec/batch_filter.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
@@ -24,7 +25,8 @@ struct run {
     const struct kl_select *sel;
     struct kl_eval *ev;
     struct kl_source *src;
-    struct kl_source matches; /* src behind the filter, for stages */
+    struct kl_source matches;        /* src behind the filter, for stages */
+    struct kl_batch_reader *batches; /* reads src from some row on; or NULL */
     struct kl_sink *sink;
     const struct kl_select_limits *limits;
     const struct kl_sorter **sorter; /* as in kl_select__run */
@@ -73,11 +75,40 @@ static size_t max_bytes(const struct run *r) {
 
 /* ---- pulling ---- */
 
+/* Without a filter, an order or aggregates, vectors would spare nothing. */
+static bool begins_batches(const struct run *r) {
+    const struct kl_select *sel = r->sel;
+    return r->src->batch != NULL && r->limits->max_scan_rows == 0 &&
+           (sel->filter != NULL || sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL) &&
+           kl_batches_begin(r->src, r->scanned, r->ev);
+}
+
+static enum kl_rc next_of_batches(struct run *r, struct kl_err *err) {
+    const struct kl_select *sel = r->sel;
+    if (r->batches == NULL) {
+        bool reads_all = !sel->staged || sel->n_aggs > 0 || sel->stages != NULL;
+        r->batches = kl_batch_reader_new(&(struct kl_batch_reading){.source = r->src,
+            .condition = sel->filter,
+            .ev = r->ev,
+            .row = r->row,
+            .n_slots = sel->n_slots,
+            .n_often = reads_all ? sel->n_slots : sel->n_order_slots,
+            .until = &r->limits->until});
+    }
+    KL_TRY(kl_batch_reader_next(r->batches, err));
+    r->mark = kl_arena_mark(r->ev->arena);
+    r->marked = true;
+    return KL_OK;
+}
+
 /* The next row that passes the filter, in ev->row. KL_E_END after the last. */
 static enum kl_rc next_match(struct run *r, struct kl_err *err) {
     for (;;) {
         if (r->marked) {
             kl_arena_rewind(r->ev->arena, r->mark);
+        }
+        if (r->batches != NULL || begins_batches(r)) {
+            return next_of_batches(r, err);
         }
         if (r->scanned % CHECK_EVERY == 0) {
             KL_TRY(kl_until_check(&r->limits->until, err));
@@ -103,7 +134,9 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
 
 /* More slots of the row that next_match() found. */
 static enum kl_rc fill(struct run *r, size_t from, size_t to, struct kl_err *err) {
-    return r->staged && from < to ? r->src->fill(r->src, from, to, r->row, err) : KL_OK;
+    return !r->staged || from >= to ? KL_OK
+           : r->batches != NULL     ? kl_batch_reader_fill(r->batches, from, to, err)
+                                    : r->src->fill(r->src, from, to, r->row, err);
 }
 
 static enum kl_rc project(struct run *r, struct kl_err *err) {
@@ -165,6 +198,9 @@ static void raise_range(const struct run *r, const struct kl_sorter *s) {
         return;
     }
     const struct kl_val *last = &s->rows[0]->vals[0];
+    if (r->batches != NULL) {
+        kl_batch_reader_stop_at(r->batches, k, last);
+    }
     d->col = last->null ? -1 : r->sel->slots[k->expr->index];
     d->null = k->nulls_first ? KL_RANGE_EITHER : KL_RANGE_VALUE;
     *(k->descending ? &d->lo : &d->hi) = *last;
@@ -179,6 +215,9 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
             KL_TRY(kl_expr_eval(r->sel->order[i].expr, r->ev, &r->keys[i], err));
         }
         if (!kl_sorter__wants(s, r->keys)) {
+            if (r->batches != NULL && r->sel->n_presorted == 0) { /* they may have begun since the last row was added */
+                raise_range(r, s);
+            }
             continue;
         }
         KL_TRY(fill(r, r->sel->n_order_slots, r->sel->n_slots, err));
@@ -235,11 +274,23 @@ static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl
 
 static void close_filled(struct kl_source *s) {}
 
+/* As long as there are whole batches. KL_E_END. */
+static enum kl_rc add_batches(struct run *r, struct kl_aggregator *a, struct kl_agg_state *states, struct kl_err *err) {
+    struct kl_row_batch *b;
+    enum kl_rc rc;
+    while ((rc = kl_batch_reader_batch(r->batches, &b, err)) == KL_OK) {
+        KL_TRY(kl_agg__add_batch(a, states, b, r->row, err));
+    }
+    return rc == KL_E_DECLINED ? KL_OK : rc;
+}
+
 static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_err *err) {
+    bool takes_batches = r->src->batch != NULL && kl_agg__takes_batches(a);
     struct kl_agg_state *states = KL_ARENA_ARRAY(r->ev->arena, struct kl_agg_state, a->n);
     enum kl_rc rc = states != NULL ? KL_OK : kl_sql__no_room(err);
     while (rc == KL_OK && (rc = next_filled(&r->matches, r->row, err)) == KL_OK) {
         rc = kl_agg__add(a, states, err);
+        rc = rc == KL_OK && r->batches != NULL && takes_batches ? add_batches(r, a, states, err) : rc;
     }
     KL_TRY(rc == KL_E_END ? kl_agg__finish(a, states, r->row + r->sel->n_slots, err) : rc);
     bool wanted = r->limit > 0 && r->offset == 0;
@@ -284,6 +335,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     after.limits = &limits;
     after.src = in.from;
     after.staged = false;
+    after.batches = NULL;
     rc = rc == KL_OK ? run_rows(&after, err) : rc;
     in.from->close(in.from);
     return rc;
@@ -317,6 +369,7 @@ enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struc
     ev->sets = outer ? outer : &sets;
     r.first_read = ev->reads != NULL ? ev->reads->n : 0;
     enum kl_rc rc = run_shape(&r, err);
+    kl_batch_reader_free(r.batches);
     ev->row = NULL; /* both pointed into what ends here */
     ev->sets = outer;
     kl_expr__sets_free(sets);

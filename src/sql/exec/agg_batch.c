@@ -1,0 +1,119 @@
+/* Aggregates of plain columns over a batch of rows at once. Results and errors are those of agg.c, which still does
+ * whatever has no loop here. */
+#include "sql/exec/agg.h"
+#include "types/row_batch.h"
+
+#include <math.h>
+
+bool kl_agg__takes_batches(const struct kl_aggregator *a) {
+    bool takes = true;
+    for (size_t i = 0; takes && i < a->n; i++) {
+        const struct kl_agg *agg = &a->aggs[i];
+        takes = agg->kind <= KL_AGG_BOOL_OR && agg->filter == NULL && agg->n_order == 0 &&
+                (agg->arg == NULL || agg->arg->kind == KL_EXPR_KIND_SLOT);
+    }
+    return takes;
+}
+
+struct values {
+    const struct kl_column_vector *of;
+    const uint16_t *rows; /* that are not NULL */
+    size_t n;
+};
+
+/* False: it may overflow, and rows have to be added one by one. */
+static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_agg_state *s) {
+    const struct kl_column_vector *c = v->of;
+    if (c->form == KL_CELL_REAL) {
+        double sum = s->value.d;
+        for (size_t i = 0; i < v->n; i++) {
+            sum += c->reals[v->rows[i]];
+        }
+        bool fits = agg->type.id == KL_T_DOUBLE && isfinite(sum);
+        s->value = fits ? kl_val_double(sum) : s->value;
+        return fits;
+    }
+    __int128 sum = kl_val_dec(&s->value);
+    if (c->form == KL_CELL_INT) {
+        for (size_t i = 0; i < v->n; i++) {
+            sum += c->ints[v->rows[i]];
+        }
+        s->value = kl_val_decimal(sum, 0);
+        return true;
+    }
+    const __int128 small = (__int128)1 << 110; /* so many of these stay below 38 digits */
+    bool fits = (s->count == 0 || s->value.scale == c->type.scale) && sum < small && sum > -small;
+    for (size_t i = 0; fits && i < v->n; i++) {
+        __int128 x = c->decimals[v->rows[i]];
+        fits = x < small && x > -small;
+        sum += fits ? x : 0;
+    }
+    s->value = fits ? kl_val_decimal(sum, c->type.scale) : s->value;
+    return fits;
+}
+
+#define FIND_EXTREME(type, cells, is_better)                                                                           \
+    type best = (cells)[v->rows[0]];                                                                                   \
+    for (size_t i = 1; i < v->n; i++) {                                                                                \
+        type x = (cells)[v->rows[i]];                                                                                  \
+        if (__builtin_expect(is_better, 0)) {                                                                          \
+            best = x;                                                                                                  \
+            first = i;                                                                                                 \
+        }                                                                                                              \
+    }
+
+/* Leaves only the first of the least numbers, or of the greatest. NaN is above all. */
+static void keep_extreme(struct values *v, bool least) {
+    size_t first = 0;
+    if (v->of->form == KL_CELL_INT) {
+        FIND_EXTREME(int64_t, v->of->ints, least ? x < best : x > best)
+    } else if (v->of->form == KL_CELL_REAL) {
+        FIND_EXTREME(double, v->of->reals, least ? !(x >= best) && !isnan(x) : !(x <= best) && !isnan(best))
+    } else if (v->of->form == KL_CELL_DECIMAL) {
+        FIND_EXTREME(__int128, v->of->decimals, least ? x < best : x > best)
+    } else {
+        return;
+    }
+    v->rows += first;
+    v->n = 1;
+}
+
+static enum kl_rc add_values(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
+    struct values *v, struct kl_val *slot, struct kl_err *err) {
+    bool sums = agg->kind == KL_AGG_SUM || agg->kind == KL_AGG_AVG;
+    if (v->n == 0 || (!agg->distinct && (agg->kind == KL_AGG_COUNT || (sums && add_up(agg, v, s))))) {
+        s->count += v->n;
+        return KL_OK;
+    }
+    if (!sums && agg->kind != KL_AGG_COUNT) {
+        keep_extreme(v, agg->kind == KL_AGG_MIN || agg->kind == KL_AGG_BOOL_AND);
+    }
+    for (size_t i = 0; i < v->n; i++) {
+        kl_column_vector_get(v->of, v->rows[i], slot);
+        KL_TRY(kl_agg__add_one(a, agg, s, err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_row_batch *b,
+    struct kl_val *row, struct kl_err *err) {
+    uint16_t present[KL_BATCH_ROWS];
+    for (size_t k = 0; k < a->n && b->n > 0; k++) {
+        const struct kl_agg *agg = &a->aggs[k];
+        struct values v = {.rows = b->rows, .n = b->n};
+        if (agg->arg == NULL) {
+            states[k].count += b->n;
+            continue;
+        }
+        KL_TRY(b->vector(b, agg->arg->index, &v.of, err));
+        if (v.of->nulls != NULL) {
+            v = (struct values){v.of, present, 0};
+            for (size_t i = 0; i < b->n; i++) {
+                present[v.n] = b->rows[i];
+                v.n += !v.of->nulls[b->rows[i]];
+            }
+        }
+        KL_TRY(add_values(a, agg, &states[k], &v, &row[agg->arg->index], err));
+    }
+    return KL_OK;
+}

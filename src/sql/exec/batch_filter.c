@@ -1,0 +1,315 @@
+/* Comparisons of slots with values, tested for a vector at once.
+ *
+ * A condition becomes a tree of tests, each of which keeps the rows for which it is true. NOT is carried down to the
+ * leaves, so NULL needs no third state. The loops have no branch that depends on a row: they write each place, and
+ * count it if it is kept. */
+#include "sql/exec/batch_filter.h"
+#include "sql/expr/node.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#define MAX_TESTS 64
+#define MAX_DEPTH 8
+#define MAX_LIST 8 /* a longer IN list is searched, row by row */
+
+/* How a cell compares with the value. */
+enum outcome { LESS = 1, EQUAL = 2, GREATER = 4, ANY_VALUE = 7, IS_NULL = 8 };
+
+struct kl_batch_test {
+    enum { TEST_SLOT, TEST_ALL, TEST_ANY } kind;
+    const struct kl_batch_test *next, *parts;
+    size_t slot;
+    unsigned keeps; /* outcomes */
+    struct kl_val value;
+    kl_expr_cmp_fn *cmp; /* of the cell and the value; NULL: every cell that is not NULL counts as equal */
+};
+
+/* ---- testing ---- */
+
+static inline unsigned outcome_of(bool less, bool greater) { return 1u << (1 + greater - less); }
+
+static bool same_cell(const union kl_bytes_cell *a, const union kl_bytes_cell *b) {
+    if (b->len <= KL_CELL_INLINE) {
+        return (a->head == b->head) & (a->ptr == b->ptr);
+    }
+    return a->head == b->head && memcmp(a->ptr, b->ptr, b->len) == 0;
+}
+
+static unsigned compare_cell(const struct kl_batch_test *t, const struct kl_column_vector *v, size_t at) {
+    struct kl_val cell;
+    kl_column_vector_get(v, at, &cell);
+    int c = cell.null || t->cmp == NULL ? 0 : t->cmp(&cell, &t->value);
+    return outcome_of(c<0, c> 0);
+}
+
+#define KEEP_BY(outcome)                                                                                               \
+    for (size_t i = 0; i < n; i++) {                                                                                   \
+        size_t at = rows[i];                                                                                           \
+        unsigned of_value = (outcome);                                                                                 \
+        rows[kept] = (uint16_t)at;                                                                                     \
+        kept += ((nulls != NULL && nulls[at] ? IS_NULL : of_value) & keeps) != 0;                                      \
+    }
+
+static size_t keep_cells(const struct kl_batch_test *t, const struct kl_column_vector *v, uint16_t *rows, size_t n) {
+    const bool *nulls = v->nulls;
+    const unsigned keeps = t->keeps;
+    const struct kl_val *value = &t->value;
+    size_t kept = 0;
+    bool by_equality = (keeps & LESS) == (keeps & GREATER) >> 2;
+    if (t->cmp == NULL) {
+        KEEP_BY(EQUAL)
+    } else if (v->type.id == KL_T_BOOLEAN || t->cmp == kl_expr__cmp_fn(KL_TYPE(BIGINT), KL_TYPE(BIGINT))) {
+        const int64_t *ints = v->ints, x = v->type.id == KL_T_BOOLEAN ? value->b : value->i;
+        KEEP_BY(outcome_of(ints[at] < x, x < ints[at]))
+    } else if (v->form == KL_CELL_REAL && !isnan(kl_expr__to_double(value))) { /* NaN is above all */
+        const double *reals = v->reals, x = kl_expr__to_double(value);
+        KEEP_BY(outcome_of(reals[at] < x, !(reals[at] <= x)))
+    } else if (v->form == KL_CELL_DECIMAL && value->type == KL_T_DECIMAL && value->scale == v->type.scale) {
+        const __int128 *decimals = v->decimals, x = kl_val_dec(value);
+        KEEP_BY(outcome_of(decimals[at] < x, x < decimals[at]))
+    } else if (v->form == KL_CELL_BYTES && by_equality && kl_type_repr(v->type.id) != KL_REPR_FLOATS) {
+        const union kl_bytes_cell *bytes = v->bytes, x = kl_bytes_cell(kl_val_slice(value));
+        KEEP_BY(same_cell(&bytes[at], &x) ? EQUAL : LESS)
+    } else {
+        KEEP_BY(compare_cell(t, v, at))
+    }
+    return kept;
+}
+
+static enum kl_rc keep_rows(
+    const struct kl_batch_test *t, struct kl_row_batch *b, uint16_t *rows, size_t *n, struct kl_err *err);
+
+static enum kl_rc keep_any(
+    const struct kl_batch_test *t, struct kl_row_batch *b, uint16_t *rows, size_t *n, struct kl_err *err) {
+    bool passes[KL_BATCH_ROWS] = {0};
+    uint16_t some[KL_BATCH_ROWS];
+    size_t kept = 0, all = *n;
+    for (const struct kl_batch_test *part = t->parts; part != NULL; part = part->next) {
+        size_t n_some = all;
+        memcpy(some, rows, all * sizeof(*rows));
+        KL_TRY(keep_rows(part, b, some, &n_some, err));
+        for (size_t i = 0; i < n_some; i++) {
+            passes[some[i]] = true;
+        }
+    }
+    for (size_t i = 0; i < all; i++) {
+        uint16_t at = rows[i];
+        rows[kept] = at;
+        kept += passes[at];
+    }
+    *n = kept;
+    return KL_OK;
+}
+
+static enum kl_rc keep_rows(
+    const struct kl_batch_test *t, struct kl_row_batch *b, uint16_t *rows, size_t *n, struct kl_err *err) {
+    const struct kl_column_vector *v;
+    if (*n == 0) {
+        return KL_OK;
+    }
+    switch (t->kind) {
+    case TEST_SLOT:
+        KL_TRY(b->vector(b, t->slot, &v, err));
+        *n = keep_cells(t, v, rows, *n);
+        return KL_OK;
+    case TEST_ALL:
+        for (const struct kl_batch_test *part = t->parts; part != NULL; part = part->next) {
+            KL_TRY(keep_rows(part, b, rows, n, err));
+        }
+        return KL_OK;
+    case TEST_ANY:
+        return keep_any(t, b, rows, n, err);
+    }
+    KL_UNREACHABLE();
+}
+
+enum kl_rc kl_batch_filter_apply(const struct kl_batch_filter *f, struct kl_row_batch *b, struct kl_err *err) {
+    return keep_rows(&(struct kl_batch_test){.kind = TEST_ALL, .parts = f->tests}, b, b->rows, &b->n, err);
+}
+
+enum kl_rc kl_batch_keep_until(struct kl_row_batch *b, size_t slot, const struct kl_order_key *key,
+    const struct kl_val *last, struct kl_err *err) {
+    struct kl_batch_test t = {.slot = slot, .keeps = key->nulls_first ? IS_NULL : 0, .value = *last};
+    if (!last->null) {
+        t.cmp = kl_expr__cmp_fn(key->expr->type, key->expr->type);
+        t.keeps |= EQUAL | (key->descending ? GREATER : LESS);
+    }
+    return last->null && !key->nulls_first ? KL_OK : keep_rows(&t, b, b->rows, &b->n, err);
+}
+
+/* ---- from an expression ---- */
+
+struct making {
+    struct kl_batch_filter *f;
+    struct kl_eval ev; /* with the filter's arena */
+    size_t first, n_tests;
+    const struct kl_batch_test **end; /* of f->tests */
+};
+
+static struct kl_batch_test *new_test(struct making *m, struct kl_batch_test t) {
+    struct kl_batch_test *made = m->n_tests++ < MAX_TESTS ? KL_ARENA_NEW(&m->f->arena, struct kl_batch_test) : NULL;
+    if (made != NULL) {
+        *made = t;
+    }
+    return made;
+}
+
+/* The slot of the batch that e is; a cast to BIGINT changes no integer. -1: none. */
+static int slot_of(const struct making *m, const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_CAST && e->type.id == KL_T_BIGINT && kl_type_is_integer(e->args[0]->type.id)) {
+        e = e->args[0];
+    }
+    return e->kind == KL_EXPR_KIND_SLOT && e->index >= m->first ? (int)(e->index - m->first) : -1;
+}
+
+static bool is_fixed(const struct making *m, const struct kl_expr *e) {
+    if (e->flags & (KL_EXPR_VOLATILE | KL_EXPR_SUBQUERY | KL_EXPR_QUERY)) {
+        return false;
+    }
+    bool fixed = e->kind != KL_EXPR_KIND_SLOT || e->index < m->first;
+    for (uint32_t i = 0; fixed && (e->flags & KL_EXPR_ROW) && i < e->n_args; i++) {
+        fixed = is_fixed(m, e->args[i]);
+    }
+    return fixed;
+}
+
+/* The same number at the scale of a column of decimals, if it has no more digits than that. */
+static void match_scale(struct kl_val *v, struct kl_type column) {
+    __int128 scaled;
+    if (column.id == KL_T_DECIMAL && (v->type == KL_T_DECIMAL || kl_type_is_integer(v->type))) {
+        struct kl_dec d = kl_expr__to_dec(v);
+        if (d.scale <= column.scale && kl_dec_rescale(d.v, d.scale, column.scale, &scaled) == KL_OK) {
+            *v = kl_val_decimal(scaled, column.scale);
+        }
+    }
+}
+
+/* A value that cannot be evaluated makes no test: the first row that needs it gets the error. */
+static struct kl_batch_test *comparison(
+    struct making *m, const struct kl_expr *column, const struct kl_expr *value, unsigned keeps, bool negate) {
+    struct kl_batch_test t = {.keeps = negate ? ANY_VALUE & ~keeps : keeps};
+    struct kl_err ignored = {0};
+    int slot = slot_of(m, column);
+    if (slot < 0 || !is_fixed(m, value) || kl_expr_eval(value, &m->ev, &t.value, &ignored) != KL_OK) {
+        return NULL;
+    }
+    t.slot = (size_t)slot;
+    if (t.value.null) {
+        return new_test(m, (struct kl_batch_test){.slot = t.slot});
+    }
+    match_scale(&t.value, column->type);
+    t.cmp = kl_expr__cmp_fn(column->type, value->type);
+    return t.cmp != NULL ? new_test(m, t) : NULL;
+}
+
+static struct kl_batch_test *test_of_cmp(struct making *m, const struct kl_expr *e, bool negate) {
+    static const uint8_t keeps[] = {[KL_OP_EQ] = EQUAL,
+        [KL_OP_NE] = LESS | GREATER,
+        [KL_OP_LT] = LESS,
+        [KL_OP_LE] = LESS | EQUAL,
+        [KL_OP_GT] = GREATER,
+        [KL_OP_GE] = GREATER | EQUAL};
+    unsigned k = keeps[e->op], mirrored = (k & EQUAL) | (k & LESS) << 2 | (k & GREATER) >> 2;
+    if (m->ev.turns_us != NULL && kl_expr__knows_turn(e)) { /* it has to see each row */
+        return NULL;
+    }
+    return slot_of(m, e->args[0]) >= 0 ? comparison(m, e->args[0], e->args[1], k, negate)
+                                       : comparison(m, e->args[1], e->args[0], mirrored, negate);
+}
+
+static struct kl_batch_test *test_of_is(struct making *m, const struct kl_expr *of, unsigned is, bool negate) {
+    static const uint8_t keeps[] = {[KL_EXPR_IS_NULL] = IS_NULL,
+        [KL_EXPR_IS_NOT_NULL] = ANY_VALUE,
+        [KL_EXPR_IS_UNKNOWN] = IS_NULL,
+        [KL_EXPR_IS_NOT_UNKNOWN] = ANY_VALUE,
+        [KL_EXPR_IS_TRUE] = EQUAL,
+        [KL_EXPR_IS_NOT_TRUE] = LESS | IS_NULL,
+        [KL_EXPR_IS_FALSE] = LESS,
+        [KL_EXPR_IS_NOT_FALSE] = EQUAL | IS_NULL};
+    int slot = slot_of(m, of);
+    struct kl_batch_test t = {.slot = (size_t)slot, .keeps = negate ? ~(unsigned)keeps[is] : keeps[is]};
+    if (of->type.id == KL_T_BOOLEAN) {
+        t.value = kl_val_bool(true);
+        t.cmp = kl_expr__cmp_fn(of->type, of->type);
+    }
+    return slot >= 0 ? new_test(m, t) : NULL;
+}
+
+static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, bool negate, unsigned depth);
+
+/* AND, OR, BETWEEN and IN: a test for each argument, but for the one that the others are compared with. */
+static struct kl_batch_test *test_of_parts(struct making *m, const struct kl_expr *e, bool negate, unsigned depth) {
+    bool logic = e->kind == KL_EXPR_KIND_LOGIC, in = e->kind == KL_EXPR_KIND_IN;
+    negate ^= !logic && e->negate;
+    bool any = (logic ? e->op == KL_EXPR_OR : in) != negate;
+    struct kl_batch_test *t = new_test(m, (struct kl_batch_test){.kind = any ? TEST_ANY : TEST_ALL});
+    for (uint32_t i = e->n_args; t != NULL && i-- > (logic ? 0 : 1);) {
+        unsigned keeps = in ? EQUAL : EQUAL | (i == 1 ? GREATER : LESS);
+        struct kl_batch_test *part =
+            logic ? test_of(m, e->args[i], negate, depth + 1) : comparison(m, e->args[0], e->args[i], keeps, negate);
+        if (part == NULL) {
+            return NULL;
+        }
+        part->next = t->parts;
+        t->parts = part;
+    }
+    return t;
+}
+
+/* Keeps the rows for which e is true; negate: false. NULL: no test does that. */
+static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, bool negate, unsigned depth) {
+    if (depth > MAX_DEPTH) {
+        return NULL;
+    }
+    switch (e->kind) {
+    case KL_EXPR_KIND_SLOT:
+        return test_of_is(m, e, negate ? KL_EXPR_IS_FALSE : KL_EXPR_IS_TRUE, false);
+    case KL_EXPR_KIND_IS:
+        return test_of_is(m, e->args[0], e->op, negate);
+    case KL_EXPR_KIND_CMP:
+        return test_of_cmp(m, e, negate);
+    case KL_EXPR_KIND_IN:
+        return e->n_args <= 1 + MAX_LIST ? test_of_parts(m, e, negate, depth) : NULL;
+    case KL_EXPR_KIND_BETWEEN:
+        return test_of_parts(m, e, negate, depth);
+    case KL_EXPR_KIND_LOGIC:
+        return e->op == KL_EXPR_NOT ? test_of(m, e->args[0], !negate, depth + 1) : test_of_parts(m, e, negate, depth);
+    default:
+        return NULL;
+    }
+}
+
+static void add_condition(struct making *m, const struct kl_expr *e) {
+    struct kl_batch_filter *f = m->f;
+    if (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {
+        for (uint32_t i = 0; i < e->n_args; i++) {
+            add_condition(m, e->args[i]);
+        }
+        return;
+    }
+    struct kl_batch_test *t = test_of(m, e, false, 0);
+    if (t != NULL) {
+        *m->end = t;
+        m->end = &t->next;
+    } else {
+        KL_GROW(f->rest, f->cap_rest, f->n_rest + 1);
+        f->rest[f->n_rest++] = e;
+    }
+}
+
+void kl_batch_filter_init(
+    struct kl_batch_filter *f, const struct kl_expr *condition, size_t first, struct kl_eval *ev) {
+    struct making m = {.f = f, .ev = *ev, .first = first, .end = &f->tests};
+    *f = (struct kl_batch_filter){0};
+    kl_arena_init(&f->arena, (size_t)1 << 20);
+    m.ev.arena = &f->arena;
+    if (condition != NULL) {
+        add_condition(&m, condition);
+    }
+}
+
+void kl_batch_filter_deinit(struct kl_batch_filter *f) {
+    free(f->rest);
+    kl_arena_deinit(&f->arena);
+}

@@ -1,0 +1,142 @@
+/* The rows of a source that meet a condition, found in its batches.
+ *
+ * What is left of the condition after a batch's tests is evaluated only for the row that is asked for, so a row behind
+ * the LIMIT cannot make the statement fail. */
+#include "sql/exec/batch_filter.h"
+#include "sql/expr/node.h"
+
+#include <stdlib.h>
+
+#define CHECK_EVERY 256 /* rows; also how many are read alone before a source is asked for a batch again */
+#define BATCH_STEPS 4000
+#define FEW_ROWS 16 /* of a batch: for them no vector is made */
+
+struct kl_batch_reader {
+    struct kl_batch_reading o;
+    struct kl_batch_filter filter;
+    struct kl_row_batch *batch; /* NULL: the row came from next() */
+    size_t i, at;               /* the next row of the batch; the place of the last one */
+    size_t alone;               /* rows still to be read by next() */
+    uint64_t seen;
+    const struct kl_order_key *key; /* see kl_batch_reader_stop_at; NULL: nothing is left out */
+    const struct kl_val *last;
+    const struct kl_column_vector *vectors[]; /* of the batch, by slot; NULL: not asked for yet */
+};
+
+struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reading *o) {
+    struct kl_batch_reader *r = kl_xcalloc(1, sizeof(*r) + o->n_slots * sizeof(*r->vectors));
+    r->o = *o;
+    kl_batch_filter_init(&r->filter, o->condition, o->first, o->ev);
+    return r;
+}
+
+void kl_batch_reader_free(struct kl_batch_reader *r) {
+    if (r != NULL) {
+        kl_batch_filter_deinit(&r->filter);
+        free(r);
+    }
+}
+
+void kl_batch_reader_stop_at(struct kl_batch_reader *r, const struct kl_order_key *key, const struct kl_val *last) {
+    r->key = key;
+    r->last = last;
+}
+
+static enum kl_rc check_time(const struct kl_batch_reader *r, struct kl_err *err) {
+    return r->o.until != NULL ? kl_until_check(r->o.until, err) : kl_eval_charge(r->o.ev, BATCH_STEPS, err);
+}
+
+static bool has_rows_left(const struct kl_batch_reader *r) { return r->batch != NULL && r->i < r->batch->n; }
+
+/* Afterwards there is a batch, which may be empty, or rows are to be read alone. */
+static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
+    struct kl_row_batch *b;
+    r->batch = NULL;
+    KL_TRY(check_time(r, err));
+    enum kl_rc rc = r->o.source->batch(r->o.source, &b, err);
+    if (rc == KL_E_DECLINED) {
+        r->alone = CHECK_EVERY;
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    size_t n = b->n;
+    KL_TRY(r->key != NULL ? kl_batch_keep_until(b, r->key->expr->index - r->o.first, r->key, r->last, err) : KL_OK);
+    KL_TRY(kl_batch_filter_apply(&r->filter, b, err));
+    if (r->o.struck != NULL) {
+        *r->o.struck += n - b->n;
+    }
+    memset(r->vectors, 0, r->o.n_slots * sizeof(*r->vectors));
+    r->batch = b;
+    r->i = 0;
+    return KL_OK;
+}
+
+enum kl_rc kl_batch_reader_fill(struct kl_batch_reader *r, size_t from, size_t to, struct kl_err *err) {
+    struct kl_row_batch *b = r->batch;
+    struct kl_val *row = r->o.row + r->o.first;
+    if (b == NULL) {
+        return r->o.source->fill(r->o.source, from, to, row, err);
+    }
+    for (size_t often = b->n > FEW_ROWS ? KL_MIN(to, r->o.n_often) : 0; from < often; from++) {
+        KL_TRY(r->vectors[from] == NULL ? b->vector(b, from, &r->vectors[from], err) : KL_OK);
+        kl_column_vector_get(r->vectors[from], r->at, &row[from]);
+    }
+    return from < to ? b->fill(b, r->at, from, to, row, err) : KL_OK;
+}
+
+static enum kl_rc next_row(struct kl_batch_reader *r, struct kl_err *err) {
+    struct kl_source *s = r->o.source;
+    while (r->alone == 0 && !has_rows_left(r)) {
+        KL_TRY(next_batch(r, err));
+    }
+    KL_TRY(++r->seen % CHECK_EVERY == 0 ? check_time(r, err) : KL_OK);
+    if (r->batch == NULL) {
+        r->alone--;
+        return s->next(s, r->o.row + r->o.first, err);
+    }
+    r->at = r->batch->rows[r->i++];
+    return kl_batch_reader_fill(r, 0, s->n_first, err);
+}
+
+static enum kl_rc test_row(const struct kl_batch_reader *r, bool *ret, struct kl_err *err) {
+    if (r->batch == NULL) {
+        return kl_expr_test_row(r->o.condition, r->o.ev, ret, err);
+    }
+    *ret = true;
+    for (size_t i = 0; *ret && i < r->filter.n_rest; i++) {
+        KL_TRY(kl_expr_test_row(r->filter.rest[i], r->o.ev, ret, err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_batch_reader_next(struct kl_batch_reader *r, struct kl_err *err) {
+    for (;;) {
+        bool passes;
+        KL_TRY(next_row(r, err));
+        if (r->o.may_pass_more || (r->batch != NULL && r->filter.n_rest == 0)) {
+            return KL_OK;
+        }
+        struct kl_arena_mark mark = kl_arena_mark(r->o.ev->arena);
+        KL_TRY(test_row(r, &passes, err));
+        kl_arena_rewind(r->o.ev->arena, mark);
+        if (passes) {
+            return KL_OK;
+        }
+    }
+}
+
+enum kl_rc kl_batch_reader_batch(struct kl_batch_reader *r, struct kl_row_batch **ret, struct kl_err *err) {
+    if (r->filter.n_rest > 0 || r->alone > 0) {
+        return KL_E_DECLINED;
+    }
+    KL_TRY(has_rows_left(r) ? KL_OK : next_batch(r, err));
+    struct kl_row_batch *b = r->batch;
+    if (b == NULL) {
+        return KL_E_DECLINED;
+    }
+    b->n -= r->i;
+    memmove(b->rows, b->rows + r->i, r->i > 0 ? b->n * sizeof(*b->rows) : 0);
+    r->batch = NULL;
+    *ret = b;
+    return KL_OK;
+}
