@@ -351,6 +351,29 @@ const manyTables: Record<string, (d: Draw, all: ReturnType<typeof whole>) => str
   },
   'several figures': (d, { p, c, m, person, me }) => `SELECT ${[p, c, m].map((f, i) =>
     `(SELECT count(*) FROM ${f} ${where(`${person(f)} = ${me}`, f.filters())}) AS n${i}`).join(', ')}`,
+  'views': (d, { p, c, parent }) => {
+    const [live, summary] = [{ ...c.table, name: 'live' }, { ...p.table, name: 'summary' }];
+    return d.r.pick([
+      () => oneTable[d.r.pick(['page', 'page by rows', 'count', 'groups'])](d, single(d, live)),
+      () => `SELECT p.id, p.n, p.latest FROM summary p ${shown(d, p)}`,
+      () => `SELECT p.id FROM summary p WHERE ${p.anchor()} AND p.n > 0 ORDER BY p.latest DESC, p.id ${limit(d)}`,
+      () => oneTable['by key'](d, single(d, summary)),
+      () => `SELECT ${c.list()} FROM live c JOIN ${p} ON p.id = ${parent(c)} WHERE ${p.anchor()} ${c.page()}`,
+    ])();
+  },
+  'reports': (d, { c, parent }) => {
+    const [category, time] = [c.col('category'), c.col('time')];
+    const from = `FROM ${c} ${where(c.conditions())}`;
+    return d.r.pick([
+      `SELECT ${category}, ${c.col('flag')}, count(*) ${from} GROUP BY ROLLUP (1, 2)`,
+      `SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY ${c.col('amount')}) ${from}`,
+      `SELECT max(n), avg(n) FROM (SELECT count(*) AS n ${from} GROUP BY ${parent(c)}) AS each_parent`,
+      `SELECT ${category}, 100.0 * count(*) / sum(count(*)) OVER () AS share ${from} GROUP BY 1`,
+      `SELECT g.day::date, count(c.id) FROM generate_series(TIMESTAMP '2024-03-01', TIMESTAMP '2024-03-14', '1 day')
+        AS g(day) LEFT JOIN ${c} ON ${time} >= g.day AND ${time} < g.day + INTERVAL '1 day' AND ${c.anchor()}
+        GROUP BY 1 ORDER BY 1`,
+    ]);
+  },
   'recursive': (d, { c }) => `WITH RECURSIVE thread AS (SELECT c.id, c.follows_id, 1 AS depth FROM ${c} WHERE ${c.one()}
     UNION ALL SELECT c.id, c.follows_id, thread.depth + 1 FROM ${c} JOIN thread
     ON ${d.r.pick(['c.id = thread.follows_id', 'c.follows_id = thread.id'])} WHERE thread.depth < 4)

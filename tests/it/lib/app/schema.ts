@@ -41,7 +41,7 @@ export interface Schema {
 const themes = [
   ['author', 'conversation', 'message', 'reaction', 'member'], ['customer', 'purchase', 'item', 'refund', 'follower'],
   ['worker', 'project', 'task', 'remark', 'assignment'], ['owner', 'device', 'reading', 'alert', 'permit'],
-  ['reader', 'board', 'post', 'vote', 'moderator'], ['agent', 'account', 'ticket', 'reply', 'contact'],
+  ['reader', 'board', 'post', 'vote', 'moderator'], ['agent', 'account', 'ticket', 'answer', 'contact'],
 ];
 const names = {
   category: ['status', 'kind', 'stage', 'channel'], time: ['created_at', 'sent_at', 'happened_at'],
@@ -193,6 +193,16 @@ export const createTable = (t: Table) => `CREATE TABLE ${t.name} (` +
 export const createIndexes = (t: Table) => t.indexes.map((columns, i) =>
   `CREATE ${list(columns) === columnOf(t, 'label').name ? 'UNIQUE ' : ''}INDEX ${t.name}_${i} ON ${t.name} ` +
   `(${list(columns)})`);
+
+/** `live` has the children that are not gone, `summary` the parents with figures of their children. */
+export function createViews({ parents, children }: Schema): string[] {
+  const own = `FROM ${children.name} c WHERE c.${refTo(children, parents)} = p.id`;
+  return [
+    `live AS SELECT ${list(children.columns)} FROM ${children.name} WHERE ${columnOf(children, 'gone').name} IS NULL`,
+    `summary AS SELECT ${list(parents.columns)}, (SELECT count(*) ${own}) AS n,
+      (SELECT max(c.${columnOf(children, 'time').name}) ${own}) AS latest FROM ${parents.name} p`,
+  ].map((view) => `CREATE VIEW ${view.replace(' ', ' WITH (security_invoker = true) ')}`);
+}
 
 /** Rows `from` to `to` - 1 in the text format of COPY. */
 export function copyText(t: Table, from: number, to: number): string {

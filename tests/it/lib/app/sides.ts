@@ -4,7 +4,8 @@ import { ask, type Answer, type Pair } from '../pgbeside.js';
 import type { Random } from '../random.js';
 import { WireError, copyData, copyDone, fieldsOf, query, type Wire } from '../wire.js';
 import { asLiteral, asText, withLiterals, type Statement } from './draw.js';
-import { columnOf, copyText, createIndexes, createTable, refTo, type Schema, type Table } from './schema.js';
+import { columnOf, copyText, createIndexes, createTable, createViews, refTo, type Schema, type Table }
+  from './schema.js';
 
 const COPY_ROWS = 20_000;
 
@@ -31,6 +32,9 @@ export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Ta
     for (const sql of [...createIndexes(t), `VACUUM ANALYZE ${t.name}`]) {
       await there.rows(sql);
     }
+  }
+  for (const sql of createViews(schema)) {
+    await Promise.all([here, there, ...more].map((wire) => wire.rows(sql)));
   }
 }
 
