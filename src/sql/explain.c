@@ -370,6 +370,9 @@ static void step_stats(struct print *p, const struct kl_step *s, const struct kl
         return;
     }
     kl_buf_printf(p->out, " (%llu of %llu rows", (unsigned long long)did->passed, (unsigned long long)did->read);
+    if (did->counted > 0) {
+        kl_buf_printf(p->out, ", %llu counted in the index", (unsigned long long)did->counted);
+    }
     if (did->asked > 1) {
         kl_buf_printf(p->out, ", asked %llu times%s", (unsigned long long)did->asked,
             did->is_kept ? ", read whole and kept" : "");

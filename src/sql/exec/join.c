@@ -27,6 +27,7 @@ struct join {
     struct kl_val *own_row;         /* of join_next_copy */
     bool is_repeated;               /* the query may run again in this statement */
     bool has_begun, has_ended;
+    bool has_asked; /* its only step, for skip() */
 };
 
 /* One step at work. */
@@ -456,7 +457,7 @@ static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val
     size_t wanted =
         i + 1 < j->sel->n_steps ? step->n_slots : j->source.n_first - KL_MIN(j->source.n_first, step->first);
     int64_t began = joins->is_timed ? kl_clock_mono_ns() : 0;
-    enum kl_rc rc = begins ? ask(&l, j->is_repeated || i > 0, err) : KL_OK;
+    enum kl_rc rc = begins && !j->has_asked ? ask(&l, j->is_repeated || i > 0, err) : KL_OK;
     rc = rc == KL_OK ? next_row(&l, KL_MIN(wanted, step->n_slots), err) : rc;
     l.run->stats.ns += joins->is_timed ? kl_clock_mono_ns() - began : 0;
     return rc;
@@ -498,6 +499,24 @@ static enum kl_rc join_fill(struct kl_source *source, size_t from, size_t to, st
     return to > last->first ? fill_slots(&l, from, KL_MIN(to - last->first, last->n_slots), err) : KL_OK;
 }
 
+/* Of a query over one table, whose source may count entries in place of rows. */
+static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
+    struct join *j = KL_CONTAINER_OF(source, struct join, source);
+    const struct kl_step *step = j->sel->steps;
+    struct kl_val *row = kl_arena_alloc(j->ev.arena, step->n_slots * sizeof(*row));
+    const struct loop l = {step, kl_joins__step(j->ev.joins, step), &j->ev, row, j};
+    int64_t began = j->ev.joins->is_timed ? kl_clock_mono_ns() : 0;
+    *ret = 0;
+    j->ev.row = row;
+    j->has_asked = true;
+    KL_TRY(l.run != NULL && row != NULL ? ask(&l, j->is_repeated, err) : kl_sql__no_room(err));
+    struct kl_source *s = l.run->from_source ? l.run->source : NULL;
+    KL_TRY(s != NULL && s->skip != NULL ? s->skip(s, n, ret, err) : KL_OK);
+    l.run->stats.counted += *ret;
+    l.run->stats.ns += j->ev.joins->is_timed ? kl_clock_mono_ns() - began : 0;
+    return KL_OK;
+}
+
 static void join_close(struct kl_source *source) {}
 
 static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
@@ -511,6 +530,10 @@ static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struc
         .ev = *ev,
         .is_repeated = is_repeated,
     };
+    if (sel->n_steps == 1 && sel->steps->table != NULL && sel->steps->paths->exact && !sel->steps->left &&
+        sel->filter == NULL) {
+        j.source.skip = join_skip;
+    }
     if (sel->stages != NULL && sel->n_steps > 1) {
         j.source.next = join_next_copy;
         j.source.fill = NULL;

@@ -178,6 +178,15 @@ static double count_of(struct pricing *p, const struct kl_expr *e, double otherw
     return known ? (double)v.i : otherwise;
 }
 
+/* count(*), min() or max() without the rows. */
+static bool is_answered_by_index(const struct kl_select *sel, const struct kl_step *step) {
+    bool counts = step->table != NULL && step->paths->exact && sel->n_aggs > 0 && sel->stages == NULL;
+    for (size_t i = 0; i < sel->n_aggs; i++) {
+        counts &= sel->aggs[i].kind == KL_AGG_COUNT_STAR && sel->aggs[i].filter == NULL;
+    }
+    return counts || (step->table != NULL && step->paths->n_ends > 0);
+}
+
 /* Of all its runs together, but `rows` of one. */
 static struct kl_query_price price_order(struct pricing *p, const struct kl_select *sel, struct runs runs) {
     double price = runs.times, once = 0, rows = 1;
@@ -189,6 +198,10 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
         at.times = KL_MIN(runs.times * rows, MOST);
         at.has_values = runs.has_values && i == 0;
         struct step_price s = step->table != NULL ? price_table(p, step, at) : price_query_step(p, step, at);
+        if (sel->n_steps == 1 && is_answered_by_index(sel, step)) {
+            s.price = KL_MIN(s.price, at.times * KL_PRICE_STORED_LOOKUP);
+            s.rows = s.read = 1;
+        }
         *(step->query != NULL && step->n_given == 0 && at.times <= 1 ? &once : &price) += s.price;
         at.outer_rows = KL_MAX(at.outer_rows, s.size);
         if (prunes && kl_joins__known_keys(sel, step) > 0 && rows * s.rows > wanted) {
