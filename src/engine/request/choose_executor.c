@@ -114,7 +114,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
         uint64_t each = kl__cold_any(r->e, s->table->id) ? KL_PRICE_ROW : kl__table_prices(r, s->table).scan;
         price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
-    return KL_PRICE_DUCKDB + price * (has_tied_query(p) ? TIED_FACTOR : 1);
+    return KL_PRICE_DUCKDB * p->query->duck->n_scans + price * (has_tied_query(p) ? TIED_FACTOR : 1);
 }
 
 bool kl__groups_many(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {

@@ -14,7 +14,7 @@
 struct tables {
     struct kl_opener opener;
     struct kl__run *run;
-    kl__open_fn *open;
+    const struct kl__steps_read *in;
     struct kl__table_sizes sizes;
 };
 
@@ -25,7 +25,7 @@ static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, con
     /* The plan held when the moment was taken, and a step may be opened long after: an index that has gone since was
      * whole then. */
     scan.is_asked = true;
-    return t->open(t->run, step->table, path, &scan, ev, ret, err);
+    return t->in->open(t->run, step->table, path, &scan, ev, ret, err);
 }
 
 static void price_step(struct kl_opener *o, const struct kl_step *step, struct kl_table_prices *ret) {
@@ -39,7 +39,9 @@ static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
 
 static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret) {
-    return false;
+    const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    /* A value of the path may be a subquery, of which each order has its own. */
+    return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
 }
 
 /* ---- rows that wait ---- */
@@ -116,8 +118,8 @@ static uint64_t any_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
-static enum kl_rc run_orders(
-    struct tables *t, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
+static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl__steps_read *in = t->in;
     struct kl__run *r = t->run;
     const struct kl_select *sel = in->plan->select;
     struct kl_budget *budget = ev->budget;
@@ -148,14 +150,14 @@ static enum kl_rc run_orders(
 }
 
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
-    struct tables tables = {.opener = {open_step, price_step, size_step, count_step}, .run = r, .open = in->open};
+    struct tables tables = {.opener = {open_step, price_step, size_step, count_step}, .run = r, .in = in};
     struct kl_budget budget = {0};
     struct kl_joins joins;
     enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
     joins.is_timed = r->analysis != NULL;
     ev->joins = &joins;
     ev->budget = &budget;
-    rc = rc == KL_OK ? run_orders(&tables, in, ev, err) : rc;
+    rc = rc == KL_OK ? run_orders(&tables, ev, err) : rc;
     if (rc == KL_E_COSTLY && !r->here && budget.most != UINT64_MAX) {
         r->gave_up = budget.spent > budget.most ? budget.spent : KL__AT_ONCE;
     }

@@ -35,9 +35,13 @@ struct kl__analysis {
 /* Opens a table for the statement's caller, at its moment. */
 typedef enum kl_rc kl__open_fn(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+/* As kl_opener.count. */
+typedef bool kl__count_fn(
+    struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret);
 struct kl__steps_read {
     const struct kl_plan *plan;
     kl__open_fn *open;
+    kl__count_fn *count;
     struct kl_sink *sink;
     bool must_finish; /* there is no budget */
 };

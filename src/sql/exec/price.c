@@ -11,6 +11,7 @@
 #define KEEP_PRICE 2.0 /* a row, beside reading it */
 #define SORT_PRICE 1.0 /* a row that is sorted or grouped */
 #define OFTEN 4
+#define UNCOUNTED 100u /* rows that a path has at least, if they were not counted */
 #define MOST 1e15      /* so that products stay numbers */
 #define VISITS 1000    /* queries that are looked into for one answer: orders multiply where they nest */
 #define ARRAY_ROWS 10  /* that unnest() is taken to give */
@@ -54,8 +55,10 @@ static uint64_t count_path(
     if (path->pk != NULL) {
         return 1;
     }
-    if (!kl_access_reads_all(path) && (path->in_set != NULL || !opener->count(opener, step, path, ev, &rows))) {
-        rows = (uint64_t)((double)run->table_rows * SHARE * SHARE);
+    bool narrows = path->n_eq > 0 || path->score >= KL_SCORE_RANGE || path->search != NULL;
+    if (narrows && (path->in_set != NULL || !opener->count(opener, step, path, ev, &rows))) {
+        double share = path->score >= KL_SCORE_EQUAL ? SHARE * SHARE : SHARE;
+        rows = KL_MIN(run->table_rows, KL_MAX((uint64_t)((double)run->table_rows * share), UNCOUNTED));
     }
     kl_arena_rewind(ev->arena, mark);
     return rows;
@@ -104,7 +107,9 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
     double whole = (double)kl_joins__whole_price(step, run, p->ev), size = (double)run->table_rows;
     double fixed = (double)run->whole_rows * (step->fixed != NULL && kl_access_reads_all(&step->whole) ? SHARE : 1);
     struct step_price s = {.size = size, .rows = matches(step, fixed, size, runs.outer_rows)};
-    if (!step->is_tied || (step->first == 0 && runs.has_values)) {
+    if (!step->is_tied && !path->ordered && path->n_ordered == 0) {
+        s.read = (double)run->whole_rows;
+    } else if (!step->is_tied || (step->first == 0 && runs.has_values)) {
         s.read = (double)count_path(step, run, path, p->ev);
     } else {
         s.read = path->pk != NULL || path->score >= KL_SCORE_UNIQUE ? 1
