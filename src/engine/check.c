@@ -394,7 +394,7 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
     kl_map_init(&c.files);
     kl_map_init(&c.erased);
     kl_arena_init(&c.arena, RECORD_BYTES);
-    c.engine.partition_cache = kl__partition_cache_new(o->store, c.engine.user_shards, 0);
+    c.engine.partition_cache = kl__partition_cache_new(0);
     enum kl_rc rc = kl__cold_start(&c.engine, err);
     if (rc == KL_OK) {
         rc = kl__erasures_each(&c.engine, note_erasure, &c, err);

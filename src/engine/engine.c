@@ -94,7 +94,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->o.plan_cache_entries = o->plan_cache_entries > 0 ? o->plan_cache_entries : 1000;
     e->o.deleted_retention_hours = o->deleted_retention_hours > 0 ? o->deleted_retention_hours : 168;
     e->user_shards = kl_catalog_user_shards(o->catalog);
-    e->partition_cache = kl__partition_cache_new(o->store, e->user_shards, o->resident_bytes);
+    e->partition_cache = kl__partition_cache_new(o->resident_bytes);
     e->text_indexing = kl__text_indexing_new();
     e->vectors = kl__vectors_new(o->vector_index_bytes);
     e->key_stamps = kl_xcalloc(1, sizeof(*e->key_stamps));
@@ -148,6 +148,7 @@ void kl_engine_stop(struct kl_engine *e) {
     kl_pool_stop(e->log_reader);
     kl_pool_stop(e->building);
     kl_pool_stop(e->pool);
+    kl_pool_stop(e->loading);
     kl__hashing_stop(e->hashing);
     if (e->cluster != NULL) {
         kl__asking_stop(e->asking);
@@ -188,6 +189,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl_pool_free(e->building);
     kl_pool_free(e->pool);
     kl_duck_free(e->spare_duck);
+    kl_pool_free(e->loading);
     kl__retention_free(e);
     kl__flush_policy_free(e);
     kl_map_deinit(&e->files_seen);

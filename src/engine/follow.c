@@ -6,7 +6,8 @@
  *   rows             cached partitions and live queries, as after a commit of this server
  *   primary keys     stamps of cached rows
  *   records          what log/kinds.def says for each kind
- *   segments, ranges whatever is cached of the partition goes; clients hear of a flush
+ *   segments         clients hear of a flush
+ *   ranges           whatever is cached of a user who was erased goes
  *   files            those that segments and uploads name are fetched, in the background
  *   messages         the ends of topics, and who waits for them
  *
@@ -40,7 +41,7 @@ struct follow {
     struct kl_map catalog; /* keys of its records */
     struct kl_map users;   /* whose sessions have ended */
     struct kl_map erased;  /* users of whom nothing is left */
-    struct kl_map places;  /* table u32 | user -> struct kl_flushed of a flush, or f itself */
+    struct kl_map flushes; /* table u32 | user -> struct kl_flushed */
     struct kl_map topics;  /* topic u32 be | partition u16 be */
     struct kl_map files;   /* records that name one, for repair.c */
     struct kl_map rows;    /* _seq of a row of this entry -> 1 + place in writer->changes */
@@ -155,7 +156,7 @@ static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct k
     return records[kind](f, op, err);
 }
 
-/* ---- partitions whose rows are not where they were ---- */
+/* ---- flushes ---- */
 
 static struct kl_slice place_key(uint32_t table, struct kl_slice user, char room[sizeof(uint32_t) + KL_USER_ID_MAX]) {
     memcpy(room, &table, sizeof(table));
@@ -192,16 +193,13 @@ static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl
     return KL_OK;
 }
 
-static enum kl_rc note_place(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    const struct kl_entry *e = &f->entry;
+static enum kl_rc note_segment(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     char room[sizeof(uint32_t) + KL_USER_ID_MAX];
-    struct kl_flushed *flushed = NULL;
-    if (op->kind == KL_OP_RANGE && e->id == 0) {
-        kl_map_put(&f->erased, e->scope.user, f);
-        return KL_OK;
+    struct kl_flushed *flushed;
+    KL_TRY(read_flush(f, op, &flushed, err));
+    if (flushed != NULL) {
+        kl_map_put(&f->flushes, place_key(f->entry.id, f->entry.scope.user, room), flushed);
     }
-    KL_TRY(op->kind == KL_OP_PUT ? read_flush(f, op, &flushed, err) : KL_OK);
-    kl_map_put(&f->places, place_key(e->id, e->scope.user, room), flushed != NULL ? (void *)flushed : f);
     return KL_OK;
 }
 
@@ -234,9 +232,13 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
         note_key(f, op);
         return KL_OK;
     case KL_CF_ROW:
-        return op->kind == KL_OP_RANGE ? note_place(f, op, err) : KL_OK;
+        if (op->kind == KL_OP_RANGE &&
+            f->entry.id == 0) { /* others remove archived rows, or those of a dropped table */
+            kl_map_put(&f->erased, f->entry.scope.user, f);
+        }
+        return KL_OK;
     case KL_CF_SEG:
-        return op->kind == KL_OP_PUT ? note_place(f, op, err) : KL_OK;
+        return op->kind == KL_OP_PUT ? note_segment(f, op, err) : KL_OK;
     default:
         return KL_OK;
     }
@@ -345,17 +347,11 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     kl__writer_refresh(f->writer);
 }
 
-static void drop_places(struct follow *f) {
+static void tell_moves(struct follow *f) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     const struct kl_map_entry *en;
-    uint32_t table;
-    for (size_t it = 0; (en = kl_map_next(&f->places, &it)) != NULL;) {
-        memcpy(&table, en->key, sizeof(table));
-        struct kl_slice user = kl_slice(en->key + sizeof(table), en->key_len - sizeof(table));
-        if (en->value != f) {
-            l->flushed(l->ctx, en->value);
-        }
-        kl__partition_cache_drop(f->engine->partition_cache, table, &user);
+    for (size_t it = 0; (en = kl_map_next(&f->flushes, &it)) != NULL;) {
+        l->flushed(l->ctx, en->value);
     }
     for (size_t it = 0; (en = kl_map_next(&f->erased, &it)) != NULL;) {
         kl__erasure_drop_caches(f->engine, kl_slice(en->key, en->key_len));
@@ -418,7 +414,7 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     if (f->drafting) {
         publish_catalog(f, seq);
     }
-    drop_places(f);
+    tell_moves(f);
     return KL_OK;
 }
 
@@ -442,9 +438,10 @@ static enum kl_rc apply_entry(
     struct kl__partition_cache *cache = f->engine->partition_cache;
     KL_TRY(read_entry(f, bytes, take_op, err));
     KL_TRY(read_rows(f, bytes, err));
-    kl__partition_cache_commit_begin(cache);
+    struct kl__cache_commit cached = {.changes = w->changes, .n = w->n_changes};
+    kl__cache_commit_begin(cache, &cached);
     enum kl_rc rc = commit_entry(f, at, err);
-    kl__partition_cache_commit_end(cache, w->changes, rc == KL_OK ? w->n_changes : 0);
+    kl__cache_commit_end(cache, &cached, rc == KL_OK);
     KL_TRY(rc);
     kl__format_adopt(f->engine, f->format);
     kl__repair_want(f->engine->repair, &f->files);
@@ -454,7 +451,7 @@ static enum kl_rc apply_entry(
 
 enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
-    struct kl_map *const maps[] = {&f.catalog, &f.users, &f.erased, &f.places, &f.topics, &f.files, &f.rows};
+    struct kl_map *const maps[] = {&f.catalog, &f.users, &f.erased, &f.flushes, &f.topics, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {

@@ -154,6 +154,34 @@ enum kl_rc kl_commit_log_durable(struct kl_store *s, struct kl_position *ret, st
     return read_applied(s, true, ret, &last_seq, err);
 }
 
+/* ---- the moment of a snapshot ---- */
+
+enum kl_rc kl_commit_log_last_seq(
+    struct kl_store *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err) {
+    char key[3];
+    struct kl_pinned p;
+    struct kl__state state = {0};
+    enum kl_rc rc = kl_store_get(s, snap, KL_CF_META, state_key(shard, key), &p, err);
+    if (rc == KL_OK) {
+        rc = kl__state_decode(state_key(shard, key), p.value, &state, err);
+        kl_pinned_release(&p);
+    }
+    *ret = state.last_seq;
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl_commit_log_applied_seq(struct kl_store *s, struct kl_snapshot *snap, int64_t *ret, struct kl_err *err) {
+    struct kl_pinned p;
+    struct kl_position at;
+    *ret = 0;
+    enum kl_rc rc = kl_store_get(s, snap, KL_CF_META, kl_slice(applied_key, 1), &p, err);
+    if (rc == KL_OK) {
+        rc = decode_applied(p.value, &at, ret, err);
+        kl_pinned_release(&p);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 /* ---- at a start ---- */
 
 enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_t *ret_last_seq, struct kl_err *err) {

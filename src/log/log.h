@@ -49,6 +49,11 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
 enum kl_rc kl_commit_log_applied(struct kl_store *s, struct kl_position *ret, struct kl_err *err);
 /* The same after a crash: all up to there is on the disk. */
 enum kl_rc kl_commit_log_durable(struct kl_store *s, struct kl_position *ret, struct kl_err *err);
+/* The highest _seq that a snapshot has of a shard; 0: none. Later commits of the shard have only higher ones. */
+enum kl_rc kl_commit_log_last_seq(
+    struct kl_store *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err);
+/* The same of a store that follows a log, where one number is for all shards. */
+enum kl_rc kl_commit_log_applied_seq(struct kl_store *s, struct kl_snapshot *snap, int64_t *ret, struct kl_err *err);
 /* A checkpoint of a store that follows a log (kl_store_checkpoint), and the last entry that is in it. */
 enum kl_rc kl_commit_log_checkpoint(struct kl_store *s, const char *path, struct kl_position *ret, struct kl_err *err);
 

@@ -235,25 +235,28 @@ static enum kl_rc load_defaults(struct kl_config_loader *l) {
     return KL_OK;
 }
 
-/* The defaults fit a process that may have 4 GiB. With less, the budgets that nobody has set shrink in proportion. */
+/* The defaults fit a process that may have 4 GiB. With less, the budgets that nobody has set shrink in proportion. With
+ * more, the caches of rows and blocks grow in proportion: they take memory only as they fill. */
 static void fit_memory(struct kl_config_loader *l, uint64_t memory_bytes) {
-    const int64_t enough_mib = 4096, mib = (int64_t)KL_MIN(memory_bytes >> 20, (uint64_t)enough_mib);
+    const int64_t enough_mib = 4096, all_mib = (int64_t)KL_MIN(memory_bytes >> 20, (uint64_t)1 << 20);
     struct kl_config *c = l->config;
     const struct {
         int key;
         int64_t *bytes;
-    } budgets[] = {{KL_CONFIG_AT_storage_write_buffer_bytes, &c->storage_write_buffer_bytes},
-        {KL_CONFIG_AT_storage_rocksdb_block_cache_size, &c->storage_rocksdb_block_cache_size},
-        {KL_CONFIG_AT_storage_row_cache_bytes, &c->storage_row_cache_bytes},
-        {KL_CONFIG_AT_storage_resident_bytes, &c->storage_resident_bytes},
-        {KL_CONFIG_AT_storage_vector_index_bytes, &c->storage_vector_index_bytes},
-        {KL_CONFIG_AT_storage_cold_cache_bytes, &c->storage_cold_cache_bytes},
-        {KL_CONFIG_AT_stream_max_memory_bytes, &c->stream_max_memory_bytes},
-        {KL_CONFIG_AT_execution_query_memory_bytes, &c->execution_query_memory_bytes}};
+        bool grows;
+    } budgets[] = {{KL_CONFIG_AT_storage_write_buffer_bytes, &c->storage_write_buffer_bytes, false},
+        {KL_CONFIG_AT_storage_rocksdb_block_cache_size, &c->storage_rocksdb_block_cache_size, true},
+        {KL_CONFIG_AT_storage_row_cache_bytes, &c->storage_row_cache_bytes, false},
+        {KL_CONFIG_AT_storage_resident_bytes, &c->storage_resident_bytes, true},
+        {KL_CONFIG_AT_storage_vector_index_bytes, &c->storage_vector_index_bytes, false},
+        {KL_CONFIG_AT_storage_cold_cache_bytes, &c->storage_cold_cache_bytes, true},
+        {KL_CONFIG_AT_stream_max_memory_bytes, &c->stream_max_memory_bytes, false},
+        {KL_CONFIG_AT_execution_query_memory_bytes, &c->execution_query_memory_bytes, false}};
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
     for (size_t i = 0; memory_bytes > 0 && i < KL_LEN(budgets); i++) {
         const struct kl_config_origin *origin = &l->origins[budgets[i].key];
+        int64_t mib = budgets[i].grows ? all_mib : KL_MIN(all_mib, enough_mib);
         if (!origin->file && !origin->name) {
             *budgets[i].bytes = KL_MAX(*budgets[i].bytes / enough_mib * mib, keys[budgets[i].key].min);
         }

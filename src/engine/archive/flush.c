@@ -218,7 +218,6 @@ static enum kl_rc flush_once(struct flush *f, struct kl_err *err) {
         f->files++;
         f->bytes += f->m.segment.bytes;
         tell_listener(f);
-        kl__partition_cache_drop(f->m.engine->partition_cache, f->m.table->id, &f->m.scope.user);
         f->watermark = f->m.segment.last_seq;
         rc = delete_copies(f, err);
     }

@@ -178,7 +178,8 @@ static bool has_many_archived(struct kl__run *r, const struct kl_bound *b, struc
     struct kl_eval ev;
     uint64_t rows;
     if (p->table == NULL || !kl_table_is_stored(p->table) || few || r->e->o.executor != KL_EXECUTOR_AUTO ||
-        !kl__cold_any(r->e, p->table->id)) {
+        !kl__cold_any(r->e, p->table->id) ||
+        kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) > 0) {
         return false;
     }
     struct kl_arena_mark mark = kl_arena_mark(scratch);

@@ -10,6 +10,7 @@
 #include "engine/shard/spare_duck.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
 #include "sql/exec/reads.h"
+#include "engine/txn/txn.h"
 
 #include <stdio.h>
 
@@ -68,16 +69,19 @@ static enum kl_rc limit_reached(struct kl_sink *sink, const struct kl_sink *to, 
 
 /* ---- native ---- */
 
-/* Changes that a transaction has made in the table's shard, which it reads through; NULL: there are none. */
+/* Changes that a transaction has made in the table's shard, which it reads through; NULL: none is about this partition. */
 static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_table *t, struct kl_slice user) {
     if (r->writer == NULL || !kl_table_is_stored(t)) {
+        return NULL;
+    }
+    if (r->writer->kind == KL__PRIVATE && !kl__txn_has_written(r->writer, t, user)) {
         return NULL;
     }
     const struct kl__shard *s = kl__writer_shard(r->writer, kl_table_scope(t, user, r->e->user_shards).shard);
     if (r->writer->reads_before) {
         return s->before;
     }
-    return r->writer->kind == KL__PRIVATE && kl_batch_count(s->batch) == 0 ? NULL : s->batch;
+    return s->batch;
 }
 
 /* The moment at which the statement reads a table. */
@@ -165,29 +169,18 @@ static enum kl_rc open_table(struct kl__run *r, const struct kl_bound *b, struct
 
 /* ---- the moment that is read ---- */
 
-/* Is it worth waiting for a commit under way, since the rows are in memory, or will be? */
-static bool wants_memory(struct kl__run *r, const struct kl_table *t, const struct kl_access_path *p, bool few) {
-    if (!kl_table_is_stored(t) || p->pk != NULL) {
-        return false;
-    }
-    few = few || (p->nearest != NULL && kl__vector_knows(r->e, t, p->nearest->index_id, r->ctx.session->user));
-    return kl_access_reads_all(p) && !few
-               ? kl__cached_partition_want(r->e->partition_cache, t, r->ctx.session->user)
-               : kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user) > 0;
-}
-
 /* Everything that the statement reads is read at one moment; transactions have their own. */
-static void begin_view(struct kl__run *r, bool may_wait, struct kl__read_view *view) {
+static void begin_view(struct kl__run *r, struct kl__read_view *view) {
     r->view = NULL;
     if (r->writer == NULL && r->snap == NULL) {
-        kl__read_view_take(r->e->partition_cache, may_wait, view);
+        kl__read_view_take(r->e->o.store, view);
         r->view = view;
     }
 }
 
 static void end_view(struct kl__run *r) {
     if (r->view != NULL) {
-        kl__read_view_release(r->e->partition_cache, r->view);
+        kl_snapshot_release(r->e->o.store, r->view->snap);
         r->view = NULL;
     }
 }
@@ -318,11 +311,9 @@ enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_
     struct kl__read_view view;
     r->here = true;
     r->rows = r->l->rows;
-    bool in_memory = p->table != NULL && p->access.pk == NULL && kl_table_is_stored(p->table) &&
-                     kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) > 0;
-    bool asks_others = p->n_steps > 0 || (p->n_subqueries > 0 && kl_table_is_stored(p->table)); /* at one moment */
-    if (in_memory || asks_others || p->access.search != NULL) {
-        begin_view(r, false, &view);
+    bool stored = p->table != NULL && kl_table_is_stored(p->table);
+    if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) { /* not for a lone key */
+        begin_view(r, &view);
     }
     enum kl_rc rc = select_rows(r, b, r->x->sink, &r->l->scratch, err);
     end_view(r);
@@ -336,15 +327,8 @@ static enum kl_rc read_native(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
-    if (p->table != NULL && kl_table_is_stored(p->table)) {
-        begin_view(r, wants_memory(r, p->table, &p->access, p->access.ordered && p->select->limit != NULL), &view);
-    } else if (p->n_steps > 0 || p->n_subqueries > 0) { /* the latter: of a stream's policies */
-        bool may_wait = false;
-        for (size_t i = 0; i < p->n_steps && !r->no_rows; i++) {
-            const struct kl_step *s = p->steps[i];
-            may_wait |= s->table != NULL && wants_memory(r, s->table, s->paths, s->paths->ordered);
-        }
-        begin_view(r, may_wait, &view);
+    if ((p->table != NULL && kl_table_is_stored(p->table)) || p->n_steps > 0 || p->n_subqueries > 0) {
+        begin_view(r, &view);
     }
     enum kl_rc rc = select_rows(r, b, to, scratch, err);
     end_view(r);
@@ -373,6 +357,7 @@ static struct kl__partition place_at(void *ctx, const struct kl_plan_scan *s) {
         .snap = r->view != NULL ? r->view->snap : r->snap,
         .until = &r->ctx.until,
         .scanned = r->scanned,
+        .may_use_cache = true,
         .filter_ranges = kl__path_ranges(r->e, s->table, &s->access, &ev, NULL)};
 }
 
@@ -532,11 +517,7 @@ static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct
     const struct kl_plan_duck *p = d->b->plan->duck;
     struct limited limited;
     struct kl__read_view view;
-    bool may_wait = false;
-    for (size_t i = 0; i < p->n_scans && r->writer == NULL && r->snap == NULL && !r->no_rows; i++) {
-        may_wait |= wants_memory(r, p->scans[i].table, &p->scans[i].access, false);
-    }
-    begin_view(r, may_wait, &view);
+    begin_view(r, &view);
     struct kl_sink *sink = limit_rows(r, to, p->limited, &limited);
     struct kl_guarding guarding;
     struct kl_eval ev;

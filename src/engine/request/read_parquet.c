@@ -187,10 +187,16 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     if (p.batch != NULL || !is_scan(&p, &s->access) || !kl__cold_any(p.engine, s->table->id)) {
         return KL_OK;
     }
+    if (kl__cached_partition_size(p.engine->partition_cache, s->table, p.scope.user) > 0) {
+        return KL_OK;
+    }
     KL_TRY(choose_segments(w, &p, &list, &n_files, &watermark, err));
     KL_TRY(list != NULL ? has_marks(&p, &marked, err) : KL_OK);
     if (list == NULL || (marked && w->d->n_scans == KL_DUCK_MAX_SCANS)) {
         return KL_OK;
+    }
+    for (size_t i = 0; i < n_files; i++) {
+        kl__rows_missed(&p, list[i].rows);
     }
     w->d->scans[n].watermark = watermark;
     if (marked) {

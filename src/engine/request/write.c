@@ -132,13 +132,13 @@ static void read_sets(struct kl__run *r) {
     struct kl_eval ev;
     kl__eval_init(r, r->write.bound, r->x->arena, &ev);
     kl_guarding_init(&g, r->e, r->write.bound->plan, &ev);
-    kl__read_view_take(r->e->partition_cache, false, &view);
+    kl__read_view_take(r->e->o.store, &view);
     g.moment = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
     enum kl_rc rc = kl__plan_holds_now(r->e, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
     rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
     r->write.sets = kl_sets_ref(g.subqueries.sets);
     kl_guarding_deinit(&g);
-    kl__read_view_release(r->e->partition_cache, &view);
+    kl_snapshot_release(r->e->o.store, view.snap);
     kl_err_clear(&r->write.cmd.err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
     if (rc != KL_OK) {

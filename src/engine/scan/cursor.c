@@ -14,12 +14,17 @@
 
 #define FIRST_STRETCH 2 /* a look-up finds its entry, and that there is no other */
 #define STRETCH 256
-#define GUESS_FROM 32 /* entries of a stretch */
+#define FIRST_IN_MEMORY 8
+#define STRETCH_IN_MEMORY 64 /* their rows are prefetched together */
+#define GUESS_FROM 32        /* entries of a stretch */
 #define SEQ_BYTES 8
 
 struct kl__entries {
     struct kl__partition partition;
     uint32_t index;
+    struct kl__cached_partition *cached; /* NULL: it is not */
+    struct kl__index_reader reader;      /* reader.index NULL: entries come from the store */
+    uint64_t cost;                       /* of those */
     uint64_t max_deleted;
     struct kl_iter *it;                  /* NULL: not needed so far */
     const struct kl__cursor *positioned; /* the iterator is on the last entry that this one has read; or NULL */
@@ -35,17 +40,28 @@ struct kl__entries *kl__entries_open(struct kl_engine *e, const struct kl_scan *
     x->max_deleted = kl__scan_max_deleted(scan);
     x->it = NULL;
     x->positioned = NULL;
+    x->cost = 0;
+    x->reader.index = NULL;
+    int64_t stamp;
+    x->cached = kl__cached_at(&x->partition, &stamp);
+    if (x->cached != NULL) {
+        kl__index_reader_open(&x->reader, x->cached, scan->table, index, stamp);
+    }
     return x;
 }
 
 void kl__entries_close(struct kl__entries *x) {
     if (x != NULL) {
+        x->cached != NULL ? kl__index_missed(&x->partition, x->index, x->cost)
+                          : kl__rows_missed(&x->partition, x->cost);
+        kl__index_reader_close(&x->reader);
+        kl__cached_partition_release(x->cached);
         kl_iter_free(x->it);
         free(x);
     }
 }
 
-bool kl__entries_in_memory(const struct kl__entries *x) { return false; }
+bool kl__entries_in_memory(const struct kl__entries *x) { return x->reader.index != NULL; }
 
 /* ---- the store ---- */
 
@@ -58,6 +74,7 @@ static void whole_key(const struct kl__entries *x, struct kl_slice columns, stru
 static bool narrow_to(struct kl__entries *x, struct kl__key_range range) {
     const struct kl__partition *p = &x->partition;
     x->positioned = NULL;
+    x->cost += KL__COST_SEEK;
     if (x->it == NULL) {
         whole_key(x, KL_SLICE_NONE, &x->from);
         x->prefix_len = x->from.len;
@@ -83,21 +100,30 @@ static bool is_below(struct kl_iter *it, struct kl_slice to) {
     return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), to) < 0;
 }
 
+/* Of an entry of the primary key, or a unique one; 0: it is none. */
+static int64_t seq_in_value(const struct kl__entries *x, struct kl_slice value) {
+    int64_t seq;
+    if (x->index == 0) {
+        return kl__place_decode(value, &seq) ? seq : 0;
+    }
+    return value.len == SEQ_BYTES ? kl_key_row_seq(value) : 0;
+}
+
+static enum kl_rc fail_damaged(const struct kl__entries *x, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s is damaged", x->partition.table->qualified.ptr);
+}
+
 /* Appends the iterator's entry to the stretch. Its key is only a length until the stretch is whole. */
 static enum kl_rc copy_entry(struct kl__cursor *c, struct kl_err *err) {
     const struct kl__entries *x = c->entries;
     struct kl_slice whole = kl_iter_key(x->it), value = kl_iter_value(x->it), key = kl_slice_from(whole, x->prefix_len);
-    int64_t seq = 0;
-    if (x->index == 0) {
-        seq = kl__place_decode(value, &seq) ? seq : 0;
-    } else if (value.len == SEQ_BYTES) {
-        seq = kl_key_row_seq(value);
-    } else if (value.len == 0 && key.len > SEQ_BYTES) {
+    int64_t seq = seq_in_value(x, value);
+    if (x->index != 0 && value.len == 0 && key.len > SEQ_BYTES) {
         seq = kl_key_row_seq(key);
         key.len -= SEQ_BYTES;
     }
     if (seq <= 0) {
-        return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s is damaged", x->partition.table->qualified.ptr);
+        return fail_damaged(x, err);
     }
     KL_GROW(c->ahead, c->cap, c->n + 1);
     c->ahead[c->n++] = (struct kl__entry){.key.len = key.len, .seq = seq};
@@ -238,17 +264,45 @@ static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
 
 enum kl_rc kl__entries_count(
     struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    if (kl__entries_in_memory(x)) {
+        *ret = kl__index_count(&x->reader, range, most);
+        return KL_OK;
+    }
     *ret = 0;
     if (most == 0 || !narrow_to(x, range)) {
         return KL_OK;
     }
     for (kl_iter_seek(x->it, kl_key_view(&x->from)); is_below(x->it, kl_key_view(&x->to)); kl_iter_next(x->it)) {
+        x->cost++;
         if (++*ret == most) {
             break;
         }
         KL_TRY(*ret % 4096 == 0 && x->partition.until != NULL ? kl_until_check(x->partition.until, err) : KL_OK);
     }
     return kl_iter_status(x->it, err);
+}
+
+enum kl_rc kl__entries_find(struct kl__entries *x, struct kl_slice key, struct kl__entry *ret, struct kl_err *err) {
+    const struct kl__partition *p = &x->partition;
+    if (kl__entries_in_memory(x)) {
+        return kl__index_read_key(&x->reader, key, ret) ? KL_OK : KL_E_NOT_FOUND;
+    }
+    enum kl_cf cf = x->index != 0 ? KL_CF_IDX : KL_CF_PK;
+    struct kl_key whole;
+    struct kl_pinned pinned = {0};
+    struct kl_buf copy = {0};
+    whole_key(x, key, &whole);
+    x->cost += KL__COST_GET;
+    enum kl_rc rc = p->batch != NULL ? kl_batch_get(p->batch, cf, kl_key_view(&whole), &copy, err)
+                                     : kl_store_get(p->engine->o.store, p->snap, cf, kl_key_view(&whole), &pinned, err);
+    *ret = (struct kl__entry){.key = key};
+    if (rc == KL_OK) {
+        ret->seq = seq_in_value(x, p->batch != NULL ? kl_buf_view(&copy) : pinned.value);
+        rc = ret->seq > 0 ? KL_OK : fail_damaged(x, err);
+    }
+    kl_pinned_release(&pinned);
+    kl_buf_deinit(&copy);
+    return rc;
 }
 
 void kl__cursor_seek(struct kl__cursor *c, struct kl__entries *x, struct kl__key_range range, bool backward) {
@@ -261,13 +315,27 @@ void kl__cursor_seek(struct kl__cursor *c, struct kl__entries *x, struct kl__key
     kl_buf_clear(&c->span);
 }
 
+static enum kl_rc refill_from_memory(struct kl__cursor *c) {
+    const struct kl__entry last = c->n > 0 ? c->ahead[c->n - 1] : (struct kl__entry){0};
+    c->want = c->want == 0 ? FIRST_IN_MEMORY : KL_MIN(c->want * 2, (size_t)STRETCH_IN_MEMORY);
+    KL_GROW(c->ahead, c->cap, c->want);
+    c->i = 0;
+    c->n = kl__index_read(&c->entries->reader, c->range, c->backward, last.seq != 0 ? &last : NULL, c->want, c->ahead);
+    c->ended = c->n < c->want;
+    return c->n > 0 ? KL_OK : KL_E_END;
+}
+
 enum kl_rc kl__cursor_refill(struct kl__cursor *c, struct kl_err *err) {
+    if (!c->ended && kl__entries_in_memory(c->entries)) {
+        return refill_from_memory(c);
+    }
     c->i = c->n = 0;
     if (c->ended) {
         return KL_E_END;
     }
     c->want = c->want == 0 ? FIRST_STRETCH : KL_MIN(c->want * 2, (size_t)STRETCH);
     enum kl_rc rc = read_stretch(c, err);
+    c->entries->cost += c->n;
     if (rc == KL_OK && (c->keys.failed || c->resume.failed || c->span.failed)) {
         rc = kl__scan_no_memory(err);
     }

@@ -21,6 +21,10 @@ bool kl__entries_in_memory(const struct kl__entries *x);
 enum kl_rc kl__entries_count(
     struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err);
 
+/* The entry with exactly this key, of the primary key or a unique index. The key has no NULL.
+ * KL_E_NOT_FOUND. */
+enum kl_rc kl__entries_find(struct kl__entries *x, struct kl_slice key, struct kl__entry *ret, struct kl_err *err);
+
 /* A walk over a range. It reads ahead, a few entries at first and then more and more. Zeroed at first; it holds no
  * iterator of its own, so thousands may be open for a merge. */
 struct kl__cursor {

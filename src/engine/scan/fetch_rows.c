@@ -1,6 +1,6 @@
 /* The bytes of rows whose _seq is known.
  *
- * A _seq says where its row is: at or below the partition's watermark in a segment, above it in the hot store. Archived
+ * A cached partition has them all. Otherwise a _seq says where its row is: at or below the partition's watermark in a segment, above it in the hot store. Archived
  * rows are not looked for among the hot ones: a seek there passes every key that was deleted since they moved.
  *
  * Rows whose keys rise with _seq lie side by side, so an iterator that walks along finds the next one with a step; when
@@ -20,21 +20,12 @@ void kl__fetch_init(struct kl__fetch *f, struct kl_engine *e, const struct kl_sc
 enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_engine *e = f->partition.engine;
     KL_ASSERT(f->partition.snap != NULL || f->partition.batch != NULL);
-    KL_TRY(kl__cold_any(e, scan->table->id) ? kl__watermark(&f->partition, &f->watermark, err) : KL_OK);
-    if (scan->view != NULL) {
-        f->cached = kl__cached_partition_at(e->partition_cache, scan->table, scan->user, scan->view);
-        f->stamp = scan->view->stamp;
+    bool archived = kl__cold_any(e, scan->table->id);
+    if (f->partition.may_use_cache || (archived && scan->batch != NULL)) {
+        f->cached = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
+        f->stamp = kl__cached_stamp(&f->partition, f->cached);
     }
-    if (f->partition.batch == NULL && f->cached == NULL) {
-        struct kl_key partition, from;
-        const struct kl__partition *p = &f->partition;
-        kl_key_partition(&partition, &p->scope, p->table->id);
-        kl_key_row(&from, &p->scope, p->table->id, f->watermark + 1);
-        struct kl_iter_options o = {
-            .cf = KL_CF_ROW, .prefix = kl_key_view(&partition), .from = kl_key_view(&from), .snap = p->snap};
-        f->rows = kl_iter_new(p->engine->o.store, &o);
-    }
-    return KL_OK;
+    return archived && f->stamp == 0 ? kl__watermark(&f->partition, &f->watermark, err) : KL_OK;
 }
 
 static void unpin(struct kl__fetch *f) {
@@ -45,8 +36,7 @@ static void unpin(struct kl__fetch *f) {
 }
 
 void kl__fetch_close(struct kl__fetch *f) {
-    const struct kl__partition *p = &f->partition;
-    kl__cached_partition_missed(p->engine->partition_cache, p->engine->pool, p->table, p->scope.user, f->n_got);
+    kl__rows_missed(&f->partition, f->cached == NULL ? f->cost : 0);
     unpin(f);
     kl_iter_free(f->rows);
     kl__cached_partition_release(f->cached);
@@ -72,7 +62,17 @@ static bool step_to(struct kl__fetch *f, struct kl_slice key) {
 }
 
 static enum kl_rc walk_to(struct kl__fetch *f, struct kl_slice key, struct kl_slice *ret, struct kl_err *err) {
+    if (f->rows == NULL) {
+        struct kl_key partition, from;
+        const struct kl__partition *p = &f->partition;
+        kl_key_partition(&partition, &p->scope, p->table->id);
+        kl_key_row(&from, &p->scope, p->table->id, f->watermark + 1);
+        struct kl_iter_options o = {
+            .cf = KL_CF_ROW, .prefix = kl_key_view(&partition), .from = kl_key_view(&from), .snap = p->snap};
+        f->rows = kl_iter_new(p->engine->o.store, &o);
+    }
     if (!step_to(f, key)) {
+        f->cost += KL__COST_SEEK;
         kl_iter_seek(f->rows, key);
         if (!kl_iter_valid(f->rows) || !kl_slice_eq(kl_iter_key(f->rows), key)) {
             KL_TRY(kl_iter_status(f->rows, err));
@@ -86,9 +86,6 @@ static enum kl_rc walk_to(struct kl__fetch *f, struct kl_slice key, struct kl_sl
 static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
     const struct kl__partition *p = &f->partition;
     struct kl_key k;
-    if (f->cached != NULL) {
-        return kl__cached_partition_row(f->cached, f->stamp, seq, ret) ? KL_OK : KL_E_NOT_FOUND;
-    }
     kl_key_row(&k, &p->scope, p->table->id, seq);
     if (p->batch != NULL) {
         KL_TRY(kl_batch_get(p->batch, KL_CF_ROW, kl_key_view(&k), &f->bytes, err));
@@ -101,7 +98,7 @@ static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *r
     unpin(f);
     KL_TRY(kl_store_get(p->engine->o.store, p->snap, KL_CF_ROW, kl_key_view(&k), &f->row, err));
     f->pinned = true;
-    f->n_got++;
+    f->cost += KL__COST_GET;
     *ret = f->row.value;
     return KL_OK;
 }
@@ -118,7 +115,8 @@ static bool in_block(const struct kl__fetch *f, int64_t seq, struct kl_slice *re
     return found == seq;
 }
 
-enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
+static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
+    f->cost++;
     if (seq > f->watermark) {
         enum kl_rc rc = fetch_hot(f, seq, ret, err);
         if (rc != KL_E_NOT_FOUND || !kl__cold_any(f->partition.engine, f->partition.table->id)) {
@@ -130,6 +128,7 @@ enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret,
     *ret = KL_SLICE_NONE;
     kl_block_release(f->block);
     f->block = NULL;
+    f->cost += KL__COST_GET;
     if (seq < f->segment.first_seq || seq > f->segment.last_seq) {
         kl_arena_reset(&f->record);
         enum kl_rc rc = kl__segment_at(&f->partition, seq, &f->record, &f->segment, err);
@@ -142,10 +141,20 @@ enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret,
     return f->matters ? kl__segment_row(&f->partition, &f->segment, seq, &f->block, ret, err) : KL_OK;
 }
 
+enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
+    if (f->cached != NULL && kl__cached_partition_row(f->cached, f->stamp, seq, ret)) {
+        return KL_OK;
+    }
+    return f->stamp != 0 ? KL_E_NOT_FOUND : fetch_stored(f, seq, ret, err);
+}
+
 enum kl_rc kl__fetch_live_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
+    if (f->stamp != 0) {
+        return kl__fetch_row(f, seq, ret, err);
+    }
     enum kl_rc rc = seq <= f->watermark ? kl__cold_is_dead(&f->partition, seq, err) : KL_E_NOT_FOUND;
     if (rc != KL_E_NOT_FOUND) {
         return rc == KL_OK ? KL_E_NOT_FOUND : rc;
     }
-    return kl__fetch_row(f, seq, ret, err);
+    return fetch_stored(f, seq, ret, err);
 }

@@ -12,6 +12,15 @@
 /* max_deleted of iterators on a loop or a writer, for which others wait: after a large UPDATE the old rows lie before
  * the first live one, and passing over them takes a fraction of a second. */
 #define KL__DELETED_MAX 5000
+/* The moment at which a statement reads, outside of a transaction. */
+struct kl__read_view {
+    struct kl_snapshot *snap;
+    int64_t not_before_ns; /* kl_clock_mono_ns before the snapshot was taken */
+};
+static inline void kl__read_view_take(struct kl_store *store, struct kl__read_view *ret) {
+    ret->not_before_ns = kl_clock_mono_ns();
+    ret->snap = kl_snapshot_take(store);
+}
 struct kl_scan {
     struct kl_table *table;   /* USER, SHARED or STREAM; held by the caller */
     struct kl_slice user;     /* partition owner */

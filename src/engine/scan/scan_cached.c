@@ -33,10 +33,8 @@ static void resident_close(struct kl_source *source) {
 }
 
 bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret) {
-    if (!scan->view || scan->batch || scan->tombstones) {
-        return false;
-    }
-    struct kl__cached_partition *p = kl__cached_partition_at(e->partition_cache, scan->table, scan->user, scan->view);
+    int64_t stamp;
+    struct kl__cached_partition *p = kl__scan_cached(e, scan, &stamp);
     if (!p) {
         return false;
     }
@@ -47,8 +45,7 @@ bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, 
     s->partition = p;
     s->after = scan->after_seq;
     s->upto = scan->upto_seq;
-    kl__cached_partition_start(
-        p, scan->view->stamp, s->after, s->upto, scan->newest_first || scan->newest_likely, &s->pos);
+    kl__cached_partition_start(p, stamp, s->after, s->upto, scan->newest_first || scan->newest_likely, &s->pos);
     *ret = &s->base.source;
     return true;
 }

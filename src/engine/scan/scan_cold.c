@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #define RECORD_BYTES ((size_t)4 << 20)
+#define MANY_ROWS 16384 /* of a cached partition: from here on it pays to leave segments out */
 
 /* ---- archived rows ---- */
 
@@ -20,6 +21,9 @@ struct cold_scan {
     bool inside; /* a segment, at row group `group` */
     size_t group, i;
     struct kl_block *block;
+    uint64_t cost;
+    struct kl__cached_partition *cached; /* has the rows of the segments; NULL: blocks do */
+    struct kl__cached_partition_pos pos; /* in the segment */
     int16_t slots[];
 };
 
@@ -51,7 +55,8 @@ static void leave_group(struct cold_scan *s) {
     s->group += s->backward ? (size_t)-1 : 1; /* before the first: larger than any */
 }
 
-static enum kl_rc next_block(struct cold_scan *s, struct kl_err *err) {
+/* To a row group that is to be read. */
+static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
     while (!s->inside || s->group >= s->segment.n_groups) {
         if (s->inside) {
             s->backward ? kl_iter_prev(s->segments) : kl_iter_next(s->segments);
@@ -76,6 +81,11 @@ static enum kl_rc next_block(struct cold_scan *s, struct kl_err *err) {
         }
         s->inside = true;
     }
+    return KL_OK;
+}
+
+static enum kl_rc next_block(struct cold_scan *s, struct kl_err *err) {
+    KL_TRY(next_group(s, err));
     KL_TRY(kl__segment_block(&s->partition, &s->segment, s->group, &s->block, err));
     s->i = kl_block_find(s->block, s->backward ? s->upto + 1 : s->after + 1);
     return KL_OK;
@@ -96,6 +106,7 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
         if (s->backward ? seq <= s->after : seq > s->upto) {
             return KL_E_END;
         }
+        s->cost++;
         KL_TRY(move_mark(s, seq, err));
         if (s->mark == seq) {
             continue;
@@ -107,8 +118,29 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
     }
 }
 
+static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct cold_scan *s = KL_CONTAINER_OF(source, struct cold_scan, base.source);
+    struct kl_slice bytes;
+    int64_t seq;
+    enum kl_rc rc = KL_E_DECLINED;
+    while (rc == KL_E_DECLINED) {
+        if (kl__cached_partition_next(s->cached, &s->pos, &seq, &bytes) && seq > s->after &&
+            seq >= s->segment.first_seq) {
+            rc = kl__row_source_take(&s->base, bytes, seq, false, row, err);
+            continue;
+        }
+        s->group = s->segment.n_groups;
+        KL_TRY(next_group(s, err));
+        kl__cached_partition_start(s->cached, s->pos.stamp, KL_MAX(s->after, s->segment.first_seq - 1),
+            KL_MIN(s->upto, s->segment.last_seq), s->backward, &s->pos);
+    }
+    return rc;
+}
+
 static void cold_close(struct kl_source *source) {
     struct cold_scan *s = KL_CONTAINER_OF(source, struct cold_scan, base.source);
+    kl__rows_missed(&s->partition, s->cached == NULL ? KL__COST_SEGMENT + s->cost : 0);
+    kl__cached_partition_release(s->cached);
     kl_block_release(s->block);
     kl_iter_free(s->segments);
     kl_iter_free(s->marks);
@@ -119,7 +151,8 @@ static void cold_close(struct kl_source *source) {
 struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct kl_scan *scan, int64_t upto) {
     struct cold_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
-    s->base.source.next = cold_next;
+    s->cached = kl__cached_at(p, &s->pos.stamp);
+    s->base.source.next = s->cached != NULL ? cached_next : cold_next;
     s->base.source.close = cold_close;
     s->partition = *p;
     s->after = scan->after_seq;
@@ -226,13 +259,38 @@ static enum kl_rc open_tiers(
     return upto > watermark ? open_hot(t->engine, &hot, &t->parts[backward ? 0 : 1]) : KL_OK;
 }
 
+/* Whether a cached partition is better read segment by segment: their statistics rule out half of its rows, or are likely
+ * to once the newest ones have been seen. */
+static bool skips_segments(const struct kl__partition *p, const struct kl_scan *scan) {
+    const struct kl_range_values *ranges = p->filter_ranges;
+    if (ranges == NULL || (ranges->col < 0 && ranges->next == NULL && !scan->newest_likely) || p->snap == NULL ||
+        !kl__cold_any(p->engine, p->table->id)) {
+        return false;
+    }
+    size_t rows = kl__cached_partition_size(p->engine->partition_cache, p->table, p->scope.user), skipped = 0, n;
+    struct kl_arena arena;
+    struct kl_segment *list;
+    struct kl_err ignored = {0};
+    kl_arena_init(&arena, RECORD_BYTES);
+    if (rows >= MANY_ROWS && kl__segments(p, &arena, &list, &n, &ignored) == KL_OK) {
+        for (size_t i = 0; i < n; i++) {
+            skipped += (scan->newest_likely && i + 1 < n) || !kl__segment_matters(p, &list[i]) ? list[i].rows : 0;
+        }
+    }
+    kl_arena_deinit(&arena);
+    return skipped > rows / 2;
+}
+
 /* At latest the hot rows are opened before it is asked whether the table has segments: if it has none then, no row of
  * these had moved. */
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
     int64_t watermark;
+    if (!skips_segments(&p, scan) && kl__scan_cached_partition(e, scan, ret)) {
+        return KL_OK;
+    }
     if (!kl__cold_any(e, scan->table->id)) {
-        KL_TRY(open_hot(e, scan, ret));
+        KL_TRY(kl__scan_rows(e, scan, ret));
         if (!kl__cold_any(e, scan->table->id)) {
             return KL_OK;
         }

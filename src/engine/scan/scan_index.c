@@ -295,7 +295,7 @@ static enum kl_rc next_newest(struct range_scan *s, int64_t *ret_seq, struct kl_
         if (a->n == 0 || (rc != KL_OK && rc != KL_E_END)) {
             return rc;
         }
-        kl__cached_partition_rows(s->fetch.cached, s->fetch.stamp, a->seq, a->n, a->row);
+        memset(a->row, 0, a->n * sizeof(*a->row));
     }
     a->n--;
     *ret_seq = a->seq[a->n];

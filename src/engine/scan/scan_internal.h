@@ -42,8 +42,12 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
 /* ---- scan_cold.c: one source after the other, both with these many slots; owns them ---- */
 struct kl_source *kl__scan_both(struct kl_engine *e, size_t n_slots, struct kl_source *first, struct kl_source *second);
 
+/* ---- load_cache.c ---- */
+/* kl__cached_at of the scan's partition. */
+struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct kl_scan *scan, int64_t *ret_stamp);
+
 /* ---- scan_cached.c: a partition that is in memory ---- */
-/* False: it is not, or not at the moment of scan->view. */
+/* False: it is not, or not at the moment of scan->snap. */
 bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret);
 
 /* ---- fetch_rows.c: rows whose _seq is known ---- */
@@ -51,15 +55,15 @@ struct kl__fetch {
     struct kl__partition partition; /* filter_ranges: rows of segments without a match are left out */
     bool backward;                  /* the next one is likely below the last */
     /* set by kl__fetch_open */
-    int64_t watermark;                   /* rows at or below it are archived */
     struct kl__cached_partition *cached; /* NULL: rows come from the store */
-    uint64_t stamp;
+    int64_t stamp;                       /* 0: it has versions, but not this moment */
+    int64_t watermark;                   /* rows at or below it are archived; 0 with a stamp */
+    uint64_t cost;                       /* of the rows that were not cached */
     /* hot rows */
     struct kl_iter *rows;
     bool walking, pinned;
     int misses;
     struct kl_pinned row;
-    size_t n_got;
     struct kl_buf bytes; /* of a row that came through a batch */
     /* archived rows */
     struct kl_arena record;

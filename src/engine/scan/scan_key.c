@@ -6,8 +6,9 @@
 struct point_scan {
     struct kl__row_source base;
     struct kl_pinned row;
-    struct kl_buf bytes;    /* of a row that came through a batch */
-    struct kl_block *block; /* of an archived one: row.value is in it */
+    struct kl_buf bytes;                    /* of a row that came through a batch */
+    struct kl_block *block;                 /* of an archived one: row.value is in it */
+    struct kl__cached_partition *partition; /* that has row.value */
     int64_t seq;
     bool found, pinned, cached, done; /* cached: row.value is the cache's, nothing is pinned */
     bool needs_row;                   /* else its key entry tells all */
@@ -24,7 +25,7 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
         s->base.view.head = (struct kl_row_head){.seq = s->seq};
         return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
     }
-    struct kl_slice bytes = s->pinned || s->cached || s->block ? s->row.value : kl_buf_view(&s->bytes);
+    struct kl_slice bytes = s->pinned || s->cached || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
     enum kl_rc rc = kl__row_source_take(&s->base, bytes, s->seq, false, row, err);
     return rc == KL_E_NOT_FOUND ? kl__scan_corrupt(s->base.table, s->seq, err) : rc == KL_E_DECLINED ? KL_E_END : rc;
 }
@@ -36,6 +37,7 @@ static void point_close(struct kl_source *source) {
     }
     s->pinned = s->found = false;
     kl_block_release(s->block);
+    kl__cached_partition_release(s->partition);
     kl_buf_deinit(&s->bytes);
 }
 
@@ -63,12 +65,27 @@ static enum kl_rc damaged_entry(const struct kl_table *t, struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "primary key entry of table %s is damaged", t->qualified.ptr);
 }
 
+/* Finding a row in memory pays where it may be archived. */
+static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
+    if (kl__cold_any(e, scan->table->id) &&
+        (scan->view != NULL || scan->is_asked || scan->here || scan->batch != NULL)) {
+        s->partition = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
+    }
+    s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
+    if (!s->found) {
+        kl__cached_partition_release(s->partition);
+        s->partition = NULL;
+    }
+    return s->found;
+}
+
 /* Not among the hot rows: asked after the look at them, since rows move from there. */
 static enum kl_rc get_cold(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
     if (!kl__cold_any(e, scan->table->id)) {
         return KL_E_NOT_FOUND;
     }
+    kl__rows_missed(&p, KL__COST_SEGMENT);
     enum kl_rc rc = kl__cold_row(&p, s->seq, &s->block, &s->row.value, err);
     s->found = rc == KL_OK;
     return rc;
@@ -85,7 +102,7 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
         bool ok = kl__place_decode(partition.value, &s->seq);
         kl_pinned_release(&partition);
         KL_TRY(ok ? KL_OK : damaged_entry(scan->table, err));
-        if (!s->needs_row) {
+        if (!s->needs_row || get_cached(e, scan, s)) {
             s->found = true;
             return KL_OK;
         }
@@ -108,7 +125,7 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
     if (!kl__place_decode(kl_buf_view(&s->bytes), &s->seq)) {
         return damaged_entry(scan->table, err);
     }
-    if (!s->needs_row) {
+    if (!s->needs_row || get_cached(e, scan, s)) {
         s->found = true;
         return KL_OK;
     }

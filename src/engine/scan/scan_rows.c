@@ -13,6 +13,7 @@ struct row_scan {
     int64_t after, upto; /* 0: no bound */
     bool newest_first, tombstones, started;
     struct kl__partition partition;
+    uint64_t cost;
     struct kl_buf whole; /* a tombstone that was completed */
     int16_t slots[];
 };
@@ -80,6 +81,7 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
     struct row_scan *s = KL_CONTAINER_OF(source, struct row_scan, base.source);
     for (;;) {
         move_iter(s);
+        s->cost++;
         if (!kl_iter_valid(s->it)) {
             KL_TRY(kl_iter_status(s->it, err));
             return KL_E_END;
@@ -99,6 +101,7 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
 
 static void row_scan_close(struct kl_source *source) {
     struct row_scan *s = KL_CONTAINER_OF(source, struct row_scan, base.source);
+    kl__rows_missed(&s->partition, KL__COST_SEEK + s->cost);
     kl_iter_free(s->it);
     kl_buf_deinit(&s->whole);
     free(s);

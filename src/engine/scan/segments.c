@@ -16,7 +16,9 @@ struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan 
         .here = scan->here,
         .until = scan->until,
         .filter_ranges = scan->filter_ranges,
-        .scanned = scan->scanned};
+        .scanned = scan->scanned,
+        .may_use_cache =
+            (scan->view != NULL || scan->is_asked || scan->here) && scan->batch == NULL && !scan->tombstones};
 }
 
 struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf) {
@@ -157,6 +159,7 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
         return kl_fail(err, KL_E_ARCHIVED, "archived rows have to be fetched first");
     }
     KL_TRY(kl__failed_at("segment.read", err));
+    kl__rows_missed(p, KL__COST_BLOCK);
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {
         rc = kl_cold_block(files, p->table, s, path, group, ret, err);

@@ -66,6 +66,8 @@ void kl__pools_start(struct kl_engine *e) {
     e->building = kl_pool_new(&building);
     struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
     e->log_reader = kl_pool_new(&log_reader);
+    struct kl_pool_options loading = {.name = "cache", .threads = 1, .capacity = KL__POOL_BOX};
+    e->loading = kl_pool_new(&loading);
 }
 
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) {

@@ -461,12 +461,13 @@ static void flush_batch(struct kl__writer *w, bool all) {
     if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) { /* which publishes it, or gives it up */
         kl_catalog_announce(w->engine->o.catalog);
     }
-    kl__partition_cache_commit_begin(w->engine->partition_cache); /* readers do not wait for other servers */
+    struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
+    kl__cache_commit_begin(w->engine->partition_cache, &cached);
     rc = commit_gathered(w, n, rc, &err);
     if (n > 0) {
         count_commit(w, kl_clock_mono_ns() - t0);
     }
-    kl__partition_cache_commit_end(w->engine->partition_cache, w->changes, rc == KL_OK ? w->n_changes : 0);
+    kl__cache_commit_end(w->engine->partition_cache, &cached, rc == KL_OK);
     if (rc != KL_OK) {
         if (!tells_itself(rc)) { /* of a full disk housekeeping.c tells once */
             kl_log_error(TARGET, "commit failed%s: %s",

@@ -299,6 +299,7 @@ struct kl_engine {
     struct kl_pool *building;    /* indexes, one after the other; started at first use */
     _Atomic unsigned n_building; /* that it has still to do */
     _Atomic bool has_unfilled;   /* an index that could not be filled, and is tried again; see ddl/index_build.c */
+    struct kl_pool *loading;     /* one thread: scan/load_cache.c */
     struct kl_pool *log_reader;  /* one thread: backup/log_reader.c */
     struct kl__log_readers *log_readers;
     pthread_mutex_t logged_lock;

@@ -1,6 +1,8 @@
 /* The partitions that a transaction reads or writes, what it rests on there, and its private copies of their shards. */
 #include "engine/txn/internal.h"
 
+#define LOOKED_AT 4096 /* changes of the request under way; after more, any partition counts as written */
+
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
     return (struct kl__partition){.engine = ws->e, .table = p->table, .scope = p->scope, .snap = snap};
@@ -77,6 +79,19 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
 }
 
 /* ---- what is read ---- */
+
+/* Changes are sorted into their partitions when the workspace is left. Entries of an index that the transaction has made
+ * are in its batches without any change. */
+bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
+    const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
+    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    bool written = kl__workspace_defines(ws) || (p != NULL && p->written) || w->n_changes > ws->n_left + LOOKED_AT;
+    for (size_t i = ws->n_left; !written && i < w->n_changes; i++) {
+        written = w->changes[i].table->id == t->id;
+    }
+    uint16_t shard = kl_table_scope(t, user, ws->e->user_shards).shard;
+    return written && kl_batch_count(kl__writer_shard(w, shard)->batch) > 0;
+}
 
 void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user) {
     struct kl__txn_partition *p = find_partition(ws, t->id, user);

@@ -84,6 +84,8 @@ void kl__workspace_look_at(const struct kl__workspace *ws, struct kl__partition_
 /* ---- what it has read ---- */
 /* The transaction rests on every row of an open partition, and on there being no other. */
 void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user);
+/* Whether the partition has to be read through the batch of its shard; w: a workspace's writer. */
+bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user);
 /* It rests on the row with this primary key, or on there being none. vals: of the key's columns. */
 enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     const struct kl_val *vals, struct kl_err *err);

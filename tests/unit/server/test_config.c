@@ -95,7 +95,7 @@ static void test_little_memory(void **state) {
     const char *toml = "[storage]\nrow_cache_bytes = 67108864\n";
     write_file(FILE_PATH, toml, strlen(toml));
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
-    assert_int_equal(c.storage_resident_bytes, 64 << 20);
+    assert_int_equal(c.storage_resident_bytes, 128 << 20);
     assert_int_equal(c.execution_query_memory_bytes, 128 << 20);
     assert_int_equal(c.storage_row_cache_bytes, 64 << 20); /* as it was set */
     kl_config_deinit(&c);
@@ -105,7 +105,8 @@ static void test_little_memory(void **state) {
     kl_config_deinit(&c);
     source.memory_bytes = (uint64_t)64 << 30;
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
-    assert_int_equal(c.storage_resident_bytes, 256 << 20);
+    assert_int_equal(c.storage_resident_bytes, (int64_t)8 << 30);
+    assert_int_equal(c.execution_query_memory_bytes, 512 << 20);
     kl_config_deinit(&c);
 }
 

@@ -1,0 +1,562 @@
+/* The entries of a key or index of a cached partition: sorted by key and _seq, in pages, under one sorted list of pages.
+ *
+ * An entry is made from the row in memory and points at it, so whatever keeps the rows right keeps the index right. It
+ * is born with its row's _seq, and is marked with that of the change that ends it. A page's summary tells how many of its
+ * entries live, so that counting looks only at the pages at both ends and at those that changed after the reader's stamp.
+ *
+ * Dead entries are removed from a page when it has many, but not those that an open reader may see. A reader that comes
+ * later with a stamp before the removal is turned away, and reads the store.
+ *
+ * Readers share a latch while they copy a stretch of entries; the writer holds it for one change. Keys and rows never
+ * move, and stay until the partition is freed. */
+#include "engine/cache/index_cache.h"
+
+#include "engine/cache/internal.h"
+
+#include <stdlib.h>
+
+#define PAGE_ENTRIES 128
+#define BUILT_ENTRIES 112 /* of a new page */
+#define MANY_DEAD 16      /* of a page */
+#define KEYS_FIRST_BYTES ((size_t)2 << 10)
+#define KEYS_MOST_BYTES ((size_t)256 << 10)
+#define GRACE_MS 20 /* between a statement's snapshot and its opening of the index */
+
+struct entry {
+    uint64_t head[2];  /* the key's first bytes as numbers: most comparisons need no more */
+    int64_t seq, dead; /* dead 0: it lives */
+    const char *key, *row;
+    uint32_t key_len, row_len;
+};
+struct page {
+    struct entry low;      /* not above its entries, and above those of the page before; of no use in the first page */
+    struct entry *entries; /* room for PAGE_ENTRIES */
+    uint32_t n, n_dead;
+    int64_t changed; /* no entry was born or has died after this */
+};
+#define PAGE_BYTES (PAGE_ENTRIES * sizeof(struct entry) + 2 * sizeof(struct page))
+struct keys {
+    struct keys *next;
+    size_t used, cap;
+    char bytes[];
+};
+struct columns {
+    size_t n;
+    uint16_t at[KL_INDEX_COLS_MAX];
+};
+
+struct kl__cached_index {
+    struct kl__cached_index *next; /* of the partition */
+    struct kl__cached_partition *partition;
+    uint32_t id;
+    size_t n_cols;
+    struct kl_layout_col cols[KL_INDEX_COLS_MAX]; /* as they were when it was built */
+    /* guarded by the partition's lock */
+    struct keys *keys;
+    size_t bytes;
+    /* guarded by the latch */
+    pthread_rwlock_t latch;
+    struct page *pages; /* at least one */
+    size_t n_pages, cap_pages;
+    size_t hand; /* the page that was last looked at for dead entries */
+    /* guarded by readers_lock, a leaf */
+    pthread_mutex_t readers_lock;
+    struct kl__index_reader *readers;
+    _Atomic int64_t since; /* the earliest stamp that it is right for; GIVEN_UP: none any more */
+};
+#define GIVEN_UP INT64_MAX
+
+/* ---- order ---- */
+
+static struct entry make_entry(struct kl_slice key, int64_t seq) {
+    struct entry e = {.seq = seq, .key = key.ptr, .key_len = (uint32_t)key.len};
+    if (key.len > 0) {
+        memcpy(e.head, key.ptr, KL_MIN(key.len, sizeof(e.head)));
+    }
+    e.head[0] = __builtin_bswap64(e.head[0]);
+    e.head[1] = __builtin_bswap64(e.head[1]);
+    return e;
+}
+
+static inline bool is_before(const struct entry *a, const struct entry *b) {
+    if (a->head[0] != b->head[0]) {
+        return a->head[0] < b->head[0];
+    }
+    if (a->head[1] != b->head[1]) {
+        return a->head[1] < b->head[1];
+    }
+    size_t len = KL_MIN(a->key_len, b->key_len), known = sizeof(a->head);
+    int order = len > known ? memcmp(a->key + known, b->key + known, len - known) : 0;
+    return order != 0 ? order < 0 : a->key_len != b->key_len ? a->key_len < b->key_len : a->seq < b->seq;
+}
+
+static int compare_entries(const void *a, const void *b) { return is_before(a, b) ? -1 : a != b; }
+
+/* Between two entries; i may be the number of entries of the page. */
+struct position {
+    size_t page, i;
+};
+
+/* Before the first entry that is not before `e`, in the page where `e` belongs. */
+static struct position search(const struct kl__cached_index *x, const struct entry *e) {
+    struct position at = {0, 0};
+    for (size_t n = x->n_pages; n > 1; n -= n / 2) {
+        at.page += is_before(e, &x->pages[at.page + n / 2].low) ? 0 : n / 2;
+    }
+    const struct page *p = &x->pages[at.page];
+    for (size_t end = p->n; at.i < end;) {
+        size_t mid = (at.i + end) / 2;
+        if (is_before(&p->entries[mid], e)) {
+            at.i = mid + 1;
+        } else {
+            end = mid;
+        }
+    }
+    return at;
+}
+
+static struct position search_end(const struct kl__cached_index *x, struct kl_slice to) {
+    struct entry bound = make_entry(to, 0);
+    return to.ptr != NULL ? search(x, &bound) : (struct position){x->n_pages - 1, x->pages[x->n_pages - 1].n};
+}
+
+/* ---- reading ---- */
+
+static inline bool is_live(const struct entry *e, int64_t stamp) {
+    return e->seq <= stamp && (e->dead == 0 || e->dead > stamp);
+}
+
+static inline struct kl__entry hand_out(const struct entry *e) {
+    __builtin_prefetch(e->row);
+    __builtin_prefetch(e->row + 64);
+    return (struct kl__entry){kl_slice(e->key, e->key_len), e->seq, kl_slice(e->row, e->row_len)};
+}
+
+static size_t read_forward(const struct kl__index_reader *r, const struct entry *from, struct kl_slice to, size_t most,
+    struct kl__entry *ret) {
+    const struct kl__cached_index *x = r->index;
+    const struct entry end = make_entry(to, 0);
+    size_t n = 0;
+    for (struct position at = search(x, from); at.page < x->n_pages; at.page++, at.i = 0) {
+        for (const struct page *p = &x->pages[at.page]; at.i < p->n; at.i++) {
+            const struct entry *e = &p->entries[at.i];
+            if (n == most || (to.ptr != NULL && !is_before(e, &end))) {
+                return n;
+            }
+            if (is_live(e, r->stamp)) {
+                ret[n++] = hand_out(e);
+            }
+        }
+    }
+    return n;
+}
+
+static size_t read_backward(
+    const struct kl__index_reader *r, struct position at, struct kl_slice from, size_t most, struct kl__entry *ret) {
+    const struct kl__cached_index *x = r->index;
+    const struct entry begin = make_entry(from, 0);
+    for (size_t n = 0;; at.i = x->pages[--at.page].n) {
+        while (at.i > 0) {
+            const struct entry *e = &x->pages[at.page].entries[--at.i];
+            if (n == most || is_before(e, &begin)) {
+                return n;
+            }
+            if (is_live(e, r->stamp)) {
+                ret[n++] = hand_out(e);
+            }
+        }
+        if (at.page == 0) {
+            return n;
+        }
+    }
+}
+
+size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range range, bool backward,
+    const struct kl__entry *last, size_t most, struct kl__entry *ret) {
+    struct kl__cached_index *x = r->index;
+    const struct entry from = last != NULL ? make_entry(last->key, last->seq + !backward) : make_entry(range.from, 0);
+    pthread_rwlock_rdlock(&x->latch);
+    size_t n = !backward      ? read_forward(r, &from, range.to, most, ret)
+               : last != NULL ? read_backward(r, search(x, &from), range.from, most, ret)
+                              : read_backward(r, search_end(x, range.to), range.from, most, ret);
+    pthread_rwlock_unlock(&x->latch);
+    return n;
+}
+
+/* Newest first: the dead ones of a key that changes often lie before it. */
+bool kl__index_read_key(const struct kl__index_reader *r, struct kl_slice key, struct kl__entry *ret) {
+    const struct entry end = make_entry(key, r->stamp + 1);
+    pthread_rwlock_rdlock(&r->index->latch);
+    bool found = read_backward(r, search(r->index, &end), key, 1, ret) == 1;
+    pthread_rwlock_unlock(&r->index->latch);
+    return found;
+}
+
+uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t most) {
+    struct kl__cached_index *x = r->index;
+    const struct entry from = make_entry(range.from, 0);
+    uint64_t n = 0;
+    pthread_rwlock_rdlock(&x->latch);
+    struct position end = search_end(x, range.to);
+    for (struct position at = search(x, &from); at.page <= end.page && n < most; at.page++, at.i = 0) {
+        const struct page *p = &x->pages[at.page];
+        size_t to = at.page == end.page ? end.i : p->n;
+        if (at.i < to && p->changed <= r->stamp && (p->n_dead == 0 || to - at.i == p->n)) {
+            n += to - at.i - p->n_dead;
+            continue;
+        }
+        for (; at.i < to; at.i++) {
+            n += is_live(&p->entries[at.i], r->stamp);
+        }
+    }
+    pthread_rwlock_unlock(&x->latch);
+    return KL_MIN(n, most);
+}
+
+/* ---- definitions ---- */
+
+/* None: the table has no such index. */
+static struct columns columns_of(const struct kl_table *t, uint32_t id) {
+    const struct kl_index *ix = id != 0 ? kl_table_index(t, id) : NULL;
+    struct columns c = {.n = id == 0 ? t->n_pk : ix != NULL && ix->method == KL_INDEX_BTREE ? ix->n_cols : 0};
+    for (size_t i = 0; i < c.n; i++) {
+        c.at[i] = ix != NULL ? ix->cols[i] : t->pk[i];
+    }
+    return c;
+}
+
+/* Whether this version of the table gives rows the keys that the index has for them. */
+static bool fits_table(const struct kl__cached_index *x, const struct kl_table *t, const struct columns *c) {
+    for (size_t i = 0; i < c->n && c->n == x->n_cols; i++) {
+        const struct kl_column *col = &t->cols[c->at[i]];
+        if (col->id != x->cols[i].column_id || memcmp(&col->type, &x->cols[i].type, sizeof(col->type)) != 0) {
+            return false;
+        }
+    }
+    return c->n == x->n_cols;
+}
+
+static struct kl__cached_index *find_index(
+    const struct kl__cached_partition *p, const struct kl_table *t, uint32_t id) {
+    struct columns c = columns_of(t, id);
+    struct kl__cached_index *x = p->indexes;
+    while (x != NULL && !(x->id == id && x->since != GIVEN_UP && fits_table(x, t, &c))) {
+        x = x->next;
+    }
+    return x;
+}
+
+bool kl__cached_index_exists(const struct kl__cached_partition *p, const struct kl_table *t, uint32_t id) {
+    return find_index(p, t, id) != NULL;
+}
+
+bool kl__index_reader_open(
+    struct kl__index_reader *r, struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, int64_t stamp) {
+    struct kl__cached_index *x = find_index(p, t, id);
+    *r = (struct kl__index_reader){.stamp = stamp};
+    if (x == NULL) {
+        return false;
+    }
+    pthread_mutex_lock(&x->readers_lock);
+    if (stamp >= x->since) {
+        r->index = x;
+        r->next = x->readers;
+        r->from = &x->readers;
+        if (r->next != NULL) {
+            r->next->from = &r->next;
+        }
+        x->readers = r;
+    }
+    pthread_mutex_unlock(&x->readers_lock);
+    return r->index != NULL;
+}
+
+void kl__index_reader_close(struct kl__index_reader *r) {
+    if (r->index != NULL) {
+        pthread_mutex_lock(&r->index->readers_lock);
+        *r->from = r->next;
+        if (r->next != NULL) {
+            r->next->from = r->from;
+        }
+        pthread_mutex_unlock(&r->index->readers_lock);
+        r->index = NULL;
+    }
+}
+
+/* ---- making entries ---- */
+
+static bool charge_index(struct kl__cached_index *x, size_t bytes) {
+    bool fits = kl__cached_partition_charge(x->partition, bytes);
+    x->bytes += fits ? bytes : 0;
+    return fits;
+}
+
+/* What makes the keys of rows. */
+struct encoder {
+    const struct kl_table *table;
+    struct columns cols;
+    bool primary;
+    struct kl_arena values; /* that had to be cast */
+    char key[KL_PK_MAX + 1];
+};
+
+static void encoder_init(struct encoder *k, const struct kl_table *t, uint32_t id) {
+    k->table = t;
+    k->cols = columns_of(t, id);
+    k->primary = id == 0;
+    kl_arena_init(&k->values, KL_ROW_MAX_BYTES);
+}
+
+/* The key stays in the encoder until the next one. False: the row has none that this table could give it. */
+static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, struct entry *ret) {
+    struct kl_val vals[KL_INDEX_COLS_MAX];
+    struct kl_row_view view;
+    struct kl_buf key = kl_buf_on(k->key, sizeof(k->key));
+    struct kl_arena_mark mark = kl_arena_mark(&k->values);
+    enum kl_rc rc = kl_table_open_row(k->table, row, seq, &view);
+    for (size_t i = 0; rc == KL_OK && i < k->cols.n; i++) {
+        rc = kl_table_get(k->table, &view, k->cols.at[i], &k->values, &vals[i]);
+    }
+    rc = rc == KL_OK ? (k->primary ? kl_pk_encode : kl_index_encode)(vals, k->cols.n, &key, NULL) : rc;
+    kl_arena_rewind(&k->values, mark);
+    *ret = make_entry(kl_buf_view(&key), seq);
+    ret->row = row.ptr;
+    ret->row_len = (uint32_t)row.len;
+    return rc == KL_OK;
+}
+
+/* Moves the entry's key to where it stays. False: no room. */
+static bool keep_key(struct kl__cached_index *x, struct entry *e) {
+    if (x->keys == NULL || x->keys->cap - x->keys->used < e->key_len) {
+        size_t cap = x->keys != NULL ? KL_MIN(2 * x->keys->cap, KEYS_MOST_BYTES) : KEYS_FIRST_BYTES;
+        if (!charge_index(x, sizeof(struct keys) + cap)) {
+            return false;
+        }
+        struct keys *more = kl_xmalloc(sizeof(*more) + cap);
+        *more = (struct keys){.next = x->keys, .cap = cap};
+        x->keys = more;
+    }
+    e->key = memcpy(x->keys->bytes + x->keys->used, e->key, e->key_len);
+    x->keys->used += e->key_len;
+    return true;
+}
+
+/* A page with these entries becomes pages[at]; it was paid for. */
+static void add_page(struct kl__cached_index *x, size_t at, const struct entry *entries, size_t n, int64_t changed) {
+    struct page p = {.entries = kl_xmalloc(PAGE_ENTRIES * sizeof(*entries)), .n = (uint32_t)n, .changed = changed};
+    for (size_t i = 0; i < n; i++) {
+        p.entries[i] = entries[i];
+        p.n_dead += entries[i].dead != 0;
+    }
+    p.low = n > 0 ? entries[0] : p.low;
+    KL_GROW(x->pages, x->cap_pages, x->n_pages + 1);
+    memmove(&x->pages[at + 1], &x->pages[at], (x->n_pages++ - at) * sizeof(p));
+    x->pages[at] = p;
+}
+
+/* ---- changing; the latch is held ---- */
+
+/* Removes the dead entries of a page that no reader sees, and the page if none is left. */
+static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed) {
+    struct page *p = &x->pages[at];
+    int64_t horizon = KL_MIN(committed, kl_snowflake_floor(kl_clock_wall_ms() - GRACE_MS));
+    uint32_t kept = 0;
+    pthread_mutex_lock(&x->readers_lock);
+    for (const struct kl__index_reader *r = x->readers; r != NULL; r = r->next) {
+        horizon = KL_MIN(horizon, r->stamp);
+    }
+    for (uint32_t i = 0; i < p->n; i++) {
+        const struct entry *e = &p->entries[i];
+        if (e->dead == 0 || e->dead > horizon) {
+            p->entries[kept++] = *e;
+        } else if (e->dead > x->since) {
+            x->since = e->dead;
+        }
+    }
+    pthread_mutex_unlock(&x->readers_lock);
+    p->n_dead -= p->n - kept;
+    p->n = kept;
+    if (kept == 0 && x->n_pages > 1) {
+        free(p->entries);
+        memmove(p, p + 1, (--x->n_pages - at) * sizeof(*p));
+        x->bytes -= PAGE_BYTES;
+        kl__cached_partition_refund(x->partition, PAGE_BYTES);
+    }
+}
+
+/* A page whose entries died together has no later change to prune it. So each change looks at one more, in turn. */
+static void prune_next(struct kl__cached_index *x, int64_t committed) {
+    x->hand = x->hand + 1 < x->n_pages ? x->hand + 1 : 0;
+    const struct page *p = &x->pages[x->hand];
+    if (p->changed <= committed && (p->n_dead >= MANY_DEAD || (p->n_dead > 0 && p->n_dead == p->n))) {
+        prune_page(x, x->hand, committed);
+    }
+}
+
+static bool insert_entry(struct kl__cached_index *x, const struct entry *e, int64_t committed) {
+    struct position at = search(x, e);
+    if (x->pages[at.page].n == PAGE_ENTRIES && x->pages[at.page].n_dead > 0) {
+        prune_page(x, at.page, committed);
+        at = search(x, e);
+    }
+    struct page *p = &x->pages[at.page];
+    if (p->n == PAGE_ENTRIES) { /* rising keys leave nearly full pages behind */
+        size_t stay = at.page + 1 == x->n_pages && at.i == PAGE_ENTRIES ? BUILT_ENTRIES : PAGE_ENTRIES / 2;
+        if (!charge_index(x, PAGE_BYTES)) {
+            return false;
+        }
+        add_page(x, at.page + 1, p->entries + stay, PAGE_ENTRIES - stay, p->changed);
+        p = &x->pages[at.page];
+        p->n = (uint32_t)stay;
+        p->n_dead -= p[1].n_dead;
+        at = search(x, e);
+        p = &x->pages[at.page];
+    }
+    memmove(&p->entries[at.i + 1], &p->entries[at.i], (p->n++ - at.i) * sizeof(*e));
+    p->entries[at.i] = *e;
+    p->changed = e->seq;
+    return true;
+}
+
+static bool kill_entry(struct kl__cached_index *x, const struct entry *e, const struct kl__index_change *c) {
+    struct position at = search(x, e);
+    struct page *p = &x->pages[at.page];
+    if (at.i == p->n || p->entries[at.i].seq != e->seq) {
+        return false;
+    }
+    p->entries[at.i].dead = p->changed = c->seq;
+    if (++p->n_dead % MANY_DEAD == 0) {
+        prune_page(x, at.page, c->committed);
+    }
+    prune_next(x, c->committed);
+    return true;
+}
+
+bool kl__cached_index_change(struct kl__cached_index *x, const struct kl__index_change *c) {
+    struct encoder k;
+    struct entry e;
+    encoder_init(&k, c->table, x->id);
+    bool ok = fits_table(x, c->table, &k.cols);
+    pthread_rwlock_wrlock(&x->latch);
+    if (ok && c->old_row.len > 0) {
+        ok = encode_entry(&k, c->old_row, c->prev_seq, &e) && kill_entry(x, &e, c);
+    }
+    if (ok && c->row.len > 0) {
+        ok = encode_entry(&k, c->row, c->seq, &e) && keep_key(x, &e) && insert_entry(x, &e, c->committed);
+    }
+    pthread_rwlock_unlock(&x->latch);
+    kl_arena_deinit(&k.values);
+    return ok;
+}
+
+/* Frees the entries; returns the bytes that were charged. */
+static size_t empty_index(struct kl__cached_index *x) {
+    size_t bytes = x->bytes;
+    while (x->n_pages > 0) {
+        free(x->pages[--x->n_pages].entries);
+    }
+    for (struct keys *next; x->keys != NULL; x->keys = next) {
+        next = x->keys->next;
+        free(x->keys);
+    }
+    free(x->pages);
+    x->pages = NULL;
+    x->bytes = 0;
+    return bytes;
+}
+
+/* One that was given up is emptied at a change that finds it without readers. */
+void kl__cached_indexes_change(struct kl__cached_partition *p, const struct kl__index_change *c) {
+    for (struct kl__cached_index *x = p->indexes; x != NULL; x = x->next) {
+        if (x->bytes == 0 || (x->since != GIVEN_UP && kl__cached_index_change(x, c))) {
+            continue;
+        }
+        pthread_mutex_lock(&x->readers_lock);
+        x->since = GIVEN_UP;
+        bool unread = x->readers == NULL;
+        pthread_mutex_unlock(&x->readers_lock);
+        if (unread) {
+            kl__cached_partition_refund(p, empty_index(x));
+        }
+    }
+}
+
+/* ---- building ---- */
+
+/* all: room for every row of the partition. */
+static bool collect_entries(struct kl__cached_index *x, const struct kl_table *t, struct entry *all, size_t *ret_n) {
+    struct kl__cached_partition_pos pos;
+    struct encoder k;
+    struct kl_slice row;
+    int64_t seq;
+    size_t n = 0;
+    bool ok = true, sorted = true;
+    encoder_init(&k, t, x->id);
+    kl__cached_partition_start(x->partition, x->since, 0, 0, false, &pos);
+    for (; ok && kl__cached_partition_next(x->partition, &pos, &seq, &row); n++) {
+        ok = encode_entry(&k, row, seq, &all[n]) && keep_key(x, &all[n]);
+        sorted = sorted && (n == 0 || is_before(&all[n - 1], &all[n]));
+    }
+    kl_arena_deinit(&k.values);
+    if (ok && !sorted) {
+        qsort(all, n, sizeof(*all), compare_entries);
+    }
+    *ret_n = n;
+    return ok;
+}
+
+static bool fill_index(struct kl__cached_index *x, const struct kl_table *t) {
+    size_t most = x->partition->rows, paid = most / BUILT_ENTRIES + 1, n;
+    if (!charge_index(x, paid * PAGE_BYTES)) {
+        return false;
+    }
+    struct entry *all = kl_xmalloc((most + 1) * sizeof(*all));
+    bool ok = collect_entries(x, t, all, &n);
+    for (size_t i = 0; ok && (i < n || i == 0); i += BUILT_ENTRIES) {
+        add_page(x, x->n_pages, all + i, KL_MIN(n - i, (size_t)BUILT_ENTRIES), x->since);
+    }
+    free(all);
+    x->bytes -= (paid - x->n_pages) * PAGE_BYTES;
+    kl__cached_partition_refund(x->partition, (paid - x->n_pages) * PAGE_BYTES);
+    return ok;
+}
+
+struct kl__cached_index *kl__cached_index_new(
+    struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, int64_t stamp) {
+    struct kl__cached_index *x = kl_xcalloc(1, sizeof(*x));
+    struct columns c = columns_of(t, id);
+    pthread_rwlockattr_t attr;
+    x->partition = p;
+    x->id = id;
+    x->since = stamp;
+    for (; x->n_cols < c.n; x->n_cols++) {
+        x->cols[x->n_cols] = (struct kl_layout_col){t->cols[c.at[x->n_cols]].id, t->cols[c.at[x->n_cols]].type};
+    }
+    pthread_rwlockattr_init(&attr); /* readers that follow each other would never let a commit in */
+    pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
+    pthread_rwlock_init(&x->latch, &attr);
+    pthread_rwlockattr_destroy(&attr);
+    pthread_mutex_init(&x->readers_lock, NULL);
+    if (c.n == 0 || !fill_index(x, t)) {
+        kl__cached_partition_refund(p, kl__cached_index_free(x));
+        return NULL;
+    }
+    return x;
+}
+
+void kl__cached_index_publish(struct kl__cached_index *x) {
+    x->next = x->partition->indexes;
+    x->partition->indexes = x;
+}
+
+size_t kl__cached_index_free(struct kl__cached_index *x) {
+    size_t bytes = 0;
+    for (struct kl__cached_index *next; x != NULL; x = next) {
+        next = x->next;
+        bytes += empty_index(x);
+        pthread_rwlock_destroy(&x->latch);
+        pthread_mutex_destroy(&x->readers_lock);
+        free(x);
+    }
+    return bytes;
+}
