@@ -137,7 +137,9 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
             *ret = kl__scan_nothing();
             return KL_OK;
         }
-        return kl__scan_point(e, scan, key, cache, ret, err);
+        KL_TRY(kl__scan_point(e, scan, key, cache, ret, err));
+        bool has_moment = scan->snap != NULL || (scan->batch != NULL && scan->is_asked);
+        return has_moment ? kl__point_may_repeat(*ret, e, scan, path, err) : KL_OK;
     }
     struct kl_scan bounded = *scan;
     bounded.filter_ranges = kl__path_ranges(e, scan->table, path, ev, scan->filter_ranges);

@@ -42,6 +42,11 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
 /* ---- scan_cold.c: one source after the other, both with these many slots; owns them ---- */
 struct kl_source *kl__scan_both(struct kl_engine *e, size_t n_slots, struct kl_source *first, struct kl_source *second);
 
+/* ---- scan_key.c ---- */
+/* Gives a source of kl__scan_point its again(), by path->pk. Closes it on a failure. */
+enum kl_rc kl__point_may_repeat(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
+    const struct kl_access_path *path, struct kl_err *err);
+
 /* ---- load_cache.c ---- */
 /* kl__cached_at of the scan's partition. */
 struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct kl_scan *scan, int64_t *ret_stamp);

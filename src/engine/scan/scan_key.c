@@ -1,7 +1,17 @@
 /* One row by primary key: at a snapshot, at latest, or through a writer's batch. Its memory is the arena's: a point
- * read allocates nothing else. */
+ * read allocates nothing else. A join begins it again for key after key, and keeps the index open for that. */
+#include "engine/scan/cursor.h"
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
+
+/* For beginning again. */
+struct repeated {
+    struct kl_engine *engine;
+    struct kl_scan scan;
+    struct kl_access_path path;
+    struct kl__entries *entries; /* NULL: it has not happened yet; else `fetch` is there too */
+    struct kl__fetch fetch;
+};
 
 struct point_scan {
     struct kl__row_source base;
@@ -9,8 +19,9 @@ struct point_scan {
     struct kl_buf bytes;                    /* of a row that came through a batch */
     struct kl_block *block;                 /* of an archived one: row.value is in it */
     struct kl__cached_partition *partition; /* that has row.value */
+    struct repeated *repeated;              /* NULL: it cannot begin again */
     int64_t seq;
-    bool found, pinned, cached, done; /* cached: row.value is the cache's, nothing is pinned */
+    bool found, pinned, cached, done; /* cached: row.value is a cache's or `repeated`'s, nothing is pinned */
     bool needs_row;                   /* else its key entry tells all */
     int16_t slots[];
 };
@@ -25,13 +36,17 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
         s->base.view.head = (struct kl_row_head){.seq = s->seq};
         return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
     }
-    struct kl_slice bytes = s->pinned || s->cached || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
+    struct kl_slice bytes = s->cached || s->pinned || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
     enum kl_rc rc = kl__row_source_take(&s->base, bytes, s->seq, false, row, err);
     return rc == KL_E_NOT_FOUND ? kl__scan_corrupt(s->base.table, s->seq, err) : rc == KL_E_DECLINED ? KL_E_END : rc;
 }
 
 static void point_close(struct kl_source *source) {
     struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    if (s->repeated != NULL && s->repeated->entries != NULL) {
+        kl__entries_close(s->repeated->entries);
+        kl__fetch_close(&s->repeated->fetch);
+    }
     if (s->pinned) {
         kl_pinned_release(&s->row);
     }
@@ -183,5 +198,55 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
         return rc;
     }
     *ret = &s->base.source;
+    return KL_OK;
+}
+
+/* ---- key after key ---- */
+
+static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, struct kl_err *err) {
+    struct repeated *r = s->repeated;
+    char room[KL_PK_MAX + 1];
+    struct kl_buf pk = kl_buf_on(room, sizeof(room));
+    struct kl__entry entry;
+    if (r->entries == NULL) {
+        r->entries = kl__entries_open(r->engine, &r->scan, 0);
+        kl__fetch_init(&r->fetch, r->engine, &r->scan);
+        KL_TRY(s->needs_row && !kl__entries_in_memory(r->entries) ? kl__fetch_open(&r->fetch, &r->scan, err) : KL_OK);
+    }
+    enum kl_rc rc = kl_pk_encode(key, s->base.table->n_pk, &pk, NULL);
+    rc = rc == KL_OK ? kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err) : KL_E_NOT_FOUND;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    if (s->needs_row && entry.row.ptr == NULL) {
+        rc = kl__fetch_row(&r->fetch, entry.seq, &entry.row, err);
+        KL_TRY(rc == KL_E_NOT_FOUND ? damaged_entry(s->base.table, err) : rc);
+    }
+    s->seq = entry.seq;
+    s->row.value = entry.row;
+    s->found = s->cached = true;
+    return KL_OK;
+}
+
+static enum kl_rc point_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+    struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    struct kl_val key[KL_PK_COLS_MAX];
+    bool none;
+    s->found = s->done = false;
+    KL_TRY(kl_sql_point_key(s->repeated->path.pk, s->base.table, ev, key, &none, err));
+    return none ? KL_OK : find_again(s, key, err);
+}
+
+enum kl_rc kl__point_may_repeat(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
+    const struct kl_access_path *path, struct kl_err *err) {
+    struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    s->repeated = KL_ARENA_NEW(scan->arena, struct repeated);
+    if (s->repeated == NULL) {
+        point_close(source);
+        return kl__scan_no_memory(err);
+    }
+    *s->repeated = (struct repeated){.engine = e, .scan = *scan, .path = *path};
+    s->repeated->scan.filter_ranges = NULL;
+    source->again = point_again;
     return KL_OK;
 }
