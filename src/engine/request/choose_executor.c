@@ -31,11 +31,12 @@ struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl
     if (!kl_table_is_stored(t) || t->id >= KL_ROWS_TABLE_BASE) {
         return (struct kl_table_prices){KL_PRICE_LOOKUP, KL_PRICE_ENTRY, KL_PRICE_ENTRY, .is_copied = true};
     }
-    bool archived = kl__cold_any(r->e, t->id);
-    if (r->view != NULL && kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user) > 0) {
-        return (struct kl_table_prices){KL_PRICE_LOOKUP, archived ? KL_PRICE_STORED_ENTRY : KL_PRICE_ENTRY,
-            archived ? STORED_ROW : KL_PRICE_ROW, .in_memory = true};
+    struct kl_slice user = r->ctx.session->user;
+    bool is_own = r->writer != NULL && (r->writer->kind != KL__PRIVATE || kl__txn_has_written(r->writer, t, user));
+    if (!is_own && kl__cached_partition_size(r->e->partition_cache, t, user) > 0) {
+        return (struct kl_table_prices){KL_PRICE_LOOKUP, KL_PRICE_ENTRY, KL_PRICE_ROW, .in_memory = true};
     }
+    bool archived = kl__cold_any(r->e, t->id);
     return (struct kl_table_prices){
         KL_PRICE_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_PRICE_STORED_ENTRY, STORED_ROW, .in_memory = false};
 }
@@ -70,12 +71,13 @@ static uint64_t find_rows(struct kl__run *r, struct kl_table *t) {
     }
     struct kl__partition at = {
         .engine = r->e, .table = t, .scope = kl_table_scope(t, r->ctx.session->user, r->e->user_shards)};
-    uint64_t hot = kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user), archived = 0;
+    uint64_t cached = kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user), archived = 0;
     struct kl_err ignored = {0};
-    if (kl__cold_any(r->e, t->id) && kl__archived_rows(&at, &archived, &ignored) != KL_OK) {
-        archived = 0;
+    if (cached > 0) {
+        return cached;
     }
-    return hot > 0 || archived >= COUNTED_ROWS ? hot + archived : count_rows(r, t, &at.scope);
+    bool knows = !r->here && kl__cold_any(r->e, t->id) && kl__archived_rows(&at, &archived, &ignored) == KL_OK;
+    return knows && archived >= COUNTED_ROWS ? archived : count_rows(r, t, &at.scope);
 }
 
 uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct kl_table *t) {

@@ -7,6 +7,7 @@
 #include "engine/request/data_files.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
+#include "engine/request/row_limit.h"
 #include "engine/shard/spare_duck.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
 #include "sql/exec/reads.h"
@@ -15,57 +16,6 @@
 #include <stdio.h>
 
 #include <stdlib.h>
-
-/* ---- a limit on rows, when the configuration sets one ---- */
-
-struct limited {
-    struct kl_sink sink;
-    struct kl_sink *to;
-    uint64_t left, seen;
-};
-
-static enum kl_rc limited_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct limited *l = KL_CONTAINER_OF(s, struct limited, sink);
-    return l->to->begin(l->to, cols, n, err);
-}
-
-static enum kl_rc limited_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    struct limited *l = KL_CONTAINER_OF(s, struct limited, sink);
-    if (l->left == 0) {
-        return KL_E_END;
-    }
-    l->left--;
-    l->seen++;
-    return l->to->row(l->to, vals, err);
-}
-
-static void limited_end(struct kl_sink *s, uint64_t rows) {
-    struct limited *l = KL_CONTAINER_OF(s, struct limited, sink);
-    l->to->end(l->to, l->seen);
-}
-
-/* default_query_limit cuts a SELECT that has no LIMIT, max_query_limit every SELECT. Both are off unless configured. */
-static struct kl_sink *limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct limited *l) {
-    const struct kl_engine_options *o = &r->e->o;
-    uint64_t most = o->max_query_limit > 0 ? o->max_query_limit : UINT64_MAX;
-    if (!has_limit && o->default_query_limit > 0) {
-        most = KL_MIN(most, o->default_query_limit);
-    }
-    if (most == UINT64_MAX || to != r->x->sink) { /* a query inside a write takes all its rows */
-        return to;
-    }
-    *l = (struct limited){.sink = {limited_begin, limited_row, limited_end, NULL}, .to = to, .left = most};
-    return &l->sink;
-}
-
-/* The executor stopped because the limit was reached: that is a result. */
-static enum kl_rc limit_reached(struct kl_sink *sink, const struct kl_sink *to, enum kl_rc rc) {
-    if (rc == KL_E_END && sink != to) {
-        sink->end(sink, 0);
-        return KL_OK;
-    }
-    return rc;
-}
 
 /* ---- native ---- */
 
@@ -217,7 +167,7 @@ static enum kl_rc run_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl_source *src = NULL;
-    struct limited limited;
+    struct kl__row_limit limited;
     struct kl_eval ev;
     struct kl_range_values first = {.col = -1, .lo = kl_val_null(KL_T_NULL), .hi = kl_val_null(KL_T_NULL)};
     struct kl_scan scan = {.slots = p->select->slots,
@@ -246,11 +196,11 @@ static enum kl_rc run_select(
         .max_scan_rows = r->here ? KL__LOOP_SCAN_ROWS : 0,
         .first = &first,
     };
-    struct kl_sink *sink = limit_rows(r, to, p->select->limit != NULL, &limited);
+    struct kl_sink *sink = kl__limit_rows(r, to, p->select->limit != NULL, &limited);
     kl__eval_init(r, b, scratch, &ev);
     enum kl_rc rc = kl_select_run(p->select, &ev, src, sink, &limits, err);
     src->close(src);
-    return limit_reached(sink, to, rc);
+    return kl__limit_reached(sink, to, rc);
 }
 
 #define COUNTED_ENTRIES 100
@@ -280,17 +230,17 @@ static bool count_path(
 
 static enum kl_rc run_steps(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
-    struct limited limited;
+    struct kl__row_limit limited;
     struct kl_eval ev;
     const struct kl__steps_read in = {.plan = b->plan,
         .open = open_counted,
         .count = count_path,
-        .sink = limit_rows(r, to, b->plan->select->limit != NULL, &limited),
+        .sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited),
         .must_finish = r->gave_up != 0};
     KL_TRY(check_plan(r, b->plan));
     kl__eval_init(r, b, scratch, &ev);
     ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
-    return limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
+    return kl__limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
 }
 
 static enum kl_rc select_rows(
@@ -515,10 +465,10 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
 static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl__run *r = d->r;
     const struct kl_plan_duck *p = d->b->plan->duck;
-    struct limited limited;
+    struct kl__row_limit limited;
     struct kl__read_view view;
     begin_view(r, &view);
-    struct kl_sink *sink = limit_rows(r, to, p->limited, &limited);
+    struct kl_sink *sink = kl__limit_rows(r, to, p->limited, &limited);
     struct kl_guarding guarding;
     struct kl_eval ev;
     kl__eval_init(r, d->b, d->arena, &ev);
@@ -527,7 +477,7 @@ static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct
     end_guarding(r);
     kl__direct_done(r->e, &d->direct);
     end_view(r);
-    return limit_reached(sink, to, rc);
+    return kl__limit_reached(sink, to, rc);
 }
 
 static enum kl_rc read_duck(
@@ -554,15 +504,15 @@ static enum kl_rc read_duck(
 static enum kl_rc read_stand_in(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl__stand_in stand_in;
-    struct limited limited;
+    struct kl__row_limit limited;
     struct kl_bound duck;
-    struct kl_sink *sink = limit_rows(r, to, b->plan->select->limit != NULL, &limited);
+    struct kl_sink *sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited);
     kl__stand_in_init(&stand_in, b->plan->select, sink);
     enum kl_rc rc = kl_sql_query_values(b, b->plan->query, &w->scratch, &duck, err);
     rc = rc == KL_OK ? read_duck(r, &duck, &stand_in.sink, w, err) : rc;
     kl__stand_in_deinit(&stand_in);
     bool ends = rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN;
-    return ends || stand_in.has_begun ? limit_reached(sink, to, rc) : KL_E_DECLINED;
+    return ends || stand_in.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
 }
 
 static enum kl_rc read_select(
