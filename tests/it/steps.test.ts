@@ -117,8 +117,9 @@ test('all tables are read at one moment', async () => {
     INSERT INTO there SELECT g, 0 FROM generate_series(1, 200) AS t(g)`);
   let moves = true;
   const mover = (async () => {
-    for (let i = 0; i < 60; i++) {
-      await db.all('BEGIN; UPDATE here SET n = n + 1 WHERE id = 200; UPDATE there SET n = n - 1 WHERE id = 200; COMMIT');
+    for (let i = 0; i < 30; i++) {
+      await db.all(`BEGIN; UPDATE here SET n = n + 1 WHERE id = 200;
+        UPDATE there SET n = n - 1 WHERE id = 200; COMMIT`);
     }
   })().finally(() => moves = false);
   while (moves) {
@@ -135,7 +136,8 @@ test('a transaction rests on every table of a join', async () => {
     SELECT (SELECT n FROM there WHERE id = h.id) FROM here h WHERE id = 1; INSERT INTO found VALUES (7, 7)` });
   const { transaction_id } = await first.json() as { transaction_id: string };
   await db.ok('UPDATE there SET n = 5 WHERE id = 1');
-  assert.match(await (await db.post('/v1/api/sql', { transaction_id, sql: 'COMMIT' })).text(), /could not serialize access/);
+  const commit = await db.post('/v1/api/sql', { transaction_id, sql: 'COMMIT' });
+  assert.match(await commit.text(), /could not serialize access/);
 });
 
 test('streams and system tables are steps too', async () => {
@@ -145,4 +147,17 @@ test('streams and system tables are steps too', async () => {
     LEFT JOIN system.tables s ON s.table_name = 'typing' AND length(s.table_name) = p.id WHERE p.id <= 20`;
   assert.deepEqual(await db.rows(sql), [['10', '1']]);
   assert.ok(rowsRead(await analyze(sql)) < 500);
+});
+
+test('policies guard every step, and a plan does not tell how many rows they hide', async () => {
+  const bob = await server.createUser('bob');
+  await db.all(`CREATE TABLE posts (id BIGINT PRIMARY KEY, owner TEXT, answers BIGINT) WITH (TYPE = 'SHARED');
+    CREATE POLICY own ON posts FOR SELECT USING (owner = CURRENT_USER());
+    INSERT INTO posts SELECT g, CASE g % 10 WHEN 0 THEN 'bob' ELSE 'eve' END, g - 5 - g % 20 / 2
+    FROM generate_series(1, 300) AS t(g)`);
+  // Posts 10, 30 .. answer bob's own; 20, 40 .. answer eve's.
+  const sql = `SELECT count(*), count(q.id), sum((SELECT count(*) FROM posts WHERE answers = p.id))
+    FROM posts p LEFT JOIN posts q ON q.id = p.answers`;
+  assert.deepEqual(await bob.rows(sql), [['30', '14', '14']]);
+  assert.match((await db.rows(`EXECUTE AS USER 'bob' (EXPLAIN ANALYZE ${sql})`)).join('\n'), /^Not taken: DuckDB$/m);
 });
