@@ -240,6 +240,27 @@ static void like_agrees_with_the_textbook(void **state) {
     }
 }
 
+/* ILIKE is LIKE of both in lower case, also where letters of other widths meet: the sign for kelvin is a k. */
+static void ilike_agrees_with_like_in_lower_case(void **state) {
+    static const char *const letters[][2] = {{"a", "a"}, {"A", "a"}, {"k", "k"}, {"K", "k"}, {"\u212a", "k"},
+        {"\u00e9", "e"}, {"\u00c9", "e"}, {"%", "%"}, {"%", "%"}, {"_", "_"}};
+    for (int round = 0; round < 100000; round++) {
+        char text[2][48] = {"", ""}, pattern[2][48] = {"", ""};
+        for (size_t i = rnd(14), n = rnd(6); i + n > 0; i > 0 ? i-- : n--) {
+            const char *const *letter = letters[rnd(i > 0 ? 7 : KL_LEN(letters))];
+            strcat(i > 0 ? text[0] : pattern[0], letter[0]);
+            strcat(i > 0 ? text[1] : pattern[1], letter[1]);
+        }
+        const struct kl_like like = {.pattern = kl_slice_str(pattern[0]), .escape = KL_S("\\"), .fold = true};
+        struct kl_eval ev = {0};
+        bool got;
+        assert_int_equal(kl_expr__like_match(&like, kl_slice_str(text[0]), &ev, &got, NULL), KL_OK);
+        if (got != naive_like(text[1], pattern[1])) {
+            fail_msg("seed %llu: '%s' ILIKE '%s' is %d", (unsigned long long)seed, text[0], pattern[0], got);
+        }
+    }
+}
+
 /* ---- decimals ---- */
 
 static struct kl_dec random_dec(int max_digits) {
@@ -379,6 +400,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(trees_agree_with_the_model),
         cmocka_unit_test(like_agrees_with_the_textbook),
+        cmocka_unit_test(ilike_agrees_with_like_in_lower_case),
         cmocka_unit_test(decimals_are_exact),
         cmocka_unit_test(quotients_are_rounded_once),
         cmocka_unit_test(wide_decimals_shrink_or_fail),
