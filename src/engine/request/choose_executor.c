@@ -15,6 +15,7 @@
 #include "engine/index/vector.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
+#include "sql/exec/stages.h"
 
 #define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_PRICE_STORED_ENTRY)
 #define STORED_ROW 3         /* of a scan of the store, or of files */
@@ -119,13 +120,20 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     return KL_PRICE_DUCKDB * p->query->duck->n_scans + price * (has_tied_query(p) ? TIED_FACTOR : 1);
 }
 
+/* DuckDB reads all rows for a DISTINCT that a LIMIT may end early, and is slow to find the best row of DISTINCT ON. */
+static bool is_distinct_quicker(const struct kl_select *sel) {
+    const struct kl_stages *s = sel->stages;
+    return s != NULL && !s->grouped && s->n_windows == 0 &&
+           ((sel->limit != NULL && sel->n_order == 0) || s->distinct.n_order < sel->n_order);
+}
+
 bool kl__groups_many(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
     const struct kl_access_path *a = &p->access;
     if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
         return false;
     }
-    bool many =
-        kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) && find_rows(r, p->table) >= GROUPED_ROWS;
+    bool many = kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) &&
+                !is_distinct_quicker(p->select) && find_rows(r, p->table) >= GROUPED_ROWS;
     return kl_eval_pick(ev, 2, many);
 }
 
