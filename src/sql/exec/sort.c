@@ -40,6 +40,9 @@ int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl
         if (a[i].null || b[i].null) {
             c = (int)b[i].null - (int)a[i].null; /* as if NULL came first */
             c = k->nulls_first ? c : -c;
+        } else if (a[i].type == b[i].type && (kl_type_is_integer(a[i].type) || kl_type_is_temporal(a[i].type))) {
+            c = (a[i].i > b[i].i) - (a[i].i < b[i].i);
+            c = k->descending ? -c : c;
         } else {
             struct kl_type t = kl_expr_type(k->expr);
             c = kl_type_is_text(t.id) || t.id == KL_T_NULL ? kl_slice_cmp(kl_val_slice(&a[i]), kl_val_slice(&b[i]))
