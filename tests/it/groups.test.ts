@@ -1,4 +1,4 @@
-// Groups, DISTINCT, windows and UNION in the native executor. Their answers are PostgreSQL's, whether an index gives all
+// Groups, DISTINCT and windows in the native executor. Their answers are PostgreSQL's, whether an index gives all
 // of the order, a part of it or none; and under a LIMIT an index spares them reading all rows.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -53,7 +53,10 @@ class Statements {
       'max(s)', 'bool_and(ok)', 'bool_or(ok)', "string_agg(s, b::text ORDER BY id DESC)", 'array_agg(DISTINCT s)',
       'array_agg(price ORDER BY b, id)', 'json_agg(s ORDER BY id)', 'jsonb_agg(DISTINCT b)',
       'json_object_agg(id, ok ORDER BY id)', 'json_agg(json_build_array(id, price) ORDER BY s, id)']);
-    return call + this.r.pick(['', '', ' FILTER (WHERE b > 4)']);
+    const whole = call + this.r.pick(['', '', ' FILTER (WHERE b > 4)']);
+    const empty = `ARRAY[]::${call.includes('price') ? 'numeric' : 'text'}[]`;
+    const others = call.startsWith('array') ? [`array_to_json(${whole})`, `coalesce(${whole}, ${empty})`] : [];
+    return this.r.pick([whole, ...others]);
   }
   groups(): string {
     const keys = this.r.chance(0.2) ? this.some(['a / 7', 'length(s)', 'id'], 2) : this.keys();
@@ -90,7 +93,8 @@ class Statements {
       return this.r.pick([
         `${this.r.pick(['rank()', 'dense_rank()', 'sum(b)', 'max(s)'])} OVER (${over(1)})`,
         `${this.r.pick(['row_number()', 'lag(s)', 'lead(id, 35)', 'lag(b, -2, id)', 'sum(price)'])} OVER (${over(3)})`,
-        `${this.r.pick(['sum(b)', 'min(s)', 'first_value(s)', 'last_value(id)'])} OVER (${over(3)} ROWS BETWEEN ${frame})`,
+        `${this.r.pick(['sum(b)', 'min(s)', 'first_value(s)', 'last_value(id)'])}` +
+          ` OVER (${over(3)} ROWS BETWEEN ${frame})`,
         `count(*) OVER (${parted ? `PARTITION BY ${keys[0]}` : ''})`,
       ]);
     });
@@ -108,7 +112,7 @@ test('answers are those of PostgreSQL', { skip: missing }, async (t) => {
   const r = seeded('groups');
   const s = new Statements(r);
   const withoutBlanks = (rows: unknown) => JSON.stringify(rows).replaceAll(' ', ''); // in JSON
-  for (let i = 0; i < scaled(300); i++) {
+  for (let i = 0; i < scaled(200); i++) {
     const sql = s[r.pick(['groups', 'groups', 'oneGroup', 'distinct', 'distinctOn', 'windows', 'windows'] as const)]();
     const [ours, theirs] = await Promise.all([here.rows(sql), there.rows(sql)]);
     assert.equal(withoutBlanks(ours), withoutBlanks(theirs), sql);

@@ -2,6 +2,7 @@
  * KL_E_UNSUPPORTED; the caller then turns to DuckDB or refuses. Recursion is bounded by the guard
  * in front of the parser (scan_guard.c). */
 #include "sql/bind/bind_enum.h"
+#include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
@@ -681,8 +682,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
                    ? kl_sql__bind_expr(b, n->collate_clause->arg, ret, err)
                    : unsupported(b, n->collate_clause->location, err, "this COLLATE");
     case PG_QUERY__NODE__NODE_COALESCE_EXPR:
-        return bind_named(b, KL_S("coalesce"), n->coalesce_expr->args, n->coalesce_expr->n_args,
-            n->coalesce_expr->location, ret, err);
+        return kl_sql__bind_coalesce(b, n->coalesce_expr, ret, err);
     case PG_QUERY__NODE__NODE_MIN_MAX_EXPR: {
         const PgQuery__MinMaxExpr *m = n->min_max_expr;
         bool greatest = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST;

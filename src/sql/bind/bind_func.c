@@ -163,6 +163,9 @@ enum kl_rc kl_sql__bind_call(
     if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__whole_row(b, f->args[0])) {
         return kl_sql__bind_as_json(b, f->args[0], ret, err);
     }
+    if (kl_slice_eq_str(name, "array_to_json") && f->n_args == 1) {
+        return kl_sql__bind_array_to_json(b, f->args[0], ret, err);
+    }
     if (!kl_expr_has_function(name)) { /* maybe an aggregate: its arguments would be misread */
         kl_fail_at(err, KL_E_UNSUPPORTED, at, "the function %.*s() has no native form", KL_FMT(name));
         kl_err_hint(err, "It does not exist, or is for queries alone. There are no functions of your own: in a "

@@ -45,6 +45,11 @@ bool kl_sql__same_order(const struct kl_order_key *a, const struct kl_order_key 
 /* ---- bind_json.c ---- */
 /* An argument that becomes JSON: it may be a whole row or an array, which no other native expression takes. */
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql__bind_array_to_json(
+    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
+/* Any COALESCE; also that of an array and an empty one. */
+enum kl_rc kl_sql__bind_coalesce(
+    struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err);
 /* The argument of count(), of which only NULL or not matters. */
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* The relation whose whole row the node is; NULL: it is something else. */

@@ -1,4 +1,4 @@
-/* Whole rows and arrays as arguments of the functions that make JSON. */
+/* Whole rows and arrays as arguments of the functions that make JSON, and arrays in COALESCE. */
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 
@@ -7,14 +7,45 @@ const struct kl_scope_item *kl_sql__whole_row(const struct kl_binder *b, const P
     return may_be ? kl_scope__row(b->scope, n->column_ref) : NULL;
 }
 
+/* A cast between an array and a text changes no value. */
 static enum kl_rc array_as_json(struct kl_binder *b, struct kl_expr **e, struct kl_err *err) {
-    struct kl_expr *text = KL_ARENA_NEW(b->eb.arena, struct kl_expr);
-    if (text == NULL) {
-        return kl_sql__no_room(err);
+    KL_TRY(kl_expr_cast(&b->eb, *e, KL_TYPE(TEXT), 0, e, err));
+    return kl_expr_cast(&b->eb, *e, kl_pg_type(KL_PG_JSON), 0, e, err);
+}
+
+enum kl_rc kl_sql__bind_array_to_json(
+    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_sql__bind_expr(b, n, ret, err));
+    return kl_expr__is_array(*ret) ? array_as_json(b, ret, err)
+                                   : kl_fail(err, KL_E_UNSUPPORTED, "the function array_to_json() has no native form");
+}
+
+/* '{}', '{}'::int[] or ARRAY[]::int[] */
+static bool is_empty_array(const PgQuery__Node *n) {
+    bool cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST && n->type_cast->type_name->n_array_bounds == 1;
+    const PgQuery__Node *bare = cast ? n->type_cast->arg : n;
+    const char *text = kl_pg__text_const(bare);
+    return text != NULL
+               ? strcmp(text, "{}") == 0
+               : cast && bare->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR && bare->a_array_expr->n_elements == 0;
+}
+
+enum kl_rc kl_sql__bind_coalesce(
+    struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args);
+    int at = kl_sql__at(b, c->location);
+    KL_TRY(args != NULL ? kl_sql__bind_expr(b, c->args[0], &args[0], err) : kl_sql__no_room(err));
+    if (c->n_args == 2 && kl_expr__is_array(args[0]) && is_empty_array(c->args[1])) {
+        struct kl_type array = args[0]->type;
+        KL_TRY(kl_expr_cast(&b->eb, args[0], KL_TYPE(TEXT), at, &args[0], err));
+        KL_TRY(kl_expr_const(&b->eb, kl_val_text(KL_S("[]")), &args[1], err));
+        KL_TRY(kl_expr_call(&b->eb, KL_S("coalesce"), args, 2, at, ret, err));
+        return kl_expr_cast(&b->eb, *ret, array, at, ret, err);
     }
-    *text = **e;
-    text->type = KL_TYPE(TEXT);
-    return kl_expr_cast(&b->eb, text, kl_pg_type(KL_PG_JSON), 0, e, err);
+    for (size_t i = 1; i < c->n_args; i++) {
+        KL_TRY(kl_sql__bind_expr(b, c->args[i], &args[i], err));
+    }
+    return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, at, ret, err);
 }
 
 static enum kl_rc object_of(
