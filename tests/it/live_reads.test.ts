@@ -279,6 +279,8 @@ async function playRounds(r: Random, admin: Client, user: Client, rounds: number
     assert.ok(!reply.error || reply.error.retryable, JSON.stringify(reply));
   };
   await makeTables(admin);
+  // Enough rows for the partition to be read from memory.
+  await user.ok("INSERT INTO t.notes SELECT i, 6 + i % 2, 10, 5, 'm5' FROM generate_series(100, 300) AS g(i)");
   for (let i = 0; i < 150; i++) {
     await write(randomWrite(r));
   }
