@@ -272,7 +272,8 @@ describe('sizes', { concurrency: false }, () => {
     const many = (n: number, part: (i: number) => string) => Array.from({ length: n }, (_, i) => part(i)).join('');
     const joined = many(3000, () => ' || v');
     assert.equal(await value(`SELECT length(v${joined}) FROM l.j`), 3001);
-    assert.equal(await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`), 3002, 'in DuckDB');
+    assert.equal(await value(`SELECT length(max(v${joined} || 1)) FROM l.j GROUP BY ROLLUP (id) LIMIT 1`), 3002,
+      'in DuckDB');
     assert.equal(await value(`SELECT id${many(3000, () => ' + 1')} FROM l.j`), '3001');
     assert.equal(await value(`SELECT sum(a) FROM (SELECT 1 AS a${many(1000, (i) => ` UNION ALL SELECT ${i}`)}) u`),
       '499501');

@@ -80,7 +80,8 @@ test('EXPLAIN names the policies, and POLICIES counts what each lets through', a
   Access: index by_room: room IN (the caller's set of s.members)
   Policies ${both}
   Order: id; sorted`);
-  assert.match(await explain('SELECT room FROM s.posts GROUP BY ROLLUP (room)'), /set of s\.members\)\n {4}Policies for SELECT/);
+  assert.match(await explain('SELECT room FROM s.posts GROUP BY ROLLUP (room)'),
+    /set of s\.members\)\n {4}Policies for SELECT/);
   assert.ok((await explain('UPDATE s.posts SET draft = TRUE WHERE id = 1')).endsWith(`
   Policies for UPDATE: no policy lets a row through
   Policies ${both}
