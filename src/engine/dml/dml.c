@@ -96,12 +96,31 @@ static struct kl__partition place_of(const struct kl__dml *d) {
         .until = &d->cmd->ctx->until};
 }
 
+/* The cache has not heard of the batch: of an archived version a mark would tell, but a hot one may be gone. */
+static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t seq) {
+    struct kl__cached_partition *cached = kl__cached_partition_find(p->engine->partition_cache, d->t, d->scope.user);
+    struct kl_slice bytes;
+    struct kl_err ignored;
+    int64_t watermark;
+    bool found = cached != NULL && kl__cached_partition_row(cached, INT64_MAX, seq, &bytes) &&
+                 kl__watermark(p, &watermark, &ignored) == KL_OK && seq <= watermark;
+    if (found) {
+        kl_buf_clear(&d->w->old);
+        kl_buf_slice(&d->w->old, bytes);
+    }
+    kl__cached_partition_release(cached);
+    return found;
+}
+
 static enum kl_rc get_archived(struct kl__dml *d, int64_t seq, struct kl_err *err) {
     struct kl__partition p = place_of(d);
     struct kl_block *block;
     struct kl_slice bytes;
     if (kl__cold_is_dead(&p, seq, err) != KL_E_NOT_FOUND) {
         return KL_E_NOT_FOUND;
+    }
+    if (get_cached(d, &p, seq)) {
+        return KL_OK;
     }
     KL_TRY(kl__cold_row(&p, seq, &block, &bytes, err));
     kl_buf_clear(&d->w->old);
