@@ -74,9 +74,9 @@ await compare('hot rows');
 ours!.close();
 for (const megabytes of [256, 64]) {
   await flush(server.root(), 'default.pgbench_accounts');
-  server.configure({ 'storage.cold_cache_bytes': megabytes << 20 });
+  server.configure({ 'storage.cold_cache_bytes': megabytes << 20, 'storage.resident_bytes': megabytes << 20 });
   await server.restart();
-  await compare(`archived rows, storage.cold_cache_bytes of ${megabytes} MiB`);
+  await compare(`archived rows, caches of ${megabytes} MiB each`);
 }
 const sums =
   await server.root().rows('SELECT (SELECT sum(abalance) FROM pgbench_accounts), ' +

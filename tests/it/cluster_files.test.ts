@@ -72,6 +72,7 @@ describe('files in a cluster', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({ config: {
       'storage.cold_cache_bytes': 0,
+      'storage.resident_bytes': 0,
       'storage.credentials_secret': 'fedcba9876543210'.repeat(4),
       'flush.check_interval_seconds': 1, // files that are no longer needed go then, too
     } });

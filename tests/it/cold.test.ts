@@ -139,7 +139,7 @@ test('many archived rows by key, in another order than they were written', async
 });
 
 test('transactions while the rows that they read leave the cache', async () => {
-  const small = await Server.start({ config: { 'storage.cold_cache_bytes': 50_000 } });
+  const small = await Server.start({ config: { 'storage.cold_cache_bytes': 50_000, 'storage.resident_bytes': 0 } });
   try {
     const owner = small.root();
     await owner.message('CREATE NAMESPACE s');

@@ -19,6 +19,8 @@ const quote = (value: unknown) =>
 const plain = (rows: unknown[][]) =>
   rows.map((row) => row.map((v) => (typeof v === 'string' && /^-?\d+$/.test(v) ? Number(v) : v)));
 
+const fromFiles = { 'storage.resident_bytes': 0 }; // no partition stays in memory, however often it is read
+
 interface Place {
   create: string; // what follows CREATE STORAGE id
   objects(): Promise<string[]>;
@@ -92,7 +94,8 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
   let ann: Client;
   before(async () => {
     const [, ...opened] = await Promise.all(
-      [Server.start({ env }).then((s) => (server = s)), ...Object.values(places).map((start) => start())]);
+      [Server.start({ env, config: fromFiles }).then((s) => (server = s)),
+        ...Object.values(places).map((start) => start())]);
     Object.keys(places).forEach(
       (name, i) => open.push({ name, table: `r.t${i}`, storage: `other${i}`, place: opened[i]! }));
     root = server.root();
@@ -182,7 +185,7 @@ describe('a storage that does not work', { concurrency: false }, () => {
     'flush.check_interval_seconds': 1,
   };
   before(async () => {
-    [place, server] = await Promise.all([remote(startS3), Server.start({ env, config })]);
+    [place, server] = await Promise.all([remote(startS3), Server.start({ env, config: { ...config, ...fromFiles } })]);
     proxy = place.proxy!;
     root = server.root();
     await root.ok(`CREATE STORAGE far ${place.create}`);
@@ -279,7 +282,8 @@ describe('copies of remote files', { concurrency: false }, () => {
   let root: Client;
   before(async () => {
     [place, server] = await Promise.all([
-      remote(startGcs), Server.start({ env, config: { 'storage.cache_bytes': most, 'storage.cold_cache_bytes': 0 } })
+      remote(startGcs),
+      Server.start({ env, config: { 'storage.cache_bytes': most, 'storage.cold_cache_bytes': 0, ...fromFiles } })
     ]);
     proxy = place.proxy!;
     root = server.root();
@@ -360,7 +364,7 @@ describe('a file that is damaged or gone', { concurrency: false }, () => {
   for (const [name, open] of Object.entries(
     { 'the own folder': undefined, 'a second folder': folder, Google: () => remote(startGcs) })) {
     test(`in ${name} is named, other data is served`, async () => {
-      const server = await Server.start({ env });
+      const server = await Server.start({ env, config: fromFiles });
       const place = await open?.();
       const root = server.root();
       const id = place ? 'other' : 'local';

@@ -13,7 +13,7 @@ const parts = 6; // of 100 rows, each a file
 let server: Server;
 let root: Client;
 before(async () => {
-  server = await Server.start({ config: { 'storage.cold_cache_bytes': 0 } });
+  server = await Server.start({ config: { 'storage.cold_cache_bytes': 0, 'storage.resident_bytes': 0 } });
   root = server.root();
   await root.ok('CREATE NAMESPACE k');
 });
@@ -104,7 +104,7 @@ describe('files that cannot match', { concurrency: false }, () => {
     ['ORDER BY at DESC LIMIT 5', 1],
     ['ORDER BY at LIMIT 5 OFFSET 3', 1],
     ['ORDER BY at DESC, id LIMIT 101', 2],
-    ['ORDER BY old DESC LIMIT 5', 6], // NULLs are above all
+    ['ORDER BY old DESC, id LIMIT 5', 6], // NULLs are above all
     ['ORDER BY old DESC NULLS LAST LIMIT 5', 1],
     ['ORDER BY ratio DESC NULLS LAST LIMIT 2', 2], // NaN is above all
     ['ORDER BY name DESC LIMIT 3', 1],

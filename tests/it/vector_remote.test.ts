@@ -15,7 +15,7 @@ test('a search that waits for a file keeps no other one waiting', { timeout: 300
   const proxy = await TroubledStore.start(String(store.config.endpoint));
   const server = await Server.start({
     env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' },
-    config: { 'storage.cache_bytes': 0, 'storage.cold_cache_bytes': 0 },
+    config: { 'storage.cache_bytes': 0, 'storage.cold_cache_bytes': 0, 'storage.resident_bytes': 0 },
   });
   const root = server.root();
   let next = 0;

@@ -1,0 +1,62 @@
+// Partitions that are read again and again stay in memory, archived rows too, and answer as the store does.
+import assert from 'node:assert/strict';
+import { readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { flush } from './lib/cold.js';
+import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import { Server } from './lib/server.js';
+
+const each = 7000; // rows of a file
+let server: Server;
+let root: Client;
+const plain = async (sql: string) => (await root.rows(sql)).map((row) => row.map(Number));
+const explain = async (sql: string) => (await root.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
+const rowsRead = async (sql: string) => Number(/Rows read: (\d+)/.exec(await explain(sql))![1]);
+
+before(async () => {
+  server = await Server.start({ config: { 'storage.cold_cache_bytes': 0 } });
+  root = server.root();
+  await root.all('CREATE NAMESPACE k; CREATE USER TABLE k.t (id BIGINT PRIMARY KEY, day INT, room INT);' +
+    'CREATE INDEX ON k.t (room); CREATE USER TABLE k.other (id BIGINT PRIMARY KEY)');
+  for (let from = 0; from < 3 * each; from += each) {
+    await root.ok(
+      `INSERT INTO k.t SELECT i, i / 1000, i % 1000 FROM generate_series(${from}, ${from + each - 1}) AS g(i)`);
+    assert.ok(await flush(root, 'k.t'));
+  }
+  await eventually(async () => assert.match(await explain('SELECT sum(day) FROM k.t'), /Archived files read: 0 /));
+  const dir = join(server.dataDir, 'storage/user/root/k/t'); // from here on, a statement that needs a file fails
+  readdirSync(dir).filter((f) => f.endsWith('.parquet')).forEach((f) => rmSync(join(dir, f)));
+  await root.ok('UPDATE k.t SET day = 99 WHERE id = 8001');
+  await root.ok('DELETE FROM k.t WHERE room = 2');
+});
+after(async () => {
+  await server.stop();
+});
+
+test('archived rows are read by scan, key and index', async () => {
+  assert.deepEqual(await plain('SELECT count(day), max(day) FROM k.t'), [[3 * each - 21, 99]]);
+  assert.deepEqual(await plain('SELECT day FROM k.t WHERE id = 3001'), [[3]]);
+  assert.deepEqual(await plain('SELECT count(*), sum(day) FROM k.t WHERE room IN (1, 2)'), [[21, 210 - 8 + 99]]);
+  assert.deepEqual(
+    await plain('SELECT sum(b.day) FROM k.t a JOIN k.t b ON b.id = a.id + 1 WHERE a.room IN (0, 1)'), [[301]]);
+});
+
+test('files whose statistics rule them out are still left out', async () => {
+  const oneDay = 'SELECT count(room), min(id), max(id) FROM k.t WHERE day = 8';
+  assert.deepEqual(await plain(oneDay), [[998, 8000, 8999]]);
+  assert.ok(await rowsRead(oneDay) <= each + 1);
+  const latest = 'SELECT day FROM k.t ORDER BY day DESC LIMIT 2';
+  assert.deepEqual(await plain(latest), [[99], [20]]);
+  assert.ok(await rowsRead(latest) <= each + 1);
+  assert.deepEqual(await plain('SELECT id FROM k.t WHERE day < 1 ORDER BY day DESC, id DESC LIMIT 1'), [[999]]);
+});
+
+test('a transaction reads from memory what it has not written, and sees what it has', async () => {
+  const results = await root.all('BEGIN; INSERT INTO k.other VALUES (1); SELECT count(day) FROM k.t;' +
+    'UPDATE k.t SET day = 50 WHERE id = 5; SELECT max(day) FROM k.t WHERE room = 5; ROLLBACK');
+  const values = results.flatMap((r) => r.rows ?? []).map(([value]) => Number(value));
+  assert.deepEqual(values, [3 * each - 21, 50]);
+  assert.deepEqual(await plain('SELECT max(day) FROM k.t WHERE room = 5'), [[20]]);
+});
