@@ -226,3 +226,32 @@ bool kl__cached_partition_next(const struct kl__cached_partition *p, struct kl__
         }
     }
 }
+
+bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos,
+    int64_t after, struct kl_row_batch *ret) {
+    if ((pos->backward ? pos->i == 0 : pos->i >= pos->end) && !next_chunk(p, pos)) {
+        return false;
+    }
+    const struct kl__cached_partition_chunk *c = pos->at;
+    const size_t from = pos->backward ? 0 : pos->i, to = pos->backward ? pos->i : pos->end;
+    const size_t step = pos->backward ? (size_t)-1 : 1, first = pos->backward ? to - 1 : from;
+    size_t n = 0;
+    pos->i = pos->backward ? 0 : to;
+    if (!c->has_dead && c->seq[from] > after) {
+        for (size_t i = first; n < to - from; i += step) {
+            ret->rows[n++] = (uint16_t)i;
+        }
+    } else {
+        for (size_t k = 0, i = first; k < to - from; k++, i += step) {
+            ret->rows[n] = (uint16_t)i;
+            n += !kl__cached_row_is_dead(c, i, pos->stamp) && c->seq[i] > after;
+        }
+    }
+    ret->n = n;
+    return from == to || c->seq[to - 1] > after;
+}
+
+struct kl_slice kl__cached_partition_row_at(const struct kl__cached_partition_pos *pos, size_t at, int64_t *ret_seq) {
+    *ret_seq = pos->at->seq[at];
+    return row_at(pos->at, at);
+}

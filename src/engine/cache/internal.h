@@ -3,9 +3,9 @@
 #ifndef KL_ENGINE_CACHE_INTERNAL_H
 #define KL_ENGINE_CACHE_INTERNAL_H
 
-#include "engine/cache/cache.h"
+#include "engine/cache/column_cache.h"
 
-#define KL__CHUNK_ROWS 1024
+#define KL__CHUNK_ROWS KL_BATCH_ROWS
 #define KL__CACHE_BUCKETS 16384
 
 struct kl__cached_partition_chunk {
@@ -63,6 +63,7 @@ struct kl__cached_partition {
     bool overflow; /* too many did */
     struct kl__backlog *backlog, **backlog_end;
     size_t backlog_bytes;
+    struct kl__column_cache columns;
 };
 
 struct kl__partition_cache {

@@ -25,6 +25,7 @@ void kl__cached_partition_release(struct kl__cached_partition *p) {
         return;
     }
     kl__cached_index_free(p->indexes);
+    kl__column_cache_deinit(&p->columns);
     kl__cached_rows_free(p);
     for (struct kl__backlog *b = p->backlog, *next; b != NULL; b = next) {
         next = b->next;
@@ -156,6 +157,7 @@ struct kl__cached_partition *kl__cached_partition_enter(
     struct kl__cached_partition *p = kl_xcalloc(1, sizeof(*p) + user.len), *gone = NULL;
     p->refs = 1;
     p->cache = r;
+    kl__column_cache_init(&p->columns);
     p->hash = hash_of(table, user);
     p->table = table;
     if (user.len > 0) {

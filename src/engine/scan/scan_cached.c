@@ -1,18 +1,10 @@
 /* A cached partition as a source: see partition_cache.c. */
-#include "engine/scan/scan_internal.h"
+#include "engine/scan/scan_cached.h"
 
 #include <stdlib.h>
 
-struct resident_scan {
-    struct kl__row_source base;
-    struct kl__cached_partition *partition;
-    struct kl__cached_partition_pos pos;
-    int64_t after, upto; /* 0: no bound */
-    int16_t slots[];
-};
-
 static enum kl_rc resident_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
-    struct resident_scan *s = KL_CONTAINER_OF(source, struct resident_scan, base.source);
+    struct kl__cached_scan *s = KL_CONTAINER_OF(source, struct kl__cached_scan, base.source);
     struct kl_slice bytes;
     int64_t seq;
     enum kl_rc rc = KL_E_DECLINED;
@@ -27,7 +19,8 @@ static enum kl_rc resident_next(struct kl_source *source, struct kl_val *row, st
 }
 
 static void resident_close(struct kl_source *source) {
-    struct resident_scan *s = KL_CONTAINER_OF(source, struct resident_scan, base.source);
+    struct kl__cached_scan *s = KL_CONTAINER_OF(source, struct kl__cached_scan, base.source);
+    kl__batches_free(s->batches);
     kl__cached_partition_release(s->partition);
     free(s);
 }
@@ -38,10 +31,11 @@ bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, 
     if (!p) {
         return false;
     }
-    struct resident_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
+    struct kl__cached_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = resident_next;
     s->base.source.close = resident_close;
+    s->base.source.batch = scan->here ? NULL : kl__cached_scan_batch;
     s->partition = p;
     s->after = scan->after_seq;
     s->upto = scan->upto_seq;

@@ -1,0 +1,132 @@
+/* Columns of cached partitions as vectors, one for each chunk and column that a scan has asked for.
+ *
+ * A version of a row never changes and never leaves its chunk, so no commit voids a vector: which rows are live is
+ * asked of the chunk, by each scan. Only the vectors of the last chunk get too short, and are made again.
+ *
+ * Values depend on the table's definition. All vectors of a partition are of one struct kl_table, and a scan that comes
+ * with another one drops them. Their bytes count as the partition's, and go with it. */
+#include "engine/cache/internal.h"
+
+#include <stdlib.h>
+
+#define SPARE_PART 32 /* of the cache */
+
+struct kl__column_chunks {
+    struct kl__cached_column **at; /* by chunk; NULL: none */
+    size_t n;
+};
+
+struct kl__cached_column *kl__cached_column_new(struct kl_table *t, int col, size_t chunk, size_t n) {
+    struct kl__cached_column *c = kl_xmalloc(sizeof(*c));
+    struct kl_type type = col >= 0 ? t->cols[col].type : col == KL_COL_DELETED ? KL_TYPE(BOOLEAN) : KL_TYPE(BIGINT);
+    enum kl_cell_form form = kl_cell_form_of(type.id);
+    *c = (struct kl__cached_column){.refs = 1,
+        .table = t,
+        .col = col,
+        .chunk = chunk,
+        .n = n,
+        .vector = {.type = type, .form = form, .cells = kl_xcalloc(n, kl_cell_size(form))}};
+    kl_table_ref(t);
+    kl_arena_init(&c->arena, 0);
+    return c;
+}
+
+void kl__cached_column_release(struct kl__cached_column *c) {
+    if (c != NULL && atomic_fetch_sub(&c->refs, 1) == 1) {
+        kl_table_unref(c->table);
+        kl_arena_deinit(&c->arena);
+        free(c->vector.cells);
+        free(c->vector.nulls);
+        free(c);
+    }
+}
+
+static size_t bytes_of(const struct kl__cached_column *c) {
+    return c != NULL ? sizeof(*c) + c->n * (kl_cell_size(c->vector.form) + (c->vector.nulls != NULL)) + c->arena.used
+                     : 0;
+}
+
+static void drop_columns(struct kl__column_cache *c) {
+    for (size_t col = 0; col < c->n_cols; col++) {
+        for (size_t i = 0; i < c->of[col].n; i++) {
+            kl__cached_column_release(c->of[col].at[i]);
+        }
+        free(c->of[col].at);
+    }
+    free(c->of);
+    c->of = NULL;
+    c->table = NULL;
+    c->n_cols = c->bytes = 0;
+}
+
+void kl__column_cache_init(struct kl__column_cache *c) {
+    *c = (struct kl__column_cache){0};
+    pthread_mutex_init(&c->lock, NULL);
+}
+
+void kl__column_cache_deinit(struct kl__column_cache *c) {
+    drop_columns(c);
+    pthread_mutex_destroy(&c->lock);
+}
+
+static struct kl__cached_column *find_column(
+    const struct kl__column_cache *c, const struct kl_table *t, int col, size_t chunk) {
+    const struct kl__column_chunks *list = c->table == t ? &c->of[col + KL__PSEUDO_COLS] : NULL;
+    return list != NULL && chunk < list->n ? list->at[chunk] : NULL;
+}
+
+struct kl__cached_column *kl__column_cache_get(
+    struct kl__cached_partition *p, const struct kl_table *t, int col, size_t chunk, size_t n) {
+    struct kl__column_cache *c = &p->columns;
+    pthread_mutex_lock(&c->lock);
+    struct kl__cached_column *found = find_column(c, t, col, chunk);
+    if (found != NULL && found->n >= n) {
+        found->refs++;
+    } else {
+        found = NULL;
+    }
+    pthread_mutex_unlock(&c->lock);
+    return found;
+}
+
+/* The table lives as long as c->table names it, since there is a column then. */
+static void keep_column(struct kl__column_cache *c, struct kl__cached_column *column) {
+    if (c->table == NULL) {
+        c->table = column->table;
+        c->n_cols = column->table->n_cols + KL__PSEUDO_COLS;
+        c->of = kl_xcalloc(c->n_cols, sizeof(*c->of));
+    }
+    struct kl__column_chunks *list = &c->of[column->col + KL__PSEUDO_COLS];
+    size_t had = list->n;
+    KL_GROW(list->at, list->n, column->chunk + 1);
+    memset(list->at + had, 0, (list->n - had) * sizeof(*list->at));
+    c->bytes += bytes_of(column) - bytes_of(list->at[column->chunk]);
+    kl__cached_column_release(list->at[column->chunk]);
+    list->at[column->chunk] = column;
+    column->refs++;
+}
+
+/* Vectors leave room for new rows: a partition that cannot take one is given up. */
+static bool take_room(struct kl__cached_partition *p, size_t bytes) {
+    size_t spare = p->cache->max_bytes / SPARE_PART;
+    bool fits = kl__cached_partition_charge(p, bytes + spare);
+    if (fits) {
+        kl__cached_partition_refund(p, spare);
+    }
+    return fits;
+}
+
+void kl__column_cache_put(struct kl__cached_partition *p, struct kl__cached_column *column) {
+    struct kl__column_cache *c = &p->columns;
+    pthread_mutex_lock(&c->lock);
+    if (c->table != NULL && c->table != column->table) {
+        kl__cached_partition_refund(p, c->bytes);
+        drop_columns(c);
+    }
+    const struct kl__cached_column *old = find_column(c, column->table, column->col, column->chunk);
+    if ((old == NULL || old->n < column->n) && take_room(p, bytes_of(column))) {
+        kl__cached_partition_refund(p, bytes_of(old));
+        keep_column(c, column);
+    }
+    pthread_mutex_unlock(&c->lock);
+}

@@ -1,0 +1,188 @@
+/* A cached partition in batches: one for each chunk, over the vectors of cache/column_cache.h.
+ *
+ * A vector that is not kept is made from the rows of the chunk, which are opened once for all columns. The guard is
+ * tested before a batch is handed out, so hidden rows are none of its rows. */
+#include "engine/cache/column_cache.h"
+#include "engine/scan/scan_cached.h"
+#include "sql/exec/batch_filter.h"
+
+#include <stdlib.h>
+
+#define ROW_STEPS 300 /* of a guard that is tested row by row */
+
+struct kl__batches {
+    struct kl_row_batch batch;
+    struct kl__cached_scan *scan;
+    bool guarding;                    /* slot i is column i, as guards have it */
+    struct kl_batch_filter guard;     /* of the first one */
+    struct kl_val *guarded_row;       /* by column */
+    struct kl_row_view *views;        /* of the chunk's rows, once a vector had to be made; layout NULL: unreadable */
+    bool has_views;                   /* they are those of this chunk */
+    struct kl__cached_column *held[]; /* of this chunk, by column */
+};
+
+static enum kl_rc fill_columns(
+    struct kl_row_batch *batch, size_t at, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
+    struct kl__cached_scan *s = KL_CONTAINER_OF(batch, struct kl__batches, batch)->scan;
+    int64_t seq;
+    struct kl_slice bytes = kl__cached_partition_row_at(&s->pos, at, &seq);
+    if (kl_table_open_row(s->base.table, bytes, seq, &s->base.view) != KL_OK) {
+        return kl__scan_corrupt(s->base.table, seq, err);
+    }
+    return s->base.source.fill(&s->base.source, from, to, row, err);
+}
+
+/* ---- vectors ---- */
+
+static void open_views(struct kl__batches *b) {
+    const struct kl__cached_scan *s = b->scan;
+    b->views = b->views != NULL ? b->views : kl_xmalloc(KL_BATCH_ROWS * sizeof(*b->views));
+    for (size_t at = 0; at < s->pos.end; at++) {
+        int64_t seq;
+        struct kl_slice bytes = kl__cached_partition_row_at(&s->pos, at, &seq);
+        if (kl_table_open_row(s->base.table, bytes, seq, &b->views[at]) != KL_OK) {
+            b->views[at] = (struct kl_row_view){.head.seq = seq};
+        }
+    }
+    b->has_views = true;
+}
+
+static bool read_cell(struct kl__cached_column *c, const struct kl_row_view *view, size_t at) {
+    const int16_t col = (int16_t)c->col;
+    struct kl_val v;
+    if (view->layout == NULL || kl__fill_slots(c->table, view, &col, 1, &c->arena, &v) != KL_OK) {
+        return false;
+    }
+    if (!v.null) {
+        return kl_column_vector_set(&c->vector, at, &v);
+    }
+    c->vector.nulls = c->vector.nulls != NULL ? c->vector.nulls : kl_xcalloc(c->n, sizeof(bool));
+    c->vector.nulls[at] = true;
+    return true;
+}
+
+/* A row that is dead, or newer than the scan, need not fit the scan's table. Another scan may need that row, so a
+ * vector without it is not kept. */
+static enum kl_rc make_column(struct kl__batches *b, int col, struct kl__cached_column **ret, struct kl_err *err) {
+    struct kl__cached_scan *s = b->scan;
+    struct kl__cached_column *c =
+        kl__cached_column_new(s->base.table, col, kl__cached_partition_chunk_number(&s->pos), s->pos.end);
+    bool missing[KL_BATCH_ROWS], whole = true;
+    if (!b->has_views) {
+        open_views(b);
+    }
+    for (size_t at = 0; at < c->n; at++) {
+        missing[at] = !read_cell(c, &b->views[at], at);
+        whole &= !missing[at];
+    }
+    for (size_t i = 0; !whole && i < b->batch.n; i++) {
+        if (missing[b->batch.rows[i]]) {
+            kl__cached_column_release(c);
+            return kl__scan_corrupt(s->base.table, b->views[b->batch.rows[i]].head.seq, err);
+        }
+    }
+    if (whole) {
+        kl__column_cache_put(s->partition, c);
+    }
+    *ret = c;
+    return KL_OK;
+}
+
+static enum kl_rc find_vector(
+    struct kl_row_batch *batch, size_t slot, const struct kl_column_vector **ret, struct kl_err *err) {
+    struct kl__batches *b = KL_CONTAINER_OF(batch, struct kl__batches, batch);
+    const struct kl__cached_scan *s = b->scan;
+    int col = b->guarding ? (int)slot : s->base.slots[slot];
+    struct kl__cached_column **c = &b->held[col + KL__PSEUDO_COLS];
+    if (*c == NULL) {
+        *c = kl__column_cache_get(
+            s->partition, s->base.table, col, kl__cached_partition_chunk_number(&s->pos), s->pos.end);
+    }
+    KL_TRY(*c == NULL ? make_column(b, col, c, err) : KL_OK);
+    *ret = &(*c)->vector;
+    return KL_OK;
+}
+
+static void release_columns(struct kl__batches *b) {
+    for (size_t i = 0; i < b->scan->base.table->n_cols + KL__PSEUDO_COLS; i++) {
+        kl__cached_column_release(b->held[i]);
+        b->held[i] = NULL;
+    }
+    b->has_views = false;
+}
+
+/* ---- the guard ---- */
+
+static enum kl_rc test_guard(struct kl__batches *b, size_t at, bool *ret, struct kl_err *err) {
+    const struct kl__row_source *s = &b->scan->base;
+    struct kl_eval ev = s->guarding->ev;
+    struct kl_arena_mark mark = kl_arena_mark(ev.arena);
+    for (const struct kl_guard *g = s->guard; g != NULL; g = g->next) {
+        for (size_t i = 0; i < g->n_cols; i++) {
+            const struct kl_column_vector *v;
+            KL_TRY(find_vector(&b->batch, (size_t)g->cols[i], &v, err));
+            kl_column_vector_get(v, at, &b->guarded_row[g->cols[i]]);
+        }
+    }
+    ev.row = b->guarded_row;
+    KL_TRY(kl_guard_test(s->guard, &ev, ret, err));
+    kl_arena_rewind(ev.arena, mark);
+    return KL_OK;
+}
+
+static enum kl_rc apply_guard(struct kl__batches *b, struct kl_err *err) {
+    struct kl_row_batch *batch = &b->batch;
+    size_t kept = 0;
+    KL_TRY(kl_batch_filter_apply(&b->guard, batch, err));
+    if (b->guard.n_rest == 0 && b->scan->base.guard->next == NULL) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < batch->n; i++) {
+        bool passes;
+        KL_TRY(kl_eval_charge(&b->scan->base.guarding->ev, ROW_STEPS, err));
+        KL_TRY(test_guard(b, batch->rows[i], &passes, err));
+        batch->rows[kept] = batch->rows[i];
+        kept += passes;
+    }
+    batch->n = kept;
+    return KL_OK;
+}
+
+/* ---- batches ---- */
+
+static struct kl__batches *new_batches(struct kl__cached_scan *s) {
+    size_t n_cols = s->base.table->n_cols;
+    struct kl__batches *b = kl_xcalloc(1, sizeof(*b) + (n_cols + KL__PSEUDO_COLS) * sizeof(*b->held));
+    b->batch.vector = find_vector;
+    b->batch.fill = fill_columns;
+    b->scan = s;
+    if (s->base.guard != NULL) {
+        kl_batch_filter_init(&b->guard, s->base.guard->test, 0, &s->base.guarding->ev);
+        b->guarded_row = kl_xcalloc(n_cols, sizeof(*b->guarded_row));
+    }
+    return b;
+}
+
+void kl__batches_free(struct kl__batches *b) {
+    if (b != NULL) {
+        release_columns(b);
+        kl_batch_filter_deinit(&b->guard);
+        free(b->guarded_row);
+        free(b->views);
+        free(b);
+    }
+}
+
+enum kl_rc kl__cached_scan_batch(struct kl_source *source, struct kl_row_batch **ret, struct kl_err *err) {
+    struct kl__cached_scan *s = KL_CONTAINER_OF(source, struct kl__cached_scan, base.source);
+    struct kl__batches *b = s->batches = s->batches != NULL ? s->batches : new_batches(s);
+    release_columns(b);
+    if (!kl__cached_partition_next_chunk(s->partition, &s->pos, s->after, &b->batch)) {
+        return KL_E_END;
+    }
+    b->guarding = true;
+    enum kl_rc rc = s->base.guard != NULL ? apply_guard(b, err) : KL_OK;
+    b->guarding = false;
+    *ret = &b->batch;
+    return rc;
+}
