@@ -397,12 +397,13 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     size_t named = p->n_named;
     line(p, "Step ");
     const char *join = s->is_anti ? "anti join " : s->left ? "left join " : "";
-    const char *rows = s->table ? s->table->qualified.ptr : s->list ? "list" : s->n_more > 0 ? "union" : "query";
+    const char *kind = s->list ? "list" : s->is_recursive ? "recursion" : s->n_more > 0 ? "union" : "query";
+    const char *rows = s->table ? s->table->qualified.ptr : kind;
     kl_buf_printf(p->out, "%zu: %s%s", number, join, rows);
     if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {
         kl_buf_printf(p->out, " AS %.*s", KL_FMT(s->name));
     }
-    text(p, s->table ? "" : s->n_given > 0 ? ", for each row" : ", once");
+    text(p, s->table ? "" : kl_step_runs_once(s) ? ", once" : ", for each row");
     if (p->stats) {
         step_stats(p, s, &p->stats[s->number]);
     }

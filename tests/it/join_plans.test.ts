@@ -48,6 +48,8 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
   ['VALUES', 40, 'SELECT c.id FROM (VALUES (1), (2)) v(p) JOIN app.c USING (p)'],
   ['unnest', 40, "SELECT c.id FROM app.c JOIN unnest('{1,2}'::INT[]) x ON x = c.p"],
   ['UNION ALL under a LIMIT', 30, 'SELECT id FROM app.p UNION ALL SELECT id FROM app.c ORDER BY id LIMIT 5'],
+  ['WITH RECURSIVE', 30, `WITH RECURSIVE up AS (SELECT id, tag FROM app.c WHERE id = 4000
+    UNION SELECT c.id, c.tag FROM app.c JOIN up ON c.id = up.tag) SELECT * FROM up`],
   ['ARRAY', 30, 'SELECT ARRAY(SELECT id FROM app.c WHERE c.p = p.id) FROM app.p WHERE id = 7'],
   ['Drizzle', 600, `SELECT p.id, cs.data FROM app.p LEFT JOIN LATERAL (
     SELECT COALESCE(json_agg(json_build_array(cs.id) ORDER BY cs.id DESC), '[]'::json) AS data

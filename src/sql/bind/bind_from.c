@@ -4,31 +4,15 @@
  * be filled with NULLs becomes one relation. A derived table, an item of WITH and a view are the same thing: a query,
  * bound where it is named. If it only joins, filters and computes, it is *flattened*: its relations and conditions
  * become those of the query around it, and its columns stand for their expressions. */
-#include "sql/bind/bind_enum.h"
-#include "sql/bind/scope.h"
+#include "sql/bind/bind_item.h"
 
 #define NESTING_MAX 32
 #define STACK_BYTES (512 << 10) /* in use where a query begins: views and WITH nest deeper than any one text */
 #define WITH_ITEMS_MAX 64
 #define FLAT_DEPTH_MAX 64 /* of an expression that takes the place of a column */
 
-/* Where an item of FROM goes. */
-struct side {
-    struct kl_select_scope *s;
-    struct kl_query_block *q;
-    bool is_optional; /* an outer join may fill it with NULLs */
-};
-
-/* The names that an item of FROM gets. */
-struct naming {
-    const char *name;
-    const PgQuery__Alias *alias;
-    const PgQuery__CommonTableExpr *with; /* or NULL */
-    const struct kl_table *view;          /* or NULL */
-};
-
 static enum kl_rc bind_scope(struct kl_select_scope *s);
-static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n);
+static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *n);
 
 /* A scope inside `parent`, in which the names of `outer` and `withs` are in sight. */
 static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope *parent,
@@ -60,67 +44,6 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
     return kl_planner__new_query(p, NULL, &s->query);
 }
 
-/* ---- names ---- */
-
-static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *item, PgQuery__Node **names, size_t n) {
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(i < item->n_columns && !item->columns[i].is_system ? KL_OK : kl_planner__decline(p, "this alias"));
-        item->columns[i].shown.name = kl_pg__slice(kl_pg__string(names[i]));
-    }
-    return KL_OK;
-}
-
-static enum kl_rc add_item(struct kl_select_scope *s, struct kl_scope_item *item, const struct naming *n) {
-    item->name = n->alias != NULL ? n->alias->aliasname : n->name;
-    item->table = n->alias != NULL ? NULL : item->table;
-    KL_TRY(n->with != NULL ? rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames) : KL_OK);
-    KL_TRY(n->alias != NULL ? rename_columns(s->p, item, n->alias->colnames, n->alias->n_colnames) : KL_OK);
-    return kl_scope__add(s, item);
-}
-
-static enum kl_rc add_relation(const struct side *to, struct kl_relation *r, const struct naming *n) {
-    struct kl_planner *p = to->s->p;
-    const char *name = n->alias != NULL ? n->alias->aliasname : r->table == NULL ? n->name : NULL;
-    KL_TRY(kl_sql__plan_dup(p->top->plan, kl_pg__slice(name), &r->name, p->err));
-    return kl_query__add(p, to->q, r, false);
-}
-
-/* ---- tables ---- */
-
-static enum kl_rc bind_guard(struct kl_planner *p, const struct kl_relation *r) {
-    for (unsigned i = 0; i < r->number; i++) {
-        if (p->relations[i]->table == r->table) {
-            p->guards[r->number] = p->guards[i];
-            return KL_OK;
-        }
-    }
-    KL_TRY(kl_sql__bind_guard(p->top->ctx, p->top->plan, r->table, KL_GUARD_READS, &p->guards[r->number], p->err));
-    p->uses |= p->guards[r->number] != NULL ? p->guards[r->number]->uses : 0;
-    return KL_OK;
-}
-
-static enum kl_rc bind_table(const struct side *to, struct kl_table *t, const struct naming *n) {
-    struct kl_planner *p = to->s->p;
-    struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
-    struct kl_relation *r;
-    bool is_read = (kl_table_is_stored(t) || t->type == KL_TABLE_STREAM) && t->id < KL_ROWS_TABLE_BASE;
-    KL_TRY(is_read ? KL_OK : kl_planner__decline(p, "a join with this kind of table"));
-    KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
-    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
-    KL_TRY(item.columns != NULL ? bind_guard(p, r) : kl_sql__no_room(p->err));
-    for (size_t i = 0; i < item.n_columns; i++) {
-        struct kl_scope_column *c = &item.columns[i];
-        c->is_system = i >= t->n_cols;
-        c->shown = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
-        c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
-        bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
-        KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->shown.type : t->cols[i].type, nullable, &c->expr));
-    }
-    item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
-    KL_TRY(add_relation(to, r, n));
-    return add_item(to->s, &item, n);
-}
-
 /* ---- queries in FROM ---- */
 
 static bool is_window(const PgQuery__Node *n) {
@@ -137,7 +60,7 @@ static bool gathers_rows(const PgQuery__SelectStmt *s) {
     return does;
 }
 
-static bool can_flatten(const struct side *to, const struct kl_query_block *inner) {
+static bool can_flatten(const struct kl_from_side *to, const struct kl_query_block *inner) {
     const PgQuery__SelectStmt *around = to->s->stmt;
     bool is_alone = around->n_from_clause == 1 && around->from_clause[0]->node_case != PG_QUERY__NODE__NODE_JOIN_EXPR;
     bool can = kl_query__is_plain(inner) && !inner->is_volatile && !to->is_optional;
@@ -148,84 +71,29 @@ static bool can_flatten(const struct side *to, const struct kl_query_block *inne
     return can && (inner->select.n_order == 0 || ((is_alone || around->n_sort_clause > 0) && !gathers_rows(around)));
 }
 
-/* The names, types and expressions of its outputs. */
-static enum kl_rc describe_outputs(struct kl_select_scope *inner, struct kl_scope_item *item) {
-    const struct kl_select *sel = &inner->query->select;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->b);
-    item->columns = KL_ARENA_ARRAY(&inner->p->scratch, struct kl_scope_column, sel->n_output + 1);
-    KL_TRY(item->columns != NULL ? KL_OK : kl_sql__no_room(inner->p->err));
-    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
-        const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
-        const PgQuery__ColumnRef *ref;
-        const struct kl_scope_column **star = NULL;
-        size_t n = 1;
-        KL_TRY(kl_pg__is_star(val, &ref) ? kl_scope__star(inner, ref, &star, &n) : KL_OK);
-        for (size_t k = 0; k < n; k++, item->n_columns++) {
-            item->columns[item->n_columns] = (struct kl_scope_column){
-                .shown = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
-                .expr = (struct kl_expr *)sel->output[item->n_columns],
-                .enum_type = star != NULL ? star[k]->enum_type : kl_sql__enum_of(&enums, val)};
-        }
-    }
-    return KL_OK;
-}
-
-/* A view keeps its columns when a table under its * has got others. */
-static enum kl_rc name_as_view(
-    const struct kl_select_scope *inner, const struct kl_table *view, struct kl_scope_item *item) {
-    bool has_star = false, fits = item->n_columns == view->n_cols;
-    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
-        has_star |= kl_pg__is_star(inner->stmt->target_list[i]->res_target->val, NULL);
-    }
-    for (size_t i = 0; fits && i < view->n_cols; i++) {
-        struct kl_sink_col *shown = &item->columns[i].shown;
-        fits =
-            shown->type.id == view->cols[i].type.id && (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
-        shown->name = kl_slice_str(view->cols[i].name);
-        shown->type.pg = kl_column_pg_type(&view->cols[i]).pg;
-    }
-    item->table = view;
-    return fits ? KL_OK : kl_planner__decline(inner->p, "a view whose tables have changed");
-}
-
-/* The columns of the item become variables of r. */
-static enum kl_rc add_query(
-    const struct side *to, struct kl_relation *r, struct kl_scope_item *item, const struct naming *n) {
-    struct kl_planner *p = to->s->p;
-    for (size_t i = 0; i < item->n_columns; i++) {
-        struct kl_expr **e = &item->columns[i].expr;
-        KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].shown.type, true, e));
-    }
-    if (to->is_optional) {
-        struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
-        KL_TRY(
-            kl_planner__variable(p, r, r->list != NULL ? r->list->width : item->n_columns, type, true, &item->marker));
-    }
-    KL_TRY(add_relation(to, r, n));
-    return add_item(to->s, item, n);
-}
-
-static enum kl_rc bind_query_item(const struct side *to, struct kl_select_scope *inner, const struct naming *n) {
+static enum kl_rc bind_query_item(
+    const struct kl_from_side *to, struct kl_select_scope *inner, const struct kl_from_naming *n) {
     struct kl_planner *p = inner->p;
     struct kl_query_block *q = inner->query;
     struct kl_scope_item item = {0};
     struct kl_relation *r;
     KL_TRY(bind_scope(inner));
     KL_TRY(n->with != NULL && q->is_volatile ? kl_planner__decline(p, "WITH that is another each time") : KL_OK);
-    KL_TRY(describe_outputs(inner, &item));
-    KL_TRY(n->view != NULL ? name_as_view(inner, n->view, &item) : KL_OK);
+    KL_TRY(kl_from__describe(inner, &item));
+    KL_TRY(n->view != NULL ? kl_from__name_as_view(inner, n->view, &item) : KL_OK);
     if (can_flatten(to, q)) {
         to->q->select.order = q->select.order;
         to->q->select.n_order = q->select.n_order;
         KL_TRY(kl_query__merge(p, to->q, q));
-        return add_item(to->s, &item, n);
+        return kl_from__add_names(to->s, &item, n);
     }
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
-    return add_query(to, r, &item, n);
+    return kl_from__add_query(to, r, &item, n);
 }
 
 /* Its names are those of its own namespace; what it reads is checked for, and read for, the caller. */
-static enum kl_rc bind_view_text(const struct side *to, const PgQuery__Node *text, const struct naming *n) {
+static enum kl_rc bind_view_text(
+    const struct kl_from_side *to, const PgQuery__Node *text, const struct kl_from_naming *n) {
     struct kl_session session = *to->s->b.ctx->session;
     struct kl_sql_ctx ctx = *to->s->b.ctx;
     struct kl_select_scope *inner;
@@ -240,7 +108,7 @@ static enum kl_rc bind_view_text(const struct side *to, const PgQuery__Node *tex
     return bind_query_item(to, inner, n);
 }
 
-static enum kl_rc bind_view(const struct side *to, const struct naming *n) {
+static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
     PgQuery__ParseResult *tree;
     KL_TRY(kl_planner__charge(p, strlen(n->view->view_sql)));
@@ -250,58 +118,65 @@ static enum kl_rc bind_view(const struct side *to, const struct naming *n) {
     return rc;
 }
 
-static enum kl_rc bind_name(const struct side *to, const PgQuery__RangeVar *v) {
-    struct kl_select_scope *s = to->s, *inner;
+/* Inside its own query it stands for one row of it: see exec/step_queries.c. */
+static enum kl_rc bind_itself(
+    const struct kl_from_side *to, struct kl_scope_recursion *self, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->s->p;
+    struct kl_scope_item item = self->row;
+    if (to->s != self->arm || to->is_optional || self->is_read) {
+        return kl_planner__decline(p, "this recursion");
+    }
+    self->is_read = true;
+    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
+    KL_TRY(item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < item.n_columns; i++) {
+        item.columns[i] = self->row.columns[i];
+        KL_TRY(kl_planner__variable(p, self->relation, i, item.columns[i].expr->type, true, &item.columns[i].expr));
+    }
+    return kl_from__add_names(to->s, &item, n);
+}
+
+static enum kl_rc bind_with_item(
+    const struct kl_from_side *to, const struct kl_scope_with *w, const struct kl_from_naming *n) {
+    struct kl_scope_recursion self = {0};
+    struct kl_scope_with itself = *w;
+    struct kl_select_scope *inner;
+    if (w->self != NULL) {
+        return bind_itself(to, w->self, n);
+    }
+    KL_TRY(open_scope(to->s->p, to->s, w->outer, w->item->ctequery, &inner));
+    itself.self = &self;
+    inner->withs = w->recursive != NULL ? &itself : w->next;
+    ++*w->n_uses;
+    return bind_query_item(to, inner, n);
+}
+
+/* Under RECURSIVE, later items are in sight too. */
+static bool names_later_item(const struct kl_scope_with *w, const char *name) {
+    bool is_later = false, does = false;
+    for (size_t i = 0; w->self != NULL && i < w->recursive->n_ctes; i++) {
+        const PgQuery__CommonTableExpr *item = w->recursive->ctes[i]->common_table_expr;
+        does |= is_later && strcmp(item->ctename, name) == 0;
+        is_later |= item == w->item;
+    }
+    return does;
+}
+
+static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeVar *v) {
+    struct kl_select_scope *s = to->s;
     struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
-    struct naming n = {.name = v->relname, .alias = v->alias};
+    struct kl_from_naming n = {.name = v->relname, .alias = v->alias};
     struct kl_table *t;
     for (const struct kl_scope_with *w = s->withs; w != NULL && name.ns.len == 0; w = w->next) {
         if (strcmp(w->item->ctename, v->relname) == 0) {
-            KL_TRY(open_scope(s->p, s, w->outer, w->item->ctequery, &inner));
-            inner->withs = w->next;
-            ++*w->n_uses;
             n.with = w->item;
-            return bind_query_item(to, inner, &n);
+            return bind_with_item(to, w, &n);
         }
+        KL_TRY(names_later_item(w, v->relname) ? kl_planner__decline(s->p, "this recursion") : KL_OK);
     }
     KL_TRY(kl_sql__readable_table(s->b.ctx, &name, &t, s->p->err));
     n.view = t->type == KL_TABLE_VIEW ? t : NULL;
-    return n.view != NULL ? bind_view(to, &n) : bind_table(to, t, &n);
-}
-
-/* ---- lists ---- */
-
-/* name: of its columns; NULL: column1, column2 .. */
-static enum kl_rc add_list(
-    const struct side *to, const struct kl_list *l, const char *name, bool is_numbered, const struct naming *n) {
-    struct kl_planner *p = to->s->p;
-    struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
-    struct kl_scope_item item = {.n_columns = l->width + is_numbered};
-    struct kl_relation *r;
-    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
-    KL_TRY(list != NULL && item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
-    for (size_t i = 0; i < l->width; i++) {
-        const char *own = name != NULL ? name : kl_arena_printf(&p->scratch, "column%zu", i + 1);
-        KL_TRY(own != NULL ? KL_OK : kl_sql__no_room(p->err));
-        item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
-    }
-    item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
-    *list = (struct kl_step_list){l->width, l->types, l->has_arrays};
-    KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
-    r->list = list;
-    return add_query(to, r, &item, n);
-}
-
-static enum kl_rc bind_function(const struct side *to, const PgQuery__RangeFunction *f) {
-    bool is_one = f->n_functions == 1 && !f->is_rowsfrom && f->n_coldeflist == 0;
-    const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
-    struct kl_list list = {0};
-    KL_TRY(call != NULL && kl_sql__is_unnest(call) ? KL_OK : kl_planner__decline(to->s->p, "a function in FROM"));
-    KL_TRY(kl_sql__bind_unnest(to->s, call->func_call, &list));
-    const char *name = f->alias != NULL && list.width == 1 ? f->alias->aliasname : "unnest";
-    KL_TRY(add_list(to, &list, name, f->ordinality, &(struct naming){.name = "unnest", .alias = f->alias}));
-    to->s->items[to->s->n_items - 1].is_value = list.width == 1 && !f->ordinality;
-    return KL_OK;
+    return n.view != NULL ? bind_view(to, &n) : kl_from__add_table(to, t, &n);
 }
 
 /* ---- UNION ---- */
@@ -312,22 +187,55 @@ struct arms {
     size_t n;
 };
 
+/* self: whose second arm it is, or NULL. */
+static enum kl_rc bind_arm(
+    struct kl_select_scope *s, const PgQuery__SelectStmt *arm, struct kl_scope_recursion *self, struct arms *a) {
+    PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)arm};
+    struct kl_select_scope *inner;
+    KL_TRY(open_scope(s->p, s, s->outer, &n, &inner));
+    if (self != NULL) {
+        self->arm = inner;
+    }
+    KL_TRY(bind_scope(inner));
+    KL_TRY(kl_from__describe(inner, &a->items[a->n]));
+    bool fits = !inner->query->is_volatile && a->items[a->n].n_columns == a->items[0].n_columns;
+    a->queries[a->n++] = inner->query;
+    return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->p, "this UNION");
+}
+
 /* UNION inside UNION, and UNION ALL inside either, only add arms. */
 static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt *u, size_t depth, struct arms *a) {
-    PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)u};
     bool is_bare = u->n_sort_clause == 0 && !u->limit_count && !u->limit_offset && u->with_clause == NULL;
-    struct kl_select_scope *inner;
     KL_TRY(depth < KL_ARMS_MAX && a->n < KL_ARMS_MAX ? KL_OK : kl_planner__decline(s->p, "so long a UNION"));
     if (depth == 0 || (u->op == PG_QUERY__SET_OPERATION__SETOP_UNION && is_bare && (u->all || !s->stmt->all))) {
         KL_TRY(bind_arms(s, u->larg, depth + 1, a));
         return bind_arms(s, u->rarg, depth + 1, a);
     }
-    KL_TRY(open_scope(s->p, s, s->outer, &n, &inner));
-    KL_TRY(bind_scope(inner));
-    KL_TRY(describe_outputs(inner, &a->items[a->n]));
-    bool fits = !inner->query->is_volatile && a->items[a->n].n_columns == a->items[0].n_columns;
-    a->queries[a->n++] = inner->query;
-    return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->p, "this UNION");
+    return bind_arm(s, u, NULL, a);
+}
+
+/* Row by row gives what PostgreSQL gets level by level, as long as the second arm treats each row by itself. */
+static enum kl_rc bind_recursion(
+    struct kl_select_scope *s, struct kl_scope_recursion *self, struct arms *a, struct kl_relation **ret) {
+    const PgQuery__SelectStmt *u = s->stmt;
+    KL_TRY(bind_arm(s, u->larg, NULL, a));
+    KL_TRY(kl_planner__new_relation(s->p, NULL, a->queries[0], ret));
+    self->relation = *ret;
+    self->row = a->items[0];
+    KL_TRY(bind_arm(s, u->rarg, self, a));
+    if (!self->is_read) {
+        return KL_OK;
+    }
+    bool fits = kl_query__is_plain(a->queries[1]) && u->rarg->n_sort_clause + u->n_sort_clause == 0 &&
+                u->limit_count == NULL && u->limit_offset == NULL;
+    for (size_t c = 0; fits && c < a->items[0].n_columns; c++) {
+        struct kl_type x = a->items[0].columns[c].expr->type, y = a->items[1].columns[c].expr->type;
+        fits = x.id == y.id && x.scale == y.scale && x.precision == y.precision && !kl_pg_is_array(x) &&
+               !kl_pg_is_array(y) && (u->all || kl_sql__is_same_order(x, y));
+    }
+    (*ret)->is_recursive = true;
+    (*ret)->is_distinct = !u->all;
+    return fits ? KL_OK : kl_planner__decline(s->p, "this recursion");
 }
 
 /* Column c gets one type in all arms; the first item then describes the union. A NULL or a literal has become a text by
@@ -356,22 +264,26 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c) {
     return KL_OK;
 }
 
-static enum kl_rc bind_union(const struct side *to) {
+static enum kl_rc bind_union(const struct kl_from_side *to) {
     struct kl_planner *p = to->s->p;
     struct arms *a = KL_ARENA_NEW(&p->scratch, struct arms);
-    struct kl_relation *r;
-    KL_TRY(a != NULL ? bind_arms(to->s, to->s->stmt, 0, a) : kl_sql__no_room(p->err));
-    for (size_t c = 0; c < a->items[0].n_columns; c++) {
+    const struct kl_scope_with *w = to->s->withs;
+    bool may_recur = w != NULL && w->self != NULL && w->item->ctequery->select_stmt == to->s->stmt;
+    struct kl_relation *r = NULL;
+    KL_TRY(a != NULL ? KL_OK : kl_sql__no_room(p->err));
+    KL_TRY(may_recur ? bind_recursion(to->s, w->self, a, &r) : bind_arms(to->s, to->s->stmt, 0, a));
+    for (size_t c = 0; c < a->items[0].n_columns && !(may_recur && r->is_recursive); c++) {
         KL_TRY(unify_arms(p, a, c));
     }
-    KL_TRY(kl_planner__new_relation(p, NULL, a->queries[0], &r));
+    KL_TRY(r == NULL ? kl_planner__new_relation(p, NULL, a->queries[0], &r) : KL_OK);
     r->more = (const struct kl_query_block **)a->queries + 1;
     for (; r->n_more + 1 < a->n; r->n_more++) {
         kl_relation_set needs;
         KL_TRY(kl_query__needs(p, r->more[r->n_more], &needs));
-        r->needs |= needs;
+        r->needs |= needs & ~r->provides;
     }
-    return add_query(to, r, &a->items[0], &(struct naming){0});
+    return kl_from__add_query(
+        to, r, &a->items[0], &(struct kl_from_naming){.name = may_recur ? w->item->ctename : NULL});
 }
 
 /* ---- joins ---- */
@@ -385,7 +297,8 @@ static enum kl_rc bind_on(
     return rc == KL_OK ? kl_conditions__add(s->p, on, e) : rc;
 }
 
-static enum kl_rc add_left_join(const struct side *to, const struct kl_query_block *optional, struct kl_conditions on) {
+static enum kl_rc add_left_join(
+    const struct kl_from_side *to, const struct kl_query_block *optional, struct kl_conditions on) {
     struct kl_planner *p = to->s->p;
     struct kl_relation *r = p->relations[optional->relations[0]->number];
     KL_TRY(optional->n_relations > 1 ? kl_planner__new_join(p, optional, &r) : KL_OK);
@@ -394,12 +307,12 @@ static enum kl_rc add_left_join(const struct side *to, const struct kl_query_blo
     return kl_query__add(p, to->q, r, true);
 }
 
-static enum kl_rc bind_join(const struct side *to, const PgQuery__JoinExpr *j) {
+static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinExpr *j) {
     struct kl_select_scope *s = to->s;
     bool is_left = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_LEFT;
     bool is_right = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT;
     bool is_known = is_left || is_right || j->jointype == PG_QUERY__JOIN_TYPE__JOIN_INNER;
-    struct side optional = {.s = s, .is_optional = true};
+    struct kl_from_side optional = {.s = s, .is_optional = true};
     struct kl_scope_mark start = {s->n_items, s->n_columns};
     struct kl_conditions on = {0};
     KL_TRY(
@@ -418,7 +331,7 @@ static enum kl_rc bind_join(const struct side *to, const PgQuery__JoinExpr *j) {
     return optional.q != NULL ? add_left_join(to, optional.q, on) : kl_conditions__append(s->p, &to->q->where, on);
 }
 
-static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n) {
+static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *n) {
     struct kl_select_scope *s = to->s, *inner;
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_RANGE_VAR:
@@ -427,9 +340,9 @@ static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n) {
         return bind_join(to, n->join_expr);
     case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
         KL_TRY(open_scope(s->p, s, n->range_subselect->lateral ? s : s->outer, n->range_subselect->subquery, &inner));
-        return bind_query_item(to, inner, &(struct naming){.alias = n->range_subselect->alias});
+        return bind_query_item(to, inner, &(struct kl_from_naming){.alias = n->range_subselect->alias});
     case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
-        return bind_function(to, n->range_function);
+        return kl_from__add_function(to, n->range_function);
     default:
         return kl_planner__decline(s->p, "this item of FROM");
     }
@@ -440,7 +353,7 @@ static enum kl_rc bind_item(const struct side *to, const PgQuery__Node *n) {
 /* n_uses: one for each item. */
 static enum kl_rc add_withs(struct kl_select_scope *s, const PgQuery__WithClause *with, unsigned *n_uses) {
     struct kl_scope_with *list = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with, with->n_ctes);
-    KL_TRY(with->recursive || with->n_ctes > WITH_ITEMS_MAX ? kl_planner__decline(s->p, "this WITH") : KL_OK);
+    KL_TRY(with->n_ctes > WITH_ITEMS_MAX ? kl_planner__decline(s->p, "this WITH") : KL_OK);
     KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
     for (size_t i = 0; i < with->n_ctes; i++) {
         const PgQuery__CommonTableExpr *item = with->ctes[i]->common_table_expr;
@@ -450,6 +363,7 @@ static enum kl_rc add_withs(struct kl_select_scope *s, const PgQuery__WithClause
         }
         KL_TRY(is_plain ? KL_OK : kl_planner__decline(s->p, "this WITH"));
         list[i] = (struct kl_scope_with){.next = s->withs, .item = item, .outer = s->outer, .n_uses = &n_uses[i]};
+        list[i].recursive = with->recursive ? with : NULL;
         s->withs = &list[i];
     }
     return KL_OK;
@@ -483,7 +397,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     static PgQuery__Node item = {.node_case = PG_QUERY__NODE__NODE_RES_TARGET, .res_target = &target}, no_on;
     static PgQuery__Node *targets[] = {&item}, *distinct[] = {&no_on};
     const PgQuery__SelectStmt *stmt = s->stmt;
-    const struct side to = {.s = s, .q = s->query};
+    const struct kl_from_side to = {.s = s, .q = s->query};
     PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->p->scratch, PgQuery__SelectStmt);
     bool is_union = stmt->op == PG_QUERY__SET_OPERATION__SETOP_UNION;
     struct kl_list list = {0};
@@ -497,11 +411,12 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
         KL_TRY(bind_union(&to));
     } else if (stmt->n_values_lists > 0) {
         KL_TRY(kl_sql__bind_values(s, stmt, &list));
-        KL_TRY(add_list(&to, &list, NULL, false, &(struct naming){0}));
+        KL_TRY(kl_from__add_list(&to, &list, NULL, false, &(struct kl_from_naming){0}));
     } else {
         const PgQuery__ResTarget *t = stmt->target_list[0]->res_target;
         KL_TRY(kl_sql__bind_unnest(s, t->val->func_call, &list));
-        KL_TRY(add_list(&to, &list, t->name != NULL && t->name[0] ? t->name : "unnest", false, &(struct naming){0}));
+        KL_TRY(kl_from__add_list(
+            &to, &list, t->name != NULL && t->name[0] ? t->name : "unnest", false, &(struct kl_from_naming){0}));
     }
     *all = *stmt;
     all->op = PG_QUERY__SET_OPERATION__SETOP_NONE;
@@ -509,7 +424,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     all->target_list = targets;
     all->n_target_list = 1;
     all->distinct_clause = distinct;
-    all->n_distinct_clause = is_union && !stmt->all;
+    all->n_distinct_clause = is_union && !stmt->all && !s->query->relations[0]->is_recursive;
     s->stmt = all;
     return KL_OK;
 }
@@ -528,7 +443,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     KL_TRY(kl_sql__check_select(stmt, p->err));
     KL_TRY(stmt->n_target_list == 0 && s->depth == 0 ? kl_planner__decline(p, "SELECT without columns") : KL_OK);
     for (size_t i = 0; i < stmt->n_from_clause; i++) {
-        KL_TRY(bind_item(&(struct side){.s = s, .q = q}, stmt->from_clause[i]));
+        KL_TRY(bind_item(&(struct kl_from_side){.s = s, .q = q}, stmt->from_clause[i]));
     }
     s->own = q->provides;
     s->b.where = stmt->where_clause;

@@ -169,7 +169,7 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     KL_TRY(made != NULL ? KL_OK : kl_sql__no_room(p->err));
     for (size_t k = 0; k <= r->n_more; k++) {
         struct kl_select *sel;
-        bool takes_limit = r->n_more > 0 && kl_query__is_plain(inner[k]) && !inner[k]->is_volatile;
+        bool takes_limit = r->n_more > 0 && !r->is_recursive && kl_query__is_plain(inner[k]) && !inner[k]->is_volatile;
         KL_TRY(takes_limit ? push_limit(l, r, &inner[k]->select) : KL_OK);
         KL_TRY(r->list == NULL ? choose_outputs(p, r, &l->delivers[i], &inner[k]->select) : KL_OK);
         KL_TRY(lay_out(p, inner[k], false, &given, &sel));
@@ -179,11 +179,14 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     step->more = made + 1;
     step->n_more = r->n_more;
     step->list = r->list;
+    step->is_recursive = r->is_recursive;
+    step->is_distinct = r->is_distinct;
     step->n_given = given.n;
     step->given = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, given.n + 1);
     KL_TRY(step->given != NULL ? KL_OK : kl_sql__no_room(p->err));
     for (size_t k = 0; k < given.n; k++) {
         step->given[k] = given.list[k];
+        step->n_carried += kl_variable_is_of(given.list[k]->index, r->provides);
         KL_TRY(add_variable(&l->read, given.list[k]));
     }
     return KL_OK;
@@ -199,7 +202,7 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
         KL_TRY(kl_planner__new_query(l->m.p, k == 0 ? r->query : r->more[k - 1], &ret[k]));
         struct kl_push to = {r, ret[k], before, i > 0 && may_repeat(l, i, ret[k], before)};
         l->on[i] = all;
-        KL_TRY(r->list == NULL ? kl_sql__push_conditions(l->m.p, &to, &l->on[i]) : KL_OK);
+        KL_TRY(r->list == NULL && !r->is_recursive ? kl_sql__push_conditions(l->m.p, &to, &l->on[i]) : KL_OK);
         n_left += l->on[i].n;
     }
     l->on[i] = r->n_more > 0 && n_left > 0 ? all : l->on[i];
@@ -216,6 +219,11 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     KL_TRY(note_conditions(&l->read, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->filter[i]));
     l->delivers[i] = no_variables(p);
+    for (size_t c = 0; r->is_recursive && c < r->query->select.n_output; c++) {
+        struct kl_expr *column;
+        KL_TRY(kl_planner__variable(p, r, c, r->query->select.output[c]->type, true, &column));
+        KL_TRY(add_variable(&l->delivers[i], column));
+    }
     KL_TRY(add_provided(&l->delivers[i], &tested, r->provides));
     l->steps[i].n_filter_slots = l->delivers[i].n;
     KL_TRY(add_provided(&l->delivers[i], &l->read, r->provides));

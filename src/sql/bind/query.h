@@ -1,6 +1,6 @@
 /* A query with several relations or with subqueries, between its text and its steps (docs/adr/064).
  *
- *     scope.c, bind_from.c, bind_link.c   names and clauses become a struct kl_query_block
+ *     bind_from.c, bind_link.c            clauses become a struct kl_query_block; scope.c has the names in sight
  *     simplify.c                          rewrites it into one that is cheaper to run
  *     join_order.c                        finds up to three orders for its relations
  *     layout.c                            makes steps (plan/step.h) of each order
@@ -56,6 +56,7 @@ struct kl_relation {
     const struct kl_query_block *query; /* where table is NULL */
     const struct kl_query_block **more; /* UNION ALL: the queries after that one */
     size_t n_more;
+    bool is_recursive, is_distinct;  /* more[0] reads the variables of this relation */
     const struct kl_step_list *list; /* the query's row is spread out */
     bool is_join;             /* the query has no columns of its own: it hands on the variables of its relations */
     kl_relation_set provides; /* whose variables its rows have */

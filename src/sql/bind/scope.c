@@ -52,7 +52,6 @@ static size_t count_named(const struct kl_select_scope *s, size_t from, size_t t
     return n;
 }
 
-/* Takes the pair out of the scope's columns. */
 static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool is_right, struct kl_conditions *on,
     const struct kl_scope_column **ret) {
     const struct kl_scope_column *l = s->columns[at[0]], *r = s->columns[at[1]];
@@ -71,15 +70,14 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
         KL_TRY(kl_expr_cast(s->p->eb, (*ret)->expr, a, 0, &wider->expr, s->p->err));
         *ret = wider;
     }
-    s->columns[at[0]] = s->columns[at[1]] = NULL;
     return kl_conditions__add(s->p, on, equal);
 }
 
+/* A pair stands where its left column stood. PostgreSQL puts it first, but views know their columns by position, and
+ * DuckDB may have to answer in place of the steps. */
 enum kl_rc kl_scope__merge_columns(
     struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on) {
-    size_t n = 0, end = s->n_columns;
-    const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, end - l + 1);
-    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    size_t n = r, end = s->n_columns;
     for (size_t i = 0; i < (j->is_natural ? r - l : j->n_using_clause); i++) {
         const char *name = j->is_natural ? s->columns[l + i]->shown.name.ptr : kl_pg__string(j->using_clause[i]);
         size_t at[2], n_left = count_named(s, l, r, name, &at[0]), n_right = count_named(s, r, end, name, &at[1]);
@@ -87,15 +85,15 @@ enum kl_rc kl_scope__merge_columns(
             continue;
         }
         KL_TRY(n_left == 1 && n_right == 1 ? KL_OK : kl_planner__decline(s->p, "this USING"));
-        KL_TRY(merge_pair(s, at, j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT, on, &list[n++]));
+        KL_TRY(merge_pair(s, at, j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT, on, &s->columns[at[0]]));
+        s->columns[at[1]] = NULL;
     }
-    for (size_t i = l; i < end; i++) {
+    for (size_t i = r; i < end; i++) {
         if (s->columns[i] != NULL) {
-            list[n++] = s->columns[i];
+            s->columns[n++] = s->columns[i];
         }
     }
-    memcpy(s->columns + l, list, n * sizeof(*list));
-    s->n_columns = l + n;
+    s->n_columns = n;
     return KL_OK;
 }
 

@@ -19,11 +19,20 @@ struct kl_scope_item {
     bool is_value;          /* of a function: its name stands for its only column, not for a row */
     struct kl_expr *marker; /* NULL only where a LEFT JOIN has found no row; is NULL itself if there is no such join */
 };
+/* An item of WITH RECURSIVE while its query is bound. */
+struct kl_scope_recursion {
+    const struct kl_select_scope *arm; /* the only one that may read it; NULL: none yet */
+    const struct kl_relation *relation;
+    struct kl_scope_item row;
+    bool is_read;
+};
 struct kl_scope_with {
     const struct kl_scope_with *next; /* those that its own query sees */
     const PgQuery__CommonTableExpr *item;
     const struct kl_select_scope *outer;
     unsigned *n_uses;
+    const PgQuery__WithClause *recursive; /* its clause, if that says so */
+    struct kl_scope_recursion *self;      /* inside its own query */
 };
 /* Stretches of a scope's items and columns begin here. */
 struct kl_scope_mark {

@@ -209,7 +209,8 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
 
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(reduce_left_joins(p, q));
-    KL_TRY(drop_unread_joins(p, q));
+    /* A subscription outlives changes of the catalog that touch no table of its plan. */
+    KL_TRY(p->top->ctx->live ? KL_OK : drop_unread_joins(p, q));
     KL_TRY(carry_equalities(p, q));
     return limit_first(p, q);
 }

@@ -11,7 +11,6 @@
 #include "sql/exec/batch_filter.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/rows.h"
-#include "sql/func/func.h"
 #include "sql/exec/reads.h"
 
 #define ROW_STEPS 100     /* struct kl_steps, so that long joins look at their deadline */
@@ -277,66 +276,16 @@ static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals
     return rc == KL_E_TOO_LARGE ? kl_joins__no_room(l->ev, err) : rc;
 }
 
-/* ret: a row of the list. Shorter arrays are filled up with NULLs. */
-static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_array *arrays, size_t r,
-    struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    for (size_t c = 0; c < list->width; c++) {
-        ret[c] = kl_val_null(list->types[c].id);
-        if (r < arrays[c].n && !arrays[c].vals[r].null) {
-            KL_TRY(kl_val_cast(&arrays[c].vals[r], list->types[c], KL_CAST_EXPLICIT, ev->arena, &ret[c], err));
-        }
-    }
-    return KL_OK;
-}
-
-static enum kl_rc keep_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    const struct loop *l = KL_CONTAINER_OF(sink, struct keeping, sink)->loop;
-    const struct kl_step_list *list = l->step->list;
-    struct kl_array *arrays = KL_ARENA_ARRAY(l->ev->arena, struct kl_array, list->width);
-    struct kl_val *row = KL_ARENA_ARRAY(l->ev->arena, struct kl_val, list->width + 1);
-    size_t n = list->has_arrays ? 0 : l->step->query->n_output / list->width;
-    KL_TRY(arrays != NULL && row != NULL ? KL_OK : kl_sql__no_room(err));
-    for (size_t c = 0; list->has_arrays && c < list->width; c++) {
-        if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), l->ev->arena, &arrays[c])) {
-            return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
-        }
-        n = KL_MAX(n, arrays[c].n);
-    }
-    for (size_t r = 0; r < n; r++) {
-        if (list->has_arrays) {
-            KL_TRY(array_row(list, arrays, r, l->ev, row, err));
-        } else {
-            memcpy(row, vals + r * list->width, list->width * sizeof(*row));
-        }
-        row[list->width] = kl_val_int(KL_T_BIGINT, (int64_t)r + 1);
-        KL_TRY(pay(l->ev, KL_PRICE_ROW, err));
-        KL_TRY(keep_query_row(sink, row, err));
-    }
-    return KL_OK;
-}
-
 static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
-    const struct kl_step *step = l->step;
-    struct keeping k = {kl_joins__sink(step->list != NULL ? keep_list : keep_query_row), l, by_keys};
-    struct kl_arena_mark mark = kl_arena_mark(l->ev->arena);
-    struct kl_val *given = kl_arena_alloc(l->ev->arena, step->n_given * sizeof(*given));
-    KL_TRY(given != NULL ? KL_OK : kl_sql__no_room(err));
-    for (size_t i = 0; i < step->n_given; i++) {
-        KL_TRY(kl_expr_eval(step->given[i], l->ev, &given[i], err));
-    }
+    struct keeping k = {kl_joins__sink(keep_query_row), l, by_keys};
     kl_kept_clear(&l->run->kept);
-    KL_TRY(kl_joins__run_inner(step->query, &l->run->query, step->n_given > 0 ? given : NULL, l->ev, &k.sink, err));
-    for (size_t i = 0; i < step->n_more; i++) {
-        const struct kl_select *order = NULL;
-        KL_TRY(kl_joins__run_inner(step->more[i], &order, step->n_given > 0 ? given : NULL, l->ev, &k.sink, err));
-    }
-    kl_arena_rewind(l->ev->arena, mark);
+    KL_TRY(kl_joins__run_queries(l->step, l->run, l->ev, l->row + l->step->first, &k.sink, err));
     return !by_keys || kl_kept_index(&l->run->kept) ? KL_OK : kl_joins__no_room(l->ev, err);
 }
 
 /* Without given values it runs once. */
 static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
-    bool once = l->step->n_given == 0, by_keys = once && l->step->n_keys > 0;
+    bool once = kl_step_runs_once(l->step), by_keys = once && l->step->n_keys > 0;
     enum kl_rc rc = run_query(l, by_keys, err);
     if (rc == KL_E_DECLINED && by_keys) {
         kl_err_clear(err);

@@ -1,4 +1,4 @@
-/* Shared by join.c, expr_query.c and price.c. */
+/* Shared by join.c, step_queries.c, expr_query.c and price.c. */
 #ifndef KL_SQL_EXEC_JOIN_INTERNAL_H
 #define KL_SQL_EXEC_JOIN_INTERNAL_H
 
@@ -26,6 +26,11 @@ enum kl_rc kl_joins__run_inner(const struct kl_select *query, const struct kl_se
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
 /* Memory for kept rows is used up: the budget is too, if there is another way. */
 enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err);
+
+/* ---- step_queries.c ---- */
+/* Hands the rows of the step's queries to the sink. own: the step's slots in ev->row, which it may overwrite. */
+enum kl_rc kl_joins__run_queries(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev,
+    struct kl_val *own, struct kl_sink *sink, struct kl_err *err);
 
 /* ---- price.c ---- */
 /* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */

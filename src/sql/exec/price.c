@@ -132,11 +132,13 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
 }
 
 static struct step_price price_query_step(struct pricing *p, const struct kl_step *step, struct runs runs) {
-    bool once = step->n_given == 0;
+    bool once = kl_step_runs_once(step);
     const struct runs inner = {.times = once ? 1 : runs.times, .outer_rows = once ? 1 : runs.outer_rows};
     struct kl_query_price q = price_best(p, step->query, inner);
     for (size_t i = 0; i < step->n_more; i++) {
-        struct kl_query_price more = price_best(p, step->more[i], inner);
+        /* How far a recursion goes, only running it tells: it is taken to be about rows of one table. */
+        const struct runs each_row = {.times = inner.times * q.rows, .outer_rows = KL_MAX(q.size, LIST_AMONG)};
+        struct kl_query_price more = price_best(p, step->more[i], step->is_recursive ? each_row : inner);
         q.hoped += more.hoped;
         q.rows += more.rows;
     }
@@ -207,7 +209,7 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
             s.price = KL_MIN(s.price, at.times * KL_PRICE_STORED_LOOKUP);
             s.rows = s.read = 1;
         }
-        *(step->query != NULL && step->n_given == 0 && at.times <= 1 ? &once : &price) += s.price;
+        *(step->query != NULL && kl_step_runs_once(step) && at.times <= 1 ? &once : &price) += s.price;
         at.outer_rows = KL_MAX(at.outer_rows, s.size);
         if (prunes && kl_joins__known_keys(sel, step) > 0 && rows * s.rows > wanted) {
             /* Of rows in no order, so many are among the first when they come. */

@@ -38,6 +38,10 @@ struct kl_step {
     size_t n_given;
     const struct kl_select **more; /* UNION ALL: queries whose rows follow, with the same given values */
     size_t n_more;
+    /* WITH RECURSIVE: more[0] runs for each row of the step, its own too. That row is in the step's slots, which are
+     * all columns in order, and n_carried of the given values read it. */
+    bool is_recursive, is_distinct;
+    size_t n_carried;
     const struct kl_step_list *list; /* or NULL */
     struct kl_slice name;            /* its alias, for EXPLAIN; may be empty */
     /* row[first + i] is column slots[i] of the table, or output column slots[i] of the query. `on` sees only the first
@@ -61,6 +65,9 @@ struct kl_step {
     bool is_tied;  /* `on` has other conditions than the fixed ones */
     bool may_keep; /* of a table: kept rows can stand in for its path */
 };
+
+/* Of a step with a query: its rows are the same for all outer rows. */
+static inline bool kl_step_runs_once(const struct kl_step *s) { return s->n_given == s->n_carried; }
 
 /* A subquery in an expression. Its node (KL_EXPR_KIND_QUERY) has as arguments what the query is given, then the values
  * to the left of ANY or ALL. Without given values it runs once a statement. */

@@ -132,7 +132,11 @@ export class JoinGenerator {
   statement(): string {
     this.aliases = 0;
     this.withs = [];
-    const head = this.r.chance(0.15) ? `WITH w AS (${this.query([], 0)}) ` : '';
+    const step = () => `SELECT t.id, t.k, w.v + 1 FROM ${this.r.pick(['j.b', 'j.small'])} t, w
+      WHERE ${this.r.pick(['t.id = w.k', 't.k = w.id'])} AND w.v < 3`;
+    const recursive = () => `WITH RECURSIVE w AS (SELECT id, k, 0 AS v FROM j.b WHERE v <= ${this.r.int(4)}
+      UNION ${this.r.pick(['', 'ALL'])} ${step()}) `;
+    const head = this.r.chance(0.8) ? '' : this.r.chance(0.6) ? `WITH w AS (${this.query([], 0)}) ` : recursive();
     this.withs = head === '' ? [] : ['w'];
     return head + this.query([], this.r.pick([1, 1, 2]), this.r.range(1, 3));
   }

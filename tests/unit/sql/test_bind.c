@@ -120,13 +120,9 @@ static void permissions(void **state) {
 
 static void executors(void **state) {
     static const char *const analytical[] = {
-        "SELECT conversation_id, count(*) FROM app.messages GROUP BY conversation_id",
-        "SELECT DISTINCT content FROM app.messages", "SELECT a.id FROM app.messages a JOIN app.public b ON a.id = b.id",
-        "SELECT * FROM (SELECT id FROM app.messages) x", "WITH x AS (SELECT id FROM app.messages) SELECT * FROM x",
-        "SELECT id FROM app.messages UNION SELECT id FROM app.public",
-        "SELECT id FROM app.messages WHERE id IN (SELECT id FROM app.public)",
-        "SELECT row_number() OVER (ORDER BY id) FROM app.messages", "SELECT count(DISTINCT content) FROM app.messages",
-        "SELECT count(*) FROM app.messages LIMIT 1", "SELECT count(*) FILTER (WHERE id > 1) FROM app.messages"};
+        "SELECT conversation_id, count(*) FROM app.messages GROUP BY ROLLUP (conversation_id)",
+        "SELECT a.id FROM app.messages a FULL JOIN app.public b ON a.id = b.id",
+        "SELECT id FROM app.messages EXCEPT SELECT id FROM app.public", "SELECT stddev(id) FROM app.messages"};
     tables();
     for (size_t i = 0; i < KL_LEN(analytical); i++) {
         db.executor = KL_EXECUTOR_NATIVE;

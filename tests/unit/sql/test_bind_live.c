@@ -177,7 +177,7 @@ static void shared_plans(void **state) {
     assert_int_equal(bound.n_vals, p->n_values + p->n_derived);
     assert_int_equal(bound.vals[1].i, 6);
     kl_plan_unref(p);
-    live_fails("SELECT DISTINCT id FROM app.messages LIMIT -1", KL_E_INVALID_SQL, "must not be negative");
+    live_fails("SELECT stddev(id) FROM app.messages LIMIT -1", KL_E_INVALID_SQL, "must not be negative");
 }
 
 /* What is kept up row by row as it is written is so with values in place of its literals too: a
@@ -246,7 +246,9 @@ static void as_a_whole(void **state) {
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         char key[16] = "";
         const struct kl_plan *q = whole(cases[i].sql);
-        size_t n = q->kind == KL_PLAN_SELECT ? q->table != NULL : q->duck->n_scans;
+        const struct kl_plan *named =
+            q->query != NULL ? q->query : q; /* steps may have a table twice, or not need it */
+        size_t n = named->kind == KL_PLAN_SELECT ? named->table != NULL : named->duck->n_scans;
         for (size_t k = 0; k < bound.plan->n_row_key; k++) {
             key[k] = (char)('0' + bound.plan->row_key[k]);
         }

@@ -262,7 +262,7 @@ static void refused_(const char *sql, enum kl_rc want, const char *msg, int line
 
 /* The query that DuckDB is asked holds this. */
 static void asks_(const char *sql, const char *part, int line) {
-    db.executor = KL_EXECUTOR_AUTO;
+    db.executor = KL_EXECUTOR_DUCKDB;
     if (bind_params(sql, NULL, 0) != KL_OK) {
         fail_msg("line %d: %s: %s", line, sql, db.err.msg);
     }

@@ -1,0 +1,154 @@
+/* The items of FROM that have no SELECT to bind: each becomes a relation, and names in its scope. */
+#include "sql/bind/bind_item.h"
+#include "sql/bind/bind_enum.h"
+
+/* ---- names ---- */
+
+static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *item, PgQuery__Node **names, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(i < item->n_columns && !item->columns[i].is_system ? KL_OK : kl_planner__decline(p, "this alias"));
+        item->columns[i].shown.name = kl_pg__slice(kl_pg__string(names[i]));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *item, const struct kl_from_naming *n) {
+    item->name = n->alias != NULL ? n->alias->aliasname : n->name;
+    item->table = n->alias != NULL ? NULL : item->table;
+    KL_TRY(n->with != NULL ? rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames) : KL_OK);
+    KL_TRY(n->alias != NULL ? rename_columns(s->p, item, n->alias->colnames, n->alias->n_colnames) : KL_OK);
+    return kl_scope__add(s, item);
+}
+
+static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation *r, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->s->p;
+    const char *name = n->alias != NULL ? n->alias->aliasname : r->table == NULL ? n->name : NULL;
+    KL_TRY(kl_sql__plan_dup(p->top->plan, kl_pg__slice(name), &r->name, p->err));
+    return kl_query__add(p, to->q, r, false);
+}
+
+/* ---- tables ---- */
+
+static enum kl_rc bind_guard(struct kl_planner *p, const struct kl_relation *r) {
+    for (unsigned i = 0; i < r->number; i++) {
+        if (p->relations[i]->table == r->table) {
+            p->guards[r->number] = p->guards[i];
+            return KL_OK;
+        }
+    }
+    KL_TRY(kl_sql__bind_guard(p->top->ctx, p->top->plan, r->table, KL_GUARD_READS, &p->guards[r->number], p->err));
+    p->uses |= p->guards[r->number] != NULL ? p->guards[r->number]->uses : 0;
+    return KL_OK;
+}
+
+enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->s->p;
+    struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
+    struct kl_relation *r;
+    bool is_read = (kl_table_is_stored(t) || t->type == KL_TABLE_STREAM) && t->id < KL_ROWS_TABLE_BASE;
+    KL_TRY(is_read ? KL_OK : kl_planner__decline(p, "a join with this kind of table"));
+    KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
+    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
+    KL_TRY(item.columns != NULL ? bind_guard(p, r) : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < item.n_columns; i++) {
+        struct kl_scope_column *c = &item.columns[i];
+        c->is_system = i >= t->n_cols;
+        c->shown = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
+        c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
+        bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
+        KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->shown.type : t->cols[i].type, nullable, &c->expr));
+    }
+    item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
+    KL_TRY(add_relation(to, r, n));
+    return kl_from__add_names(to->s, &item, n);
+}
+
+/* ---- queries ---- */
+
+enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item *item) {
+    const struct kl_select *sel = &inner->query->select;
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->b);
+    item->columns = KL_ARENA_ARRAY(&inner->p->scratch, struct kl_scope_column, sel->n_output + 1);
+    KL_TRY(item->columns != NULL ? KL_OK : kl_sql__no_room(inner->p->err));
+    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
+        const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
+        const PgQuery__ColumnRef *ref;
+        const struct kl_scope_column **star = NULL;
+        size_t n = 1;
+        KL_TRY(kl_pg__is_star(val, &ref) ? kl_scope__star(inner, ref, &star, &n) : KL_OK);
+        for (size_t k = 0; k < n; k++, item->n_columns++) {
+            item->columns[item->n_columns] = (struct kl_scope_column){
+                .shown = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
+                .expr = (struct kl_expr *)sel->output[item->n_columns],
+                .enum_type = star != NULL ? star[k]->enum_type : kl_sql__enum_of(&enums, val)};
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_from__name_as_view(
+    const struct kl_select_scope *inner, const struct kl_table *view, struct kl_scope_item *item) {
+    bool has_star = false, fits = item->n_columns == view->n_cols;
+    for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
+        has_star |= kl_pg__is_star(inner->stmt->target_list[i]->res_target->val, NULL);
+    }
+    for (size_t i = 0; fits && i < view->n_cols; i++) {
+        struct kl_sink_col *shown = &item->columns[i].shown;
+        fits =
+            shown->type.id == view->cols[i].type.id && (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
+        shown->name = kl_slice_str(view->cols[i].name);
+        shown->type.pg = kl_column_pg_type(&view->cols[i]).pg;
+    }
+    item->table = view;
+    return fits ? KL_OK : kl_planner__decline(inner->p, "a view whose tables have changed");
+}
+
+enum kl_rc kl_from__add_query(
+    const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->s->p;
+    for (size_t i = 0; i < item->n_columns; i++) {
+        struct kl_expr **e = &item->columns[i].expr;
+        KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].shown.type, true, e));
+    }
+    if (to->is_optional) {
+        struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
+        KL_TRY(
+            kl_planner__variable(p, r, r->list != NULL ? r->list->width : item->n_columns, type, true, &item->marker));
+    }
+    KL_TRY(add_relation(to, r, n));
+    return kl_from__add_names(to->s, item, n);
+}
+
+/* ---- lists ---- */
+
+enum kl_rc kl_from__add_list(
+    const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->s->p;
+    struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
+    struct kl_scope_item item = {.n_columns = l->width + is_numbered};
+    struct kl_relation *r;
+    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
+    KL_TRY(list != NULL && item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
+    for (size_t i = 0; i < l->width; i++) {
+        const char *own = name != NULL ? name : kl_arena_printf(&p->scratch, "column%zu", i + 1);
+        KL_TRY(own != NULL ? KL_OK : kl_sql__no_room(p->err));
+        item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
+    }
+    item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
+    *list = (struct kl_step_list){l->width, l->types, l->has_arrays};
+    KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
+    r->list = list;
+    return kl_from__add_query(to, r, &item, n);
+}
+
+enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
+    bool is_one = f->n_functions == 1 && !f->is_rowsfrom && f->n_coldeflist == 0;
+    const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
+    struct kl_list list = {0};
+    KL_TRY(call != NULL && kl_sql__is_unnest(call) ? KL_OK : kl_planner__decline(to->s->p, "a function in FROM"));
+    KL_TRY(kl_sql__bind_unnest(to->s, call->func_call, &list));
+    const char *name = f->alias != NULL && list.width == 1 ? f->alias->aliasname : "unnest";
+    KL_TRY(kl_from__add_list(to, &list, name, f->ordinality, &(struct kl_from_naming){.name = "unnest", .alias = f->alias}));
+    to->s->items[to->s->n_items - 1].is_value = list.width == 1 && !f->ordinality;
+    return KL_OK;
+}

@@ -1,0 +1,139 @@
+/* The rows of a step that has queries in place of a table: one, several after each other, a list, or a recursion.
+ *
+ * WITH RECURSIVE is run row by row, as SQLite does it. Rows wait in a queue; for each, the second query runs with that
+ * row among its given values, and adds its own to the queue. */
+#include "sql/exec/join_internal.h"
+#include "sql/func/func.h"
+
+struct queries {
+    struct kl_sink sink;
+    struct kl_sink *to;
+    const struct kl_step *step;
+    struct kl_eval *ev;
+    struct kl_val *own; /* the step's slots */
+    struct kl_val *given;
+    struct kl_kept queue;
+    struct kl_map seen; /* UNION: by its hash, the first row of the queue that has it */
+};
+
+static enum kl_rc run_one(struct queries *q, const struct kl_select *query, const struct kl_select **order,
+    struct kl_sink *sink, struct kl_err *err) {
+    struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
+    for (size_t i = 0; i < q->step->n_given; i++) {
+        KL_TRY(kl_expr_eval(q->step->given[i], q->ev, &q->given[i], err));
+    }
+    KL_TRY(kl_joins__run_inner(query, order, q->step->n_given > 0 ? q->given : NULL, q->ev, sink, err));
+    kl_arena_rewind(q->ev->arena, mark);
+    return KL_OK;
+}
+
+/* ---- lists ---- */
+
+/* ret: a row of the list. Shorter arrays are filled up with NULLs. */
+static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_array *arrays, size_t r,
+    struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    for (size_t c = 0; c < list->width; c++) {
+        ret[c] = kl_val_null(list->types[c].id);
+        if (r < arrays[c].n && !arrays[c].vals[r].null) {
+            KL_TRY(kl_val_cast(&arrays[c].vals[r], list->types[c], KL_CAST_EXPLICIT, ev->arena, &ret[c], err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
+    const struct kl_step_list *list = q->step->list;
+    struct kl_array *arrays = KL_ARENA_ARRAY(q->ev->arena, struct kl_array, list->width);
+    struct kl_val *row = KL_ARENA_ARRAY(q->ev->arena, struct kl_val, list->width + 1);
+    size_t n = list->has_arrays ? 0 : q->step->query->n_output / list->width;
+    KL_TRY(arrays != NULL && row != NULL ? KL_OK : kl_sql__no_room(err));
+    for (size_t c = 0; list->has_arrays && c < list->width; c++) {
+        if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
+            return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
+        }
+        n = KL_MAX(n, arrays[c].n);
+    }
+    for (size_t r = 0; r < n; r++) {
+        if (list->has_arrays) {
+            KL_TRY(array_row(list, arrays, r, q->ev, row, err));
+        } else {
+            memcpy(row, vals + r * list->width, list->width * sizeof(*row));
+        }
+        row[list->width] = kl_val_int(KL_T_BIGINT, (int64_t)r + 1);
+        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(q->to->row(q->to, row, err));
+    }
+    return KL_OK;
+}
+
+/* ---- recursion ---- */
+
+static bool is_same_row(const struct kl_val *a, const struct kl_val *b, size_t n) {
+    size_t i = 0;
+    while (i < n && (a[i].null || b[i].null ? a[i].null == b[i].null : kl_val_cmp(&a[i], &b[i]) == 0)) {
+        i++;
+    }
+    return i == n;
+}
+
+static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
+    size_t n = q->step->n_slots;
+    uint64_t hash = 0;
+    for (size_t i = 0; q->step->is_distinct && i < n; i++) {
+        hash = kl_kept_hash(hash, &vals[i]);
+    }
+    const struct kl_kept_row *first = kl_map_get(&q->seen, kl_slice((const char *)&hash, sizeof(hash)));
+    for (const struct kl_kept_row *row = first; row != NULL; row = row->next) {
+        if (row->hash == hash && is_same_row(row->vals, vals, n)) {
+            return KL_OK;
+        }
+        KL_TRY(kl_eval_charge(q->ev, 1, err));
+    }
+    KL_TRY(kl_kept_add(&q->queue, vals, n, hash) ? KL_OK : kl_joins__no_room(q->ev, err));
+    if (q->step->is_distinct && first == NULL) {
+        kl_map_put(&q->seen, kl_slice((const char *)&q->queue.last->hash, sizeof(hash)), q->queue.last);
+    }
+    return kl_eval_spend(q->ev, KL_PRICE_ROW);
+}
+
+static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
+    const struct kl_select *order = NULL;
+    for (size_t i = 0; i < q->step->n_slots; i++) {
+        q->own[i] = kl_val_null(KL_T_NULL);
+    }
+    KL_TRY(run_one(q, q->step->query, &run->query, &q->sink, err));
+    for (const struct kl_kept_row *row = q->queue.first; row != NULL; row = row->next) {
+        KL_TRY(q->to->row(q->to, row->vals, err));
+        memcpy(q->own, row->vals, q->step->n_slots * sizeof(*q->own));
+        KL_TRY(run_one(q, q->step->more[0], &order, &q->sink, err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_joins__run_queries(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev,
+    struct kl_val *own, struct kl_sink *sink, struct kl_err *err) {
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    struct queries q = {.sink = kl_joins__sink(step->is_recursive ? enqueue : spread_list),
+        .to = sink,
+        .step = step,
+        .ev = ev,
+        .own = own,
+        .given = kl_arena_alloc(ev->arena, step->n_given * sizeof(*q.given))};
+    enum kl_rc rc = q.given != NULL ? KL_OK : kl_sql__no_room(err);
+    if (rc == KL_OK && step->is_recursive) {
+        kl_kept_init(&q.queue, ev->joins->arena.charge);
+        kl_map_init(&q.seen);
+        rc = recurse(&q, run, err);
+        kl_map_deinit(&q.seen);
+        kl_kept_deinit(&q.queue);
+    }
+    for (size_t i = 0; rc == KL_OK && !step->is_recursive && i <= step->n_more; i++) {
+        const struct kl_select *order = NULL;
+        rc = run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &run->query : &order,
+            step->list != NULL ? &q.sink : sink, err);
+    }
+    kl_arena_rewind(ev->arena, mark);
+    return rc;
+}
