@@ -50,6 +50,7 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
   ['UNION ALL under a LIMIT', 30, 'SELECT id FROM app.p UNION ALL SELECT id FROM app.c ORDER BY id LIMIT 5'],
   ['WITH RECURSIVE', 30, `WITH RECURSIVE up AS (SELECT id, tag FROM app.c WHERE id = 4000
     UNION SELECT c.id, c.tag FROM app.c JOIN up ON c.id = up.tag) SELECT * FROM up`],
+  ['a series', 40, 'SELECT g, COUNT(c.id) FROM generate_series(1, 3) g LEFT JOIN app.c ON c.p = g GROUP BY g'],
   ['ARRAY', 30, 'SELECT ARRAY(SELECT id FROM app.c WHERE c.p = p.id) FROM app.p WHERE id = 7'],
   ['Drizzle', 600, `SELECT p.id, cs.data FROM app.p LEFT JOIN LATERAL (
     SELECT COALESCE(json_agg(json_build_array(cs.id) ORDER BY cs.id DESC), '[]'::json) AS data

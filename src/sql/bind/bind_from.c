@@ -384,7 +384,7 @@ static enum kl_rc check_levels(struct kl_select_scope *s) {
 
 static bool is_lone_unnest(const PgQuery__SelectStmt *s) {
     const PgQuery__Node *val = s->n_target_list == 1 ? s->target_list[0]->res_target->val : NULL;
-    return val != NULL && kl_sql__is_unnest(val) && val->func_call->n_args == 1 && s->n_from_clause == 0 &&
+    return val != NULL && kl_sql__calls(val, "unnest") && val->func_call->n_args == 1 && s->n_from_clause == 0 &&
            s->where_clause == NULL && !gathers_rows(s);
 }
 

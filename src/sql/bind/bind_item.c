@@ -121,8 +121,8 @@ enum kl_rc kl_from__add_query(
 
 /* ---- lists ---- */
 
-enum kl_rc kl_from__add_list(
-    const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered, const struct kl_from_naming *n) {
+enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered,
+    const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
     struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
     struct kl_scope_item item = {.n_columns = l->width + is_numbered};
@@ -135,7 +135,7 @@ enum kl_rc kl_from__add_list(
         item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
     }
     item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
-    *list = (struct kl_step_list){l->width, l->types, l->has_arrays};
+    *list = (struct kl_step_list){l->width, l->types, l->has_arrays, l->next};
     KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
     r->list = list;
     return kl_from__add_query(to, r, &item, n);
@@ -145,10 +145,14 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     bool is_one = f->n_functions == 1 && !f->is_rowsfrom && f->n_coldeflist == 0;
     const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
     struct kl_list list = {0};
-    KL_TRY(call != NULL && kl_sql__is_unnest(call) ? KL_OK : kl_planner__decline(to->s->p, "a function in FROM"));
-    KL_TRY(kl_sql__bind_unnest(to->s, call->func_call, &list));
-    const char *name = f->alias != NULL && list.width == 1 ? f->alias->aliasname : "unnest";
-    KL_TRY(kl_from__add_list(to, &list, name, f->ordinality, &(struct kl_from_naming){.name = "unnest", .alias = f->alias}));
+    bool is_series = call != NULL && kl_sql__calls(call, "generate_series");
+    struct kl_from_naming n = {.name = is_series ? "generate_series" : "unnest", .alias = f->alias};
+    if (!is_series && (call == NULL || !kl_sql__calls(call, "unnest"))) {
+        return kl_planner__decline(to->s->p, "a function in FROM");
+    }
+    KL_TRY((is_series ? kl_sql__bind_series : kl_sql__bind_unnest)(to->s, call->func_call, &list));
+    const char *name = f->alias != NULL && list.width == 1 ? f->alias->aliasname : n.name;
+    KL_TRY(kl_from__add_list(to, &list, name, f->ordinality, &n));
     to->s->items[to->s->n_items - 1].is_value = list.width == 1 && !f->ordinality;
     return KL_OK;
 }

@@ -30,8 +30,8 @@ enum kl_rc kl_from__name_as_view(
 enum kl_rc kl_from__add_query(
     const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n);
 /* name: of its columns; NULL: column1, column2 .. */
-enum kl_rc kl_from__add_list(
-    const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered, const struct kl_from_naming *n);
+enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered,
+    const struct kl_from_naming *n);
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f);
 
 #endif

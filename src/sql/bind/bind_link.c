@@ -314,6 +314,12 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
     /* DuckDB may have to start over, and would move the counter again. */
     KL_TRY(p->uses & KL_USES_SEQUENCE ? kl_planner__decline(p, "a sequence in a join or subquery") : KL_OK);
+    bool has_table = false;
+    for (unsigned i = 0; i < p->n_relations; i++) {
+        has_table |= p->relations[i]->table != NULL;
+    }
+    /* A step keeps all of its rows. That pays where they are looked up in an index, not where they are just made. */
+    KL_TRY(p->has_series && !has_table ? kl_planner__decline(p, "a series alone") : KL_OK);
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
     return kl_planner__charge(p, 0);

@@ -1,6 +1,6 @@
-/* Rows that the statement brings along: VALUES, and unnest() of arrays that are literals or parameters.
+/* Rows that the statement brings along: VALUES, unnest() of literals or parameters, generate_series().
  *
- * Both are a query without FROM whose one row has all cells, or all arrays. Its step spreads that row out. */
+ * Each is a query without FROM whose one row has all cells, arrays or bounds. Its step spreads that row out. */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/scope.h"
 
@@ -56,9 +56,9 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     return bind_cells(s, values->values_lists, values->n_values_lists, width, ret);
 }
 
-bool kl_sql__is_unnest(const PgQuery__Node *n) {
+bool kl_sql__calls(const PgQuery__Node *n, const char *name) {
     const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
-    return f != NULL && kl_slice_eq_str(kl_sql__func_name(f), "unnest") && f->n_args > 0 && f->over == NULL &&
+    return f != NULL && kl_slice_eq_str(kl_sql__func_name(f), name) && f->n_args > 0 && f->over == NULL &&
            f->agg_filter == NULL && f->n_agg_order == 0 && !f->agg_distinct && !f->func_variadic;
 }
 
@@ -92,4 +92,33 @@ enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCal
         KL_TRY(bind_array(s, f->args[i], i, ret));
     }
     return KL_OK;
+}
+
+/* Of integers, or of points in time by an interval. */
+enum kl_rc kl_sql__bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
+    struct kl_planner *p = s->p;
+    struct kl_expr *args[3], *at, *step;
+    KL_TRY(f->n_args == 2 || f->n_args == 3 ? new_list(p, 3, 1, ret) : kl_planner__decline(p, "this series"));
+    KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_INT, 1), &args[2], p->err));
+    bool is_narrow = s->b.narrow, are_integers = true;
+    for (size_t i = 0; i < 3; i++) {
+        KL_TRY(i < f->n_args ? kl_sql__bind_expr(&s->b, f->args[i], &args[i], p->err) : KL_OK);
+        KL_TRY(kl_expr_volatile(args[i]) ? kl_planner__decline(p, "this series") : KL_OK);
+        are_integers &= kl_type_is_integer(args[i]->type.id);
+        is_narrow &= args[i]->type.id != KL_T_BIGINT;
+    }
+    struct kl_type first = kl_expr__first_type(args, 2);
+    struct kl_type type = {.id = !are_integers ? first.id : is_narrow ? KL_T_INT : KL_T_BIGINT};
+    for (size_t i = 0; i < 3; i++) {
+        struct kl_type to = i < 2 || are_integers ? type : KL_TYPE(INTERVAL);
+        bool fits = are_integers || ((type.id == KL_T_TIMESTAMP || type.id == KL_T_DATETIME) &&
+                                        (args[i]->type.id == to.id || kl_expr__is_unknown(args[i])));
+        KL_TRY(fits ? kl_expr__coerce(p->eb, args[i], to, 0, &args[i], p->err) : kl_planner__decline(p, "this series"));
+        ret->query->select.output[i] = args[i];
+    }
+    ret->types[0] = type;
+    p->has_series = true;
+    KL_TRY(kl_expr_slot(p->eb, 0, type, false, &at, p->err));
+    KL_TRY(kl_expr_slot(p->eb, 2, args[2]->type, false, &step, p->err));
+    return kl_expr_op(p->eb, KL_S("+"), at, step, 0, &ret->next, p->err);
 }

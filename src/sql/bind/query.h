@@ -85,7 +85,8 @@ struct kl_planner {
     const struct kl_guard *guards[KL_RELATIONS_MAX]; /* by relation */
     size_t work;                                     /* nodes visited so far */
     uint8_t uses;                                    /* enum kl_plan_uses */
-    const char *stack;                               /* where it stood at the beginning */
+    bool has_series;
+    const char *stack; /* where it stood at the beginning */
     /* Binds the WHERE of a scope, whose subqueries have a FROM in their turn. */
     enum kl_rc (*bind_where)(struct kl_select_scope *s, const PgQuery__Node *where);
 };
@@ -167,8 +168,8 @@ enum kl_rc kl_sql__order_joins(
 
 /* ---- simplify.c ---- */
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q);
-/* Moves those of the conditions into `inner`, a copy of one of r's queries, that can be decided there. `before`: the relations
- * that are read earlier; conditions that read them move only if `may_repeat` the query for each of their rows. */
+/* Moves those of the conditions into `inner`, a copy of one of r's queries, that can be decided there. `before`: the
+ * relations that are read earlier; conditions that read them move only if `may_repeat` the query for each row. */
 struct kl_push {
     const struct kl_relation *r;
     struct kl_query_block *inner;

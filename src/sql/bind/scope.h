@@ -81,9 +81,11 @@ struct kl_list {
     size_t width;
     struct kl_type *types;
     bool has_arrays;
+    struct kl_expr *next;
 };
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret);
-bool kl_sql__is_unnest(const PgQuery__Node *n);
+bool kl_sql__calls(const PgQuery__Node *n, const char *name); /* with arguments, and nothing but these */
+enum kl_rc kl_sql__bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret);
 enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret);
 
 /* ---- bind_from.c ---- */

@@ -80,14 +80,6 @@ void kl_joins_deinit(struct kl_joins *j) {
     kl_arena_deinit(&j->arena);
 }
 
-enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err) {
-    if (ev->budget->most == UINT64_MAX) {
-        return kl_sql__no_room(err);
-    }
-    ev->budget->most = 0;
-    return KL_E_COSTLY;
-}
-
 static inline enum kl_rc pay(struct kl_eval *ev, uint64_t price, struct kl_err *err) {
     KL_TRY(kl_eval_spend(ev, price));
     return kl_eval_charge(ev, ROW_STEPS, err);
@@ -279,7 +271,8 @@ static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals
 static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
     struct keeping k = {kl_joins__sink(keep_query_row), l, by_keys};
     kl_kept_clear(&l->run->kept);
-    KL_TRY(kl_joins__run_queries(l->step, l->run, l->ev, l->row + l->step->first, &k.sink, err));
+    const struct kl_step_queries queries = {l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner};
+    KL_TRY(kl_joins__run_queries(&queries, &k.sink, err));
     return !by_keys || kl_kept_index(&l->run->kept) ? KL_OK : kl_joins__no_room(l->ev, err);
 }
 
@@ -510,16 +503,6 @@ enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct 
 }
 
 /* ---- queries inside others ---- */
-
-static enum kl_rc ignore_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    return KL_OK;
-}
-
-static void ignore_end(struct kl_sink *s, uint64_t rows) {}
-
-struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err)) {
-    return (struct kl_sink){.begin = ignore_begin, .row = row, .end = ignore_end};
-}
 
 enum kl_rc kl_joins__run_inner(const struct kl_select *query, const struct kl_select **order,
     const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {

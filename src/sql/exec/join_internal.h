@@ -20,17 +20,24 @@ struct kl_query_run_state {
 /* ---- join.c ---- */
 /* Runs a query inside another one; KL_E_END from the sink says that it has seen enough. *order: which of query's orders
  * runs, chosen now if it is NULL. given: NULL if it has no such values. */
-enum kl_rc kl_joins__run_inner(const struct kl_select *query, const struct kl_select **order,
+typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, const struct kl_select **order,
     const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
+kl_joins__run_fn kl_joins__run_inner;
+
+/* ---- step_queries.c ---- */
 /* A sink that only looks at rows. */
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
 /* Memory for kept rows is used up: the budget is too, if there is another way. */
 enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err);
-
-/* ---- step_queries.c ---- */
-/* Hands the rows of the step's queries to the sink. own: the step's slots in ev->row, which it may overwrite. */
-enum kl_rc kl_joins__run_queries(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev,
-    struct kl_val *own, struct kl_sink *sink, struct kl_err *err);
+struct kl_step_queries {
+    const struct kl_step *step;
+    struct kl_step_run *run;
+    struct kl_eval *ev;
+    struct kl_val *own; /* the step's slots in ev->row, which may be overwritten */
+    kl_joins__run_fn *run_inner;
+};
+/* Hands the rows of the step's queries to the sink. */
+enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err);
 
 /* ---- price.c ---- */
 /* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */

@@ -14,7 +14,7 @@
 #define UNCOUNTED 100u /* rows that a path has at least, if they were not counted */
 #define MOST 1e15      /* so that products stay numbers */
 #define VISITS 1000    /* queries that are looked into for one answer: orders multiply where they nest */
-#define ARRAY_ROWS 10  /* that unnest() is taken to give */
+#define ARRAY_ROWS 10  /* that a function in FROM is taken to give */
 #define LIST_AMONG 200 /* values, of which a list is taken to name some */
 
 struct pricing {
@@ -143,7 +143,8 @@ static struct step_price price_query_step(struct pricing *p, const struct kl_ste
         q.rows += more.rows;
     }
     if (step->list != NULL) {
-        q.rows = step->list->has_arrays ? ARRAY_ROWS : (double)(step->query->n_output / step->list->width);
+        q.rows = step->list->has_arrays || step->list->next ? ARRAY_ROWS
+                                                            : (double)(step->query->n_output / step->list->width);
     }
     double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
     struct step_price s = {.size = q.rows, .rows = once ? matches(step, rows, q.rows, runs.outer_rows) : rows};

@@ -5,6 +5,8 @@
 #include "sql/exec/join_internal.h"
 #include "sql/func/func.h"
 
+#define LIST_ROW_STEPS 100 /* struct kl_steps, so that a long series looks at its deadline */
+
 struct queries {
     struct kl_sink sink;
     struct kl_sink *to;
@@ -12,9 +14,28 @@ struct queries {
     struct kl_eval *ev;
     struct kl_val *own; /* the step's slots */
     struct kl_val *given;
+    kl_joins__run_fn *run_inner;
     struct kl_kept queue;
     struct kl_map seen; /* UNION: by its hash, the first row of the queue that has it */
 };
+
+enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err) {
+    if (ev->budget->most == UINT64_MAX) {
+        return kl_sql__no_room(err);
+    }
+    ev->budget->most = 0;
+    return KL_E_COSTLY;
+}
+
+static enum kl_rc ignore_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+static void ignore_end(struct kl_sink *s, uint64_t rows) {}
+
+struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err)) {
+    return (struct kl_sink){.begin = ignore_begin, .row = row, .end = ignore_end};
+}
 
 static enum kl_rc run_one(struct queries *q, const struct kl_select *query, const struct kl_select **order,
     struct kl_sink *sink, struct kl_err *err) {
@@ -22,7 +43,7 @@ static enum kl_rc run_one(struct queries *q, const struct kl_select *query, cons
     for (size_t i = 0; i < q->step->n_given; i++) {
         KL_TRY(kl_expr_eval(q->step->given[i], q->ev, &q->given[i], err));
     }
-    KL_TRY(kl_joins__run_inner(query, order, q->step->n_given > 0 ? q->given : NULL, q->ev, sink, err));
+    KL_TRY(q->run_inner(query, order, q->step->n_given > 0 ? q->given : NULL, q->ev, sink, err));
     kl_arena_rewind(q->ev->arena, mark);
     return KL_OK;
 }
@@ -37,6 +58,32 @@ static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_arr
         if (r < arrays[c].n && !arrays[c].vals[r].null) {
             KL_TRY(kl_val_cast(&arrays[c].vals[r], list->types[c], KL_CAST_EXPLICIT, ev->arena, &ret[c], err));
         }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
+    struct kl_val at[3] = {vals[0], vals[1], vals[2]}, next;
+    struct kl_eval ev = *q->ev;
+    int direction = 0;
+    ev.row = at;
+    for (int64_t n = 1; !at[0].null && !at[1].null && !at[2].null; n++, at[0] = next) {
+        if (kl_type_is_integer(at[0].type)) { /* the last one may be the largest of its type */
+            bool is_last = __builtin_add_overflow(at[0].i, at[2].i, &next.i);
+            next = is_last ? kl_val_null(at[0].type) : kl_val_int(at[0].type, next.i);
+            direction = (at[2].i > 0) - (at[2].i < 0);
+        } else {
+            KL_TRY(kl_expr_eval(q->step->list->next, &ev, &next, err));
+            direction = n > 1 ? direction : (next.i > at[0].i) - (next.i < at[0].i);
+        }
+        KL_TRY(direction != 0 ? KL_OK : kl_fail(err, KL_E_EXEC, "step size cannot equal zero"));
+        if (direction > 0 ? at[0].i > at[1].i : at[0].i < at[1].i) {
+            break;
+        }
+        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS, err));
+        KL_TRY(q->to->row(q->to, (struct kl_val[]){at[0], kl_val_int(KL_T_BIGINT, n)}, err));
     }
     return KL_OK;
 }
@@ -112,14 +159,20 @@ static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_
     return KL_OK;
 }
 
-enum kl_rc kl_joins__run_queries(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev,
-    struct kl_val *own, struct kl_sink *sink, struct kl_err *err) {
+enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err) {
+    const struct kl_step *step = in->step;
+    struct kl_step_run *run = in->run;
+    struct kl_eval *ev = in->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    struct queries q = {.sink = kl_joins__sink(step->is_recursive ? enqueue : spread_list),
+    bool is_series = step->list != NULL && step->list->next != NULL;
+    struct queries q = {.sink = kl_joins__sink(step->is_recursive ? enqueue
+                                               : is_series        ? spread_series
+                                                                  : spread_list),
         .to = sink,
         .step = step,
         .ev = ev,
-        .own = own,
+        .own = in->own,
+        .run_inner = in->run_inner,
         .given = kl_arena_alloc(ev->arena, step->n_given * sizeof(*q.given))};
     enum kl_rc rc = q.given != NULL ? KL_OK : kl_sql__no_room(err);
     if (rc == KL_OK && step->is_recursive) {

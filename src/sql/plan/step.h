@@ -23,11 +23,13 @@ struct kl_step_key {
     const struct kl_expr *own, *outer;
 };
 
-/* VALUES and unnest(): the one row of a query, spread out to many. Column `width` is the number of the row, from 1. */
+/* VALUES, unnest() and generate_series(): the one row of a query, spread out to many. Column `width` is the number of
+ * the row, from 1. */
 struct kl_step_list {
     size_t width;
     const struct kl_type *types;
-    bool has_arrays; /* the row has an array for each column, as text; else all cells, row by row */
+    bool has_arrays;            /* the row has an array for each column, as text; else all cells, row by row */
+    const struct kl_expr *next; /* a series, whose row is start, stop and step: the value after row[0]. Or NULL */
 };
 
 struct kl_step {
