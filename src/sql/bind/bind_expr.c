@@ -250,7 +250,8 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     enum kl_expr_opcode op = kl_expr__opcode(op_name(e));
     bool compares = op >= KL_OP_EQ && op <= KL_OP_GE;
     if (compares && kl_sql__is_row(e->lexpr) && kl_sql__is_row(e->rexpr)) {
-        return kl_sql__bind_rows(b, e->lexpr->row_expr, op_name(e), e->rexpr->row_expr, e->location, ret, err);
+        return kl_sql__bind_rows(
+            b, kl_sql__bind_expr, e->lexpr->row_expr, op_name(e), e->rexpr->row_expr, e->location, ret, err);
     }
     if (compares && b->scope && kl_sql__is_row(e->lexpr) && e->rexpr->node_case == PG_QUERY__NODE__NODE_SUB_LINK &&
         e->rexpr->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK) {
@@ -282,7 +283,7 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     struct kl_expr *arg, **list;
     bool negate = kl_slice_eq_str(op_name(e), "<>");
     if (kl_sql__is_row(e->lexpr)) {
-        return kl_sql__bind_rows_in(b, e->lexpr->row_expr, negate, items, n, e->location, ret, err);
+        return kl_sql__bind_rows_in(b, kl_sql__bind_expr, e->lexpr->row_expr, negate, items, n, e->location, ret, err);
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));

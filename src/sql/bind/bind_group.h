@@ -42,7 +42,7 @@ bool kl_sql__same_expr(const struct kl_expr *a, const struct kl_expr *b);
 /* Whether the first n keys of both are the same, and in the same direction. */
 bool kl_sql__same_order(const struct kl_order_key *a, const struct kl_order_key *b, size_t n);
 
-/* ---- bind_json.c ---- */
+/* ---- bind_func.c ---- */
 /* An argument that becomes JSON: it may be a whole row or an array, which no other native expression takes. */
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 enum kl_rc kl_sql__bind_array_to_json(

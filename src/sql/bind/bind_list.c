@@ -104,6 +104,8 @@ enum kl_rc kl_sql__bind_series(struct kl_select_scope *s, const PgQuery__FuncCal
     for (size_t i = 0; i < 3; i++) {
         KL_TRY(i < f->n_args ? kl_sql__bind_expr(&s->b, f->args[i], &args[i], p->err) : KL_OK);
         KL_TRY(kl_expr_volatile(args[i]) ? kl_planner__decline(p, "this series") : KL_OK);
+        KL_TRY(args[i]->type.id == KL_T_DATE ? kl_expr_cast(p->eb, args[i], KL_TYPE(TIMESTAMP), 0, &args[i], p->err)
+                                             : KL_OK);
         are_integers &= kl_type_is_integer(args[i]->type.id);
         is_narrow &= args[i]->type.id != KL_T_BIGINT;
     }

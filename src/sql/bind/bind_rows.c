@@ -5,14 +5,14 @@
 bool kl_sql__is_row(const PgQuery__Node *n) { return n && n->node_case == PG_QUERY__NODE__NODE_ROW_EXPR; }
 
 static enum kl_rc fields_of(
-    struct kl_binder *b, const PgQuery__RowExpr *row, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *row, struct kl_expr **ret, struct kl_err *err) {
     for (size_t i = 0; i < row->n_args; i++) {
-        KL_TRY(kl_sql__bind_expr(b, row->args[i], &ret[i], err));
+        KL_TRY(bind(b, row->args[i], &ret[i], err));
     }
     return KL_OK;
 }
 
-enum kl_rc kl_sql__bind_rows(struct kl_binder *b, const PgQuery__RowExpr *l, struct kl_slice op,
+enum kl_rc kl_sql__bind_rows(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, struct kl_slice op,
     const PgQuery__RowExpr *r, int location, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, location);
     size_t n = l->n_args;
@@ -24,12 +24,12 @@ enum kl_rc kl_sql__bind_rows(struct kl_binder *b, const PgQuery__RowExpr *l, str
     if (!fields) {
         return kl_sql__no_room(err);
     }
-    KL_TRY(fields_of(b, l, fields, err));
-    KL_TRY(fields_of(b, r, fields + n, err));
+    KL_TRY(fields_of(b, bind, l, fields, err));
+    KL_TRY(fields_of(b, bind, r, fields + n, err));
     return kl_expr_rows(&b->eb, op, fields, fields + n, n, at, ret, err);
 }
 
-enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, const PgQuery__RowExpr *l, bool negate,
+enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, bool negate,
     PgQuery__Node *const *items, size_t n, int location, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n);
     if (!each) {
@@ -40,7 +40,8 @@ enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, const PgQuery__RowExpr *l, 
             return kl_fail_at(
                 err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "a row beside something else is not supported here");
         }
-        KL_TRY(kl_sql__bind_rows(b, l, negate ? KL_S("<>") : KL_S("="), items[i]->row_expr, location, &each[i], err));
+        KL_TRY(kl_sql__bind_rows(
+            b, bind, l, negate ? KL_S("<>") : KL_S("="), items[i]->row_expr, location, &each[i], err));
     }
     return n == 1
                ? (*ret = each[0], KL_OK)

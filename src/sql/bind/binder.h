@@ -120,11 +120,14 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err);
 
 /* ---- bind_rows.c ---- */
+/* Binds a field of a row. */
+typedef enum kl_rc kl_sql__bind_fn(
+    struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 bool kl_sql__is_row(const PgQuery__Node *n);
 /* l op r; op: = <> < <= > >= */
-enum kl_rc kl_sql__bind_rows(struct kl_binder *b, const PgQuery__RowExpr *l, struct kl_slice op,
+enum kl_rc kl_sql__bind_rows(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, struct kl_slice op,
     const PgQuery__RowExpr *r, int location, struct kl_expr **ret, struct kl_err *err);
-enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, const PgQuery__RowExpr *l, bool negate,
+enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__RowExpr *l, bool negate,
     PgQuery__Node *const *items, size_t n, int location, struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_func.c ---- */
@@ -166,7 +169,6 @@ struct kl_outputs {
 enum kl_rc kl_sql__bind_outputs(
     struct kl_binder *b, PgQuery__Node *const *targets, size_t n_targets, struct kl_outputs *o, struct kl_err *err);
 
-void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, bool *ret_nulls_first);
 /* The native plan of a SELECT of one table or none; KL_E_UNSUPPORTED when it has no such plan. */
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err);
 /* Its parts: whether the kind of SELECT is native at all; all that follows WHERE; the path to b->table. */
@@ -289,6 +291,7 @@ PgQuery__Node *kl_pg__cast_node(struct kl_arena *a, PgQuery__Node *arg, const ch
 /* l op r */
 PgQuery__Node *kl_pg__operator_node(struct kl_arena *a, const char *op, PgQuery__Node *l, PgQuery__Node *r);
 /* Questions about a node. */
+void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, bool *ret_nulls_first);
 const char *kl_pg__string(const PgQuery__Node *n);     /* of a String node, else NULL */
 const char *kl_pg__text_const(const PgQuery__Node *n); /* 'text', else NULL */
 bool kl_pg__is_integer(const PgQuery__Node *n);        /* the constant */

@@ -328,3 +328,10 @@ bool kl_pg__array_as_link(const PgQuery__AExpr *e, PgQuery__SubLink *ret) {
     ret->n_oper_name = e->n_name;
     return true;
 }
+
+void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, bool *ret_nulls_first) {
+    *ret_descending = sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_DESC;
+    *ret_nulls_first = sort->sortby_nulls == PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_DEFAULT
+                           ? *ret_descending
+                           : sort->sortby_nulls == PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_FIRST;
+}
