@@ -232,7 +232,7 @@ function sql_targets(    i) {
     if (has("import.kalamdb")) target("import of CSV: of PostgreSQL's throughput", ratio("import.kalamdb", "import.postgresql", "throughput"), ">=", 0.8, "x")
     if (has("update.kalamdb")) target("UPDATE, 64 clients: of PostgreSQL's throughput", ratio("update.kalamdb", "update.postgresql", "throughput"), ">=", 1, "x")
     if (has("delete.kalamdb")) target("DELETE, 64 clients: of PostgreSQL's throughput", ratio("delete.kalamdb", "delete.postgresql", "throughput"), ">=", 1, "x")
-    if (has("group.kalamdb")) target("GROUP BY: of DuckDB's time, 1 thread each", ratio("group.kalamdb", "group.duckdb", "p50_us"), "<=", 3, "x")
+    if (has("group.kalamdb")) target("GROUP BY: of DuckDB's time, 1 thread each", ratio("group.kalamdb", "group.duckdb", "p50_us"), "<=", 2, "x")
     if (has("join.kalamdb")) target("join of three: of PostgreSQL's time", ratio("join.kalamdb", "join.postgresql", "p50_us"), "<=", 1, "x")
     if (has("neighbour-insert.kalamdb")) for (i = 1; i <= n_crowds; i++) target("worst INSERT beside " crowd_sql[i], median("neighbour-" crowds[i] ".kalamdb", "max_us") / 1000, "<=", 50, "ms")
     if (has("bind.kalamdb")) target("a repeated statement before it runs", median("bind.kalamdb", "most_us"), "<=", 2, "us")
