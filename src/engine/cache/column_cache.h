@@ -21,6 +21,10 @@ struct kl__cached_column *kl__cached_column_new(struct kl_table *t, int col, siz
 void kl__cached_column_release(struct kl__cached_column *c); /* accepts NULL */
 
 /* ---- those of one partition ---- */
+struct kl__column_chunks {
+    struct kl__cached_column **at; /* by chunk; NULL: none */
+    size_t n;
+};
 struct kl__column_cache {
     pthread_mutex_t lock;         /* before the cache's */
     const struct kl_table *table; /* that of all its columns; NULL: there are none */
@@ -29,6 +33,7 @@ struct kl__column_cache {
 };
 void kl__column_cache_init(struct kl__column_cache *c);
 void kl__column_cache_deinit(struct kl__column_cache *c);
+void kl__column_cache_clear(struct kl__column_cache *c); /* with its lock; refunds nothing */
 /* One with at least n rows, to be released; NULL: none is kept. */
 struct kl__cached_column *kl__column_cache_get(
     struct kl__cached_partition *p, const struct kl_table *t, int col, size_t chunk, size_t n);
