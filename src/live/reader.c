@@ -40,7 +40,8 @@ static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) 
 
 static bool has_index_path(const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    return p->table->type == KL_TABLE_SHARED && (a->pk != NULL || a->n_eq > 0 || a->n_in > 0 || a->in_set != NULL);
+    return p->table->type == KL_TABLE_SHARED &&
+           (a->pk != NULL || a->n_eq > 0 || a->n_in > 0 || a->in_set != NULL || a->n_arms > 0);
 }
 
 /* KL_E_DECLINED: the table has to be scanned. */

@@ -133,6 +133,11 @@ static void bounds(struct print *p, const struct kl_access_path *a, const uint16
             expr(p, a->eq[i - 1]);
         }
     }
+    if (a->when) {
+        kl_buf_printf(p->out, "%sif ", comma);
+        expr(p, a->when);
+        comma = ", ";
+    }
     for (size_t i = 0; i < a->n_bounds; i++, comma = ", ") {
         kl_buf_printf(p->out, "%s%s%s", comma, p->table->cols[cols[n]].name, ops[a->bounds[i].op]);
         if (a->bounds[i].value) {
@@ -281,7 +286,9 @@ static void order(struct print *p, const struct kl_select *s, bool ordered) {
             text(p, k->nulls_first ? " NULLS FIRST" : " NULLS LAST");
         }
     }
-    if (s->n_order_asked > 0) {
+    if (s->n_presorted > 0) {
+        kl_buf_printf(p->out, "; rows come in the order of the first %zu, ties are sorted", s->n_presorted);
+    } else if (s->n_order_asked > 0) {
         text(p, ordered ? "; rows come in this order" : s->limit ? "; sorted, keeping the first" : "; sorted");
     }
 }

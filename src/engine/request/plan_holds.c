@@ -2,18 +2,24 @@
 #include "engine/request/run.h"
 #include "sql/plan/step.h"
 
-/* The table is what the plan was made for, and the index that it uses is of use. */
+static bool has_indexes(const struct kl_table *t, const struct kl_access_path *paths, size_t n) {
+    bool has = true;
+    for (const struct kl_access_path *p = paths; has && n-- > 0; p++) {
+        uint32_t id = p->search != NULL ? p->search->index_id : p->index_id;
+        const struct kl_index *ix = id != 0 ? kl_table_index(t, id) : NULL;
+        has = (id == 0 || (ix != NULL && ix->state == KL_INDEX_READY)) && has_indexes(t, p->arms, p->n_arms) &&
+              has_indexes(t, p->others, p->n_others) && has_indexes(t, p->ends, p->n_ends);
+    }
+    return has;
+}
+
+/* The table is what the plan was made for, and the indexes that it uses are of use. */
 static bool unchanged(const struct kl_cat *cat, const struct kl_table *t, const struct kl_access_path *path) {
     if (t == NULL || t->type == KL_TABLE_SYSTEM) {
         return true;
     }
     const struct kl_table *now = kl_cat_table_by_id(cat, t->id);
-    if (now == NULL || now->version != t->version) {
-        return false;
-    }
-    uint32_t id = path->search != NULL ? path->search->index_id : path->index_id;
-    const struct kl_index *ix = id != 0 ? kl_table_index(now, id) : NULL;
-    return id == 0 || (ix != NULL && ix->state == KL_INDEX_READY);
+    return now != NULL && now->version == t->version && has_indexes(now, path, 1);
 }
 
 bool kl__plan_holds(const struct kl_cat *cat, const struct kl_plan *p) {

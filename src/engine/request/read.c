@@ -203,29 +203,16 @@ static enum kl_rc run_select(
     return kl__limit_reached(sink, to, rc);
 }
 
-#define COUNTED_ENTRIES 100
-
 /* Entries alone are read, those of hidden rows too: they cost the same. */
 static bool count_path(
     struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret) {
     struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .sees_all = true};
-    struct kl_err ignored = {0};
-    struct kl_source *entries;
-    struct kl_val none;
     if (r->no_rows || t->id >= KL_ROWS_TABLE_BASE || !kl_table_is_stored(t) || !kl_access_reads_entries(path)) {
         return false;
     }
     set_moment(r, t, &scan);
     scan.is_asked = true;
-    enum kl_rc rc = kl__open_path(r->e, &scan, path, ev, NULL, &entries, &ignored);
-    if (rc != KL_OK) {
-        return false;
-    }
-    for (*ret = 0; *ret < COUNTED_ENTRIES && (rc = entries->next(entries, &none, &ignored)) == KL_OK;) {
-        ++*ret;
-    }
-    entries->close(entries);
-    return rc == KL_E_END;
+    return kl__path_rows(r->e, &scan, path, ev, ret);
 }
 
 static enum kl_rc run_steps(

@@ -40,7 +40,8 @@ enum kl_rc kl__scan_no_memory(struct kl_err *err) {
 
 /* ---- rows of bytes ---- */
 
-static enum kl_rc fill_row(struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
+enum kl_rc kl__row_source_fill(
+    struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
     struct kl__row_source *s = KL_CONTAINER_OF(source, struct kl__row_source, source);
     enum kl_rc rc = kl__fill_slots(s->table, &s->view, s->slots + from, to - from, s->arena, row + from);
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT) {
@@ -93,7 +94,7 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
     s->slots = room;
     s->n_slots = scan->n_slots;
     s->left = scan->here ? KL__HERE_BYTES : SIZE_MAX;
-    s->source.fill = fill_row;
+    s->source.fill = kl__row_source_fill;
     s->source.n_first = scan->n_slots;
 }
 
@@ -113,7 +114,7 @@ enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, 
     }
     KL_TRY(s->guard != NULL ? test_guard(s, err) : KL_OK);
     s->bytes = bytes;
-    return fill_row(&s->source, 0, s->source.n_first, row, err);
+    return kl__row_source_fill(&s->source, 0, s->source.n_first, row, err);
 }
 
 /* ---- values ---- */
@@ -196,6 +197,11 @@ static enum kl_rc counted_batch(struct kl_source *source, struct kl_row_batch **
     return KL_OK;
 }
 
+static enum kl_rc counted_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
+    struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
+    return c->of->skip(c->of, n, ret, err);
+}
+
 static void counted_close(struct kl_source *source) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
     c->of->close(c->of);
@@ -208,6 +214,7 @@ struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows) {
         .next = counted_next, .close = counted_close, .fill = of->fill ? counted_fill : NULL, .n_first = of->n_first};
     c->source.again = of->again ? counted_again : NULL;
     c->source.batch = of->batch ? counted_batch : NULL;
+    c->source.skip = of->skip ? counted_skip : NULL;
     c->of = of;
     c->rows = rows;
     return &c->source;

@@ -3,7 +3,8 @@
  *   scan_rows.c    a partition in _seq order
  *   scan_cold.c    archived rows, and both tiers together
  *   scan_key.c     one row by primary key
- *   scan_index.c   ranges of the primary key or of an index */
+ *   scan_index.c   ranges of the primary key or of indexes
+ *   scan_ends.c    the first row of several such paths */
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
 
@@ -141,11 +142,11 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         bool has_moment = scan->snap != NULL || (scan->batch != NULL && scan->is_asked);
         return has_moment ? kl__point_may_repeat(*ret, e, scan, path, err) : KL_OK;
     }
+    if (stored && kl_access_reads_entries(path)) {
+        return (path->n_ends > 0 ? kl__scan_ends : kl__scan_ranges)(e, scan, path, ev, ret, err);
+    }
     struct kl_scan bounded = *scan;
     bounded.filter_ranges = kl__path_ranges(e, scan->table, path, ev, scan->filter_ranges);
-    if (stored && (path->index_id || path->by_key)) {
-        return kl__scan_ranges(e, &bounded, path, ev, ret, err);
-    }
     enum kl_rc rc = bound_scan(path, ev, &bounded, err);
     if (rc == KL_E_END) {
         *ret = kl__scan_nothing();

@@ -1,423 +1,571 @@
-/* Ranges of the primary key or of a secondary index, in the order of the encoded columns or backward.
+/* Rows by ranges of the primary key or of indexes, and the choice of a cheaper way to them (docs/adr/067).
  *
- * The values of the path become one or several ranges of keys when the scan is opened (several for an IN list, in key
- * order and without overlap), inside the prefix of the leading equalities. A value is cast to its column's type for
- * that. The cast never turns order around and leaves what is already of that type alone, so "column >= value" implies
- * "column >= cast value": ranges are never too small, and what they let in too much the filter of the statement turns
- * away.
+ * A path without an order is chosen before its first row: the one among it and its others that has the fewest entries,
+ * or the scan. Rows that have to be fetched are fetched in the order of _seq once they are many.
  *
- * Entries and rows are read at one snapshot (of the caller, or taken here), or through the writer's batch: an entry
+ * A path with an order is a bet that its LIMIT is reached early. The walk watches how many rows pass the filter. When
+ * the rest of it is likely to cost more than the safe way, it reads the remaining rows that way and sorts them
+ * (scan_sorted.c). Whoever pulls the rows sees no difference, so nothing has to be held back or begun again.
+ *
+ * Entries and rows are read at one moment (of the caller, or taken here), or through the writer's batch: an entry
  * without its row is damage. */
+#include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
-/* Entries that are read ahead when their rows are wanted newest first. */
-#define AHEAD 1024
+#define FEW 32             /* entries: no other way is looked for */
+#define STRETCH 64         /* entries of a walk between two decisions */
+#define SMALL_TABLE 256    /* rows: no scan is worth opening in place of entries */
+#define STORE_COUNT 4096   /* entries that are counted in the store before the first row */
+#define UNKNOWN_ROWS 20000 /* on a path that nobody has counted */
+#define LIST_MAX 1000000   /* entries that are sorted by _seq at once */
+#define SORT_PRICE 2       /* of a row that goes into the heap or the list */
+#define ARENA_BYTES ((size_t)256 << 20)
+#define NEVER UINT64_MAX
 
-struct range {
-    struct kl_slice from, to; /* keys [from, to); to.ptr NULL: to the end of the prefix */
+enum mode {
+    CHOOSING,
+    WALKING,
+    LISTING,   /* stretches of the walk, sorted by _seq */
+    SORTED,    /* from the heap */
+    ELSEWHERE, /* another source has the rows */
 };
 
-/* Entries that were read ahead, and their rows where they are cached; taken from the end. */
-struct ahead {
-    size_t n;
-    int64_t seq[AHEAD];
-    struct kl_slice row[AHEAD];
+/* A way to the rows, and what it costs. */
+struct way {
+    const struct kl_access_path *path; /* NULL: the scan */
+    uint64_t rows, price;              /* NEVER: there is no such way */
 };
 
 struct range_scan {
     struct kl__row_source base;
-    struct kl__fetch fetch;
+    struct kl_engine *engine;
+    struct kl_scan scan;
+    const struct kl_range_values *given_ranges; /* the caller's filter_ranges */
     struct kl_snapshot *own_snap;
-    struct kl_iter *it;
-    struct range *ranges;
-    size_t n_ranges, i;
-    bool by_key, backward, started, needs_row; /* by_key: by the primary one */
-    struct ahead *ahead;                       /* NULL: entry by entry */
+    struct kl_eval ev;     /* with `arena` and `sets` */
+    struct kl_arena arena; /* of what depends on the values at hand */
+    struct kl_expr_set *sets;
+    struct kl__fetch fetch;
+    bool needs_row, is_again;
+    enum mode mode;
+
+    struct kl__path_entries own;
+    struct kl__path_entries *others;      /* for counting; NULL: not needed so far */
+    unsigned others_begun, others_failed; /* by bit */
+    struct kl_source *elsewhere;
+    struct kl__heap heap; /* SORTED; LISTING: the list */
+    size_t listed, list_most;
+
+    /* the walk */
+    uint64_t walked, passed_over; /* entries; those of them that were not delivered */
+    uint64_t tested, passed;      /* by the sieve */
+    uint64_t decide_at, count_at; /* values of `walked` */
+    uint64_t n_own;               /* NEVER: not known */
+    struct way safe;
     int16_t slots[];
 };
 
-/* ---- the ranges of a path ---- */
+static bool has_order(const struct kl_access_path *p) { return p->ordered || p->n_ordered > 0; }
 
-struct builder {
-    const struct kl_scan *scan;
-    const struct kl_access_path *path;
-    struct kl_table *table;       /* newest version: an index is defined on its columns */
-    const struct kl_index *index; /* NULL: the primary key */
-    struct kl_eval *ev;
-    struct kl_err *err;
-    struct kl_scope scope;
-    struct kl_buf cols; /* encoded */
-    struct range_scan *s;
-};
+/* Its ranges are of several indexes, so that a row may be in two. */
+static bool is_union(const struct kl_access_path *p) { return p->n_arms > 0 && p->index_id == 0 && !p->by_key; }
 
-static size_t n_cols(const struct builder *b) { return b->index ? b->index->n_cols : b->table->n_pk; }
-
-static struct kl_type col_type(const struct builder *b, size_t i) {
-    return b->table->cols[b->index ? b->index->cols[i] : b->table->pk[i]].type;
+/* The statement has to end, or to run elsewhere. */
+static bool must_stop(enum kl_rc rc) {
+    return rc == KL_E_COSTLY || rc == KL_E_ARCHIVED || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED;
 }
 
-/* The value of `expr` in the type of column i. KL_E_END: it is NULL. KL_E_NOT_FOUND: it is outside of the type. */
-static enum kl_rc eval_value(struct builder *b, const struct kl_expr *expr, size_t i, struct kl_val *ret) {
+enum kl_rc kl__scan_passed_over(
+    const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, bool is_seen, struct kl_err *err) {
+    if (is_seen && scan->scanned != NULL) {
+        scan->scanned->rows++;
+    }
+    KL_TRY(scan->here && n > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(ev, KL_PRICE_ENTRY));
+    return n % 256 == 0 && scan->until != NULL ? kl_until_check(scan->until, err) : KL_OK;
+}
+
+/* ---- prices ---- */
+
+/* An entry with its row, in rows of a scan of the same partition. Rows in files or in the store lie apart. */
+static uint64_t entry_price(const struct range_scan *s) {
+    bool near = kl__path_entries_in_memory(&s->own) && s->fetch.stamp != 0;
+    return near ? KL_PRICE_ENTRY : KL_PRICE_STORED_ENTRY;
+}
+
+/* In the store counting is reading: no further than store_most. x is no way if it has `most` entries or more. */
+static struct way count_way(struct range_scan *s, struct kl__path_entries *x, uint64_t most, uint64_t store_most) {
+    struct way w = {.path = x->path, .price = NEVER};
+    struct kl_err ignored = {0};
+    most = kl__path_entries_in_memory(x) ? most : KL_MIN(most, store_most);
+    if (!x->unbounded && kl__path_entries_estimate(x, most, &w.rows, &ignored) == KL_OK && w.rows < most) {
+        w.price = w.rows * (entry_price(s) + (is_union(x->path) ? SORT_PRICE : 0)) + x->n_ranges * KL_PRICE_LOOKUP;
+    }
+    return w;
+}
+
+/* NULL: its values cannot be worked out, which the filter will report, or its index is gone. */
+static struct kl__path_entries *begin_other(struct range_scan *s, size_t i) {
+    const struct kl_access_path *p = s->own.path;
+    if (s->others == NULL) {
+        s->others = kl_xcalloc(p->n_others, sizeof(*s->others));
+        for (size_t k = 0; k < p->n_others; k++) {
+            s->others[k] = (struct kl__path_entries){
+                .engine = s->engine, .scan = &s->scan, .path = &p->others[k], .is_asked = s->own.is_asked};
+        }
+    }
+    if (!(s->others_begun >> i & 1)) {
+        struct kl_err ignored = {0};
+        s->others_begun |= 1u << i;
+        s->others_failed |= (unsigned)(kl__path_entries_begin(&s->others[i], &s->ev, &ignored) != KL_OK) << i;
+    }
+    return s->others_failed >> i & 1 ? NULL : &s->others[i];
+}
+
+/* Replaces *best by another path that costs less. */
+static void count_others(struct range_scan *s, uint64_t store_most, struct way *best) {
+    for (size_t i = 0; i < s->own.path->n_others && (best->price == NEVER || best->rows > FEW); i++) {
+        struct kl__path_entries *x = begin_other(s, i);
+        uint64_t most = best->price == NEVER ? NEVER : best->price / entry_price(s);
+        struct way w = x != NULL ? count_way(s, x, most, store_most) : *best;
+        *best = w.price < best->price ? w : *best;
+    }
+}
+
+/* Replaces *best by the scan if that costs less. Only memory knows how many rows a partition has. */
+static void count_scan(struct range_scan *s, struct way *best) {
+    struct kl_err ignored = {0};
+    uint64_t rows = 0;
+    if (best->price <= SMALL_TABLE) {
+        return;
+    }
+    if (!kl__path_entries_in_memory(&s->own)) {
+        bool known = s->fetch.stamp != 0;
+        rows = known ? kl__cached_partition_size(s->engine->partition_cache, s->scan.table, s->scan.user) : 0;
+    } else if (kl__entries_count(s->own.open[0].entries, (struct kl__key_range){0}, best->price, &rows, &ignored) !=
+               KL_OK) {
+        return;
+    }
+    if (rows > SMALL_TABLE && rows * KL_PRICE_ROW < best->price) {
+        *best = (struct way){.rows = rows, .price = rows * KL_PRICE_ROW};
+    }
+}
+
+/* Under execution.random_ways: the path itself, the scan, or one of the others. */
+static struct way pick_way(struct range_scan *s) {
+    size_t i = kl_eval_pick(&s->ev, s->own.path->n_others + 2, 0);
+    const struct kl__path_entries *x = i < 2 ? &s->own : begin_other(s, i - 2);
+    return (struct way){.path = i == 1 || x == NULL ? NULL : x->path};
+}
+
+/* ---- without an order ---- */
+
+static struct way cheapest_way(struct range_scan *s) {
+    const struct kl_access_path *p = s->own.path;
+    uint64_t store_most = kl__scan_max_deleted(&s->scan) > 0 ? STORE_COUNT / 8 : STORE_COUNT; /* others wait */
+    bool may_scan = p->limit == NULL && !s->is_again; /* else the first rows of a range are likely to do */
+    struct way best = {.price = NEVER};
+    if (p->n_others == 0 && !s->own.unbounded && !(may_scan && kl__path_entries_in_memory(&s->own))) {
+        return (struct way){.path = p};
+    }
+    for (uint64_t most = STRETCH; best.price == NEVER && most <= store_most; most *= 8) {
+        best = count_way(s, &s->own, NEVER, most);
+        count_others(s, most, &best);
+    }
+    if (best.price == NEVER) {
+        return (struct way){.path = s->own.unbounded ? NULL : p};
+    }
+    if (may_scan) {
+        count_scan(s, &best);
+    }
+    return best;
+}
+
+static enum kl_rc read_elsewhere(struct range_scan *s, const struct kl_access_path *by, struct kl_err *err) {
+    struct kl_scan scan = s->scan;
+    scan.newest_likely = s->own.path->newest_likely;
+    KL_TRY(by != NULL ? kl__scan_ranges(s->engine, &scan, by, &s->ev, &s->elsewhere, err)
+                      : kl_engine_scan(s->engine, &scan, &s->elsewhere, err));
+    s->elsewhere->n_first = s->base.source.n_first;
+    s->mode = ELSEWHERE;
+    return KL_OK;
+}
+
+static int compare_by_seq(const void *a, const void *b) {
+    return kl__compare_seqs(&((const struct kl__ranked *)a)->entry.seq, &((const struct kl__ranked *)b)->entry.seq);
+}
+
+/* The next list_most entries of the walk, by _seq and each once. */
+static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
+    struct kl__heap *h = &s->heap;
+    enum kl_rc rc = KL_OK;
+    for (h->n = s->listed = 0; h->n < s->list_most && (rc = kl__path_entries_next(&s->own, err)) == KL_OK; h->n++) {
+        KL_TRY(h->n > KL__HERE_ENTRIES && s->scan.here ? KL_E_COSTLY : KL_OK);
+        KL_TRY(h->n > KL__DELETED_MAX && kl__scan_max_deleted(&s->scan) > 0 ? KL_E_COSTLY : KL_OK);
+        KL_TRY(h->n % 4096 == 4095 && s->scan.until != NULL ? kl_until_check(s->scan.until, err) : KL_OK);
+        KL_GROW(h->list, h->cap, h->n + 1);
+        h->list[h->n].entry = s->own.last;
+    }
+    KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    if (h->n > 1) {
+        qsort(h->list, h->n, sizeof(*h->list), compare_by_seq);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc next_listed(struct range_scan *s, struct kl__entry *ret, struct kl_err *err) {
+    const struct kl__heap *h = &s->heap;
+    if (s->listed == h->n) {
+        s->list_most = KL_MIN(s->list_most * 4, (size_t)(kl__scan_max_deleted(&s->scan) > 0 ? 1024 : LIST_MAX));
+        KL_TRY(fill_list(s, err));
+    }
+    KL_TRY(h->n > 0 ? KL_OK : KL_E_END);
+    *ret = h->list[s->own.backward ? h->n - 1 - s->listed : s->listed].entry;
+    while (s->listed < h->n && h->list[s->own.backward ? h->n - 1 - s->listed : s->listed].entry.seq == ret->seq) {
+        s->listed++;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
+    const struct kl_access_path *p = s->own.path;
+    /* Entries alone are cheaper than any rows, and may be all that the caller's answer rests on. */
+    struct way w = !s->needs_row || s->own.n_ranges == 0 ? (struct way){.path = p}
+                   : s->ev.dice != NULL                  ? pick_way(s)
+                                                         : cheapest_way(s);
+    if (w.path != p) {
+        return read_elsewhere(s, w.path, err);
+    }
+    /* Archived rows last: few of them will matter then. */
+    bool cheap = s->fetch.stamp != 0 || s->fetch.watermark > 0;
+    s->fetch.backward = s->own.backward = p->newest_likely && cheap;
+    s->mode = is_union(p) ? LISTING : WALKING;
+    s->decide_at = s->needs_row && !is_union(p) ? STRETCH : NEVER;
+    s->list_most = LIST_MAX;
+    KL_TRY(is_union(p) ? fill_list(s, err) : KL_OK);
+    return s->heap.n == LIST_MAX ? read_elsewhere(s, NULL, err) : KL_OK;
+}
+
+/* ---- with an order ---- */
+
+static uint64_t count_of(struct range_scan *s, const struct kl_expr *e, uint64_t none) {
     struct kl_val v;
-    enum kl_rc rc = kl_expr_eval(expr, b->ev, &v, b->err);
-    KL_TRY(expr->flags & KL_EXPR_SUBQUERY ? kl_guard_hide_cause(rc, b->table, b->err) : rc);
-    if (v.null) {
-        return KL_E_END;
-    }
-    rc = kl_val_cast(&v, col_type(b, i), KL_CAST_EXPLICIT, b->ev->arena, ret, NULL);
-    return rc == KL_OK ? KL_OK : KL_E_NOT_FOUND;
+    bool known = e != NULL && kl_expr_eval(e, &s->ev, &v, NULL) == KL_OK && !v.null && kl_type_is_integer(v.type);
+    return known && v.i >= 0 ? KL_MIN((uint64_t)v.i, (uint64_t)UINT32_MAX) : none;
 }
 
-/* Appends one column. KL_E_NOT_FOUND: longer than any entry. */
-static enum kl_rc encode_value(struct builder *b, const struct kl_val *v) {
-    enum kl_rc rc = b->index ? kl_index_encode(v, 1, &b->cols, b->err) : kl_pk_encode(v, 1, &b->cols, b->err);
-    if (rc == KL_OK && b->cols.len > KL_PK_MAX) {
-        rc = KL_E_TOO_LARGE;
+/* Whether the rest of the walk is likely to cost more than s->safe. Before the first entry, rows are taken to be spread
+ * evenly. Later the sieve has seen how they are; since they may yet come all at once, a quarter of the safe price is
+ * risked in any case. */
+static bool is_lost_bet(struct range_scan *s) {
+    const struct kl_access_path *p = s->own.path;
+    double wanted = (double)(count_of(s, p->limit, UINT32_MAX) + count_of(s, p->offset, 0));
+    double price = (double)entry_price(s), safe = (double)s->safe.price, spent = (double)s->walked * price;
+    double all = s->n_own != NEVER ? (double)s->n_own : UNKNOWN_ROWS + 4.0 * (double)s->walked;
+    double left = all - (double)s->walked, rate = (double)(s->passed + 1) / (double)(s->tested + 1);
+    if (s->walked == 0) {
+        double rows = (double)s->safe.rows;
+        return s->safe.rows <= FEW || safe + rows * SORT_PRICE / 2 < KL_MIN(all, wanted * all / rows) * price;
     }
-    if (rc == KL_E_TOO_LARGE) {
-        kl_err_clear(b->err);
-        return KL_E_NOT_FOUND;
+    double missing = wanted > (double)s->passed && spent < safe ? wanted - (double)s->passed : left;
+    double sorted = KL_MIN(left * rate, (double)s->safe.rows) * SORT_PRICE;
+    return spent * 4 >= safe && KL_MIN(left, missing / rate) * price > safe + sorted;
+}
+
+/* Memory is counted once for the other paths and once for the scan, the store a little further each time. */
+static void count_safe_way(struct range_scan *s) {
+    struct kl_err ignored = {0};
+    bool in_memory = kl__path_entries_in_memory(&s->own);
+    count_others(s, KL_MAX((uint64_t)8 * STRETCH, 8 * s->walked), &s->safe);
+    if (s->walked > 0) {
+        count_scan(s, &s->safe);
+    }
+    bool matters = s->safe.price != NEVER && s->safe.rows > FEW && s->n_own == NEVER;
+    if (matters && in_memory && kl__path_entries_estimate(&s->own, NEVER, &s->n_own, &ignored) != KL_OK) {
+        s->n_own = NEVER;
+    }
+    s->count_at = s->walked == 0 ? 2 * STRETCH : in_memory ? NEVER : 4 * s->walked;
+}
+
+static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *err) {
+    struct kl__sorting how = {.path = s->own.path, .by = w.path, .after = s->walked > 0 ? &s->own.last : NULL};
+    KL_TRY(s->scan.here && w.rows > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(&s->ev, w.price));
+    enum kl_rc rc = kl__sort_rows(s->engine, &s->scan, &how, &s->ev, &s->heap, err);
+    s->decide_at = NEVER;
+    if (rc == KL_OK) {
+        s->mode = SORTED;
+    } else if (!must_stop(rc) && !s->own.unmerged) { /* too many rows, or one that the walk may never come to */
+        kl_err_clear(err);
+        return KL_OK;
     }
     return rc;
 }
 
-/* The key of what is encoded so far. above: the first key above all that start with it. */
-static enum kl_rc make_key(struct builder *b, bool above, struct kl_slice *ret) {
-    struct kl_key k;
-    struct kl_slice cols = kl_buf_view(&b->cols);
-    if (b->index) {
-        kl_key_index(&k, &b->scope, b->index->id, cols, 0);
-    } else {
-        kl_key_pk(&k, &b->scope, b->table->id, cols);
+static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
+    s->decide_at = s->walked + (s->ev.dice != NULL ? 1 + kl_eval_pick(&s->ev, STRETCH, 0) : STRETCH);
+    if (s->ev.dice != NULL) {
+        struct way w = pick_way(s);
+        return w.path != s->own.path ? sort_rest(s, w, err) : KL_OK;
     }
-    if (above && !kl_key_next_prefix(&k)) {
-        return KL_E_NOT_FOUND;
+    if (s->tested >= 4 * STRETCH && s->passed > s->tested / 2) { /* hardly an entry is read in vain */
+        s->decide_at = NEVER;
+        return KL_OK;
     }
-    *ret = kl_arena_dup(b->scan->arena, kl_key_view(&k));
-    return ret->ptr ? KL_OK : kl__scan_no_memory(b->err);
+    if (s->walked >= s->count_at) {
+        count_safe_way(s);
+    }
+    bool has_seen = s->walked == 0 || s->tested > 0;
+    return s->safe.price != NEVER && has_seen && is_lost_bet(s) ? sort_rest(s, s->safe, err) : KL_OK;
 }
 
-/* ret_rc of what says "no row": KL_E_END. */
-static enum kl_rc encode_equal(struct builder *b, const struct kl_expr *expr, size_t i) {
-    struct kl_val v;
-    enum kl_rc rc = eval_value(b, expr, i, &v);
-    if (rc == KL_OK) {
-        rc = encode_value(b, &v);
-    }
-    return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
-}
-
-/* One end of the range; *ret stays when the value says nothing about it. */
-static enum kl_rc encode_bound(struct builder *b, const struct kl_expr *expr, bool above, struct kl_slice *ret) {
-    struct kl_val v;
-    size_t len = b->cols.len;
-    enum kl_rc rc = eval_value(b, expr, b->path->n_eq, &v);
-    if (rc == KL_OK) {
-        rc = encode_value(b, &v);
-    }
-    if (rc == KL_OK) {
-        rc = make_key(b, above, ret);
-    }
-    b->cols.len = len;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-}
-
-/* Whether an exclusive bound may leave its value out: only when nothing was rounded. */
-static bool is_exact(const struct builder *b, const struct kl_expr *expr) {
-    struct kl_type have = kl_expr_type(expr), want = col_type(b, b->path->n_eq);
-    return have.id == want.id && have.id != KL_T_DECIMAL && have.precision == want.precision;
-}
-
-static enum kl_rc one_range(struct builder *b) {
-    const struct kl_access_path *p = b->path;
-    struct range *r = KL_ARENA_NEW(b->scan->arena, struct range);
-    if (!r) {
-        return kl__scan_no_memory(b->err);
-    }
-    KL_TRY(make_key(b, false, &r->from));
-    if (b->index && p->n_bounds > 0) { /* NULLs are last and match no bound */
-        kl_buf_u8(&b->cols, 2);
-        KL_TRY(make_key(b, false, &r->to));
-        b->cols.len--;
-    }
-    for (const struct kl_access_bound *x = p->bounds; x < p->bounds + p->n_bounds; x++) {
-        bool lower = x->op <= KL_BOUND_GE;
-        bool strict = (x->op == KL_BOUND_GT || x->op == KL_BOUND_LT) && is_exact(b, x->value);
-        KL_TRY(encode_bound(b, x->value, lower == strict, lower ? &r->from : &r->to));
-    }
-    b->s->ranges = r;
-    b->s->n_ranges = 1;
-    return KL_OK;
-}
-
-static int compare_ranges(const void *a, const void *b) {
-    return kl_slice_cmp(((const struct range *)a)->from, ((const struct range *)b)->from);
-}
-
-/* One range per value of the list, or per key of a set; in order, each once. */
-static enum kl_rc list_ranges(struct builder *b, const struct kl_range_values *keys) {
-    const struct kl_access_path *p = b->path;
-    size_t n_in = keys ? keys->n_in : p->n_in;
-    struct range *r = KL_ARENA_ARRAY(b->scan->arena, struct range, n_in + 1);
-    size_t n = 0, kept = 0, len = b->cols.len;
-    if (!r) {
-        return kl__scan_no_memory(b->err);
-    }
-    for (size_t i = 0; i < n_in; i++) {
-        enum kl_rc rc = keys ? encode_value(b, &keys->in[i]) : encode_equal(b, p->in[i], p->n_eq);
-        if (rc == KL_OK) {
-            KL_TRY(make_key(b, false, &r[n].from));
-            rc = make_key(b, true, &r[n].to);
-            n++;
-        }
-        b->cols.len = len;
-        if (rc != KL_OK && rc != KL_E_END && rc != KL_E_NOT_FOUND) {
-            return rc;
-        }
-    }
-    qsort(r, n, sizeof(*r), compare_ranges);
-    for (size_t i = 0; i < n; i++) {
-        if (kept == 0 || !kl_slice_eq(r[i].from, r[kept - 1].from)) {
-            r[kept++] = r[i];
-        }
-    }
-    b->s->ranges = r;
-    b->s->n_ranges = kept;
-    return KL_OK;
-}
-
-/* A set that is too large to be kept narrows nothing: the guard looks each row up. */
-static enum kl_rc set_ranges(struct builder *b) {
-    const struct kl_set *set;
-    struct kl_range_values keys;
-    unsigned index = b->path->in_set->index;
-    enum kl_rc rc = kl_subquery_set(b->ev, index, &set, b->err);
-    if (rc == KL_E_TOO_LARGE) {
-        kl_err_clear(b->err);
-        return one_range(b);
-    }
-    KL_TRY(rc);
-    if (!kl_set_keys(
-            set, b->ev->subqueries->plan->subqueries[index], col_type(b, b->path->n_eq), b->scan->arena, &keys)) {
-        return kl__scan_no_memory(b->err);
-    }
-    return list_ranges(b, &keys);
-}
-
-/* ret_prefix: of every key of the ranges. KL_E_END: no row. */
-static enum kl_rc build_range(struct builder *b, struct kl_slice *ret_prefix) {
-    const struct kl_access_path *p = b->path;
-    for (size_t i = 0; i < p->n_eq; i++) {
-        KL_TRY(encode_equal(b, p->eq[i], i));
-    }
-    KL_TRY(make_key(b, false, ret_prefix));
-    return p->n_in > 0 ? list_ranges(b, NULL) : p->in_set ? set_ranges(b) : one_range(b);
-}
-
-/* ---- moving ---- */
-
-static bool is_inside(const struct range_scan *s, const struct range *r) {
-    if (!kl_iter_valid(s->it)) {
-        return false;
-    }
-    struct kl_slice key = kl_iter_key(s->it);
-    return s->backward ? kl_slice_cmp(key, r->from) >= 0 : !r->to.ptr || kl_slice_cmp(key, r->to) < 0;
-}
-
-static void enter_range(struct range_scan *s, const struct range *r) {
-    if (!s->backward) {
-        kl_iter_seek(s->it, r->from);
-    } else if (r->to.ptr) {
-        kl__iter_before(s->it, r->to);
-    } else {
-        kl_iter_seek_last(s->it);
-    }
-}
-
-/* To the next entry. KL_E_END. */
-static enum kl_rc advance_range(struct range_scan *s, struct kl_err *err) {
-    if (s->started && s->i < s->n_ranges) {
-        s->backward ? kl_iter_prev(s->it) : kl_iter_next(s->it);
-    }
-    for (; s->i < s->n_ranges; s->i++, s->started = false) {
-        const struct range *r = &s->ranges[s->backward ? s->n_ranges - 1 - s->i : s->i];
-        if (!s->started) {
-            enter_range(s, r);
-            s->started = true;
-        }
-        if (is_inside(s, r)) {
-            return KL_OK;
-        }
-        KL_TRY(kl_iter_status(s->it, err));
-    }
-    return KL_E_END;
+static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
+    const struct kl_access_path *p = s->own.path;
+    bool is_bet = p->sieve != NULL && s->needs_row && s->own.n_ranges > 0;
+    s->mode = WALKING;
+    s->fetch.backward = p->backward;
+    s->decide_at = !is_bet ? NEVER : p->n_others > 0 ? 0 : kl_eval_pick(&s->ev, STRETCH + 1, STRETCH);
+    s->count_at = p->n_others > 0 ? 0 : 2 * STRETCH;
+    return s->own.unmerged ? sort_rest(s, (struct way){.rows = UNKNOWN_ROWS, .price = UNKNOWN_ROWS}, err) : KL_OK;
 }
 
 /* ---- rows ---- */
 
-static enum kl_rc fail_dangling(const struct range_scan *s, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s points nowhere", s->base.table->qualified.ptr);
-}
-
-static bool entry_seq(const struct range_scan *s, int64_t *ret) {
-    struct kl_slice value = kl_iter_value(s->it);
-    if (s->by_key) {
-        return kl__place_decode(value, ret);
+static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct kl_err *err) {
+    const struct kl_access_path *p = s->own.path;
+    if (s->walked >= s->decide_at && has_order(p)) {
+        KL_TRY(decide_ordered(s, err));
+    } else if (s->walked >= s->decide_at) {
+        s->mode = s->fetch.stamp == 0 ? LISTING : WALKING;
+        s->list_most = p->limit != NULL ? STRETCH : LIST_MAX;
+        s->decide_at = NEVER;
     }
-    if (value.len != 0 && value.len != 8) {
-        return false;
+    if (s->mode == LISTING) {
+        return next_listed(s, ret, err);
     }
-    *ret = kl_key_row_seq(value.len ? value : kl_iter_key(s->it));
-    return *ret > 0;
-}
-
-static enum kl_rc next_entry(struct range_scan *s, int64_t *ret_seq, struct kl_err *err) {
-    KL_TRY(advance_range(s, err));
-    if (!entry_seq(s, ret_seq)) {
-        return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s is damaged", s->base.table->qualified.ptr);
+    if (s->mode == SORTED) {
+        KL_TRY(s->heap.n > 0 ? KL_OK : KL_E_END);
+        *ret = s->heap.list[0].entry;
+        s->heap.list[0] = s->heap.list[--s->heap.n];
+        kl__heap_sift(&s->heap, p, 0);
+        return KL_OK;
     }
+    KL_TRY(kl__path_entries_next(&s->own, err));
+    s->walked++;
+    *ret = s->own.last;
     return KL_OK;
 }
 
-/* Entries of equal columns come in the order of _seq, and an iterator steps forward faster than back. So the newest
- * first is: read ahead, then back to front. */
-static enum kl_rc next_newest(struct range_scan *s, int64_t *ret_seq, struct kl_slice *ret_row, struct kl_err *err) {
-    struct ahead *a = s->ahead;
-    if (a->n == 0) {
-        enum kl_rc rc = KL_OK;
-        while (a->n < AHEAD && rc == KL_OK) {
-            rc = next_entry(s, &a->seq[a->n], err);
-            a->n += rc == KL_OK;
-        }
-        if (a->n == 0 || (rc != KL_OK && rc != KL_E_END)) {
-            return rc;
-        }
-        memset(a->row, 0, a->n * sizeof(*a->row));
+/* KL_E_DECLINED: the row does not pass. A test that fails lets it through: the caller's own will say what is wrong. */
+static enum kl_rc test_sieve(struct range_scan *s, struct kl_val *row, struct kl_err *err) {
+    const struct kl_access_sieve *sieve = s->own.path->sieve;
+    const struct kl_val *outer = s->ev.row;
+    struct kl_arena_mark mark = kl_arena_mark(&s->arena);
+    size_t n_filled = s->base.source.n_first;
+    bool passes;
+    KL_TRY(
+        n_filled < sieve->n_slots ? kl__row_source_fill(&s->base.source, n_filled, sieve->n_slots, row, err) : KL_OK);
+    s->ev.row = row;
+    enum kl_rc rc = kl_expr_test_row(sieve->test, &s->ev, &passes, err);
+    s->ev.row = outer;
+    kl_arena_rewind(&s->arena, mark);
+    if (rc != KL_OK && !must_stop(rc)) {
+        kl_err_clear(err);
+        return KL_OK;
     }
-    a->n--;
-    *ret_seq = a->seq[a->n];
-    *ret_row = a->row[a->n];
-    return KL_OK;
+    return rc == KL_OK && !passes ? KL_E_DECLINED : rc;
+}
+
+/* KL_E_DECLINED: on to the next entry. */
+static enum kl_rc take_row(struct range_scan *s, struct kl__entry *entry, struct kl_val *row, struct kl_err *err) {
+    enum kl_rc rc = entry->row.ptr != NULL ? KL_OK : kl__fetch_row(&s->fetch, entry->seq, &entry->row, err);
+    if (rc == KL_OK) {
+        rc = entry->row.ptr ? kl__row_source_take(&s->base, entry->row, entry->seq, false, row, err) : KL_E_DECLINED;
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(err, KL_E_CORRUPT, "an index entry of table %s points nowhere", s->base.table->qualified.ptr);
+    }
+    bool is_seen = rc == KL_OK, is_watched = s->walked > STRETCH && s->decide_at != NEVER && s->own.path->sieve;
+    rc = is_seen && is_watched ? test_sieve(s, row, err) : rc;
+    s->tested += is_watched;
+    s->passed += is_watched && rc == KL_OK;
+    KL_TRY(rc == KL_E_DECLINED ? kl__scan_passed_over(&s->scan, &s->ev, ++s->passed_over, is_seen, err) : KL_OK);
+    return rc;
+}
+
+static enum kl_rc choose_mode(struct range_scan *s, struct kl_err *err) {
+    return has_order(s->own.path) ? choose_ordered(s, err) : choose_unordered(s, err);
 }
 
 static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
-    int64_t seq;
-    enum kl_rc rc = KL_E_DECLINED;
-    while (rc == KL_E_DECLINED) {
-        struct kl_slice bytes = KL_SLICE_NONE;
-        KL_TRY(s->ahead ? next_newest(s, &seq, &bytes, err) : next_entry(s, &seq, err));
+    KL_TRY(s->mode == CHOOSING ? choose_mode(s, err) : KL_OK);
+    if (s->mode == ELSEWHERE) {
+        return s->elsewhere->next(s->elsewhere, row, err);
+    }
+    for (;;) {
+        struct kl__entry entry;
+        KL_TRY(next_entry(s, &entry, err));
         if (!s->needs_row) {
-            s->base.view.head = (struct kl_row_head){.seq = seq};
+            s->base.view.head = (struct kl_row_head){.seq = entry.seq};
             return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
         }
-        rc = bytes.ptr ? KL_OK : kl__fetch_row(&s->fetch, seq, &bytes, err);
-        if (rc == KL_OK) {
-            rc = bytes.ptr ? kl__row_source_take(&s->base, bytes, seq, false, row, err) : KL_E_DECLINED;
+        struct kl_arena_mark mark = kl_arena_mark(s->base.arena);
+        enum kl_rc rc = take_row(s, &entry, row, err);
+        if (rc != KL_E_DECLINED) {
+            return rc;
         }
+        kl_arena_rewind(s->base.arena, mark);
     }
-    return rc == KL_E_NOT_FOUND ? fail_dangling(s, err) : rc;
 }
 
-static void range_close(struct kl_source *source) {
+static enum kl_rc range_fill(struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
+    struct kl_source *other = KL_CONTAINER_OF(source, struct range_scan, base.source)->elsewhere;
+    if (other == NULL) {
+        return kl__row_source_fill(source, from, to, row, err);
+    }
+    return other->fill != NULL ? other->fill(other, from, to, row, err) : KL_OK;
+}
+
+static enum kl_rc range_batch(struct kl_source *source, struct kl_row_batch **ret, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
-    kl__fetch_close(&s->fetch);
-    kl_iter_free(s->it);
-    free(s->ahead);
-    kl_snapshot_release(s->fetch.partition.engine->o.store, s->own_snap);
-    free(s);
+    KL_TRY(s->mode == CHOOSING ? choose_mode(s, err) : KL_OK);
+    bool can = s->elsewhere != NULL && s->elsewhere->batch != NULL;
+    return can ? s->elsewhere->batch(s->elsewhere, ret, err) : KL_E_DECLINED;
+}
+
+/* All that is left is a count; less, a walk over entries. */
+static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
+    struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
+    bool in_memory = kl__path_entries_in_memory(&s->own);
+    uint64_t most = !s->scan.here ? NEVER : KL__HERE_ENTRIES * (uint64_t)(!in_memory ? 1 : n == NEVER ? 512 : 16);
+    *ret = 0;
+    if (!s->own.exact || s->mode != CHOOSING || (n != NEVER && !has_order(s->own.path))) {
+        return KL_OK;
+    }
+    KL_TRY(choose_ordered(s, err));
+    if (n == NEVER) {
+        KL_TRY(kl__path_entries_count(&s->own, most, ret, err));
+        s->mode = SORTED; /* with an empty heap */
+        return *ret == most ? KL_E_COSTLY : kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
+    }
+    enum kl_rc rc = n > most ? KL_E_COSTLY : KL_OK;
+    while (rc == KL_OK && *ret < n && (rc = kl__path_entries_next(&s->own, err)) == KL_OK) {
+        rc = ++*ret % 4096 == 0 && s->scan.until != NULL ? kl_until_check(s->scan.until, err) : KL_OK;
+    }
+    return rc == KL_OK || rc == KL_E_END ? kl_eval_spend(&s->ev, *ret / (in_memory ? 4 : 1)) : rc;
 }
 
 /* ---- opening ---- */
 
-/* Entries are removed after the index has gone from the catalog: with the iterator open, an index that is still there
- * is whole. */
-enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t index) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_table *t = kl_cat_table_by_id(cat, table);
-    const struct kl_index *ix = t ? kl_table_index(t, index) : NULL;
-    bool ready = ix && ix->state == KL_INDEX_READY;
-    kl_cat_release(cat);
-    return ready ? KL_OK : KL_E_STALE_PLAN;
+static void close_elsewhere(struct range_scan *s) {
+    if (s->elsewhere != NULL) {
+        s->elsewhere->close(s->elsewhere);
+        s->elsewhere = NULL;
+    }
 }
 
-static struct range_scan *new_scan(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path) {
+static void range_close(struct kl_source *source) {
+    struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
+    close_elsewhere(s);
+    for (size_t i = 0; s->others != NULL && i < s->own.path->n_others; i++) {
+        kl__path_entries_deinit(&s->others[i]);
+    }
+    kl__path_entries_deinit(&s->own);
+    kl__fetch_close(&s->fetch);
+    kl_snapshot_release(s->engine->o.store, s->own_snap);
+    kl_expr__sets_free(s->sets);
+    kl_arena_deinit(&s->arena);
+    free(s->others);
+    free(s->heap.list);
+    free(s);
+}
+
+static enum kl_rc begin_with(struct range_scan *s, const struct kl_eval *ev, struct kl_err *err) {
+    s->ev = *ev;
+    s->ev.arena = &s->arena;
+    s->ev.sets = &s->sets;
+    s->mode = CHOOSING;
+    s->others_begun = s->others_failed = 0;
+    s->heap.n = s->listed = 0;
+    s->walked = s->tested = s->passed = 0;
+    s->n_own = s->safe.price = NEVER;
+    s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->own.path, &s->ev, s->given_ranges);
+    s->fetch.partition.filter_ranges = s->scan.filter_ranges;
+    s->fetch.segment.last_seq = 0; /* whether it matters was asked for other values */
+    return kl__path_entries_begin(&s->own, &s->ev, err);
+}
+
+static enum kl_rc range_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+    struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
+    close_elsewhere(s);
+    kl_arena_reset(&s->arena);
+    s->is_again = true;
+    return begin_with(s, ev, err);
+}
+
+static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct range_scan **ret, struct kl_err *err) {
     struct range_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
+    s->needs_row = kl__scan_needs_row(scan);
     s->base.source.next = range_next;
     s->base.source.close = range_close;
-    kl__fetch_init(&s->fetch, e, scan);
-    s->by_key = !path->index_id;
-    s->backward = path->backward;
-    s->needs_row = kl__scan_needs_row(scan);
-    if (!s->needs_row) {
-        s->base.source.fill = NULL;
+    s->base.source.again = range_again;
+    s->base.source.fill = s->needs_row ? range_fill : NULL;
+    s->base.source.batch = s->needs_row && !has_order(path) ? range_batch : NULL;
+    /* A live query learns from its filter when the clock will change the result. */
+    s->base.source.skip = path->exact && scan->guard == NULL && ev->turns_us == NULL ? range_skip : NULL;
+    s->engine = e;
+    s->scan = *scan;
+    s->scan.slots = s->slots;
+    s->given_ranges = scan->filter_ranges;
+    if (!scan->batch && !scan->snap && !scan->view) {
+        s->scan.snap = s->own_snap = kl_snapshot_take(e->o.store);
     }
-    return s;
-}
-
-static enum kl_rc open_fetching(
-    struct range_scan *s, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_err *err) {
-    KL_TRY(kl__fetch_open(&s->fetch, scan, err));
-    s->backward |= path->newest_likely && s->fetch.watermark > 0; /* archived rows last: few of them will matter then */
-    s->fetch.backward = s->backward;
-    if (s->fetch.cached && path->newest_likely && !s->backward) {
-        s->ahead = kl_xmalloc(sizeof(*s->ahead));
-        s->ahead->n = 0;
-    }
-    return KL_OK;
-}
-
-static enum kl_rc open_scan(struct range_scan *s, const struct kl_scan *scan, const struct kl_access_path *path,
-    struct kl_slice prefix, struct kl_err *err) {
-    struct kl__partition *p = &s->fetch.partition;
-    if (!p->batch && !p->snap) {
-        p->snap = s->own_snap = kl_snapshot_take(p->engine->o.store);
-    }
-    struct kl_iter_options o = {.cf = (path->index_id ? KL_CF_IDX : KL_CF_PK),
-        .prefix = prefix,
-        .snap = p->snap,
-        .max_deleted = kl__scan_max_deleted(scan)};
-    s->it = p->batch ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
-    KL_TRY(s->needs_row ? open_fetching(s, scan, path, err) : KL_OK);
     /* A transaction has asked for all its statements since its snapshot was taken. One that only reads could not begin
      * again, and an index may be its own. */
-    bool asked = scan->is_asked || (scan->snap && !scan->view);
-    return path->index_id && !asked ? kl__index_still_ready(p->engine, scan->table->id, path->index_id) : KL_OK;
+    s->own = (struct kl__path_entries){
+        .engine = e, .scan = &s->scan, .path = path, .is_asked = scan->is_asked || (scan->snap && !scan->view)};
+    kl_arena_init(&s->arena, ARENA_BYTES);
+    kl__fetch_init(&s->fetch, e, &s->scan);
+    enum kl_rc rc = s->needs_row ? kl__fetch_open(&s->fetch, &s->scan, err) : KL_OK;
+    rc = rc == KL_OK ? begin_with(s, ev, err) : rc;
+    if (rc != KL_OK) {
+        range_close(&s->base.source);
+        return rc;
+    }
+    *ret = s;
+    return KL_OK;
 }
 
 enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
-    const struct kl_index *index = path->index_id ? kl_table_index(scan->table, path->index_id) : NULL;
-    struct kl_slice prefix;
-    if (path->index_id && !index) {
-        return KL_E_STALE_PLAN;
-    }
-    struct range_scan *s = new_scan(e, scan, path);
-    struct builder b = {.scan = scan,
-        .path = path,
-        .table = scan->table,
-        .index = index,
-        .ev = ev,
-        .err = err,
-        .scope = s->fetch.partition.scope,
-        .s = s};
-    kl_buf_init(&b.cols, 0);
-    enum kl_rc rc = build_range(&b, &prefix);
-    kl_buf_deinit(&b.cols);
-    if (rc == KL_OK && s->n_ranges > 0) {
-        rc = open_scan(s, scan, path, prefix, err);
-    }
-    if (rc != KL_OK && rc != KL_E_END) {
-        range_close(&s->base.source);
-        return rc;
-    }
-    if (rc == KL_E_END) {
-        s->n_ranges = 0;
-    }
+    struct range_scan *s;
+    KL_TRY(open_ranges(e, scan, path, ev, &s, err));
     *ret = &s->base.source;
     return KL_OK;
+}
+
+bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, uint64_t *ret) {
+    struct kl_scan entries = *scan;
+    struct kl_err ignored = {0};
+    struct range_scan *s;
+    if (path->pk != NULL || path->n_ends > 0) {
+        *ret = KL_MAX(path->n_ends, (size_t)1);
+        return true;
+    }
+    entries.n_slots = 0;
+    entries.guard = NULL;
+    entries.sees_all = true;
+    if (!kl_access_reads_entries(path) || open_ranges(e, &entries, path, ev, &s, &ignored) != KL_OK) {
+        return false;
+    }
+    struct way best = count_way(s, &s->own, NEVER, 4 * STRETCH);
+    count_others(s, 4 * STRETCH, &best);
+    range_close(&s->base.source);
+    *ret = best.rows;
+    return best.price != NEVER;
 }

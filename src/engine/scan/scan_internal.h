@@ -27,6 +27,8 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
  * for a row that does not pass the guard: on to the next one. KL_E_COSTLY. */
 enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
+enum kl_rc kl__row_source_fill(
+    struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
 /* Whether the scan needs more of a row than an entry of a key or index tells. */
 bool kl__scan_needs_row(const struct kl_scan *scan);
 enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
@@ -89,6 +91,13 @@ enum kl_rc kl__fetch_live_row(struct kl__fetch *f, int64_t seq, struct kl_slice 
 
 /* ---- scan_index.c: ranges of the primary key or of an index ---- */
 enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+/* A source has read its nth row in vain, and pays for it as its reader would have. is_seen: the row passed the guard. */
+enum kl_rc kl__scan_passed_over(
+    const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, bool is_seen, struct kl_err *err);
+
+/* ---- scan_ends.c: a path with ends ---- */
+enum kl_rc kl__scan_ends(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 
 #endif

@@ -1,5 +1,5 @@
 /* Which vector index serves a statement: ORDER BY the distance between a column and something that no row has a part
- * in, with a LIMIT. It goes beside a path that reads all rows, never instead of a narrower one. */
+ * in, with a LIMIT. It goes beside a scan of all rows, never instead of a path that narrows. */
 #include "sql/bind/binder.h"
 #include "sql/expr/node.h"
 
@@ -33,8 +33,8 @@ static const struct kl_index *find_index(const struct kl_table *t, int col, enum
 enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct kl_access_search *search,
     struct kl_access_path *path, struct kl_err *err) {
     const struct kl_order_key *k = in->order;
-    enum kl_metric m =
-        in->n_order > 0 && in->limit && kl_access_reads_all(path) && !path->ordered ? metric_of(k) : (enum kl_metric)0;
+    bool wide = (kl_access_reads_all(path) || path->is_weak) && !path->ordered;
+    enum kl_metric m = in->n_order > 0 && in->limit && wide ? metric_of(k) : (enum kl_metric)0;
     for (int i = 0; m != 0 && i < 2; i++) {
         const struct kl_expr *slot = k->expr->args[i], *query = k->expr->args[!i];
         int col = slot->kind == KL_EXPR_KIND_SLOT && slot->index < in->n_slots ? in->slots[slot->index] : KL_COL_NONE;
@@ -56,7 +56,10 @@ enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct
                 .slots = in->slots,
                 .n_slots = in->n_filter_slots,
                 .search = search};
-            path->nearest = s;
+            *path = (struct kl_access_path){.nearest = s,
+                .newest_likely = path->newest_likely,
+                .filter_ranges = path->filter_ranges,
+                .n_filter_ranges = path->n_filter_ranges};
             return KL_OK;
         }
     }

@@ -353,6 +353,8 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         .limit = sel->n_order > 0 || sel->n_aggs == 0 ? sel->limit : NULL,
         .offset = sel->offset,
         .counts = sel->n_aggs > 0 && b->n_slots == 0 && !b->plan->guard,
+        .aggs = sel->aggs,
+        .n_aggs = sel->stages ? 0 : sel->n_aggs,
         .arena = b->eb.arena,
     };
     if (!b->tombstones) { /* entries name live rows only */
@@ -360,6 +362,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         KL_TRY(sel->stages == NULL ? kl_sql__choose_nearest(&in, NULL, &b->plan->access, err) : KL_OK);
     }
     sel->n_order_asked = sel->n_order;
+    sel->n_presorted = b->plan->access.n_ordered;
     if (b->plan->access.ordered) {
         sel->n_order = 0;
     }

@@ -217,7 +217,10 @@ static int slot_side(const struct kl_expr *e) {
 }
 
 static bool uses_outer_value(const struct kl_table *t, const struct kl_access_path *p) {
-    bool uses = false;
+    bool uses = p->n_arms > 0;
+    for (size_t i = 0; i < p->n_arms; i++) {
+        uses &= uses_outer_value(t, &p->arms[i]);
+    }
     for (size_t i = 0; i < p->n_bounds; i++) {
         uses |= p->bounds[i].value != NULL && has_parameter(p->bounds[i].value);
     }

@@ -47,4 +47,11 @@ enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err);
 /* Copies n values into the room, with what they borrow, in place of what it held. NULL: the arena is full. */
 struct kl_val *kl_agg__keep(struct kl_agg_room *room, struct kl_arena *arena, const struct kl_val *vals, size_t n);
 
+/* Its result is the number of rows: COUNT(*), or of a column or constant that is never NULL. */
+static inline bool kl_agg_counts_rows(const struct kl_agg *a) {
+    bool of_all = a->kind == KL_AGG_COUNT && (a->arg->kind == KL_EXPR_KIND_SLOT || kl_expr__is_const(a->arg)) &&
+                  !kl_expr_nullable(a->arg);
+    return (a->kind == KL_AGG_COUNT_STAR || of_all) && a->filter == NULL && !a->distinct;
+}
+
 #endif

@@ -32,6 +32,8 @@ void kl_sorter__deinit(struct kl_sorter *s);
  * true: kl_sorter__add is next. */
 bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys);
 enum kl_rc kl_sorter__add(struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err);
+/* It is full, and by its first n_keys keys alone the row comes after all that it keeps. */
+bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, size_t n_keys);
 void kl_sorter__finish(struct kl_sorter *s); /* rows[0..n) are in order afterwards */
 
 /* ---- select.c ---- */

@@ -214,6 +214,9 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         for (size_t i = 0; i < r->sel->n_order; i++) {
             KL_TRY(kl_expr_eval(r->sel->order[i].expr, r->ev, &r->keys[i], err));
         }
+        if (r->sel->n_presorted > 0 && kl_sorter__is_past(s, r->keys, r->sel->n_presorted)) {
+            break;
+        }
         if (!kl_sorter__wants(s, r->keys)) {
             if (r->batches != NULL && r->sel->n_presorted == 0) { /* they may have begun since the last row was added */
                 raise_range(r, s);
@@ -223,7 +226,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         KL_TRY(fill(r, r->sel->n_order_slots, r->sel->n_slots, err));
         KL_TRY(project(r, err));
         KL_TRY(kl_sorter__add(s, r->keys, r->out, err));
-        if (ordered) {
+        if (ordered && r->sel->n_presorted == 0) { /* else such a row is what ends the scan */
             raise_range(r, s);
         }
     }
@@ -262,6 +265,11 @@ static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
 }
 
 static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
+    uint64_t skipped = 0;
+    if (r->sel->n_order == 0 && r->offset > 0 && r->limit > 0 && r->src->skip != NULL) {
+        KL_TRY(r->src->skip(r->src, r->offset, &skipped, err));
+        r->offset -= skipped;
+    }
     return r->sel->n_order > 0 || r->limits->max_scan_rows ? run_sorted(r, err) : run_stream(r, err);
 }
 
@@ -284,10 +292,24 @@ static enum kl_rc add_batches(struct run *r, struct kl_aggregator *a, struct kl_
     return rc == KL_E_DECLINED ? KL_OK : rc;
 }
 
+/* Where all that is wanted is the number of rows, the source may know it without reading them. */
+static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struct kl_err *err) {
+    bool may = r->src->skip != NULL;
+    uint64_t n = 0;
+    for (size_t i = 0; may && i < r->sel->n_aggs; i++) {
+        may = kl_agg_counts_rows(&r->sel->aggs[i]);
+    }
+    KL_TRY(may ? r->src->skip(r->src, UINT64_MAX, &n, err) : KL_OK);
+    for (size_t i = 0; may && i < r->sel->n_aggs; i++) {
+        states[i].count = n;
+    }
+    return KL_OK;
+}
+
 static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_err *err) {
     bool takes_batches = r->src->batch != NULL && kl_agg__takes_batches(a);
     struct kl_agg_state *states = KL_ARENA_ARRAY(r->ev->arena, struct kl_agg_state, a->n);
-    enum kl_rc rc = states != NULL ? KL_OK : kl_sql__no_room(err);
+    enum kl_rc rc = states != NULL ? count_unread(r, states, err) : kl_sql__no_room(err);
     while (rc == KL_OK && (rc = next_filled(&r->matches, r->row, err)) == KL_OK) {
         rc = kl_agg__add(a, states, err);
         rc = rc == KL_OK && r->batches != NULL && takes_batches ? add_batches(r, a, states, err) : rc;

@@ -157,6 +157,10 @@ bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys) {
            compare_keys(s, keys, s->rows[0]->vals) < 0; /* a tie arrives later, so it is out */
 }
 
+bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, size_t n_keys) {
+    return s->n == s->bound && s->n > 0 && kl_order_compare(s->order, n_keys, keys, s->rows[0]->vals) > 0;
+}
+
 static enum kl_rc replace_last(
     struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err) {
     s->used_bytes -= s->rows[0]->size;

@@ -134,10 +134,9 @@ struct kl_access_bound {
 
 /* The parts of a filter that a source may evaluate itself: they read one table, and give the same answer each time. */
 struct kl_access_sieve {
-    const struct kl_expr **tests;
-    size_t n_tests;
-    const int16_t *slots; /* row[first + i] is column slots[i] */
-    size_t first, n_slots;
+    const struct kl_expr *test; /* NULL: there are none */
+    const int16_t *slots;       /* that it sees: the first ones of the scan */
+    size_t n_slots;
 };
 
 /* How a native statement reaches its rows: by primary key, else by an index, else by the partition in _seq order. None
@@ -161,6 +160,7 @@ struct kl_access_path {
     /* OR, instead: the rows of all these ranges, each once. With index_id or by_key they are all ranges of that one. */
     const struct kl_access_path *arms;
     size_t n_arms;
+    const struct kl_expr *when; /* of an arm: it has no rows unless this is true; or NULL */
     bool exact;   /* the ranges say all that the filter says, and there is no guard: entries can be counted */
     bool is_weak; /* they may well hold most rows: they come of flags, NULL tests, patterns or OR */
 

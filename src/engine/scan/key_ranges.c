@@ -1,0 +1,285 @@
+/* The values of an access path, as ranges of encoded keys (path_entries.h).
+ *
+ * A value is cast to its column's type for that. The cast never turns order around and leaves what is already of that
+ * type alone, so "column >= value" implies "column >= cast value": ranges are never too small, and what they let in too
+ * much the filter of the statement turns away. Ranges that overlap become one, so that no entry is read twice. */
+#include "engine/scan/path_entries.h"
+#include "engine/scan/scan_internal.h"
+#include "sql/exec/join.h"
+#include "sql/expr/node.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#define NULL_TAG 2          /* of kl_index_encode: above every value */
+#define TEXT_END_BYTES 2    /* that close an encoded text */
+#define EXACT_DOUBLE 0x1p53 /* from here on several integers equal one double */
+
+struct builder {
+    struct kl__path_entries *x;
+    struct kl_eval *ev;
+    struct kl_err *err;
+    const struct kl_access_path *arm;
+    const struct kl_index *index;       /* of the arm; NULL: the primary key */
+    struct kl_buf key;                  /* the columns so far */
+    size_t ends[KL_INDEX_COLS_MAX + 1]; /* its length before each column */
+};
+
+static struct kl_type col_type(const struct builder *b, size_t col) {
+    const struct kl_table *t = b->x->scan->table;
+    return t->cols[b->index ? b->index->cols[col] : t->pk[col]].type;
+}
+
+/* ---- values ---- */
+
+/* KL_E_END: it is NULL. */
+static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct kl_val *ret) {
+    enum kl_rc rc = kl_expr_eval(e, b->ev, ret, b->err);
+    KL_TRY(e->flags & KL_EXPR_SUBQUERY ? kl_guard_hide_cause(rc, b->x->scan->table, b->err) : rc);
+    return ret->null ? KL_E_END : KL_OK;
+}
+
+/* *v in the type of the column. KL_E_NOT_FOUND: it is outside of that type. */
+static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bool *ret_same) {
+    struct kl_type type = col_type(b, col);
+    struct kl_val was = *v;
+    bool vague = kl_type_is_integer(type.id) && kl_type_is_float(was.type) && !(fabs(was.d) < EXACT_DOUBLE);
+    if (vague || kl_val_cast(&was, type, KL_CAST_EXPLICIT, b->ev->arena, v, NULL) != KL_OK) {
+        return KL_E_NOT_FOUND;
+    }
+    kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = was.type}, type);
+    *ret_same = cmp != NULL && cmp(&was, v) == 0;
+    b->x->exact &= *ret_same;
+    return KL_OK;
+}
+
+/* Puts the value in the place of column col. KL_E_NOT_FOUND: the key is longer than any entry. */
+static enum kl_rc encode_value(struct builder *b, size_t col, const struct kl_val *v) {
+    b->key.len = b->ends[col];
+    enum kl_rc rc = b->index ? kl_index_encode(v, 1, &b->key, b->err) : kl_pk_encode(v, 1, &b->key, b->err);
+    if (rc == KL_E_TOO_LARGE || (rc == KL_OK && b->key.len > KL_PK_MAX - (b->index ? sizeof(int64_t) : 0))) {
+        kl_err_clear(b->err);
+        return KL_E_NOT_FOUND;
+    }
+    b->ends[col + 1] = b->key.len;
+    return rc;
+}
+
+/* KL_E_END: no entry has that value. */
+static enum kl_rc encode_equal(struct builder *b, size_t col, const struct kl_expr *e) {
+    struct kl_val v;
+    bool same;
+    KL_TRY(eval_value(b, e, &v));
+    enum kl_rc rc = cast_value(b, col, &v, &same);
+    rc = rc == KL_OK ? encode_value(b, col, &v) : rc;
+    return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
+}
+
+/* Equalities eq[from] .. eq[to - 1] of the arm; eq[i] is about column i + shift. */
+static enum kl_rc encode_equalities(struct builder *b, size_t from, size_t to, size_t shift) {
+    for (size_t i = from; i < to; i++) {
+        const struct kl_val null = kl_val_null(KL_T_NULL);
+        bool is_null = b->arm->null_eqs >> i & 1;
+        enum kl_rc rc = is_null ? encode_value(b, i + shift, &null) : encode_equal(b, i + shift, b->arm->eq[i]);
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_E_END : rc);
+    }
+    return KL_OK;
+}
+
+/* ---- ends of a range ---- */
+
+/* A copy of b->key or, with `above`, the first string above all that begin with it; ptr NULL when there is none. */
+static enum kl_rc copy_key(struct builder *b, bool above, struct kl_slice *ret) {
+    size_t len = b->key.len;
+    while (above && len > 0 && (uint8_t)b->key.data[len - 1] == 0xff) {
+        len--;
+    }
+    *ret = KL_SLICE_NONE;
+    if (len == 0) {
+        return KL_OK;
+    }
+    char *bytes = kl_arena_alloc(b->ev->arena, len);
+    KL_TRY(bytes ? KL_OK : kl__scan_no_memory(b->err));
+    memcpy(bytes, b->key.data, len);
+    bytes[len - 1] = (char)(bytes[len - 1] + above);
+    *ret = kl_slice(bytes, len);
+    return KL_OK;
+}
+
+/* A key, against the upper end of a range. */
+static bool is_below(struct kl_slice key, struct kl_slice to) { return to.ptr == NULL || kl_slice_cmp(key, to) < 0; }
+
+/* KL_E_END: nothing is left. */
+static enum kl_rc raise_from(struct builder *b, bool above, struct kl__key_range *r) {
+    struct kl_slice from;
+    KL_TRY(copy_key(b, above, &from));
+    r->from = kl_slice_cmp(from, r->from) > 0 ? from : r->from;
+    return above && from.ptr == NULL ? KL_E_END : KL_OK;
+}
+
+static enum kl_rc lower_to(struct builder *b, bool above, struct kl__key_range *r) {
+    struct kl_slice to;
+    KL_TRY(copy_key(b, above, &to));
+    r->to = to.ptr != NULL && is_below(to, r->to) ? to : r->to;
+    return KL_OK;
+}
+
+/* The texts that begin as the pattern does, up to its first special character. */
+static enum kl_rc apply_pattern(struct builder *b, size_t col, struct kl_val pattern, struct kl__key_range *r) {
+    uint32_t len = 0;
+    while (len < pattern.len && !strchr("%_\\", pattern.s[len])) {
+        len++;
+    }
+    struct kl_val start = kl_val_text(kl_slice(pattern.s, len));
+    KL_TRY(len > 0 ? encode_value(b, col, &start) : KL_E_NOT_FOUND);
+    b->key.len -= TEXT_END_BYTES;
+    KL_TRY(raise_from(b, false, r));
+    return lower_to(b, true, r);
+}
+
+/* KL_E_NOT_FOUND: the bound says nothing about the range. A value that was rounded is itself let in. */
+static enum kl_rc apply_bound(struct builder *b, size_t col, const struct kl_access_bound *x, struct kl__key_range *r) {
+    struct kl_val v;
+    bool same;
+    KL_TRY(eval_value(b, x->value, &v));
+    if (x->op == KL_BOUND_LIKE) {
+        return apply_pattern(b, col, v, r);
+    }
+    KL_TRY(cast_value(b, col, &v, &same));
+    KL_TRY(encode_value(b, col, &v));
+    bool strict = same && (x->op == KL_BOUND_GT || x->op == KL_BOUND_LT);
+    return x->op == KL_BOUND_GT || x->op == KL_BOUND_GE ? raise_from(b, strict, r) : lower_to(b, !strict, r);
+}
+
+static void add_range(struct kl__path_entries *x, struct kl__path_range r) {
+    if (is_below(r.keys.from, r.keys.to)) {
+        KL_GROW(x->ranges, x->ranges_cap, x->n_ranges + 1);
+        x->ranges[x->n_ranges++] = r;
+    }
+}
+
+/* The entries that begin with the n_cols columns in b->key, within the bounds of the next one. KL_E_END: none. */
+static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds) {
+    struct kl__path_range r = {
+        .index = b->arm->index_id, .prefix = b->ends[KL_MIN(kl__order_column(b->x->path), n_cols)]};
+    bool narrowed = n_cols > 0;
+    b->key.len = b->ends[n_cols];
+    KL_TRY(copy_key(b, false, &r.keys.from));
+    if (b->index && n_bounds > 0) { /* NULLs are last and match no bound */
+        kl_buf_u8(&b->key, NULL_TAG);
+    }
+    KL_TRY(copy_key(b, !b->index || n_bounds == 0, &r.keys.to));
+    for (size_t i = 0; i < n_bounds; i++) {
+        const struct kl_access_bound *x = &b->arm->bounds[i];
+        enum kl_rc rc = x->op == KL_BOUND_NOT_NULL ? KL_OK : apply_bound(b, n_cols, x, &r.keys);
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        b->x->exact &= rc == KL_OK;
+        narrowed |= rc == KL_OK && (x->op != KL_BOUND_NOT_NULL || b->index);
+    }
+    b->x->unbounded |= !narrowed;
+    add_range(b->x, r);
+    return KL_OK;
+}
+
+/* ---- lists ---- */
+
+/* keys: of a set; NULL: the arm's own list. */
+static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *keys) {
+    const struct kl_access_path *p = b->arm;
+    for (size_t i = 0; i < (keys ? keys->n_in : p->n_in); i++) {
+        enum kl_rc rc = keys ? encode_value(b, p->n_eq, &keys->in[i]) : encode_equal(b, p->n_eq, p->in[i]);
+        rc = rc == KL_OK ? encode_equalities(b, p->n_eq, p->n_eq + p->n_eq_after, 1) : rc;
+        rc = rc == KL_OK ? add_bounded(b, p->n_eq + 1 + p->n_eq_after, p->n_bounds) : rc;
+        KL_TRY(rc == KL_E_END || rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    }
+    return KL_OK;
+}
+
+/* A set of a policy that is too large to be kept narrows nothing: the guard looks each row up. */
+static enum kl_rc add_set(struct builder *b) {
+    const struct kl_expr *e = b->arm->in_set;
+    struct kl_type type = col_type(b, b->arm->n_eq);
+    const struct kl_set *set;
+    struct kl_range_values keys;
+    if (e->kind == KL_EXPR_KIND_QUERY) {
+        KL_TRY(kl_query_keys(e, b->ev, type, b->ev->arena, &keys, b->err));
+        return add_listed(b, &keys);
+    }
+    enum kl_rc rc = kl_subquery_set(b->ev, e->index, &set, b->err);
+    if (rc == KL_E_TOO_LARGE) {
+        kl_err_clear(b->err);
+        b->x->unmerged |= b->x->path->n_merged > 0;
+        return add_bounded(b, b->arm->n_eq, 0);
+    }
+    KL_TRY(rc);
+    if (!kl_set_keys(set, b->ev->subqueries->plan->subqueries[e->index], type, b->ev->arena, &keys)) {
+        return kl__scan_no_memory(b->err);
+    }
+    return add_listed(b, &keys);
+}
+
+/* KL_E_END: it has no entry. */
+static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
+    bool counts;
+    b->arm = arm;
+    b->index = arm->index_id ? kl_table_index(b->x->scan->table, arm->index_id) : NULL;
+    KL_TRY(arm->index_id && !b->index ? KL_E_STALE_PLAN : KL_OK);
+    KL_TRY(kl_expr_test_row(arm->when, b->ev, &counts, b->err));
+    KL_TRY(counts ? encode_equalities(b, 0, arm->n_eq, 0) : KL_E_END);
+    return arm->n_in > 0 ? add_listed(b, NULL) : arm->in_set ? add_set(b) : add_bounded(b, arm->n_eq, arm->n_bounds);
+}
+
+/* ---- all ranges ---- */
+
+static int compare_ranges(const void *a, const void *b) {
+    const struct kl__path_range *x = a, *y = b;
+    return x->index != y->index ? (x->index > y->index) - (x->index < y->index)
+                                : kl_slice_cmp(x->keys.from, y->keys.from);
+}
+
+static void join_overlapping(struct kl__path_entries *x) {
+    struct kl__path_range *last = x->ranges;
+    qsort(x->ranges, x->n_ranges, sizeof(*x->ranges), compare_ranges);
+    for (const struct kl__path_range *r = x->ranges + 1; r < x->ranges + x->n_ranges; r++) {
+        if (r->index != last->index || !is_below(r->keys.from, last->keys.to)) {
+            *++last = *r;
+        } else if (last->keys.to.ptr != NULL && is_below(last->keys.to, r->keys.to)) {
+            last->keys.to = r->keys.to;
+        }
+    }
+    x->n_ranges = (size_t)(last - x->ranges) + 1;
+}
+
+/* Cuts each range where the NULLs of the order's first column begin, and puts these before all others. */
+static enum kl_rc move_nulls(struct builder *b) {
+    struct kl__path_entries *x = b->x;
+    size_t n = x->n_ranges;
+    for (size_t i = 0; i < 2 * n; i++) {
+        struct kl__path_range r = x->ranges[i % n];
+        kl_buf_clear(&b->key);
+        kl_buf_slice(&b->key, kl_slice(r.keys.from.ptr, r.prefix));
+        kl_buf_u8(&b->key, NULL_TAG);
+        KL_TRY(i < n ? raise_from(b, false, &r.keys) : lower_to(b, false, &r.keys));
+        add_range(x, r);
+    }
+    x->n_ranges -= n;
+    memmove(x->ranges, x->ranges + n, x->n_ranges * sizeof(*x->ranges));
+    return KL_OK;
+}
+
+enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl_access_path *p = x->path;
+    char room[3 * KL_PK_MAX + 8]; /* the columns so far, and a text of zeros that is about to be refused */
+    struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(room, sizeof(room))};
+    x->n_ranges = 0;
+    x->exact = p->exact;
+    x->unbounded = x->unmerged = false;
+    for (size_t i = 0; i < KL_MAX(p->n_arms, (size_t)1); i++) {
+        enum kl_rc rc = add_arm(&b, p->n_arms > 0 ? &p->arms[i] : p);
+        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    }
+    if (x->n_ranges > 1) {
+        join_overlapping(x);
+    }
+    return p->nulls_moved && x->n_ranges > 0 && !x->unmerged ? move_nulls(&b) : KL_OK;
+}

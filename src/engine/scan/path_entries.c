@@ -1,0 +1,203 @@
+/* Counts and walks the ranges of an access path (path_entries.h).
+ *
+ * Ranges are walked one after the other with one cursor. A merged path has a cursor for each, and a heap of their next
+ * entries: the first 20 rows of 50 ranges take 70 entries. */
+#include "engine/scan/path_entries.h"
+#include "engine/scan/scan_internal.h"
+
+#include <stdlib.h>
+
+#define SAMPLE 32 /* ranges */
+
+/* ---- order ---- */
+
+bool kl__comes_before(const struct kl_access_path *p, const struct kl__entry *a, const struct kl__entry *b) {
+    int c = kl_slice_cmp(a->key, b->key);
+    if (p->nulls_moved && a->key.ptr[0] != b->key.ptr[0]) { /* one is NULL */
+        c = -c;
+    }
+    c = c != 0 ? c : (a->seq > b->seq) - (a->seq < b->seq);
+    return p->backward ? c > 0 : c < 0;
+}
+
+void kl__heap_sift(struct kl__heap *h, const struct kl_access_path *p, size_t i) {
+    for (size_t child; (child = 2 * i + 1) < h->n; i = child) {
+        child += child + 1 < h->n && kl__comes_before(p, &h->list[child + 1].entry, &h->list[child].entry);
+        if (!kl__comes_before(p, &h->list[child].entry, &h->list[i].entry)) {
+            return;
+        }
+        struct kl__ranked parent = h->list[i];
+        h->list[i] = h->list[child];
+        h->list[child] = parent;
+    }
+}
+
+void kl__heap_make(struct kl__heap *h, const struct kl_access_path *p) {
+    for (size_t i = h->n / 2; i-- > 0;) {
+        kl__heap_sift(h, p, i);
+    }
+}
+
+/* ---- opening ---- */
+
+/* Entries are removed after the index has gone from the catalog: an index that is still there once the moment is taken
+ * is whole. */
+enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t index) {
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    const struct kl_table *t = kl_cat_table_by_id(cat, table);
+    const struct kl_index *ix = t ? kl_table_index(t, index) : NULL;
+    bool ready = ix && ix->state == KL_INDEX_READY;
+    kl_cat_release(cat);
+    return ready ? KL_OK : KL_E_STALE_PLAN;
+}
+
+static struct kl__entries *entries_of(const struct kl__path_entries *x, uint32_t index) {
+    for (size_t i = 0; i < x->n_open; i++) {
+        if (x->open[i].id == index) {
+            return x->open[i].entries;
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
+    x->backward = x->path->backward;
+    x->started = false;
+    x->at = 0;
+    KL_TRY(kl__key_ranges(x, ev, err));
+    for (size_t i = 0; i < x->n_ranges; i++) {
+        uint32_t id = x->ranges[i].index;
+        if (entries_of(x, id) != NULL) {
+            continue;
+        }
+        struct kl__entries *entries = kl__entries_open(x->engine, x->scan, id);
+        if (id != 0 && !x->is_asked && kl__index_still_ready(x->engine, x->scan->table->id, id) != KL_OK) {
+            kl__entries_close(entries);
+            return KL_E_STALE_PLAN;
+        }
+        KL_GROW(x->open, x->open_cap, x->n_open + 1);
+        x->open[x->n_open++] = (struct kl__open_index){id, entries};
+    }
+    return KL_OK;
+}
+
+void kl__path_entries_deinit(struct kl__path_entries *x) {
+    for (size_t i = 0; i < x->merged_cap; i++) {
+        kl__cursor_deinit(&x->merged[i]);
+    }
+    kl__cursor_deinit(&x->cursor);
+    for (size_t i = 0; i < x->n_open; i++) {
+        kl__entries_close(x->open[i].entries);
+    }
+    free(x->merged);
+    free(x->heap.list);
+    free(x->open);
+    free(x->ranges);
+}
+
+bool kl__path_entries_in_memory(const struct kl__path_entries *x) {
+    bool all = x->n_open > 0;
+    for (size_t i = 0; all && i < x->n_open; i++) {
+        all = kl__entries_in_memory(x->open[i].entries);
+    }
+    return all;
+}
+
+/* A list may have thousands of values, each a seek that may find nothing. */
+static enum kl_rc check_ranges(const struct kl__path_entries *x, size_t n, struct kl_err *err) {
+    KL_TRY(x->scan->here && n > KL__HERE_ENTRIES ? KL_E_COSTLY : KL_OK);
+    return n % 256 == 255 && x->scan->until != NULL ? kl_until_check(x->scan->until, err) : KL_OK;
+}
+
+/* Each range that is counted stands for `stride` of them. */
+static enum kl_rc count_ranges(
+    struct kl__path_entries *x, size_t stride, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    *ret = 0;
+    for (size_t i = stride / 2; i < x->n_ranges && *ret < most; i += stride) {
+        uint64_t n;
+        KL_TRY(check_ranges(x, i / stride, err));
+        KL_TRY(kl__entries_count(entries_of(x, x->ranges[i].index), x->ranges[i].keys, most - *ret, &n, err));
+        *ret += KL_MIN(n * stride, most - *ret);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__path_entries_count(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    return count_ranges(x, 1, most, ret, err);
+}
+
+enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    return count_ranges(x, x->n_ranges / SAMPLE + 1, most, ret, err);
+}
+
+/* ---- walking ---- */
+
+static enum kl_rc read_entry(
+    struct kl__cursor *c, const struct kl__path_range *r, struct kl__entry *ret, struct kl_err *err) {
+    const struct kl__entry *entry;
+    KL_TRY(kl__cursor_next(c, &entry, err));
+    *ret = *entry;
+    ret->key = kl_slice_from(entry->key, KL_MIN(r->prefix, entry->key.len));
+    return KL_OK;
+}
+
+static enum kl_rc start_merging(struct kl__path_entries *x, struct kl_err *err) {
+    if (x->merged_cap < x->n_ranges) {
+        for (size_t i = 0; i < x->merged_cap; i++) {
+            kl__cursor_deinit(&x->merged[i]);
+        }
+        free(x->merged);
+        x->merged = kl_xcalloc(x->n_ranges, sizeof(*x->merged));
+        x->merged_cap = x->n_ranges;
+    }
+    KL_GROW(x->heap.list, x->heap.cap, x->n_ranges);
+    x->heap.n = 0;
+    for (size_t i = 0; i < x->n_ranges; i++) {
+        struct kl__ranked *next = &x->heap.list[x->heap.n];
+        KL_TRY(check_ranges(x, i, err));
+        kl__cursor_seek(&x->merged[i], entries_of(x, x->ranges[i].index), x->ranges[i].keys, x->backward);
+        next->range = i;
+        enum kl_rc rc = read_entry(&x->merged[i], &x->ranges[i], &next->entry, err);
+        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        x->heap.n += rc == KL_OK;
+    }
+    kl__heap_make(&x->heap, x->path);
+    return KL_OK;
+}
+
+static enum kl_rc next_merged(struct kl__path_entries *x, struct kl_err *err) {
+    if (!x->started) {
+        x->started = true;
+        KL_TRY(start_merging(x, err));
+    } else if (x->heap.n > 0) {
+        struct kl__ranked *top = x->heap.list;
+        enum kl_rc rc = read_entry(&x->merged[top->range], &x->ranges[top->range], &top->entry, err);
+        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+        *top = rc == KL_E_END ? x->heap.list[--x->heap.n] : *top;
+        kl__heap_sift(&x->heap, x->path, 0);
+    }
+    if (x->heap.n == 0) {
+        return KL_E_END;
+    }
+    x->last = x->heap.list[0].entry;
+    return KL_OK;
+}
+
+enum kl_rc kl__path_entries_next(struct kl__path_entries *x, struct kl_err *err) {
+    if (x->path->n_merged > 0 && x->n_ranges > 1) {
+        return next_merged(x, err);
+    }
+    for (;;) {
+        if (x->at > 0) {
+            const struct kl__path_range *r = &x->ranges[x->backward ? x->n_ranges - x->at : x->at - 1];
+            enum kl_rc rc = read_entry(&x->cursor, r, &x->last, err);
+            if (rc != KL_E_END) {
+                return rc;
+            }
+        }
+        KL_TRY(x->at < x->n_ranges ? check_ranges(x, x->at, err) : KL_E_END);
+        const struct kl__path_range *r = &x->ranges[x->backward ? x->n_ranges - 1 - x->at : x->at];
+        kl__cursor_seek(&x->cursor, entries_of(x, r->index), r->keys, x->backward);
+        x->at++;
+    }
+}

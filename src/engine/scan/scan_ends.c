@@ -1,0 +1,84 @@
+/* The rows that MIN and MAX need: of each of a path's ends the first one that passes the filter. */
+#include "engine/scan/path_entries.h"
+#include "engine/scan/scan_internal.h"
+
+#include <stdlib.h>
+
+struct ends_scan {
+    struct kl_source source;
+    const struct kl_access_path *path;
+    struct kl_scan scan;
+    struct kl_engine *engine;
+    struct kl_snapshot *own_snap;
+    struct kl_eval ev;
+    size_t at, n_open;
+    struct kl_source *ends[];
+};
+
+/* KL_E_END: no row passes. */
+static enum kl_rc find_first(struct ends_scan *s, size_t end, struct kl_val *row, struct kl_err *err) {
+    struct kl_eval ev = s->ev;
+    ev.row = row;
+    for (size_t n = 1;; n++) {
+        bool passes;
+        KL_TRY(s->ends[end]->next(s->ends[end], row, err));
+        struct kl_arena_mark mark = kl_arena_mark(ev.arena);
+        KL_TRY(kl_expr_test_row(s->path->ends[end].sieve->test, &ev, &passes, err));
+        kl_arena_rewind(ev.arena, mark);
+        if (passes) {
+            return KL_OK;
+        }
+        KL_TRY(kl__scan_passed_over(&s->scan, &ev, n, true, err));
+    }
+}
+
+static enum kl_rc ends_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct ends_scan *s = KL_CONTAINER_OF(source, struct ends_scan, source);
+    enum kl_rc rc = KL_E_END;
+    while (rc == KL_E_END && s->at < s->n_open) {
+        rc = find_first(s, s->at++, row, err);
+    }
+    return rc;
+}
+
+static enum kl_rc ends_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+    struct ends_scan *s = KL_CONTAINER_OF(source, struct ends_scan, source);
+    s->ev = *ev;
+    s->at = 0;
+    for (size_t i = 0; i < s->n_open; i++) {
+        KL_TRY(s->ends[i]->again(s->ends[i], ev, err));
+    }
+    return KL_OK;
+}
+
+static void ends_close(struct kl_source *source) {
+    struct ends_scan *s = KL_CONTAINER_OF(source, struct ends_scan, source);
+    for (size_t i = 0; i < s->n_open; i++) {
+        s->ends[i]->close(s->ends[i]);
+    }
+    kl_snapshot_release(s->engine->o.store, s->own_snap);
+    free(s);
+}
+
+enum kl_rc kl__scan_ends(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    struct ends_scan *s = kl_xcalloc(1, sizeof(*s) + path->n_ends * sizeof(*s->ends));
+    s->source = (struct kl_source){.next = ends_next, .close = ends_close, .again = ends_again};
+    s->path = path;
+    s->scan = *scan;
+    s->engine = e;
+    s->ev = *ev;
+    if (!scan->batch && !scan->snap && !scan->view) { /* one moment for all; its reader asks whether the plan holds */
+        s->scan.snap = s->own_snap = kl_snapshot_take(e->o.store);
+    }
+    for (; s->n_open < path->n_ends; s->n_open++) {
+        enum kl_rc rc = kl__open_path(e, &s->scan, &path->ends[s->n_open], ev, NULL, &s->ends[s->n_open], err);
+        if (rc != KL_OK) {
+            ends_close(&s->source);
+            return rc;
+        }
+        s->source.again = s->ends[s->n_open]->again != NULL ? s->source.again : NULL;
+    }
+    *ret = &s->source;
+    return KL_OK;
+}

@@ -1,0 +1,101 @@
+/* The rows of a path in its order, without walking its index.
+ *
+ * Rows are read by another path or by a scan. Of each that passes the sieve the key is made that it has in the path's
+ * index, and these keys form a heap. So rows come exactly as the walk would have given them, ties too, and the heap can
+ * take over from a walk at any entry. */
+#include "engine/scan/path_entries.h"
+#include "engine/scan/scan_internal.h"
+
+#define MAX_ROWS 2000000
+#define ROW_BYTES ((size_t)256 << 20) /* of what one row's test may allocate */
+
+struct collector {
+    struct kl_sink sink;
+    const struct kl__sorting *how;
+    const struct kl_eval *ev; /* has the row: the sieve's slots, the columns of the order, _seq */
+    size_t first, n_cols;
+    struct kl_arena *keys;
+    struct kl__heap *heap;
+};
+
+static enum kl_rc collect_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+static void collect_end(struct kl_sink *s, uint64_t rows) {}
+
+static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused, struct kl_err *err) {
+    struct collector *c = KL_CONTAINER_OF(sink, struct collector, sink);
+    const struct kl_access_path *p = c->how->path;
+    const struct kl_val *cols = c->ev->row + c->first;
+    char room[KL_PK_MAX + 1];
+    struct kl_buf key = kl_buf_on(room, sizeof(room));
+    KL_TRY(p->index_id ? kl_index_encode(cols, c->n_cols, &key, err) : kl_pk_encode(cols, c->n_cols, &key, err));
+    struct kl__entry entry = {.key = kl_buf_view(&key), .seq = cols[c->n_cols].i};
+    if (c->how->after != NULL && !kl__comes_before(p, c->how->after, &entry)) {
+        return KL_OK;
+    }
+    entry.key = kl_arena_dup(c->keys, entry.key);
+    if (entry.key.ptr == NULL || c->heap->n == MAX_ROWS) {
+        return kl__scan_no_memory(err);
+    }
+    KL_GROW(c->heap->list, c->heap->cap, c->heap->n + 1);
+    c->heap->list[c->heap->n++] = (struct kl__ranked){.entry = entry};
+    return KL_OK;
+}
+
+static enum kl_rc collect_rows(
+    struct kl_engine *e, const struct kl_scan *scan, struct collector *c, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl_access_sieve *sieve = c->how->path->sieve;
+    const struct kl_select select = {.slots = scan->slots,
+        .n_slots = scan->n_slots,
+        .staged = true,
+        .n_filter_slots = c->first,
+        .n_order_slots = c->first,
+        .filter = sieve != NULL ? sieve->test : NULL};
+    const struct kl_select_limits limits = {.until = scan->until != NULL ? *scan->until : (struct kl_until){0}};
+    struct kl_source *rows;
+    uint64_t n_read = 0;
+    KL_TRY(c->how->by != NULL ? kl__scan_ranges(e, scan, c->how->by, ev, &rows, err)
+                              : kl_engine_scan(e, scan, &rows, err));
+    rows = scan->scanned != NULL ? kl__count_rows(rows, &n_read) : rows;
+    enum kl_rc rc = kl_select_run(&select, ev, rows, &c->sink, &limits, err);
+    rows->close(rows);
+    if (scan->scanned != NULL) {
+        scan->scanned->rows += n_read;
+    }
+    return rc;
+}
+
+enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl__sorting *how,
+    struct kl_eval *ev, struct kl__heap *ret, struct kl_err *err) {
+    const struct kl_access_path *p = how->path;
+    const struct kl_index *index = p->index_id ? kl_table_index(scan->table, p->index_id) : NULL;
+    const uint16_t *cols = (index ? index->cols : scan->table->pk) + kl__order_column(p);
+    struct kl_eval row_ev = *ev;
+    struct collector c = {.sink = {.begin = collect_begin, .row = collect_row, .end = collect_end},
+        .how = how,
+        .ev = &row_ev,
+        .first = p->sieve != NULL ? p->sieve->n_slots : 0,
+        .n_cols = (index ? index->n_cols : scan->table->n_pk) - kl__order_column(p),
+        .keys = ev->arena,
+        .heap = ret};
+    struct kl_scan narrow = *scan;
+    narrow.n_slots = c.first + c.n_cols + 1;
+    int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, narrow.n_slots);
+    KL_TRY(slots != NULL ? KL_OK : kl__scan_no_memory(err));
+    for (size_t i = 0; i + 1 < narrow.n_slots; i++) {
+        slots[i] = i < c.first ? p->sieve->slots[i] : (int16_t)cols[i - c.first];
+    }
+    slots[narrow.n_slots - 1] = KL_COL_SEQ;
+    narrow.slots = slots;
+
+    struct kl_arena of_rows;
+    kl_arena_init(&of_rows, ROW_BYTES);
+    narrow.arena = row_ev.arena = &of_rows;
+    ret->n = 0;
+    enum kl_rc rc = collect_rows(e, &narrow, &c, &row_ev, err);
+    kl_arena_deinit(&of_rows);
+    kl__heap_make(ret, p);
+    return rc;
+}

@@ -1,0 +1,446 @@
+/* A filter and a guard, taken apart into conditions on single columns (access.h).
+ *
+ * Each part under the top AND is brought into the form "this and this, or that and that". A part with one arm joins the
+ * conditions that every row meets, the others are kept as ORs. A comparison of rows is the OR that it stands for, so it
+ * finds the same paths as when it is spelled out.
+ *
+ * What is not understood is left out, which only lets more rows in. A comparison counts only when the cast of its value
+ * to the column's type keeps order and leaves the column's own values alone (comparable). */
+#include "sql/bind/access.h"
+#include "sql/plan/step.h"
+
+#define MAX_IN 65536
+#define MAX_ARMS 4096  /* of one OR */
+#define MAX_PRODUCT 64 /* arms that come of multiplying ORs out */
+#define ARENA_BYTES ((size_t)64 << 20)
+
+/* ---- columns and values ---- */
+
+/* A number column against a floating-point value is compared as doubles, in which several decimals may be equal. */
+static bool comparable(struct kl_type column, struct kl_type value) {
+    if (kl_type_is_number(column.id)) {
+        return kl_type_is_number(value.id) && (column.id != KL_T_DECIMAL || !kl_type_is_float(value.id));
+    }
+    if (kl_type_is_point(column.id)) {
+        return kl_type_is_point(value.id);
+    }
+    return column.id == value.id && kl_type_ops(column.id)->is_key;
+}
+
+static int int_width(uint8_t id) { return id == KL_T_SMALLINT ? 2 : id == KL_T_INT ? 4 : id == KL_T_BIGINT ? 8 : 0; }
+
+/* The cast changes no value and cannot fail. */
+static bool is_widening(struct kl_type from, struct kl_type to) {
+    return (int_width(from.id) > 0 && int_width(to.id) >= int_width(from.id)) ||
+           (from.id == KL_T_TEXT && to.id == KL_T_TEXT && to.precision == 0);
+}
+
+int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e) {
+    while (e->kind == KL_EXPR_KIND_CAST && is_widening(e->args[0]->type, e->type)) {
+        e = e->args[0];
+    }
+    if (e->kind != KL_EXPR_KIND_SLOT) {
+        return KL_COL_NONE;
+    }
+    if (c->in_guard) {
+        return (int)e->index;
+    }
+    bool own = e->index >= c->in->first && e->index - c->in->first < c->in->n_slots;
+    int col = own ? c->in->slots[e->index - c->in->first] : KL_COL_NONE;
+    return col == KL_COL_SEQ || (col >= 0 && (size_t)col < c->in->table->n_cols) ? col : KL_COL_NONE;
+}
+
+bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e) {
+    if (e->flags & KL_EXPR_VOLATILE || !(e->flags & KL_EXPR_ROW)) {
+        return !(e->flags & KL_EXPR_VOLATILE);
+    }
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        return !c->in_guard && e->index < c->in->first;
+    }
+    bool known = e->n_args > 0;
+    for (uint32_t i = 0; known && i < e->n_args; i++) {
+        known = kl_chooser__is_known(c, e->args[i]);
+    }
+    return known;
+}
+
+static struct kl_type col_type(const struct kl_chooser *c, int col) {
+    return col >= 0 ? c->in->table->cols[col].type : KL_TYPE(BIGINT);
+}
+
+static bool is_rounded(const struct kl_chooser *c, int col, const struct kl_expr *value) {
+    return kl_type_is_integer(col_type(c, col).id) && kl_type_is_float(value->type.id);
+}
+
+/* The column that e is, when it compares with `value` as its index does. */
+static int column_of(const struct kl_chooser *c, const struct kl_expr *e, const struct kl_expr *value) {
+    int col = kl_chooser__is_known(c, value) ? kl_chooser__column(c, e) : KL_COL_NONE;
+    bool fits = col != KL_COL_NONE && comparable(col_type(c, col), value->type);
+    return fits && !(col == KL_COL_SEQ && is_rounded(c, col, value)) ? col : KL_COL_NONE;
+}
+
+const struct kl_cond *kl_conds__find(const struct kl_conds *conds, int col, unsigned op) {
+    for (size_t i = 0; i < conds->n; i++) {
+        if (conds->list[i].col == col && conds->list[i].op == op && !conds->list[i].only_range) {
+            return &conds->list[i];
+        }
+    }
+    return NULL;
+}
+
+/* ---- single conditions ---- */
+
+/* The list has room for what is added to it, up to KL_CONDS_MAX. */
+static void add_cond(struct kl_conds *to, struct kl_cond cond) {
+    if (to->n < KL_CONDS_MAX) {
+        to->list[to->n++] = cond;
+    } else {
+        to->whole = false;
+    }
+}
+
+static struct kl_cond cond_of(int col, unsigned op, struct kl_expr *const *value) {
+    return (struct kl_cond){.col = col, .op = op, .values = (const struct kl_expr **)value, .n = 1};
+}
+
+/* For a value that is no argument of any node. */
+static enum kl_rc add_kept(struct kl_chooser *c, struct kl_conds *to, struct kl_cond cond, const struct kl_expr *e) {
+    cond.values = KL_ARENA_NEW(c->in->arena, const struct kl_expr *);
+    KL_TRY(cond.values ? KL_OK : kl_sql__no_room(c->err));
+    cond.values[0] = e;
+    cond.n = 1;
+    add_cond(to, cond);
+    return KL_OK;
+}
+
+static unsigned mirrored(unsigned op) {
+    switch (op) {
+    case KL_OP_LT:
+        return KL_OP_GT;
+    case KL_OP_LE:
+        return KL_OP_GE;
+    case KL_OP_GT:
+        return KL_OP_LT;
+    case KL_OP_GE:
+        return KL_OP_LE;
+    default:
+        return op;
+    }
+}
+
+/* Adds up to two. Several large BIGINTs equal the same double: such an equality is two bounds. */
+static void add_comparison(
+    const struct kl_chooser *c, struct kl_conds *to, struct kl_expr *const *l, unsigned op, struct kl_expr *const *r) {
+    int col = column_of(c, *l, *r);
+    struct kl_cond cond = col != KL_COL_NONE ? cond_of(col, op, r) : cond_of(column_of(c, *r, *l), mirrored(op), l);
+    if (cond.col == KL_COL_NONE || op == KL_OP_NE) {
+        to->whole = false;
+        return;
+    }
+    cond.only_path = is_rounded(c, cond.col, cond.values[0]);
+    if (cond.only_path && op == KL_OP_EQ && col_type(c, cond.col).id == KL_T_BIGINT) {
+        cond.op = KL_OP_GE;
+        add_cond(to, cond);
+        cond.op = KL_OP_LE;
+    }
+    add_cond(to, cond);
+}
+
+/* `flag`, `NOT flag`, `flag IS TRUE`. */
+static enum kl_rc add_flag(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *flag, bool value) {
+    struct kl_expr_builder b = {.arena = c->in->arena};
+    struct kl_expr *constant;
+    int col = kl_chooser__column(c, flag);
+    if (col < 0 || flag->type.id != KL_T_BOOLEAN) {
+        to->whole = false;
+        return KL_OK;
+    }
+    KL_TRY(kl_expr_const(&b, kl_val_bool(value), &constant, c->err));
+    return add_kept(c, to, (struct kl_cond){.col = col, .op = KL_OP_EQ, .is_weak = true}, constant);
+}
+
+static enum kl_rc add_test(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e, bool negate) {
+    int col = kl_chooser__column(c, e->args[0]);
+    if (col != KL_COL_NONE && (e->op == KL_EXPR_IS_NULL || e->op == KL_EXPR_IS_NOT_NULL)) {
+        unsigned op = (e->op == KL_EXPR_IS_NULL) != negate ? KL_COND_IS_NULL : KL_COND_NOT_NULL;
+        return add_kept(c, to, (struct kl_cond){.col = col, .op = op, .is_weak = true}, e);
+    }
+    if (!negate && (e->op == KL_EXPR_IS_TRUE || e->op == KL_EXPR_IS_FALSE)) {
+        return add_flag(c, to, e->args[0], e->op == KL_EXPR_IS_TRUE);
+    }
+    to->whole = false;
+    return KL_OK;
+}
+
+/* The range of what the pattern begins with; the rest of it is the filter's. */
+static void add_pattern(const struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
+    struct kl_cond cond = cond_of(column_of(c, e->args[0], e->args[1]), KL_OP_LIKE, &e->args[1]);
+    cond.is_weak = cond.only_path = true;
+    if (cond.col >= 0 && col_type(c, cond.col).id == KL_T_TEXT && !e->negate && !e->fold && e->n_args == 2) {
+        add_cond(to, cond);
+    }
+    to->whole = false;
+}
+
+static enum kl_rc add_membership(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
+    const struct kl_subquery *q = c->in->plan->subqueries[e->index];
+    bool keyed = q->kind == KL_SUBQUERY_EXISTS && q->key && q->key->kind == KL_EXPR_KIND_PARAM;
+    int col = keyed ? kl_chooser__column(c, e->args[q->key->index]) : KL_COL_NONE;
+    to->whole = false;
+    bool narrows = col >= 0 && q->fixed; /* the set of a whole table does not */
+    return narrows ? add_kept(c, to, (struct kl_cond){.col = col, .op = KL_COND_IN_SET}, e) : KL_OK;
+}
+
+/* `column IN (subquery)`, where the subquery names no outer row. */
+static enum kl_rc add_query(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
+    const struct kl_expr_query *q = e->query;
+    int col = q->is_set && q->kind == KL_QUERY_ANY && q->n_left == 1 ? kl_chooser__column(c, e->args[0]) : KL_COL_NONE;
+    struct kl_cond cond = {.col = col, .op = KL_COND_IN_SET, .only_path = true};
+    to->whole = false;
+    const struct kl_expr *value = col >= 0 ? q->select->output[0] : NULL;
+    bool narrows = value && comparable(col_type(c, col), value->type) && !is_rounded(c, col, value);
+    return narrows ? add_kept(c, to, cond, e) : KL_OK;
+}
+
+/* ---- lists: IN, and equalities of one column under OR ---- */
+
+static bool is_logic(const struct kl_expr *e, enum kl_expr_bool op) {
+    return e->kind == KL_EXPR_KIND_LOGIC && e->op == op;
+}
+
+/* list->values NULL: it only counts. */
+static bool to_list(
+    const struct kl_chooser *c, const struct kl_expr *slot, const struct kl_expr *value, struct kl_cond *list) {
+    int col = column_of(c, slot, value);
+    if (col == KL_COL_NONE || (list->n > 0 && col != list->col) || list->n == MAX_IN || is_rounded(c, col, value)) {
+        return false;
+    }
+    if (list->values) {
+        list->values[list->n] = value;
+    }
+    list->col = col;
+    list->n++;
+    return true;
+}
+
+/* Whether e says nothing but "this column is one of these values". */
+static bool collect_list(const struct kl_chooser *c, const struct kl_expr *e, struct kl_cond *list) {
+    if (e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ) {
+        return to_list(c, e->args[0], e->args[1], list) || to_list(c, e->args[1], e->args[0], list);
+    }
+    bool in = e->kind == KL_EXPR_KIND_IN && !e->negate && e->n_args > 1, all = in || is_logic(e, KL_EXPR_OR);
+    for (uint32_t i = in; all && i < e->n_args; i++) {
+        all = in ? to_list(c, e->args[0], e->args[i], list) : collect_list(c, e->args[i], list);
+    }
+    return all;
+}
+
+static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
+    struct kl_cond counted = {0};
+    if (!collect_list(c, e, &counted)) {
+        to->whole = false;
+        return KL_OK;
+    }
+    struct kl_cond list = {.op = counted.n == 1 ? KL_OP_EQ : KL_COND_IN,
+        .values = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, counted.n)};
+    KL_TRY(list.values ? KL_OK : kl_sql__no_room(c->err));
+    collect_list(c, e, &list);
+    add_cond(to, list);
+    return KL_OK;
+}
+
+/* What e says without an OR: up to LEAF_CONDS conditions. */
+#define LEAF_CONDS 2
+static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
+    if (kl_chooser__is_known(c, e) && !(e->flags & (KL_EXPR_SUBQUERY | KL_EXPR_QUERY))) {
+        return add_kept(c, to, (struct kl_cond){.col = KL_COL_NONE, .op = KL_COND_WHEN, .only_path = true}, e);
+    }
+    switch (e->kind) {
+    case KL_EXPR_KIND_SUBQUERY:
+        return add_membership(c, to, e);
+    case KL_EXPR_KIND_QUERY:
+        return add_query(c, to, e);
+    case KL_EXPR_KIND_CMP:
+        add_comparison(c, to, &e->args[0], e->op, &e->args[1]);
+        return KL_OK;
+    case KL_EXPR_KIND_BETWEEN:
+        add_comparison(c, to, &e->args[0], e->negate ? KL_OP_NE : KL_OP_GE, &e->args[1]);
+        add_comparison(c, to, &e->args[0], e->negate ? KL_OP_NE : KL_OP_LE, &e->args[2]);
+        return KL_OK;
+    case KL_EXPR_KIND_LIKE:
+        add_pattern(c, to, e);
+        return KL_OK;
+    case KL_EXPR_KIND_IS:
+        return add_test(c, to, e, false);
+    case KL_EXPR_KIND_IN:
+        return add_list(c, to, e);
+    case KL_EXPR_KIND_LOGIC:
+        if (e->op != KL_EXPR_NOT) {
+            return add_list(c, to, e);
+        }
+        e = e->args[0];
+        return e->kind == KL_EXPR_KIND_IS ? add_test(c, to, e, true) : add_flag(c, to, e, false);
+    default:
+        return add_flag(c, to, e, true);
+    }
+}
+
+/* ---- arms ---- */
+
+static enum kl_rc new_conds(struct kl_chooser *c, size_t room, struct kl_conds *ret) {
+    room = KL_MIN(room + 1, (size_t)KL_CONDS_MAX);
+    *ret = (struct kl_conds){.list = KL_ARENA_ARRAY(&c->arena, struct kl_cond, room), .whole = true};
+    return ret->list ? KL_OK : kl_sql__no_room(c->err);
+}
+
+static enum kl_rc new_arms(struct kl_chooser *c, size_t n, struct kl_arms *ret) {
+    *ret = (struct kl_arms){.list = KL_ARENA_ARRAY(&c->arena, struct kl_conds, n), .n = n};
+    return ret->list ? KL_OK : kl_sql__no_room(c->err);
+}
+
+static void add_all(struct kl_conds *to, const struct kl_conds *from) {
+    for (size_t i = 0; i < from->n; i++) {
+        add_cond(to, from->list[i]);
+    }
+    to->whole &= from->whole;
+}
+
+/* *a becomes a AND b. If that has too many arms, b is left out. */
+static enum kl_rc multiply(struct kl_chooser *c, struct kl_arms *a, const struct kl_arms *b) {
+    static const struct kl_conds unknown = {.whole = false};
+    bool fits = a->n * b->n <= MAX_PRODUCT;
+    struct kl_arms product;
+    KL_TRY(new_arms(c, fits ? a->n * b->n : a->n, &product));
+    for (size_t i = 0; i < product.n; i++) {
+        const struct kl_conds *x = &a->list[i % a->n], *y = fits ? &b->list[i / a->n] : &unknown;
+        product.list[i] = *x;
+        if (y->n > 0 && x->n < KL_CONDS_MAX) {
+            KL_TRY(new_conds(c, x->n + y->n, &product.list[i]));
+            add_all(&product.list[i], x);
+        }
+        add_all(&product.list[i], y);
+    }
+    *a = product;
+    return KL_OK;
+}
+
+/* (a, b) <= (x, y) is a < x OR a = x AND b <= y. */
+static enum kl_rc arms_of_rows(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
+    unsigned strict = e->op == KL_OP_LE ? KL_OP_LT : e->op == KL_OP_GE ? KL_OP_GT : e->op;
+    size_t n_pairs = e->n_args / 2;
+    KL_TRY(new_arms(c, KL_MIN(n_pairs, (size_t)KL_INDEX_COLS_MAX + 1), ret));
+    for (size_t i = 0; i < ret->n; i++) {
+        KL_TRY(new_conds(c, LEAF_CONDS * (i + 1), &ret->list[i]));
+        unsigned last = i + 1 == n_pairs ? e->op : i + 1 == ret->n ? KL_OP_NE /* no index has more */ : strict;
+        for (size_t k = 0; k <= i; k++) {
+            add_comparison(c, &ret->list[i], &e->args[2 * k], k < i ? KL_OP_EQ : last, &e->args[2 * k + 1]);
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret);
+
+/* ret->n 0: an arm says nothing, or there are too many. */
+static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
+    struct kl_arms *each = KL_ARENA_ARRAY(&c->arena, struct kl_arms, e->n_args);
+    size_t n = 0;
+    KL_TRY(each ? KL_OK : kl_sql__no_room(c->err));
+    ret->n = 0;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        KL_TRY(arms_of(c, e->args[i], &each[i]));
+        n += each[i].n;
+        if (each[i].list[0].n == 0 || n > MAX_ARMS) {
+            return KL_OK;
+        }
+    }
+    KL_TRY(new_arms(c, n, ret));
+    n = 0;
+    for (uint32_t i = 0; i < e->n_args; n += each[i++].n) {
+        memcpy(ret->list + n, each[i].list, each[i].n * sizeof(*ret->list));
+    }
+    return KL_OK;
+}
+
+/* At least one arm. */
+static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
+    if (e->kind == KL_EXPR_KIND_ROWS) {
+        return arms_of_rows(c, e, ret);
+    }
+    if (is_logic(e, KL_EXPR_AND)) {
+        KL_TRY(arms_of(c, e->args[0], ret));
+        for (uint32_t i = 1; i < e->n_args; i++) {
+            struct kl_arms next;
+            KL_TRY(arms_of(c, e->args[i], &next));
+            KL_TRY(multiply(c, ret, &next));
+        }
+        return KL_OK;
+    }
+    if (is_logic(e, KL_EXPR_OR) && !collect_list(c, e, &(struct kl_cond){0}) && !kl_chooser__is_known(c, e)) {
+        KL_TRY(arms_of_or(c, e, ret));
+        if (ret->n > 0) {
+            return KL_OK;
+        }
+    }
+    KL_TRY(new_arms(c, 1, ret));
+    KL_TRY(new_conds(c, LEAF_CONDS, ret->list));
+    return add_leaf(c, ret->list, e);
+}
+
+/* ---- the whole filter ---- */
+
+/* (a, b) < (x, y) lets no a through that is above x. */
+static void add_first_pair(struct kl_chooser *c, const struct kl_expr *rows) {
+    unsigned op = rows->op == KL_OP_LT ? KL_OP_LE : rows->op == KL_OP_GT ? KL_OP_GE : rows->op;
+    size_t n = c->top.n;
+    add_comparison(c, &c->top, &rows->args[0], op, &rows->args[1]);
+    for (; n < c->top.n; n++) {
+        c->top.list[n].only_range = true;
+    }
+}
+
+static enum kl_rc collect(struct kl_chooser *c, const struct kl_expr *e) {
+    struct kl_arms arms;
+    if (is_logic(e, KL_EXPR_AND)) {
+        for (uint32_t i = 0; i < e->n_args; i++) {
+            KL_TRY(collect(c, e->args[i]));
+        }
+        return KL_OK;
+    }
+    if (e->kind == KL_EXPR_KIND_ROWS) {
+        add_first_pair(c, e);
+    }
+    KL_TRY(arms_of(c, e, &arms));
+    if (arms.n == 1) {
+        add_all(&c->top, arms.list);
+    } else if (c->n_ors < KL_ORS_MAX) {
+        c->ors[c->n_ors++] = arms;
+    } else {
+        c->top.whole = false;
+    }
+    return KL_OK;
+}
+
+/* The caller's conditions come first: of two equalities of one column the first is used. */
+enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *in, struct kl_err *err) {
+    *c = (struct kl_chooser){.in = in, .err = err};
+    kl_arena_init(&c->arena, ARENA_BYTES);
+    KL_TRY(new_conds(c, KL_CONDS_MAX, &c->top));
+    KL_TRY(in->filter ? collect(c, in->filter) : KL_OK);
+    c->in_guard = true;
+    for (const struct kl_guard *g = in->guard; g; g = g->next) {
+        KL_TRY(collect(c, g->test));
+    }
+    c->in_guard = false;
+    if (c->n_ors > 1) {
+        c->ors[c->n_ors] = c->ors[0];
+        for (size_t i = 1; i < c->n_ors; i++) {
+            KL_TRY(multiply(c, &c->ors[c->n_ors], &c->ors[i]));
+        }
+        c->n_ors++;
+    }
+    c->all_ors = c->n_ors > 0 ? &c->ors[c->n_ors - 1] : NULL;
+    return KL_OK;
+}
+
+void kl_chooser__deinit(struct kl_chooser *c) { kl_arena_deinit(&c->arena); }

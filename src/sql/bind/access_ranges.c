@@ -1,0 +1,104 @@
+/* Predicate ranges: what a filter says about each column, whatever path is taken. Scans leave out files by them, and a
+ * change finds the subscriptions that it may concern. */
+#include "sql/bind/access.h"
+
+static const struct kl_cond *find_cond(const struct kl_chooser *c, int col, unsigned op) {
+    for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
+        if (x->col == col && x->op == op && !x->only_path) {
+            return x;
+        }
+    }
+    return NULL;
+}
+
+static const struct kl_expr *find_value(const struct kl_chooser *c, int col, unsigned op) {
+    const struct kl_cond *found = find_cond(c, col, op);
+    return found ? *found->values : NULL;
+}
+
+/* Everything that the filter says about one column; equality before IN, before a range. */
+static struct kl_predicate_range range_of(const struct kl_chooser *c, int col) {
+    const struct kl_cond *eq = find_cond(c, col, KL_OP_EQ), *in = eq ? eq : find_cond(c, col, KL_COND_IN);
+    struct kl_predicate_range d = {.col = (int16_t)col};
+    if (in) {
+        d.in = in->values;
+        d.n_in = in->n;
+        return d;
+    }
+    const struct kl_expr *above = find_value(c, col, KL_OP_GT), *below = find_value(c, col, KL_OP_LT);
+    d.lo = above ? above : find_value(c, col, KL_OP_GE);
+    d.hi = below ? below : find_value(c, col, KL_OP_LE);
+    d.lo_excl = above;
+    d.hi_excl = below;
+    if (!d.lo && !d.hi) {
+        d.in_set = find_value(c, col, KL_COND_IN_SET);
+        d.null = find_cond(c, col, KL_COND_IS_NULL) ? KL_RANGE_NULL : KL_RANGE_VALUE;
+    }
+    return d;
+}
+
+enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_range **ret, size_t *ret_n) {
+    struct kl_predicate_range *list = KL_ARENA_ARRAY(c->in->arena, struct kl_predicate_range, c->top.n + 1);
+    size_t n = 0;
+    KL_TRY(list ? KL_OK : kl_sql__no_room(c->err));
+    for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
+        bool is_new = x->col >= 0 && !x->only_path;
+        for (size_t i = 0; is_new && i < n; i++) {
+            is_new = list[i].col != x->col;
+        }
+        if (is_new) {
+            list[n++] = range_of(c, x->col);
+        }
+    }
+    *ret = list;
+    *ret_n = n;
+    return KL_OK;
+}
+
+/* ---- what a subscription is found by ---- */
+
+enum {
+    DEMAND_KEY = 6, /* a column whose values are unique */
+    DEMAND_EQ = 5,
+    DEMAND_IN = 4,
+    DEMAND_RANGE = 3, /* closed on both sides */
+    DEMAND_FLAG = 2,  /* half of the rows have the same boolean */
+    DEMAND_HALF = 1,
+};
+
+static bool is_unique(const struct kl_table *t, int col) {
+    bool unique = t->n_pk == 1 && t->pk[0] == col;
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        const struct kl_index *x = &t->indexes[i];
+        unique |= x->unique && x->n_cols == 1 && x->cols[0] == col;
+    }
+    return unique;
+}
+
+/* How much it narrows; 0: too little for a subscription to be found by it. */
+static int score_range(const struct kl_table *t, const struct kl_predicate_range *d) {
+    if (d->n_in == 1) {
+        bool flag = t->cols[d->col].type.id == KL_T_BOOLEAN;
+        return flag ? DEMAND_FLAG : is_unique(t, d->col) ? DEMAND_KEY : DEMAND_EQ;
+    }
+    return d->n_in > 0 || d->in_set ? DEMAND_IN : d->lo && d->hi ? DEMAND_RANGE : d->lo || d->hi ? DEMAND_HALF : 0;
+}
+
+enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err) {
+    struct kl_chooser c;
+    struct kl_predicate_range *list;
+    size_t n = 0;
+    int best = 0;
+    *ret = (struct kl_predicate_range){.col = -1};
+    enum kl_rc rc = kl_chooser__init(&c, in, err);
+    rc = rc == KL_OK ? kl_chooser__ranges(&c, &list, &n) : rc;
+    kl_chooser__deinit(&c);
+    for (size_t i = 0; i < n; i++) {
+        int score = score_range(in->table, &list[i]);
+        if (score > best) {
+            *ret = list[i];
+            best = score;
+        }
+    }
+    return rc;
+}

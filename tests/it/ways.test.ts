@@ -1,0 +1,94 @@
+// Within one table a statement looks at about the rows that it deserves, however it is written. Each is asked of a
+// table with indexes and of one without, which must agree; EXPLAIN ANALYZE says how many rows were looked at.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import { Server } from './lib/server.js';
+
+const ROWS = 4000;
+let server: Server;
+let db: Client;
+
+before(async () => {
+  server = await Server.start();
+  db = server.root();
+  await db.message('CREATE NAMESPACE w');
+  for (const table of ['t', 'bare']) {
+    await db.message(`CREATE TABLE w.${table} (id BIGINT PRIMARY KEY, room INT NOT NULL, at INT NOT NULL, due INT,
+      name TEXT NOT NULL, pinned BOOLEAN NOT NULL, v INT NOT NULL) WITH (TYPE = 'USER')`);
+    await db.rows(`INSERT INTO w.${table} SELECT i, i % 100, i * 7 % 1000, CASE WHEN i % 400 > 0 THEN i * 13 % 997 END,
+      'n' || i, i % 500 = 3, i % 1500 FROM generate_series(1, ${ROWS}) AS g(i) RETURNING id`);
+  }
+  for (const columns of ['room, at', 'at', 'due', 'name', 'pinned']) {
+    await db.message(`CREATE INDEX ON w.t (${columns})`);
+  }
+});
+after(() => server.stop());
+
+async function rowsRead(sql: string): Promise<number> {
+  return Number(/Rows read: (\d+)/.exec(String(await db.rows(`EXPLAIN ANALYZE ${sql}`)))![1]);
+}
+
+/** What follows `SELECT`, and the most rows that it may look at. */
+const kinds: [string, number][] = [
+  ['id FROM w.t ORDER BY at DESC, id LIMIT 10', 20],
+  ['id FROM w.t ORDER BY room, at DESC, id LIMIT 10', 50],
+  ['id FROM w.t ORDER BY due DESC NULLS LAST, id LIMIT 10', 20],
+  ['id FROM w.t ORDER BY due NULLS FIRST, id LIMIT 15', 25],
+  ['id FROM w.t WHERE (at, id) < (500, 2000) ORDER BY at DESC, id DESC LIMIT 10', 25],
+  ['id FROM w.t WHERE at < 500 OR at = 500 AND id > 2000 ORDER BY at DESC, id LIMIT 10', 25],
+  ['at FROM w.t WHERE (room, at) > (7, 900) ORDER BY room, at LIMIT 10', 10],
+  ['id FROM w.t WHERE at < 900 AND at < 100 ORDER BY at DESC, id LIMIT 10', 20],
+  ['at FROM w.t WHERE room IN (1, 2, 3, 50, 51, 99) ORDER BY at DESC LIMIT 10', 10],
+  ["at FROM w.t WHERE room = ANY ('{1,2,3}') AND at < 500 ORDER BY at DESC LIMIT 10", 10],
+  ['id FROM w.t WHERE (room, at) IN ((1, 7), (2, 14))', 10],
+  ["id FROM w.t WHERE at = 7 OR name = 'n1' OR id = 9", 10],
+  ["id FROM w.t WHERE 'n5' IS NULL OR name = 'n5'", 1],
+  ['id FROM w.t WHERE due IS NULL', 10],
+  ['id FROM w.t WHERE pinned', 8],
+  ['id FROM w.t WHERE at BETWEEN 6.5 AND 8::double precision', 10],
+  ["id FROM w.t WHERE name::text LIKE 'n123%'", 11],
+  ["id FROM w.t WHERE room = 5 AND name > 'n2' AND at = 35", 4],
+  ["id FROM w.t WHERE NOT pinned AND name > 'n998'", 10],
+  ['min(due), max(due), max(id) FROM w.t', 3],
+  ['max(at) FROM w.t WHERE room IN (3, 4)', 1],
+  ['max(at) FROM w.t WHERE room = 1000', 0],
+  ['count(*) FROM w.t', 0],
+  ['count(*), count(id) FROM w.t WHERE room = 3 AND at >= 221', 0],
+  ['count(*) FROM w.t WHERE at > 998.5', 4],
+  ['id FROM w.t ORDER BY id DESC LIMIT 5 OFFSET 3000', 5],
+  ['id FROM w.t WHERE NOT pinned LIMIT 5', 10],
+  ["id FROM w.t WHERE name = 'n3999' LIMIT 5", 2],
+  ['id FROM w.t WHERE v = 1499 ORDER BY at DESC, id LIMIT 5', ROWS * 1.5],
+  ["id FROM w.t WHERE name LIKE '%399%'", ROWS],
+];
+
+async function checkKinds(): Promise<void> {
+  for (const [rest, most] of kinds) {
+    const sql = `SELECT ${rest}`;
+    assert.deepEqual(await db.rows(sql), await db.rows(sql.replace('w.t', 'w.bare')), sql);
+    const read = await rowsRead(sql);
+    assert.ok(read <= most, `${sql}: ${read} rows`);
+  }
+}
+
+test('each kind looks at few rows, at first and once the partition is in use', async () => {
+  for (let round = 0; round < 3; round++) {
+    await checkKinds();
+  }
+});
+
+test('a range that holds nearly every row gives way to the scan', async () => {
+  await eventually(async () => {
+    assert.equal(await rowsRead('SELECT sum(v) FROM w.t WHERE at >= 10'), ROWS);
+  });
+});
+
+test('UPDATE and DELETE find the same rows by these ways', async () => {
+  for (const table of ['t', 'bare']) {
+    await db.rows(`UPDATE w.${table} SET v = -1 WHERE at = 7 OR due IS NULL OR name LIKE 'n77%' RETURNING id`);
+    await db.rows(`DELETE FROM w.${table} WHERE (room, at) > (98, 500) OR pinned RETURNING id`);
+  }
+  assert.deepEqual(await db.rows('SELECT id, v FROM w.t'), await db.rows('SELECT id, v FROM w.bare'));
+});
