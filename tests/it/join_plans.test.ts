@@ -73,3 +73,12 @@ for (const [kind, mostRows, sql] of kinds) {
     assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= mostRows, plan);
   });
 }
+
+test('binding does not take twice as long with each level', async () => {
+  const levels = Array.from({ length: 28 }, (_, i) =>
+    `w${i + 1} AS (SELECT DISTINCT x.id FROM w${i} x JOIN app.p y ON y.code = x.id JOIN app.p z ON z.code = y.id)`);
+  await db.rows(`EXPLAIN WITH w0 AS (SELECT id FROM app.p), ${levels.join(', ')} SELECT * FROM w28`);
+  for (const from of ['app.p', 'app.p JOIN app.c USING (id)']) {
+    await db.rows(`EXPLAIN SELECT id FROM ${from} ORDER BY code${' + 1'.repeat(60)}`);
+  }
+});

@@ -331,7 +331,8 @@ static void meet_order(struct kl_binder *b, const PgQuery__SelectStmt *s) {
 static size_t slots_of(const struct kl_expr *e) {
     size_t n = e->kind == KL_EXPR_KIND_SLOT ? e->index + 1u : 0;
     for (uint32_t i = 0; i < e->n_args; i++) {
-        n = KL_MAX(n, slots_of(e->args[i]));
+        size_t below = slots_of(e->args[i]);
+        n = KL_MAX(n, below);
     }
     return n;
 }

@@ -103,7 +103,8 @@ static enum kl_reach reach_inside(struct kl_planner *p, const struct kl_query_bl
     bool is_short = q->select.limit != NULL || q->n_relations == 0 || kl_query__has_one_row(q);
     enum kl_reach best = is_short ? KL_REACH_FEW : KL_REACH_ALL;
     for (size_t i = 0; !is_short && i < q->n_relations; i++) {
-        best = KL_MIN(best, kl_sql__reach(p, q->relations[i], q->where, q->provides));
+        enum kl_reach reach = kl_sql__reach(p, q->relations[i], q->where, q->provides);
+        best = KL_MIN(best, reach);
     }
     return best;
 }
@@ -115,7 +116,8 @@ static enum kl_reach reach_query(const struct facts *f) {
     }
     enum kl_reach best = reach_inside(f->p, r->query);
     for (size_t i = 0; i < r->n_more; i++) {
-        best = KL_MAX(best, reach_inside(f->p, r->more[i]));
+        enum kl_reach reach = reach_inside(f->p, r->more[i]);
+        best = KL_MAX(best, reach);
     }
     for (size_t i = 0; i < f->n; i++) { /* such conditions are pushed into it */
         best = KL_MIN(best, f->list[i].reach);

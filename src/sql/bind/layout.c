@@ -281,7 +281,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
 static size_t slots_of(const struct kl_expr *e) {
     size_t n = e->kind == KL_EXPR_KIND_SLOT ? e->index + 1u : e->kind == KL_EXPR_KIND_RESULT ? SIZE_MAX : 0;
     for (uint32_t i = 0; i < e->n_args; i++) {
-        n = KL_MAX(n, slots_of(e->args[i]));
+        size_t below = slots_of(e->args[i]);
+        n = KL_MAX(n, below);
     }
     return n;
 }
