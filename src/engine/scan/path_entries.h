@@ -80,6 +80,8 @@ enum kl_rc kl__path_entries_next(struct kl__path_entries *x, struct kl_err *err)
 
 /* ---- scan_sorted.c ---- */
 struct kl__sorting {
+    enum kl_rc (*open)(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *by,
+        struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
     const struct kl_access_path *path; /* whose order and sieve count */
     const struct kl_access_path *by;   /* where rows are read; NULL: the whole partition */
     const struct kl__entry *after;     /* the last one that was walked; NULL: none was */

@@ -114,17 +114,20 @@ static enum kl_rc bound_scan(
     return KL_OK;
 }
 
-/* One that does not fit into memory is left away: it only spares work. */
-const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
-    const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more) {
-    for (size_t i = 0; i < path->n_filter_ranges && kl__cold_any(e, t->id); i++) {
-        struct kl_range_values *d = KL_ARENA_NEW(ev->arena, struct kl_range_values);
-        if (d && kl_sql_eval_range(&path->filter_ranges[i], t, ev, d, NULL) == KL_OK) {
-            d->next = more;
-            more = d;
+static enum kl_rc open_ends(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    struct kl_scan at = *scan;
+    struct kl_source *ends = kl__scan_ends(e, &at, path, ev), *end;
+    for (size_t i = 0; i < path->n_ends; i++) {
+        enum kl_rc rc = kl__open_path(e, &at, &path->ends[i], ev, NULL, &end, err);
+        if (rc != KL_OK) {
+            ends->close(ends);
+            return rc;
         }
+        kl__scan_ends_add(ends, end);
     }
-    return more;
+    *ret = ends;
+    return KL_OK;
 }
 
 enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
@@ -143,7 +146,7 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         return has_moment ? kl__point_may_repeat(*ret, e, scan, path, err) : KL_OK;
     }
     if (stored && kl_access_reads_entries(path)) {
-        return (path->n_ends > 0 ? kl__scan_ends : kl__scan_ranges)(e, scan, path, ev, ret, err);
+        return (path->n_ends > 0 ? open_ends : kl__scan_ranges)(e, scan, path, ev, ret, err);
     }
     struct kl_scan bounded = *scan;
     bounded.filter_ranges = kl__path_ranges(e, scan->table, path, ev, scan->filter_ranges);

@@ -60,8 +60,8 @@ bool kl__place_decode(struct kl_slice value, int64_t *ret_seq);
 enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err);
 /* Rows of scan->table that `path` reaches, at scan->snap, at latest, or through scan->batch; the path, and what ev
- * points to, stay until the source is closed. Rows that do not meet the condition may come too. KL_E_STALE_PLAN: its index is gone. STREAM tables
- * too. */
+ * points to, stay until the source is closed. Rows that do not meet the condition may come too. KL_E_STALE_PLAN: its
+ * index is gone. STREAM tables too. */
 enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err);
 /* How many rows the source of that path would read at most. False: too many to count in the store, or it is a scan. */

@@ -60,8 +60,8 @@ static void ends_close(struct kl_source *source) {
     free(s);
 }
 
-enum kl_rc kl__scan_ends(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
-    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+struct kl_source *kl__scan_ends(
+    struct kl_engine *e, struct kl_scan *scan, const struct kl_access_path *path, const struct kl_eval *ev) {
     struct ends_scan *s = kl_xcalloc(1, sizeof(*s) + path->n_ends * sizeof(*s->ends));
     s->source = (struct kl_source){.next = ends_next, .close = ends_close, .again = ends_again};
     s->path = path;
@@ -69,16 +69,13 @@ enum kl_rc kl__scan_ends(struct kl_engine *e, const struct kl_scan *scan, const 
     s->engine = e;
     s->ev = *ev;
     if (!scan->batch && !scan->snap && !scan->view) { /* one moment for all; its reader asks whether the plan holds */
-        s->scan.snap = s->own_snap = kl_snapshot_take(e->o.store);
+        scan->snap = s->own_snap = kl_snapshot_take(e->o.store);
     }
-    for (; s->n_open < path->n_ends; s->n_open++) {
-        enum kl_rc rc = kl__open_path(e, &s->scan, &path->ends[s->n_open], ev, NULL, &s->ends[s->n_open], err);
-        if (rc != KL_OK) {
-            ends_close(&s->source);
-            return rc;
-        }
-        s->source.again = s->ends[s->n_open]->again != NULL ? s->source.again : NULL;
-    }
-    *ret = &s->source;
-    return KL_OK;
+    return &s->source;
+}
+
+void kl__scan_ends_add(struct kl_source *ends, struct kl_source *end) {
+    struct ends_scan *s = KL_CONTAINER_OF(ends, struct ends_scan, source);
+    s->ends[s->n_open++] = end;
+    ends->again = end->again != NULL ? ends->again : NULL;
 }

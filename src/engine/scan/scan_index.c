@@ -160,6 +160,12 @@ static struct way pick_way(struct range_scan *s) {
     return (struct way){.path = i == 1 || x == NULL ? NULL : x->path};
 }
 
+/* by NULL: the scan. */
+static enum kl_rc open_way(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *by,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    return by != NULL ? kl__scan_ranges(e, scan, by, ev, ret, err) : kl__scan_tiers(e, scan, ret, err);
+}
+
 /* ---- without an order ---- */
 
 static struct way cheapest_way(struct range_scan *s) {
@@ -186,8 +192,7 @@ static struct way cheapest_way(struct range_scan *s) {
 static enum kl_rc read_elsewhere(struct range_scan *s, const struct kl_access_path *by, struct kl_err *err) {
     struct kl_scan scan = s->scan;
     scan.newest_likely = s->own.path->newest_likely;
-    KL_TRY(by != NULL ? kl__scan_ranges(s->engine, &scan, by, &s->ev, &s->elsewhere, err)
-                      : kl_engine_scan(s->engine, &scan, &s->elsewhere, err));
+    KL_TRY(open_way(s->engine, &scan, by, &s->ev, &s->elsewhere, err));
     s->elsewhere->n_first = s->base.source.n_first;
     s->mode = ELSEWHERE;
     return KL_OK;
@@ -290,7 +295,8 @@ static void count_safe_way(struct range_scan *s) {
 }
 
 static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *err) {
-    struct kl__sorting how = {.path = s->own.path, .by = w.path, .after = s->walked > 0 ? &s->own.last : NULL};
+    struct kl__sorting how = {
+        .open = open_way, .path = s->own.path, .by = w.path, .after = s->walked > 0 ? &s->own.last : NULL};
     KL_TRY(s->scan.here && w.rows > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(&s->ev, w.price));
     enum kl_rc rc = kl__sort_rows(s->engine, &s->scan, &how, &s->ev, &s->heap, err);
     s->decide_at = NEVER;

@@ -56,8 +56,7 @@ static enum kl_rc collect_rows(
     const struct kl_select_limits limits = {.until = scan->until != NULL ? *scan->until : (struct kl_until){0}};
     struct kl_source *rows;
     uint64_t n_read = 0;
-    KL_TRY(c->how->by != NULL ? kl__scan_ranges(e, scan, c->how->by, ev, &rows, err)
-                              : kl_engine_scan(e, scan, &rows, err));
+    KL_TRY(c->how->open(e, scan, c->how->by, ev, &rows, err));
     rows = scan->scanned != NULL ? kl__count_rows(rows, &n_read) : rows;
     enum kl_rc rc = kl_select_run(&select, ev, rows, &c->sink, &limits, err);
     rows->close(rows);
