@@ -404,7 +404,8 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     size_t named = p->n_named;
     line(p, "Step ");
     const char *join = s->is_anti ? "anti join " : s->left ? "left join " : "";
-    const char *kind = s->list ? "list" : s->is_recursive ? "recursion" : s->n_more > 0 ? "union" : "query";
+    const char *operation = (const char *[]){"union", "intersect", "except"}[s->operation];
+    const char *kind = s->list ? "list" : s->is_recursive ? "recursion" : s->n_more > 0 ? operation : "query";
     const char *rows = s->table ? s->table->qualified.ptr : kind;
     kl_buf_printf(p->out, "%zu: %s%s", number, join, rows);
     if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {

@@ -48,6 +48,9 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
   ['VALUES', 40, 'SELECT c.id FROM (VALUES (1), (2)) v(p) JOIN app.c USING (p)'],
   ['unnest', 40, "SELECT c.id FROM app.c JOIN unnest('{1,2}'::INT[]) x ON x = c.p"],
   ['UNION ALL under a LIMIT', 30, 'SELECT id FROM app.p UNION ALL SELECT id FROM app.c ORDER BY id LIMIT 5'],
+  ['INTERSECT', 40, 'SELECT n FROM app.c WHERE p = 7 INTERSECT SELECT n FROM app.c WHERE tag = 9'],
+  ['a condition moves into EXCEPT', 40,
+    'SELECT * FROM (SELECT id FROM app.p EXCEPT ALL SELECT p FROM app.c) x WHERE id = 7'],
   ['WITH RECURSIVE', 30, `WITH RECURSIVE up AS (SELECT id, tag FROM app.c WHERE id = 4000
     UNION SELECT c.id, c.tag FROM app.c JOIN up ON c.id = up.tag) SELECT * FROM up`],
   ['a series', 40, 'SELECT g, COUNT(c.id) FROM generate_series(1, 3) g LEFT JOIN app.c ON c.p = g GROUP BY g'],

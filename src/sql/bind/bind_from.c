@@ -179,13 +179,15 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
     return n.view != NULL ? bind_view(to, &n) : kl_from__add_table(to, t, &n);
 }
 
-/* ---- UNION ---- */
+/* ---- UNION, INTERSECT and EXCEPT ---- */
 
 struct arms {
     struct kl_query_block *queries[KL_ARMS_MAX];
     struct kl_scope_item items[KL_ARMS_MAX];
     size_t n;
 };
+
+static bool is_union(const PgQuery__SelectStmt *s) { return s->op == PG_QUERY__SET_OPERATION__SETOP_UNION; }
 
 /* self: whose second arm it is, or NULL. */
 static enum kl_rc bind_arm(
@@ -207,7 +209,7 @@ static enum kl_rc bind_arm(
 static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt *u, size_t depth, struct arms *a) {
     bool is_bare = u->n_sort_clause == 0 && !u->limit_count && !u->limit_offset && u->with_clause == NULL;
     KL_TRY(depth < KL_ARMS_MAX && a->n < KL_ARMS_MAX ? KL_OK : kl_planner__decline(s->p, "so long a UNION"));
-    if (depth == 0 || (u->op == PG_QUERY__SET_OPERATION__SETOP_UNION && is_bare && (u->all || !s->stmt->all))) {
+    if (depth == 0 || (is_union(s->stmt) && is_union(u) && is_bare && (u->all || !s->stmt->all))) {
         KL_TRY(bind_arms(s, u->larg, depth + 1, a));
         return bind_arms(s, u->rarg, depth + 1, a);
     }
@@ -231,7 +233,7 @@ static enum kl_rc bind_recursion(
     for (size_t c = 0; fits && c < a->items[0].n_columns; c++) {
         struct kl_type x = a->items[0].columns[c].expr->type, y = a->items[1].columns[c].expr->type;
         fits = x.id == y.id && x.scale == y.scale && x.precision == y.precision && !kl_pg_is_array(x) &&
-               !kl_pg_is_array(y) && (u->all || kl_sql__is_same_order(x, y));
+               !kl_pg_is_array(y) && (u->all || x.id != KL_T_EMBEDDING);
     }
     (*ret)->is_recursive = true;
     (*ret)->is_distinct = !u->all;
@@ -240,7 +242,7 @@ static enum kl_rc bind_recursion(
 
 /* Column c gets one type in all arms; the first item then describes the union. A NULL or a literal has become a text by
  * now, so texts meet nothing else. */
-static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c) {
+static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, bool compares_nothing) {
     struct kl_scope_column *first = &a->items[0].columns[c];
     struct kl_expr *list[KL_ARMS_MAX];
     struct kl_type type = {0};
@@ -249,6 +251,7 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c) {
         const struct kl_scope_column *own = &a->items[i].columns[c];
         struct kl_type x = first->shown.type, y = own->shown.type;
         bool meets = x.id == y.id || (kl_type_is_integer(x.id) && kl_type_is_integer(y.id));
+        meets &= y.id != KL_T_EMBEDDING || compares_nothing;
         KL_TRY(meets && own->enum_type == NULL && !kl_pg_is_array(y) ? KL_OK : kl_planner__decline(p, "this UNION"));
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
         is_varchar &= y.pg == KL_PG_VARCHAR || !(own->expr->flags & KL_EXPR_ROW);
@@ -264,18 +267,23 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c) {
     return KL_OK;
 }
 
-static enum kl_rc bind_union(const struct kl_from_side *to) {
+static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
     struct kl_planner *p = to->s->p;
     struct arms *a = KL_ARENA_NEW(&p->scratch, struct arms);
     const struct kl_scope_with *w = to->s->withs;
-    bool may_recur = w != NULL && w->self != NULL && w->item->ctequery->select_stmt == to->s->stmt;
+    const PgQuery__SelectStmt *u = to->s->stmt;
+    bool may_recur = w != NULL && w->self != NULL && w->item->ctequery->select_stmt == u && is_union(u);
     struct kl_relation *r = NULL;
     KL_TRY(a != NULL ? KL_OK : kl_sql__no_room(p->err));
-    KL_TRY(may_recur ? bind_recursion(to->s, w->self, a, &r) : bind_arms(to->s, to->s->stmt, 0, a));
+    KL_TRY(may_recur ? bind_recursion(to->s, w->self, a, &r) : bind_arms(to->s, u, 0, a));
     for (size_t c = 0; c < a->items[0].n_columns && !(may_recur && r->is_recursive); c++) {
-        KL_TRY(unify_arms(p, a, c));
+        KL_TRY(unify_arms(p, a, c, is_union(u) && u->all));
     }
     KL_TRY(r == NULL ? kl_planner__new_relation(p, NULL, a->queries[0], &r) : KL_OK);
+    if (!is_union(u)) {
+        r->operation = u->op == PG_QUERY__SET_OPERATION__SETOP_EXCEPT ? KL_SET_EXCEPT : KL_SET_INTERSECT;
+        r->is_distinct = !u->all;
+    }
     r->more = (const struct kl_query_block **)a->queries + 1;
     for (; r->n_more + 1 < a->n; r->n_more++) {
         kl_relation_set needs;
@@ -388,7 +396,7 @@ static bool is_lone_unnest(const PgQuery__SelectStmt *s) {
            s->where_clause == NULL && !gathers_rows(s);
 }
 
-/* UNION, VALUES and SELECT unnest(..) are one relation, and the statement becomes SELECT [DISTINCT] * of it. */
+/* A set operation, VALUES and SELECT unnest(..) are one relation, and the statement becomes SELECT [DISTINCT] * of it. */
 static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     static PgQuery__Node star = {.node_case = PG_QUERY__NODE__NODE_A_STAR}, *fields[] = {&star};
     static PgQuery__ColumnRef ref = {.n_fields = 1, .fields = fields, .location = -1};
@@ -399,7 +407,6 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     const PgQuery__SelectStmt *stmt = s->stmt;
     const struct kl_from_side to = {.s = s, .q = s->query};
     PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->p->scratch, PgQuery__SelectStmt);
-    bool is_union = stmt->op == PG_QUERY__SET_OPERATION__SETOP_UNION;
     struct kl_list list = {0};
     KL_TRY(all != NULL ? KL_OK : kl_sql__no_room(s->p->err));
     for (size_t i = 0; i < stmt->n_sort_clause; i++) {
@@ -407,8 +414,8 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
         bool is_name = key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && key->column_ref->n_fields == 1;
         KL_TRY(is_name || kl_pg__is_integer(key) ? KL_OK : kl_planner__decline(s->p, "this ORDER BY"));
     }
-    if (is_union) {
-        KL_TRY(bind_union(&to));
+    if (stmt->larg != NULL) {
+        KL_TRY(bind_set_operation(&to));
     } else if (stmt->n_values_lists > 0) {
         KL_TRY(kl_sql__bind_values(s, stmt, &list));
         KL_TRY(kl_from__add_list(&to, &list, NULL, false, &(struct kl_from_naming){0}));
@@ -424,7 +431,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     all->target_list = targets;
     all->n_target_list = 1;
     all->distinct_clause = distinct;
-    all->n_distinct_clause = is_union && !stmt->all && !s->query->relations[0]->is_recursive;
+    all->n_distinct_clause = is_union(stmt) && !stmt->all && !s->query->relations[0]->is_recursive;
     s->stmt = all;
     return KL_OK;
 }
@@ -436,7 +443,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     unsigned n_uses[WITH_ITEMS_MAX] = {0};
     KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
     KL_TRY(stmt->with_clause != NULL ? add_withs(s, stmt->with_clause, n_uses) : KL_OK);
-    if (stmt->op == PG_QUERY__SET_OPERATION__SETOP_UNION || stmt->n_values_lists > 0 || is_lone_unnest(stmt)) {
+    if (stmt->larg != NULL || stmt->n_values_lists > 0 || is_lone_unnest(stmt)) {
         KL_TRY(bind_as_relation(s));
         stmt = s->stmt;
     }

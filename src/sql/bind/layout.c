@@ -169,7 +169,8 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     KL_TRY(made != NULL ? KL_OK : kl_sql__no_room(p->err));
     for (size_t k = 0; k <= r->n_more; k++) {
         struct kl_select *sel;
-        bool takes_limit = r->n_more > 0 && !r->is_recursive && kl_query__is_plain(inner[k]) && !inner[k]->is_volatile;
+        bool takes_limit =
+            r->n_more > 0 && !kl_relation__has_whole_rows(r) && kl_query__is_plain(inner[k]) && !inner[k]->is_volatile;
         KL_TRY(takes_limit ? push_limit(l, r, &inner[k]->select) : KL_OK);
         KL_TRY(r->list == NULL ? choose_outputs(p, r, &l->delivers[i], &inner[k]->select) : KL_OK);
         KL_TRY(lay_out(p, inner[k], false, &given, &sel));
@@ -179,6 +180,7 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     step->more = made + 1;
     step->n_more = r->n_more;
     step->list = r->list;
+    step->operation = r->operation;
     step->is_recursive = r->is_recursive;
     step->is_distinct = r->is_distinct;
     step->n_given = given.n;
@@ -219,7 +221,7 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     KL_TRY(note_conditions(&l->read, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->filter[i]));
     l->delivers[i] = no_variables(p);
-    for (size_t c = 0; r->is_recursive && c < r->query->select.n_output; c++) {
+    for (size_t c = 0; kl_relation__has_whole_rows(r) && c < r->query->select.n_output; c++) {
         struct kl_expr *column;
         KL_TRY(kl_planner__variable(p, r, c, r->query->select.output[c]->type, true, &column));
         KL_TRY(add_variable(&l->delivers[i], column));

@@ -54,9 +54,11 @@ struct kl_relation {
     struct kl_slice name;
     struct kl_table *table;
     const struct kl_query_block *query; /* where table is NULL */
-    const struct kl_query_block **more; /* UNION ALL: the queries after that one */
+    const struct kl_query_block **more; /* the queries after that one; the next three as in struct kl_step */
     size_t n_more;
-    bool is_recursive, is_distinct;  /* more[0] reads the variables of this relation */
+    enum kl_set_operation operation;
+    bool is_distinct;
+    bool is_recursive;               /* more[0] reads the variables of this relation */
     const struct kl_step_list *list; /* the query's row is spread out */
     bool is_join;             /* the query has no columns of its own: it hands on the variables of its relations */
     kl_relation_set provides; /* whose variables its rows have */
@@ -119,6 +121,10 @@ bool kl_query__has_one_row(const struct kl_query_block *q); /* aggregates withou
 /* Its rows are those of one query. */
 static inline bool kl_relation__is_query(const struct kl_relation *r) {
     return r->query != NULL && r->n_more == 0 && r->list == NULL;
+}
+/* Its queries give all of their columns and rows, whatever is read of it. */
+static inline bool kl_relation__has_whole_rows(const struct kl_relation *r) {
+    return r->is_recursive || r->operation != KL_SET_UNION;
 }
 /* The relations outside of it that it reads. */
 enum kl_rc kl_query__needs(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set *ret);

@@ -1,7 +1,7 @@
 /* Runs a plan with steps (plan/step.h): nested loops, which read a step once and keep its rows when that is cheaper.
  *
  *   join.c         the steps of a query as one source of rows, for kl_select_run
- *   step_queries.c the rows of a step that is a query, a UNION, a list or a recursion
+ *   step_queries.c the rows of a step that is a query, a set operation, a list or a recursion
  *   expr_query.c   subqueries in expressions
  *   price.c        what a query is likely to cost, and with which relation it should begin
  *

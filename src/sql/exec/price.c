@@ -140,7 +140,8 @@ static struct step_price price_query_step(struct pricing *p, const struct kl_ste
         const struct runs each_row = {.times = inner.times * q.rows, .outer_rows = KL_MAX(q.size, LIST_AMONG)};
         struct kl_query_price more = price_best(p, step->more[i], step->is_recursive ? each_row : inner);
         q.hoped += more.hoped;
-        q.rows += more.rows;
+        q.hoped += step->operation != KL_SET_UNION ? inner.times * (q.rows + more.rows) : 0;
+        q.rows += step->operation == KL_SET_UNION ? more.rows : 0;
     }
     if (step->list != NULL) {
         q.rows = step->list->has_arrays || step->list->next ? ARRAY_ROWS

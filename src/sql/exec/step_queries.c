@@ -1,8 +1,9 @@
-/* The rows of a step that has queries in place of a table: one, several after each other, a list, or a recursion.
+/* The rows of a step that has queries in place of a table: one, a set operation, a list, or a recursion.
  *
  * WITH RECURSIVE is run row by row, as SQLite does it. Rows wait in a queue; for each, the second query runs with that
  * row among its given values, and adds its own to the queue. */
 #include "sql/exec/join_internal.h"
+#include "sql/exec/key_table.h"
 #include "sql/func/func.h"
 
 #define LIST_ROW_STEPS 100 /* struct kl_steps, so that a long series looks at its deadline */
@@ -16,7 +17,7 @@ struct queries {
     struct kl_val *given;
     kl_joins__run_fn *run_inner;
     struct kl_kept queue;
-    struct kl_map seen; /* UNION: by its hash, the first row of the queue that has it */
+    struct kl_key_table seen; /* rows, each with a count; in the arena of the queue */
 };
 
 enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err) {
@@ -114,39 +115,55 @@ static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, s
     return KL_OK;
 }
 
-/* ---- recursion ---- */
+/* ---- INTERSECT and EXCEPT ---- */
 
-static bool is_same_row(const struct kl_val *a, const struct kl_val *b, size_t n) {
-    size_t i = 0;
-    while (i < n && (a[i].null || b[i].null ? a[i].null == b[i].null : kl_val_cmp(&a[i], &b[i]) == 0)) {
-        i++;
-    }
-    return i == n;
+static enum kl_rc find_row(
+    struct queries *q, const struct kl_val *vals, uint64_t **ret_count, bool *ret_new, struct kl_err *err) {
+    *ret_count = kl_key_table_enter(&q->seen, vals, ret_new);
+    return *ret_count != NULL ? kl_eval_spend(q->ev, KL_PRICE_ROW) : kl_joins__no_room(q->ev, err);
 }
+
+static enum kl_rc count_right_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    uint64_t *count;
+    bool is_new;
+    KL_TRY(find_row(KL_CONTAINER_OF(sink, struct queries, sink), vals, &count, &is_new, err));
+    ++*count;
+    return KL_OK;
+}
+
+/* With ALL, a row of the right side is the partner of one row; else of all that are like it. */
+static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
+    uint64_t *count;
+    bool is_new;
+    KL_TRY(find_row(q, vals, &count, &is_new, err));
+    bool has_partner = *count > 0, is_distinct = q->step->is_distinct;
+    bool passes = q->step->operation == KL_SET_INTERSECT ? has_partner : is_distinct ? is_new : !has_partner;
+    *count = is_distinct ? 0 : *count - has_partner;
+    return passes ? q->to->row(q->to, vals, err) : KL_OK;
+}
+
+static enum kl_rc compare_sides(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
+    const struct kl_select *order = NULL;
+    q->sink.row = count_right_row;
+    KL_TRY(run_one(q, q->step->more[0], &order, &q->sink, err));
+    q->sink.row = match_left_row;
+    return run_one(q, q->step->query, &run->query, &q->sink, err);
+}
+
+/* ---- recursion ---- */
 
 static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
-    size_t n = q->step->n_slots;
-    uint64_t hash = 0;
-    for (size_t i = 0; q->step->is_distinct && i < n; i++) {
-        hash = kl_kept_hash(hash, &vals[i]);
-    }
-    const struct kl_kept_row *first = kl_map_get(&q->seen, kl_slice((const char *)&hash, sizeof(hash)));
-    for (const struct kl_kept_row *row = first; row != NULL; row = row->next) {
-        if (row->hash == hash && is_same_row(row->vals, vals, n)) {
-            return KL_OK;
-        }
-        KL_TRY(kl_eval_charge(q->ev, 1, err));
-    }
-    KL_TRY(kl_kept_add(&q->queue, vals, n, hash) ? KL_OK : kl_joins__no_room(q->ev, err));
-    if (q->step->is_distinct && first == NULL) {
-        kl_map_put(&q->seen, kl_slice((const char *)&q->queue.last->hash, sizeof(hash)), q->queue.last);
-    }
-    return kl_eval_spend(q->ev, KL_PRICE_ROW);
+    uint64_t *count;
+    bool is_new = true;
+    KL_TRY(q->step->is_distinct ? find_row(q, vals, &count, &is_new, err) : kl_eval_spend(q->ev, KL_PRICE_ROW));
+    return !is_new || kl_kept_add(&q->queue, vals, q->step->n_slots, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
 }
 
 static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
     const struct kl_select *order = NULL;
+    q->sink.row = enqueue;
     for (size_t i = 0; i < q->step->n_slots; i++) {
         q->own[i] = kl_val_null(KL_T_NULL);
     }
@@ -165,9 +182,8 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
     struct kl_eval *ev = in->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     bool is_series = step->list != NULL && step->list->next != NULL;
-    struct queries q = {.sink = kl_joins__sink(step->is_recursive ? enqueue
-                                               : is_series        ? spread_series
-                                                                  : spread_list),
+    bool keeps_rows = step->is_recursive || step->operation != KL_SET_UNION;
+    struct queries q = {.sink = kl_joins__sink(is_series ? spread_series : spread_list),
         .to = sink,
         .step = step,
         .ev = ev,
@@ -175,14 +191,14 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
         .run_inner = in->run_inner,
         .given = kl_arena_alloc(ev->arena, step->n_given * sizeof(*q.given))};
     enum kl_rc rc = q.given != NULL ? KL_OK : kl_sql__no_room(err);
-    if (rc == KL_OK && step->is_recursive) {
+    if (rc == KL_OK && keeps_rows) {
         kl_kept_init(&q.queue, ev->joins->arena.charge);
-        kl_map_init(&q.seen);
-        rc = recurse(&q, run, err);
-        kl_map_deinit(&q.seen);
+        q.seen =
+            (struct kl_key_table){.arena = &q.queue.arena, .n_keys = step->n_slots, .entry_bytes = sizeof(uint64_t)};
+        rc = (step->is_recursive ? recurse : compare_sides)(&q, run, err);
         kl_kept_deinit(&q.queue);
     }
-    for (size_t i = 0; rc == KL_OK && !step->is_recursive && i <= step->n_more; i++) {
+    for (size_t i = 0; rc == KL_OK && !keeps_rows && i <= step->n_more; i++) {
         const struct kl_select *order = NULL;
         rc = run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &run->query : &order,
             step->list != NULL ? &q.sink : sink, err);

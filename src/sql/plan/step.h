@@ -32,17 +32,22 @@ struct kl_step_list {
     const struct kl_expr *next; /* a series, whose row is start, stop and step: the value after row[0]. Or NULL */
 };
 
+/* How the rows of a step's queries are put together. INTERSECT and EXCEPT have two, and all columns in order. */
+enum kl_set_operation { KL_SET_UNION, KL_SET_INTERSECT, KL_SET_EXCEPT };
+
 struct kl_step {
     struct kl_table *table;        /* NULL: its rows are those of `query` */
     const struct kl_guard *guard;  /* of the table; NULL: the caller has every row */
     const struct kl_select *query; /* LATERAL, a derived table, a view, an item of WITH */
     const struct kl_expr **given;  /* what the query is given, over the row so far; none: it runs once a statement */
     size_t n_given;
-    const struct kl_select **more; /* UNION ALL: queries whose rows follow, with the same given values */
+    const struct kl_select **more; /* further queries, with the same given values */
     size_t n_more;
+    enum kl_set_operation operation;
+    bool is_distinct; /* a recursion, INTERSECT or EXCEPT without ALL */
     /* WITH RECURSIVE: more[0] runs for each row of the step, its own too. That row is in the step's slots, which are
      * all columns in order, and n_carried of the given values read it. */
-    bool is_recursive, is_distinct;
+    bool is_recursive;
     size_t n_carried;
     const struct kl_step_list *list; /* or NULL */
     struct kl_slice name;            /* its alias, for EXPLAIN; may be empty */

@@ -119,6 +119,10 @@ export class JoinGenerator {
     const [x, y] = [this.column(own), this.column(own)];
     const values = () => ['id', 'k', 'v'].map((name) => `${this.value(own, outer, depth)} AS ${name}`).join(', ');
     const select = r.pick([
+      () => `${values()} ${text} ${r.pick(['INTERSECT', 'EXCEPT'])} ${r.pick(['', 'ALL '])}
+        SELECT ${r.pick(['id', 'k'])}, k, v FROM ${r.pick(relations)} u`,
+      () => `${x} AS id, 1 AS k, 2 AS v ${text} ${r.pick(['INTERSECT', 'EXCEPT'])} ${r.pick(['', 'ALL '])}
+        SELECT k, 1, 2 FROM (${this.query(outer, 0)}) u`,
       () => `${values()} ${text} UNION ${r.pick(['', 'ALL '])}SELECT * FROM (${this.query(outer, 0)}) u`,
       () => `${values()} ${text}`,
       () => `${values()} ${text}`,

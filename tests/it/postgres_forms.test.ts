@@ -1,0 +1,63 @@
+// Forms of queries that both executors have: each gives PostgreSQL's rows, and its names and types of columns.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { Postgres } from './lib/pg.js';
+import { Server } from './lib/server.js';
+import { Wire } from './lib/wire.js';
+
+const tables = [
+  'CREATE TABLE notes (id INT PRIMARY KEY, parent INT, kind TEXT, n BIGINT, price NUMERIC(8, 2), at DATE, doc JSONB)',
+  'CREATE INDEX notes_parent ON notes (parent)',
+  `INSERT INTO notes SELECT i, NULLIF(i / 3, 0), CASE WHEN i % 5 > 0 THEN 'k' || i % 3 END, NULLIF(i * 7 % 11, 4),
+    i * 1.25, DATE '2026-01-01' + i % 6,
+    CASE WHEN i % 7 > 0 THEN ('{"n":' || i || ',"tags":["t' || i % 4 || '",null,3,"a\\"b"],"items":[{"id":' || i % 5 ||
+      '},{}],"no":null}')::JSONB END
+  FROM generate_series(1, 40) g(i)`,
+];
+
+const forms: Record<string, string[]> = {
+  'INTERSECT and EXCEPT': ['INTERSECT', 'INTERSECT ALL', 'EXCEPT', 'EXCEPT ALL'].flatMap((op) => [
+    `SELECT kind, n FROM notes WHERE id < 30 ${op} SELECT kind, parent FROM notes WHERE id > 8 ORDER BY 1, 2`,
+    `SELECT kind FROM notes ${op} SELECT kind FROM notes WHERE id IN (3, 5, 6, 10) ORDER BY kind LIMIT 12`,
+    `SELECT count(*) FROM (SELECT kind, at FROM notes ${op} SELECT kind, at FROM notes WHERE n > 5) x
+      WHERE kind > 'k0'`,
+    `SELECT n FROM notes UNION ALL SELECT 1 ${op} SELECT id FROM notes ${op} SELECT 3 ORDER BY 1`,
+    `SELECT id, (SELECT count(*) FROM (SELECT n FROM notes WHERE parent = p.id ${op} SELECT p.n - 1) x)
+      FROM notes p ORDER BY id`,
+  ]),
+  'recursion': [
+    `WITH RECURSIVE up AS (SELECT id, parent, price, doc FROM notes WHERE id IN (39, 40)
+      UNION SELECT n.id, n.parent, n.price, n.doc FROM notes n JOIN up ON n.id = up.parent)
+      SELECT id, price FROM up ORDER BY id`,
+    `WITH RECURSIVE ring(n) AS (SELECT 1::BIGINT UNION SELECT notes.n FROM notes JOIN ring ON id = ring.n)
+      SELECT n FROM ring ORDER BY n`,
+  ],
+};
+
+describe('forms of queries', { skip: Postgres.missing() }, () => {
+  let postgres: Postgres, servers: Server[], wires: Wire[];
+  before(async () => {
+    const start = (executor: string) => Server.start({ config: { 'execution.executor': executor } });
+    [postgres, ...servers] = await Promise.all([Postgres.start(), start('auto'), start('duckdb')]);
+    await Promise.all(servers.map((server) => server.createUser('postgres', 'dba')));
+    wires = await Promise.all([postgres.socket, ...servers].map((to) => Wire.connect(to, { user: 'postgres' })));
+    for (const sql of tables) {
+      await Promise.all(wires.map((wire) => wire.rows(sql)));
+    }
+  });
+  after(async () => {
+    wires.forEach((wire) => wire.close());
+    await Promise.all([postgres, ...servers].map((one) => one.stop()));
+  });
+
+  for (const [name, statements] of Object.entries(forms)) {
+    test(name, async () => {
+      for (const sql of statements) {
+        const [wanted, native, duckdb] = await Promise.all(wires.map((wire) => wire.ask(sql)));
+        assert.deepEqual({ sql, native }, { sql, native: wanted });
+        assert.deepEqual({ sql, duckdb }, { sql, duckdb: wanted });
+        assert.match((await wires[1].value(`EXPLAIN ${sql}`))!, /^Native select/, sql);
+      }
+    });
+  }
+});
