@@ -95,6 +95,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->o.deleted_retention_hours = o->deleted_retention_hours > 0 ? o->deleted_retention_hours : 168;
     e->user_shards = kl_catalog_user_shards(o->catalog);
     e->partition_cache = kl__partition_cache_new(o->resident_bytes);
+    e->load_cache = kl__load_cache;
     e->text_indexing = kl__text_indexing_new();
     e->vectors = kl__vectors_new(o->vector_index_bytes);
     e->key_stamps = kl_xcalloc(1, sizeof(*e->key_stamps));

@@ -1,10 +1,10 @@
 /* How cached partitions and their indexes come to have what the store has, and keep it.
  *
- * Time. _seq rises with the commits of a shard, and each commit records the highest one. So a snapshot of the store tells
- * its own moment as a number, and a reader sees the versions and deletions up to that number. Changes come into memory
- * before their commit, where no snapshot sees them yet. Memory is thus never behind the store: readers wait for no writer,
- * and may mix both in one statement. When a commit fails, the partitions that it has touched are dropped before the next
- * one can show its changes.
+ * Time. _seq rises with the commits of a shard, and each commit records the highest one. So a snapshot of the store
+ * tells its own moment as a number, and a reader sees the versions and deletions up to that number. Changes come into
+ * memory before their commit, where no snapshot sees them yet. Memory is thus never behind the store: readers wait for
+ * no writer, and may mix both in one statement. When a commit fails, the partitions that it has touched are dropped
+ * before the next one can show its changes.
  *
  * Loading. A partition is entered first, so that commits which begin from then on put their changes into its backlog.
  * When the earlier ones have ended a snapshot is read; then the backlog is applied, without what the snapshot had. An

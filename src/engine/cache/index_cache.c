@@ -1,8 +1,10 @@
-/* The entries of a key or index of a cached partition: sorted by key and _seq, in pages, under one sorted list of pages.
+/* The entries of a key or index of a cached partition: sorted by key and _seq, in pages, under one sorted list of
+ * pages.
  *
  * An entry is made from the row in memory and points at it, so whatever keeps the rows right keeps the index right. It
- * is born with its row's _seq, and is marked with that of the change that ends it. A page's summary tells how many of its
- * entries live, so that counting looks only at the pages at both ends and at those that changed after the reader's stamp.
+ * is born with its row's _seq, and is marked with that of the change that ends it. A page's summary tells how many of
+ * its entries live, so that counting looks only at the pages at both ends and at those that changed after the reader's
+ * stamp.
  *
  * Dead entries are removed from a page when it has many, but not those that an open reader may see. A reader that comes
  * later with a stamp before the removal is turned away, and reads the store.

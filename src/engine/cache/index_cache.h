@@ -21,13 +21,13 @@ struct kl__index_reader {
     int64_t stamp;
     struct kl__index_reader *next, **from; /* among the readers of the index */
 };
-/* id: 0 for the primary key. The partition is held until it is closed. False: the index is not in memory, or not as this
- * version of the table has it, or not at that stamp. */
+/* id: 0 for the primary key. The partition is held until it is closed. False: the index is not in memory, or not as
+ * this version of the table has it, or not at that stamp. */
 bool kl__index_reader_open(
     struct kl__index_reader *r, struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, int64_t stamp);
 void kl__index_reader_close(struct kl__index_reader *r);
-/* Up to `most` live entries of the range that come after `last` in that direction (NULL: from its beginning); fewer only
- * at its end. Their keys stay while it is open. */
+/* Up to `most` live entries of the range that come after `last` in that direction (NULL: from its beginning); fewer
+ * only at its end. Their keys stay while it is open. */
 size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range range, bool backward,
     const struct kl__entry *last, size_t most, struct kl__entry *ret);
 /* The live entry with this key, of which there is at most one. */
@@ -35,8 +35,8 @@ bool kl__index_read_key(const struct kl__index_reader *r, struct kl_slice key, s
 /* Live entries of the range, or `most` if there are more. */
 uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t most);
 
-/* Builds it from the rows of the partition; on the thread that loads. t: the newest version. unasked: nobody has read it
- * so far, so it takes only room that is plentiful. False: no room, or the table has changed meanwhile. */
+/* Builds it from the rows of the partition; on the thread that loads. t: the newest version. unasked: nobody has read
+ * it so far, so it takes only room that is plentiful. False: no room, or the table has changed meanwhile. */
 bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, bool unasked);
 
 #endif

@@ -4,9 +4,9 @@
  * shard keeps it up from then on (cache_changes.c).
  *
  * Memory. One budget is for all partitions with their indexes, and is charged before memory is taken. When it is used
- * up, partitions give way that nobody has read for some seconds, the oldest first. Those in use give way only to an owner
- * who has less than theirs; an owner is a user or a shared table. So one user cannot take the cache from the others, and
- * when more is in use than fits, some of it stays, instead of all being loaded in turn. */
+ * up, partitions give way that nobody has read for some seconds, the oldest first. Those in use give way only to an
+ * owner who has less than theirs; an owner is a user or a shared table. So one user cannot take the cache from the
+ * others, and when more is in use than fits, some of it stays, instead of all being loaded in turn. */
 #include "engine/cache/internal.h"
 
 #include <stdlib.h>

@@ -3,9 +3,9 @@
  * In the store all cursors of an index share one iterator, and each copies a stretch of entries at a time.
  *
  * Backward. RocksDB's memtable has no way back: each step searches from the top, and takes eight times as long as one
- * forward. So only the first stretches are read backward. Then the keys are taken for numbers, the distance that the last
- * stretch covered says where the next one should begin, and it is read forward from there. After a bad guess one stretch
- * is read backward again. */
+ * forward. So only the first stretches are read backward. Then the keys are taken for numbers, the distance that the
+ * last stretch covered says where the next one should begin, and it is read forward from there. After a bad guess one
+ * stretch is read backward again. */
 #include "engine/scan/cursor.h"
 
 #include "engine/scan/scan_internal.h"

@@ -1,8 +1,8 @@
 /* Entries of the primary key or of an index of one partition, in order, at the moment of a scan. They come from memory
  * when the index is cached (cache/index_cache.c), else from the store or through the scan's batch.
  *
- * A key here is the encoded columns alone (kl_pk_encode, kl_index_encode): no scope before them, no _seq behind. Entries
- * with equal keys come in the order of _seq. One thread. */
+ * A key here is the encoded columns alone (kl_pk_encode, kl_index_encode): no scope before them, no _seq behind.
+ * Entries with equal keys come in the order of _seq. One thread. */
 #ifndef KL_ENGINE_SCAN_CURSOR_H
 #define KL_ENGINE_SCAN_CURSOR_H
 
@@ -17,7 +17,8 @@ struct kl__entries *kl__entries_open(struct kl_engine *e, const struct kl_scan *
 void kl__entries_close(struct kl__entries *x); /* accepts NULL */
 bool kl__entries_in_memory(const struct kl__entries *x);
 /* Live entries in the range, or `most` if there are more. In memory it costs a step for each page of entries; in the
- * store they are read, so that `most` should be small unless the count is the answer. KL_E_COSTLY as kl__cursor_next. */
+ * store they are read, so that `most` should be small unless the count is the answer. KL_E_COSTLY as
+ * kl__cursor_next. */
 enum kl_rc kl__entries_count(
     struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err);
 

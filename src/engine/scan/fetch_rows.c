@@ -1,7 +1,8 @@
 /* The bytes of rows whose _seq is known.
  *
- * A cached partition has them all. Otherwise a _seq says where its row is: at or below the partition's watermark in a segment, above it in the hot store. Archived
- * rows are not looked for among the hot ones: a seek there passes every key that was deleted since they moved.
+ * A cached partition has them all. Otherwise a _seq says where its row is: at or below the partition's watermark in a
+ * segment, above it in the hot store. Archived rows are not looked for among the hot ones: a seek there passes every
+ * key that was deleted since they moved.
  *
  * Rows whose keys rise with _seq lie side by side, so an iterator that walks along finds the next one with a step; when
  * that fails too often rows are got one by one. Of archived rows the last segment and its block are kept at hand. */

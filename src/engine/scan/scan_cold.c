@@ -259,8 +259,8 @@ static enum kl_rc open_tiers(
     return upto > watermark ? open_hot(t->engine, &hot, &t->parts[backward ? 0 : 1]) : KL_OK;
 }
 
-/* Whether a cached partition is better read segment by segment: their statistics rule out half of its rows, or are likely
- * to once the newest ones have been seen. */
+/* Whether a cached partition is better read segment by segment: their statistics rule out half of its rows, or are
+ * likely to once the newest ones have been seen. */
 static bool skips_segments(const struct kl__partition *p, const struct kl_scan *scan) {
     const struct kl_range_values *ranges = p->filter_ranges;
     if (ranges == NULL || (ranges->col < 0 && ranges->next == NULL && !scan->newest_likely) || p->snap == NULL ||

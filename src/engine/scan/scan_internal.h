@@ -49,7 +49,7 @@ struct kl_source *kl__scan_both(struct kl_engine *e, size_t n_slots, struct kl_s
 enum kl_rc kl__point_may_repeat(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
     const struct kl_access_path *path, struct kl_err *err);
 
-/* ---- load_cache.c ---- */
+/* ---- use_cache.c ---- */
 /* kl__cached_at of the scan's partition. */
 struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct kl_scan *scan, int64_t *ret_stamp);
 

@@ -67,12 +67,12 @@ struct kl__partition {
     const struct kl_until *until;                /* how long to wait for a storage; NULL: as long as it takes */
     const struct kl_range_values *filter_ranges; /* rows that do not meet them are not wanted; NULL: all are */
     struct kl__scanned *scanned;                 /* notes which files are read; or NULL */
-    bool
-        may_use_cache; /* a statement reads live rows of the store alone. Checks, backups and jobs read what is stored */
+    /* a statement reads live rows of the store alone. Checks, backups and jobs read what is stored */
+    bool may_use_cache;
 };
 struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan *scan);
 
-/* ---- the partition cache (load_cache.c) ---- */
+/* ---- the partition cache (use_cache.c) ---- */
 /* The stamp of p->snap in its cached partition, which was found after the snapshot was taken; 0: there is none. */
 int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached);
 /* The partition in memory, to be released, and that stamp; NULL: the store has to be read. */
@@ -83,6 +83,7 @@ enum { KL__COST_GET = 6, KL__COST_SEEK = 8, KL__COST_SEGMENT = 32, KL__COST_BLOC
  * up, they are loaded in the background. Never waits. */
 void kl__rows_missed(const struct kl__partition *p, uint64_t cost);
 void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost);
+void kl__load_cache(struct kl_task *task); /* what they post: load_cache.c */
 
 /* A fault point (base/fault.h) where something far away would fail. */
 static inline enum kl_rc kl__failed_at(const char *point, struct kl_err *err) {

@@ -300,7 +300,8 @@ struct kl_engine {
     _Atomic unsigned n_building; /* that it has still to do */
     _Atomic bool has_unfilled;   /* an index that could not be filled, and is tried again; see ddl/index_build.c */
     struct kl_pool *loading;     /* one thread: scan/load_cache.c */
-    struct kl_pool *log_reader;  /* one thread: backup/log_reader.c */
+    void (*load_cache)(struct kl_task *task); /* its tasks, which read through the sources that post them */
+    struct kl_pool *log_reader;               /* one thread: backup/log_reader.c */
     struct kl__log_readers *log_readers;
     pthread_mutex_t logged_lock;
     struct kl_map logged; /* backup schedule -> time up to which its log is with its backups; guarded by logged_lock */

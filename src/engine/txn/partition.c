@@ -80,8 +80,8 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
 
 /* ---- what is read ---- */
 
-/* Changes are sorted into their partitions when the workspace is left. Entries of an index that the transaction has made
- * are in its batches without any change. */
+/* Changes are sorted into their partitions when the workspace is left. Entries of an index that the transaction has
+ * made are in its batches without any change. */
 bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
     const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     const struct kl__txn_partition *p = find_partition(ws, t->id, user);
