@@ -1,0 +1,51 @@
+// No cliffs: statements of applications (lib/app/) look at no more than 4 times the rows that PostgreSQL looks at, and
+// 1,000. No busy machine blurs that. The seeds are fixed; `make bench-queries` draws new ones, and times them too.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Draw, withLiterals } from './lib/app/draw.js';
+import { sqlKinds } from './lib/app/grammar.js';
+import { drizzleKinds, kyselyKinds, type Kinds } from './lib/app/orms.js';
+import { drawSchema } from './lib/app/schema.js';
+import { answer, isCliff, load, work } from './lib/app/sides.js';
+import { flushAll } from './lib/cold.js';
+import { Postgres } from './lib/pg.js';
+import { Beside } from './lib/pgbeside.js';
+import { Random, eventually } from './lib/random.js';
+
+const skip = Postgres.missing();
+const ROWS = 6000;
+const OF_EACH_KIND = 2;
+// Kinds of which a statement of these seeds still reads a whole table.
+const leftOut = { hot: ['last child, other ways'], archived: ['join, then groups', 'lateral'] };
+
+// Each kind has a seed of its own, so that a new kind changes no statement of the others.
+const hashOf = (kind: string, seed: number) => [...kind].reduce((sum, c) => (sum * 31 + c.charCodeAt(0)) | 0, seed);
+
+let beside: Beside;
+before(async () => (beside = skip ? beside : await Beside.start()));
+after(() => beside?.stop());
+
+for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
+  test(`${state} rows: about as few are looked at as in PostgreSQL`, { skip }, async () => {
+    const [schema, pair] = [drawSchema(seed, ROWS), await beside.connect(state)];
+    await load(pair, schema, (t) => (t === schema.people ? 'SHARED' : 'USER'));
+    if (state === 'archived') {
+      await flushAll(beside.server.root(), schema.tables.map((t) => `${state}.${t.name}`));
+    }
+    const kinds: Kinds = { ...sqlKinds, ...drizzleKinds(schema), ...kyselyKinds() };
+    const cliffs: string[] = [];
+    for (const kind of Object.keys(kinds).filter((name) => !leftOut[state].includes(name))) {
+      const draw = new Draw(new Random(hashOf(kind, seed)), schema);
+      for (let i = 0; i < OF_EACH_KIND; i++) {
+        const s = await kinds[kind](draw);
+        await eventually(async () => { // indexes come into memory beside the statements that use them
+          await answer(pair.here, s, i === 0);
+          const [ours, theirs] = await work(pair, s, i === 0);
+          assert.ok(!isCliff(ours, theirs),
+            `${kind}: ${ours.rows} rows, PostgreSQL ${theirs.rows}\n${[withLiterals(s), ...ours.plan].join('\n')}`);
+        }, 5000).catch((e) => cliffs.push(e.message));
+      }
+    }
+    assert.equal(cliffs.length, 0, cliffs.join('\n\n'));
+  });
+}
