@@ -25,6 +25,26 @@ const forms: Record<string, string[]> = {
     `SELECT id, (SELECT count(*) FROM (SELECT n FROM notes WHERE parent = p.id ${op} SELECT p.n - 1) x)
       FROM notes p ORDER BY id`,
   ]),
+  'parts of JSON': [
+    "SELECT id, e FROM notes, jsonb_array_elements_text(doc->'tags') e WHERE parent = 2 ORDER BY 1, 2",
+    "SELECT id, e->>'id', value->'id' FROM notes LEFT JOIN jsonb_array_elements(doc->'items') e ON true ORDER BY 1, 2",
+    "SELECT e.* FROM notes, jsonb_array_elements(doc->'tags') WITH ORDINALITY e WHERE id = 2 ORDER BY ordinality",
+    `SELECT id FROM notes WHERE EXISTS (SELECT FROM jsonb_array_elements_text(doc->'tags') t(x) WHERE x = 't1')
+      ORDER BY 1`,
+    "SELECT m.* FROM notes, jsonb_each_text(doc) m WHERE id IN (1, 7) AND key LIKE 'n%' ORDER BY 1",
+    "SELECT key, value FROM notes, jsonb_each(doc - 'items' - 'tags') WHERE id = 3 ORDER BY 1",
+    'SELECT k, count(*) FROM notes, jsonb_object_keys(doc) k GROUP BY k ORDER BY k',
+    `SELECT kind FROM jsonb_array_elements('[{"id": 2}, {"id": 4}]') e JOIN notes ON id = (e->>'id')::INT ORDER BY 1`,
+  ],
+  'functions that give rows, in the select list': [
+    "SELECT id, jsonb_array_elements_text(doc->'tags') FROM notes WHERE id = 6",
+    "SELECT DISTINCT jsonb_array_elements(doc->'items')->>'id' AS item FROM notes ORDER BY item",
+    "SELECT upper(jsonb_array_elements_text(doc->'tags')) FROM notes WHERE parent = 1 ORDER BY 1",
+    'SELECT id, generate_series(1, parent) AS g FROM notes WHERE id < 10 ORDER BY id, g LIMIT 7',
+    'SELECT unnest(ARRAY[id, parent]) FROM notes WHERE id = 9',
+    `WITH days AS (SELECT generate_series(TIMESTAMP '2025-12-31', TIMESTAMP '2026-01-03', '1 day')::DATE AS day)
+      SELECT day, count(id) FROM days LEFT JOIN notes ON at = day GROUP BY day ORDER BY day`,
+  ],
   'recursion': [
     `WITH RECURSIVE up AS (SELECT id, parent, price, doc FROM notes WHERE id IN (39, 40)
       UNION SELECT n.id, n.parent, n.price, n.doc FROM notes n JOIN up ON n.id = up.parent)

@@ -425,7 +425,7 @@ static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct
     bool of_row = b->scope && e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF && kl_pg__is_null(e->rexpr) &&
                   e->lexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
     const struct kl_scope_item *row = of_row ? kl_scope__row(b->scope, e->lexpr->column_ref) : NULL;
-    if (row && !row->is_value) {
+    if (row && !row->value) {
         pair[0] = row->marker;
         KL_TRY(pair[0] ? KL_OK : kl_expr_const(&b->eb, kl_val_bool(true), &pair[0], err));
         return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);

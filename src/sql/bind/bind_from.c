@@ -5,6 +5,7 @@
  * bound where it is named. If it only joins, filters and computes, it is *flattened*: its relations and conditions
  * become those of the query around it, and its columns stand for their expressions. */
 #include "sql/bind/bind_item.h"
+#include "sql/exec/stages.h"
 
 #define NESTING_MAX 32
 #define STACK_BYTES (512 << 10) /* in use where a query begins: views and WITH nest deeper than any one text */
@@ -390,13 +391,16 @@ static enum kl_rc check_levels(struct kl_select_scope *s) {
     return counts_by_row ? kl_planner__decline(p, "this LIMIT") : KL_OK;
 }
 
-static bool is_lone_unnest(const PgQuery__SelectStmt *s) {
-    const PgQuery__Node *val = s->n_target_list == 1 ? s->target_list[0]->res_target->val : NULL;
-    return val != NULL && kl_sql__calls(val, "unnest") && val->func_call->n_args == 1 && s->n_from_clause == 0 &&
-           s->where_clause == NULL && !gathers_rows(s);
+/* Groups, windows and DISTINCT ON come before a function in the select list gives its rows. */
+static enum kl_rc check_set_call(struct kl_select_scope *s) {
+    const struct kl_select *sel = &s->query->select;
+    const struct kl_stages *stages = s->set_call != NULL ? sel->stages : NULL;
+    bool fits = stages == NULL || (!stages->grouped && stages->n_windows == 0 &&
+                                      (stages->distinct.n_keys == 0 || stages->distinct.keys == sel->output));
+    return fits ? KL_OK : kl_planner__decline(s->p, "this function in the select list");
 }
 
-/* A set operation, VALUES and SELECT unnest(..) are one relation, and the statement becomes SELECT [DISTINCT] * of it. */
+/* A set operation or VALUES is one relation, and the statement becomes SELECT [DISTINCT] * of it. */
 static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     static PgQuery__Node star = {.node_case = PG_QUERY__NODE__NODE_A_STAR}, *fields[] = {&star};
     static PgQuery__ColumnRef ref = {.n_fields = 1, .fields = fields, .location = -1};
@@ -416,14 +420,9 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     }
     if (stmt->larg != NULL) {
         KL_TRY(bind_set_operation(&to));
-    } else if (stmt->n_values_lists > 0) {
+    } else {
         KL_TRY(kl_sql__bind_values(s, stmt, &list));
         KL_TRY(kl_from__add_list(&to, &list, NULL, false, &(struct kl_from_naming){0}));
-    } else {
-        const PgQuery__ResTarget *t = stmt->target_list[0]->res_target;
-        KL_TRY(kl_sql__bind_unnest(s, t->val->func_call, &list));
-        KL_TRY(kl_from__add_list(
-            &to, &list, t->name != NULL && t->name[0] ? t->name : "unnest", false, &(struct kl_from_naming){0}));
     }
     *all = *stmt;
     all->op = PG_QUERY__SET_OPERATION__SETOP_NONE;
@@ -443,7 +442,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     unsigned n_uses[WITH_ITEMS_MAX] = {0};
     KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
     KL_TRY(stmt->with_clause != NULL ? add_withs(s, stmt->with_clause, n_uses) : KL_OK);
-    if (stmt->larg != NULL || stmt->n_values_lists > 0 || is_lone_unnest(stmt)) {
+    if (stmt->larg != NULL || stmt->n_values_lists > 0) {
         KL_TRY(bind_as_relation(s));
         stmt = s->stmt;
     }
@@ -455,9 +454,11 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     s->own = q->provides;
     s->b.where = stmt->where_clause;
     KL_TRY(stmt->where_clause != NULL ? p->bind_where(s, stmt->where_clause) : KL_OK);
+    KL_TRY(kl_from__add_set_call(s));
     struct kl_select inherited = q->select; /* the order of a derived table that was flattened */
     q->select = (struct kl_select){0};
     KL_TRY(kl_sql__bind_results(&s->b, stmt, &q->select, p->err));
+    KL_TRY(check_set_call(s));
     if (stmt->n_sort_clause == 0 && inherited.n_order > 0) {
         q->select.order = inherited.order;
         q->select.n_order = inherited.n_order;

@@ -89,7 +89,7 @@ static enum kl_rc row_as_json(
 
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
-    if (row == NULL || row->is_value || row < b->scope->items || row >= b->scope->items + b->scope->n_items) {
+    if (row == NULL || row->value != NULL || row < b->scope->items || row >= b->scope->items + b->scope->n_items) {
         return kl_sql__bind_as_json(b, n, ret, err);
     }
     *ret = row->marker;
@@ -98,7 +98,7 @@ enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, str
 
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
-    if (row != NULL && row->is_value) {
+    if (row != NULL && row->value != NULL) {
         return kl_planner__decline(b->scope->p, "the row of a function");
     }
     if (row != NULL) {
@@ -250,6 +250,10 @@ enum kl_rc kl_sql__bind_call(
     int at = kl_sql__at(b, f->location);
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
+    if (b->scope != NULL && f == b->scope->set_call) {
+        *ret = b->scope->set_value;
+        return KL_OK;
+    }
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));
     bool aggregate = kl_sql__aggregate_kind(f, &kind) && (!b->column_type || kind <= KL_AGG_AVG);
     struct kl_type known;

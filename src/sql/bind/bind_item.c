@@ -1,6 +1,7 @@
 /* The items of FROM that have no SELECT to bind: each becomes a relation, and names in its scope. */
 #include "sql/bind/bind_item.h"
 #include "sql/bind/bind_enum.h"
+#include "sql/func/func.h"
 
 /* ---- names ---- */
 
@@ -121,8 +122,8 @@ enum kl_rc kl_from__add_query(
 
 /* ---- lists ---- */
 
-enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered,
-    const struct kl_from_naming *n) {
+enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
+    bool is_numbered, const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
     struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
     struct kl_scope_item item = {.n_columns = l->width + is_numbered};
@@ -130,12 +131,13 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
     KL_TRY(list != NULL && item.columns != NULL ? KL_OK : kl_sql__no_room(p->err));
     for (size_t i = 0; i < l->width; i++) {
-        const char *own = name != NULL ? name : kl_arena_printf(&p->scratch, "column%zu", i + 1);
+        const char *own =
+            names != NULL ? names[i > 0 && names[1] != NULL] : kl_arena_printf(&p->scratch, "column%zu", i + 1);
         KL_TRY(own != NULL ? KL_OK : kl_sql__no_room(p->err));
         item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
     }
     item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
-    *list = (struct kl_step_list){l->width, l->types, l->has_arrays, l->next};
+    *list = (struct kl_step_list){l->kind, l->width, l->types, l->next};
     KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
     r->list = list;
     return kl_from__add_query(to, r, &item, n);
@@ -145,14 +147,60 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     bool is_one = f->n_functions == 1 && !f->is_rowsfrom && f->n_coldeflist == 0;
     const PgQuery__Node *call = is_one ? f->functions[0]->list->items[0] : NULL;
     struct kl_list list = {0};
-    bool is_series = call != NULL && kl_sql__calls(call, "generate_series");
-    struct kl_from_naming n = {.name = is_series ? "generate_series" : "unnest", .alias = f->alias};
-    if (!is_series && (call == NULL || !kl_sql__calls(call, "unnest"))) {
-        return kl_planner__decline(to->s->p, "a function in FROM");
+    const struct kl_list_function *fn = call != NULL ? kl_sql__list_function(call) : NULL;
+    KL_TRY(
+        fn != NULL ? kl_sql__bind_list_call(to->s, call, &list) : kl_planner__decline(to->s->p, "a function in FROM"));
+    const struct kl_from_naming n = {.name = fn->name, .alias = f->alias};
+    const char *name = f->alias != NULL ? f->alias->aliasname : fn->name;
+    const char *names[2] = {list.width == 1 ? name : fn->name};
+    KL_TRY(kl_from__add_list(to, &list, fn->columns[0] != NULL ? fn->columns : names, f->ordinality, &n));
+    if (list.width > 1 || f->ordinality) {
+        return KL_OK;
     }
-    KL_TRY((is_series ? kl_sql__bind_series : kl_sql__bind_unnest)(to->s, call->func_call, &list));
-    const char *name = f->alias != NULL && list.width == 1 ? f->alias->aliasname : n.name;
-    KL_TRY(kl_from__add_list(to, &list, name, f->ordinality, &n));
-    to->s->items[to->s->n_items - 1].is_value = list.width == 1 && !f->ordinality;
+    struct kl_scope_item *item = &to->s->items[to->s->n_items - 1];
+    item->columns[1] = item->columns[0]; /* in the room of the number */
+    item->columns[1].shown.name = kl_slice_str(name);
+    item->value = &item->columns[1];
+    return KL_OK;
+}
+
+/* Not inside CASE, COALESCE or an aggregate, where it is an error. Members of objects would be records. */
+static const PgQuery__Node *find_set_call(const PgQuery__Node *n) {
+    const struct kl_list_function *fn = n != NULL ? kl_sql__list_function(n) : NULL;
+    const PgQuery__Node *found = NULL;
+    if (n == NULL || fn != NULL) {
+        return fn != NULL && fn->kind != KL_LIST_MEMBERS ? n : NULL;
+    }
+    if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR && n->a_expr->kind == PG_QUERY__A__EXPR__KIND__AEXPR_OP) {
+        found = find_set_call(n->a_expr->lexpr);
+        return found != NULL ? found : find_set_call(n->a_expr->rexpr);
+    }
+    bool is_scalar =
+        n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && kl_expr_has_function(kl_sql__func_name(n->func_call));
+    for (size_t i = 0; is_scalar && found == NULL && i < n->func_call->n_args; i++) {
+        found = find_set_call(n->func_call->args[i]);
+    }
+    return n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? find_set_call(n->type_cast->arg) : found;
+}
+
+enum kl_rc kl_from__add_set_call(struct kl_select_scope *s) {
+    const PgQuery__Node *call = NULL;
+    struct kl_list list = {0};
+    kl_relation_set others = s->query->provides;
+    for (size_t i = 0; call == NULL && i < s->stmt->n_target_list; i++) {
+        call = find_set_call(s->stmt->target_list[i]->res_target->val);
+    }
+    if (call == NULL) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__bind_list_call(s, call, &list));
+    KL_TRY(list.width == 1 ? KL_OK : kl_planner__decline(s->p, "this call"));
+    KL_TRY(kl_from__add_list(
+        &(struct kl_from_side){.s = s, .q = s->query}, &list, NULL, false, &(struct kl_from_naming){0}));
+    s->p->relations[s->p->n_relations - 1]->needs |= others;
+    s->n_items--;
+    s->set_value = s->columns[--s->n_columns]->expr;
+    s->set_call = call->func_call;
+    s->own = s->query->provides;
     return KL_OK;
 }

@@ -29,9 +29,11 @@ enum kl_rc kl_from__name_as_view(
 /* The columns of the item become variables of r. */
 enum kl_rc kl_from__add_query(
     const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n);
-/* name: of its columns; NULL: column1, column2 .. */
-enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *name, bool is_numbered,
-    const struct kl_from_naming *n);
+/* names: of its first two columns, of which the last that is not NULL goes on; NULL: column1, column2 .. */
+enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
+    bool is_numbered, const struct kl_from_naming *n);
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f);
+/* A function in the select list that gives rows is one more relation, without a name, after all others. */
+enum kl_rc kl_from__add_set_call(struct kl_select_scope *s);
 
 #endif

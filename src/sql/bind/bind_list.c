@@ -1,4 +1,5 @@
-/* Rows that the statement brings along: VALUES, unnest() of literals or parameters, generate_series().
+/* Rows that the statement brings along: VALUES, unnest() of literals or parameters, generate_series(), the parts of
+ * a JSON value.
  *
  * Each is a query without FROM whose one row has all cells, arrays or bounds. Its step spreads that row out. */
 #include "sql/bind/bind_enum.h"
@@ -56,12 +57,6 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     return bind_cells(s, values->values_lists, values->n_values_lists, width, ret);
 }
 
-bool kl_sql__calls(const PgQuery__Node *n, const char *name) {
-    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
-    return f != NULL && kl_slice_eq_str(kl_sql__func_name(f), name) && f->n_args > 0 && f->over == NULL &&
-           f->agg_filter == NULL && f->n_agg_order == 0 && !f->agg_distinct && !f->func_variadic;
-}
-
 /* '{1,2}'::int[] or $1::int[]: the text, and the type of its elements. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, size_t i, struct kl_list *l) {
     const PgQuery__TypeCast *cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast : NULL;
@@ -82,12 +77,12 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, 
     return KL_OK;
 }
 
-enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
+static enum kl_rc bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
     if (f->n_args == 1 && f->args[0]->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
         return bind_cells(s, f->args[0]->a_array_expr->elements, f->args[0]->a_array_expr->n_elements, 0, ret);
     }
     KL_TRY(f->n_args <= ARRAYS_MAX ? new_list(s->p, f->n_args, f->n_args, ret) : kl_planner__decline(s->p, "unnest"));
-    ret->has_arrays = true;
+    ret->kind = KL_LIST_ARRAYS;
     for (size_t i = 0; i < f->n_args; i++) {
         KL_TRY(bind_array(s, f->args[i], i, ret));
     }
@@ -95,7 +90,7 @@ enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCal
 }
 
 /* Of integers, or of points in time by an interval. */
-enum kl_rc kl_sql__bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
+static enum kl_rc bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
     struct kl_planner *p = s->p;
     struct kl_expr *args[3], *at, *step;
     KL_TRY(f->n_args == 2 || f->n_args == 3 ? new_list(p, 3, 1, ret) : kl_planner__decline(p, "this series"));
@@ -118,9 +113,64 @@ enum kl_rc kl_sql__bind_series(struct kl_select_scope *s, const PgQuery__FuncCal
         KL_TRY(fits ? kl_expr__coerce(p->eb, args[i], to, 0, &args[i], p->err) : kl_planner__decline(p, "this series"));
         ret->query->select.output[i] = args[i];
     }
+    ret->kind = KL_LIST_SERIES;
     ret->types[0] = type;
     p->has_series = true;
     KL_TRY(kl_expr_slot(p->eb, 0, type, false, &at, p->err));
     KL_TRY(kl_expr_slot(p->eb, 2, args[2]->type, false, &step, p->err));
     return kl_expr_op(p->eb, KL_S("+"), at, step, 0, &ret->next, p->err);
+}
+
+static enum kl_rc bind_json(
+    struct kl_select_scope *s, const PgQuery__FuncCall *f, const struct kl_list_function *fn, struct kl_list *ret) {
+    struct kl_planner *p = s->p;
+    size_t width = fn->columns[1] != NULL ? 2 : 1;
+    struct kl_expr *json;
+    KL_TRY(f->n_args == 1 ? new_list(p, 1, width, ret) : kl_planner__decline(p, "this call"));
+    KL_TRY(kl_sql__bind_expr(&s->b, f->args[0], &json, p->err));
+    /* DuckDB's printer tells clients the type of a bare parameter. */
+    bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->b.eb.inferred == NULL);
+    KL_TRY(fits && !kl_expr_volatile(json) ? KL_OK : kl_planner__decline(p, "this call"));
+    KL_TRY(kl_expr__coerce(p->eb, json, KL_TYPE(JSON), 0, &json, p->err));
+    ret->query->select.output[0] = json;
+    ret->kind = fn->kind;
+    ret->types[0] = KL_TYPE(TEXT);
+    ret->types[width - 1] = fn->gives_text ? KL_TYPE(TEXT) : KL_TYPE(JSON);
+    return KL_OK;
+}
+
+/* ---- by name ---- */
+
+const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n) {
+    static const struct kl_list_function known[] = {
+        {"unnest", KL_LIST_ARRAYS, {NULL}, false},
+        {"generate_series", KL_LIST_SERIES, {NULL}, false},
+        {"json_array_elements", KL_LIST_ELEMENTS, {"value"}, false},
+        {"jsonb_array_elements", KL_LIST_ELEMENTS, {"value"}, false},
+        {"json_array_elements_text", KL_LIST_ELEMENTS, {"value"}, true},
+        {"jsonb_array_elements_text", KL_LIST_ELEMENTS, {"value"}, true},
+        {"json_each", KL_LIST_MEMBERS, {"key", "value"}, false},
+        {"jsonb_each", KL_LIST_MEMBERS, {"key", "value"}, false},
+        {"json_each_text", KL_LIST_MEMBERS, {"key", "value"}, true},
+        {"jsonb_each_text", KL_LIST_MEMBERS, {"key", "value"}, true},
+        {"json_object_keys", KL_LIST_MEMBERS, {NULL}, true},
+        {"jsonb_object_keys", KL_LIST_MEMBERS, {NULL}, true},
+    };
+    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+    bool is_plain = f != NULL && f->n_args > 0 && f->over == NULL && f->agg_filter == NULL && f->n_agg_order == 0 &&
+                    !f->agg_distinct && !f->func_variadic;
+    for (size_t i = 0; is_plain && i < KL_LEN(known); i++) {
+        if (kl_slice_eq_str(kl_sql__func_name(f), known[i].name)) {
+            return &known[i];
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret) {
+    const struct kl_list_function *fn = kl_sql__list_function(call);
+    s->p->uses |= KL_USES_SETS;
+    return fn->kind == KL_LIST_ARRAYS   ? bind_unnest(s, call->func_call, ret)
+           : fn->kind == KL_LIST_SERIES ? bind_series(s, call->func_call, ret)
+                                        : bind_json(s, call->func_call, fn, ret);
 }

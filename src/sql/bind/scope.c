@@ -130,9 +130,13 @@ static size_t find_column(
         }
     }
     s->p->work += item != NULL ? item->n_columns / 8 : 0;
-    for (; ref->n_fields == 1 && s != NULL && n == 0; s = s->outer) {
-        n = count_named(s, s->visible.column, s->n_columns, name, &at);
-        *ret = n > 0 ? s->columns[at] : NULL;
+    for (const struct kl_select_scope *in = s; ref->n_fields == 1 && in != NULL && n == 0; in = in->outer) {
+        n = count_named(in, in->visible.column, in->n_columns, name, &at);
+        *ret = n > 0 ? in->columns[at] : NULL;
+    }
+    if (ref->n_fields == 1 && n == 0 && (item = find_item(s, ref, 1)) != NULL && item->value != NULL) {
+        *ret = item->value;
+        return 1;
     }
     return n;
 }

@@ -16,7 +16,7 @@ struct kl_scope_item {
     const struct kl_table *table; /* if that is its name: it may then have its namespace in front */
     struct kl_scope_column *columns;
     size_t n_columns;
-    bool is_value;          /* of a function: its name stands for its only column, not for a row */
+    const struct kl_scope_column *value; /* of a function with one column, which its name stands for; else NULL */
     struct kl_expr *marker; /* NULL only where a LEFT JOIN has found no row; is NULL itself if there is no such join */
 };
 /* An item of WITH RECURSIVE while its query is bound. */
@@ -51,7 +51,9 @@ struct kl_select_scope {
     size_t n_items;
     const struct kl_scope_column **columns; /* that need no qualifier, in the order of `*` */
     size_t n_columns;
-    struct kl_scope_mark visible; /* ON sees its own join alone */
+    struct kl_scope_mark visible;      /* ON sees its own join alone */
+    const PgQuery__FuncCall *set_call; /* in the select list, of a function that gives rows; or NULL */
+    struct kl_expr *set_value;         /* what it stands for */
     bool has_outer_join;
     unsigned depth;
 };
@@ -80,13 +82,20 @@ struct kl_list {
     struct kl_query_block *query; /* and the rest as in struct kl_step_list */
     size_t width;
     struct kl_type *types;
-    bool has_arrays;
+    enum kl_list_kind kind;
     struct kl_expr *next;
 };
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret);
-bool kl_sql__calls(const PgQuery__Node *n, const char *name); /* with arguments, and nothing but these */
-enum kl_rc kl_sql__bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret);
-enum kl_rc kl_sql__bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret);
+/* A function whose rows a list can have. */
+struct kl_list_function {
+    const char *name;
+    enum kl_list_kind kind;
+    const char *columns[2]; /* NULL: they are named after the function or its alias */
+    bool gives_text;        /* in place of JSON */
+};
+/* NULL: the node is no plain call of one. */
+const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n);
+enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret);
 
 /* ---- bind_from.c ---- */
 /* Binds a SELECT inside the scope, which it sees. outer NULL: the statement's own. */

@@ -2,6 +2,7 @@
  *
  * WITH RECURSIVE is run row by row, as SQLite does it. Rows wait in a queue; for each, the second query runs with that
  * row among its given values, and adds its own to the queue. */
+#include "base/json.h"
 #include "sql/exec/join_internal.h"
 #include "sql/exec/key_table.h"
 #include "sql/func/func.h"
@@ -89,21 +90,57 @@ static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals,
     return KL_OK;
 }
 
+/* As -> gives it, or for a text as ->> does. */
+static enum kl_rc json_cell(
+    struct kl_slice json, struct kl_type type, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
+    enum kl_json_kind kind = type.id == KL_T_TEXT ? kl_json_kind(json) : KL_JSON_NONE;
+    struct kl_slice text = kl_slice_trim(json);
+    KL_TRY(kind == KL_JSON_STRING ? kl_json_unquote(json, arena, &text, err) : KL_OK);
+    *ret = kind == KL_JSON_NULL ? kl_val_null(type.id) : kl_val_str(type.id, text);
+    return KL_OK;
+}
+
+/* JSON of another kind has no rows. */
+static enum kl_rc spread_json(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
+    const struct kl_step_list *list = q->step->list;
+    bool is_object = list->kind == KL_LIST_MEMBERS;
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    if (vals->null || !kl_json_walk(&walk, kl_val_slice(vals), is_object)) {
+        return KL_OK;
+    }
+    for (int64_t n = 1; kl_json_next(&walk, &key, &value); n++) {
+        struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
+        struct kl_val row[3];
+        for (size_t c = 0; c < list->width; c++) {
+            KL_TRY(json_cell(is_object && c == 0 ? key : value, list->types[c], q->ev->arena, &row[c], err));
+        }
+        row[list->width] = kl_val_int(KL_T_BIGINT, n);
+        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS + value.len, err));
+        KL_TRY(q->to->row(q->to, row, err));
+        kl_arena_rewind(q->ev->arena, mark);
+    }
+    return KL_OK;
+}
+
 static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     const struct kl_step_list *list = q->step->list;
     struct kl_array *arrays = KL_ARENA_ARRAY(q->ev->arena, struct kl_array, list->width);
     struct kl_val *row = KL_ARENA_ARRAY(q->ev->arena, struct kl_val, list->width + 1);
-    size_t n = list->has_arrays ? 0 : q->step->query->n_output / list->width;
+    bool has_arrays = list->kind == KL_LIST_ARRAYS;
+    size_t n = has_arrays ? 0 : q->step->query->n_output / list->width;
     KL_TRY(arrays != NULL && row != NULL ? KL_OK : kl_sql__no_room(err));
-    for (size_t c = 0; list->has_arrays && c < list->width; c++) {
+    for (size_t c = 0; has_arrays && c < list->width; c++) {
         if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
             return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
         }
         n = KL_MAX(n, arrays[c].n);
     }
     for (size_t r = 0; r < n; r++) {
-        if (list->has_arrays) {
+        if (has_arrays) {
             KL_TRY(array_row(list, arrays, r, q->ev, row, err));
         } else {
             memcpy(row, vals + r * list->width, list->width * sizeof(*row));
@@ -181,9 +218,11 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
     struct kl_step_run *run = in->run;
     struct kl_eval *ev = in->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    bool is_series = step->list != NULL && step->list->next != NULL;
+    enum kl_list_kind list = step->list != NULL ? step->list->kind : KL_LIST_CELLS;
     bool keeps_rows = step->is_recursive || step->operation != KL_SET_UNION;
-    struct queries q = {.sink = kl_joins__sink(is_series ? spread_series : spread_list),
+    struct queries q = {.sink = kl_joins__sink(list < KL_LIST_SERIES    ? spread_list
+                                               : list == KL_LIST_SERIES ? spread_series
+                                                                        : spread_json),
         .to = sink,
         .step = step,
         .ev = ev,

@@ -23,13 +23,19 @@ struct kl_step_key {
     const struct kl_expr *own, *outer;
 };
 
-/* VALUES, unnest() and generate_series(): the one row of a query, spread out to many. Column `width` is the number of
- * the row, from 1. */
+/* VALUES and functions that give rows: the one row of a query, spread out to many. Column `width` is the number of the
+ * row, from 1. */
 struct kl_step_list {
+    enum kl_list_kind {   /* what that one row has */
+        KL_LIST_CELLS,    /* all cells, row by row */
+        KL_LIST_ARRAYS,   /* an array for each column, as text */
+        KL_LIST_SERIES,   /* start, stop and step */
+        KL_LIST_ELEMENTS, /* a JSON array */
+        KL_LIST_MEMBERS,  /* a JSON object: its keys, and with a width of 2 their values */
+    } kind;
     size_t width;
     const struct kl_type *types;
-    bool has_arrays;            /* the row has an array for each column, as text; else all cells, row by row */
-    const struct kl_expr *next; /* a series, whose row is start, stop and step: the value after row[0]. Or NULL */
+    const struct kl_expr *next; /* SERIES: the value after row[0] */
 };
 
 /* How the rows of a step's queries are put together. INTERSECT and EXCEPT have two, and all columns in order. */
