@@ -25,6 +25,15 @@ const forms: Record<string, string[]> = {
     `SELECT id, (SELECT count(*) FROM (SELECT n FROM notes WHERE parent = p.id ${op} SELECT p.n - 1) x)
       FROM notes p ORDER BY id`,
   ]),
+  'arms of different types': [
+    `SELECT id, NULL AS at, price, NULL AS nothing FROM notes WHERE id < 3
+      UNION ALL SELECT id, at, NULL, NULL FROM notes WHERE id > 38 ORDER BY 1`,
+    'SELECT NULL AS n UNION SELECT n FROM notes WHERE parent = 3 UNION SELECT 0 ORDER BY 1',
+    'SELECT n FROM notes EXCEPT SELECT NULL ORDER BY 1',
+    "SELECT 'sum' AS what, sum(n) FROM notes UNION ALL SELECT 'count', count(*) FROM notes ORDER BY 1",
+    'SELECT price::FLOAT8 FROM notes WHERE id < 9 UNION SELECT n FROM notes ORDER BY 1',
+    'SELECT count(*) FROM (SELECT price FROM notes INTERSECT SELECT id FROM notes) x',
+  ],
   'parts of JSON': [
     "SELECT id, e FROM notes, jsonb_array_elements_text(doc->'tags') e WHERE parent = 2 ORDER BY 1, 2",
     "SELECT id, e->>'id', value->'id' FROM notes LEFT JOIN jsonb_array_elements(doc->'items') e ON true ORDER BY 1, 2",

@@ -185,6 +185,7 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
 struct arms {
     struct kl_query_block *queries[KL_ARMS_MAX];
     struct kl_scope_item items[KL_ARMS_MAX];
+    const PgQuery__SelectStmt *texts[KL_ARMS_MAX];
     size_t n;
 };
 
@@ -202,6 +203,7 @@ static enum kl_rc bind_arm(
     KL_TRY(bind_scope(inner));
     KL_TRY(kl_from__describe(inner, &a->items[a->n]));
     bool fits = !inner->query->is_volatile && a->items[a->n].n_columns == a->items[0].n_columns;
+    a->texts[a->n] = inner->stmt;
     a->queries[a->n++] = inner->query;
     return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->p, "this UNION");
 }
@@ -241,7 +243,32 @@ static enum kl_rc bind_recursion(
     return fits ? KL_OK : kl_planner__decline(s->p, "this recursion");
 }
 
-/* Column c gets one type in all arms; the first item then describes the union. A NULL or a literal has become a text by
+static bool is_bare_null(const struct arms *a, size_t arm, size_t c) {
+    const PgQuery__SelectStmt *s = a->texts[arm];
+    return s->n_target_list == a->items[arm].n_columns && kl_pg__is_null(s->target_list[c]->res_target->val) &&
+           kl_expr__is_const(a->items[arm].columns[c].expr) && a->items[arm].columns[c].expr->value.null;
+}
+
+/* NULL has become a text by now. It gets the type of the first arm that has something else in column c. */
+static enum kl_rc type_nulls(struct kl_planner *p, struct arms *a, size_t c) {
+    size_t typed = 0;
+    while (typed < a->n && is_bare_null(a, typed, c)) {
+        typed++;
+    }
+    for (size_t i = 0; typed < a->n && i < a->n; i++) {
+        const struct kl_scope_column *like = &a->items[typed].columns[c];
+        struct kl_scope_column *own = &a->items[i].columns[c];
+        if (is_bare_null(a, i, c)) {
+            KL_TRY(kl_expr_const(p->eb, kl_val_null(like->expr->type.id), &own->expr, p->err));
+            own->expr->type = like->expr->type;
+            own->shown.type = like->shown.type;
+            a->queries[i]->select.output[c] = own->expr;
+        }
+    }
+    return KL_OK;
+}
+
+/* Column c gets one type in all arms; the first item then describes the union. A literal in quotes has become a text by
  * now, so texts meet nothing else. */
 static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, bool compares_nothing) {
     struct kl_scope_column *first = &a->items[0].columns[c];
@@ -251,7 +278,7 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
     for (size_t i = 0; i < a->n; i++) {
         const struct kl_scope_column *own = &a->items[i].columns[c];
         struct kl_type x = first->shown.type, y = own->shown.type;
-        bool meets = x.id == y.id || (kl_type_is_integer(x.id) && kl_type_is_integer(y.id));
+        bool meets = x.id == y.id || (kl_type_is_number(x.id) && kl_type_is_number(y.id));
         meets &= y.id != KL_T_EMBEDDING || compares_nothing;
         KL_TRY(meets && own->enum_type == NULL && !kl_pg_is_array(y) ? KL_OK : kl_planner__decline(p, "this UNION"));
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
@@ -278,6 +305,7 @@ static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
     KL_TRY(a != NULL ? KL_OK : kl_sql__no_room(p->err));
     KL_TRY(may_recur ? bind_recursion(to->s, w->self, a, &r) : bind_arms(to->s, u, 0, a));
     for (size_t c = 0; c < a->items[0].n_columns && !(may_recur && r->is_recursive); c++) {
+        KL_TRY(type_nulls(p, a, c));
         KL_TRY(unify_arms(p, a, c, is_union(u) && u->all));
     }
     KL_TRY(r == NULL ? kl_planner__new_relation(p, NULL, a->queries[0], &r) : KL_OK);
