@@ -34,6 +34,7 @@ struct print {
     const struct kl_expr *named[KL_PLAN_STEPS_MAX];
     size_t n_named;
     bool is_shown[KL_PLAN_STEPS_MAX];
+    bool is_shared_shown[KL_PLAN_STEPS_MAX]; /* by the number of its step */
 };
 
 static void line(struct print *p, const char *label) {
@@ -411,11 +412,15 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     if (s->name.len > 0 && !(s->table && kl_slice_eq_str(s->name, s->table->name))) {
         kl_buf_printf(p->out, " AS %.*s", KL_FMT(s->name));
     }
-    text(p, s->table ? "" : kl_step_runs_once(s) ? ", once" : ", for each row");
+    bool is_repeated = s->shared && p->is_shared_shown[s->shared->number];
+    if (s->shared) {
+        p->is_shared_shown[s->shared->number] = true;
+    }
+    text(p, s->table ? "" : is_repeated ? ", the rows from above" : kl_step_runs_once(s) ? ", once" : ", for each row");
     if (p->stats) {
         step_stats(p, s, &p->stats[s->number]);
     }
-    for (size_t i = 0; s->query && i <= s->n_more; i++) {
+    for (size_t i = 0; s->query && !is_repeated && i <= s->n_more; i++) {
         query(p, i == 0 ? s->query : s->more[i - 1], s->given, s->n_given);
     }
     p->indent++;

@@ -38,6 +38,8 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
     'SELECT q.name FROM app.p LEFT JOIN (app.c JOIN app.p q ON q.id = c.n) ON c.p = p.id WHERE p.id = 7'],
   ['a view', 30, 'SELECT * FROM app.named WHERE p = 7'],
   ['WITH', 30, 'WITH x AS (SELECT * FROM app.c) SELECT * FROM x ORDER BY id DESC LIMIT 5'],
+  ['WITH that is read twice runs once', 50, `WITH x AS (SELECT n, COUNT(*) AS k FROM app.c WHERE p < 4 GROUP BY n)
+    SELECT * FROM x WHERE k > (SELECT AVG(k) FROM x)`],
   ['groups of one parent', 30, `SELECT t.n FROM app.p LEFT JOIN (${totals}) t ON t.p = p.id WHERE p.id = 7`],
   ['IN turned round', 50, 'SELECT id FROM app.c WHERE id IN (SELECT n FROM app.c WHERE tag = 9)'],
   ['EXISTS turned round', 50, 'SELECT id FROM app.c WHERE EXISTS (SELECT FROM app.c d WHERE d.p = c.id AND tag = 9)'],

@@ -54,6 +54,17 @@ const forms: Record<string, string[]> = {
     `WITH days AS (SELECT generate_series(TIMESTAMP '2025-12-31', TIMESTAMP '2026-01-03', '1 day')::DATE AS day)
       SELECT day, count(id) FROM days LEFT JOIN notes ON at = day GROUP BY day ORDER BY day`,
   ],
+  'WITH that is read twice': [
+    `WITH t AS (SELECT parent, sum(id) AS total FROM notes GROUP BY parent)
+      SELECT * FROM t WHERE total > (SELECT avg(total) FROM t) ORDER BY parent`,
+    `WITH t(a, b) AS (SELECT id, parent FROM notes ORDER BY n, id LIMIT 9), u AS (SELECT DISTINCT b FROM t)
+      SELECT x.a, y.c, count(y.b), (SELECT count(*) FROM u WHERE b < x.b), (SELECT max(b) FROM u)
+      FROM t x LEFT JOIN t y(c) ON y.c = x.b GROUP BY x.a, x.b, y.c ORDER BY 1`,
+    `WITH RECURSIVE t AS (SELECT 1 AS id UNION ALL SELECT notes.id FROM notes JOIN t ON parent = t.id)
+      SELECT id, (SELECT count(*) FROM t) FROM notes WHERE parent IN (SELECT id FROM t) ORDER BY id`,
+    `WITH t AS (SELECT id, random() AS r FROM notes ORDER BY random() LIMIT 7)
+      SELECT count(*) FROM t JOIN t u USING (id, r)`,
+  ],
   'recursion': [
     `WITH RECURSIVE up AS (SELECT id, parent, price, doc FROM notes WHERE id IN (39, 40)
       UNION SELECT n.id, n.parent, n.price, n.doc FROM notes n JOIN up ON n.id = up.parent)

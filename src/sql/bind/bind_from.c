@@ -10,6 +10,7 @@
 #define NESTING_MAX 32
 #define STACK_BYTES (512 << 10) /* in use where a query begins: views and WITH nest deeper than any one text */
 #define WITH_ITEMS_MAX 64
+#define SHARED_MAX 8      /* they may run one inside the other, though they were not bound so */
 #define FLAT_DEPTH_MAX 64 /* of an expression that takes the place of a column */
 
 static enum kl_rc bind_scope(struct kl_select_scope *s);
@@ -72,14 +73,12 @@ static bool can_flatten(const struct kl_from_side *to, const struct kl_query_blo
     return can && (inner->select.n_order == 0 || ((is_alone || around->n_sort_clause > 0) && !gathers_rows(around)));
 }
 
-static enum kl_rc bind_query_item(
+static enum kl_rc add_query_item(
     const struct kl_from_side *to, struct kl_select_scope *inner, const struct kl_from_naming *n) {
     struct kl_planner *p = inner->p;
     struct kl_query_block *q = inner->query;
     struct kl_scope_item item = {0};
     struct kl_relation *r;
-    KL_TRY(bind_scope(inner));
-    KL_TRY(n->with != NULL && q->is_volatile ? kl_planner__decline(p, "WITH that is another each time") : KL_OK);
     KL_TRY(kl_from__describe(inner, &item));
     KL_TRY(n->view != NULL ? kl_from__name_as_view(inner, n->view, &item) : KL_OK);
     if (can_flatten(to, q)) {
@@ -90,6 +89,12 @@ static enum kl_rc bind_query_item(
     }
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
     return kl_from__add_query(to, r, &item, n);
+}
+
+static enum kl_rc bind_query_item(
+    const struct kl_from_side *to, struct kl_select_scope *inner, const struct kl_from_naming *n) {
+    KL_TRY(bind_scope(inner));
+    return add_query_item(to, inner, n);
 }
 
 /* Its names are those of its own namespace; what it reads is checked for, and read for, the caller. */
@@ -137,19 +142,40 @@ static enum kl_rc bind_itself(
     return kl_from__add_names(to->s, &item, n);
 }
 
+/* One that only joins and filters is better off with the conditions and indexes of each place that names it. */
+static bool wants_sharing(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
+    bool may = w->item->ctematerialized != PG_QUERY__CTEMATERIALIZE__CTEMaterializeNever;
+    return q->is_volatile || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
+}
+
 static enum kl_rc bind_with_item(
     const struct kl_from_side *to, const struct kl_scope_with *w, const struct kl_from_naming *n) {
     struct kl_scope_recursion self = {0};
     struct kl_scope_with itself = *w;
+    struct kl_planner *p = to->s->p;
+    kl_relation_set needs;
     struct kl_select_scope *inner;
     if (w->self != NULL) {
         return bind_itself(to, w->self, n);
     }
-    KL_TRY(open_scope(to->s->p, to->s, w->outer, w->item->ctequery, &inner));
+    if (w->use->shared != NULL) {
+        return kl_from__add_shared(to, w->use, n);
+    }
+    KL_TRY(open_scope(p, to->s, w->outer, w->item->ctequery, &inner));
     itself.self = &self;
     inner->withs = w->recursive != NULL ? &itself : w->next;
-    ++*w->n_uses;
-    return bind_query_item(to, inner, n);
+    w->use->n_bound++;
+    KL_TRY(bind_scope(inner));
+    const struct kl_query_block *q = inner->query;
+    KL_TRY(kl_query__needs(p, q, &needs));
+    if (needs != 0 || p->n_shared == SHARED_MAX || !wants_sharing(q, w, self.is_read)) {
+        return q->is_volatile ? kl_planner__decline(p, "WITH that is another each time") : add_query_item(to, inner, n);
+    }
+    p->n_shared++;
+    w->use->query = q;
+    KL_TRY(kl_from__describe(inner, &w->use->row));
+    KL_TRY(kl_sql__lay_out_shared(p, q, &w->use->shared));
+    return kl_from__add_shared(to, w->use, n);
 }
 
 /* Under RECURSIVE, later items are in sight too. */
@@ -387,11 +413,17 @@ static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *
 
 /* ---- a SELECT ---- */
 
-/* n_uses: one for each item. */
-static enum kl_rc add_withs(struct kl_select_scope *s, const PgQuery__WithClause *with, unsigned *n_uses) {
+/* ret: one for each item. Names are counted for the statement's own WITH alone, so that its text is walked once. */
+static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use **ret) {
+    const PgQuery__WithClause *with = s->stmt->with_clause;
+    struct kl_scope_with_use *uses = *ret = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with_use, with->n_ctes);
+    unsigned n_named[WITH_ITEMS_MAX] = {0};
     struct kl_scope_with *list = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with, with->n_ctes);
     KL_TRY(with->n_ctes > WITH_ITEMS_MAX ? kl_planner__decline(s->p, "this WITH") : KL_OK);
-    KL_TRY(list != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    KL_TRY(list != NULL && uses != NULL ? KL_OK : kl_sql__no_room(s->p->err));
+    if (s->depth == 0) {
+        kl_pg__count_with_names(s->stmt, n_named);
+    }
     for (size_t i = 0; i < with->n_ctes; i++) {
         const PgQuery__CommonTableExpr *item = with->ctes[i]->common_table_expr;
         bool is_plain = item->search_clause == NULL && item->cycle_clause == NULL;
@@ -399,7 +431,8 @@ static enum kl_rc add_withs(struct kl_select_scope *s, const PgQuery__WithClause
             is_plain &= !kl_pg__same_name(list[k].item->ctename, item->ctename);
         }
         KL_TRY(is_plain ? KL_OK : kl_planner__decline(s->p, "this WITH"));
-        list[i] = (struct kl_scope_with){.next = s->withs, .item = item, .outer = s->outer, .n_uses = &n_uses[i]};
+        list[i] = (struct kl_scope_with){.next = s->withs, .item = item, .outer = s->outer, .use = &uses[i]};
+        uses[i].n_named = n_named[i];
         list[i].recursive = with->recursive ? with : NULL;
         s->withs = &list[i];
     }
@@ -467,9 +500,9 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     const PgQuery__SelectStmt *stmt = s->stmt;
     struct kl_planner *p = s->p;
     struct kl_query_block *q = s->query;
-    unsigned n_uses[WITH_ITEMS_MAX] = {0};
+    struct kl_scope_with_use *uses = NULL;
     KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
-    KL_TRY(stmt->with_clause != NULL ? add_withs(s, stmt->with_clause, n_uses) : KL_OK);
+    KL_TRY(stmt->with_clause != NULL ? add_withs(s, &uses) : KL_OK);
     if (stmt->larg != NULL || stmt->n_values_lists > 0) {
         KL_TRY(bind_as_relation(s));
         stmt = s->stmt;
@@ -491,8 +524,8 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         q->select.order = inherited.order;
         q->select.n_order = inherited.n_order;
     }
-    for (size_t i = 0; stmt->with_clause != NULL && i < stmt->with_clause->n_ctes; i++) {
-        KL_TRY(n_uses[i] > 0 ? KL_OK : kl_planner__decline(p, "WITH that is not read")); /* nobody has checked it */
+    for (size_t i = 0; uses != NULL && i < stmt->with_clause->n_ctes; i++) {
+        KL_TRY(uses[i].n_bound > 0 ? KL_OK : kl_planner__decline(p, "WITH that is not read")); /* it is unchecked */
     }
     p->uses |= s->b.uses;
     q->is_volatile |= (s->b.uses & KL_USES_CHANCE) != 0;

@@ -120,6 +120,18 @@ enum kl_rc kl_from__add_query(
     return kl_from__add_names(to->s, item, n);
 }
 
+enum kl_rc kl_from__add_shared(
+    const struct kl_from_side *to, const struct kl_scope_with_use *use, const struct kl_from_naming *n) {
+    struct kl_planner *p = to->s->p;
+    struct kl_scope_item item = use->row;
+    struct kl_relation *r;
+    item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns + 1);
+    KL_TRY(item.columns != NULL ? kl_planner__new_relation(p, NULL, use->query, &r) : kl_sql__no_room(p->err));
+    memcpy(item.columns, use->row.columns, item.n_columns * sizeof(*item.columns));
+    r->shared = use->shared;
+    return kl_from__add_query(to, r, &item, n);
+}
+
 /* ---- lists ---- */
 
 enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,

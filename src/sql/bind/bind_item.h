@@ -29,6 +29,9 @@ enum kl_rc kl_from__name_as_view(
 /* The columns of the item become variables of r. */
 enum kl_rc kl_from__add_query(
     const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n);
+/* The rows of an item of WITH that runs once for all who name it. */
+enum kl_rc kl_from__add_shared(
+    const struct kl_from_side *to, const struct kl_scope_with_use *use, const struct kl_from_naming *n);
 /* names: of its first two columns, of which the last that is not NULL goes on; NULL: column1, column2 .. */
 enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
     bool is_numbered, const struct kl_from_naming *n);

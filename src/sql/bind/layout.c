@@ -216,7 +216,8 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     const struct kl_relation *r = l->q->relations[i];
     struct variables tested = no_variables(p);
     struct kl_query_block *inner[KL_ARMS_MAX];
-    KL_TRY(r->query != NULL ? push_conditions(l, i, before, inner) : KL_OK);
+    bool has_own_queries = r->query != NULL && r->shared == NULL;
+    KL_TRY(has_own_queries ? push_conditions(l, i, before, inner) : KL_OK);
     KL_TRY(note_conditions(&tested, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->on[i]));
     KL_TRY(note_conditions(&l->read, l->filter[i]));
@@ -229,7 +230,7 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
     KL_TRY(add_provided(&l->delivers[i], &tested, r->provides));
     l->steps[i].n_filter_slots = l->delivers[i].n;
     KL_TRY(add_provided(&l->delivers[i], &l->read, r->provides));
-    return r->query != NULL ? lay_out_queries(l, i, inner) : KL_OK;
+    return has_own_queries ? lay_out_queries(l, i, inner) : KL_OK;
 }
 
 /* ---- steps ---- */
@@ -261,6 +262,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     KL_TRY(slots != NULL ? KL_OK : kl_sql__no_room(p->err));
     step->table = r->table;
     step->guard = p->guards[r->number];
+    step->shared = r->shared;
+    step->query = r->shared != NULL ? r->shared->query : step->query;
     step->name = r->name;
     step->left = kl_query__is_left(l->q, r);
     step->is_anti = step->left && kl_sql__is_anti_join(r, l->filter[i]);
@@ -269,8 +272,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     step->n_slots = v->n;
     for (size_t k = 0; k < v->n; k++) {
         size_t column = kl_variable_column(v->list[k]->index);
-        slots[k] =
-            (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)(r->list != NULL ? column : k));
+        size_t output = r->list != NULL || r->shared != NULL ? column : k;
+        slots[k] = (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)output);
         KL_TRY(add_variable(&l->row, v->list[k]));
     }
     for (size_t k = 0; k < step->n_given; k++) {
@@ -420,6 +423,26 @@ enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q,
     ret->given = (struct kl_expr **)given.list;
     ret->n_given = given.n;
     return KL_OK;
+}
+
+enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_block *q, const struct kl_step **ret) {
+    struct kl_step *step = KL_ARENA_NEW(p->eb->arena, struct kl_step);
+    struct variables all = no_variables(p);
+    struct kl_query_block *whole;
+    struct kl_relation *r;
+    struct kl_laid_out made;
+    KL_TRY(step != NULL ? kl_planner__new_query(p, q, &whole) : kl_sql__no_room(p->err));
+    KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
+    for (size_t c = 0; c <= q->select.n_output; c++) { /* with the one that is TRUE */
+        struct kl_expr *column;
+        KL_TRY(kl_planner__variable(p, r, c, KL_TYPE(BOOLEAN), true, &column)); /* only its number counts */
+        KL_TRY(add_variable(&all, column));
+    }
+    KL_TRY(choose_outputs(p, r, &all, &whole->select));
+    KL_TRY(kl_sql__lay_out(p, whole, &made));
+    step->query = made.select;
+    *ret = step;
+    return kl_sql__add_step(p->top->plan, step, p->err);
 }
 
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q) {

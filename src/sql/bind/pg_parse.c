@@ -3,7 +3,7 @@
  *
  * The parser reads a copy with CAST, padded so that every position stays. Afterwards the casts that stand where
  * TRY_CAST was written are marked in the tree, by a flag of their type that no cast has otherwise (%TYPE). */
-#include "sql/bind/binder.h"
+#include "sql/bind/scope.h"
 
 #include <protobuf-c/protobuf-c.h>
 #include <stdlib.h>
@@ -86,6 +86,24 @@ static void mark_cast(void *ctx, ProtobufCMessage *m) {
 static void mark_try(PgQuery__ParseResult *tree, const char *text) {
     struct kl_slice written = kl_slice_str(text);
     walk_message(&tree->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written}, 0);
+}
+
+struct naming {
+    const PgQuery__WithClause *with;
+    unsigned *counts;
+};
+
+static void count_name(void *ctx, ProtobufCMessage *m) {
+    const struct naming *n = ctx;
+    const PgQuery__RangeVar *v = (const PgQuery__RangeVar *)m;
+    for (size_t i = 0; kl_pg__slice(v->schemaname).len == 0 && i < n->with->n_ctes; i++) {
+        n->counts[i] += strcmp(n->with->ctes[i]->common_table_expr->ctename, v->relname) == 0;
+    }
+}
+
+void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts) {
+    struct naming n = {s->with_clause, counts};
+    walk_message((ProtobufCMessage *)&s->base, &(struct walk){&pg_query__range_var__descriptor, count_name, &n}, 0);
 }
 
 /* Its positions count characters. */

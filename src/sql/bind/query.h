@@ -60,6 +60,7 @@ struct kl_relation {
     bool is_distinct;
     bool is_recursive;               /* more[0] reads the variables of this relation */
     const struct kl_step_list *list; /* the query's row is spread out */
+    const struct kl_step *shared;    /* the query has been laid out, as it is */
     bool is_join;             /* the query has no columns of its own: it hands on the variables of its relations */
     kl_relation_set provides; /* whose variables its rows have */
     kl_relation_set needs;    /* that the query reads outside itself */
@@ -87,6 +88,7 @@ struct kl_planner {
     const struct kl_guard *guards[KL_RELATIONS_MAX]; /* by relation */
     size_t work;                                     /* nodes visited so far */
     uint8_t uses;                                    /* enum kl_plan_uses */
+    unsigned n_shared;
     bool has_series;
     const char *stack; /* where it stood at the beginning */
     /* Binds the WHERE of a scope, whose subqueries have a FROM in their turn. */
@@ -194,6 +196,8 @@ struct kl_laid_out {
     size_t n_given;
 };
 enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret);
+/* For kl_relation.shared, of a query that reads nothing outside itself. */
+enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_block *q, const struct kl_step **ret);
 /* The statement's own query becomes the plan. */
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q);
 

@@ -26,11 +26,19 @@ struct kl_scope_recursion {
     struct kl_scope_item row;
     bool is_read;
 };
+/* What has become of an item of WITH. */
+struct kl_scope_with_use {
+    unsigned n_named; /* in the text; 0: not counted */
+    unsigned n_bound;
+    const struct kl_step *shared; /* and then: */
+    const struct kl_query_block *query;
+    struct kl_scope_item row;
+};
 struct kl_scope_with {
     const struct kl_scope_with *next; /* those that its own query sees */
     const PgQuery__CommonTableExpr *item;
     const struct kl_select_scope *outer;
-    unsigned *n_uses;
+    struct kl_scope_with_use *use;
     const PgQuery__WithClause *recursive; /* its clause, if that says so */
     struct kl_scope_recursion *self;      /* inside its own query */
 };
@@ -96,6 +104,10 @@ struct kl_list_function {
 /* NULL: the node is no plain call of one. */
 const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n);
 enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret);
+
+/* ---- pg_parse.c ---- */
+/* Adds, for each item of its WITH, how often a relation of that name stands anywhere in the statement. */
+void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts);
 
 /* ---- bind_from.c ---- */
 /* Binds a SELECT inside the scope, which it sees. outer NULL: the statement's own. */

@@ -1,4 +1,5 @@
-/* The rows of a step that has queries in place of a table: one, a set operation, a list, or a recursion.
+/* The rows of a step that has queries in place of a table: one, a shared one, a set operation, a list,
+ * or a recursion.
  *
  * WITH RECURSIVE is run row by row, as SQLite does it. Rows wait in a queue; for each, the second query runs with that
  * row among its given values, and adds its own to the queue. */
@@ -47,6 +48,31 @@ static enum kl_rc run_one(struct queries *q, const struct kl_select *query, cons
     }
     KL_TRY(q->run_inner(query, order, q->step->n_given > 0 ? q->given : NULL, q->ev, sink, err));
     kl_arena_rewind(q->ev->arena, mark);
+    return KL_OK;
+}
+
+/* ---- an item of WITH that several steps name ---- */
+
+static enum kl_rc keep_shared_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
+    struct kl_kept *rows = &q->ev->joins->steps[q->step->shared->number]->kept;
+    return kl_kept_add(rows, vals, q->step->query->n_output, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
+}
+
+static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
+    struct kl_step_run *run = kl_joins__step(q->ev->joins, q->step->shared);
+    KL_TRY(run != NULL ? KL_OK : kl_sql__no_room(err));
+    if (!run->stats.is_kept) {
+        kl_kept_clear(&run->kept); /* an order that gave up may have left some */
+        q->sink.row = keep_shared_row;
+        KL_TRY(run_one(q, q->step->query, &run->query, &q->sink, err));
+        run->stats.is_kept = true;
+    }
+    for (const struct kl_kept_row *row = run->kept.first; row != NULL; row = row->next) {
+        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS, err));
+        KL_TRY(q->to->row(q->to, row->vals, err));
+    }
     return KL_OK;
 }
 
@@ -230,6 +256,9 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
         .run_inner = in->run_inner,
         .given = kl_arena_alloc(ev->arena, step->n_given * sizeof(*q.given))};
     enum kl_rc rc = q.given != NULL ? KL_OK : kl_sql__no_room(err);
+    if (rc == KL_OK && step->shared != NULL) {
+        return read_shared(&q, err);
+    }
     if (rc == KL_OK && keeps_rows) {
         kl_kept_init(&q.queue, ev->joins->arena.charge);
         q.seen =

@@ -55,6 +55,8 @@ struct kl_step {
      * all columns in order, and n_carried of the given values read it. */
     bool is_recursive;
     size_t n_carried;
+    /* An item of WITH that runs once for all steps that name it: `query` is that of this step, which is in no query. */
+    const struct kl_step *shared;
     const struct kl_step_list *list; /* or NULL */
     struct kl_slice name;            /* its alias, for EXPLAIN; may be empty */
     /* row[first + i] is column slots[i] of the table, or output column slots[i] of the query. `on` sees only the first
