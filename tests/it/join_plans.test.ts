@@ -87,3 +87,9 @@ test('binding does not take twice as long with each level', async () => {
     await db.rows(`EXPLAIN SELECT id FROM ${from} ORDER BY code${' + 1'.repeat(60)}`);
   }
 });
+
+test('nor does running, where each level names the value of the one before it twice', async () => {
+  const levels = Array.from({ length: 28 }, (_, i) => `w${i + 1} AS (SELECT x + x + x AS x FROM w${i})`);
+  const sql = `WITH w0 AS (SELECT 0::BIGINT AS x FROM app.p WHERE id = 7), ${levels.join(', ')} SELECT * FROM w28`;
+  assert.deepEqual(await db.rows(sql), [['0']]);
+});

@@ -3,6 +3,7 @@
 #include "sql/exec/stages.h"
 
 #define WORK_MAX 2000000
+#define REPEATED_MAX 50000 /* nodes: they cost for each row, not once */
 
 enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
     return kl_fail(p->err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
@@ -10,7 +11,13 @@ enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
 
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
     p->work += work;
-    return p->work <= WORK_MAX ? KL_OK : kl_planner__decline(p, "so large a statement");
+    return p->work <= WORK_MAX && p->repeated <= REPEATED_MAX ? KL_OK : kl_planner__decline(p, "so large a statement");
+}
+
+void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e) {
+    for (uint32_t i = 0; i < e->n_args && ++p->repeated <= REPEATED_MAX; i++) {
+        kl_planner__repeat(p, e->args[i]);
+    }
 }
 
 /* ---- relations ---- */

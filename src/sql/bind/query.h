@@ -87,6 +87,7 @@ struct kl_planner {
     unsigned n_relations;
     const struct kl_guard *guards[KL_RELATIONS_MAX]; /* by relation */
     size_t work;                                     /* nodes visited so far */
+    size_t repeated;                                 /* nodes that have taken the place of a column */
     uint8_t uses;                                    /* enum kl_plan_uses */
     unsigned n_shared;
     bool has_series;
@@ -99,6 +100,8 @@ struct kl_planner {
 enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what);
 /* Derived tables and items of WITH that name each other multiply. KL_E_UNSUPPORTED: it has been too much. */
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work);
+/* e takes the place of a column, and will be evaluated there once more. The next charge says if that was too much. */
+void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e);
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret);
 /* Of a table, or else of a query. */
 enum kl_rc kl_planner__new_relation(

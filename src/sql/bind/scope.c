@@ -143,7 +143,11 @@ static size_t find_column(
 
 const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
     const struct kl_scope_column *c;
-    return find_column(s, ref, &c) == 1 ? c : NULL;
+    if (find_column(s, ref, &c) != 1) {
+        return NULL;
+    }
+    kl_planner__repeat(s->p, c->expr);
+    return c;
 }
 
 enum kl_rc kl_scope__bind_column(
@@ -153,7 +157,6 @@ enum kl_rc kl_scope__bind_column(
         return kl_fail(err, KL_E_UNSUPPORTED, "a name that is not that of one column needs the analytical executor");
     }
     *ret = c->expr;
-    (void)kl_sql__reads(b->scope->p, c->expr); /* it counts with its size, wherever it is named */
     return kl_planner__charge(b->scope->p, 1);
 }
 
@@ -170,7 +173,7 @@ enum kl_rc kl_scope__star(
         const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];
         if (is_wide || !c->is_system) {
             (*ret)[(*ret_n)++] = c;
-            (void)kl_sql__reads(s->p, c->expr);
+            kl_planner__repeat(s->p, c->expr);
         }
     }
     return kl_planner__charge(s->p, n);
@@ -178,10 +181,16 @@ enum kl_rc kl_scope__star(
 
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
     const struct kl_scope_column *c;
+    const struct kl_scope_item *item;
     if (kl_pg__string(ref->fields[ref->n_fields - 1]) == NULL) {
-        return ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
+        item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
+    } else {
+        item = ref->n_fields == 1 && find_column(s, ref, &c) == 0 ? find_item(s, ref, 1) : NULL;
     }
-    return ref->n_fields == 1 && find_column(s, ref, &c) == 0 ? find_item(s, ref, 1) : NULL;
+    for (size_t i = 0; item != NULL && i < item->n_columns; i++) {
+        kl_planner__repeat(s->p, item->columns[i].expr);
+    }
+    return item;
 }
 
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col) {

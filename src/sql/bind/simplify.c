@@ -262,7 +262,8 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
         return KL_E_DECLINED;
     }
     *ret = sel->output[column];
-    return KL_OK;
+    kl_planner__repeat(m->p, *ret);
+    return kl_planner__charge(m->p, 1);
 }
 
 /* *ret NULL: it stays outside. */
