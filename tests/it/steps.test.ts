@@ -97,6 +97,12 @@ test('it does so inside a transaction, over its changes, and inside a write', as
   c.close();
 });
 
+test('a deep recursion is not handed to DuckDB, which reads the table for each level', async () => {
+  const chain = `WITH RECURSIVE chain(id) AS (SELECT id FROM children WHERE id = 1
+    UNION ALL SELECT c.id FROM chain JOIN children c ON c.id = chain.id + 1) SELECT count(*) FROM chain`;
+  assert.match(await analyze(chain), /Not taken: DuckDB/);
+});
+
 test('a sequence is moved once for each row', async () => {
   await db.ok('CREATE TABLE numbered (id BIGSERIAL PRIMARY KEY)');
   const rows = await db.rows(skewed.replace('p.id, c.id AS child', "nextval('numbered_id_seq')"));

@@ -25,6 +25,7 @@
 #define KEY_BYTES 12         /* there */
 #define GROUPED_ROWS 8000    /* from which on DuckDB is quicker to make groups */
 #define TIED_FACTOR 4        /* DuckDB answers a query for each outer row by hashing and sorting all rows */
+#define LEVELS_FACTOR 100    /* it reads the tables of a recursion again for each level */
 
 /* ---- prices ---- */
 
@@ -95,12 +96,17 @@ uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct
     return rows;
 }
 
-static bool has_tied_query(const struct kl_plan *p) {
-    bool has = p->n_queries > 0;
+/* How often DuckDB is taken to go over the rows of its tables. */
+static uint64_t passes_of(const struct kl_plan *p) {
+    uint64_t passes = p->n_queries > 0 ? TIED_FACTOR : 1;
     for (size_t i = 0; i < p->n_steps; i++) {
-        has |= p->steps[i]->n_given > 0;
+        const struct kl_step *s = p->steps[i];
+        if (s->is_recursive && s->more[0]->n_steps > 0) {
+            return LEVELS_FACTOR;
+        }
+        passes = s->n_given > 0 ? TIED_FACTOR : passes;
     }
-    return has;
+    return passes;
 }
 
 /* What moves a sequence is never begun twice. */
@@ -117,7 +123,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
         uint64_t each = kl__cold_any(r->e, s->table->id) ? KL_PRICE_ROW : kl__table_prices(r, s->table).scan;
         price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
-    return KL_PRICE_DUCKDB * p->query->duck->n_scans + price * (has_tied_query(p) ? TIED_FACTOR : 1);
+    return KL_PRICE_DUCKDB * p->query->duck->n_scans + price * passes_of(p);
 }
 
 /* DuckDB reads all rows for a DISTINCT that a LIMIT may end early, and is slow to find the best row of DISTINCT ON. */
