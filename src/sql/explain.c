@@ -426,7 +426,7 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
     p->indent++;
     if (s->table) {
         p->table = s->table;
-        access_path(p, s->paths);
+        access_path(p, s->path);
         guards(p, "Policies", s->guard);
     }
     if (s->on && (s->left || s->query)) {

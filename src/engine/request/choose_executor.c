@@ -156,12 +156,12 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_select *sel = p->select;
     for (size_t i = 0; i < p->n_steps; i++) {
         const struct kl_step *s = p->steps[i];
-        if (s->table != NULL && (!may_read_here(s->table) || s->paths[0].nearest != NULL)) {
+        if (s->table != NULL && (!may_read_here(s->table) || s->path->nearest != NULL)) {
             return false;
         }
     }
     const struct kl_step *first = sel->n_steps > 0 && sel->other == NULL ? sel->steps : NULL;
-    bool scans = first != NULL && first->table != NULL && kl_access_reads_all(first->paths) &&
+    bool scans = first != NULL && first->table != NULL && kl_access_reads_all(first->path) &&
                  (sel->limit == NULL || sel->n_order > 0) && kl_table_is_stored(first->table);
     return !(p->uses & KL_USES_SEQUENCE) && (!scans || kl__cached_partition_size(r->e->partition_cache, first->table,
                                                            r->ctx.session->user) <= LOOP_BUDGET / 2);

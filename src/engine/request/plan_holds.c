@@ -33,7 +33,7 @@ bool kl__plan_holds(const struct kl_cat *cat, const struct kl_plan *p) {
     }
     for (size_t i = 0; holds && i < p->n_steps; i++) {
         const struct kl_step *s = p->steps[i];
-        holds = unchanged(cat, s->table, s->paths) && unchanged(cat, s->table, &s->whole);
+        holds = unchanged(cat, s->table, s->path) && unchanged(cat, s->table, &s->whole);
     }
     holds = holds && (p->kind != KL_PLAN_SELECT || p->query == NULL || kl__plan_holds(cat, p->query));
     for (size_t i = 0; holds && i < p->n_subqueries; i++) {

@@ -323,8 +323,7 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
         sel->n_order = sel->n_presorted == sel->n_order ? 0 : sel->n_order;
         sel->n_presorted = sel->n_order > 0 ? sel->n_presorted : 0;
     }
-    step->paths = path;
-    step->n_paths = 1;
+    step->path = path;
     return KL_OK;
 }
 

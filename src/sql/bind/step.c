@@ -80,7 +80,7 @@ static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, st
 
 /* A path whose order the query relies on can only be replaced by a walk over all of the same index. */
 static enum kl_rc choose_whole(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
-    const struct kl_access_path *p = &step->paths[0];
+    const struct kl_access_path *p = step->path;
     bool narrows = p->score >= KL_SCORE_RANGE || p->search != NULL || p->nearest != NULL;
     step->may_keep = step->n_keys > 0 || (step->is_tied ? !narrows : p->nearest == NULL);
     if (p->pk == NULL && (p->ordered || p->n_ordered > 0)) {

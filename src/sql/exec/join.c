@@ -214,7 +214,7 @@ static bool wants_keeping(const struct loop *l) {
     bool wants = run->prices.is_copied || run->scans_often;
     if (!wants && run->spent >= KEEP_FROM) {
         uint64_t whole = kl_joins__whole_price(l->step, run, l->ev);
-        bool scans = kl_access_reads_all(l->step->paths); /* then it only gets worse */
+        bool scans = kl_access_reads_all(l->step->path); /* then it only gets worse */
         wants = run->spent >= whole * (scans ? 1 : KEEP_FACTOR) || run->spent / run->stats.asked >= whole / 2;
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
@@ -295,7 +295,7 @@ static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
     if (l->ev->reads != NULL && l->step->table != NULL) {
-        kl_reads_note(l->ev, l->step->table, &l->step->paths[0], (int)l->step->number);
+        kl_reads_note(l->ev, l->step->table, l->step->path, (int)l->step->number);
     }
     if (!run->stats.is_kept && l->step->query != NULL) {
         KL_TRY(keep_query(l, err));
@@ -305,7 +305,7 @@ static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err
     run->stats.asked++;
     run->from_source = l->step->table != NULL && !run->stats.is_kept;
     if (run->from_source) {
-        return open_source(l, &l->step->paths[0], err);
+        return open_source(l, l->step->path, err);
     }
     run->hash = 0;
     enum kl_rc rc = run->kept.buckets != NULL && run->kept.n > 0 ? hash_keys(l, false, &run->hash, err) : KL_OK;
@@ -472,7 +472,7 @@ static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struc
         .ev = *ev,
         .is_repeated = is_repeated,
     };
-    if (sel->n_steps == 1 && sel->steps->table != NULL && sel->steps->paths->exact && !sel->steps->left &&
+    if (sel->n_steps == 1 && sel->steps->table != NULL && sel->steps->path->exact && !sel->steps->left &&
         sel->filter == NULL) {
         j.source.skip = join_skip;
     }

@@ -100,7 +100,7 @@ static double matches(const struct kl_step *step, double rows, double size, doub
 
 static struct step_price price_table(struct pricing *p, const struct kl_step *step, struct runs runs) {
     struct kl_step_run *run = kl_joins__step(p->ev->joins, step);
-    const struct kl_access_path *path = &step->paths[0];
+    const struct kl_access_path *path = step->path;
     if (run == NULL) {
         return (struct step_price){.price = MOST};
     }
@@ -188,11 +188,11 @@ static double count_of(struct pricing *p, const struct kl_expr *e, double otherw
 
 /* count(*), min() or max() without the rows. */
 static bool is_answered_by_index(const struct kl_select *sel, const struct kl_step *step) {
-    bool counts = step->table != NULL && step->paths->exact && sel->n_aggs > 0 && sel->stages == NULL;
+    bool counts = step->table != NULL && step->path->exact && sel->n_aggs > 0 && sel->stages == NULL;
     for (size_t i = 0; i < sel->n_aggs; i++) {
         counts &= sel->aggs[i].kind == KL_AGG_COUNT_STAR && sel->aggs[i].filter == NULL;
     }
-    return counts || (step->table != NULL && step->paths->n_ends > 0);
+    return counts || (step->table != NULL && step->path->n_ends > 0);
 }
 
 /* Of all its runs together, but `rows` of one. */

@@ -67,9 +67,8 @@ struct kl_step {
     bool is_anti;                 /* left: `filter` drops every match, so the first one settles it */
     const struct kl_expr *on;     /* left: what ON says; else all that can be decided once this row is there */
     const struct kl_expr *filter; /* left: what WHERE says that can be decided then, of a row of NULLs too */
-    /* Of a table: one, whose values may read row[0] .. row[first - 1]. */
-    const struct kl_access_path *paths;
-    size_t n_paths;
+    /* Of a table. Its values may read row[0] .. row[first - 1]. */
+    const struct kl_access_path *path;
 
     /* Set by kl_sql__add_step. A step that is asked often may be read once and kept (exec/kept.h). */
     unsigned number;                /* among the plan's steps */
