@@ -196,8 +196,8 @@ struct kl_iter_options {
 };
 struct kl_iter *kl_iter_new(struct kl_store *s, const struct kl_iter_options *options);
 void kl_iter_free(struct kl_iter *it);
-/* Only keys in [from, to), which lie within the prefix, are wanted from the next seek on, so that nothing is passed over
- * that was deleted outside. Keys of a batch still come from anywhere. Both are copied. */
+/* Only keys in [from, to), which lie within the prefix, are wanted from the next seek on, so that nothing is passed
+ * over that was deleted outside. Keys of a batch still come from anywhere. Both are copied. */
 void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to);
 void kl_iter_seek_first(struct kl_iter *it); /* first key of the prefix */
 void kl_iter_seek_last(struct kl_iter *it);

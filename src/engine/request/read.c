@@ -10,16 +10,15 @@
 #include "engine/request/row_limit.h"
 #include "engine/shard/spare_duck.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
-#include "sql/exec/reads.h"
 #include "engine/txn/txn.h"
+#include "sql/exec/reads.h"
 
 #include <stdio.h>
-
 #include <stdlib.h>
 
 /* ---- native ---- */
 
-/* Changes that a transaction has made in the table's shard, which it reads through; NULL: none is about this partition. */
+/* The batch with a transaction's own changes, which it reads through; NULL: it has not written this partition. */
 static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_table *t, struct kl_slice user) {
     if (r->writer == NULL || !kl_table_is_stored(t)) {
         return NULL;

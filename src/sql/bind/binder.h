@@ -259,8 +259,8 @@ struct kl_access_input {
     size_t n_aggs;
     struct kl_arena *arena;
 };
-/* The likeliest path, with its alternatives. It only narrows: every row that meets the filter is on it. When no index, key or bound helps it
- * is the plain scan of the partition. */
+/* The likeliest path, with its alternatives. It only narrows: every row that meets the filter is on it. When no index,
+ * key or bound helps it is the plain scan of the partition. */
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err);
 
 /* access_nearest.c: adds the vector index that serves the order, if there is one, to a path that reads all rows.

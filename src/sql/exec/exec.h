@@ -1,4 +1,4 @@
-/* The native executor: one table, filter, project, plain aggregates, ORDER BY, LIMIT/OFFSET, over any kl_source. */
+/* The native executor over a kl_source: filter, stages (stages.h), ORDER BY, LIMIT. A join is a source (join.h). */
 #ifndef KL_SQL_EXEC_EXEC_H
 #define KL_SQL_EXEC_EXEC_H
 
@@ -62,8 +62,8 @@ struct kl_select {
     size_t n_order_asked; /* the same, also when n_order is 0 because rows come in that order */
     size_t n_presorted;   /* leading keys in whose order the source delivers: kl_access_path.n_ordered */
     const struct kl_expr *limit, *offset; /* NULL: none; no row needed; NULL value: no limit; negative: KL_E_EXEC */
-    /* In a plan with steps (plan/step.h) these fill the row: n_slots is what they have together, slots is NULL and
-     * staged false. None: there is no FROM. */
+    /* In a plan with steps (plan/step.h) these fill the row: n_slots is what they have together, slots is NULL,
+     * and staging is about those of the last step. None: there is no FROM. */
     const struct kl_step *steps;
     size_t n_steps;
     const struct kl_select *other; /* the same query, beginning with another relation; counting chooses. Or NULL */
@@ -131,7 +131,7 @@ enum kl_rc kl_sql_update_row(
 /* expr: of an EXPR default, bound; else not looked at. */
 enum kl_rc kl_sql_eval_default(
     const struct kl_column *c, const struct kl_expr *expr, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
-/* Values of the point access; false in ret_empty... a NULL key value matches nothing: *ret_none = true. */
+/* Values of the point access. *ret_none: one of them is NULL, which matches no row. */
 enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_table *t, struct kl_eval *ev,
     struct kl_val *ret_vals, bool *ret_none, struct kl_err *err);
 /* *val becomes v, as a value of the column; sets *changed if that is another one. */

@@ -144,8 +144,6 @@ enum kl_rc kl_expr_case(struct kl_expr_builder *b, struct kl_expr *operand, cons
 bool kl_expr_volatile(const struct kl_expr *e);
 /* The expression as SQL, for EXPLAIN and errors. */
 void kl_expr_print(const struct kl_expr *e, struct kl_buf *out);
-/* The same with names for the slots. */
-void kl_expr_print_named(const struct kl_expr *e, const struct kl_slice *slots, size_t n, struct kl_buf *out);
 
 /* ---- evaluating ---- */
 enum kl_rc kl_expr_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);

@@ -184,11 +184,6 @@ void kl_expr_print(const struct kl_expr *e, struct kl_buf *out) {
     print(e, &none, out);
 }
 
-void kl_expr_print_named(const struct kl_expr *e, const struct kl_slice *slots, size_t n, struct kl_buf *out) {
-    struct kl_expr_names s = {.slots = slots, .n = n};
-    print(e, &s, out);
-}
-
 void kl_expr_print_with(const struct kl_expr *e, const struct kl_expr_names *names, struct kl_buf *out) {
     print(e, names, out);
 }

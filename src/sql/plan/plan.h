@@ -154,7 +154,7 @@ struct kl_access_path {
     uint32_t null_eqs;         /* bit i: eq[i] is no value but the test `column IS NULL` */
     size_t n_in;               /* the list */
     const struct kl_expr **in;
-    const struct kl_expr *in_set; /* instead of `in`: a subquery of a policy, whose set has the values as its keys */
+    const struct kl_expr *in_set; /* instead of `in`: a subquery, of a policy or of the statement, has the values */
     const struct kl_access_bound *bounds;
     size_t n_bounds;
     /* OR, instead: the rows of all these ranges, each once. With index_id or by_key they are all ranges of that one. */
@@ -489,7 +489,7 @@ void kl_plan_unref(struct kl_plan *p);          /* accepts NULL */
 bool kl_plan_is_write(const struct kl_plan *p); /* DML or DDL */
 static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_steps > 0 || p->n_queries > 0; }
 /* The tables that it names, one by one, some perhaps twice: `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`.
- * Not those of its policies, nor those of a query inside it. */
+ * With those of a native SELECT's version for DuckDB; not those of policies, nor of a write's query. */
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position);
 const char *kl_plan_kind_name(enum kl_plan_kind k);
 
@@ -555,7 +555,7 @@ enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slic
 struct kl_cached {
     struct kl_plan *plan; /* NULL: this shape must be planned as written */
 };
-/* NULL: not known. A newer catalog version empties the cache, an older one finds nothing. */
+/* NULL: not known, or the cache is of another catalog version (kl_sql__cache_follow moves it on). */
 const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key);
 /* Takes a reference of its own; plan NULL remembers that the shape is of no use. */
 void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan);
