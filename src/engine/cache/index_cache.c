@@ -361,7 +361,8 @@ static void add_page(struct kl__cached_index *x, size_t at, const struct entry *
 /* Removes the dead entries of a page that no reader sees, and the page if none is left. */
 static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed) {
     struct page *p = &x->pages[at];
-    int64_t horizon = KL_MIN(committed, kl_snowflake_floor(kl_clock_wall_ms() - GRACE_MS));
+    int64_t before_grace = kl_snowflake_floor(kl_clock_wall_ms() - GRACE_MS);
+    int64_t horizon = KL_MIN(committed, before_grace);
     uint32_t kept = 0;
     pthread_mutex_lock(&x->readers_lock);
     for (const struct kl__index_reader *r = x->readers; r != NULL; r = r->next) {

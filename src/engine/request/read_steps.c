@@ -137,7 +137,8 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
         return KL_E_COSTLY;
     }
     if (best.select != safe.select && safe.full < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
-        budget->most = KL_MIN(most, budget->spent + any_budget(ev, (uint64_t)safe.full + KL_PRICE_STORED_LOOKUP));
+        uint64_t trial = budget->spent + any_budget(ev, (uint64_t)safe.full + KL_PRICE_STORED_LOOKUP);
+        budget->most = KL_MIN(most, trial);
         enum kl_rc rc = run_held(r, best.select, in->sink, ev, err);
         if (rc != KL_E_COSTLY || budget->most == UINT64_MAX) {
             return rc;

@@ -656,7 +656,8 @@ static int64_t run_timers(struct kl__writer *w) {
     }
     kl__writer_flush(w);
     if (w->index == 0) {
-        next = KL_MIN(next, kl__timers_tick(e, now));
+        int64_t timer = kl__timers_tick(e, now);
+        next = KL_MIN(next, timer);
     }
     return next == INT64_MAX ? -1 : KL_MAX(0, (next - now + 999999) / 1000000);
 }
