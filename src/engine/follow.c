@@ -158,7 +158,7 @@ static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct k
 
 /* ---- flushes ---- */
 
-static struct kl_slice place_key(uint32_t table, struct kl_slice user, char room[sizeof(uint32_t) + KL_USER_ID_MAX]) {
+static struct kl_slice flush_key(uint32_t table, struct kl_slice user, char room[sizeof(uint32_t) + KL_USER_ID_MAX]) {
     memcpy(room, &table, sizeof(table));
     if (user.len > 0) {
         memcpy(room + sizeof(table), user.ptr, user.len);
@@ -198,7 +198,7 @@ static enum kl_rc note_segment(struct follow *f, const struct kl_op *op, struct 
     struct kl_flushed *flushed;
     KL_TRY(read_flush(f, op, &flushed, err));
     if (flushed != NULL) {
-        kl_map_put(&f->flushes, place_key(f->entry.id, f->entry.scope.user, room), flushed);
+        kl_map_put(&f->flushes, flush_key(f->entry.id, f->entry.scope.user, room), flushed);
     }
     return KL_OK;
 }
@@ -232,8 +232,8 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
         note_key(f, op);
         return KL_OK;
     case KL_CF_ROW:
-        if (op->kind == KL_OP_RANGE &&
-            f->entry.id == 0) { /* others remove archived rows, or those of a dropped table */
+        /* A range without a table erases a user. Other ranges remove archived rows, or those of a dropped table. */
+        if (op->kind == KL_OP_RANGE && f->entry.id == 0) {
             kl_map_put(&f->erased, f->entry.scope.user, f);
         }
         return KL_OK;
@@ -347,7 +347,7 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     kl__writer_refresh(f->writer);
 }
 
-static void tell_moves(struct follow *f) {
+static void tell_flushes_and_erasures(struct follow *f) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->flushes, &it)) != NULL;) {
@@ -414,7 +414,7 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     if (f->drafting) {
         publish_catalog(f, seq);
     }
-    tell_moves(f);
+    tell_flushes_and_erasures(f);
     return KL_OK;
 }
 

@@ -3,7 +3,7 @@
 
 #include <stdlib.h>
 
-static enum kl_rc resident_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct kl__cached_scan *s = KL_CONTAINER_OF(source, struct kl__cached_scan, base.source);
     struct kl_slice bytes;
     int64_t seq;
@@ -18,7 +18,7 @@ static enum kl_rc resident_next(struct kl_source *source, struct kl_val *row, st
     return rc;
 }
 
-static void resident_close(struct kl_source *source) {
+static void cached_close(struct kl_source *source) {
     struct kl__cached_scan *s = KL_CONTAINER_OF(source, struct kl__cached_scan, base.source);
     kl__batches_free(s->batches);
     kl__cached_partition_release(s->partition);
@@ -33,8 +33,8 @@ bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, 
     }
     struct kl__cached_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
-    s->base.source.next = resident_next;
-    s->base.source.close = resident_close;
+    s->base.source.next = cached_next;
+    s->base.source.close = cached_close;
     s->base.source.batch = scan->here ? NULL : kl__cached_scan_batch;
     s->partition = p;
     s->after = scan->after_seq;

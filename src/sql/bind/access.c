@@ -17,6 +17,7 @@
  * path may let in too much but must never leave anything out. */
 #include "sql/bind/access.h"
 #include "sql/exec/agg.h"
+#include "sql/plan/step.h"
 
 #define MAX_OTHERS 3
 #define MAX_BOUNDS 6
@@ -24,10 +25,10 @@
 
 enum {
     SCORE_POINT = 1000,
-    SCORE_UNIQUE = 900,
-    SCORE_PREFIX = 400,
-    SCORE_FIRST = 200, /* anything else of a first column */
-    SCORE_EQ = 40,     /* each */
+    SCORE_UNIQUE = KL_SCORE_UNIQUE,
+    SCORE_PREFIX = KL_SCORE_EQUAL,
+    SCORE_FIRST = KL_SCORE_RANGE, /* anything else of a first column */
+    SCORE_EQ = 40,                /* each */
     SCORE_IN = 30,
     SCORE_RANGE = 20, /* closed on both sides */
     SCORE_SET = 18,
