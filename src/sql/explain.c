@@ -11,6 +11,7 @@
  * subqueries stand below the query that they belong to. */
 #include "sql/explain.h"
 #include "sql/exec/stages.h"
+#include "sql/explain_path.h"
 #include "sql/expr/node.h"
 #include "sql/expr/print.h"
 #include "sql/plan/guard.h"
@@ -30,6 +31,7 @@ struct print {
     struct kl_arena *arena;
     const struct kl_slice *given;      /* what the query at hand is given, as text */
     const struct kl_step_stats *stats; /* by step; NULL: nothing has run */
+    const struct kl_ways *ways;        /* likewise */
     /* subqueries in the order in which they were named; they are shown after the lines that name them */
     const struct kl_expr *named[KL_PLAN_STEPS_MAX];
     size_t n_named;
@@ -91,148 +93,9 @@ static void set_names(
     }
 }
 
-static const char *partition(const struct kl_table *t) {
-    switch (t->type) {
-    case KL_TABLE_USER:
-        return "the caller's own";
-    case KL_TABLE_SHARED:
-        return "shared";
-    case KL_TABLE_STREAM:
-        return kl_table_is_shared(t) ? "shared, in memory" : "the caller's own, in memory";
-    default:
-        return "made by the server";
-    }
-}
-
-static void list(struct print *p, const struct kl_access_path *a) {
-    if (a->in_set && a->in_set->kind == KL_EXPR_KIND_SUBQUERY) {
-        kl_buf_printf(p->out, "the caller's set of %s", p->plan->subqueries[a->in_set->index]->table->qualified.ptr);
-    } else if (a->in_set) {
-        text(p, "the values of the subquery");
-    }
-    for (size_t i = 0; i < a->n_in; i++) {
-        text(p, i > 0 ? ", " : "");
-        expr(p, a->in[i]);
-    }
-}
-
-/* "a = 1, b > 2" of the range's columns, after `comma`. */
-static void bounds(struct print *p, const struct kl_access_path *a, const uint16_t *cols, const char *comma) {
-    static const char *const ops[] = {" > ", " >= ", " < ", " <= ", " IS NOT NULL", " LIKE "};
-    bool listed = a->n_in > 0 || a->in_set;
-    size_t n = a->n_eq + listed + a->n_eq_after;
-    for (size_t col = 0, i = 0; col < n; col++, comma = ", ") {
-        kl_buf_printf(p->out, "%s%s", comma, p->table->cols[cols[col]].name);
-        if (listed && col == a->n_eq) {
-            text(p, " IN (");
-            list(p, a);
-            text(p, ")");
-        } else if (a->null_eqs >> i++ & 1) {
-            text(p, " IS NULL");
-        } else {
-            text(p, " = ");
-            expr(p, a->eq[i - 1]);
-        }
-    }
-    if (a->when) {
-        kl_buf_printf(p->out, "%sif ", comma);
-        expr(p, a->when);
-        comma = ", ";
-    }
-    for (size_t i = 0; i < a->n_bounds; i++, comma = ", ") {
-        kl_buf_printf(p->out, "%s%s%s", comma, p->table->cols[cols[n]].name, ops[a->bounds[i].op]);
-        if (a->bounds[i].value) {
-            expr(p, a->bounds[i].value);
-        }
-    }
-}
-
-static void ranges(struct print *p, const struct kl_access_path *a) {
-    if (!a->index_id && !a->by_key) {
-        for (size_t i = 0; i < a->n_arms; i++) {
-            text(p, i > 0 ? "; and " : "");
-            ranges(p, &a->arms[i]);
-        }
-        return;
-    }
-    const struct kl_index *x = a->index_id ? kl_table_index(p->table, a->index_id) : NULL;
-    const uint16_t *cols = x ? x->cols : p->table->pk;
-    kl_buf_printf(p->out, "%s%s%s%s", x ? "index " : "primary key", x ? x->name : "", a->backward ? " backward" : "",
-        a->n_merged > 0 ? ", merged" : "");
-    bounds(p, a, cols, ": ");
-    for (size_t i = 0; i < a->n_arms; i++) {
-        bounds(p, &a->arms[i], cols, i > 0 ? "; and " : ": ");
-    }
-}
-
-static void ranges_and_others(struct print *p, const struct kl_access_path *a) {
-    ranges(p, a);
-    for (size_t i = 0; i < a->n_others; i++) {
-        line(p, "Or, if that is less to read: ");
-        ranges(p, &a->others[i]);
-    }
-}
-
-static void point(struct print *p, const struct kl_access_path *a) {
-    text(p, "primary key");
-    for (size_t i = 0; i < p->table->n_pk; i++) {
-        kl_buf_printf(p->out, "%s%s = ", i > 0 ? ", " : ": ", p->table->cols[p->table->pk[i]].name);
-        expr(p, a->pk[i]);
-    }
-}
-
-static void rows(struct print *p, const struct kl_access_path *a) {
-    kl_buf_printf(p->out, "rows by _seq%s", a->backward ? " backward" : "");
-    if (a->after_seq) {
-        text(p, ": _seq >= ");
-        expr(p, a->after_seq);
-    }
-    if (a->upto_seq) {
-        text(p, a->after_seq ? ", _seq <= " : ": _seq <= ");
-        expr(p, a->upto_seq);
-    }
-}
-
 static void access_path(struct print *p, const struct kl_access_path *a) {
-    const struct kl_table *t = p->table;
-    line(p, "Partition: ");
-    text(p, partition(t));
-    if (t->type == KL_TABLE_SYSTEM) {
-        return;
-    }
-    line(p, "Access: ");
-    if (a->pk) {
-        point(p, a);
-        return;
-    }
-    if (a->search) {
-        const struct kl_index *x = kl_table_index(t, a->search->index_id);
-        kl_buf_printf(p->out, "text index %s: ", x ? x->name : "");
-        expr(p, a->search->query);
-        return;
-    }
-    if (a->nearest) {
-        const struct kl_index *x = kl_table_index(t, a->nearest->index_id);
-        kl_buf_printf(p->out, "vector index %s: the nearest, and rows that it does not have yet", x ? x->name : "");
-        if (a->nearest->search) {
-            x = kl_table_index(t, a->nearest->search->index_id);
-            kl_buf_printf(p->out, "; text index %s: ", x ? x->name : "");
-            expr(p, a->nearest->search->query);
-        }
-        return;
-    }
-    if (!kl_access_reads_entries(a)) {
-        rows(p, a);
-    } else if (a->n_ends == 0) {
-        ranges_and_others(p, a);
-    }
-    for (size_t i = 0; i < a->n_ends; i++) {
-        if (i > 0) {
-            line(p, "Access: ");
-        }
-        text(p, "the first row of ");
-        ranges_and_others(p, &a->ends[i]);
-    }
+    const struct kl_expr_names names = {p->names, p->n_names, outer_or_query, p};
+    kl_sql__explain_path(&(struct kl_path_print){p->out, p->indent, p->plan, p->table, &names, p->ways}, a);
 }
 
 /* The names of the policies, as they add up. */
@@ -377,10 +240,13 @@ static void step_stats(struct print *p, const struct kl_step *s, const struct kl
         text(p, " (never asked)");
         return;
     }
-    kl_buf_printf(p->out, " (%llu of %llu rows", (unsigned long long)did->passed, (unsigned long long)did->read);
-    if (did->counted > 0) {
-        kl_buf_printf(p->out, ", %llu counted in the index", (unsigned long long)did->counted);
+    uint64_t read = did->read;
+    if (s->table) {
+        read += kl_sql__rows_passed_over(p->ways, s->paths) + kl_sql__rows_passed_over(p->ways, &s->whole);
     }
+    /* Rows of NULLs, and kept ones that match again, are passed on without being read. */
+    kl_buf_printf(p->out, did->passed > read ? " (%llu rows from %llu read" : " (%llu of %llu rows",
+        (unsigned long long)did->passed, (unsigned long long)read);
     if (did->asked > 1) {
         kl_buf_printf(p->out, ", asked %llu times%s", (unsigned long long)did->asked,
             did->is_kept ? ", read whole and kept" : "");
@@ -603,12 +469,13 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
     }
 }
 
-void kl_sql_explain_run(const struct kl_plan *p, const struct kl_step_stats *stats, struct kl_buf *out) {
+void kl_sql_explain_run(
+    const struct kl_plan *p, const struct kl_step_stats *stats, const struct kl_ways *ways, struct kl_buf *out) {
     struct kl_arena arena;
-    struct print print = {.out = out, .arena = &arena, .stats = stats};
+    struct print print = {.out = out, .arena = &arena, .stats = stats, .ways = ways};
     kl_arena_init(&arena, 0);
     any_plan(&print, p, &arena);
     kl_arena_deinit(&arena);
 }
 
-void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out) { kl_sql_explain_run(p, NULL, out); }
+void kl_sql_explain(const struct kl_plan *p, struct kl_buf *out) { kl_sql_explain_run(p, NULL, NULL, out); }

@@ -85,6 +85,21 @@ test('a range that holds nearly every row gives way to the scan', async () => {
   });
 });
 
+test('EXPLAIN ANALYZE names the way that was taken, and those that were not', async () => {
+  const plan = async (rest: string) => (await db.rows(`EXPLAIN ANALYZE SELECT ${rest}`)).join('\n');
+  assert.match(await plan("id FROM w.t WHERE at < 900 AND name < 'n1002'"),
+    /Access: index t_name_idx: .*\n +Not taken: index t_at_idx/);
+  assert.match(await plan("id FROM w.t WHERE at < 2 AND name < 'n9'"),
+    /Access: index t_at_idx: .*\n +Not taken: index t_name_idx/);
+  assert.match(await plan('sum(v) FROM w.t WHERE at >= 10'), /Access: rows by _seq\n +Not taken: index t_at_idx/);
+  assert.match(await plan('count(*) FROM w.t WHERE room = 3'), /room = 3; 40 entries counted in place of rows/);
+  const rare = 'id FROM w.t WHERE v = 1499 ORDER BY at DESC LIMIT 5';
+  assert.match(await plan(rare), /Access: rows by _seq; sorted\n +Given up after \d+ entries: index t_at_idx backward/);
+  // A step has read the rows that its source passed over, too.
+  const [, ofStep, all] = /w\.t \(\d+ of (\d+) rows[^]*Rows read: (\d+)/.exec(await plan(`ARRAY(SELECT ${rare})`))!;
+  assert.ok(Number(all) > ROWS && ofStep === all, `${ofStep} of ${all}`);
+});
+
 test('UPDATE and DELETE find the same rows by these ways', async () => {
   for (const table of ['t', 'bare']) {
     await db.rows(`UPDATE w.${table} SET v = -1 WHERE at = 7 OR due IS NULL OR name LIKE 'n77%' RETURNING id`);

@@ -199,7 +199,8 @@ static void put_executor(
 
 enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err) {
     struct counting out = {.sink = {count_begin, count_row, count_end, count_message}};
-    struct kl__scanned scanned = {0};
+    struct kl_ways ways = {0};
+    struct kl__scanned scanned = {.ways = &ways};
     struct kl__analysis analysis = {0};
     uint64_t files = 0;
     struct kl_buf text;
@@ -224,7 +225,7 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         KL_TRY(kl__cold_count(r->e, reads[i].table, reads[i].user, &files, err));
     }
     kl_buf_init(&text, 0);
-    kl_sql_explain_run(b->plan, r->gave_up != KL__AT_ONCE ? analysis.steps : NULL, &text);
+    kl_sql_explain_run(b->plan, r->gave_up != KL__AT_ONCE ? analysis.steps : NULL, &ways, &text);
     put_executor(r, b->plan, &analysis, &text);
     kl_buf_printf(&text, "\nRows read: %llu\nRows returned: %llu", (unsigned long long)scanned.rows,
         (unsigned long long)out.rows);

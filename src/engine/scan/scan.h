@@ -90,6 +90,7 @@ enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *
 struct kl__scanned {
     uint64_t rows;
     struct kl_map files; /* archived ones, by path */
+    struct kl_ways *ways;
 };
 /* Counts what a source delivers; owns it. */
 struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows);

@@ -1,4 +1,5 @@
 /* The rows that MIN and MAX need: of each of a path's ends the first one that passes the filter. */
+#include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 
@@ -28,7 +29,9 @@ static enum kl_rc find_first(struct ends_scan *s, size_t end, struct kl_val *row
         if (passes) {
             return KL_OK;
         }
-        KL_TRY(kl__scan_passed_over(&s->scan, &ev, n, true, err));
+        const struct kl_access_path *path = &s->path->ends[end];
+        kl__note_way(&s->scan, &(struct kl_way){.path = path, .by = path, .passed_over = 1});
+        KL_TRY(kl__scan_passed_over(&s->scan, &ev, n, err));
     }
 }
 

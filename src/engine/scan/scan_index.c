@@ -9,6 +9,7 @@
  *
  * Entries and rows are read at one moment (of the caller, or taken here), or through the writer's batch: an entry
  * without its row is damage. */
+#include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 #include "sql/expr/node.h"
@@ -78,11 +79,7 @@ static bool must_stop(enum kl_rc rc) {
     return rc == KL_E_COSTLY || rc == KL_E_ARCHIVED || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED;
 }
 
-enum kl_rc kl__scan_passed_over(
-    const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, bool is_seen, struct kl_err *err) {
-    if (is_seen && scan->scanned != NULL) {
-        scan->scanned->rows++;
-    }
+enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err) {
     KL_TRY(scan->here && n > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(ev, KL_PRICE_ENTRY));
     return n % 256 == 0 && scan->until != NULL ? kl_until_check(scan->until, err) : KL_OK;
 }
@@ -240,6 +237,7 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     struct way w = !s->needs_row || s->own.n_ranges == 0 ? (struct way){.path = p}
                    : s->ev.dice != NULL                  ? pick_way(s)
                                                          : cheapest_way(s);
+    kl__note_way(&s->scan, &(struct kl_way){.path = p, .by = w.path, .times = 1});
     if (w.path != p) {
         return read_elsewhere(s, w.path, err);
     }
@@ -302,6 +300,8 @@ static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *e
     s->decide_at = NEVER;
     if (rc == KL_OK) {
         s->mode = SORTED;
+        kl__note_way(&s->scan, &(struct kl_way){.path = how.path, .by = how.path, .times = -1});
+        kl__note_way(&s->scan, &(struct kl_way){.path = how.path, .by = how.by, .times = 1, .walked = s->walked});
     } else if (!must_stop(rc) && !s->own.unmerged) { /* too many rows, or one that the walk may never come to */
         kl_err_clear(err);
         return KL_OK;
@@ -329,6 +329,7 @@ static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
 static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
     const struct kl_access_path *p = s->own.path;
     bool is_bet = p->sieve != NULL && s->needs_row && s->own.n_ranges > 0;
+    kl__note_way(&s->scan, &(struct kl_way){.path = p, .by = p, .times = 1});
     s->mode = WALKING;
     s->fetch.backward = p->backward;
     s->decide_at = !is_bet ? NEVER : p->n_others > 0 ? 0 : kl_eval_pick(&s->ev, STRETCH + 1, STRETCH);
@@ -396,7 +397,10 @@ static enum kl_rc take_row(struct range_scan *s, struct kl__entry *entry, struct
     rc = is_seen && is_watched ? test_sieve(s, row, err) : rc;
     s->tested += is_watched;
     s->passed += is_watched && rc == KL_OK;
-    KL_TRY(rc == KL_E_DECLINED ? kl__scan_passed_over(&s->scan, &s->ev, ++s->passed_over, is_seen, err) : KL_OK);
+    if (rc == KL_E_DECLINED) {
+        kl__note_way(&s->scan, &(struct kl_way){.path = s->own.path, .by = s->own.path, .passed_over = is_seen});
+        KL_TRY(kl__scan_passed_over(&s->scan, &s->ev, ++s->passed_over, err));
+    }
     return rc;
 }
 
@@ -454,12 +458,14 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
     if (n == NEVER) {
         KL_TRY(kl__path_entries_count(&s->own, most, ret, err));
         s->mode = SORTED; /* with an empty heap */
+        kl__note_way(&s->scan, &(struct kl_way){.path = s->own.path, .by = s->own.path, .counted = *ret});
         return *ret == most ? KL_E_COSTLY : kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
     }
     enum kl_rc rc = n > most ? KL_E_COSTLY : KL_OK;
     while (rc == KL_OK && *ret < n && (rc = kl__path_entries_next(&s->own, err)) == KL_OK) {
         rc = ++*ret % 4096 == 0 && s->scan.until != NULL ? kl_until_check(s->scan.until, err) : KL_OK;
     }
+    kl__note_way(&s->scan, &(struct kl_way){.path = s->own.path, .by = s->own.path, .counted = *ret});
     return rc == KL_OK || rc == KL_E_END ? kl_eval_spend(&s->ev, *ret / (in_memory ? 4 : 1)) : rc;
 }
 

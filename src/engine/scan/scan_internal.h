@@ -92,9 +92,8 @@ enum kl_rc kl__fetch_live_row(struct kl__fetch *f, int64_t seq, struct kl_slice 
 /* ---- scan_index.c: ranges of the primary key or of an index ---- */
 enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
-/* A source has read its nth row in vain, and pays for it as its reader would have. is_seen: it passed the guard. */
-enum kl_rc kl__scan_passed_over(
-    const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, bool is_seen, struct kl_err *err);
+/* A source has read its nth row in vain, and pays for it as its reader would have. */
+enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 
 /* ---- scan_ends.c: a path with ends ---- */
 /* Gives the scan a moment if it has none. Each of the path's ends is then opened with that scan, and added. */

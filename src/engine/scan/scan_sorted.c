@@ -3,6 +3,7 @@
  * Rows are read by another path or by a scan. Of each that passes the sieve the key is made that it has in the path's
  * index, and these keys form a heap. So rows come exactly as the walk would have given them, ties too, and the heap can
  * take over from a walk at any entry. */
+#include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 
@@ -60,9 +61,7 @@ static enum kl_rc collect_rows(
     rows = scan->scanned != NULL ? kl__count_rows(rows, &n_read) : rows;
     enum kl_rc rc = kl_select_run(&select, ev, rows, &c->sink, &limits, err);
     rows->close(rows);
-    if (scan->scanned != NULL) {
-        scan->scanned->rows += n_read;
-    }
+    kl__note_way(scan, &(struct kl_way){.path = c->how->path, .by = c->how->by, .passed_over = n_read});
     return rc;
 }
 

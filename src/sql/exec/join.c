@@ -454,7 +454,6 @@ static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret,
     KL_TRY(l.run != NULL && row != NULL ? ask(&l, j->is_repeated, err) : kl_sql__no_room(err));
     struct kl_source *s = l.run->from_source ? l.run->source : NULL;
     KL_TRY(s != NULL && s->skip != NULL ? s->skip(s, n, ret, err) : KL_OK);
-    l.run->stats.counted += *ret;
     l.run->stats.ns += j->ev.joins->is_timed ? kl_clock_mono_ns() - began : 0;
     return KL_OK;
 }

@@ -33,11 +33,10 @@ struct kl_opener {
 
 /* What a step has done, for EXPLAIN ANALYZE. */
 struct kl_step_stats {
-    uint64_t asked;   /* once for each outer row */
-    uint64_t read;    /* rows that came from its table or query */
-    uint64_t counted; /* in an index, without being read */
-    uint64_t passed;  /* to the next step */
-    int64_t ns;       /* with that of the queries inside it */
+    uint64_t asked;  /* once for each outer row */
+    uint64_t read;   /* rows that came from its table or query */
+    uint64_t passed; /* to the next step */
+    int64_t ns;      /* with that of the queries inside it */
     bool is_kept, in_memory;
     bool gave_up; /* the first step of an order that has spent its budget */
 };

@@ -94,8 +94,9 @@ static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, s
         kl_buf_putc(out, ')');
         return;
     }
+    bool has_type = strncmp(e->func->name, "_enum_", 6) == 0; /* as a last argument, which nobody wrote */
     kl_buf_printf(out, "%s(", e->func->name);
-    print_list(e, s, 0, e->n_args, ", ", out);
+    print_list(e, s, 0, e->n_args - has_type, ", ", out);
     kl_buf_putc(out, ')');
 }
 
