@@ -17,6 +17,7 @@
  * path may let in too much but must never leave anything out. */
 #include "sql/bind/access.h"
 #include "sql/exec/agg.h"
+#include "sql/expr/slots.h"
 #include "sql/plan/step.h"
 
 #define MAX_OTHERS 3
@@ -345,16 +346,6 @@ static enum kl_rc keep_others(
 
 /* ---- the sieve ---- */
 
-/* The slots of the row up to the last one that e reads. */
-static size_t slots_read(const struct kl_expr *e) {
-    size_t n = e->kind == KL_EXPR_KIND_SLOT ? e->index + 1u : 0;
-    for (uint32_t i = 0; i < e->n_args; i++) {
-        size_t of_arg = slots_read(e->args[i]);
-        n = KL_MAX(n, of_arg);
-    }
-    return n;
-}
-
 struct tests {
     struct kl_expr **list; /* NULL: they are only counted */
     size_t n;
@@ -369,7 +360,7 @@ static bool add_tests(const struct kl_access_input *in, const struct kl_expr *e,
         }
     } else if (e != NULL) {
         all = !(e->flags & (KL_EXPR_VOLATILE | KL_EXPR_SUBQUERY | KL_EXPR_QUERY)) && in->first == 0 &&
-              slots_read(e) <= in->n_slots;
+              kl_expr_slots_read(e) <= in->n_slots;
         if (all && to->list) {
             to->list[to->n] = (struct kl_expr *)e;
         }
@@ -390,7 +381,7 @@ static enum kl_rc keep_sieve(struct kl_chooser *c, struct kl_access_path *p) {
         test = tests.list[0];
         KL_TRY(tests.n > 1 ? kl_expr_logic(&b, KL_EXPR_AND, tests.list, tests.n, 0, &test, c->err) : KL_OK);
     }
-    size_t n_slots = tests.n > 0 ? slots_read(test) : 0;
+    size_t n_slots = tests.n > 0 ? kl_expr_slots_read(test) : 0;
     struct kl_access_sieve *s = KL_ARENA_NEW(in->arena, struct kl_access_sieve);
     int16_t *slots = KL_ARENA_ARRAY(in->arena, int16_t, n_slots + 1);
     KL_TRY(s && slots ? KL_OK : kl_sql__no_room(c->err));

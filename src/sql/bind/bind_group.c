@@ -5,6 +5,7 @@
  * is KL_E_UNSUPPORTED, and DuckDB says which column is wrong. */
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
+#include "sql/expr/slots.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
@@ -90,14 +91,6 @@ static enum kl_rc check_groups(
 
 /* ---- keys ---- */
 
-static bool reads_results(const struct kl_expr *e) {
-    bool reads = e->kind == KL_EXPR_KIND_RESULT;
-    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
-        reads = reads_results(e->args[i]);
-    }
-    return reads;
-}
-
 /* The output column that a bare name stands for; NULL: none. *ret_twice: others have the name too. */
 static const struct kl_expr *named_output(const struct kl_select *sel, const PgQuery__Node *n, bool *ret_twice) {
     bool bare = n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields == 1;
@@ -139,7 +132,7 @@ static enum kl_rc bind_key(struct kl_binder *b, const struct kl_select *sel, con
 static enum kl_rc check_keys(const struct kl_grouping *g, bool in_group_by, struct kl_err *err) {
     for (size_t i = 0; i < g->n_keys; i++) {
         const struct kl_expr *e = g->keys[i];
-        if (kl_expr_volatile(e) || e->type.id == KL_T_EMBEDDING || (in_group_by && reads_results(e))) {
+        if (kl_expr_volatile(e) || e->type.id == KL_T_EMBEDDING || (in_group_by && kl_expr_reads_results(e))) {
             return not_native(err, "this key of GROUP BY or DISTINCT");
         }
     }

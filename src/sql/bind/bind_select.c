@@ -7,6 +7,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
+#include "sql/expr/slots.h"
 
 static enum kl_rc not_native(struct kl_err *err, const char *what) {
     return kl_fail(err, KL_E_UNSUPPORTED, "%s needs the analytical executor", what);
@@ -328,15 +329,6 @@ static void meet_order(struct kl_binder *b, const PgQuery__SelectStmt *s) {
     }
 }
 
-static size_t slots_of(const struct kl_expr *e) {
-    size_t n = e->kind == KL_EXPR_KIND_SLOT ? e->index + 1u : 0;
-    for (uint32_t i = 0; i < e->n_args; i++) {
-        size_t below = slots_of(e->args[i]);
-        n = KL_MAX(n, below);
-    }
-    return n;
-}
-
 enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
     if (!b->table) {
         return KL_OK;
@@ -369,7 +361,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
     }
     sel->n_order_slots = sel->n_filter_slots;
     for (size_t i = 0; i < sel->n_order; i++) {
-        sel->n_order_slots = KL_MAX(sel->n_order_slots, slots_of(sel->order[i].expr));
+        sel->n_order_slots = KL_MAX(sel->n_order_slots, kl_expr_slots_read(sel->order[i].expr));
     }
     sel->staged = true;
     return KL_OK;

@@ -6,6 +6,7 @@
 #include "sql/bind/query.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/slots.h"
 
 /* Each once, in the order in which they were met. */
 struct variables {
@@ -283,15 +284,6 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     return map_conditions(l, l->filter[i], &step->filter);
 }
 
-static size_t slots_of(const struct kl_expr *e) {
-    size_t n = e->kind == KL_EXPR_KIND_SLOT ? e->index + 1u : e->kind == KL_EXPR_KIND_RESULT ? SIZE_MAX : 0;
-    for (uint32_t i = 0; i < e->n_args; i++) {
-        size_t below = slots_of(e->args[i]);
-        n = KL_MAX(n, below);
-    }
-    return n;
-}
-
 /* The first step is asked for the leading keys of ORDER BY that are its own, and is told of LIMIT. */
 static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struct kl_step *step) {
     struct kl_access_path *path = KL_ARENA_NEW(p->eb->arena, struct kl_access_path);
@@ -307,7 +299,8 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
     KL_TRY(path != NULL ? KL_OK : kl_sql__no_room(p->err));
     if (step == sel->steps && !step->left) {
         bool is_aggregate = sel->n_aggs > 0 && sel->stages == NULL;
-        while (in.n_order < sel->n_order && slots_of(sel->order[in.n_order].expr) <= step->n_slots) {
+        while (in.n_order < sel->n_order && !kl_expr_reads_results(sel->order[in.n_order].expr) &&
+               kl_expr_slots_read(sel->order[in.n_order].expr) <= step->n_slots) {
             in.n_order++;
         }
         in.order = sel->order;
@@ -371,7 +364,7 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
     /* The last step leaves the other slots for the rows that are sent. */
     sel->staged = sel->n_steps > 0 && sel->stages == NULL;
     for (size_t i = 0; sel->staged && i < sel->n_order; i++) {
-        sel->n_order_slots = KL_MAX(sel->n_order_slots, slots_of(sel->order[i].expr));
+        sel->n_order_slots = KL_MAX(sel->n_order_slots, kl_expr_slots_read(sel->order[i].expr));
     }
     return KL_OK;
 }

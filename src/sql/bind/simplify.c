@@ -1,6 +1,7 @@
 /* Rewriting a query into one with the same answer that is cheaper to run. */
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/slots.h"
 
 #define CARRIED_MAX 16
 #define CONDITIONS_MAX 64 /* among which equalities are carried over */
@@ -217,14 +218,6 @@ enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
 
 /* ---- conditions on the columns of a query move into it ---- */
 
-static bool reads_results(const struct kl_expr *e) {
-    bool does = e->kind == KL_EXPR_KIND_RESULT;
-    for (uint32_t i = 0; !does && i < e->n_args; i++) {
-        does = reads_results(e->args[i]);
-    }
-    return does;
-}
-
 /* Whether a condition on this output drops whole groups, partitions of windows and sets of DISTINCT. */
 static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_expr *output) {
     if (stages == NULL) {
@@ -240,7 +233,7 @@ static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_ex
             is |= is_same(stages->windows[w].keys[i].expr, output);
         }
     }
-    return is && !reads_results(output);
+    return is && !kl_expr_reads_results(output);
 }
 
 struct pushing {
