@@ -12,6 +12,7 @@
 #include "sql/exec/join_internal.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/reads.h"
+#include "sql/expr/slots.h"
 
 #define ROW_STEPS 100     /* struct kl_steps, so that long joins look at their deadline */
 #define KEEP_FROM 64      /* below this price a step is not worth a thought */
@@ -183,16 +184,13 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
     return null ? KL_E_END : KL_OK;
 }
 
-/* A value was wrong for an expression, as opposed to the statement having to stop. */
-static bool is_bad_value(enum kl_rc rc) { return rc == KL_E_TYPE || rc == KL_E_EXEC || rc == KL_E_INVALID_INPUT; }
-
 /* Keeps the step's row, unless no outer row can want it. A condition that fails for a row which nobody asks for must
  * not end the statement: `on` fails again if somebody does. KL_E_DECLINED: a key has failed. KL_E_TOO_LARGE. */
 static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
     uint64_t hash;
     bool wanted;
     enum kl_rc rc = test(l->step->fixed, l->ev, &wanted, err);
-    if (is_bad_value(rc)) {
+    if (kl_joins__is_bad_value(rc)) {
         kl_err_clear(err);
     } else if (rc != KL_OK || !wanted) {
         return rc;
@@ -200,7 +198,7 @@ static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
     KL_TRY(fill_slots(l, 0, l->step->n_slots, err));
     rc = hash_keys(l, true, &hash, err);
     if (rc != KL_OK) {
-        return rc == KL_E_END ? KL_OK : is_bad_value(rc) ? KL_E_DECLINED : rc;
+        return rc == KL_E_END ? KL_OK : kl_joins__is_bad_value(rc) ? KL_E_DECLINED : rc;
     }
     KL_TRY(kl_eval_spend(l->ev, KEEP_FACTOR - 1));
     return kl_kept_add(&l->run->kept, l->row + l->step->first, l->step->n_slots, hash) ? KL_OK : KL_E_TOO_LARGE;
@@ -290,8 +288,7 @@ static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
 
 /* ---- one step ---- */
 
-/* For the row that the steps before it have now. */
-static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err) {
+static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
     if (l->ev->reads != NULL && l->step->table != NULL) {
@@ -311,6 +308,33 @@ static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err
     enum kl_rc rc = run->kept.buckets != NULL && run->kept.n > 0 ? hash_keys(l, false, &run->hash, err) : KL_OK;
     run->next_kept = rc == KL_OK ? kl_kept_find(&run->kept, run->hash) : NULL;
     return rc == KL_OK || rc == KL_E_END ? pay(l->ev, KL_PRICE_ROW, err) : rc;
+}
+
+/* Whether a part of e that reads only outer values is not true. */
+static bool is_ruled_out(const struct loop *l, const struct kl_expr *e) {
+    struct kl_err ignored = {0};
+    bool is = false, meets;
+    if (e->kind != KL_EXPR_KIND_LOGIC || e->op != KL_EXPR_AND) {
+        return kl_expr_slots_read(e) <= l->step->first && test(e, l->ev, &meets, &ignored) == KL_OK && !meets;
+    }
+    for (uint32_t i = 0; !is && i < e->n_args; i++) {
+        is = is_ruled_out(l, e->args[i]);
+    }
+    return is;
+}
+
+/* For the row that the steps before it have now. Keys are evaluated before the conditions that may guard them, as in
+ * `a.n <> 0 AND b.id = 10 / a.n`: a key that fails is no error if these let no row through. */
+static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err) {
+    enum kl_rc rc = find_rows(l, is_repeated, err);
+    if (!kl_joins__is_bad_value(rc) || l->step->on == NULL || !is_ruled_out(l, l->step->on)) {
+        return rc;
+    }
+    kl_err_clear(err);
+    close_source(l->run);
+    l->run->from_source = false;
+    l->run->next_kept = NULL;
+    return KL_OK;
 }
 
 static inline enum kl_rc next_of_kept(const struct loop *l, struct kl_err *err) {

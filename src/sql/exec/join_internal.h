@@ -17,6 +17,11 @@ struct kl_query_run_state {
     struct kl_val args[];
 };
 
+/* A value was wrong for an expression, as opposed to the statement having to stop. */
+static inline bool kl_joins__is_bad_value(enum kl_rc rc) {
+    return rc == KL_E_TYPE || rc == KL_E_EXEC || rc == KL_E_INVALID_INPUT;
+}
+
 /* ---- join.c ---- */
 /* Runs a query inside another one; KL_E_END from the sink says that it has seen enough. *order: which of query's orders
  * runs, chosen now if it is NULL. given: NULL if it has no such values. */
