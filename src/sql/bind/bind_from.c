@@ -145,7 +145,8 @@ static enum kl_rc bind_itself(
 /* One that only joins and filters is better off with the conditions and indexes of each place that names it. */
 static bool wants_sharing(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
     bool may = w->item->ctematerialized != PG_QUERY__CTEMATERIALIZE__CTEMaterializeNever;
-    return q->is_volatile || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
+    bool must = q->is_volatile || w->item->ctematerialized == PG_QUERY__CTEMATERIALIZE__CTEMaterializeAlways;
+    return must || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
 }
 
 static enum kl_rc bind_with_item(
