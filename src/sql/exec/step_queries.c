@@ -234,7 +234,14 @@ static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_
     for (const struct kl_kept_row *row = q->queue.first; row != NULL; row = row->next) {
         KL_TRY(q->to->row(q->to, row->vals, err));
         memcpy(q->own, row->vals, q->step->n_slots * sizeof(*q->own));
-        KL_TRY(run_one(q, q->step->more[0], &order, &q->sink, err));
+        enum kl_rc rc = run_one(q, q->step->more[0], &order, &q->sink, err);
+        /* A LIMIT outside may never have asked for the row that fails. DuckDB stops in time, or fails as well. */
+        if (kl_joins__is_bad_value(rc) && q->ev->budget->most != UINT64_MAX) {
+            kl_err_clear(err);
+            q->ev->budget->most = 0;
+            return KL_E_COSTLY;
+        }
+        KL_TRY(rc);
     }
     return KL_OK;
 }
