@@ -97,6 +97,23 @@ static bool missing_column(struct kl_slice line, struct kl_err *err) {
     return true;
 }
 
+/* Could not convert string 'x' to INT32 ..: the engine names a type by how it is stored. */
+static bool bad_text(struct kl_slice line, struct kl_err *err) {
+    static const struct kl_slice intro = {"Could not convert string '", 26};
+    static const char *const types[][2] = {{"' to INT16", "smallint"}, {"' to INT32", "integer"},
+        {"' to INT64", "bigint"}, {"' to INT128", "uuid"}, {"' to BOOL", "boolean"}};
+    for (size_t i = 0; i < KL_LEN(types) && kl_slice_starts_with(line, intro); i++) {
+        struct kl_slice text = kl_slice_from(line, intro.len);
+        const char *end = memmem(text.ptr, text.len, types[i][0], strlen(types[i][0]));
+        if (end && end - text.ptr <= 100) {
+            kl_fail(err, KL_E_TYPE, "invalid input syntax for type %s: \"%.*s\"", types[i][1], (int)(end - text.ptr),
+                text.ptr);
+            return true;
+        }
+    }
+    return false;
+}
+
 static enum kl_rc say(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(phrases); i++) {
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
@@ -105,6 +122,9 @@ static enum kl_rc say(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     }
     if (missing_column(line, err)) {
         return KL_E_EXEC;
+    }
+    if (bad_text(line, err)) {
+        return KL_E_TYPE;
     }
     struct kl_buf buf;
     kl_buf_init(&buf, 4096);

@@ -522,6 +522,13 @@ describe('the catalogue of errors', { concurrency: false }, () => {
       check('INVALID_INPUT', reply, { sql: body, message: /^Invalid JSON payload:/ });
     }
   });
+  test('errors of joins speak of the aliases and types that the statement has', async () => {
+    const where = async (condition: string) =>
+      (await tools.root.sql(`SELECT 1 FROM e.t a JOIN (SELECT gen_random_uuid() AS u) b ON ${condition}`)).error!;
+    assert.match((await where('a.idd = 1')).hint!, /the column "a\.id"/);
+    assert.match((await where('t.id = 1')).hint!, /the table alias "a"/);
+    assert.match((await where("b.u = 'abc'")).message, /^invalid input syntax for type uuid: "abc"/);
+  });
   test('positions count bytes of the whole request', async () => {
     const sql = "/* é */ SELECT 'ü', 1;\n  -- ö\n  SELECT nope FROM e.t";
     check('NOT_FOUND', await tools.root.sql(sql), { sql, message: /nope/, at: 'nope' });

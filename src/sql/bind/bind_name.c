@@ -253,7 +253,8 @@ enum kl_rc kl_sql__no_column(
         kl_fail_at(err, KL_E_EXEC, position, "column \"%.*s\" does not exist", KL_FMT(name));
     }
     if (near && err) {
-        kl_err_hint(err, "Perhaps you meant to reference the column \"%s.%s\".", t->name, near);
+        struct kl_slice of = qualifier.len > 0 ? qualifier : kl_slice_str(t->name); /* an alias hides the name */
+        kl_err_hint(err, "Perhaps you meant to reference the column \"%.*s.%s\".", KL_FMT(of), near);
     }
     return KL_E_EXEC;
 }

@@ -156,6 +156,16 @@ static const struct kl_dp_rel *find_rel(struct kl_dp *p, const PgQuery__ColumnRe
     return NULL;
 }
 
+static enum kl_rc no_relation(const struct kl_dp *p, const char *rel, int at) {
+    kl_fail_at(p->err, KL_E_EXEC, at, "missing FROM-clause entry for table \"%s\"", rel);
+    for (const struct kl_dp_rel *r = p->scope->rels; r && p->err; r = r->next) {
+        if (r->aliased && r->table && kl_pg__same_name(r->table->name, rel)) {
+            kl_err_hint(p->err, "Perhaps you meant to reference the table alias \"%s\".", r->alias);
+        }
+    }
+    return KL_E_EXEC;
+}
+
 static enum kl_rc find_qualified(
     struct kl_dp *p, const PgQuery__ColumnRef *c, const char *rel, const char *name, const struct kl_dp_rel **ret_rel) {
     int at = kl_dp__pos(c->location);
@@ -163,7 +173,7 @@ static enum kl_rc find_qualified(
     r = r ? r : find_rel(p, c, rel, false);
     *ret_rel = r;
     if (!r) {
-        return kl_fail_at(p->err, KL_E_EXEC, at, "missing FROM-clause entry for table \"%s\"", rel);
+        return no_relation(p, rel, at);
     }
     return !name || has_column(r, name) != NO ? KL_OK
            : r->table && !r->cols ? kl_sql__no_column(r->table, kl_slice_str(rel), kl_slice_str(name), at, p->err)
