@@ -242,7 +242,7 @@ static void step_stats(struct print *p, const struct kl_step *s, const struct kl
     }
     uint64_t read = did->read;
     if (s->table) {
-        read += kl_sql__rows_passed_over(p->ways, s->paths) + kl_sql__rows_passed_over(p->ways, &s->whole);
+        read += kl_sql__rows_passed_over(p->ways, s->path) + kl_sql__rows_passed_over(p->ways, &s->whole);
     }
     /* Rows of NULLs, and kept ones that match again, are passed on without being read. */
     kl_buf_printf(p->out, did->passed > read ? " (%llu rows from %llu read" : " (%llu of %llu rows",
