@@ -5,9 +5,17 @@
 #include "sql/expr/node.h"
 #include "sql/exec/exec.h"
 
-/* ---- sort.c ---- */
+/* ---- order.c ---- */
 /* Compares the values of n keys of two rows: negative if a comes first. */
 int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b);
+struct kl_order_item {
+    const struct kl_val *keys;
+    uint64_t number; /* the sort overwrites it */
+};
+/* Items with equal keys keep their order. */
+void kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n);
+
+/* ---- sort.c ---- */
 /* Holds copies of rows of n_keys + n_out values. With keys it orders them, ties in the order of
  * arrival; with a bound it keeps only the first `bound` of that order (a heap with the last of them
  * on top). */
@@ -20,6 +28,7 @@ struct kl_sorter {
     size_t n, cap;
     bool in_order; /* they came so */
     uint64_t arrived;
+    struct kl_arena arena; /* has the rows if there is no bound */
 };
 struct kl_sort_row {
     uint64_t seq;

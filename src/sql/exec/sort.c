@@ -20,41 +20,20 @@ void kl_sorter__init(struct kl_sorter *s, const struct kl_select *sel, uint64_t 
         .max_bytes = max_bytes,
         .in_order = true,
     };
+    kl_arena_init(&s->arena, SIZE_MAX); /* max_bytes is the limit */
 }
 
 void kl_sorter__deinit(struct kl_sorter *s) {
-    for (size_t i = 0; i < s->n; i++) {
+    for (size_t i = 0; s->bound != UINT64_MAX && i < s->n; i++) {
         free(s->rows[i]);
     }
+    kl_arena_deinit(&s->arena);
     free(s->rows);
     s->rows = NULL;
     s->n = 0;
 }
 
 /* ---- order ---- */
-
-int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b) {
-    for (size_t i = 0; i < n; i++) {
-        const struct kl_order_key *k = &order[i];
-        int c;
-        if (a[i].null || b[i].null) {
-            c = (int)b[i].null - (int)a[i].null; /* as if NULL came first */
-            c = k->nulls_first ? c : -c;
-        } else if (a[i].type == b[i].type && (kl_type_is_integer(a[i].type) || kl_type_is_temporal(a[i].type))) {
-            c = (a[i].i > b[i].i) - (a[i].i < b[i].i);
-            c = k->descending ? -c : c;
-        } else {
-            struct kl_type t = kl_expr_type(k->expr);
-            c = kl_type_is_text(t.id) || t.id == KL_T_NULL ? kl_slice_cmp(kl_val_slice(&a[i]), kl_val_slice(&b[i]))
-                                                           : kl_val_cmp(&a[i], &b[i]);
-            c = k->descending ? -c : c;
-        }
-        if (c != 0) {
-            return c;
-        }
-    }
-    return 0;
-}
 
 static int compare_keys(const struct kl_sorter *s, const struct kl_val *a, const struct kl_val *b) {
     return kl_order_compare(s->order, s->n_keys, a, b);
@@ -91,7 +70,9 @@ static struct kl_sort_row *copy_row(
         size += kl_val_borrowed(&out[i]);
     }
     size_t charge = size + sizeof(void *) + 16; /* with its place in the list and the allocator's own */
-    struct kl_sort_row *row = s->used_bytes + charge > s->max_bytes ? NULL : malloc(size);
+    struct kl_sort_row *row = s->used_bytes + charge > s->max_bytes ? NULL
+                              : s->bound == UINT64_MAX              ? kl_arena_alloc(&s->arena, size)
+                                                                    : malloc(size);
     if (!row) {
         kl_fail(err, KL_E_TOO_LARGE, "the rows to sort do not fit in %zu bytes of memory", s->max_bytes);
         kl_err_hint(err, "Add a LIMIT or a WHERE clause.");
@@ -190,8 +171,23 @@ enum kl_rc kl_sorter__add(
     return KL_OK;
 }
 
+/* While they are still in the order of their arrival. */
+static void sort_rows(struct kl_sorter *s) {
+    struct kl_order_item *items = kl_xmalloc(s->n * sizeof(*items));
+    for (size_t i = 0; i < s->n; i++) {
+        items[i].keys = s->rows[i]->vals;
+    }
+    kl_order_sort(s->order, s->n_keys, items, s->n);
+    for (size_t i = 0; i < s->n; i++) {
+        s->rows[i] = (struct kl_sort_row *)((const char *)items[i].keys - offsetof(struct kl_sort_row, vals));
+    }
+    free(items);
+}
+
 void kl_sorter__finish(struct kl_sorter *s) {
-    if (!s->in_order) {
+    if (!s->in_order && s->n < s->bound) {
+        sort_rows(s);
+    } else if (!s->in_order) {
         qsort_r(s->rows, s->n, sizeof(*s->rows), compare_for_qsort, s);
     } else if (s->n == s->bound) {
         reverse(s);

@@ -15,11 +15,6 @@
 #define FIRST_ROWS 32
 #define ROW_STEPS 50 /* for kl_eval_charge */
 
-struct sorted_row {
-    struct kl_val *keys;
-    size_t number; /* in the order of arrival */
-};
-
 struct stage {
     struct kl_source source;
     struct kl_stage_input in;
@@ -35,7 +30,7 @@ struct stage {
 struct pass {
     struct stage *s;
     const struct kl_window *w;
-    const struct sorted_row *rows;
+    const struct kl_order_item *rows; /* numbered in the order of their arrival */
     size_t n;
     bool is_open;             /* more of its rows may come */
     size_t at, peers, beyond; /* the current row; the first of its peers, and the first row after them */
@@ -135,7 +130,7 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
 }
 
 /* The first row from `from` on whose first n_keys differ from those at `from`. */
-static size_t end_of_equal(const struct sorted_row *rows, size_t n, size_t from, size_t n_keys) {
+static size_t end_of_equal(const struct kl_order_item *rows, size_t n, size_t from, size_t n_keys) {
     size_t i = n_keys == 0 ? n : from + 1;
     while (i < n && kl_keys_equal(rows[from].keys, rows[i].keys, n_keys)) {
         i++;
@@ -168,7 +163,7 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
 }
 
 static enum kl_rc run_window(
-    struct stage *s, const struct kl_window *w, const struct sorted_row *sorted, struct kl_err *err) {
+    struct stage *s, const struct kl_window *w, const struct kl_order_item *sorted, struct kl_err *err) {
     struct pass p = {.s = s, .w = w};
     enum kl_rc rc = KL_OK;
     kl_agg__init(&p.aggs, &w->call, 1, s->in.ev, s->in.max_bytes);
@@ -182,14 +177,8 @@ static enum kl_rc run_window(
     return rc;
 }
 
-static int compare_rows(const void *left, const void *right, void *ctx) {
-    const struct kl_window *w = ctx;
-    const struct sorted_row *a = left, *b = right;
-    int c = kl_order_compare(w->keys, w->n_keys, a->keys, b->keys);
-    return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
-}
-
-static enum kl_rc sort_rows(struct stage *s, const struct kl_window *w, struct sorted_row *sorted, struct kl_err *err) {
+static enum kl_rc sort_rows(
+    struct stage *s, const struct kl_window *w, struct kl_order_item *sorted, struct kl_err *err) {
     struct kl_eval *ev = s->in.ev;
     struct kl_val *keys = KL_ARENA_ARRAY(&s->kept.arena, struct kl_val, s->n * w->n_keys);
     bool in_order = true;
@@ -204,18 +193,22 @@ static enum kl_rc sort_rows(struct stage *s, const struct kl_window *w, struct s
             KL_TRY(kl_val_dup(&s->kept.arena, &v, &keys[k]) ? KL_OK : kl_agg__full(&s->kept, err));
         }
         kl_arena_rewind(ev->arena, mark);
-        sorted[i] = (struct sorted_row){keys, i};
-        in_order = in_order && (i == 0 || compare_rows(&sorted[i - 1], &sorted[i], (void *)w) < 0);
+        sorted[i] = (struct kl_order_item){keys, i};
+        in_order = in_order && (i == 0 || kl_order_compare(w->keys, w->n_keys, sorted[i - 1].keys, keys) <= 0);
     }
     if (!in_order) {
-        qsort_r(sorted, s->n, sizeof(*sorted), compare_rows, (void *)w);
+        const struct kl_val *first = sorted[0].keys;
+        kl_order_sort(w->keys, w->n_keys, sorted, s->n);
+        for (size_t i = 0; i < s->n; i++) {
+            sorted[i].number = (size_t)(sorted[i].keys - first) / w->n_keys;
+        }
     }
     return KL_OK;
 }
 
 static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
     const struct kl_stages *stages = s->in.sel->stages;
-    struct sorted_row *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct sorted_row, s->n);
+    struct kl_order_item *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct kl_order_item, s->n);
     KL_TRY(sorted != NULL ? KL_OK : kl_agg__full(&s->kept, err));
     s->n_ready = s->n;
     for (size_t i = 0; i < stages->n_windows; i++) {

@@ -1,0 +1,196 @@
+/* The order of rows by keys: comparing two, and sorting many.
+ *
+ * Sorting goes key by key. Each value becomes a number of the same order, the numbers are sorted byte by byte (a radix
+ * sort), and each run of equal ones is then sorted by the next key. A text gives seven bytes at a time. Values that have
+ * no such number are compared. */
+#include "sql/exec/rows.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#define FEW_ROWS 48   /* are sorted by insertion */
+#define TEXT_BYTES 7  /* in a number; its last byte says how many the text has left, and 8 for more */
+#define MOST_DEPTH 16 /* numbers of one row; what is still equal then is compared */
+#define SIGN ((uint64_t)1 << 63)
+
+int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b) {
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_order_key *k = &order[i];
+        int c;
+        if (a[i].null || b[i].null) {
+            c = (int)b[i].null - (int)a[i].null; /* as if NULL came first */
+            c = k->nulls_first ? c : -c;
+        } else if (a[i].type == b[i].type && (kl_type_is_integer(a[i].type) || kl_type_is_temporal(a[i].type))) {
+            c = (a[i].i > b[i].i) - (a[i].i < b[i].i);
+            c = k->descending ? -c : c;
+        } else {
+            struct kl_type t = kl_expr_type(k->expr);
+            c = kl_type_is_text(t.id) || t.id == KL_T_NULL ? kl_slice_cmp(kl_val_slice(&a[i]), kl_val_slice(&b[i]))
+                                                           : kl_val_cmp(&a[i], &b[i]);
+            c = k->descending ? -c : c;
+        }
+        if (c != 0) {
+            return c;
+        }
+    }
+    return 0;
+}
+
+struct sorting {
+    const struct kl_order_key *order;
+    size_t n_keys;
+    struct kl_order_item *spare; /* room for all items */
+};
+/* What the items at hand are sorted by. All before it is equal. */
+struct level {
+    size_t key, offset; /* offset: into a text */
+    unsigned depth;
+};
+
+/* ---- by comparing ---- */
+
+static int compare_items(const void *left, const void *right, void *ctx) {
+    const struct sorting *s = ctx;
+    const struct kl_order_item *a = left, *b = right;
+    int c = kl_order_compare(s->order, s->n_keys, a->keys, b->keys);
+    return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
+}
+
+static void sort_by_comparing(struct sorting *s, struct kl_order_item *items, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        items[i].number = i;
+    }
+    qsort_r(items, n, sizeof(*items), compare_items, s);
+}
+
+/* ---- by numbers ---- */
+
+static bool has_bytes(uint8_t type) { return kl_type_is_varlen(type) || type == KL_T_UUID; }
+
+static uint64_t text_number(const struct kl_val *v, size_t offset) {
+    size_t left = v->len - offset;
+    uint64_t number = KL_MIN(left, (size_t)TEXT_BYTES + 1);
+    for (size_t i = 0; i < KL_MIN(left, (size_t)TEXT_BYTES); i++) {
+        number |= (uint64_t)(uint8_t)v->s[offset + i] << 8 * (TEXT_BYTES - i);
+    }
+    return number;
+}
+
+/* NaN is above all, and both zeros are equal. */
+static uint64_t float_number(double d) {
+    uint64_t bits;
+    memcpy(&bits, &d, sizeof(bits));
+    return isnan(d) ? UINT64_MAX : d < 0 ? ~bits : bits | SIGN;
+}
+
+/* False: v has no number that could be compared with that of `like`. */
+static bool number_of(const struct kl_val *v, const struct kl_val *like, size_t offset, uint64_t *ret) {
+    bool has = v->type == like->type;
+    if (kl_type_is_integer(v->type) || kl_type_is_temporal(v->type)) {
+        *ret = (uint64_t)v->i ^ SIGN;
+    } else if (has_bytes(v->type)) {
+        *ret = text_number(v, offset);
+    } else if (kl_type_is_float(v->type)) {
+        *ret = float_number(v->d);
+    } else if (v->type == KL_T_DECIMAL) {
+        *ret = v->dec.lo ^ SIGN;
+        has &= v->scale == like->scale && kl_val_dec(v) == (int64_t)v->dec.lo;
+    } else {
+        has &= v->type == KL_T_BOOLEAN;
+        *ret = has && v->b;
+    }
+    return has;
+}
+
+static void insertion_sort(struct kl_order_item *items, size_t n) {
+    for (size_t i = 1, k; i < n; i++) {
+        const struct kl_order_item item = items[i];
+        for (k = i; k > 0 && items[k - 1].number > item.number; k--) {
+            items[k] = items[k - 1];
+        }
+        items[k] = item;
+    }
+}
+
+/* From the last byte to the first; those that are the same in all numbers are passed over. */
+static void radix_sort(struct kl_order_item *items, size_t n, struct kl_order_item *spare) {
+    struct kl_order_item *from = items, *to = spare;
+    uint64_t differing = 0;
+    for (size_t i = 1; i < n; i++) {
+        differing |= items[i].number ^ items[0].number;
+    }
+    for (unsigned shift = 0; shift < 64; shift += 8) {
+        if ((uint8_t)(differing >> shift) == 0) {
+            continue;
+        }
+        size_t starts[257] = {0};
+        for (size_t i = 0; i < n; i++) {
+            starts[(uint8_t)(from[i].number >> shift) + 1]++;
+        }
+        for (size_t byte = 1; byte < 256; byte++) {
+            starts[byte] += starts[byte - 1];
+        }
+        for (size_t i = 0; i < n; i++) {
+            to[starts[(uint8_t)(from[i].number >> shift)]++] = from[i];
+        }
+        to = from;
+        from = from == items ? spare : items;
+    }
+    if (from != items) {
+        memcpy(items, from, n * sizeof(*items));
+    }
+}
+
+/* Moves the items whose key is NULL to their end of the list. Returns how many they are. */
+static size_t part_nulls(const struct sorting *s, size_t key, struct kl_order_item *items, size_t n) {
+    bool nulls_first = s->order[key].nulls_first;
+    size_t n_front = 0, n_back = 0;
+    for (size_t i = 0; i < n; i++) {
+        *(items[i].keys[key].null == nulls_first ? &items[n_front++] : &s->spare[n_back++]) = items[i];
+    }
+    memcpy(items + n_front, s->spare, n_back * sizeof(*items));
+    return nulls_first ? n_front : n_back;
+}
+
+static void sort_level(struct sorting *s, struct level at, struct kl_order_item *items, size_t n) {
+    if (n < 2 || at.key == s->n_keys) {
+        return;
+    }
+    if (at.depth == MOST_DEPTH) {
+        sort_by_comparing(s, items, n);
+        return;
+    }
+    const struct kl_order_key *key = &s->order[at.key];
+    const struct level next_key = {at.key + 1, 0, at.depth + 1},
+                       next_bytes = {at.key, at.offset + TEXT_BYTES, at.depth + 1};
+    const uint64_t flip = key->descending ? UINT64_MAX : 0;
+    size_t n_nulls = part_nulls(s, at.key, items, n);
+    n -= n_nulls;
+    sort_level(s, next_key, key->nulls_first ? items : items + n, n_nulls);
+    items += key->nulls_first ? n_nulls : 0;
+    for (size_t i = 0; i < n; i++) {
+        if (!number_of(&items[i].keys[at.key], &items[0].keys[at.key], at.offset, &items[i].number)) {
+            sort_by_comparing(s, items, n);
+            return;
+        }
+        items[i].number ^= flip;
+    }
+    n <= FEW_ROWS ? insertion_sort(items, n) : radix_sort(items, n, s->spare);
+    for (size_t from = 0, to; from < n; from = to) {
+        for (to = from + 1; to < n && items[to].number == items[from].number;) {
+            to++;
+        }
+        bool goes_on = to - from > 1 && has_bytes(items[from].keys[at.key].type) &&
+                       (uint8_t)(items[from].number ^ flip) > TEXT_BYTES;
+        sort_level(s, goes_on ? next_bytes : next_key, items + from, to - from);
+    }
+}
+
+void kl_order_sort(const struct kl_order_key *order, size_t n_keys, struct kl_order_item *items, size_t n) {
+    struct kl_order_item few[FEW_ROWS];
+    struct sorting s = {order, n_keys, n <= FEW_ROWS ? few : kl_xmalloc(n * sizeof(*items))};
+    sort_level(&s, (struct level){0}, items, n);
+    if (s.spare != few) {
+        free(s.spare);
+    }
+}
