@@ -75,6 +75,9 @@ struct token {
 
 static const struct pattern_word *word_at(struct kl_slice s) {
     for (size_t i = 0; i < KL_LEN(words); i++) {
+        if (((words[i].text[0] ^ s.ptr[0]) & ~('a' - 'A')) != 0) { /* this is asked for each row */
+            continue;
+        }
         size_t n = strlen(words[i].text);
         struct kl_slice head = kl_slice(s.ptr, n);
         if (s.len >= n && (has_case(words[i].pattern) ? kl_slice_eq_str(head, words[i].text)

@@ -130,9 +130,11 @@ static const struct {
     {"timezone_minute", U_TIMEZONE_M},
 };
 
+/* Asked for each row: most names are told apart by their first letter. */
 static enum unit unit_of(struct kl_slice name) {
+    const char first = name.len > 0 ? (char)(name.ptr[0] | ('a' - 'A')) : 0;
     for (size_t i = 0; i < KL_LEN(unit_names); i++) {
-        if (kl_slice_ieq_str(name, unit_names[i].name)) {
+        if (unit_names[i].name[0] == first && kl_slice_ieq_str(name, unit_names[i].name)) {
             return unit_names[i].unit;
         }
     }
@@ -204,8 +206,10 @@ static bool time_part(enum unit unit, int64_t us, struct kl_val *ret) {
 }
 
 static bool date_part_of(enum unit unit, const struct moment *m, struct kl_val *ret) {
-    int year, week;
-    iso_week(m->day, &year, &week);
+    int year = 0, week = 0;
+    if (unit == U_WEEK || unit == U_ISOYEAR) {
+        iso_week(m->day, &year, &week);
+    }
     switch (unit) {
     case U_DAY:
         return set_int(ret, m->mday);
