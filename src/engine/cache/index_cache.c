@@ -108,6 +108,8 @@ static struct position search(const struct kl__cached_index *x, const struct ent
     const struct page *p = &x->pages[at.page];
     for (size_t end = p->n; at.i < end;) {
         size_t mid = (at.i + end) / 2;
+        __builtin_prefetch(&p->entries[(at.i + mid) / 2]); /* one of the two is next */
+        __builtin_prefetch(&p->entries[(mid + 1 + end) / 2]);
         if (is_before(&p->entries[mid], e)) {
             at.i = mid + 1;
         } else {
