@@ -23,6 +23,7 @@
 #define UNKNOWN_ROWS 20000 /* on a path that nobody has counted */
 #define LIST_MAX 1000000   /* entries that are sorted by _seq at once */
 #define SORT_PRICE 2       /* of a row that goes into the heap or the list */
+#define BATCH_SHARE 2 /* rows of a scan in batches for the price of one; those that fail its filter cost far less */
 #define ARENA_BYTES ((size_t)256 << 20)
 #define NEVER UINT64_MAX
 
@@ -131,8 +132,9 @@ static void count_others(struct range_scan *s, uint64_t store_most, struct way *
     }
 }
 
-/* Replaces *best by the scan if that costs less. Only memory knows how many rows a partition has. */
-static void count_scan(struct range_scan *s, struct way *best) {
+/* Replaces *best by the scan if that costs less, at `share` rows for the price of one. Only memory knows how many rows a
+ * partition has. */
+static void count_scan(struct range_scan *s, uint64_t share, struct way *best) {
     struct kl_err ignored = {0};
     uint64_t rows = 0;
     if (best->price <= SMALL_TABLE) {
@@ -141,12 +143,12 @@ static void count_scan(struct range_scan *s, struct way *best) {
     if (!kl__path_entries_in_memory(&s->own)) {
         bool known = s->fetch.stamp != 0;
         rows = known ? kl__cached_partition_size(s->engine->partition_cache, s->scan.table, s->scan.user) : 0;
-    } else if (kl__entries_count(s->own.open[0].entries, (struct kl__key_range){0}, best->price, &rows, &ignored) !=
-               KL_OK) {
+    } else if (kl__entries_count(
+                   s->own.open[0].entries, (struct kl__key_range){0}, best->price * share, &rows, &ignored) != KL_OK) {
         return;
     }
-    if (rows > SMALL_TABLE && rows * KL_PRICE_ROW < best->price) {
-        *best = (struct way){.rows = rows, .price = rows * KL_PRICE_ROW};
+    if (rows > SMALL_TABLE && rows * KL_PRICE_ROW < best->price * share) {
+        *best = (struct way){.rows = rows, .price = rows * KL_PRICE_ROW / share};
     }
 }
 
@@ -181,7 +183,9 @@ static struct way cheapest_way(struct range_scan *s) {
         return (struct way){.path = s->own.unbounded ? NULL : p};
     }
     if (may_scan) {
-        count_scan(s, &best);
+        bool in_batches =
+            kl__path_entries_in_memory(&s->own) && s->fetch.stamp != 0 && !s->scan.here && s->scan.guard == NULL;
+        count_scan(s, in_batches ? BATCH_SHARE : 1, &best);
     }
     return best;
 }
@@ -283,7 +287,7 @@ static void count_safe_way(struct range_scan *s) {
     bool in_memory = kl__path_entries_in_memory(&s->own);
     count_others(s, KL_MAX((uint64_t)8 * STRETCH, 8 * s->walked), &s->safe);
     if (s->walked > 0) {
-        count_scan(s, &s->safe);
+        count_scan(s, 1, &s->safe);
     }
     bool matters = s->safe.price != NEVER && s->safe.rows > FEW && s->n_own == NEVER;
     if (matters && in_memory && kl__path_entries_estimate(&s->own, NEVER, &s->n_own, &ignored) != KL_OK) {
