@@ -105,7 +105,7 @@ static enum kl_rc keep_rows(struct asking *a, struct kl_err *err) {
     a->sink = kl_joins__sink(keep_row);
     kl_kept_clear(&s->kept);
     s->has_null = false;
-    KL_TRY(kl_joins__run_inner(a->q->select, &s->select, NULL, a->ev, &a->sink, err));
+    KL_TRY(kl_joins__run_inner(a->q->select, &s->order, NULL, a->ev, &a->sink, err));
     kl_arena_rewind(a->ev->arena, mark);
     s->is_known = kl_kept_index(&s->kept);
     return s->is_known ? KL_OK : kl_joins__no_room(a->ev, err);
@@ -185,7 +185,7 @@ static enum kl_rc run_for(const struct kl_expr *e, struct asking *a, const struc
         KL_TRY(kl_val_dup(&s->kept.arena, &args[i], &s->args[i]) ? KL_OK : kl_sql__no_room(err));
     }
     a->sink = kl_joins__sink(take_row);
-    KL_TRY(kl_joins__run_inner(a->q->select, &s->select, a->q->n_given > 0 ? args : NULL, a->ev, &a->sink, err));
+    KL_TRY(kl_joins__run_inner(a->q->select, &s->order, a->q->n_given > 0 ? args : NULL, a->ev, &a->sink, err));
     s->answer = a->answer;
     s->is_known = true;
     return KL_OK;

@@ -154,6 +154,7 @@ static inline enum kl_rc next_of_source(const struct loop *l, const struct kl_ex
         run->stats.read++;
         rc = pay(l->ev, run->row_price, err);
     }
+    run->n_ends += rc == KL_E_END;
     run->spent += l->ev->budget->spent - before;
     return rc;
 }
@@ -214,6 +215,8 @@ static bool wants_keeping(const struct loop *l) {
         uint64_t whole = kl_joins__whole_price(l->step, run, l->ev);
         bool scans = kl_access_reads_all(l->step->path); /* then it only gets worse */
         wants = run->spent >= whole * (scans ? 1 : KEEP_FACTOR) || run->spent / run->stats.asked >= whole / 2;
+        /* The size of the table may be a guess, and rows of batches cost little. */
+        wants |= scans && (run->n_ends >= 2 || run->stats.read >= 2 * run->table_rows);
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
 }
@@ -484,7 +487,7 @@ static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret,
 
 static void join_close(struct kl_source *source) {}
 
-static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
+enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err) {
     struct join j = {
         .source = {.next = join_next,
@@ -505,42 +508,25 @@ static enum kl_rc run_steps(const struct kl_select *sel, bool is_repeated, struc
         j.own_row = KL_ARENA_ARRAY(ev->arena, struct kl_val, sel->n_slots);
         KL_TRY(j.own_row != NULL ? KL_OK : kl_sql__no_room(err));
     }
-    return kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
+    enum kl_rc rc = kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
+    for (size_t i = 0; rc != KL_OK && rc != KL_E_END && i < sel->n_steps;
+         i++) { /* a failed source cannot begin again */
+        struct kl_step_run *run = ev->joins->steps[sel->steps[i].number];
+        if (run != NULL) {
+            close_source(run);
+        }
+    }
+    return rc;
 }
 
 enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err) {
     KL_ASSERT(ev->joins != NULL && ev->budget != NULL);
     ev->sets = &ev->joins->sets;
-    enum kl_rc rc = run_steps(sel, false, ev, sink, limits, err);
+    enum kl_rc rc = kl_joins__run_steps(sel, false, ev, sink, limits, err);
     struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;
     if (first != NULL) {
         first->stats.gave_up = rc == KL_E_COSTLY;
     }
-    for (size_t i = 0; rc != KL_OK && i < ev->joins->plan->n_steps; i++) { /* one that has failed cannot begin again */
-        if (ev->joins->steps[i] != NULL) {
-            close_source(ev->joins->steps[i]);
-        }
-    }
     return rc;
-}
-
-/* ---- queries inside others ---- */
-
-enum kl_rc kl_joins__run_inner(const struct kl_select *query, const struct kl_select **order,
-    const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
-    struct kl_eval inner = *ev;
-    inner.row = inner.results = NULL;
-    inner.given = given;
-    inner.sets = &ev->joins->sets;
-    if (*order == NULL) {
-        struct kl_query_price best = {.select = query}, safe;
-        if (query->other != NULL) {
-            kl_joins_price(query, &inner, &best, &safe);
-        }
-        *order = best.select;
-    }
-    KL_TRY(pay(&inner, KL_PRICE_ROW, err));
-    enum kl_rc rc = run_steps(*order, given != NULL, &inner, sink, NULL, err);
-    return rc == KL_E_END ? KL_OK : rc;
 }

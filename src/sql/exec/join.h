@@ -3,6 +3,7 @@
  *   join.c         the steps of a query as one source of rows, for kl_select_run
  *   step_queries.c the rows of a step that is a query, a set operation, a list or a recursion
  *   expr_query.c   subqueries in expressions
+ *   inner_query.c  the order of steps of a query inside another one
  *   price.c        what a query is likely to cost, and with which relation it should begin
  *
  * Every row that is looked at is paid from ev->budget. One thread. */
@@ -42,6 +43,12 @@ struct kl_step_stats {
 };
 
 /* ---- one execution ---- */
+/* Of a query inside another one. Zeros at first. */
+struct kl_query_order {
+    const struct kl_select *select; /* the order of steps that runs; NULL: it has to be chosen */
+    const struct kl_select *safe;   /* takes over once a run has cost safe_price; or NULL */
+    uint64_t expected, safe_price;  /* of one run */
+};
 struct kl_step_run {
     struct kl_step_stats stats;
     struct kl_table_prices prices;
@@ -58,9 +65,10 @@ struct kl_step_run {
     uint64_t whole_rows;  /* on that path */
     uint64_t table_rows;  /* known with whole_price */
     bool scans_often;     /* it was expected to be asked several times, and has no better path than a scan */
+    uint64_t n_ends;      /* times that its source was read to the end */
     bool cannot_keep;
     struct kl_kept kept;
-    const struct kl_select *query; /* the order of step->query that runs; NULL: not chosen yet */
+    struct kl_query_order query; /* of step->query */
     /* for the outer row at hand */
     const struct kl_kept_row *next_kept;
     uint64_t hash;

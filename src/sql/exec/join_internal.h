@@ -1,4 +1,4 @@
-/* Shared by join.c, step_queries.c, expr_query.c and price.c. */
+/* Shared by join.c, step_queries.c, expr_query.c, inner_query.c and price.c. */
 #ifndef KL_SQL_EXEC_JOIN_INTERNAL_H
 #define KL_SQL_EXEC_JOIN_INTERNAL_H
 
@@ -9,7 +9,7 @@
 
 /* What a subquery has answered last. */
 struct kl_query_run_state {
-    const struct kl_select *select; /* the order that runs; NULL: not chosen yet */
+    struct kl_query_order order;
     bool is_known;
     bool has_null;       /* a set: in one of its rows */
     struct kl_kept kept; /* ANY and ALL without given values: its rows. Else only the arena is used, for the next two */
@@ -23,9 +23,14 @@ static inline bool kl_joins__is_bad_value(enum kl_rc rc) {
 }
 
 /* ---- join.c ---- */
-/* Runs a query inside another one; KL_E_END from the sink says that it has seen enough. *order: which of query's orders
- * runs, chosen now if it is NULL. given: NULL if it has no such values. */
-typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, const struct kl_select **order,
+/* kl_select_run over the steps of sel. is_repeated: it may run again in this statement. */
+enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
+    const struct kl_select_limits *limits, struct kl_err *err);
+
+/* ---- inner_query.c ---- */
+/* Runs a query inside another one; KL_E_END from the sink says that it has seen enough.
+ * given: NULL if it has no such values. */
+typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_query_order *order,
     const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
 kl_joins__run_fn kl_joins__run_inner;
 

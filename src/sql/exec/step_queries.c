@@ -40,7 +40,7 @@ struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct 
     return (struct kl_sink){.begin = ignore_begin, .row = row, .end = ignore_end};
 }
 
-static enum kl_rc run_one(struct queries *q, const struct kl_select *query, const struct kl_select **order,
+static enum kl_rc run_one(struct queries *q, const struct kl_select *query, struct kl_query_order *order,
     struct kl_sink *sink, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
     for (size_t i = 0; i < q->step->n_given; i++) {
@@ -207,7 +207,7 @@ static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals
 }
 
 static enum kl_rc compare_sides(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
-    const struct kl_select *order = NULL;
+    struct kl_query_order order = {0};
     q->sink.row = count_right_row;
     KL_TRY(run_one(q, q->step->more[0], &order, &q->sink, err));
     q->sink.row = match_left_row;
@@ -225,7 +225,7 @@ static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struc
 }
 
 static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
-    const struct kl_select *order = NULL;
+    struct kl_query_order order = {0};
     q->sink.row = enqueue;
     for (size_t i = 0; i < q->step->n_slots; i++) {
         q->own[i] = kl_val_null(KL_T_NULL);
@@ -274,7 +274,7 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
         kl_kept_deinit(&q.queue);
     }
     for (size_t i = 0; rc == KL_OK && !keeps_rows && i <= step->n_more; i++) {
-        const struct kl_select *order = NULL;
+        struct kl_query_order order = {0};
         rc = run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &run->query : &order,
             step->list != NULL ? &q.sink : sink, err);
     }
