@@ -24,6 +24,7 @@
 #define UNCOUNTED_ROWS 20000 /* and is taken to have so many, unless its keys fill more of the disk */
 #define KEY_BYTES 12         /* there */
 #define GROUPED_ROWS 8000    /* from which on DuckDB is quicker to make groups */
+#define DUCKDB_GROUPS 8      /* it scans so many rows in memory while one is grouped natively */
 #define TIED_FACTOR 4        /* DuckDB answers a query for each outer row by hashing and sorting all rows */
 #define LEVELS_FACTOR 100    /* it reads the tables of a recursion again for each level */
 
@@ -123,7 +124,8 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
         uint64_t each = kl__cold_any(r->e, s->table->id) ? KL_PRICE_ROW : kl__table_prices(r, s->table).scan;
         price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
-    return KL_PRICE_DUCKDB * p->query->duck->n_scans + price * passes_of(p);
+    price = KL_MAX(price * passes_of(p), price + price / 2); /* at least it joins or groups what it scans */
+    return KL_PRICE_DUCKDB * p->query->duck->n_scans + price;
 }
 
 /* DuckDB reads all rows for a DISTINCT that a LIMIT may end early, and is slow to find the best row of DISTINCT ON. */
@@ -133,14 +135,24 @@ static bool is_distinct_quicker(const struct kl_select *sel) {
            ((sel->limit != NULL && sel->n_order == 0) || s->distinct.n_order < sel->n_order);
 }
 
-bool kl__groups_many(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
-        return false;
+    return kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) && !is_distinct_quicker(p->select) &&
+           find_rows(r, p->table) >= GROUPED_ROWS;
+}
+
+/* In memory the native filter is the quicker one, and how many rows pass it only running it tells. */
+uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    if (p->table == NULL || p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows || r->here) {
+        return UINT64_MAX;
     }
-    bool many = kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) &&
-                !is_distinct_quicker(p->select) && find_rows(r, p->table) >= GROUPED_ROWS;
-    return kl_eval_pick(ev, 2, many);
+    uint64_t budget = UINT64_MAX;
+    if (may_group_many(r, p)) {
+        bool tries = p->select->filter != NULL && kl__table_prices(r, p->table).in_memory;
+        budget = tries ? GROUPED_ROWS + find_rows(r, p->table) / DUCKDB_GROUPS : 0;
+    }
+    const uint64_t ways[] = {budget, 0, UINT64_MAX, (uint64_t)1 << kl_eval_pick(ev, 10, 0)};
+    return ways[kl_eval_pick(ev, KL_LEN(ways), 0)];
 }
 
 /* ---- where ---- */

@@ -197,7 +197,10 @@ static enum kl_rc run_select(
     };
     struct kl_sink *sink = kl__limit_rows(r, to, p->select->limit != NULL, &limited);
     kl__eval_init(r, b, scratch, &ev);
-    enum kl_rc rc = kl_select_run(p->select, &ev, src, sink, &limits, err);
+    struct kl_budget budget = {.most = r->gave_up == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
+    ev.budget = budget.most != UINT64_MAX ? &budget : NULL;
+    enum kl_rc rc = ev.budget != NULL ? kl__read_groups(r, p->select, src, sink, &ev, err)
+                                      : kl_select_run(p->select, &ev, src, sink, &limits, err);
     src->close(src);
     return kl__limit_reached(sink, to, rc);
 }
@@ -508,7 +511,7 @@ static enum kl_rc read_select(
         kl__spare_duck_want(r->e);
     }
     kl__eval_init(r, b, &w->scratch, &ev);
-    r->gave_up = b->plan->table != NULL && kl__groups_many(r, b->plan, &ev) ? KL__AT_ONCE : 0;
+    r->gave_up = kl__groups_budget(r, b->plan, &ev) == 0 ? KL__AT_ONCE : 0;
     enum kl_rc rc = r->gave_up == 0 ? read_native(r, b, to, &w->scratch, err) : KL_E_COSTLY;
     if (rc != KL_E_COSTLY || r->gave_up == 0) {
         return rc;

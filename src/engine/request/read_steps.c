@@ -93,21 +93,32 @@ static void held_end(struct kl_sink *s, uint64_t rows) {
     }
 }
 
-static enum kl_rc run_held(
-    struct kl__run *r, const struct kl_select *order, struct kl_sink *to, struct kl_eval *ev, struct kl_err *err) {
+/* rows: of a query over one table; NULL: it has steps. */
+static enum kl_rc run_held(struct kl__run *r, const struct kl_select *order, struct kl_source *rows, struct kl_sink *to,
+    struct kl_eval *ev, struct kl_err *err) {
     struct held h = {
         .sink = {held_begin, held_row, held_end, NULL}, .to = to, .budget = ev->budget, .on_loop = r->here};
     struct kl_select_limits limits = {
         .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->here ? 0 : r->ctx.until.deadline_ns}};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     kl_kept_init(&h.rows, r->ctx.charge);
-    enum kl_rc rc = kl_joins_run(order, ev, &h.sink, &limits, err);
+    enum kl_rc rc = rows != NULL ? kl_select_run(order, ev, rows, &h.sink, &limits, err)
+                                 : kl_joins_run(order, ev, &h.sink, &limits, err);
     size_t n = h.rows.n;
     if (rc == KL_OK && !h.is_flowing && (rc = let_flow(&h, err)) == KL_OK) {
         to->end(to, n);
     }
     kl_kept_deinit(&h.rows);
     kl_arena_rewind(ev->arena, mark);
+    return rc;
+}
+
+enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
+    struct kl_eval *ev, struct kl_err *err) {
+    enum kl_rc rc = ev->budget->most > 0 ? run_held(r, sel, rows, to, ev, err) : KL_E_COSTLY;
+    if (rc == KL_E_COSTLY && ev->budget->most != UINT64_MAX) {
+        r->gave_up = ev->budget->spent > ev->budget->most ? ev->budget->spent : KL__AT_ONCE;
+    }
     return rc;
 }
 
@@ -139,7 +150,7 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
     if (best.select != safe.select && safe.full < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
         uint64_t trial = budget->spent + any_budget(ev, (uint64_t)safe.full + KL_PRICE_STORED_LOOKUP);
         budget->most = KL_MIN(most, trial);
-        enum kl_rc rc = run_held(r, best.select, in->sink, ev, err);
+        enum kl_rc rc = run_held(r, best.select, NULL, in->sink, ev, err);
         if (rc != KL_E_COSTLY || budget->most == UINT64_MAX) {
             return rc;
         }
@@ -147,7 +158,7 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
         budget->most = most == UINT64_MAX || r->here ? most : most + budget->spent;
         best = safe;
     }
-    return run_held(r, best.select, in->sink, ev, err);
+    return run_held(r, best.select, NULL, in->sink, ev, err);
 }
 
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {

@@ -22,8 +22,9 @@ uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct
 /* What the native executor may spend on the plan before somebody else starts over: the pool for a loop, DuckDB for the
  * pool. UINT64_MAX: nobody else can run it. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p);
-/* Whether the groups of a plan over one table are of so many rows that DuckDB should make them. In the pool. */
-bool kl__groups_many(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
+/* How many rows may go into the groups of a plan over one table before DuckDB makes them. 0: it does so at once.
+ * UINT64_MAX: any number. */
+uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
 
 /* ---- read_steps.c ---- */
 /* What EXPLAIN ANALYZE tells beside the plan. */
@@ -47,6 +48,9 @@ struct kl__steps_read {
 };
 /* KL_E_COSTLY: nothing has gone into the sink. In the pool r->gave_up is set then. */
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err);
+/* The same for the groups of a query over one table, within ev->budget. Does not close the source. */
+enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
+    struct kl_eval *ev, struct kl_err *err);
 
 /* Gives what DuckDB answers in place of a native plan the columns of that plan: a client may have asked for them. */
 struct kl__stand_in {

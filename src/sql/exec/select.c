@@ -280,6 +280,12 @@ static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl
     return fill(r, r->sel->n_filter_slots, r->sel->n_slots, err);
 }
 
+/* A row that goes into a stage is paid for. */
+static enum kl_rc next_for_stage(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
+    KL_TRY(next_filled(s, row, err));
+    return kl_eval_spend(KL_CONTAINER_OF(s, struct run, matches)->ev, KL_PRICE_ROW);
+}
+
 static void close_filled(struct kl_source *s) {}
 
 /* As long as there are whole batches. KL_E_END. */
@@ -344,7 +350,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
         .width = row_width(r->sel),
         .n_ordered = r->sel->n_order == 0 ? r->sel->n_order_asked : r->sel->n_presorted,
         .max_bytes = max_bytes(r)};
-    r->matches = (struct kl_source){.next = next_filled, .close = close_filled};
+    r->matches = (struct kl_source){.next = next_for_stage, .close = close_filled};
     enum kl_rc rc = stages->grouped ? kl_stage__groups(&in, err) : KL_OK;
     rc = rc == KL_OK && stages->n_windows > 0 ? kl_stage__windows(&in, err) : rc;
     rc = rc == KL_OK && stages->distinct.n_keys > 0 ? kl_stage__distinct(&in, err) : rc;
