@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { scrape } from './lib/metrics.js';
+import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { PASSWORD, Wire } from './lib/wire.js';
 
@@ -69,6 +70,23 @@ test('a table without an index is read three times at most', async () => {
 test('keeping a table does not fail for a row that nobody asks for', async () => {
   assert.equal(await native.root().value(`SELECT count(*) FROM parents p LEFT JOIN children c
     ON c.loose = p.id AND 10 / (c.loose - 1000) < 5 WHERE p.id <= 100`), '500');
+});
+
+test('a subquery that hoped for its LIMIT in vain begins with another table', async () => {
+  const sql = `SELECT (SELECT c.id FROM children c JOIN parents p ON p.id = c.parent
+    WHERE p.rank + 0 = 0 AND c.id + 0 > 4000 ORDER BY c.id LIMIT 1)`;
+  assert.equal(await native.root().value(sql), '4999');
+  const plan = await analyze(sql, native.root());
+  assert.ok(rowsRead(plan) < 5000, plan);
+});
+
+test('groups over a large table are native as long as few rows pass the filter', async () => {
+  await db.all(`CREATE TABLE events (id BIGINT PRIMARY KEY, n BIGINT);
+    INSERT INTO events SELECT g, g FROM generate_series(1, 12000) AS t(g)`);
+  const upTo = (n: number) => `SELECT n % 2, count(*) FROM events WHERE n <= ${n} GROUP BY 1`;
+  await eventually(async () => assert.doesNotMatch(await analyze(upTo(10)), /DuckDB/)); // once it is in memory
+  assert.match(await analyze(upTo(12000)), /Gave up, then DuckDB/);
+  assert.deepEqual(sorted(await db.rows(upTo(12000))), ['0,6000', '1,6000']);
 });
 
 // Every child has the same kind, which no guess expects. One row comes early, and one after the budget has ended.

@@ -1,0 +1,83 @@
+/* Sorting by the bytes of keys gives the order that comparing them does, and keeps that of equal rows. */
+#include <stdarg.h>
+#include <stddef.h>
+#include <setjmp.h>
+#include <stdint.h>
+#include <cmocka.h>
+#include <math.h>
+#include <stdlib.h>
+
+#include "sql/exec/rows.h"
+
+#define KEYS 3
+#define ROWS 700
+#define TEXT_BYTES 150
+
+static const uint8_t types[] = {
+    KL_T_BIGINT, KL_T_INT, KL_T_DATE, KL_T_BOOLEAN, KL_T_DOUBLE, KL_T_DECIMAL, KL_T_TEXT, KL_T_BYTES, KL_T_INTERVAL};
+static struct kl_val vals[ROWS][KEYS];
+static char texts[ROWS][KEYS][TEXT_BYTES];
+
+static size_t below(size_t n) { return (size_t)random() % n; }
+
+/* Texts share a beginning of that length. `odd`: some decimals have no number of 64 bits. */
+static struct kl_val draw_value(uint8_t type, size_t shared, bool odd, char *text) {
+    static const int64_t ints[] = {INT64_MIN, -256, -1, 0, 1, 255, 256, 1 << 20, INT64_MAX};
+    static const double reals[] = {-INFINITY, -1e300, -1.5, -0.0, 0.0, 5e-324, 1.5, INFINITY, NAN, -NAN};
+    int64_t small = (int64_t)below(600) - 300;
+    size_t len = shared + below(10);
+    switch (below(8) == 0 ? KL_T_NULL : type) {
+    case KL_T_NULL:
+        return kl_val_null(type);
+    case KL_T_BIGINT:
+        return kl_val_i64(ints[below(KL_LEN(ints))]);
+    case KL_T_BOOLEAN:
+        return kl_val_bool(below(2));
+    case KL_T_DOUBLE:
+        return kl_val_double(reals[below(KL_LEN(reals))]);
+    case KL_T_DECIMAL:
+        return kl_val_decimal((__int128)small * (odd && below(9) == 0 ? INT64_MAX : 1), odd ? (uint8_t)below(2) : 2);
+    case KL_T_INTERVAL:
+        return (struct kl_val){.type = type, .iv = {.months = (int32_t)below(2), .days = (int32_t)below(40)}};
+    case KL_T_TEXT:
+    case KL_T_BYTES:
+        for (size_t i = 0; i < len; i++) {
+            text[i] = i < shared ? 'x' : "\0\0a\xff"[below(4)];
+        }
+        return kl_val_str(type, kl_slice(text, len));
+    default:
+        return kl_val_int(type, small);
+    }
+}
+
+static void sorts_as_comparing_does(void **state) {
+    static struct kl_order_item items[ROWS];
+    for (unsigned seed = 0; seed < 600; seed++) {
+        srandom(seed);
+        struct kl_expr exprs[KEYS] = {0};
+        struct kl_order_key order[KEYS];
+        size_t n = below(seed % 2 ? ROWS : 60), n_keys = 1 + below(KEYS);
+        for (size_t k = 0; k < n_keys; k++) {
+            size_t shared = below(4) == 0 ? below(TEXT_BYTES - 10) : below(8);
+            bool odd = below(2);
+            exprs[k].type.id = types[below(KL_LEN(types))];
+            order[k] = (struct kl_order_key){&exprs[k], below(2), below(2)};
+            for (size_t i = 0; i < n; i++) {
+                vals[i][k] = draw_value(exprs[k].type.id, shared, odd, texts[i][k]);
+                items[i].keys = vals[i];
+            }
+        }
+        kl_order_sort(order, n_keys, items, n);
+        for (size_t i = 1; i < n; i++) {
+            int c = kl_order_compare(order, n_keys, items[i - 1].keys, items[i].keys);
+            if (c > 0 || (c == 0 && items[i - 1].keys >= items[i].keys)) {
+                fail_msg("seed %u: row %zu of %zu is out of order", seed, i, n);
+            }
+        }
+    }
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {cmocka_unit_test(sorts_as_comparing_does)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
