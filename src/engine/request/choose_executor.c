@@ -124,7 +124,8 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
         uint64_t each = kl__cold_any(r->e, s->table->id) ? KL_PRICE_ROW : kl__table_prices(r, s->table).scan;
         price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
-    price = KL_MAX(price * passes_of(p), price + price / 2); /* at least it joins or groups what it scans */
+    uint64_t passes = passes_of(p);
+    price = passes > 1 ? price * passes : price + price / 2; /* at least it joins or groups what it scans */
     return KL_PRICE_DUCKDB * p->query->duck->n_scans + price;
 }
 

@@ -132,8 +132,8 @@ static void count_others(struct range_scan *s, uint64_t store_most, struct way *
     }
 }
 
-/* Replaces *best by the scan if that costs less, at `share` rows for the price of one. Only memory knows how many rows a
- * partition has. */
+/* Replaces *best by the scan if that costs less, at `share` rows for the price of one. Only memory knows how many rows
+ * a partition has. */
 static void count_scan(struct range_scan *s, uint64_t share, struct way *best) {
     struct kl_err ignored = {0};
     uint64_t rows = 0;

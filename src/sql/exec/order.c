@@ -1,8 +1,8 @@
 /* The order of rows by keys: comparing two, and sorting many.
  *
  * Sorting goes key by key. Each value becomes a number of the same order, the numbers are sorted byte by byte (a radix
- * sort), and each run of equal ones is then sorted by the next key. A text gives seven bytes at a time. Values that have
- * no such number are compared. */
+ * sort), and each run of equal ones is then sorted by the next key. A text gives seven bytes at a time. Values that
+ * have no such number are compared. */
 #include "sql/exec/rows.h"
 
 #include <math.h>
