@@ -107,3 +107,19 @@ test('UPDATE and DELETE find the same rows by these ways', async () => {
   }
   assert.deepEqual(await db.rows('SELECT id, v FROM w.t'), await db.rows('SELECT id, v FROM w.bare'));
 });
+
+test('a way that takes more memory than the user may have gives way to another', async () => {
+  const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20, 'storage.resident_bytes': 0 } });
+  const root = small.root();
+  await root.all('CREATE TABLE t (id BIGINT PRIMARY KEY, a BIGINT, b BIGINT); CREATE INDEX ON t (a, b)');
+  for (let from = 0; from < 10_000; from += 2000) {
+    await root.ok(`INSERT INTO t SELECT g, g, -g FROM generate_series(${from}, ${from + 1999}) AS s(g)`);
+  }
+  const merged = (n: number) =>
+    `SELECT id FROM t WHERE a IN (${Array.from({ length: n }, (_, i) => i)}) ORDER BY b LIMIT 2 OFFSET 1`;
+  const read = async (sql: string) => /Rows read: (\d+)/.exec((await root.rows(`EXPLAIN ANALYZE ${sql}`)).join())![1];
+  assert.ok(Number(await read(merged(1000))) < 10);
+  assert.ok(Number(await read(merged(5000))) >= 5000);
+  assert.deepEqual(await root.rows(merged(5000)), [['4998'], ['4997']]);
+  await small.stop();
+});

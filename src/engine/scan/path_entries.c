@@ -3,11 +3,14 @@
  * Ranges are walked one after the other with one cursor. A merged path has a cursor for each, and a heap of their next
  * entries: the first 20 rows of 50 ranges take 70 entries. */
 #include "engine/scan/path_entries.h"
+#include "base/budget.h"
 #include "engine/scan/scan_internal.h"
 
 #include <stdlib.h>
 
-#define SAMPLE 32 /* ranges */
+#define SAMPLE 32                      /* ranges */
+#define FREE_BYTES ((size_t)256 << 10) /* of a source, that nobody is charged for */
+#define CURSOR_BYTES 512               /* of one range in a merge */
 
 /* ---- order ---- */
 
@@ -81,7 +84,27 @@ enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev
     return KL_OK;
 }
 
+bool kl__path_entries_pay(struct kl__path_entries *x, size_t more) {
+    bool merges = x->path->n_merged > 0 && !x->unmerged;
+    size_t bytes = more + x->n_ranges * (sizeof(*x->ranges) + (merges ? CURSOR_BYTES : 0));
+    struct kl_charge *charge = x->scan->arena != NULL ? x->scan->arena->charge : NULL;
+    if (charge == NULL || bytes <= KL_MAX(x->charged, FREE_BYTES)) {
+        return true;
+    }
+    size_t refused = charge->refused;
+    if (!kl_charge_add(charge, 2 * bytes - x->charged)) {
+        charge->refused = refused; /* the statement may do without */
+        return false;
+    }
+    kl_charge_sub(charge, bytes);
+    x->charged = bytes;
+    return true;
+}
+
 void kl__path_entries_deinit(struct kl__path_entries *x) {
+    if (x->charged > 0) {
+        kl_charge_sub(x->scan->arena->charge, x->charged);
+    }
     for (size_t i = 0; i < x->merged_cap; i++) {
         kl__cursor_deinit(&x->merged[i]);
     }

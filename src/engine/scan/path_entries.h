@@ -47,6 +47,7 @@ struct kl__path_entries {
     bool exact;     /* path->exact holds for these values: none was rounded or out of range */
     bool unbounded; /* a range has about every entry of its index */
     bool unmerged;  /* the values of the list are too many to be known: entries do not come in the path's order */
+    size_t charged; /* bytes */
 
     struct kl__open_index {
         uint32_t id;
@@ -69,6 +70,9 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
 
 /* Works the ranges out, opens their indexes, and stands before the first entry. Any number of times. */
 enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err);
+/* Charges the user for the ranges and `more` bytes, until deinit: a statement may have a hundred sources open. False:
+ * that would leave less than as much again for the rest of the statement. */
+bool kl__path_entries_pay(struct kl__path_entries *x, size_t more);
 void kl__path_entries_deinit(struct kl__path_entries *x);
 bool kl__path_entries_in_memory(const struct kl__path_entries *x);
 /* All of them, wherever the walk is; `most` if there are more. A row that is in two indexes counts twice. */

@@ -85,6 +85,10 @@ enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, 
     return n % 256 == 0 && scan->until != NULL ? kl_until_check(scan->until, err) : KL_OK;
 }
 
+static bool pay_for_memory(struct range_scan *s, size_t n_entries) {
+    return kl__path_entries_pay(&s->own, s->arena.used + n_entries * sizeof(*s->heap.list));
+}
+
 /* ---- prices ---- */
 
 /* An entry with its row, in rows of a scan of the same partition. Rows in files or in the store lie apart. */
@@ -203,7 +207,7 @@ static int compare_by_seq(const void *a, const void *b) {
     return kl__compare_seqs(&((const struct kl__ranked *)a)->entry.seq, &((const struct kl__ranked *)b)->entry.seq);
 }
 
-/* The next list_most entries of the walk, by _seq and each once. */
+/* The next list_most entries of the walk, by _seq and each once. Without memory for them, list_most is lowered. */
 static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
     struct kl__heap *h = &s->heap;
     enum kl_rc rc = KL_OK;
@@ -211,6 +215,7 @@ static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
         KL_TRY(h->n > KL__HERE_ENTRIES && s->scan.here ? KL_E_COSTLY : KL_OK);
         KL_TRY(h->n > KL__DELETED_MAX && kl__scan_max_deleted(&s->scan) > 0 ? KL_E_COSTLY : KL_OK);
         KL_TRY(h->n % 4096 == 4095 && s->scan.until != NULL ? kl_until_check(s->scan.until, err) : KL_OK);
+        s->list_most = h->n % 4096 == 4095 && !pay_for_memory(s, h->n) ? h->n + 1 : s->list_most;
         KL_GROW(h->list, h->cap, h->n + 1);
         h->list[h->n].entry = s->own.last;
     }
@@ -252,7 +257,7 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     s->decide_at = s->needs_row && !is_union(p) ? STRETCH : NEVER;
     s->list_most = LIST_MAX;
     KL_TRY(is_union(p) ? fill_list(s, err) : KL_OK);
-    return s->heap.n == LIST_MAX ? read_elsewhere(s, NULL, err) : KL_OK;
+    return s->heap.n == s->list_most ? read_elsewhere(s, NULL, err) : KL_OK;
 }
 
 /* ---- with an order ---- */
@@ -300,13 +305,18 @@ static enum kl_rc sort_rest(struct range_scan *s, struct way w, struct kl_err *e
     struct kl__sorting how = {
         .open = open_way, .path = s->own.path, .by = w.path, .after = s->walked > 0 ? &s->own.last : NULL};
     KL_TRY(s->scan.here && w.rows > KL__HERE_ENTRIES ? KL_E_COSTLY : kl_eval_spend(&s->ev, w.price));
+    struct kl_arena_mark mark = kl_arena_mark(&s->arena);
     enum kl_rc rc = kl__sort_rows(s->engine, &s->scan, &how, &s->ev, &s->heap, err);
+    rc = rc != KL_OK || pay_for_memory(s, s->heap.n) ? rc : kl__scan_no_memory(err);
     s->decide_at = NEVER;
     if (rc == KL_OK) {
         s->mode = SORTED;
         kl__note_way(&s->scan, &(struct kl_way){.path = how.path, .by = how.path, .times = -1});
         kl__note_way(&s->scan, &(struct kl_way){.path = how.path, .by = how.by, .times = 1, .walked = s->walked});
     } else if (!must_stop(rc) && !s->own.unmerged) { /* too many rows, or one that the walk may never come to */
+        free(s->heap.list);
+        s->heap = (struct kl__heap){0};
+        kl_arena_rewind(&s->arena, mark);
         kl_err_clear(err);
         return KL_OK;
     }
@@ -510,7 +520,12 @@ static enum kl_rc begin_with(struct range_scan *s, const struct kl_eval *ev, str
     s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->own.path, &s->ev, s->given_ranges);
     s->fetch.partition.filter_ranges = s->scan.filter_ranges;
     s->fetch.segment.last_seq = 0; /* whether it matters was asked for other values */
-    return kl__path_entries_begin(&s->own, &s->ev, err);
+    KL_TRY(kl__path_entries_begin(&s->own, &s->ev, err));
+    if (s->own.path->n_merged > 0 && !pay_for_memory(s, 0)) { /* sorting may take less than a cursor for each range */
+        s->own.unmerged = true;
+        s->own.exact = false;
+    }
+    return pay_for_memory(s, 0) ? KL_OK : kl__scan_no_memory(err);
 }
 
 static enum kl_rc range_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
