@@ -4,8 +4,8 @@
  *
  *   its source   a table by its path. The source stays open, and begins again with the new outer values
  *   kept rows    of a query, or of a table that has been asked so often that reading it whole costs no more than was
- *                spent on it already. They are found by the hash of the step's keys, so a join without an index reads
- *                its table three times at most
+ *                spent on it already. They are found by the hash of the step's keys, so a join without an index costs
+ *                a few scans of its table at most
  *
  * `on` is evaluated on whatever comes, so both may let in too much. */
 #include "sql/exec/batch_filter.h"
