@@ -65,6 +65,13 @@ const forms: Record<string, string[]> = {
     `WITH t AS (SELECT id, random() AS r FROM notes ORDER BY random() LIMIT 7)
       SELECT count(*) FROM t JOIN t u USING (id, r)`,
   ],
+  'places in a partition': [
+    'SELECT id, ntile(7) OVER w, ntile(1) OVER w, ntile(99) OVER w FROM notes WINDOW w AS (ORDER BY id) ORDER BY id',
+    `SELECT id, ntile(3) OVER w, percent_rank() OVER w, cume_dist() OVER w, nth_value(kind, 2) OVER w
+      FROM notes WINDOW w AS (ORDER BY id) ORDER BY id LIMIT 20`,
+    `SELECT id, percent_rank() OVER w, cume_dist() OVER w, nth_value(n, 2) OVER w
+      FROM notes WINDOW w AS (PARTITION BY parent ORDER BY n / 4, n) ORDER BY id`,
+  ],
   'recursion': [
     `WITH RECURSIVE up AS (SELECT id, parent, price, doc FROM notes WHERE id IN (39, 40)
       UNION SELECT n.id, n.parent, n.price, n.doc FROM notes n JOIN up ON n.id = up.parent)

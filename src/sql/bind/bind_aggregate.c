@@ -282,26 +282,33 @@ static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, str
     return KL_OK;
 }
 
+static enum kl_rc bind_distance(
+    struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__Node *n, struct kl_window *w, struct kl_err *err) {
+    struct kl_expr *e;
+    KL_TRY(kl_sql__bind_expr(b, n, &e, err));
+    bool may_vary = w->kind == KL_WINDOW_LAG || w->kind == KL_WINDOW_LEAD;
+    bool fits = (kl_expr__is_unknown(e) || kl_type_is_integer(e->type.id)) && (may_vary || !(e->flags & KL_EXPR_ROW));
+    KL_TRY(fits ? KL_OK : other_form(b, f, err));
+    kl_expr_expect(&b->eb, e, KL_TYPE(INT));
+    KL_TRY(kl_expr__coerce(&b->eb, e, KL_TYPE(BIGINT), kl_sql__at(b, f->location), &e, err));
+    w->distance = e;
+    return KL_OK;
+}
+
 /* (value [, distance [, default]]) */
 static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
-    struct kl_expr *both[2] = {NULL, NULL}, *distance = NULL;
+    struct kl_expr *both[2] = {NULL, NULL};
     int at = kl_sql__at(b, f->location);
     KL_TRY(kl_sql__bind_expr(b, f->args[0], &both[0], err));
     KL_TRY(is_comparable(both[0]) && !kl_expr__is_unknown(both[0]) ? KL_OK : other_form(b, f, err));
     w->call.type = both[0]->type;
-    if (f->n_args > 1) {
-        KL_TRY(kl_sql__bind_expr(b, f->args[1], &distance, err));
-        KL_TRY(kl_expr__is_unknown(distance) || kl_type_is_integer(distance->type.id) ? KL_OK : other_form(b, f, err));
-        kl_expr_expect(&b->eb, distance, KL_TYPE(INT));
-        KL_TRY(kl_expr__coerce(&b->eb, distance, KL_TYPE(BIGINT), at, &distance, err));
-    }
+    KL_TRY(f->n_args > 1 ? bind_distance(b, f, f->args[1], w, err) : KL_OK);
     if (f->n_args > 2) {
         KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
         KL_TRY(kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) ? other_form(b, f, err) : KL_OK);
     }
     w->call.arg = both[0];
     w->call.second = both[1];
-    w->distance = distance;
     return KL_OK;
 }
 
@@ -310,19 +317,32 @@ static enum kl_rc bind_function(
     static const struct {
         const char *name;
         enum kl_window_kind kind;
-        size_t most_args;
-    } known[] = {{"row_number", KL_WINDOW_ROW_NUMBER, 0}, {"rank", KL_WINDOW_RANK, 0},
-        {"dense_rank", KL_WINDOW_DENSE_RANK, 0}, {"lag", KL_WINDOW_LAG, 3}, {"lead", KL_WINDOW_LEAD, 3},
-        {"first_value", KL_WINDOW_FIRST_VALUE, 1}, {"last_value", KL_WINDOW_LAST_VALUE, 1}};
+        size_t least_args, most_args;
+        uint8_t type; /* KL_T_NULL: that of its first argument */
+    } known[] = {
+        {"row_number", KL_WINDOW_ROW_NUMBER, 0, 0, KL_T_BIGINT},
+        {"rank", KL_WINDOW_RANK, 0, 0, KL_T_BIGINT},
+        {"dense_rank", KL_WINDOW_DENSE_RANK, 0, 0, KL_T_BIGINT},
+        {"percent_rank", KL_WINDOW_PERCENT_RANK, 0, 0, KL_T_DOUBLE},
+        {"cume_dist", KL_WINDOW_CUME_DIST, 0, 0, KL_T_DOUBLE},
+        {"ntile", KL_WINDOW_NTILE, 1, 1, KL_T_INT},
+        {"lag", KL_WINDOW_LAG, 1, 3, KL_T_NULL},
+        {"lead", KL_WINDOW_LEAD, 1, 3, KL_T_NULL},
+        {"first_value", KL_WINDOW_FIRST_VALUE, 1, 1, KL_T_NULL},
+        {"last_value", KL_WINDOW_LAST_VALUE, 1, 1, KL_T_NULL},
+        {"nth_value", KL_WINDOW_NTH_VALUE, 2, 2, KL_T_NULL},
+    };
     if (kl_sql__aggregate_kind(f, &w->call.kind)) {
         return w->call.kind < KL_AGG_STRING ? bind_parts(b, f, &w->call, err) : other_form(b, f, err);
     }
     for (size_t i = 0; i < KL_LEN(known) && !f->agg_filter && !f->agg_star; i++) {
         if (kl_slice_eq_str(kl_sql__func_name(f), known[i].name) && f->n_args <= known[i].most_args &&
-            (f->n_args > 0 || known[i].most_args == 0)) {
+            f->n_args >= known[i].least_args) {
             w->kind = known[i].kind;
-            w->call.type = KL_TYPE(BIGINT);
-            return f->n_args > 0 ? bind_value(b, f, w, err) : KL_OK;
+            w->call.type = (struct kl_type){.id = known[i].type};
+            return known[i].type == KL_T_NULL ? bind_value(b, f, w, err)
+                   : f->n_args > 0            ? bind_distance(b, f, f->args[0], w, err)
+                                              : KL_OK;
         }
     }
     return other_form(b, f, err);

@@ -29,13 +29,17 @@ struct kl_window {
         KL_WINDOW_ROW_NUMBER,
         KL_WINDOW_RANK,
         KL_WINDOW_DENSE_RANK,
+        KL_WINDOW_PERCENT_RANK,
+        KL_WINDOW_CUME_DIST,
+        KL_WINDOW_NTILE,
         KL_WINDOW_LAG,
         KL_WINDOW_LEAD,
         KL_WINDOW_FIRST_VALUE,
         KL_WINDOW_LAST_VALUE,
+        KL_WINDOW_NTH_VALUE,
     } kind;
     struct kl_agg call;              /* AGGREGATE: all of it; else type and arg. LAG, LEAD: second is the default */
-    const struct kl_expr *distance;  /* LAG, LEAD: a BIGINT; NULL: 1 */
+    const struct kl_expr *distance;  /* LAG, LEAD, NTILE, NTH_VALUE: a BIGINT; NULL: 1 */
     const struct kl_order_key *keys; /* those of PARTITION BY, then those of ORDER BY */
     size_t n_keys, n_partition;
     bool same_keys;   /* as the window before it */

@@ -104,6 +104,33 @@ static enum kl_rc neighbour(struct pass *p, struct kl_val *ret, struct kl_err *e
     return exists ? value_at(p, p->w->call.arg, (size_t)i, ret, err) : value_at(p, p->w->call.second, p->at, ret, err);
 }
 
+/* The first tiles have a row more than the others. */
+static int64_t tile_of(size_t at, size_t n, uint64_t tiles) {
+    size_t small = n / tiles, in_large = n % tiles * (small + 1);
+    return (int64_t)(at < in_large ? at / (small + 1) : n % tiles + (at - in_large) / small) + 1;
+}
+
+/* ntile and nth_value, whose number is the same for all rows. */
+static enum kl_rc by_number(struct pass *p, struct kl_val *ret, struct kl_err *err) {
+    bool is_ntile = p->w->kind == KL_WINDOW_NTILE;
+    struct kl_val n;
+    size_t from, to;
+    KL_TRY(kl_expr_eval(p->w->distance, p->s->in.ev, &n, err));
+    if (n.null) {
+        return KL_OK;
+    }
+    if (n.i <= 0) {
+        return kl_fail(err, KL_E_EXEC, "argument of %s must be greater than zero", is_ntile ? "ntile" : "nth_value");
+    }
+    if (is_ntile) {
+        depend_on(p, p->n);
+        *ret = kl_val_int(KL_T_INT, tile_of(p->at, p->n, (uint64_t)n.i));
+        return KL_OK;
+    }
+    find_frame(p, &from, &to);
+    return (uint64_t)n.i <= to - from ? value_at(p, p->w->call.arg, from + (size_t)n.i - 1, ret, err) : KL_OK;
+}
+
 /* *ret comes as NULL. */
 static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     size_t from, to;
@@ -117,6 +144,17 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
     case KL_WINDOW_DENSE_RANK:
         *ret = kl_val_i64(p->dense_rank);
         return KL_OK;
+    case KL_WINDOW_PERCENT_RANK:
+        depend_on(p, p->n);
+        *ret = kl_val_double(p->n > 1 ? (double)p->peers / (double)(p->n - 1) : 0);
+        return KL_OK;
+    case KL_WINDOW_CUME_DIST:
+        depend_on(p, p->n);
+        *ret = kl_val_double((double)p->beyond / (double)p->n);
+        return KL_OK;
+    case KL_WINDOW_NTILE:
+    case KL_WINDOW_NTH_VALUE:
+        return by_number(p, ret, err);
     case KL_WINDOW_LAG:
     case KL_WINDOW_LEAD:
         return neighbour(p, ret, err);
