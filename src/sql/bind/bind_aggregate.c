@@ -60,6 +60,7 @@ bool kl_sql__aggregate_kind(const PgQuery__FuncCall *f, enum kl_agg_kind *ret) {
         enum kl_agg_kind kind;
     } known[] = {{"count", KL_AGG_COUNT}, {"sum", KL_AGG_SUM}, {"min", KL_AGG_MIN}, {"max", KL_AGG_MAX},
         {"avg", KL_AGG_AVG}, {"bool_and", KL_AGG_BOOL_AND}, {"every", KL_AGG_BOOL_AND}, {"bool_or", KL_AGG_BOOL_OR},
+        {"percentile_cont", KL_AGG_PERCENTILE_CONT}, {"percentile_disc", KL_AGG_PERCENTILE_DISC},
         {"string_agg", KL_AGG_STRING}, {"array_agg", KL_AGG_ARRAY}, {"json_agg", KL_AGG_JSON},
         {"jsonb_agg", KL_AGG_JSON}, {"json_object_agg", KL_AGG_JSON_OBJECT}, {"jsonb_object_agg", KL_AGG_JSON_OBJECT}};
     struct kl_slice name = kl_sql__func_name(f);
@@ -167,16 +168,51 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     return rc;
 }
 
+static bool is_percentile(enum kl_agg_kind kind) {
+    return kind == KL_AGG_PERCENTILE_CONT || kind == KL_AGG_PERCENTILE_DISC;
+}
+
+/* (fraction) WITHIN GROUP (ORDER BY value) */
+static enum kl_rc bind_percentile(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
+    const struct kl_enum_scope enums = kl_sql__enum_scope(b);
+    struct kl_order_key *key = KL_ARENA_NEW(b->eb.arena, struct kl_order_key);
+    struct kl_expr *fraction, *value;
+    KL_TRY(key != NULL ? KL_OK : kl_sql__no_room(err));
+    KL_TRY(f->n_args == 1 && f->n_agg_order == 1 && !f->over ? KL_OK : other_form(b, f, err));
+    KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));
+    KL_TRY(bind_sort_key(b, f, f->agg_order[0]->sort_by, key, err));
+    value = (struct kl_expr *)key->expr;
+    bool is_cont = agg->kind == KL_AGG_PERCENTILE_CONT;
+    bool fits = (kl_type_is_number(fraction->type.id) || kl_expr__is_unknown(fraction)) &&
+                !(fraction->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) && !kl_expr__is_unknown(value) &&
+                kl_sql__enum_of(&enums, f->agg_order[0]->sort_by->node) == NULL &&
+                (!is_cont || kl_type_is_number(value->type.id));
+    KL_TRY(fits ? KL_OK : other_form(b, f, err));
+    kl_expr_expect(&b->eb, fraction, KL_TYPE(DOUBLE));
+    KL_TRY(kl_expr_cast(&b->eb, fraction, KL_TYPE(DOUBLE), 0, &fraction, err));
+    KL_TRY(is_cont ? kl_expr_cast(&b->eb, value, KL_TYPE(DOUBLE), 0, &value, err) : KL_OK);
+    agg->arg = key->expr = value;
+    agg->second = fraction;
+    agg->order = key;
+    agg->n_order = 1;
+    return KL_OK;
+}
+
 /* Where only the type is asked for, FILTER and ORDER BY are left out. */
 static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     agg->distinct = f->agg_distinct && !b->column_type;
-    KL_TRY(agg->kind != KL_AGG_COUNT_STAR ? bind_arguments(b, f, agg, err) : KL_OK);
+    KL_TRY(!f->agg_within_group == !is_percentile(agg->kind) ? KL_OK : other_form(b, f, err));
+    KL_TRY(f->agg_within_group              ? bind_percentile(b, f, agg, err)
+           : agg->kind != KL_AGG_COUNT_STAR ? bind_arguments(b, f, agg, err)
+                                            : KL_OK);
     if (f->agg_filter && !b->column_type) {
         struct kl_expr *filter;
         KL_TRY(kl_sql__bind_condition(b, f->agg_filter, "FILTER", &filter, err));
         agg->filter = filter;
     }
-    KL_TRY((agg->distinct || f->n_agg_order > 0) && !b->column_type ? bind_inner_order(b, f, agg, err) : KL_OK);
+    bool has_order = (agg->distinct || f->n_agg_order > 0) && !f->agg_within_group;
+    KL_TRY(has_order && !b->column_type ? bind_inner_order(b, f, agg, err) : KL_OK);
     return bind_type(b, f, agg, err);
 }
 

@@ -263,7 +263,7 @@ enum kl_rc kl_sql__bind_call(
     }
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
     bool window = f->over && !b->column_type;
-    if (!(plain || aggregate || window) || f->agg_within_group || f->func_variadic || name.len == 0) {
+    if (!(plain || aggregate || window) || (f->agg_within_group && !aggregate) || f->func_variadic || name.len == 0) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this form of function call is not supported here");
     }
     if (window || aggregate) {

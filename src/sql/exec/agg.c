@@ -13,6 +13,7 @@
 #include "sql/func/func.h"
 #include "types/pg_type.h"
 
+#include <math.h>
 #include <stdlib.h>
 
 static enum kl_rc no_aggregate(const char *name, struct kl_type arg, struct kl_err *err) {
@@ -90,6 +91,10 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
     case KL_AGG_BOOL_OR:
         *ret = KL_TYPE(BOOLEAN);
         return arg.id == KL_T_BOOLEAN ? KL_OK : no_aggregate(kind == KL_AGG_BOOL_OR ? "bool_or" : "bool_and", arg, err);
+    case KL_AGG_PERCENTILE_CONT:
+    case KL_AGG_PERCENTILE_DISC:
+        *ret = arg;
+        return KL_OK;
     case KL_AGG_STRING:
         *ret = KL_TYPE(TEXT);
         return arg.id == KL_T_TEXT ? KL_OK : no_aggregate("string_agg", arg, err);
@@ -346,6 +351,11 @@ enum kl_rc kl_agg__add_one(
     case KL_AGG_MAX:
     case KL_AGG_BOOL_OR:
         return add_extreme(a, false, s, &v, err);
+    case KL_AGG_PERCENTILE_CONT:
+    case KL_AGG_PERCENTILE_DISC:
+        return kl_val_dup(&a->arena, &v, &s->value) && append(&s->room, &a->arena, &s->value, sizeof(v))
+                   ? KL_OK
+                   : kl_agg__full(a, err);
     default:
         return add_piece(a, agg, s, &v, err);
     }
@@ -371,6 +381,31 @@ static enum kl_rc finish_avg(
                                                (struct kl_dec){(__int128)s->count, 0}, agg->type.scale, ret, err);
 }
 
+static int compare_values(const void *left, const void *right, void *order) {
+    return kl_order_compare(order, 1, left, right);
+}
+
+static enum kl_rc finish_percentile(
+    struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
+    struct kl_val *values = (struct kl_val *)s->room.bytes, fraction;
+    KL_TRY(kl_expr_eval(agg->second, a->ev, &fraction, err));
+    if (fraction.null) {
+        *ret = kl_val_null(agg->type.id);
+        return KL_OK;
+    }
+    if (!(fraction.d >= 0 && fraction.d <= 1)) {
+        return kl_fail(err, KL_E_EXEC, "percentile value %g is not between 0 and 1", fraction.d);
+    }
+    qsort_r(values, s->count, sizeof(*values), compare_values, (void *)agg->order);
+    if (agg->kind == KL_AGG_PERCENTILE_DISC) {
+        *ret = values[(size_t)fmax(ceil(fraction.d * (double)s->count) - 1, 0)];
+        return KL_OK;
+    }
+    double at = fraction.d * (double)(s->count - 1), below = values[(size_t)at].d, above = values[(size_t)ceil(at)].d;
+    *ret = kl_val_double(at == floor(at) ? below : below + (at - floor(at)) * (above - below));
+    return KL_OK;
+}
+
 enum kl_rc kl_agg__finish(
     struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err) {
     for (size_t i = 0; i < a->n; i++) {
@@ -382,6 +417,8 @@ enum kl_rc kl_agg__finish(
             ret[i] = kl_val_null(agg->type.id);
         } else if (agg->kind >= KL_AGG_STRING) {
             KL_TRY(finish_text(a, agg, s, &ret[i]) ? KL_OK : kl_agg__full(a, err));
+        } else if (agg->kind >= KL_AGG_PERCENTILE_CONT) {
+            KL_TRY(finish_percentile(a, agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_AVG) {
             KL_TRY(finish_avg(agg, s, &ret[i], err));
         } else if (agg->kind == KL_AGG_SUM && agg->type.id == KL_T_BIGINT) {

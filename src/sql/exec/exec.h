@@ -13,6 +13,8 @@ enum kl_agg_kind {
     KL_AGG_AVG,
     KL_AGG_BOOL_AND,
     KL_AGG_BOOL_OR,
+    KL_AGG_PERCENTILE_CONT, /* `second` is the fraction, `order` that of the argument */
+    KL_AGG_PERCENTILE_DISC,
     /* From here on the result is a text that grows with each value. */
     KL_AGG_STRING,
     KL_AGG_ARRAY,
