@@ -3,7 +3,7 @@
  *   join.c         the steps of a query as one source of rows, for kl_select_run
  *   step_queries.c the rows of a step that is a query, a set operation, a list or a recursion
  *   expr_query.c   subqueries in expressions
- *   inner_query.c  the order of steps of a query inside another one
+ *                  and the order of steps of any query inside another one
  *   price.c        what a query is likely to cost, and with which relation it should begin
  *
  * Every row that is looked at is paid from ev->budget. One thread. */

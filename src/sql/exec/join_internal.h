@@ -1,4 +1,4 @@
-/* Shared by join.c, step_queries.c, expr_query.c, inner_query.c and price.c. */
+/* Shared by join.c, step_queries.c, expr_query.c and price.c. */
 #ifndef KL_SQL_EXEC_JOIN_INTERNAL_H
 #define KL_SQL_EXEC_JOIN_INTERNAL_H
 
@@ -27,7 +27,7 @@ static inline bool kl_joins__is_bad_value(enum kl_rc rc) {
 enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err);
 
-/* ---- inner_query.c ---- */
+/* ---- expr_query.c ---- */
 /* Runs a query inside another one; KL_E_END from the sink says that it has seen enough.
  * given: NULL if it has no such values. */
 typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_query_order *order,
