@@ -27,6 +27,9 @@ static const char *partition(const struct kl_table *t) {
 static void list(const struct kl_path_print *p, const struct kl_access_path *a) {
     if (a->in_set && a->in_set->kind == KL_EXPR_KIND_SUBQUERY) {
         kl_buf_printf(p->out, "the caller's set of %s", p->plan->subqueries[a->in_set->index]->table->qualified.ptr);
+    } else if (a->in_set && a->in_set->kind == KL_EXPR_KIND_CALL) {
+        text(p, "the elements of ");
+        expr(p, a->in_set->args[1]);
     } else if (a->in_set) {
         text(p, "the values of the subquery");
     }

@@ -159,6 +159,13 @@ test('parameters have the types that they meet', { skip }, async () => {
     given('SELECT id FROM a WHERE id IN ($1, $2) OR price BETWEEN $3 AND $4 ORDER BY id', '1', '2', '1.25', '2'),
     given('SELECT id FROM a WHERE id = ANY($1) AND name <> ALL($2) ORDER BY id', '{1,2}', '{two}'),
     given('SELECT id FROM a WHERE id = ANY($1)', '{}'),
+    ...['{}', '{NULL}', '{2,NULL,2,1}', null].flatMap((list) => [
+      given('SELECT n = ANY($1), n <> ALL($1), NULL::int = ANY($1) FROM a ORDER BY id', list),
+      given('SELECT count(*) FROM a WHERE id = ANY($1)', list),
+      given('SELECT min(id), max(id) FROM a WHERE id <> ALL($1)', list),
+      given('UPDATE a SET n = n WHERE id = ANY($1)', list),
+    ]),
+    given('SELECT id FROM a WHERE id = ANY($1::bigint[]) ORDER BY id DESC', '{1,5000000000,2}'),
     given('SELECT id FROM a WHERE $1 ORDER BY id LIMIT $2 OFFSET $3', 't', '1', '1'),
     given('SELECT id FROM a WHERE n = $1 OR $1 IS NULL ORDER BY id', null),
     given('SELECT coalesce(n, $1), nullif(id, $2), CASE WHEN $3 THEN id ELSE $4 END FROM a ORDER BY id', '1', '1', 'f',

@@ -1,5 +1,6 @@
 /* One INSERT, UPDATE or DELETE, start to end: is its plan still good, its policies, its foreign keys. */
 #include "engine/dml/foreign_keys.h"
+#include "sql/expr/node.h"
 #include "engine/dml/length.h"
 #include "engine/scan/tiers.h"
 
@@ -85,6 +86,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     KL_TRY(kl__dml_check_length(w, t, x->given != NULL ? x->given->n : x->bound->n_rows, bytes_of_values(x->bound)));
     KL_TRY(begin_returning(x, err));
     x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_until(x->ctx->until) : kl_steps_brief();
+    struct kl_expr_set *sets = NULL;
     struct kl__dml d = {
         .cmd = x,
         .w = w,
@@ -102,6 +104,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .ids = w->engine->o.ids,
             .serials = &d.serials,
             .arena = &w->scratch,
+            .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL, /* whose rows each have their own values */
             .steps = &x->ctx->steps},
     };
     x->affected = x->unchanged = 0;
@@ -110,6 +113,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));
     kl__keys_begin(&d);
     enum kl_rc rc = kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d));
+    kl_expr__sets_free(sets);
     KL_TRY(kl__dml_end_counters(&d, rc));
     return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
 }

@@ -6,7 +6,7 @@
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 #include "sql/exec/join.h"
-#include "sql/expr/node.h"
+#include "sql/func/in_array.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -195,12 +195,27 @@ static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *ke
     return KL_OK;
 }
 
+static enum kl_rc add_array(struct builder *b, struct kl_type type) {
+    const struct kl_expr_set *set;
+    KL_TRY(kl_in_array_elements(b->arm->in_set, b->ev, &set, b->err));
+    struct kl_val *vals = KL_ARENA_ARRAY(b->ev->arena, struct kl_val, set->n + 1);
+    struct kl_range_values keys = {.in = vals};
+    KL_TRY(vals ? KL_OK : kl__scan_no_memory(b->err));
+    for (size_t i = 0; i < set->n; i++) { /* an integer may be too large for the column */
+        keys.n_in += kl_val_cast(&set->vals[i], type, KL_CAST_EXPLICIT, b->ev->arena, &vals[keys.n_in], NULL) == KL_OK;
+    }
+    return add_listed(b, &keys);
+}
+
 /* A set of a policy that is too large to be kept narrows nothing: the guard looks each row up. */
 static enum kl_rc add_set(struct builder *b) {
     const struct kl_expr *e = b->arm->in_set;
     struct kl_type type = col_type(b, b->arm->n_eq);
     const struct kl_set *set;
     struct kl_range_values keys;
+    if (kl_expr_is_in_array(e)) {
+        return add_array(b, type);
+    }
     if (e->kind == KL_EXPR_KIND_QUERY) {
         KL_TRY(kl_query_keys(e, b->ev, type, b->ev->arena, &keys, b->err));
         return add_listed(b, &keys);

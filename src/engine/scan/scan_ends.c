@@ -2,6 +2,7 @@
 #include "engine/scan/note_way.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
+#include "sql/expr/node.h"
 
 #include <stdlib.h>
 
@@ -13,6 +14,7 @@ struct ends_scan {
     struct kl_snapshot *own_snap;
     struct kl_eval ev;
     size_t at, n_open;
+    struct kl_expr_set *sets; /* of ev */
     struct kl_source *ends[];
 };
 
@@ -20,6 +22,7 @@ struct ends_scan {
 static enum kl_rc find_first(struct ends_scan *s, size_t end, struct kl_val *row, struct kl_err *err) {
     struct kl_eval ev = s->ev;
     ev.row = row;
+    ev.sets = &s->sets;
     for (size_t n = 1;; n++) {
         bool passes;
         KL_TRY(s->ends[end]->next(s->ends[end], row, err));
@@ -60,6 +63,7 @@ static void ends_close(struct kl_source *source) {
         s->ends[i]->close(s->ends[i]);
     }
     kl_snapshot_release(s->engine->o.store, s->own_snap);
+    kl_expr__sets_free(s->sets);
     free(s);
 }
 

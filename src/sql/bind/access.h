@@ -17,7 +17,7 @@ enum {
     KL_COND_IN = KL_OP_NONE,
     KL_COND_IS_NULL = 256, /* values[0]: the test itself */
     KL_COND_NOT_NULL,
-    KL_COND_IN_SET, /* values[0]: the subquery */
+    KL_COND_IN_SET, /* values[0]: the subquery, or `= ANY` of an array */
     KL_COND_WHEN,   /* no column; values[0]: a condition that needs no row */
 };
 

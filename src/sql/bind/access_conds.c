@@ -7,6 +7,7 @@
  * What is not understood is left out, which only lets more rows in. A comparison counts only when the cast of its value
  * to the column's type keeps order and leaves the column's own values alone (comparable). */
 #include "sql/bind/access.h"
+#include "sql/func/in_array.h"
 #include "sql/plan/step.h"
 
 #define MAX_IN 65536
@@ -202,6 +203,13 @@ static enum kl_rc add_query(struct kl_chooser *c, struct kl_conds *to, const str
     return narrows ? add_kept(c, to, cond, e) : KL_OK;
 }
 
+/* `column = ANY($1)`. */
+static enum kl_rc add_array(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
+    struct kl_cond cond = {.col = kl_chooser__column(c, e->args[0]), .op = KL_COND_IN_SET, .only_path = true};
+    to->whole &= cond.col >= 0;
+    return cond.col >= 0 ? add_kept(c, to, cond, e) : KL_OK;
+}
+
 /* ---- lists: IN, and equalities of one column under OR ---- */
 
 static bool is_logic(const struct kl_expr *e, enum kl_expr_bool op) {
@@ -281,7 +289,7 @@ static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const stru
         e = e->args[0];
         return e->kind == KL_EXPR_KIND_IS ? add_test(c, to, e, true) : add_flag(c, to, e, false);
     default:
-        return add_flag(c, to, e, true);
+        return kl_expr_is_in_array(e) ? add_array(c, to, e) : add_flag(c, to, e, true);
     }
 }
 

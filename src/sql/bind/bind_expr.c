@@ -4,6 +4,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
+#include "sql/func/in_array.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -319,21 +320,46 @@ static enum kl_rc bind_each(
                                     kl_sql__at(b, e->location), ret, err);
 }
 
+/* x = ANY($1), x <> ALL($1::int[]). A subscription is found by the values of a literal, so it has to see them. */
+static enum kl_rc bind_array_param(struct kl_binder *b, const PgQuery__AExpr *e, const PgQuery__Node *param,
+    struct kl_type element, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr *value, *array;
+    KL_TRY(kl_sql__bind_expr(b, e->lexpr, &value, err));
+    KL_TRY(kl_sql__bind_expr(b, param, &array, err));
+    if (element.id == KL_T_NULL) {
+        element = kl_pg_is_array(array->type) ? kl_pg_element_of(array->type) : value->type;
+    }
+    bool is_text = kl_expr__is_unknown(array) || array->type.id == KL_T_JSON;
+    if (!is_text || !kl_in_array_fits(value->type, element) || (b->ctx->live && !b->eb.given_params)) {
+        return unsupported(b, e->location, err, "this array");
+    }
+    if (b->eb.inferred) {
+        kl_expr_note_type(b->eb.inferred, array->index, kl_pg_array_of(element));
+    }
+    KL_TRY(kl_expr_in_array(&b->eb, value, array, ret, err));
+    return kl_slice_eq_str(op_name(e), "=") ? KL_OK : kl_expr_logic(&b->eb, KL_EXPR_NOT, ret, 1, 0, ret, err);
+}
+
 /* x = ANY('{1,2}'), '{1,2}'::int[] too, is x IN ('1', '2'). */
 static enum kl_rc bind_array_text(
     struct kl_binder *b, const PgQuery__AExpr *e, const PgQuery__Node *r, struct kl_expr **ret, struct kl_err *err) {
     const PgQuery__TypeCast *cast = r->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? r->type_cast : NULL;
-    const char *text = kl_pg__text_const(cast ? cast->arg : r);
+    const PgQuery__Node *array = cast ? cast->arg : r;
+    const char *text = kl_pg__text_const(array);
+    bool is_param = array->node_case == PG_QUERY__NODE__NODE_PARAM_REF;
     struct kl_type type = KL_TYPE(NULL);
     struct kl_array a;
-    if (!text || (cast && cast->type_name->n_array_bounds != 1) ||
-        !kl_sql__read_array(kl_slice_str(text), b->eb.arena, &a) || a.n == 0) {
+    bool is_read = text && kl_sql__read_array(kl_slice_str(text), b->eb.arena, &a) && a.n > 0;
+    if ((!is_read && !is_param) || (cast && cast->type_name->n_array_bounds != 1)) {
         return unsupported(b, e->location, err, "this array");
     }
     if (cast) {
         PgQuery__TypeName element = *cast->type_name;
         element.n_array_bounds = 0;
         KL_TRY(kl_sql__bind_type(b, &element, &type, err));
+    }
+    if (is_param) {
+        return bind_array_param(b, e, array, type, ret, err);
     }
     struct kl_expr *arg, **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a.n);
     if (!list) {

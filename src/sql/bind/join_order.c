@@ -5,6 +5,7 @@
  * guessed from keys and indexes alone, and only serve to pick the few starts among which counting decides when the
  * statement runs. */
 #include "sql/bind/query.h"
+#include "sql/func/in_array.h"
 
 #define FACTS_MAX 64
 
@@ -45,7 +46,7 @@ static void add_fact(struct facts *f, const struct kl_expr *column, const struct
 
 static void add_facts(struct facts *f, const struct kl_expr *e) {
     bool is_pair = e->kind == KL_EXPR_KIND_ROWS || (e->kind == KL_EXPR_KIND_CMP && e->op != KL_OP_NE);
-    bool is_range = e->kind == KL_EXPR_KIND_IN || e->kind == KL_EXPR_KIND_BETWEEN;
+    bool is_range = e->kind == KL_EXPR_KIND_IN || e->kind == KL_EXPR_KIND_BETWEEN || kl_expr_is_in_array(e);
     if (is_pair) {
         add_fact(f, e->args[0], e->args[1], e->op == KL_OP_EQ);
         add_fact(f, e->args[1], e->args[0], e->op == KL_OP_EQ);

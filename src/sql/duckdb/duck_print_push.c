@@ -10,6 +10,7 @@
  * A part that compares one column with values is a *test*. NULL fails it, so it holds on every side of a join, and for
  * every column that the graph of duck_print_origin.c leads to. Tests are carried there when the graph is complete. */
 #include "sql/bind/binder.h"
+#include "sql/func/in_array.h"
 #include "sql/duckdb/duck_print_internal.h"
 #include "sql/expr/node.h"
 
@@ -77,6 +78,7 @@ static bool is_test(const struct kl_expr *e) {
     bool logic = e->kind == KL_EXPR_KIND_LOGIC && e->op != KL_EXPR_NOT, cmp = e->kind == KL_EXPR_KIND_CMP;
     bool is =
         logic || cmp || e->kind == KL_EXPR_KIND_BETWEEN || e->kind == KL_EXPR_KIND_IN || e->kind == KL_EXPR_KIND_LIKE;
+    is |= kl_expr_is_in_array(e);
     uint32_t column = cmp && e->args[1]->kind == KL_EXPR_KIND_SLOT;
     for (uint32_t i = 0; is && i < e->n_args; i++) {
         const struct kl_expr *arg = e->args[i];

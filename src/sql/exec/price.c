@@ -4,6 +4,7 @@
  * one row by a unique key, and by any other equality as many as there are for each row of the tables before it, as if
  * it were a foreign key. A guess may be far off; the budget limits what that costs. */
 #include "sql/exec/join_internal.h"
+#include "sql/func/in_array.h"
 
 #include <math.h>
 
@@ -56,7 +57,8 @@ static uint64_t count_path(
         return 1;
     }
     bool narrows = path->n_eq > 0 || path->score >= KL_SCORE_RANGE || path->search != NULL;
-    if (narrows && (path->in_set != NULL || !opener->count(opener, step, path, ev, &rows))) {
+    bool needs_query = path->in_set != NULL && !kl_expr_is_in_array(path->in_set);
+    if (narrows && (needs_query || !opener->count(opener, step, path, ev, &rows))) {
         double share = path->score >= KL_SCORE_EQUAL ? SHARE * SHARE : SHARE;
         rows = KL_MIN(run->table_rows, KL_MAX((uint64_t)((double)run->table_rows * share), UNCOUNTED));
     }

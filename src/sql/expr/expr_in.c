@@ -1,19 +1,11 @@
 /* IN (list). A short list is looked through. A long one of constants and parameters is sorted once
  * (constants when the plan is made, parameters at the first row of a statement that has a place for
  * it, see kl_expr__sets_free) and then searched. */
-#include "sql/expr/node.h"
+#include "sql/expr/expr_in.h"
 
 #include <stdlib.h>
 
 #define SET_FROM 8 /* below, looking through is as fast */
-
-struct kl_expr_set {
-    struct kl_expr_set *next;
-    const struct kl_expr *of;
-    struct kl_val *vals; /* in order; no NULL */
-    size_t n;
-    bool has_null;
-};
 
 static enum kl_rc eval_in(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val a, b;
@@ -36,26 +28,38 @@ static enum kl_rc eval_in(const struct kl_expr *e, struct kl_eval *ev, struct kl
 
 static int by_cmp(const void *a, const void *b, void *cmp) { return (*(kl_expr_cmp_fn *const *)cmp)(a, b); }
 
+void kl_expr_set__sort(struct kl_expr_set *set) {
+    if (set->n > 1) {
+        qsort_r(set->vals, set->n, sizeof(*set->vals), by_cmp, &set->cmp);
+    }
+}
+
+struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *of) {
+    struct kl_expr_set *set = ev->sets ? *ev->sets : NULL;
+    while (set && set->of != of) {
+        set = set->next;
+    }
+    return set;
+}
+
 /* room: for n_args - 1 values. */
 static enum kl_rc fill(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *room, struct kl_expr_set *ret, struct kl_err *err) {
-    *ret = (struct kl_expr_set){.of = e, .vals = room};
+    *ret = (struct kl_expr_set){.of = e, .cmp = e->cmps[0], .vals = room};
     for (uint32_t i = 1; i < e->n_args; i++) {
         struct kl_val *v = &room[ret->n];
         KL_TRY(e->args[i]->eval(e->args[i], ev, v, err));
         ret->has_null |= v->null;
         ret->n += !v->null;
     }
-    kl_expr_cmp_fn *cmp = e->cmps[0];
-    qsort_r(room, ret->n, sizeof(*room), by_cmp, &cmp);
+    kl_expr_set__sort(ret);
     return KL_OK;
 }
 
-static bool in_set(const struct kl_expr_set *set, const struct kl_val *v) {
-    kl_expr_cmp_fn *cmp = set->of->cmps[0];
+bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v) {
     for (size_t lo = 0, hi = set->n; lo < hi;) {
         size_t mid = lo + (hi - lo) / 2;
-        int c = cmp(v, &set->vals[mid]);
+        int c = set->cmp(v, &set->vals[mid]);
         if (c == 0) {
             return true;
         }
@@ -69,7 +73,7 @@ static enum kl_rc eval_with(const struct kl_expr *e, const struct kl_expr_set *s
     struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
-    if (!v.null && in_set(set, &v)) {
+    if (!v.null && kl_expr_set__has(set, &v)) {
         *ret = kl_val_bool(!e->negate);
     } else {
         *ret = v.null || set->has_null ? kl_val_null(KL_T_BOOLEAN) : kl_val_bool(e->negate);
@@ -85,10 +89,7 @@ static enum kl_rc eval_param_set(const struct kl_expr *e, struct kl_eval *ev, st
     if (!ev->sets) {
         return eval_in(e, ev, ret, err);
     }
-    struct kl_expr_set *set = *ev->sets;
-    while (set && set->of != e) {
-        set = set->next;
-    }
+    struct kl_expr_set *set = kl_expr_set__find(ev, e);
     if (!set) {
         set = kl_xcalloc(1, sizeof(*set) + (e->n_args - 1) * sizeof(struct kl_val));
         enum kl_rc rc = fill(e, ev, (struct kl_val *)(set + 1), set, err);
