@@ -145,6 +145,12 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         bool has_moment = scan->snap != NULL || (scan->batch != NULL && scan->is_asked);
         return has_moment ? kl__point_may_repeat(*ret, e, scan, path, err) : KL_OK;
     }
+    bool has_rows = true;
+    KL_TRY(path->when != NULL ? kl_expr_test_row(path->when, ev, &has_rows, err) : KL_OK);
+    if (!has_rows) {
+        *ret = kl__scan_nothing();
+        return KL_OK;
+    }
     if (stored && kl_access_reads_entries(path)) {
         return (path->n_ends > 0 ? open_ends : kl__scan_ranges)(e, scan, path, ev, ret, err);
     }

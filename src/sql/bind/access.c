@@ -549,6 +549,7 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     } else if (stored && in->n_aggs > 0 && p->score < SCORE_UNIQUE) {
         KL_TRY(try_ends(c, p));
     }
+    KL_TRY(p->pk ? KL_OK : kl_chooser__agreement(c, &p->when));
     KL_TRY(kl_chooser__ranges(c, &ranges, &n_ranges));
     p->filter_ranges = ranges;
     p->n_filter_ranges = n_ranges;

@@ -61,6 +61,8 @@ enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *
 void kl_chooser__deinit(struct kl_chooser *c);
 int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e);    /* that e is; KL_COL_NONE */
 bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e); /* before the table is read */
+/* `a = $1 AND a = $2`, as it comes of filters that are put together, has no rows unless $1 = $2. Else *ret stays. */
+enum kl_rc kl_chooser__agreement(const struct kl_chooser *c, const struct kl_expr **ret);
 /* The first such condition that a path may use; NULL. */
 const struct kl_cond *kl_conds__find(const struct kl_conds *conds, int col, unsigned op);
 

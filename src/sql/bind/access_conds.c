@@ -451,4 +451,21 @@ enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *
     return KL_OK;
 }
 
+static bool is_plain_equality(const struct kl_cond *x) {
+    return x->op == KL_OP_EQ && !x->only_path &&
+           (x->values[0]->kind == KL_EXPR_KIND_PARAM || x->values[0]->kind == KL_EXPR_KIND_CONST);
+}
+
+enum kl_rc kl_chooser__agreement(const struct kl_chooser *c, const struct kl_expr **ret) {
+    struct kl_expr_builder b = {.arena = c->in->arena};
+    for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
+        const struct kl_cond *first = is_plain_equality(x) ? kl_conds__find(&c->top, x->col, KL_OP_EQ) : NULL;
+        if (first && first != x && is_plain_equality(first) && first->values[0]->type.id == x->values[0]->type.id) {
+            return kl_expr__compare(&b, KL_OP_EQ, (struct kl_expr *)first->values[0], (struct kl_expr *)x->values[0], 0,
+                (struct kl_expr **)ret, c->err);
+        }
+    }
+    return KL_OK;
+}
+
 void kl_chooser__deinit(struct kl_chooser *c) { kl_arena_deinit(&c->arena); }
