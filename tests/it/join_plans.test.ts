@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 let server: Server;
@@ -33,6 +34,9 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
   ['a LEFT JOIN that nobody reads', 10, 'SELECT c.id FROM app.c LEFT JOIN app.p ON p.id = c.p WHERE c.p = 7'],
   ['an anti join stops at the first partner', 200,
     'SELECT p.id FROM app.p LEFT JOIN app.c ON c.p = p.id WHERE c.id IS NULL AND p.id < 50'],
+  ['groups in the order of the first step end early', 100,
+    'SELECT p.id, COUNT(c.n) FROM app.p LEFT JOIN app.c ON c.p = p.id GROUP BY p.id ORDER BY p.id LIMIT 5'],
+  ['two values for one column', 30, 'SELECT c.id FROM app.c JOIN app.p ON p.id = c.p WHERE c.n = 1 AND c.n = 2'],
   ['RIGHT JOIN', 30, 'SELECT c.id FROM app.c RIGHT JOIN app.p ON c.p = p.id WHERE p.id = 7'],
   ['a join inside a LEFT JOIN', 50,
     'SELECT q.name FROM app.p LEFT JOIN (app.c JOIN app.p q ON q.id = c.n) ON c.p = p.id WHERE p.id = 7'],
@@ -78,6 +82,12 @@ for (const [kind, mostRows, sql] of kinds) {
     assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= mostRows, plan);
   });
 }
+
+test('a sample finds the start that leaves few rows', () => eventually(async () => { // once the sizes are known
+  const plan = (await db.rows(`EXPLAIN ANALYZE SELECT c.id FROM app.c JOIN app.p ON p.id = c.p
+    WHERE p.name = 'none' ORDER BY c.id LIMIT 5`)).flat().join('\n');
+  assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= 900, plan);
+}));
 
 test('binding does not take twice as long with each level', async () => {
   const levels = Array.from({ length: 28 }, (_, i) =>

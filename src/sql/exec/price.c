@@ -2,9 +2,10 @@
  *
  * Rows that a step finds by the statement's own values are counted in its index. What depends on outer rows is guessed:
  * one row by a unique key, and by any other equality as many as there are for each row of the tables before it, as if
- * it were a foreign key. A guess may be far off; the budget limits what that costs. */
+ * it were a foreign key. Where much is at stake, conditions that no index decides are tried on a sample of the rows.
+ * A guess may be far off; the budget limits what that costs. */
 #include "sql/exec/join_internal.h"
-#include "sql/func/in_array.h"
+#include "sql/exec/stages.h"
 
 #include <math.h>
 
@@ -18,9 +19,22 @@
 #define ARRAY_ROWS 10  /* that a function in FROM is taken to give */
 #define LIST_AMONG 200 /* values, of which a list is taken to name some */
 
+#define SAMPLE_FROM 1500 /* a price that is worth looking at rows for */
+#define SAMPLE_ROWS 100  /* from each end of a path, at most */
+#define SAMPLE_HITS 5    /* that pass, after which their share is known well enough */
+#define SAMPLES 4
+
 struct pricing {
     struct kl_eval *ev;
     unsigned visits;
+    bool may_sample;
+    const struct kl_select *query; /* the first order of the one at hand */
+    struct sample {                /* of a relation, which has another step in each order */
+        const struct kl_select *query;
+        const struct kl_step *step;
+        double rows;
+    } samples[SAMPLES];
+    size_t n_samples;
 };
 
 /* How a query is run. */
@@ -57,7 +71,7 @@ static uint64_t count_path(
         return 1;
     }
     bool narrows = path->n_eq > 0 || path->score >= KL_SCORE_RANGE || path->search != NULL;
-    bool needs_query = path->in_set != NULL && !kl_expr_is_in_array(path->in_set);
+    bool needs_query = path->in_set != NULL && path->in_set->kind == KL_EXPR_KIND_QUERY;
     if (narrows && (needs_query || !opener->count(opener, step, path, ev, &rows))) {
         double share = path->score >= KL_SCORE_EQUAL ? SHARE * SHARE : SHARE;
         rows = KL_MIN(run->table_rows, KL_MAX((uint64_t)((double)run->table_rows * share), UNCOUNTED));
@@ -79,6 +93,70 @@ uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *r
         run->whole_price = 1 + (uint64_t)path_price(run, &step->whole, (double)run->whole_rows);
     }
     return run->whole_price;
+}
+
+/* ---- samples ---- */
+
+/* Of the first rows on the path, the share that meets the step's fixed conditions. KL_E_END: there are no others, and
+ * *ret is their number. */
+static enum kl_rc sample_end(
+    const struct kl_step *step, const struct kl_access_path *path, const struct kl_eval *outer, double *ret) {
+    struct kl_opener *opener = outer->joins->opener;
+    struct kl_val *row = KL_ARENA_ARRAY(outer->arena, struct kl_val, step->first + step->n_slots + 1);
+    struct kl_eval ev = *outer;
+    struct kl_err ignored = {0};
+    struct kl_source *source;
+    unsigned n = 0, hits = 0;
+    ev.row = row;
+    ev.sets = &ev.joins->sets;
+    KL_TRY(row != NULL ? opener->open(opener, step, path, &ev, &source, &ignored) : KL_E_TOO_LARGE);
+    source->n_first = step->n_slots;
+    enum kl_rc rc = KL_OK;
+    for (; rc == KL_OK && n < SAMPLE_ROWS && hits < SAMPLE_HITS; n++) {
+        bool passes = false;
+        rc = source->next(source, row + step->first, &ignored);
+        rc = rc == KL_OK ? kl_expr_test_row(step->fixed, &ev, &passes, &ignored) : rc;
+        hits += rc == KL_OK && passes;
+    }
+    source->close(source);
+    *ret = rc == KL_E_END ? hits : KL_MAX(hits, SHARE) / n;
+    return rc;
+}
+
+/* Among the `rows` of a path. Both ends are looked at, since old rows differ from new ones. Negative: not known. */
+static double sample_path(const struct kl_step *step, struct kl_access_path path, double rows, struct kl_eval *ev) {
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    double first = 0, last = 0;
+    path.ordered = path.nulls_moved = path.backward = path.newest_likely = false;
+    path.n_ordered = path.n_merged = 0;
+    path.sieve = NULL;
+    enum kl_rc rc = sample_end(step, &path, ev, &first);
+    path.backward = path.newest_likely = true;
+    rc = rc == KL_OK && sample_end(step, &path, ev, &last) != KL_OK ? KL_E_DECLINED : rc;
+    kl_arena_rewind(ev->arena, mark);
+    return rc == KL_E_END ? first : rc == KL_OK ? rows * (first + last) / 2 : -1;
+}
+
+/* Rows of the table that meet the step's fixed conditions; negative: not known. path: by those alone, with `rows`. */
+static double sample_step(struct pricing *p, const struct kl_step *step, const struct kl_step_run *run,
+    const struct kl_access_path *path, double rows) {
+    for (const struct sample *s = p->samples; s < p->samples + p->n_samples; s++) {
+        if (s->query == p->query && s->step->table == step->table && kl_slice_eq(s->step->name, step->name)) {
+            return s->rows;
+        }
+    }
+    bool is_short = rows <= SAMPLE_ROWS, narrows = rows < (double)run->table_rows;
+    /* A guard may pass over any number of rows, and a wide range be read by a scan, which has others. */
+    bool is_fair = is_short || ((step->guard == NULL || path->in_set != NULL) &&
+                                   (!narrows || rows < (double)run->table_rows * SHARE));
+    if (!p->may_sample || p->n_samples == SAMPLES || !is_fair || step->fixed == NULL || run->prices.is_copied ||
+        step->fixed->flags & (KL_EXPR_GIVEN | KL_EXPR_QUERY | KL_EXPR_VOLATILE) || path->exact || path->pk != NULL ||
+        path->search != NULL || path->nearest != NULL || path->n_ends > 0) {
+        return -1;
+    }
+    double found = sample_path(step, narrows ? *path : (struct kl_access_path){.when = path->when}, rows, p->ev);
+    p->samples[p->n_samples++] = (struct sample){p->query, step, found};
+    return found;
 }
 
 /* ---- one step ---- */
@@ -107,9 +185,11 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
         return (struct step_price){.price = MOST};
     }
     double whole = (double)kl_joins__whole_price(step, run, p->ev), size = (double)run->table_rows;
-    double fixed = (double)run->whole_rows * (step->fixed != NULL && kl_access_reads_all(&step->whole) ? SHARE : 1);
-    struct step_price s = {.size = size, .rows = matches(step, fixed, size, runs.outer_rows)};
-    if (!step->is_tied && !path->ordered && path->n_ordered == 0) {
+    /* `a.x = b.x AND a.x = 5`: the outer row tells nothing that the statement has not. */
+    bool is_told =
+        step->n_keys == 1 && path->n_eq > 0 && step->whole.n_eq >= path->n_eq && step->whole.index_id == path->index_id;
+    struct step_price s = {.size = size};
+    if (is_told || (!step->is_tied && !path->ordered && path->n_ordered == 0)) {
         s.read = (double)run->whole_rows;
     } else if (!step->is_tied || (step->first == 0 && runs.has_values)) {
         s.read = (double)count_path(step, run, path, p->ev);
@@ -119,7 +199,14 @@ static struct step_price price_table(struct pricing *p, const struct kl_step *st
                  : path->score >= KL_SCORE_RANGE                    ? size * SHARE
                                                                     : size;
     }
-    s.rows = KL_MIN(s.rows, s.read);
+    double fixed = step->is_tied ? sample_step(p, step, run, &step->whole, (double)run->whole_rows)
+                                 : sample_step(p, step, run, path, s.read);
+    if (fixed < 0) {
+        bool is_open = step->fixed != NULL && step->whole.score < KL_SCORE_RANGE && path->score < KL_SCORE_RANGE;
+        is_open |= step->fixed != NULL && kl_access_reads_all(&step->whole);
+        fixed = (double)run->whole_rows * (is_open ? SHARE : 1);
+    }
+    s.rows = KL_MIN(is_told ? fixed : matches(step, fixed, size, runs.outer_rows), s.read);
     double each = path_price(run, path, s.read);
     s.price = runs.times * each;
     if (step->may_keep && runs.times > 1) {
@@ -199,7 +286,7 @@ static bool is_answered_by_index(const struct kl_select *sel, const struct kl_st
 
 /* Of all its runs together, but `rows` of one. */
 static struct kl_query_price price_order(struct pricing *p, const struct kl_select *sel, struct runs runs) {
-    double price = runs.times, once = 0, rows = 1;
+    double price = runs.times, once = 0, rows = 1, first_rows = 1;
     double limit = runs.first_only ? 1 : count_of(p, sel->limit, MOST), wanted = limit + count_of(p, sel->offset, 0);
     bool prunes = sel->stages == NULL && sel->n_presorted == 0;
     struct runs at = runs;
@@ -225,12 +312,17 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
         rows = KL_MIN(rows * (step->left ? KL_MAX(s.rows, 1) : s.rows), MOST);
         price += price_expr(p, step->filter, runs.times * rows, at.outer_rows, &once);
         rows *= step->filter != NULL ? SHARE : 1;
+        first_rows = i == 0 ? rows : first_rows;
     }
     price += price_expr(p, sel->filter, runs.times * rows, at.outer_rows, &once);
     bool gathers = sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL;
     price += gathers ? runs.times * rows * SORT_PRICE : 0;
     double out = sel->stages != NULL ? KL_MAX(rows * SHARE, 1) : sel->n_aggs > 0 ? 1 : rows;
-    bool ends_early = !gathers || (sel->n_presorted > 0 && sel->n_aggs == 0);
+    /* Groups that come in the order of the first step are done one by one. */
+    bool groups_flow = sel->stages != NULL && sel->stages->grouped && sel->stages->n_windows == 0 &&
+                       (sel->n_order == 0 ? sel->n_order_asked : sel->n_presorted) > 0;
+    out = groups_flow && sel->n_steps > 1 ? KL_MIN(rows, first_rows) : out;
+    bool ends_early = !gathers || groups_flow || (sel->n_presorted > 0 && sel->n_aggs == 0);
     double share = ends_early && out > wanted ? wanted / out : 1;
     out = KL_MIN(out, limit);
     for (size_t i = 0; i < sel->n_output; i++) {
@@ -245,7 +337,10 @@ static void price_all(struct pricing *p, const struct kl_select *sel, struct run
     struct kl_query_price *ret_safe) {
     *ret_best = *ret_safe = (struct kl_query_price){sel, runs.times, runs.times, 1, 1};
     for (const struct kl_select *s = sel; s != NULL && p->visits++ < VISITS; s = s->other) {
+        const struct kl_select *outer = p->query;
+        p->query = sel;
         struct kl_query_price price = price_order(p, s, runs);
+        p->query = outer;
         *ret_best = s == sel || price.hoped < ret_best->hoped ? price : *ret_best;
         *ret_safe = s == sel || price.full < ret_safe->full ? price : *ret_safe;
     }
@@ -260,7 +355,13 @@ static struct kl_query_price price_best(struct pricing *p, const struct kl_selec
 void kl_joins_price(
     const struct kl_select *sel, struct kl_eval *ev, struct kl_query_price *ret_best, struct kl_query_price *ret_safe) {
     struct pricing p = {.ev = ev};
-    price_all(&p, sel, (struct runs){.times = 1, .outer_rows = 1, .has_values = true}, ret_best, ret_safe);
+    const struct runs once = {.times = 1, .outer_rows = 1, .has_values = true};
+    price_all(&p, sel, once, ret_best, ret_safe);
+    bool is_open = sel->other != NULL ? ret_best->full > SAMPLE_FROM : ret_best->hoped > KL_PRICE_DUCKDB;
+    if (is_open && ev->given == NULL) {
+        p = (struct pricing){.ev = ev, .may_sample = true};
+        price_all(&p, sel, once, ret_best, ret_safe);
+    }
     for (size_t n = 1; ev->dice != NULL && sel != NULL; sel = sel->other, n++) {
         ret_best->select = kl_eval_pick(ev, n, 0) == 0 ? sel : ret_best->select;
     }
