@@ -15,8 +15,6 @@ import { Random, eventually } from './lib/random.js';
 const skip = Postgres.missing();
 const ROWS = 6000;
 const OF_EACH_KIND = 2;
-// Kinds of which a statement of these seeds still reads a whole table.
-const leftOut = { hot: ['last child, other ways'], archived: ['join, then groups', 'lateral'] };
 
 // Each kind has a seed of its own, so that a new kind changes no statement of the others.
 const hashOf = (kind: string, seed: number) => [...kind].reduce((sum, c) => (sum * 31 + c.charCodeAt(0)) | 0, seed);
@@ -34,7 +32,7 @@ for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
     }
     const kinds: Kinds = { ...sqlKinds, ...drizzleKinds(schema), ...kyselyKinds() };
     const cliffs: string[] = [];
-    for (const kind of Object.keys(kinds).filter((name) => !leftOut[state].includes(name))) {
+    for (const kind of Object.keys(kinds)) {
       const draw = new Draw(new Random(hashOf(kind, seed)), schema);
       for (let i = 0; i < OF_EACH_KIND; i++) {
         const s = await kinds[kind](draw);
