@@ -130,9 +130,28 @@ static enum kl_rc open_ends(struct kl_engine *e, const struct kl_scan *scan, con
     return KL_OK;
 }
 
+/* A step finds its first row in memory too, like all that follow. */
+static enum kl_rc open_cached_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    struct kl_source *point;
+    KL_TRY(kl__scan_point(e, scan, NULL, NULL, &point, err));
+    KL_TRY(kl__point_may_repeat(point, e, scan, path, err));
+    enum kl_rc rc = point->again(point, ev, err);
+    if (rc != KL_OK) {
+        point->close(point);
+        return rc;
+    }
+    *ret = point;
+    return KL_OK;
+}
+
 enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err) {
     bool stored = kl_table_is_stored(scan->table);
+    if (stored && path->pk && ev->joins != NULL && scan->snap != NULL &&
+        kl__cached_partition_size(e->partition_cache, scan->table, scan->user) > 0) {
+        return open_cached_point(e, scan, path, ev, ret, err);
+    }
     if (stored && path->pk) {
         struct kl_val key[KL_PK_COLS_MAX];
         bool none;

@@ -181,6 +181,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     return KL_OK;
 }
 
+/* key NULL: there is no row until it begins again. */
 enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err) {
     struct point_scan *s = kl_arena_calloc(scan->arena, 1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
@@ -192,7 +193,7 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
     s->base.source.close = point_close;
     s->needs_row = cache != NULL || kl__scan_needs_row(scan);
     s->base.source.fill = s->needs_row ? s->base.source.fill : NULL;
-    enum kl_rc rc = find_row(e, scan, key, cache, s, err);
+    enum kl_rc rc = key != NULL ? find_row(e, scan, key, cache, s, err) : KL_OK;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         point_close(&s->base.source);
         return rc;
