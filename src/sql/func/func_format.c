@@ -74,8 +74,9 @@ struct token {
 };
 
 static const struct pattern_word *word_at(struct kl_slice s) {
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        if (((words[i].text[0] ^ s.ptr[0]) & ~('a' - 'A')) != 0) { /* this is asked for each row */
+    const int first = s.ptr[0] | ('a' - 'A'); /* this is asked for each row */
+    for (size_t i = 0; first >= 'a' && i < KL_LEN(words); i++) {
+        if ((words[i].text[0] | ('a' - 'A')) != first) {
             continue;
         }
         size_t n = strlen(words[i].text);
@@ -187,9 +188,14 @@ static int64_t power_of_ten(int n) {
 }
 
 static void put_number(const struct token *t, int64_t v, int width, struct kl_buf *out) {
-    char text[32];
-    int n = snprintf(text, sizeof(text), "%0*lld", t->fill ? width + (v < 0) : 0, (long long)v);
-    kl_buf_append(out, text, (size_t)n);
+    char text[32], *end = text + sizeof(text), *at = end;
+    for (int64_t rest = v; at == end || rest != 0 || (t->fill && end - at < width); rest /= 10) {
+        *--at = (char)('0' + (v < 0 ? -(rest % 10) : rest % 10));
+    }
+    if (v < 0) {
+        *--at = '-';
+    }
+    kl_buf_append(out, at, (size_t)(end - at));
     if (t->ordinal) {
         int64_t last = v % 10, tens = v / 10 % 10;
         const char *th = tens == 1 ? "th" : last == 1 ? "st" : last == 2 ? "nd" : last == 3 ? "rd" : "th";

@@ -11,30 +11,30 @@ static size_t put_char(char *out, uint32_t code) {
 }
 
 static enum kl_rc map_case(
-    struct kl_eval *ev, struct kl_slice s, uint32_t (*map)(uint32_t), struct kl_val *ret, struct kl_err *err) {
+    struct kl_eval *ev, struct kl_slice s, bool to_upper, struct kl_val *ret, struct kl_err *err) {
+    const char from = to_upper ? 'a' : 'A';
     char *out;
     KL_TRY(kl_expr__text_room(ev, s.len * 3 + 4, &out, err)); /* a letter and its other case differ by a byte at most */
     size_t n = 0;
     for (size_t i = 0; i < s.len;) {
-        uint32_t code;
-        size_t width = kl_utf8_char(kl_slice_from(s, i), &code);
-        i += width;
+        uint32_t code = (uint8_t)s.ptr[i];
+        i += code < 0x80 ? 1 : kl_utf8_char(kl_slice_from(s, i), &code);
         if (code < 0x80) {
-            out[n++] = (char)map(code);
+            out[n++] = (char)(code - (uint32_t)from < 26 ? code ^ ('a' - 'A') : code);
         } else if (!kl_utf8_locale()) {
             return kl_fail(
                 err, KL_E_UNSUPPORTED, "the case of letters beyond ASCII needs the locale C.UTF-8 on the server");
         } else {
-            n += put_char(out + n, map(code));
+            n += put_char(out + n, to_upper ? kl_utf8_upper(code) : kl_utf8_lower(code));
         }
     }
     kl_func__give(ret, kl_slice(out, n));
     return KL_OK;
 }
 
-enum kl_rc kl_func__lower(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args[0]), kl_utf8_lower, ret, err); }
+enum kl_rc kl_func__lower(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args[0]), false, ret, err); }
 
-enum kl_rc kl_func__upper(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args[0]), kl_utf8_upper, ret, err); }
+enum kl_rc kl_func__upper(KL_FUNC_ARGS) { return map_case(ev, kl_val_slice(&args[0]), true, ret, err); }
 
 enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
