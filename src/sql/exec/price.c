@@ -233,7 +233,7 @@ static struct step_price price_query_step(struct pricing *p, const struct kl_ste
         q.rows += step->operation == KL_SET_UNION ? more.rows : 0;
     }
     if (step->list != NULL) {
-        q.rows = step->list->kind == KL_LIST_CELLS ? (double)(step->query->n_output / step->list->width) : ARRAY_ROWS;
+        q.rows = step->list->kind == KL_LIST_CELLS ? (double)step->query->n_output / step->list->width : ARRAY_ROWS;
     }
     double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
     struct step_price s = {.size = q.rows, .rows = once ? matches(step, rows, q.rows, runs.outer_rows) : rows};

@@ -298,7 +298,8 @@ enum kl_rc kl_func__extract(KL_FUNC_ARGS) { return extract(kl_val_slice(&args[0]
 /* In doubles and in PostgreSQL's order, so that the last digit agrees. */
 static double interval_epoch(struct kl_interval iv) {
     double seconds = (double)iv.us / 1e6;
-    seconds += 365.25 * 86400 * (iv.months / 12);
+    int32_t years = iv.months / 12;
+    seconds += 365.25 * 86400 * years;
     seconds += 30.0 * 86400 * (iv.months % 12);
     return seconds + 86400.0 * iv.days;
 }
