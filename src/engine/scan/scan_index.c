@@ -174,7 +174,8 @@ static enum kl_rc open_way(struct kl_engine *e, const struct kl_scan *scan, cons
 static struct way cheapest_way(struct range_scan *s) {
     const struct kl_access_path *p = s->own.path;
     uint64_t store_most = kl__scan_max_deleted(&s->scan) > 0 ? STORE_COUNT / 8 : STORE_COUNT; /* others wait */
-    bool may_scan = p->limit == NULL && !s->is_again; /* else the first rows of a range are likely to do */
+    bool is_inner = s->is_again || (p->n_eq > 0 && p->eq[0]->flags & (KL_EXPR_ROW | KL_EXPR_GIVEN));
+    bool may_scan = p->limit == NULL && !is_inner; /* else few rows are likely to do, or the join keeps the table */
     struct way best = {.price = NEVER};
     if (p->n_others == 0 && !s->own.unbounded && !(may_scan && kl__path_entries_in_memory(&s->own))) {
         return (struct way){.path = p};
