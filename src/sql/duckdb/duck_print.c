@@ -426,10 +426,13 @@ static enum kl_rc with_clause(struct kl_dp *p, PgQuery__WithClause *w, struct kl
 
 /* PostgreSQL inlines what is read once and computes once what is read more often. DuckDB would
  * inline the latter too, which reads tables again and, in a chain of them, doubles the plan at each
- * link. Its NOT MATERIALIZED is only a hint. */
+ * link. It also loses the rows of a recursion that it inlines into nested subqueries. Its NOT MATERIALIZED is only a
+ * hint. */
 static void mark_ctes(struct kl_dp *p, struct kl_dp_cte *const *ctes, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        if (ctes[i]->refs > 1 && !ctes[i]->self && !ctes[i]->text.ptr && !p->out->failed) {
+        unsigned readers = ctes[i]->refs - ctes[i]->self;
+        bool looks_outside = ctes[i]->reach < p->scope->level;
+        if (readers > 1 && !looks_outside && !p->out->failed) {
             memcpy(p->out->data + ctes[i]->keyword_at, CTE_KEYWORD, strlen(CTE_KEYWORD));
         }
     }

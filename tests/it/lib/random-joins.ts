@@ -141,8 +141,7 @@ export class JoinGenerator {
     const recursive = () => `WITH RECURSIVE w AS (SELECT id, k, 0 AS v FROM j.b WHERE v <= ${this.r.int(4)}
       UNION ${this.r.pick(['', 'ALL'])} ${step()}) `;
     const head = this.r.chance(0.8) ? '' : this.r.chance(0.6) ? `WITH w AS (${this.query([], 0)}) ` : recursive();
-    // DuckDB has lost all rows of a recursion that is also read in nested subqueries.
-    this.withs = Array(head === '' ? 0 : head.includes('RECURSIVE') ? 1 : this.r.pick([1, 3])).fill('w');
+    this.withs = head === '' ? [] : this.r.pick([['w'], ['w', 'w', 'w']]);
     return head + this.query([], this.r.pick([1, 1, 2]), this.r.range(1, 3));
   }
 }
