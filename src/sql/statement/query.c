@@ -55,10 +55,15 @@ static void add_stand_in(
 static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
+    struct kl_slice inferred = kl_slice(in->inferred, in->inferred ? in->n_types * sizeof(*in->inferred) : 0), before;
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SELECT);
+    KL_TRY(kl_sql__plan_dup(plan, inferred, &before, err));
     kl_sql__binder_init(&b, ctx, in, plan);
     enum kl_rc rc = kl_sql__bind_joins(&b, s, err);
+    if (rc != KL_OK && inferred.len > 0) { /* the printer may find better types for the parameters */
+        memcpy(in->inferred, before.ptr, before.len);
+    }
     return rc == KL_OK || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
 }
 
