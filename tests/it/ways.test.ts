@@ -123,3 +123,9 @@ test('a way that takes more memory than the user may have gives way to another',
   assert.deepEqual(await root.rows(merged(5000)), [['4998'], ['4997']]);
   await small.stop();
 });
+
+test('comparisons are tested before patterns and functions, which keep their order', async () => {
+  const where = "WHERE v <> 0 AND 1500 / v > 1 AND name LIKE '%7%' AND room = 7";
+  assert.match(String(await db.rows(`EXPLAIN SELECT id FROM w.bare ${where}`)), /Filter: .*v <> .*room = .*\/ v.*~~/);
+  assert.deepEqual(await db.rows('SELECT count(*)::INT FROM w.bare WHERE 1 / (room - 6) = 1 AND room = 7'), [[40]]);
+});

@@ -1,0 +1,29 @@
+/* Plain tests before costly ones (plain_first.h). */
+#include "sql/expr/plain_first.h"
+#include "sql/expr/node.h"
+
+static bool is_plain(const struct kl_expr *e) {
+    bool is = e->kind == KL_EXPR_KIND_CONST || e->kind == KL_EXPR_KIND_PARAM || e->kind == KL_EXPR_KIND_SLOT ||
+              e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_IS || e->kind == KL_EXPR_KIND_IN ||
+              e->kind == KL_EXPR_KIND_BETWEEN || e->kind == KL_EXPR_KIND_LOGIC;
+    for (uint32_t i = 0; is && i < e->n_args; i++) {
+        is = is_plain(e->args[i]);
+    }
+    return is;
+}
+
+void kl_expr_plain_first(struct kl_expr *condition) {
+    if (condition->kind != KL_EXPR_KIND_LOGIC || condition->op != KL_EXPR_AND) {
+        return;
+    }
+    struct kl_expr **parts = condition->args;
+    for (uint32_t i = 0, n_plain = 0; i < condition->n_args; i++) {
+        struct kl_expr *part = parts[i];
+        if (is_plain(part)) {
+            memmove(parts + n_plain + 1, parts + n_plain, (i - n_plain) * sizeof(*parts));
+            parts[n_plain++] = part;
+        } else {
+            kl_expr_plain_first(part);
+        }
+    }
+}
