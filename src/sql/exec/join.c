@@ -380,10 +380,12 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
         bool meets = false;
         KL_TRY(s != NULL && s->n > 0 && s->n == s->bound ? comes_too_late(l, &late_by, err) : KL_OK);
         bool is_late = late_by != SIZE_MAX;
-        if (is_late && l->step == l->join->sel->steps && late_by < l->join->sel->n_presorted) {
-            return KL_E_END; /* so do all that follow */
+        /* Only rows that meet `on` come in order: it may hold a key to one value, which the path leaves out. */
+        bool may_end = is_late && l->step == l->join->sel->steps && late_by < l->join->sel->n_presorted;
+        KL_TRY(is_late && !may_end ? KL_OK : test(l->step->on, l->ev, &meets, err));
+        if (meets && may_end) {
+            return KL_E_END; /* all that follow are late too */
         }
-        KL_TRY(is_late ? KL_OK : test(l->step->on, l->ev, &meets, err));
         if (meets) {
             run->has_match = true;
             run->has_ended = l->step->is_anti;
