@@ -41,7 +41,7 @@ struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl
     }
     bool archived = kl__cold_any(r->e, t->id);
     return (struct kl_table_prices){
-        KL_PRICE_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_PRICE_STORED_ENTRY, STORED_ROW, .in_memory = false};
+        KL_PRICE_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_PRICE_STORED_ENTRY, STORED_ROW, .in_files = archived};
 }
 
 /* By its primary key, which has an entry for archived rows too. */

@@ -19,6 +19,7 @@ struct kl_table_prices {
     uint64_t lookup, entry, scan; /* enum kl_price: to begin in an index; for each row there; for each row of a scan */
     bool is_copied;               /* each opening copies all rows, whatever the path */
     bool in_memory;
+    bool in_files; /* some rows would have to be read from archived files */
 };
 /* Where rows come from: the engine. All that it opens is of one moment, and has passed the step's guard. */
 struct kl_opener {

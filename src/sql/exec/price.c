@@ -149,7 +149,8 @@ static double sample_step(struct pricing *p, const struct kl_step *step, const s
     /* A guard may pass over any number of rows, and a wide range be read by a scan, which has others. */
     bool is_fair = is_short || ((step->guard == NULL || path->in_set != NULL) &&
                                    (!narrows || rows < (double)run->table_rows * SHARE));
-    if (!p->may_sample || p->n_samples == SAMPLES || !is_fair || step->fixed == NULL || run->prices.is_copied ||
+    bool is_cheap = !run->prices.is_copied && !run->prices.in_files; /* the statement may never need those files */
+    if (!p->may_sample || p->n_samples == SAMPLES || !is_fair || !is_cheap || step->fixed == NULL ||
         step->fixed->flags & (KL_EXPR_GIVEN | KL_EXPR_QUERY | KL_EXPR_VOLATILE) || path->exact || path->pk != NULL ||
         path->search != NULL || path->nearest != NULL || path->n_ends > 0) {
         return -1;
