@@ -47,8 +47,9 @@ static void set_moment(const struct kl__run *r, const struct kl_table *t, struct
 static void begin_guarding(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_guarding *g) {
     kl_guarding_init(g, r->e, p, ev);
     g->writer = r->writer;
-    if (p->n_subqueries > 0) {
-        set_moment(r, p->subqueries[0]->table, &g->moment);
+    /* Their tables are SHARED and have one moment: with the transaction's batch if it has written any of them. */
+    for (size_t i = 0; i < p->n_subqueries && g->moment.batch == NULL; i++) {
+        set_moment(r, p->subqueries[i]->table, &g->moment);
     }
     r->guarding = g;
 }
