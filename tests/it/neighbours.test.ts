@@ -39,7 +39,7 @@ test('short rows written with costly expressions', async () => {
     (late) => repeat(late,
       [
         "INSERT INTO n.texts (text) VALUES (regexp_replace(repeat('a', 800), '(a+?)$', 'x'))",
-        "INSERT INTO n.texts (text) SELECT 'x' WHERE repeat('a', 100000) LIKE '%' || repeat('a', 5000) || 'b%'",
+        "INSERT INTO n.texts (text) SELECT 'x' WHERE repeat('a', 100000) LIKE '%' || repeat('a_', 2500) || 'b%'",
         "INSERT INTO n.texts (text) VALUES (CASE WHEN repeat('a', 100000) LIKE '%' || repeat('a', " +
           "5000) || 'b%' THEN 'x' END)",
         "INSERT INTO n.texts (text) VALUES (btrim(repeat('a', 1000000), repeat('b', 10000) || 'a'))",
@@ -50,7 +50,7 @@ test('short rows written with costly expressions', async () => {
 test('a live query with a costly filter', async () => {
   const socket = await Socket.open(all.bad);
   socket.subscribe('a', "SELECT id FROM n.texts WHERE regexp_replace(text, '(a+?)$', 'x') = 'x'");
-  socket.subscribe('b', "SELECT id FROM n.texts WHERE text LIKE '%' || repeat('a', 5000) || 'b%'");
+  socket.subscribe('b', "SELECT id FROM n.texts WHERE text LIKE '%' || repeat('a_', 2500) || 'b%'");
   await socket.take(2);
   await all.beside('a costly filter', (late) => repeat(late, [
     `INSERT INTO n.texts (text) VALUES ('${'a'.repeat(800)}')`,
