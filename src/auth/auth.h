@@ -34,6 +34,27 @@ struct kl_connection {
     struct kl_last_ids last_ids;  /* the engine's: the request under way writes it */
 };
 
+/* What the token of an agent allows. Bits, on disk. */
+enum kl_agent_scope {
+    KL_AGENT_READ = 1,         /* what its user may read */
+    KL_AGENT_WRITE = 2,        /* its user's own partitions */
+    KL_AGENT_WRITE_SHARED = 4, /* what others can read too */
+    KL_AGENT_DEFINE = 8,       /* tables, indexes and views, as far as its user may */
+    KL_AGENT_TOPIC = 16,       /* publishing and consuming, as far as its user may */
+};
+#define KL_AGENT_ID_BYTES 16 /* hex digits */
+#define KL_AGENT_NAME_MAX 64 /* bytes */
+/* The token by which a program works for one user (agent.h). */
+struct kl_agent {
+    char id[KL_AGENT_ID_BYTES + 1];
+    char name[KL_AGENT_NAME_MAX + 1];
+    unsigned scopes;                /* enum kl_agent_scope */
+    uint64_t max_reads, max_writes; /* rows an hour; 0: no limit */
+    int64_t expires_us;             /* 0: never */
+    enum kl_role user_role;         /* counts for KL_AGENT_DEFINE and KL_AGENT_TOPIC alone */
+};
+#define KL_REASON_MAX 500 /* bytes of kl_session.reason */
+
 /* The caller of a statement. Slices are borrowed for the life of the request. */
 struct kl_session {
     struct kl_slice user;  /* effective: of EXECUTE AS USER inside it */
@@ -47,6 +68,8 @@ struct kl_session {
     const struct kl_connection *connection; /* NULL: over HTTP or a WebSocket */
     bool in_view;                           /* names are those of a view's text, which never mean temporary tables */
     struct kl_sequence_calls *sequences;    /* of the request that the statement is part of; NULL: of none */
+    const struct kl_agent *agent;           /* NULL: the user asks in person. Else both roles are KL_ROLE_USER */
+    struct kl_slice reason;                 /* why it writes, for system.changes; empty: not said */
 };
 
 static inline uint64_t kl_session_temporary(const struct kl_session *s) {

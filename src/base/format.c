@@ -1,12 +1,13 @@
 /* Formats so far:
  *
  *   1   the first one of clusters
- *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers */
+ *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
+ *   3   tokens of agents and their calls; history of rows; durable streams; standing queries */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_POSTGRES
+#define NEWEST KL_FORMAT_AGENTS
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -9,6 +9,7 @@
 
 #define KL_FORMAT_FIRST 1
 #define KL_FORMAT_POSTGRES 2
+#define KL_FORMAT_AGENTS 3
 
 unsigned kl_format_newest(void); /* that this program knows */
 unsigned kl_format(void);        /* in use in this process; it rises while the server runs */

@@ -33,6 +33,12 @@ enum kl_sys_table {
 };
 /* In place of a table's id, in the keys of what requests with an Idempotency-Key were answered (request/once.c). */
 #define KL_ANSWERS_ID 0xE0000000u
+/* Likewise, of other records that belong to a user and are erased with the user. */
+#define KL_PAST_ID 0xE0000001u    /* earlier versions of rows (engine/history/) */
+#define KL_CHANGES_ID 0xE0000002u /* the commits that replaced them */
+#define KL_CALLS_ID 0xE0000003u   /* what agents have asked for (engine/agents/) */
+#define KL_STREAMS_ID 0xE0000004u /* durable streams (engine/durable/) */
+#define KL_QUERIES_ID 0xE0000005u /* standing queries (engine/standing/) */
 /* Ids of tables that only one statement has, see kl_table_of_rows. */
 #define KL_ROWS_TABLE_BASE 0xFF000000u
 /* KL_SYS_NAMESPACES, KL_SYS_IS_COLUMNS ...: usable in a switch over kl_table.id */
@@ -206,6 +212,7 @@ struct kl_table_options {
     uint32_t max_buffer;                   /* STREAM: rows of one user, 0: the server's default */
     uint32_t flush_rows, flush_interval_s; /* 0: not given */
     uint32_t deleted_retention_hours;      /* tombstones are kept this long; default 168 */
+    uint32_t history_seconds;              /* earlier versions of rows are kept this long; 0: only for agents */
     const char *storage_id;                /* "local" */
     bool use_user_storage;
 };

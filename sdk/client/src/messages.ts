@@ -65,6 +65,8 @@ export interface SqlRequest {
   json_strings?: boolean;
   /** In a cluster: the answer may lack what was written in so many milliseconds before; -1: it may be of any age. */
   max_staleness_ms?: number;
+  /** Why it writes, in at most 500 bytes: `system.changes` shows it. */
+  reason?: string;
 }
 
 /** One statement of `statements`. */
@@ -84,6 +86,8 @@ export interface SqlResponse {
   took: number;
   /** The transaction that is open now, for the next request; absent: there is none. */
   transaction_id?: string;
+  /** The number by which UNDO takes its last commit back; absent: it kept no history. */
+  change_id?: string;
 }
 
 /** Of a statement that has rows, or of one that has none. */

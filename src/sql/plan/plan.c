@@ -136,6 +136,7 @@ bool kl_plan_is_write(const struct kl_plan *p) {
     case KL_PLAN_NOTHING:
     case KL_PLAN_COPY_TO:
     case KL_PLAN_CLUSTER:
+    case KL_PLAN_SHOW_CHANGE:
         return false;
     default:
         return true;
@@ -208,6 +209,12 @@ const char *kl_plan_kind_name(enum kl_plan_kind k) {
         [KL_PLAN_DESCRIBE_HISTORY] = "describe history",
         [KL_PLAN_SET] = "set",
         [KL_PLAN_LOCK] = "lock table",
+        [KL_PLAN_CREATE_TOKEN] = "create token",
+        [KL_PLAN_ALTER_TOKEN] = "alter token",
+        [KL_PLAN_DROP_TOKEN] = "drop token",
+        [KL_PLAN_UNDO] = "undo",
+        [KL_PLAN_SHOW_CHANGE] = "show change",
+        [KL_PLAN_STANDING] = "alter topic",
         [KL_PLAN_NOTHING] = "this statement",
         [KL_PLAN_COPY] = "copy",
         [KL_PLAN_CLUSTER] = "cluster",

@@ -82,6 +82,12 @@ enum kl_plan_kind {
     KL_PLAN_SET_CONSTRAINTS, /* constraints */
     KL_PLAN_LOCK,            /* table: the transaction rests on all of its rows */
     KL_PLAN_NOTHING,         /* name: the statement, which has no work here; notice: why */
+    KL_PLAN_CREATE_TOKEN,    /* token, as in the next two */
+    KL_PLAN_ALTER_TOKEN,
+    KL_PLAN_DROP_TOKEN,  /* if_exists */
+    KL_PLAN_UNDO,        /* undo */
+    KL_PLAN_SHOW_CHANGE, /* undo: the change whose rows are shown */
+    KL_PLAN_STANDING,    /* standing: a query that feeds a topic comes or goes */
 };
 
 /* What a filter says about one column: the range, or the set, that its values lie in. A scan leaves out files by it,
@@ -473,6 +479,9 @@ struct kl_plan {
         struct kl_plan_cluster *cluster;
         struct kl_enum_change *enum_change;
         struct kl_plan_constraints *constraints;
+        struct kl_plan_token *token;       /* sql/plan/token.h */
+        struct kl_plan_undo *undo;         /* sql/plan/undo.h */
+        struct kl_plan_standing *standing; /* sql/plan/standing.h */
         enum kl_schedule_change schedule_change;
     };
     /* which values the statement needs: literals and parameters first, then values derived from them by a cast */
@@ -538,6 +547,7 @@ struct kl_bound {
     size_t n_vals;
     size_t n_rows;             /* INSERT: rows of the VALUES list */
     struct kl_slice as_user;   /* EXECUTE AS USER target; ptr NULL when there is none */
+    int64_t as_of_us;          /* SELECT .. AS OF: the moment; 0: now */
     enum kl_explain explain;   /* EXPLAIN: the plan is that of the statement inside */
     struct kl_bound_live live; /* plan kind SUBSCRIBE */
 };
