@@ -70,6 +70,7 @@ struct kl_session {
     struct kl_sequence_calls *sequences;    /* of the request that the statement is part of; NULL: of none */
     const struct kl_agent *agent;           /* NULL: the user asks in person. Else both roles are KL_ROLE_USER */
     struct kl_slice reason;                 /* why it writes, for system.changes; empty: not said */
+    struct kl_allowance *allowance;         /* counts the rows that an agent's call writes; NULL: nothing does */
 };
 
 static inline uint64_t kl_session_temporary(const struct kl_session *s) {

@@ -63,6 +63,7 @@ static void run_cmd(struct kl_task *t) {
     int64_t last_seq = s->last_seq;
     size_t ops = kl_batch_count(s->batch), bytes = kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher);
 
+    w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
     if (c->rc != KL_OK) {

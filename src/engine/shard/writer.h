@@ -106,6 +106,7 @@ struct kl__writer {
     bool no_messages;               /* topics get none of its changes */
     struct kl_change *changes;
     size_t n_changes, cap_changes;
+    size_t earlier_changes;                 /* of them, made before the command under way; KL__PRIVATE: 0 */
     struct kl_commit *commits;              /* of one commit: room for every shard */
     struct kl__shard **dirty;               /* the same */
     struct kl__cmd *first, *last;           /* the batch's commands in order */
@@ -269,6 +270,7 @@ struct kl_engine {
     struct kl__jobs *jobs;
     struct kl__erased *erased;
     struct kl__counters *counters; /* see sequence.h */
+    struct kl__meters *meters;     /* see dml/allowance.h */
     struct kl__running_list *txns;
     struct kl__open_list *open_txns; /* see txn/open.h */
     struct kl__running_list *queries;

@@ -51,6 +51,7 @@ static enum kl_rc run_defining(struct kl__txn_command *c, struct kl__writer *w, 
 /* What it has changed is in the batches of its shards afterwards, or nothing is. */
 static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher);
+    w->earlier_changes = changes;
     begin_shards(c);
     enum kl_rc rc = w->engine->follows ? kl__fail_not_leader(w->engine, &c->cmd.err)
                                        : (c->defines ? run_defining : c->run)(c, w, &c->cmd.err);
