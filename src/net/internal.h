@@ -267,9 +267,12 @@ struct kl_net__request {
     struct kl_delayed later;                      /* an answer that waits */
     struct kl_net__forward *forward;              /* while another server works on it; else NULL */
     void (*on_cancel)(struct kl_net__request *r); /* of who else works on it, or NULL */
-    struct kl_slice kept;                         /* its body once more, for another server; or none */
-    uint64_t term;                                /* of the leader when it came; 0: this server, or none */
-    unsigned retry_s;                             /* of a refusal: when to come again, 0: in a second */
+    struct kl_net__stream *stream;                /* stream.h; NULL: it is for another path */
+    /* Four times a second while it is held, or NULL. Must not release it. */
+    void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
+    struct kl_slice kept; /* its body once more, for another server; or none */
+    uint64_t term;        /* of the leader when it came; 0: this server, or none */
+    unsigned retry_s;     /* of a refusal: when to come again, 0: in a second */
 };
 struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *req);
 void kl_net__recycle(struct kl_net__request *r); /* neither h2o nor the engine holds it */
@@ -698,6 +701,7 @@ void kl_net__health_leader(struct kl_net__request *r);
 void kl_net__cluster_health(struct kl_net__request *r);
 void kl_net__metrics(struct kl_net__request *r);       /* metrics.c */
 void kl_net__export(struct kl_net__request *r);        /* export_route.c */
+void kl_net__stream(struct kl_net__request *r);        /* stream_route.c */
 void kl_net__topic_consume(struct kl_net__request *r); /* topic_route.c */
 void kl_net__topic_ack(struct kl_net__request *r);
 void kl_net__topic_nack(struct kl_net__request *r);

@@ -46,6 +46,14 @@ struct kl_exec_block {
     bool read_only;      /* also when none has begun */
 };
 
+/* Something of the caller's own scope that commits with a transaction's rows, or not at all. */
+struct kl__writer;
+struct kl_exec_rider {
+    /* On the writer, after the last statement; an error rolls the transaction back. matched: rows that its writes have
+     * changed, or found to be so already. */
+    enum kl_rc (*apply)(struct kl_exec_rider *rider, struct kl__writer *w, uint64_t matched, struct kl_err *err);
+};
+
 struct kl_exec {
     /* in */
     struct kl_session session; /* user, role, actor, ns ...; USE changes ns for later statements */
@@ -58,7 +66,8 @@ struct kl_exec {
     struct kl_slice transaction_id; /* in: the one to go on in, or empty; out: the one that is open, or empty */
     /* The only statement is described, not run: its part has no params, and the sink is not called. NULL: it runs. */
     struct kl_description *describe;
-    struct kl_feed *feed; /* for the only statement, which is a COPY; NULL: nothing follows */
+    struct kl_feed *feed;        /* for the only statement, which is a COPY; NULL: nothing follows */
+    struct kl_exec_rider *rider; /* needs `transaction` and a write; NULL: none */
     struct kl_exec_block block;
     struct kl_slice role; /* every statement runs as inside EXECUTE AS USER; empty: as the session's user */
     bool sets_timeout;    /* of statements, in place of the server's */

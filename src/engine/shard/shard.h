@@ -86,6 +86,13 @@ struct kl_signup_options {
     bool confirm_email;          /* a sign-up counts once its mail is answered */
     uint32_t mail_token_minutes; /* how long the token of a mail is good */
 };
+/* Durable streams (engine/durable/). */
+struct kl_durable_options {
+    uint64_t max_append_bytes, max_stream_bytes, max_user_bytes;
+    uint32_t max_user_streams, max_user_readers;
+    uint32_t default_ttl_s; /* of a stream that names no lifetime; 0: for ever */
+    uint32_t long_poll_s;   /* until a reader hears that nothing has come */
+};
 struct kl_engine_options {
     struct kl_store *store;
     struct kl_catalog *catalog;
@@ -127,6 +134,7 @@ struct kl_engine_options {
     size_t max_param_bytes;
     struct kl_password_policy passwords;
     struct kl_signup_options signup;
+    struct kl_durable_options durable;
     struct kl_slice root_password; /* his first one, unless he has one; empty: he gets none. Outlives the engine */
     struct kl_file_rules files;    /* its texts outlive the engine */
     uint32_t stream_max_rows;      /* of one STREAM partition without MAX_BUFFER */

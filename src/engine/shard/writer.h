@@ -269,6 +269,7 @@ struct kl_engine {
     _Atomic int64_t files_missing; /* as that knows; -1: it has not looked yet */
     struct kl__jobs *jobs;
     struct kl__erased *erased;
+    struct kl__durable *durable;   /* readers of durable streams: durable/readers.c */
     struct kl__counters *counters; /* see sequence.h */
     struct kl__meters *meters;     /* see dml/allowance.h */
     struct kl__running_list *txns;
@@ -311,7 +312,7 @@ struct kl_engine {
     _Atomic bool makes_spare_duck;
     /* background work, one thread */
     struct kl_pool *background;
-    struct kl__timer timers[40];
+    struct kl__timer timers[56];
     size_t n_timers;
     bool disk_is_full;        /* a timer's */
     struct kl_map looked_at;  /* table id -> _seq, see flush_policy.c; the background thread's */
