@@ -56,7 +56,7 @@ export interface FileCalls {
    */
   queryWithFiles(
     sql: string, files: Record<string, Blob | Uint8Array>, params?: readonly unknown[],
-    onProgress?: (progress: UploadProgress) => void, options?: RequestOptions): Promise<Answer>;
+    onProgress?: (progress: UploadProgress) => void, options?: Omit<RequestOptions, 'reason'>): Promise<Answer>;
 }
 
 export const createFileCalls = ({ namespace, request }: Core): FileCalls => ({

@@ -13,6 +13,8 @@ export interface RequestOptions {
   idempotencyKey?: string;
   /** In a cluster: a read may lack what was written in so many milliseconds before, and need not ask the leader. */
   maxStalenessMs?: number;
+  /** Why it writes, in at most 500 bytes. `system.changes` shows it, of commits that keep history. */
+  reason?: string;
   /** The single row that the statement writes: with a queue, watches show it meanwhile. @internal */
   row?: RowWrite;
 }

@@ -24,11 +24,12 @@ export type * from './live.js';
 export { LogLevel, type LogEntry, type LogListener } from './log.js';
 export type * from './messages.js';
 export {
-  sql, type QueryCalls, type QueryResponse, type QueryResult, type Statement, type Transaction,
+  sql, type QueryCalls, type QueryResponse, type QueryResult, type Results, type Statement, type Transaction,
 } from './queries.js';
 export type { AnyTables, Tables } from './schema.js';
 export type { SessionCalls } from './session.js';
 export type { ConnectionError, DisconnectReason } from './socket.js';
+export type { TransactionOptions } from './transaction.js';
 export * from './values/index.js';
 export type * from './watch.js';
 export { SeqId as VersionId } from './values/seq.js';

@@ -5,7 +5,7 @@ import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
 import type { AnyTables, TableName, Tables } from './schema.js';
 import { tableParts, withoutUndefined, writeRow } from './statements.js';
-import { inTransaction } from './transaction.js';
+import { inTransaction, type TransactionOptions } from './transaction.js';
 import { wrapper, type JsonValue, type RowData } from './values/cell.js';
 import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
@@ -33,8 +33,13 @@ export interface QueryResponse {
   results: QueryResult[];
   /** Milliseconds from the request's arrival to its answer. */
   took?: number;
+  /** The number by which `UNDO` takes the last commit back; absent: it kept no history. */
+  changeId?: string;
   error?: Pick<SqlError, 'code' | 'message' | 'details'>;
 }
+
+/** One result for each statement of a transaction, and the number of its commit. */
+export type Results = QueryResult[] & Pick<QueryResponse, 'changeId'>;
 
 /** What the server answers, as the types of either have it. */
 export type Answer = SqlResponse & QueryResponse;
@@ -70,7 +75,7 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *       sql`INSERT INTO shop.orders (item) VALUES (${id})`,
    *     ]);
    */
-  transaction(statements: readonly Statement[], options?: RequestOptions): Promise<QueryResult[]>;
+  transaction(statements: readonly Statement[], options?: RequestOptions): Promise<Results>;
   /**
    * The same when the program has to think in between. What `work` does through `tx` is committed at its end, and
    * rolled back when it throws. When others have changed what it has read, it runs again, up to five times: so it
@@ -82,7 +87,7 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
    *       return n - 1;
    *     });
    */
-  transaction<T>(work: (tx: Transaction<S>) => T, options?: RequestOptions): Promise<Awaited<T>>;
+  transaction<T>(work: (tx: Transaction<S>) => T, options?: TransactionOptions): Promise<Awaited<T>>;
 }
 
 /** The calls of a client, inside a transaction. */
@@ -112,10 +117,12 @@ export function createQueryCalls<S extends Tables<S>>(
   core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request'>, options: PlainOptions,
 ): QueryCalls<S> {
   const { servers, namespace = 'default', run } = core;
-  const { bigint } = options;
   async function ask(request: SqlRequest, more?: RequestOptions): Promise<Answer> {
-    const answer = await run(request, more);
+    const answer: Answer = await run({ ...request, reason: more?.reason }, more);
     answer.results.forEach(addNamedRows);
+    if (answer.change_id) {
+      answer.changeId = (answer.results as Results).changeId = answer.change_id;
+    }
     return answer;
   }
   const query: QueryCalls['query'] = (sql, params, more) => ask({ sql, params: params?.slice() }, more);
@@ -144,7 +151,7 @@ export function createQueryCalls<S extends Tables<S>>(
   return {
     query,
     sql<T>(text: TemplateStringsArray | string, ...values: unknown[]): Promise<T[]> {
-      const read = (schema: readonly Column[]) => plain<T>(schema, { bigint });
+      const read = (schema: readonly Column[]) => plain<T>(schema, options);
       return typeof text === 'string'
         ? rows(read, text, ...(values as [Params?, RequestOptions?]))
         : rows(read, sql(text).sql, values);

@@ -17,7 +17,7 @@ export interface SmallLiveOptions extends Omit<LiveQuery, 'sql'> {
 }
 
 export interface SmallClient {
-  query(sql: string, params?: readonly unknown[], options?: RequestOptions): Promise<SqlResponse>;
+  query(sql: string, params?: readonly unknown[], options?: Omit<RequestOptions, 'reason'>): Promise<SqlResponse>;
   /** Calls back with all rows, now and after every change. Resolves to the function that ends it. */
   live<T = Record<string, unknown>>(
     sql: string, callback: (rows: readonly T[]) => void, options?: SmallLiveOptions): Promise<() => void>;

@@ -1,11 +1,16 @@
 // Transactions that wait for the program between their statements.
 import type { Core } from './core.js';
-import type { KalamError } from './errors.js';
+import { tell, type KalamError } from './errors.js';
 import { isAway, pause, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 
 type Run = Core['run'];
 type Server = Pick<Core, 'namespace' | 'request'>;
+
+export interface TransactionOptions extends RequestOptions {
+  /** Called once it is committed, with the number by which `UNDO` takes it back; undefined: it kept no history. */
+  onCommit?: (changeId?: string) => void;
+}
 
 const ATTEMPTS = 5;
 
@@ -15,7 +20,7 @@ class Again {
 }
 
 /** Statements go through `run`, one at a time in the order of the calls, and the end behind them. */
-async function attempt<T>(server: Server, work: (run: Run) => T, options?: RequestOptions): Promise<Awaited<T>> {
+async function attempt<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions): Promise<Awaited<T>> {
   let id: string | undefined;
   let last: Promise<unknown> | undefined;
   let again: Again | undefined; // `work` may catch it
@@ -42,7 +47,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Reque
     return answer;
   };
   const end = (sql: string, more?: PostOptions) => {
-    const answer = run({ sql }, more);
+    const answer = run({ sql, reason: options?.reason }, more);
     ended = true;
     return answer;
   };
@@ -54,7 +59,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Reque
     if (again) {
       throw again;
     }
-    await end('COMMIT', { idempotencyKey: id });
+    tell(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
     return result;
   } catch (error) {
     if (!ended) { // the server would do it by itself, but later
@@ -64,7 +69,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Reque
   }
 }
 
-export async function inTransaction<T>(server: Server, work: (run: Run) => T, options?: RequestOptions) {
+export async function inTransaction<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions) {
   for (let n = 1; ; n++) {
     try {
       return await attempt(server, work, options);
