@@ -574,7 +574,9 @@ struct kl_topic_options {
     uint32_t visibility_seconds;                 /* how long a consumer may hold a message before another one gets it */
     uint32_t max_deliveries;                     /* 0: as often as it takes */
     const char *dead_letter; /* "ns.topic" for messages that were delivered that often; NULL: they are dropped */
+    uint32_t user_queries;   /* standing queries that each user may add for themselves */
 };
+#define KL_TOPIC_USER_QUERIES_MAX 100
 #define KL_TOPIC_PARTITIONS_MAX 1024
 #define KL_TOPIC_SOURCES_MAX 64
 #define KL_TOPIC_VISIBILITY_MAX 86400

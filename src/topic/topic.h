@@ -62,8 +62,11 @@ struct kl_topic_op {
         KL_TOPIC_SEEK,     /* the group goes on at the offset: group, partition */
         KL_TOPIC_FORGET,   /* the group is gone: group, partition */
         KL_TOPIC_TRIM,     /* the partition begins at the offset, or at its end when that is further on */
-        KL_TOPIC_REPLACE   /* another record for a message: partition, offset, value */
+        KL_TOPIC_REPLACE,  /* another record for a message: partition, offset, value */
+        KL_TOPIC_RESULT    /* a row of a standing query has entered, changed or left: change, key, value, types */
     } kind;
+    enum kl_change_op change;
+    struct kl_slice types;      /* as in struct kl_message */
     struct kl_topic *topic;     /* counted while it is kept */
     struct kl_slice key, value; /* key.ptr NULL: it has none */
     struct kl_slice user;       /* whose data the value has; empty: nobody's */
@@ -78,6 +81,8 @@ struct kl_topic_op {
     struct kl_topic_op *told;
 };
 #define KL_TOPIC_ALL_PARTITIONS UINT32_MAX /* of a KL_TOPIC_ACK_UPTO, which becomes one for each */
+/* Adds a column to the JSON object of kl_message.types, if readers need its type. `out` holds nothing else. */
+void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_type type);
 /* Kept until the next commit. The kept ones can be cut to an earlier number: a statement was rolled back. */
 enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *op, struct kl_err *err);
 size_t kl_publisher_count(const struct kl_publisher *p);

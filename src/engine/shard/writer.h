@@ -245,7 +245,9 @@ struct kl_engine {
     struct kl_engine_options o;
     struct kl_commit_log *log;
     struct kl_topics *topics;
-    _Atomic uint64_t removed_topic_bytes; /* whose disk was not given back yet */
+    struct kl__standing *standing;               /* see standing/standing.h */
+    const struct kl__standing_ops *standing_ops; /* see standing_ops.h */
+    _Atomic uint64_t removed_topic_bytes;        /* whose disk was not given back yet */
     struct kl_pool *pool;
     unsigned n_shards, n_writers, user_shards;
     _Atomic int64_t first_id; /* of this run of the server: lower ones were given out before */

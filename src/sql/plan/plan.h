@@ -63,7 +63,7 @@ enum kl_plan_kind {
     KL_PLAN_DROP_BACKUP_SCHEDULE,   /* name, if_exists */
     KL_PLAN_EXPORT,                 /* the caller's data */
     KL_PLAN_DESCRIBE_HISTORY, /* table: one row a column and schema version; rows come from kl_sql_describe_history */
-    KL_PLAN_CREATE_TOPIC,     /* topic, as in the next ones; if_not_exists */
+    KL_PLAN_CREATE_TOPIC,     /* topic, as in the next ones; if_not_exists; text: FROM QUERY, or empty */
     KL_PLAN_ALTER_TOPIC,
     KL_PLAN_DROP_TOPIC, /* if_exists */
     KL_PLAN_CLEAR_TOPIC,
@@ -354,7 +354,8 @@ enum kl_topic_option {
     KL_TOPIC_RETENTION_BYTES = 2,
     KL_TOPIC_VISIBILITY = 4,
     KL_TOPIC_MAX_DELIVERIES = 8,
-    KL_TOPIC_DEAD_LETTER = 16
+    KL_TOPIC_DEAD_LETTER = 16,
+    KL_TOPIC_USER_QUERIES = 32
 };
 struct kl_plan_topic {
     struct kl_slice ns, name;
