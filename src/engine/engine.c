@@ -1,4 +1,5 @@
 /* Putting the engine together and taking it apart. */
+#include "engine/dml/allowance.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
@@ -110,6 +111,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
     e->counters = kl__counters_new();
+    e->meters = kl__meters_new();
     e->txns = kl__running_list_new();
     e->queries = kl__running_list_new();
     e->connections = kl__connections_new();
@@ -215,6 +217,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
     kl__counters_free(e->counters);
+    kl__meters_free(e->meters);
     kl__running_list_free(e->txns);
     kl__running_list_free(e->queries);
     kl__connections_free(e->connections);

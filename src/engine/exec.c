@@ -5,6 +5,7 @@
 #include "cluster/members.h"
 #include "engine/backup/backup.h"
 #include "engine/ddl/ddl.h"
+#include "engine/dml/allowance.h"
 #include "engine/request/copy.h"
 #include "engine/request/describe.h"
 #include "engine/request/elsewhere.h"
@@ -225,6 +226,7 @@ static bool end_statement(struct kl__run *r) {
         }
         kl__pieces_end(r, true);
     }
+    kl__allowance_commit(r->open == NULL ? r->x->session.allowance : NULL);
     r->i++;
     r->n_final = r->open == NULL ? r->i : r->n_final;
     r->retries = 0;

@@ -1,5 +1,6 @@
 /* What the server does for itself: the kinds of background jobs, and the periodic work. The latter runs on the
  * background thread, one after the other. */
+#include "engine/agents/call_log.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
@@ -67,6 +68,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
+    kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);
     kl__timer_add(e, kl__storages_mark, STORAGES_MS, STORAGES_MS, false);
     kl__timer_add(e, kl__history_sample, FIRST_SAMPLE_MS, KL__HISTORY_MS, true);

@@ -7,6 +7,7 @@
  * Each server begins with records of its own. The first leader's become everybody's: they are the first entry. A
  * single server's data are in no entry: the others get them by a checkpoint. */
 #include "cluster/history.h"
+#include "engine/agents/call_log.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/peer.h"
 #include "engine/ddl/ddl.h"
@@ -304,7 +305,8 @@ struct joining {
 
 static void serve_questions(struct kl_engine *e) {
     const struct kl_peer_source kinds[] = {kl__consumer_questions, kl__list_questions, kl__kill_questions,
-        kl__audit_notes, kl__login_notes, kl__provision_questions, kl__text_notes, kl__temporary_questions};
+        kl__audit_notes, kl__login_notes, kl__provision_questions, kl__text_notes, kl__temporary_questions,
+        kl__call_notes};
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = kinds[i].kind, .answer = kinds[i].answer, .ctx = e});
     }

@@ -1,4 +1,5 @@
 /* One INSERT, UPDATE or DELETE, start to end: is its plan still good, its policies, its foreign keys. */
+#include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
 #include "sql/expr/node.h"
 #include "engine/dml/length.h"
@@ -83,7 +84,11 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     KL_TRY(gone ? kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(x->ctx->session->user)) : KL_OK);
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
     KL_TRY(adds ? kl__check_room(w->engine, err) : KL_OK);
-    KL_TRY(kl__dml_check_length(w, t, x->given != NULL ? x->given->n : x->bound->n_rows, bytes_of_values(x->bound)));
+    size_t n_given = x->given != NULL ? x->given->n : x->bound->n_rows;
+    KL_TRY(kl__dml_check_length(w, t, n_given, bytes_of_values(x->bound)));
+    /* Rows of a STREAM table cannot be taken back, so they count first. Others count after their cascades. */
+    struct kl_allowance *allowance = x->ctx->session->allowance;
+    KL_TRY(t->type == KL_TABLE_STREAM ? kl__allowance_reserve(allowance, n_given, err) : KL_OK);
     KL_TRY(begin_returning(x, err));
     x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_until(x->ctx->until) : kl_steps_brief();
     struct kl_expr_set *sets = NULL;
@@ -114,6 +119,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     kl__keys_begin(&d);
     enum kl_rc rc = kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d));
     kl_expr__sets_free(sets);
+    if (rc == KL_OK && allowance != NULL && t->type != KL_TABLE_STREAM) {
+        rc = kl__allowance_reserve(allowance, w->n_changes - w->earlier_changes, err);
+    }
     KL_TRY(kl__dml_end_counters(&d, rc));
     return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
 }

@@ -18,12 +18,14 @@ struct kl__asking *kl__asking_new(int64_t leader_ms) {
     p->notes = kl_pool_new(&(struct kl_pool_options){.name = "notes", .threads = 1, .capacity = 16384});
     p->topics = kl_pool_new(&(struct kl_pool_options){.name = "consumers", .threads = 8, .capacity = 16384});
     p->lists = kl_pool_new(&(struct kl_pool_options){.name = "lists", .threads = 2, .capacity = 64});
+    p->calls = kl_pool_new(&(struct kl_pool_options){.name = "calls", .threads = 8, .capacity = 16384});
     return p;
 }
 
 void kl__asking_stop(struct kl__asking *p) {
     if (p != NULL) {
         p->end_ns = kl_clock_mono_ns() + STOP_MS * MS;
+        kl_pool_stop(p->calls);
         kl_pool_stop(p->lists);
         kl_pool_stop(p->topics);
         kl_pool_stop(p->notes);
@@ -32,6 +34,7 @@ void kl__asking_stop(struct kl__asking *p) {
 
 void kl__asking_free(struct kl__asking *p) {
     if (p != NULL) {
+        kl_pool_free(p->calls);
         kl_pool_free(p->lists);
         kl_pool_free(p->topics);
         kl_pool_free(p->notes);

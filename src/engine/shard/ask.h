@@ -8,7 +8,7 @@
 
 /* Pools for work that waits for other servers, so that it holds up no query, and no other kind of such work. */
 struct kl__asking {
-    struct kl_pool *notes, *topics, *lists;
+    struct kl_pool *notes, *topics, *lists, *calls;
     int64_t leader_ms;      /* how long a question waits for a leader */
     _Atomic int64_t end_ns; /* the server stops, and nothing waits longer; 0: it goes on */
 };

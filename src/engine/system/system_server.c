@@ -1,5 +1,6 @@
 /* Relations about the server that runs: users, subscriptions, the audit log, jobs, transactions, settings, the log
  * file, this node. */
+#include "engine/agents/call_log.h"
 #include "engine/jobs/jobs.h"
 #include "engine/jobs/running.h"
 #include "engine/system/system_internal.h"
@@ -206,6 +207,20 @@ static enum kl_rc log_row(void *ctx, const struct kl_log_line *l) {
     return kl__sys_rc(r);
 }
 
+static enum kl_rc call_row(void *ctx, const struct kl__logged_call *c, struct kl_err *err) {
+    struct kl__sys *r = ctx;
+    struct kl_val row[KL__CALL_COLUMNS];
+    kl__call_row(c, row);
+    for (size_t i = 0; i < KL_LEN(row); i++) {
+        if (row[i].type == KL_T_TEXT && !row[i].null) {
+            kl__sys_copy(r, KL_T_TEXT, kl_val_slice(&row[i]));
+        } else {
+            kl__sys_put(r, row[i]);
+        }
+    }
+    return kl__sys_rc(r);
+}
+
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     switch (relation) {
@@ -215,6 +230,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return e->o.listener.live_rows != NULL ? e->o.listener.live_rows(e->o.listener.ctx, live_row, r, err) : KL_OK;
     case KL_SYS_AUDIT_LOG:
         return kl__audit_each(e, audit_row, r, err);
+    case KL_SYS_CALLS:
+        return kl__calls_each(e, r->session->user, NULL, call_row, r, err);
     case KL_SYS_JOBS:
         return kl__jobs_each(e->jobs, job_row, r);
     case KL_SYS_JOB_NODES:

@@ -4,12 +4,14 @@
  *   <namespace>.<table>.jsonl     one JSON object a row
  *   <namespace>.<table>.parquet   the same rows with their types
  *   files/<namespace>.<table>/..  the files that its rows name: <id>-<name>
+ *   system.calls.jsonl            the calls of the user's agents, if there are any
  *   manifest.json                 tables, columns, numbers of rows, the moment
  *
  * DuckDB pulls the rows of a table to make the Parquet file, in the temporary folder; on their way they go into the
  * archive as JSON. So each row is read once, and memory does not grow with their number. A table without rows is in the
  * manifest only. The whole archive takes its place when it is done: a crash leaves nothing but a temporary file, and
  * the job starts over. */
+#include "engine/agents/call_log.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -88,9 +90,7 @@ static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_e
     return KL_OK;
 }
 
-static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
-    struct export *x = KL_CONTAINER_OF(source, struct export, source);
-    KL_TRY(read_own_row(x, row, err));
+static enum kl_rc write_line(struct export *x, const struct kl_val *row, struct kl_err *err) {
     if (x->n++ == 0) {
         char *name = entry_name(x, "jsonl");
         enum kl_rc rc = kl_zip_begin(x->zip, name, true, err);
@@ -109,6 +109,12 @@ static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct 
     bool failed = x->line.failed || text.failed;
     kl_buf_deinit(&text);
     return failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : kl_zip_write(x->zip, kl_buf_view(&x->line), err);
+}
+
+static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct export *x = KL_CONTAINER_OF(source, struct export, source);
+    KL_TRY(read_own_row(x, row, err));
+    return write_line(x, row, err);
 }
 
 static void leave_open(struct kl_source *source) { (void)source; }
@@ -317,6 +323,25 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
     return kl_iter_end(it, rc, err);
 }
 
+/* ---- calls of agents ---- */
+
+static enum kl_rc write_call(void *ctx, const struct kl__logged_call *c, struct kl_err *err) {
+    struct kl_val row[KL__CALL_COLUMNS];
+    kl__call_row(c, row);
+    return write_line(ctx, row, err);
+}
+
+static enum kl_rc export_calls(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
+    x->table = kl_cat_table_by_id(cat, KL_SYS_CALLS);
+    x->n = 0;
+    KL_TRY(kl__calls_each(x->engine, x->user, x->snap, write_call, x, err));
+    if (x->n == 0) {
+        return KL_OK;
+    }
+    describe_export(x);
+    return kl_zip_end(x->zip, err);
+}
+
 /* ---- the whole ---- */
 
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
@@ -337,6 +362,7 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
         }
         kl__job_progress(x->job, (double)i / (double)n);
     }
+    rc = rc == KL_OK ? export_calls(x, cat, err) : rc;
     kl_map_deinit(&x->files);
     kl_arena_deinit(&owners);
     kl_cat_release(cat);
