@@ -544,6 +544,10 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return kl_catalog__change_policy(&n->spec, alter, n->arena, err);
     case KL_ALTER_OWNER:
         return set_owner(n, alter, err);
+    case KL_ALTER_HISTORY:
+        n->changed = n->spec.options.history_seconds != alter->history_seconds;
+        n->spec.options.history_seconds = alter->history_seconds;
+        return KL_OK;
     case KL_ALTER_ROW_SECURITY:
         n->changed = n->spec.options.row_security != alter->row_security;
         n->spec.options.row_security = alter->row_security;

@@ -201,6 +201,8 @@ enum kl_row_security {
 enum kl_on_erase { KL_ON_ERASE_DELETE, KL_ON_ERASE_SET_NULL, KL_ON_ERASE_KEEP };
 const char *kl_on_erase_name(enum kl_on_erase e); /* "SET NULL" */
 
+void kl_history_text(uint32_t seconds, struct kl_buf *out); /* '7 days', 'off': with the quotes */
+
 #define KL_RETENTION_HOURS_DEFAULT 168
 struct kl_table_options {
     enum kl_access access;                 /* SHARED */
@@ -464,6 +466,7 @@ enum kl_alter_op {
     KL_ALTER_ADD_KEY,  /* new_name (may be empty), key: the caller makes the entries of the rows in the same commit */
     KL_ALTER_DROP_KEY, /* column: the constraint's name. The caller removes them */
     KL_ALTER_RENAME_CONSTRAINT, /* column: the name of a constraint or an index; new_name */
+    KL_ALTER_HISTORY,           /* history_seconds */
 };
 struct kl_alter {
     enum kl_alter_op op;
@@ -489,6 +492,7 @@ struct kl_alter {
     const char *old_policy;
     const struct kl_policy *policy;
     enum kl_row_security row_security;
+    uint32_t history_seconds;
     enum kl_on_erase on_erase;
 };
 struct kl_index_def {

@@ -193,6 +193,12 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
     KL_TRY(kl_format() < KL_FORMAT_POSTGRES ? check_first_format(spec, err) : KL_OK);
+    if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
+        return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
+    }
+    if (spec->options.history_seconds > 0 && kl_format() < KL_FORMAT_AGENTS) {
+        return kl_catalog__need_upgrade("HISTORY", err);
+    }
     KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
     enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
     if (rc == KL_OK) {

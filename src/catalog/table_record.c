@@ -3,8 +3,9 @@
  * table, key 03 id (u32 big-endian)
  *   u8 format 3 (1 ends before the indexes; 1 and 2 have no "as before") | u8 type | s namespace | s name | i64 created
  *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column,
- *   16 has a name for its key) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows | u32 flush_interval_s
- *   | u32 deleted_retention_hours | s storage | [s comment] | [v id of the owner column | u8 on erase] | [s key's name]
+ *   16 has a name for its key, 32 has history) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
+ *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
+ *   | [v id of the owner column | u8 on erase] | [s key's name] | [v history_seconds]
  *   | v system ordinal | v next ordinal | v next column id
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
@@ -38,6 +39,7 @@ enum table_flag {
     TABLE_SHARED_SCOPE = 4,
     TABLE_OWNER = 8,
     TABLE_KEY_NAME = 16,
+    TABLE_HISTORY = 32,
     TABLE_KEYS = 64
 };
 enum column_flag {
@@ -156,7 +158,8 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_u8(out, (uint8_t)o->access);
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
                        (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
-                       (has_keys(t) ? TABLE_KEYS : 0) | (t->has_pk_name ? TABLE_KEY_NAME : 0));
+                       (has_keys(t) ? TABLE_KEYS : 0) | (t->has_pk_name ? TABLE_KEY_NAME : 0) |
+                       (o->history_seconds > 0 ? TABLE_HISTORY : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -172,6 +175,9 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     }
     if (t->has_pk_name) {
         kl_buf_lstr(out, kl_slice_str(t->pk_name));
+    }
+    if (o->history_seconds > 0) {
+        kl_buf_varint(out, o->history_seconds);
     }
 }
 
@@ -529,8 +535,9 @@ static bool decode_options(struct decoder *d) {
     d->t->pk_name = d->t->has_pk_name ? decode_text(d, 64)
                                       : kl_catalog__compose_name(d->t->name, KL_SLICE_NONE, "pkey", 0, d->arena);
     d->full = d->full || (!d->t->pk_name && !d->r.failed);
-    unsigned known = TABLE_USER_STORAGE | TABLE_KEY_NAME | TABLE_KEYS | TABLE_COMMENT |
-                     (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
+    o->history_seconds = flags & TABLE_HISTORY ? (uint32_t)decode_number(d, 1, UINT32_MAX) : 0;
+    unsigned known = (kl_table_is_stored(d->t) ? TABLE_HISTORY : 0) | TABLE_USER_STORAGE | TABLE_KEY_NAME | TABLE_KEYS |
+                     TABLE_COMMENT | (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
                      (d->t->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
     return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }

@@ -183,6 +183,23 @@ static void row_security_json(const struct kl_table *t, struct kl_buf *out) {
     }
 }
 
+void kl_history_text(uint32_t seconds, struct kl_buf *out) {
+    static const struct {
+        uint32_t seconds;
+        const char *name;
+    } units[] = {{86400, "day"}, {3600, "hour"}, {60, "minute"}, {1, "second"}};
+    size_t i = 0;
+    while (seconds % units[i].seconds != 0) {
+        i++;
+    }
+    if (seconds == 0) {
+        kl_buf_puts(out, "'off'");
+    } else {
+        kl_buf_printf(
+            out, "'%u %s%s'", seconds / units[i].seconds, units[i].name, seconds > units[i].seconds ? "s" : "");
+    }
+}
+
 void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
     const struct kl_table_options *o = &t->options;
     switch (t->type) {
@@ -221,6 +238,9 @@ void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
         put_str(out, t->view_sql);
         kl_buf_putc(out, '}');
         return;
+    }
+    if (o->history_seconds > 0) {
+        kl_buf_printf(out, ",\"history_seconds\":%u", o->history_seconds);
     }
     kl_buf_printf(out, ",\"deleted_retention_hours\":%u,\"compression\":\"zstd\"}", o->deleted_retention_hours);
 }

@@ -244,6 +244,11 @@ static void put_options(struct kl_buf *out, const json_t *options) {
     if (hours > 0) {
         kl_buf_printf(out, ", deletions known for %lld h", (long long)hours);
     }
+    json_int_t history = json_integer_value(json_object_get(options, "history_seconds"));
+    if (history > 0) {
+        bool days = history % 86400 == 0;
+        kl_buf_printf(out, ", history of %lld %s", (long long)(days ? history / 86400 : history), days ? "d" : "s");
+    }
     const json_t *security = json_object_get(options, "row_security");
     if (security != NULL) {
         kl_buf_puts(

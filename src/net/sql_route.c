@@ -42,8 +42,14 @@ void kl_net__sql_done(struct kl_exec *x) {
         kl_net__respond_failure(r, x->rc, &x->err);
         return;
     }
-    kl_msg_put_sql_response_after_results(
-        &r->out, &(struct kl_msg_sql_response){.took = kl_net__end(r, now_ns), .transaction_id = x->transaction_id});
+    char digits[24];
+    struct kl_buf change = kl_buf_on(digits, sizeof(digits));
+    struct kl_msg_sql_response response = {.took = kl_net__end(r, now_ns), .transaction_id = x->transaction_id};
+    if (x->change != 0) {
+        kl_buf_i64(&change, x->change);
+        response.change_id = kl_buf_view(&change);
+    }
+    kl_msg_put_sql_response_after_results(&r->out, &response);
     if (r->out.failed) {
         give_back(r);
         respond_too_large(r);
@@ -156,9 +162,13 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     KL_TRY(set_statements(r, body, err));
     KL_TRY(set_staleness(x, body->max_staleness_ms, err));
     KL_TRY(set_key(r, err));
+    if (body->reason.len > KL_REASON_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "reason is longer than %d bytes", KL_REASON_MAX);
+    }
     kl_net__sink_init(r);
     kl_net__charge(r);
     x->session = r->session;
+    x->session.reason = body->reason;
     x->passed_on = kl_net__is_for_leader(r);
     x->charge = &r->charge;
     x->sink = &r->sink;

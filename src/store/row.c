@@ -99,7 +99,7 @@ static size_t make_head(const struct kl_row_head *head, char at[KL_ROW_HEAD_MAX]
     return n;
 }
 
-static void put_head(struct kl_buf *out, const struct kl_row_head *head) {
+void kl_row_put_head(const struct kl_row_head *head, struct kl_buf *out) {
     char bytes[KL_ROW_HEAD_MAX];
     kl_buf_append(out, bytes, make_head(head, bytes));
 }
@@ -215,7 +215,7 @@ enum kl_rc kl_row_encode(const struct kl_layout *l, const struct kl_row_head *he
             body += vals[i].len;
         }
     }
-    put_head(out, head);
+    kl_row_put_head(head, out);
     size_t total = out->len - start + body;
     if (total > KL_ROW_MAX_BYTES) {
         out->len = start;
@@ -427,7 +427,7 @@ enum kl_rc kl_row_to_tombstone(
         .prev_seq = stored.seq,
     };
     size_t start = out->len;
-    put_head(out, &head);
+    kl_row_put_head(&head, out);
     kl_buf_slice(out, body);
     if (out->failed) {
         out->len = start;

@@ -12,6 +12,7 @@
  *   seg        scope | table id u32 | last _seq i64               -> a segment of archived rows (cold/segment.c)
  *   dead       scope | table id u32 | _seq i64                    -> empty: an archived version replaced or deleted
  *   dead       scope | KL_ANSWERS_ID u32 | name                   -> an answer that is kept (engine/request/once.c)
+ *   dead       scope | KL_PAST_ID or KL_CHANGES_ID u32 | ...      -> earlier versions of rows (engine/history/history.h)
  *   log        topic id u32 | partition u16 | offset u64          -> a message of a topic (topic/message.c)
  *   meta       object kind u8 | id bytes                           -> record of that kind (catalog/, auth/, engine/)
  *
@@ -134,6 +135,8 @@ enum kl_rc kl_row_encode(const struct kl_layout *l, const struct kl_row_head *he
 enum kl_rc kl_row_head(struct kl_slice row, int64_t seq, struct kl_row_head *ret);
 /* The head, and what comes after it. */
 enum kl_rc kl_row_split(struct kl_slice row, int64_t seq, struct kl_row_head *ret, struct kl_slice *ret_body);
+/* Appends a head, which a body of the same schema version makes a row. */
+void kl_row_put_head(const struct kl_row_head *head, struct kl_buf *out);
 /* A checked view of row bytes: every offset lies inside, so that kl_row_get cannot leave it. KL_E_CORRUPT. Borrows
  * `row`. */
 struct kl_row_view {

@@ -77,6 +77,10 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
             kl_buf_printf(out, ", ON_ERASE %s", kl_on_erase_name(a->on_erase));
         }
         return;
+    case KL_ALTER_HISTORY:
+        kl_buf_puts(out, "SET HISTORY ");
+        kl_history_text(a->history_seconds, out);
+        return;
     case KL_ALTER_ROW_SECURITY:
         kl_buf_printf(out, "%sROW LEVEL SECURITY",
             a->row_security == t->options.row_security   ? ""

@@ -5,6 +5,7 @@
  * Stored values are read as casts to the column's newest type, and those that USING is needed for have no cast. So the
  * new values wait in a column of their own, while the old one is empty and changes its type. */
 #include "engine/ddl/ddl_internal.h"
+#include "engine/history/history.h"
 
 #define WAITING "new value of USING"
 
@@ -82,6 +83,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     KL_TRY(x->sql != NULL ? bind_update(x, &session, &tried, err)
                           : kl_fail(err, KL_E_NOMEM, "the request is larger than its memory"));
     kl_bound_release(&tried);
+    KL_TRY(kl__journal_rewrites(kl__writer_current(), &x->d->stmt->session, x->t->id, err));
     return kl__workspace_each_partition(x->d->ws, x->t->id, update_partition, x, err);
 }
 

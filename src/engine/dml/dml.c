@@ -8,6 +8,7 @@
  * it. Entries: one by primary key (dml.c), one in each secondary index (index_entries.c). */
 #include "engine/dml/foreign_keys.h"
 #include "engine/dml/length.h"
+#include "engine/history/history.h"
 #include "engine/scan/tiers.h"
 
 #define PK_PLACE_BYTES 9
@@ -30,6 +31,8 @@ enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, in
         .new_row = new_row,
         .old_row = old_row,
     };
+    const struct kl_session *session = d->cmd->ctx->session;
+    KL_TRY(kl__keeps_history(d->t, session) ? kl__journal_begin(d->w, session, d->err) : KL_OK);
     return kl__writer_change(d->w, &c, d->err);
 }
 

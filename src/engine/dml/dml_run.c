@@ -3,6 +3,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "sql/expr/node.h"
 #include "engine/dml/length.h"
+#include "engine/history/history.h"
 #include "engine/scan/tiers.h"
 
 static size_t bytes_of_values(const struct kl_bound *b) {
@@ -127,7 +128,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
 }
 
 enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    return kl__dml_run(KL_CONTAINER_OF(c, struct kl__write, cmd), w, s, &c->err);
+    struct kl__write *x = KL_CONTAINER_OF(c, struct kl__write, cmd);
+    KL_TRY(kl__dml_run(x, w, s, &c->err));
+    return kl__journal_end(w, &x->change, &c->err);
 }
 
 void kl__write_deinit(struct kl__write *x) {

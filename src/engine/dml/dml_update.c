@@ -4,6 +4,7 @@
  * delivered (UPDATE .. FROM, DELETE .. USING, conditions that only DuckDB evaluates). Such a query ran a moment ago at
  * a snapshot: a row that has a newer version by now ends the command with KL_E_CONFLICT, and the query runs again. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/history/history.h"
 #include "engine/scan/tiers.h"
 
 #include <stdlib.h>
@@ -85,12 +86,12 @@ static bool is_heard(const struct kl__dml *d) {
            (l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, d->t->id, d->shard->id, d->scope.user)));
 }
 
-/* Whether a DELETE can do without the values of its rows: no RETURNING, no index, no listener needs them. */
+/* Whether a DELETE can do without the values of its rows: no RETURNING, no index, no listener and no history needs them. */
 static bool deletes_unseen(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_alone &&
            p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files && d->t->n_children == 0 &&
-           !is_heard(d);
+           !is_heard(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 
 /* An archived row of which `row` has the key: it is not read. */

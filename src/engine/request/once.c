@@ -17,7 +17,8 @@
  * its rows (import_position.c), always has a claim, of the whole request.
  *
  * Key, in the dead family: scope | KL_ANSWERS_ID u32 | the first 16 bytes of SHA-256 of "<who asks>\0<Idempotency-Key>"
- * Value: version u8 (1) | committed at, i64 le, microseconds | SHA-256 of what was asked | the answer */
+ * Value: version u8 (1) | committed at, i64 le, microseconds | SHA-256 of what was asked | the answer
+ *        version 2, of a commit that kept history: the same, then the id of its change, i64 be */
 #include "engine/request/once.h"
 
 #include "engine/shard/writer.h"
@@ -26,6 +27,7 @@
 
 #define TARGET "once"
 #define FORMAT 1
+#define FORMAT_CHANGE 2
 #define KEEP_US KL_US_PER_DAY
 #define ANSWER_MAX ((size_t)64 << 10)
 #define ROWS_MAX (64 * ANSWER_MAX) /* in memory: what is larger is not even written, since others wait for the writer */
@@ -112,8 +114,9 @@ bool kl__once_read_record(struct kl_slice rec, struct kl_slice *ret_asked, struc
     uint8_t format = kl_read_u8(&v);
     int64_t age = kl_clock_wall_us() - (int64_t)kl_read_le64(&v);
     *ret_asked = kl_read_bytes(&v, KL__DIGEST_BYTES);
-    *ret_answer = kl_slice(v.ptr, (size_t)(v.end - v.ptr));
-    return !v.failed && format == FORMAT && age < KEEP_US;
+    size_t rest = (size_t)(v.end - v.ptr), tail = format == FORMAT_CHANGE ? sizeof(int64_t) : 0;
+    *ret_answer = kl_slice(v.ptr, rest - KL_MIN(tail, rest));
+    return !v.failed && (format == FORMAT || format == FORMAT_CHANGE) && tail <= rest && age < KEEP_US;
 }
 
 /* ---- looking ---- */
@@ -155,6 +158,7 @@ static enum kl_rc look(struct kl__run *r, bool in_batch, struct kl_buf *tmp, str
         return KL_OK;
     }
     r->x->repeated = true;
+    r->x->change = tmp->data[0] == FORMAT_CHANGE ? kl_key_row_seq(kl_buf_view(tmp)) : 0;
     r->x->answer(r->x, answer);
     return KL_E_END;
 }
@@ -253,15 +257,19 @@ enum kl_rc kl__once_begin(struct kl__run *r) {
     return check_statements(r);
 }
 
-static void put_record(struct kl__run *r, const struct record *as, struct kl_slice answer) {
+static void put_record(struct kl__run *r, const struct record *as, struct kl_slice answer, int64_t change) {
     struct kl_buf rec = {0};
     kl__once_put_record(as->asked, answer, &rec);
+    if (change != 0 && !rec.failed) {
+        rec.data[0] = FORMAT_CHANGE;
+        kl_buf_be64(&rec, (uint64_t)change);
+    }
     kl_batch_put(kl__shard(r->e, as->shard)->batch, KL_CF_DEAD, kl_key_view(&as->key), kl_buf_view(&rec));
     kl_buf_deinit(&rec);
 }
 
-enum kl_rc kl__once_keep(
-    struct kl__run *r, const struct kl__answers *a, const struct kl__workspace *ws, struct kl_err *err) {
+enum kl_rc kl__once_keep(struct kl__run *r, const struct kl__answers *a, const struct kl__workspace *ws, int64_t change,
+    struct kl_err *err) {
     bool fits = kl__answers_bytes(a) <= ROWS_MAX;
     KL_TRY(fits ? kl__answers_send(a, ws, err) : KL_OK);
     struct kl_slice answer = r->x->answered(r->x);
@@ -270,9 +278,9 @@ enum kl_rc kl__once_keep(
             "The answer to a request with an Idempotency-Key is kept, and may have %zu bytes: return fewer rows",
             ANSWER_MAX);
     }
-    put_record(r, &r->once->answer, answer);
+    put_record(r, &r->once->answer, answer, change);
     if (r->once->has_claim) {
-        put_record(r, &r->once->claim, KL_SLICE_NONE);
+        put_record(r, &r->once->claim, KL_SLICE_NONE, 0);
     }
     return KL_OK;
 }

@@ -18,7 +18,7 @@ size_t kl__once_shards(const struct kl__run *r, struct kl__shard *ret[KL__ONCE_S
 enum kl_rc kl__once_look(struct kl__run *r, struct kl__writer *w, struct kl_err *err);
 /* On the writer, when the transaction has done everything: the request gets its results, and the batch the record. */
 enum kl_rc kl__once_keep(
-    struct kl__run *r, const struct kl__answers *a, const struct kl__workspace *ws, struct kl_err *err);
+    struct kl__run *r, const struct kl__answers *a, const struct kl__workspace *ws, int64_t change, struct kl_err *err);
 /* On the loop: the request has failed. KL_OK: since it was done before, and now it has that answer; else rc. */
 enum kl_rc kl__once_failed(struct kl__run *r, enum kl_rc rc);
 

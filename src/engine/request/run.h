@@ -80,6 +80,7 @@ struct kl__run {
     struct kl__writer *writer;    /* that a transaction runs on, while it does; else NULL */
     struct kl_snapshot *snap;     /* that a transaction reads, else NULL */
     struct kl__read_view *view;   /* the moment that the statement under way reads, or NULL */
+    struct kl__as_of *as_of;      /* SELECT .. AS OF under way, else NULL */
     struct kl_guarding *guarding; /* of the query under way, if it has guards; else NULL */
     int64_t *turns_us;            /* for struct kl_eval, or NULL */
     struct kl_reads *reads;       /* likewise */

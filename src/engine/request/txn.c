@@ -21,6 +21,7 @@
  * A failing statement rolls everything back: the command's save points of all its shards. ROLLBACK does the same and
  * is no error. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/history/history.h"
 #include "engine/request/once.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
@@ -76,12 +77,18 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         return KL_OK;
     }
     KL_TRY(rc);
-    KL_TRY(x->stage == KL__STAGE_BESIDE ? kl__workspace_commit(x->ws, w, err) : kl__txn_run(x, w, w->worker, err));
+    if (x->stage == KL__STAGE_BESIDE) {
+        KL_TRY(kl__workspace_commit(x->ws, w, err));
+        x->change = kl__workspace_change(x->ws);
+    } else {
+        KL_TRY(kl__txn_run(x, w, w->worker, err));
+        KL_TRY(kl__journal_end(w, &x->change, err));
+    }
     if (r->once == NULL) {
         return KL_OK;
     }
     say_ended(x, false);
-    return kl__once_keep(r, &x->answers, x->ws, err);
+    return kl__once_keep(r, &x->answers, x->ws, x->change, err);
 }
 
 static enum kl_rc run_short(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
@@ -228,6 +235,7 @@ static void end_transaction(struct kl__run *r) {
         r->i = KL_MIN(r->i, x->implicit ? x->to - 1 : x->to);
     } else {
         r->i = x->implicit ? x->to - 1 : x->to;
+        r->x->change = x->change != 0 ? x->change : r->x->change;
         bool has_results = r->once != NULL && x->writes;
         r->rc = has_results ? KL_OK : send_results(x, r->err);
         if (!has_results && r->rc == KL_OK) {

@@ -60,6 +60,8 @@ static void answer_write(struct kl__run *r) {
     if (charge != NULL) {
         charge->forced = true; /* it is committed, and must not look as if it were not */
     }
+    int64_t change = r->beside != NULL ? kl__workspace_change(r->beside->ws) : r->write.change;
+    r->x->change = change != 0 ? change : r->x->change;
     r->rc = kl__write_answer(r, &r->write, r->beside != NULL ? r->beside->ws : NULL, r->err);
     if (charge != NULL) {
         charge->forced = false;

@@ -66,6 +66,7 @@ static void run_cmd(struct kl_task *t) {
     w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
+    w->journal = NULL;
     if (c->rc != KL_OK) {
         kl_batch_rollback(s->batch);
         w->n_changes = changes;
@@ -154,7 +155,7 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
 
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
     if (w->kind == KL__ON_WRITER && w->engine->o.listener.committed == NULL && w->engine->o.resident_bytes == 0 &&
-        w->engine->n_watches == 0 && !kl_publisher_wants(w->publisher, c->table->id)) {
+        w->engine->n_watches == 0 && w->journal == NULL && !kl_publisher_wants(w->publisher, c->table->id)) {
         return KL_OK;
     }
     KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);

@@ -106,12 +106,13 @@ struct kl__writer {
     bool no_messages;               /* topics get none of its changes */
     struct kl_change *changes;
     size_t n_changes, cap_changes;
-    size_t earlier_changes;                 /* of them, made before the command under way; KL__PRIVATE: 0 */
-    struct kl_commit *commits;              /* of one commit: room for every shard */
-    struct kl__shard **dirty;               /* the same */
-    struct kl__cmd *first, *last;           /* the batch's commands in order */
-    size_t bytes;                           /* of their operations */
-    struct kl__closed *closed;              /* partitions that others may not write to */
+    size_t earlier_changes;       /* of them, made before the command under way; KL__PRIVATE: 0 */
+    struct kl__journal *journal;  /* the command under way, or the transaction, keeps history; in `drain`; else NULL */
+    struct kl_commit *commits;    /* of one commit: room for every shard */
+    struct kl__shard **dirty;     /* the same */
+    struct kl__cmd *first, *last; /* the batch's commands in order */
+    size_t bytes;                 /* of their operations */
+    struct kl__closed *closed;    /* partitions that others may not write to */
     struct kl_task *waiting, *last_waiting; /* tasks that wait until one is opened */
 };
 /* Whether a statement may wait for a disk, and may take long. */
@@ -257,6 +258,7 @@ struct kl_engine {
     _Atomic bool follows;                 /* another server writes, and this one applies it: follow.c */
     _Atomic(struct kl_cluster *) cluster; /* NULL: it is alone. Fixed before the first request */
     _Atomic int64_t last_seq;             /* the highest that was committed; in a cluster */
+    _Atomic int64_t last_change_us;       /* time of the newest commit that kept history */
     struct kl_position applied;           /* the last entry of the log that the store has; writer 0 */
     bool leads;                           /* as the cluster told last; writer 0 */
     bool lead_waits;                      /* it leads, and has yet to begin; writer 0 */

@@ -1,6 +1,7 @@
 /* What a change of the catalog means for everybody, whoever makes it: a statement alone (ddl/change.c), or a
  * transaction with its rows (commit.c). What it has done is the difference between two snapshots. */
 #include "engine/archive/archive.h"
+#include "engine/history/history.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/txn.h"
 
@@ -27,6 +28,7 @@ static void record_removed(void *batch, uint32_t id) { kl__cleanup_record(batch,
 void kl__catalog_record(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     each_removed(w->cat, kl_catalog_draft(e->o.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
+    kl__history_follow_catalog(e, w->cat, kl_catalog_draft(e->o.catalog));
 }
 
 struct cleaning {

@@ -7,6 +7,7 @@
  * (kl_bulk_new), and the commit takes these as they are. Their numbers have to be known by then, and still be higher
  * than all that is committed before: they lie some seconds ahead, and the generator skips to them in the commit. Should
  * it have come there already, the operations are copied after all. */
+#include "engine/history/history.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/internal.h"
 #include "engine/topics/topics.h"
@@ -73,6 +74,7 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     kl__txn_drop_bulks(ws);
+    KL_TRY(ws->writer.journal != NULL ? kl__journal_put_entries(&ws->writer, err) : KL_OK);
     ws->prepared = true;
     kl__txn_note_replaced(ws);
     for (size_t i = 0; i < ws->writer.n_own; i++) {
@@ -97,6 +99,9 @@ bool kl__workspace_prepare_at_once(struct kl__workspace *ws) {
         return false;
     }
     KL_ASSERT(ws->snap == NULL);
+    if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL) != KL_OK) {
+        return false; /* kl__workspace_prepare puts the same keys again, and tells why it cannot */
+    }
     ws->prepared = true;
     kl__txn_note_replaced(ws);
     return true;
@@ -214,6 +219,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         }
         s->last_seq = own->n_seqs > 0 ? kl_snowflake_at(&ws->seqs, own->n_seqs - 1) : s->last_seq;
     }
+    ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
     if (written && !wanted) {
         tell_partitions(ws, w);
         return KL_OK;

@@ -51,6 +51,7 @@ struct kl__workspace {
     size_t n_left;                   /* changes at the last kl__workspace_leave */
     bool prepared;                   /* nothing was written since kl__workspace_prepare */
     struct kl_snowflake_block seqs;  /* n 0: not committed yet */
+    int64_t change;                  /* the id of its commit in history; 0: none */
     struct kl_bulk **bulks;          /* of the shards whose changes are in files already; NULL: of none */
     struct kl_snowflake_block ahead; /* the numbers there */
     struct kl_task freeing;

@@ -279,3 +279,5 @@ int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq) {
     }
     return ws->seqs.n > 0 ? kl_seq_taken(seq, &ws->seqs) : 0;
 }
+
+int64_t kl__workspace_change(const struct kl__workspace *ws) { return ws->change; }

@@ -113,6 +113,7 @@ bool kl__workspace_concerns(const struct kl__workspace *ws, struct kl_slice user
 /* Statements showed rows of their own with a _seq from KL_OWN_SEQ on: what it has become, 0 without a commit. Others
  * stay as they are. */
 int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq);
+int64_t kl__workspace_change(const struct kl__workspace *ws); /* the id of its commit in history; 0: none */
 
 /* ---- a command over several shards (command.c) ---- */
 struct kl__txn_shard {

@@ -243,6 +243,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
 
 /* ---- access.c: how a statement reaches the rows of a table ---- */
 struct kl_access_input {
+    bool as_of; /* as in struct kl_sql_ctx */
     const struct kl_table *table;
     size_t first;         /* row[0] .. row[first - 1] are known before the table is read: they count as values */
     const int16_t *slots; /* row[first + i] is column slots[i] */

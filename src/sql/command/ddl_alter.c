@@ -2,7 +2,7 @@
  *
  * What is asked of names here is asked again by the catalog, over the newest tables. IF EXISTS and
  * IF NOT EXISTS go into the plan: whether there is something to do is known when it runs. */
-#include "sql/command/parse.h"
+#include "sql/command/moment.h"
 
 enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (name.len > 0 && name.ptr[0] == '_') {
@@ -250,11 +250,11 @@ static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_a
         KL_TRY(kl_sql__take_text(p, &name));
         KL_TRY(kl_sql__need_op(p, "="));
         enum kl_rc rc = kl_sql__take_owner_option(p, name, &c);
-        KL_TRY(rc != KL_E_DECLINED
-                   ? rc
-                   : kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-                         "ALTER TABLE ... SET (%.*s) is not available: OWNER_COLUMN and ON_ERASE can be set",
-                         KL_FMT(kl_slice_head(name, 60))));
+        KL_TRY(rc != KL_E_DECLINED ? rc
+                                   : kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
+                                         "ALTER TABLE ... SET (%.*s) is not available: OWNER_COLUMN and ON_ERASE can "
+                                         "be set, or HISTORY alone",
+                                         KL_FMT(kl_slice_head(name, 60))));
     } while (kl_sql__take_punct(p, ','));
     a->op = KL_ALTER_OWNER;
     a->on_erase = c.options.on_erase;
@@ -295,7 +295,16 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
 }
 
 static enum kl_rc set_any(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
-    return kl_sql__take_punct(p, '(') ? set_owner(p, t, a) : set_access(p, t, a);
+    if (!kl_sql__take_punct(p, '(')) {
+        return set_access(p, t, a);
+    }
+    if (!kl_sql__take(p, "history")) {
+        return set_owner(p, t, a);
+    }
+    a->op = KL_ALTER_HISTORY;
+    KL_TRY(kl_sql__need_op(p, "="));
+    KL_TRY(kl_sql__take_history(p, &a->history_seconds));
+    return kl_sql__need_punct(p, ')');
 }
 
 /* ---- MODIFY COLUMN, ALTER COLUMN ---- */

@@ -2,7 +2,7 @@
  * POLICY, RETENTION, EPHEMERAL, MAX_BUFFER, in any order. An option that is not known is refused
  * with the list of those that are; one that is known has an effect or is refused for this type of
  * table. */
-#include "sql/command/parse.h"
+#include "sql/command/moment.h"
 
 #define MAX_TTL_S 31536000     /* a year */
 #define MAX_RETENTION_H 876000 /* as retention.default_deleted_retention_hours */
@@ -11,7 +11,7 @@
 #define MAX_BUFFER_ROWS 10000000
 #define KNOWN                                                                                                          \
     "TYPE, STORAGE_ID, USE_USER_STORAGE, FLUSH_POLICY, DELETED_RETENTION_HOURS, TTL_SECONDS, "                         \
-    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE"
+    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY"
 
 static enum kl_rc twice(struct kl_parser *p, int at, const char *what) {
     return kl_sql__bad_table(p, at, "%s is given more than once", what);
@@ -226,6 +226,10 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     }
     if (kl_slice_ieq_str(name, "scope")) {
         return set_scope(p, c);
+    }
+    if (kl_slice_ieq_str(name, "history")) {
+        return c->options.history_seconds > 0 ? twice(p, at, "HISTORY")
+                                              : kl_sql__take_history(p, &c->options.history_seconds);
     }
     if (kl_slice_ieq_str(name, "deleted_retention_hours")) {
         c->has_retention = true;

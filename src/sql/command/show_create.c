@@ -103,6 +103,10 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
     } else if (o->deleted_retention_hours > 0) {
         kl_buf_printf(out, ", DELETED_RETENTION_HOURS = %u", o->deleted_retention_hours);
     }
+    if (o->history_seconds > 0) {
+        kl_buf_puts(out, ", HISTORY = ");
+        kl_history_text(o->history_seconds, out);
+    }
     if (o->flush_rows > 0 || o->flush_interval_s > 0) {
         kl_buf_puts(out, ", FLUSH_POLICY = '");
         if (o->flush_rows > 0) {

@@ -528,6 +528,7 @@ struct kl_sql_ctx {
     enum kl_executor
         executor; /* NATIVE: a statement that needs DuckDB is KL_E_UNSUPPORTED; DUCKDB: every SELECT goes there */
     bool live;    /* kl_sql_bind_live sets it: what is read is subscribed to */
+    bool as_of;   /* rows of the past are read: indexes give neither their order nor their number */
     /* One for each parameter, or NULL. Those that are KL_T_NULL get the type that the parameter meets, if there is one.
      * The plan is not for running then. */
     struct kl_type *inferred;

@@ -1,0 +1,194 @@
+/* Keys and values of history; history.h has the formats. Bytes that are read are not trusted. */
+#include "engine/history/format.h"
+
+#define RECORD_FORMAT 1
+#define RECORD_OF_ALL_TABLES 1u
+#define RECORD_UNDO 2u
+#define TABLE_MIN_BYTES 4 /* of a table in a record */
+#define ENTRY_BEFORE 1u
+#define ENTRY_AFTER 2u
+#define ENTRY_ERASED 4u
+
+/* ---- keys ---- */
+
+static void append_number(struct kl_key *k, uint64_t v, unsigned bytes) {
+    while (bytes-- > 0) {
+        k->data[k->len++] = (char)(v >> (8 * bytes));
+    }
+}
+
+void kl__record_key(struct kl_key *k, const struct kl_scope *scope, int64_t id) {
+    kl_key_row(k, scope, KL_CHANGES_ID, id);
+}
+
+void kl__mark_key(struct kl_key *k, const struct kl_scope *scope, int64_t id) {
+    kl__record_key(k, scope, id);
+    append_number(k, 'u', 1);
+}
+
+bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope) {
+    struct kl_key any;
+    kl__record_key(&any, scope, 0);
+    return key.len == any.len;
+}
+
+void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table) {
+    kl_key_partition(k, scope, KL_PAST_ID);
+    append_number(k, table, 4);
+}
+
+void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq) {
+    kl__entries_key(k, scope, table);
+    append_number(k, (uint64_t)seq, 8);
+}
+
+void kl__start_key(struct kl_key *k, uint32_t table) {
+    kl_key_row(k, &(struct kl_scope){.shard = KL_SHARD_META, .kind = KL_SCOPE_SHARED}, KL_PAST_ID, table);
+}
+
+/* ---- records ---- */
+
+void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
+    kl_buf_u8(out, RECORD_FORMAT);
+    kl_buf_varint(out, (uint64_t)(c->last_seq - c->id));
+    kl_buf_le64(out, (uint64_t)c->at_us);
+    kl_buf_u8(out, (c->of_all_tables ? RECORD_OF_ALL_TABLES : 0) | (c->is_undo ? RECORD_UNDO : 0));
+    kl_buf_lstr(out, c->user);
+    kl_buf_lstr(out, c->actor);
+    kl_buf_lstr(out, c->token_id);
+    kl_buf_lstr(out, c->token_name);
+    kl_buf_lstr(out, c->reason);
+    kl_buf_varint(out, c->n_tables);
+    for (size_t i = 0; i < c->n_tables; i++) {
+        kl_buf_varint(out, c->tables[i].id);
+        kl_buf_varint(out, c->tables[i].inserted);
+        kl_buf_varint(out, c->tables[i].updated);
+        kl_buf_varint(out, c->tables[i].deleted);
+    }
+}
+
+static enum kl_rc fail_damaged(const char *what, int64_t number, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the history of %s %lld is damaged", what, (long long)number);
+}
+
+enum kl_rc kl__record_decode(
+    struct kl_slice value, int64_t id, struct kl_arena *arena, struct kl__change_record *ret, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, value);
+    uint8_t format = kl_read_u8(&r);
+    uint64_t span = kl_read_varint(&r);
+    struct kl__change_record c = {.id = id, .at_us = (int64_t)kl_read_le64(&r)};
+    uint8_t flags = kl_read_u8(&r);
+    c.of_all_tables = flags & RECORD_OF_ALL_TABLES;
+    c.is_undo = flags & RECORD_UNDO;
+    c.user = kl_read_lstr(&r);
+    c.actor = kl_read_lstr(&r);
+    c.token_id = kl_read_lstr(&r);
+    c.token_name = kl_read_lstr(&r);
+    c.reason = kl_read_lstr(&r);
+    uint64_t n = kl_read_varint(&r);
+    if (r.failed || format != RECORD_FORMAT || id <= 0 || span >= (uint64_t)(INT64_MAX - id) || c.at_us < 0 ||
+        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO)) || n > value.len / TABLE_MIN_BYTES) {
+        return fail_damaged("change", id, err);
+    }
+    c.last_seq = id + (int64_t)span;
+    if (arena != NULL && (c.tables = KL_ARENA_ARRAY(arena, struct kl__change_table, n + 1)) == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "there are more changes than fit into memory");
+    }
+    for (; arena != NULL && c.n_tables < n; c.n_tables++) {
+        struct kl__change_table *t = &c.tables[c.n_tables];
+        t->id = (uint32_t)kl_read_varint(&r);
+        t->inserted = kl_read_varint(&r);
+        t->updated = kl_read_varint(&r);
+        t->deleted = kl_read_varint(&r);
+    }
+    *ret = c;
+    return r.failed ? fail_damaged("change", id, err) : KL_OK;
+}
+
+/* ---- entries ---- */
+
+static void put_before(unsigned flags, struct kl_slice before, int64_t before_seq, struct kl_buf *out) {
+    kl_buf_u8(out, (uint8_t)(flags | (before.len > 0 ? ENTRY_BEFORE : 0)));
+    if (before.len > 0) {
+        kl_buf_varint(out, (uint64_t)before_seq);
+        kl_buf_lstr(out, before);
+    }
+}
+
+static struct kl_slice body_of(struct kl_slice row, int64_t seq, struct kl_row_head *ret_head) {
+    struct kl_slice body = KL_S("");
+    enum kl_rc rc = row.len > 0 ? kl_row_split(row, seq, ret_head, &body) : KL_OK;
+    KL_ASSERT(rc == KL_OK);
+    return body;
+}
+
+/* The head of the row after is left out: it holds distances between numbers, which change when a workspace commits. */
+void kl__entry_encode(
+    struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out) {
+    struct kl_row_head head;
+    put_before(after.len > 0 ? ENTRY_AFTER : 0, before, before_seq, out);
+    if (after.len == 0) {
+        return;
+    }
+    struct kl_slice old = body_of(before, before_seq, &head), new = body_of(after, after_seq, &head);
+    size_t most = KL_MIN(old.len, new.len), start = 0, end = 0;
+    while (start < most && old.ptr[start] == new.ptr[start]) {
+        start++;
+    }
+    while (start + end + 8 <= most && memcmp(old.ptr + old.len - end - 8, new.ptr + new.len - end - 8, 8) == 0) {
+        end += 8;
+    }
+    kl_buf_varint(out, head.schema_version);
+    kl_buf_varint(out, start);
+    kl_buf_varint(out, end);
+    kl_buf_append(out, new.ptr + start, new.len - start - end);
+}
+
+void kl__entry_encode_erased(struct kl_slice before, int64_t before_seq, struct kl_buf *out) {
+    put_before(ENTRY_ERASED, before, before_seq, out);
+}
+
+enum kl_rc kl__entry_decode(struct kl_slice value, int64_t seq, struct kl__history_entry *ret, struct kl_err *err) {
+    struct kl_reader r;
+    struct kl_row_head head = {.origin_seq = seq};
+    struct kl_slice old = KL_S("");
+    kl_reader_init(&r, value);
+    uint8_t flags = kl_read_u8(&r);
+    struct kl__history_entry x = {.seq = seq, .is_erased = flags & ENTRY_ERASED, .has_after = flags & ENTRY_AFTER};
+    bool sound = seq > 0 && flags != 0 && flags <= (ENTRY_ERASED | ENTRY_BEFORE);
+    if (sound && (flags & ENTRY_BEFORE)) {
+        x.before_seq = (int64_t)kl_read_varint(&r);
+        x.before = kl_read_lstr(&r);
+        sound = !r.failed && x.before_seq > 0 && x.before_seq < seq &&
+                kl_row_split(x.before, x.before_seq, &head, &old) == KL_OK && !head.tombstone;
+    }
+    if (sound && x.has_after) {
+        x.after_version = (uint32_t)kl_read_varint(&r);
+        uint64_t start = kl_read_varint(&r), end = kl_read_varint(&r);
+        sound = !r.failed && start <= old.len && end <= old.len - start;
+        if (sound) {
+            x.after_parts[0] = kl_slice(old.ptr, start);
+            x.after_parts[1] = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+            x.after_parts[2] = kl_slice_from(old, old.len - end);
+        }
+    }
+    x.origin_seq = head.origin_seq;
+    *ret = x;
+    return sound ? KL_OK : fail_damaged("row", seq, err);
+}
+
+enum kl_rc kl__entry_after(
+    const struct kl__history_entry *x, struct kl_buf *room, struct kl_slice *ret, struct kl_err *err) {
+    const struct kl_row_head head = {
+        .schema_version = x->after_version, .seq = x->seq, .origin_seq = x->origin_seq, .prev_seq = x->before_seq};
+    kl_buf_clear(room);
+    if (x->has_after) {
+        kl_row_put_head(&head, room);
+        for (size_t i = 0; i < KL_LEN(x->after_parts); i++) {
+            kl_buf_slice(room, x->after_parts[i]);
+        }
+    }
+    *ret = x->has_after ? kl_buf_view(room) : KL_SLICE_NONE;
+    return room->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}

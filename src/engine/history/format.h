@@ -1,0 +1,46 @@
+/* Keys and values of history, as history.h specifies them. Pure functions, any thread. */
+#ifndef KL_ENGINE_HISTORY_FORMAT_H
+#define KL_ENGINE_HISTORY_FORMAT_H
+
+#include "engine/history/history.h"
+
+void kl__record_key(struct kl_key *k, const struct kl_scope *scope, int64_t id);
+void kl__mark_key(struct kl_key *k, const struct kl_scope *scope, int64_t id);
+bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope);            /* of a key under KL_CHANGES_ID */
+void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table); /* the prefix of a table's */
+void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq);
+void kl__start_key(struct kl_key *k, uint32_t table);
+
+void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out);
+/* Texts borrow `value`. Without an arena the tables are left out. KL_E_CORRUPT, KL_E_TOO_LARGE. */
+enum kl_rc kl__record_decode(
+    struct kl_slice value, int64_t id, struct kl_arena *arena, struct kl__change_record *ret, struct kl_err *err);
+
+/* Borrows its value. */
+struct kl__history_entry {
+    int64_t seq;
+    int64_t before_seq; /* 0: there is no row before */
+    struct kl_slice before;
+    bool is_erased; /* an erasure has taken one of its versions, or both */
+    bool has_after;
+    uint32_t after_version;
+    struct kl_slice after_parts[3]; /* of its body */
+    int64_t origin_seq;
+};
+/* Rows were made by store/; either may be empty. after_seq: the number that the head of `after` was written for. */
+void kl__entry_encode(
+    struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out);
+/* An entry that an erasure has left with the row before, which may be empty. */
+void kl__entry_encode_erased(struct kl_slice before, int64_t before_seq, struct kl_buf *out);
+enum kl_rc kl__entry_decode(
+    struct kl_slice value, int64_t seq, struct kl__history_entry *ret, struct kl_err *err); /* KL_E_CORRUPT */
+/* The row after, in `room`, which is cleared first; empty when there is none. */
+enum kl_rc kl__entry_after(
+    const struct kl__history_entry *x, struct kl_buf *room, struct kl_slice *ret, struct kl_err *err);
+
+/* How long a change keeps its entries of the table. */
+static inline int64_t kl__history_keep_us(const struct kl_table *t, bool of_all_tables) {
+    return (int64_t)KL_MAX(t->options.history_seconds, of_all_tables ? KL__AGENT_HISTORY_SECONDS : 0u) * 1000000;
+}
+
+#endif

@@ -1,0 +1,256 @@
+/* The write side of history: a commit's list of changed rows becomes entries and records in that same commit.
+ *
+ * The list is the one that live queries and topics get (w->changes). Failed statements and savepoints have already cut
+ * it, and cascades are in it, so no statement has to think of history. A workspace makes its entries in the query pool,
+ * under its own numbers; only the records, which have the time of the commit, are left to the writer. */
+#include "engine/history/format.h"
+
+#include <stdlib.h>
+
+struct journal_scope {
+    struct journal_scope *next;
+    struct kl_scope scope;
+    struct kl__change_table *tables;
+    size_t n_tables, cap_tables;
+};
+struct undone_change {
+    struct undone_change *next;
+    struct kl_scope scope;
+    int64_t id;
+};
+struct rewritten_table {
+    struct rewritten_table *next;
+    uint32_t id;
+};
+struct kl__journal {
+    struct kl__change_record record; /* as far as all scopes share it; numbers may be a workspace's own */
+    size_t first;                    /* of w->changes */
+    struct journal_scope *scopes;    /* that have entries */
+    struct undone_change *undone;
+    struct rewritten_table *rewritten;
+};
+
+static enum kl_rc fail_no_room(struct kl_err *err) {
+    return kl_fail(err, KL_E_TOO_LARGE, "the history of this commit does not fit into memory; change fewer rows");
+}
+
+/* ---- who writes, and why ---- */
+
+static enum kl_rc keep_text(struct kl__writer *w, struct kl_slice text, struct kl_slice *ret, struct kl_err *err) {
+    *ret = text.len > 0 ? kl_arena_dup(&w->drain, text) : KL_S("");
+    return ret->ptr != NULL ? KL_OK : fail_no_room(err);
+}
+
+static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
+    struct kl__journal *j = KL_ARENA_NEW(&w->drain, struct kl__journal);
+    KL_TRY(j != NULL ? KL_OK : fail_no_room(err));
+    j->first = w->kind == KL__PRIVATE ? 0 : w->n_changes;
+    KL_TRY(keep_text(w, s->user, &j->record.user, err));
+    KL_TRY(keep_text(w, s->actor.len > 0 ? s->actor : s->user, &j->record.actor, err));
+    if (s->agent != NULL) {
+        j->record.of_all_tables = true;
+        KL_TRY(keep_text(w, kl_slice_str(s->agent->id), &j->record.token_id, err));
+        KL_TRY(keep_text(w, kl_slice_str(s->agent->name), &j->record.token_name, err));
+    }
+    w->journal = j;
+    return KL_OK;
+}
+
+/* Of the requests of one transaction, the last that writes with a reason gives it. */
+enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
+    KL_TRY(w->journal == NULL ? new_journal(w, s, err) : KL_OK);
+    struct kl__change_record *c = &w->journal->record;
+    if (!kl_slice_eq(c->user, s->user)) {
+        c->user = KL_S("");
+    }
+    return s->reason.len == 0 || kl_slice_eq(s->reason, c->reason) ? KL_OK : keep_text(w, s->reason, &c->reason, err);
+}
+
+enum kl_rc kl__journal_undoes(
+    struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__PRIVATE);
+    KL_TRY(kl__journal_begin(w, s, err));
+    struct kl__journal *j = w->journal;
+    struct undone_change *u = KL_ARENA_NEW(&w->drain, struct undone_change);
+    KL_TRY(u != NULL ? KL_OK : fail_no_room(err));
+    *u = (struct undone_change){j->undone, *scope, id};
+    KL_TRY(keep_text(w, scope->user, &u->scope.user, err));
+    j->undone = u;
+    j->record.is_undo = j->record.of_all_tables = true;
+    return KL_OK;
+}
+
+enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__PRIVATE);
+    KL_TRY(kl__journal_begin(w, s, err));
+    struct rewritten_table *t = KL_ARENA_NEW(&w->drain, struct rewritten_table);
+    KL_TRY(t != NULL ? KL_OK : fail_no_room(err));
+    *t = (struct rewritten_table){w->journal->rewritten, table};
+    w->journal->rewritten = t;
+    return KL_OK;
+}
+
+/* ---- entries ---- */
+
+static bool is_kept(const struct kl__journal *j, const struct kl_table *t) {
+    const struct rewritten_table *rewritten = j->rewritten;
+    while (rewritten != NULL && rewritten->id != t->id) {
+        rewritten = rewritten->next;
+    }
+    return rewritten == NULL && kl_table_is_stored(t) && (j->record.of_all_tables || t->options.history_seconds > 0);
+}
+
+static struct journal_scope *find_scope(const struct kl__journal *j, const struct kl_scope *scope) {
+    struct journal_scope *s = j->scopes;
+    while (s != NULL && !(s->scope.kind == scope->kind && kl_slice_eq(s->scope.user, scope->user))) {
+        s = s->next;
+    }
+    return s;
+}
+
+/* NULL: out of memory. */
+static struct kl__change_table *counts_of(struct kl__writer *w, const struct kl_scope *scope, uint32_t table) {
+    struct journal_scope *s = find_scope(w->journal, scope);
+    if (s == NULL) {
+        if ((s = KL_ARENA_NEW(&w->drain, struct journal_scope)) == NULL) {
+            return NULL;
+        }
+        *s = (struct journal_scope){.next = w->journal->scopes, .scope = *scope};
+        w->journal->scopes = s;
+    }
+    for (size_t i = s->n_tables; i-- > 0;) {
+        if (s->tables[i].id == table) {
+            return &s->tables[i];
+        }
+    }
+    if (s->n_tables == s->cap_tables) {
+        struct kl__change_table *more = KL_ARENA_ARRAY(&w->drain, struct kl__change_table, 2 * s->n_tables + 1);
+        if (more == NULL) {
+            return NULL;
+        }
+        s->tables = s->n_tables > 0 ? memcpy(more, s->tables, s->n_tables * sizeof(*more)) : more;
+        s->cap_tables = 2 * s->n_tables + 1;
+    }
+    s->tables[s->n_tables] = (struct kl__change_table){.id = table};
+    return &s->tables[s->n_tables++];
+}
+
+/* Of a row, from its first change in the commit to its last. */
+static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first, const struct kl_change *last,
+    struct kl_buf *value, struct kl_err *err) {
+    const struct kl_scope scope = {
+        last->shard, last->table->type == KL_TABLE_SHARED ? KL_SCOPE_SHARED : KL_SCOPE_USER, last->user};
+    bool was = first->op != KL_CHANGE_INSERT, is = last->op != KL_CHANGE_DELETE;
+    struct kl_key key;
+    if (!was && !is) {
+        return KL_OK;
+    }
+    KL_ASSERT(was == (first->old_row.len > 0) && first->prev_seq < KL_OWN_SEQ);
+    struct kl__change_table *counts = counts_of(w, &scope, last->table->id);
+    kl_buf_clear(value);
+    kl__entry_encode(first->old_row, first->prev_seq, is ? last->new_row : KL_SLICE_NONE, last->seq, value);
+    KL_TRY(counts != NULL && !value->failed ? KL_OK : fail_no_room(err));
+    ++*(!was ? &counts->inserted : is ? &counts->updated : &counts->deleted);
+    kl__entry_key(&key, &scope, last->table->id, last->seq);
+    kl_batch_put_seq(
+        kl__writer_shard(w, scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(value), KL_SEQ_IN_KEY);
+    return KL_OK;
+}
+
+static int compare_to_change(const void *seq, const void *change) {
+    return kl__compare_seqs(seq, &(*(const struct kl_change *const *)change)->seq);
+}
+
+/* kept: ascending by _seq. firsts[i] becomes the first change of the row whose last one is kept[i], else NULL. */
+static void link_versions(const struct kl_change **kept, const struct kl_change **firsts, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        KL_ASSERT(i == 0 || kept[i - 1]->seq < kept[i]->seq);
+        const struct kl_change **before = kept[i]->prev_seq >= kept[0]->seq
+                                              ? bsearch(&kept[i]->prev_seq, kept, i, sizeof(*kept), compare_to_change)
+                                              : NULL;
+        firsts[i] = before != NULL ? firsts[before - kept] : kept[i];
+        if (before != NULL) {
+            firsts[before - kept] = NULL;
+        }
+    }
+}
+
+static void put_marks(struct kl__writer *w) {
+    const struct kl__journal *j = w->journal;
+    uint64_t undo = __builtin_bswap64((uint64_t)j->record.id);
+    struct kl_key key;
+    for (const struct undone_change *u = j->undone; u != NULL; u = u->next) {
+        if (find_scope(j, &u->scope) != NULL) {
+            kl__mark_key(&key, &u->scope, u->id);
+            kl_batch_put_seq(kl__writer_shard(w, u->scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key),
+                kl_slice(&undo, sizeof(undo)), KL_SEQ_IN_VALUE);
+        }
+    }
+}
+
+enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
+    struct kl__journal *j = w->journal;
+    size_t most = w->n_changes - j->first, n = 0;
+    const struct kl_change **kept = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 2 * most + 1);
+    KL_TRY(kept != NULL ? KL_OK : fail_no_room(err));
+    const struct kl_change **firsts = kept + most;
+    for (size_t i = j->first; i < w->n_changes; i++) {
+        if (is_kept(j, w->changes[i].table)) {
+            kept[n++] = &w->changes[i];
+        }
+    }
+    link_versions(kept, firsts, n);
+    j->scopes = NULL;
+    j->record.id = n > 0 ? kept[0]->seq : 0;
+    j->record.last_seq = n > 0 ? kept[n - 1]->seq : 0;
+    struct kl_buf value = {0};
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        rc = firsts[i] != NULL ? put_entry(w, firsts[i], kept[i], &value, err) : KL_OK;
+    }
+    kl_buf_deinit(&value);
+    KL_TRY(rc);
+    put_marks(w);
+    return KL_OK;
+}
+
+/* ---- records ---- */
+
+int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_block *seqs) {
+    const struct kl__journal *j = w->journal;
+    struct kl__change_record c = j->record;
+    struct kl_key key;
+    for (const struct rewritten_table *x = j->rewritten; x != NULL; x = x->next) {
+        const struct kl_table *t = kl_cat_table_by_id(w->cat, x->id);
+        if (t != NULL && t->options.history_seconds > 0) {
+            kl__history_start_now(w->engine, t->id);
+        }
+    }
+    if (j->scopes == NULL) {
+        return 0;
+    }
+    c.id = seqs != NULL ? kl_seq_taken(c.id, seqs) : c.id;
+    c.last_seq = seqs != NULL ? kl_seq_taken(c.last_seq, seqs) : c.last_seq;
+    c.at_us = kl__history_time(w->engine, kl__shard(w->engine, j->scopes->scope.shard));
+    for (const struct journal_scope *s = j->scopes; s != NULL; s = s->next) {
+        c.tables = s->tables;
+        c.n_tables = s->n_tables;
+        kl_buf_clear(&w->value);
+        kl__record_encode(&c, &w->value);
+        kl__record_key(&key, &s->scope, c.id);
+        kl_batch_put(
+            kl__shard(w->engine, s->scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&w->value));
+    }
+    return c.id;
+}
+
+enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__ON_WRITER);
+    *ret_id = 0;
+    if (w->journal != NULL) {
+        KL_TRY(kl__journal_put_entries(w, err));
+        *ret_id = kl__journal_put_records(w, NULL);
+        w->journal = NULL;
+    }
+    return KL_OK;
+}

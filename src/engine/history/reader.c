@@ -1,0 +1,213 @@
+/* Finding changes and their rows. One thread, which may wait for the disk. */
+#include "engine/history/format.h"
+
+static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id, struct kl_iter **kept) {
+    struct kl_key prefix;
+    if (*kept == NULL) {
+        kl_key_partition(&prefix, &h->scope, id);
+        *kept = kl_iter_new(h->engine->o.store,
+            &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = h->snap});
+    }
+    return *kept;
+}
+
+void kl__history_reader_deinit(struct kl__history_reader *h) {
+    kl_iter_free(h->records);
+    kl_iter_free(h->entries);
+    kl_buf_deinit(&h->after);
+    h->records = h->entries = NULL;
+}
+
+static enum kl_rc end_of(struct kl_iter *it, struct kl_err *err) {
+    KL_TRY(kl_iter_status(it, err));
+    return KL_E_NOT_FOUND;
+}
+
+/* ---- records ---- */
+
+/* To the first record with this id or a higher one. */
+static enum kl_rc seek_record(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
+    struct kl_iter *it = open_iter(h, KL_CHANGES_ID, &h->records);
+    struct kl_key key;
+    kl__record_key(&key, &h->scope, from);
+    for (kl_iter_seek(it, kl_key_view(&key)); kl_iter_valid(it); kl_iter_next(it)) {
+        if (kl__is_record_key(kl_iter_key(it), &h->scope)) {
+            *ret_id = kl_key_row_seq(kl_iter_key(it));
+            return *ret_id > 0 && *ret_id < KL_OWN_SEQ ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a key is damaged");
+        }
+    }
+    return end_of(it, err);
+}
+
+/* To the last record with an id below this one. */
+static enum kl_rc seek_record_before(struct kl__history_reader *h, int64_t id, int64_t *ret_id, struct kl_err *err) {
+    struct kl_iter *it = open_iter(h, KL_CHANGES_ID, &h->records);
+    struct kl_key key;
+    kl__record_key(&key, &h->scope, id);
+    for (kl__iter_before(it, kl_key_view(&key)); kl_iter_valid(it); kl_iter_prev(it)) {
+        if (kl__is_record_key(kl_iter_key(it), &h->scope)) {
+            *ret_id = kl_key_row_seq(kl_iter_key(it));
+            return KL_OK;
+        }
+    }
+    return end_of(it, err);
+}
+
+/* The change that undid this one; 0: none. */
+static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *ret, struct kl_err *err) {
+    struct kl_key key;
+    struct kl_pinned mark;
+    kl__mark_key(&key, &h->scope, id);
+    enum kl_rc rc = kl_store_get(h->engine->o.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &mark, err);
+    *ret = 0;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    *ret = mark.value.len == sizeof(id) ? kl_key_row_seq(mark.value) : 0;
+    kl_pinned_release(&mark);
+    return *ret > id ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the mark of change %lld is damaged", (long long)id);
+}
+
+/* Each further undo of the undo turns it round once more. */
+static enum kl_rc find_undo(struct kl__history_reader *h, struct kl__change_record *c, struct kl_err *err) {
+    bool holds = false;
+    KL_TRY(read_mark(h, c->id, &c->undone_by, err));
+    for (int64_t undo = c->undone_by; undo != 0; holds = !holds) {
+        KL_TRY(read_mark(h, undo, &undo, err));
+    }
+    c->undone_by = holds ? c->undone_by : 0;
+    return KL_OK;
+}
+
+/* A change is taken back whole, so it ends with the first of its tables' histories. */
+static bool is_kept(const struct kl_cat *cat, const struct kl__change_record *c) {
+    int64_t age_us = kl_clock_wall_us() - c->at_us;
+    bool any = false;
+    for (size_t i = 0; i < c->n_tables; i++) {
+        const struct kl_table *t = kl_cat_table_by_id(cat, c->tables[i].id);
+        int64_t keep_us = t != NULL ? kl__history_keep_us(t, c->of_all_tables) : INT64_MAX;
+        if (keep_us == 0 || age_us > keep_us) {
+            return false;
+        }
+        any |= t != NULL;
+    }
+    return any;
+}
+
+/* The record that the iterator is at. */
+static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
+    struct kl__change_record *ret, struct kl_err *err) {
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    struct kl_slice value = kl_arena_dup(arena, kl_iter_value(h->records));
+    KL_TRY(value.ptr != NULL ? kl__record_decode(value, id, arena, ret, err)
+                             : kl_fail(err, KL_E_TOO_LARGE, "there are more changes than fit into memory"));
+    if (!is_kept(h->cat, ret)) {
+        kl_arena_rewind(arena, mark);
+        return KL_E_NOT_FOUND;
+    }
+    return find_undo(h, ret, err);
+}
+
+enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
+    struct kl__change_record *ret, struct kl_err *err) {
+    int64_t found;
+    KL_TRY(id > 0 ? seek_record(h, id, &found, err) : KL_E_NOT_FOUND);
+    return found == id ? take_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct kl_arena *arena,
+    struct kl__change_record *ret, struct kl_err *err) {
+    enum kl_rc rc = KL_E_NOT_FOUND;
+    while (rc == KL_E_NOT_FOUND && after < INT64_MAX) {
+        KL_TRY(seek_record(h, after + 1, &after, err));
+        rc = take_record(h, after, arena, ret, err);
+    }
+    return rc;
+}
+
+enum kl_rc kl__change_prev(struct kl__history_reader *h, int64_t before, struct kl_arena *arena,
+    struct kl__change_record *ret, struct kl_err *err) {
+    enum kl_rc rc = KL_E_NOT_FOUND;
+    while (rc == KL_E_NOT_FOUND) {
+        KL_TRY(seek_record_before(h, before, &before, err));
+        rc = take_record(h, before, arena, ret, err);
+    }
+    return rc;
+}
+
+enum kl_rc kl__change_of_version(struct kl__history_reader *h, uint32_t table, int64_t seq, struct kl_arena *arena,
+    struct kl__change_record *ret, struct kl_err *err) {
+    struct kl_key key;
+    struct kl_pinned entry;
+    kl__entry_key(&key, &h->scope, table, seq);
+    KL_TRY(kl_store_get(h->engine->o.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &entry, err));
+    kl_pinned_release(&entry);
+    int64_t id;
+    KL_TRY(seek_record_before(h, seq + 1, &id, err));
+    return take_record(h, id, arena, ret, err);
+}
+
+/* A bisection of the ids, as times rise with them. Records below `low` are not later than the moment; the first one
+ * at or above `high` is, and *ret_seq lies just below it. */
+enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, int64_t *ret_seq, struct kl_err *err) {
+    int64_t low = 0, high = KL_OWN_SEQ;
+    *ret_seq = INT64_MAX;
+    for (bool at_low = true; low < high; at_low = !at_low) { /* every other look ends the search among few records */
+        int64_t from = at_low ? low : low + (high - low) / 2, id;
+        struct kl__change_record c;
+        enum kl_rc rc = seek_record(h, from, &id, err);
+        if (rc == KL_E_NOT_FOUND) {
+            high = from;
+            continue;
+        }
+        KL_TRY(rc == KL_OK ? kl__record_decode(kl_iter_value(h->records), id, NULL, &c, err) : rc);
+        if (c.at_us > moment_us) {
+            high = from;
+            *ret_seq = id - 1;
+        } else {
+            low = id + 1;
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- rows ---- */
+
+struct visiting {
+    const struct kl__change_record *change;
+    kl__visit_change_row *visit;
+    void *ctx;
+};
+
+static enum kl_rc visit_entries(
+    struct kl__history_reader *h, const struct visiting *v, struct kl_table *t, uint64_t n, struct kl_err *err) {
+    struct kl_iter *it = open_iter(h, KL_PAST_ID, &h->entries);
+    struct kl_key first, last;
+    kl__entry_key(&first, &h->scope, t->id, v->change->id);
+    kl__entry_key(&last, &h->scope, t->id, v->change->last_seq);
+    for (uint64_t i = 0; i < n; i++) {
+        struct kl__history_entry x;
+        i == 0 ? kl_iter_seek(it, kl_key_view(&first)) : kl_iter_next(it);
+        if (!kl_iter_valid(it) || kl_slice_cmp(kl_iter_key(it), kl_key_view(&last)) > 0) {
+            KL_TRY(kl_iter_status(it, err));
+            return kl_fail(err, KL_E_EXEC, "snapshot too old: the history of table %s no longer has change %lld",
+                t->qualified.ptr, (long long)v->change->id);
+        }
+        KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &x, err));
+        struct kl__change_row row = {.table = t, .seq = x.seq, .before_seq = x.before_seq, .before = x.before};
+        row.op = x.before_seq == 0 ? KL_CHANGE_INSERT : x.has_after ? KL_CHANGE_UPDATE : KL_CHANGE_DELETE;
+        KL_TRY(kl__entry_after(&x, &h->after, &row.after, err));
+        KL_TRY(x.is_erased ? KL_OK : v->visit(v->ctx, &row, err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__change_rows(struct kl__history_reader *h, const struct kl__change_record *c, kl__visit_change_row *visit,
+    void *ctx, struct kl_err *err) {
+    const struct visiting v = {c, visit, ctx};
+    for (const struct kl__change_table *of = c->tables; of < c->tables + c->n_tables; of++) {
+        struct kl_table *t = kl_cat_table_by_id(h->cat, of->id);
+        KL_TRY(t != NULL ? visit_entries(h, &v, t, of->inserted + of->updated + of->deleted, err) : KL_OK);
+    }
+    return KL_OK;
+}

@@ -1,0 +1,70 @@
+/* The time of changes, and the time from which the history of a table is whole.
+ *
+ * That start is a key in the store, written in the commit that makes it true. A query reads it at its own snapshot, so
+ * it cannot take swept or unrecorded history for a time in which nothing changed. */
+#include "engine/history/format.h"
+
+/* The shard's highest _seq outlives a restart and reaches the next leader, whose first_id lies above it. So raising it
+ * to this time keeps later times above this one, whatever their clock says. */
+int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
+    int64_t now = KL_MAX(kl_clock_wall_us(), (kl_snowflake_ms(e->first_id) + 1) * 1000), last = e->last_change_us;
+    while (!atomic_compare_exchange_weak(&e->last_change_us, &last, KL_MAX(now, last + 1))) {
+    }
+    now = KL_MAX(now, last + 1);
+    kl_snowflake_observe(e->o.ids, kl_snowflake_floor(now / 1000));
+    s->last_seq = kl_snowflake_more(e->o.ids);
+    return now;
+}
+
+void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us) {
+    char room[sizeof(start_us) + 1];
+    struct kl_buf value = kl_buf_on(room, sizeof(room));
+    struct kl_key key;
+    kl__start_key(&key, table);
+    kl_buf_le64(&value, (uint64_t)start_us);
+    kl_batch_put(b, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&value));
+}
+
+void kl__history_start_now(struct kl_engine *e, uint32_t table) {
+    struct kl__shard *s = kl__shard(e, KL_SHARD_META);
+    kl__history_put_start(s->batch, table, kl__history_time(e, s));
+}
+
+enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, value);
+    *ret_us = (int64_t)kl_read_le64(&r);
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "the start of a table's history is damaged") : KL_OK;
+}
+
+/* Queries rely on NOT NULL and on the primary key, which were checked for the present rows alone. */
+static bool promises_more(const struct kl_table *was, const struct kl_table *is) {
+    for (const struct kl_column *c = is->cols; c < is->cols + is->n_cols; c++) {
+        const struct kl_column *old = was->cols;
+        while (old < was->cols + was->n_cols && old->id != c->id) {
+            old++;
+        }
+        bool is_new = old == was->cols + was->n_cols;
+        if (!c->nullable && (is_new ? c->missing.null : old->nullable)) {
+            return true;
+        }
+        if (is->n_pk > 0 && c->pk_pos != (is_new ? 0 : old->pk_pos)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
+        bool had = d.was != NULL && d.was->options.history_seconds > 0;
+        bool has = d.is != NULL && d.is->options.history_seconds > 0;
+        if (has && (!had || promises_more(d.was, d.is))) {
+            kl__history_start_now(e, d.is->id);
+        } else if (had && !has) {
+            struct kl_key key;
+            kl__start_key(&key, d.was->id);
+            kl_batch_del(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+/* Moments and lengths of time, as statements about history write them. */
+#include "sql/command/moment.h"
+
+#define HISTORY_MAX_DAYS 3650
+
+static bool ends_with_ago(struct kl_slice text) {
+    text = kl_slice_trim(text);
+    return text.len > 3 && kl_slice_ieq_str(kl_slice_from(text, text.len - 3), "ago");
+}
+
+static bool parse_moment(struct kl_parser *p, struct kl_slice text, int64_t *ret_us) {
+    struct kl_interval ago;
+    struct kl_val v;
+    if (ends_with_ago(text)) {
+        return kl_interval_parse(text, &ago, NULL) == KL_OK &&
+               kl_timestamp_add(kl_clock_wall_us(), ago, ret_us) == KL_OK;
+    }
+    bool parsed = kl_val_parse(KL_TYPE(TIMESTAMP), text, p->arena, &v, NULL) == KL_OK;
+    *ret_us = parsed ? v.i : 0;
+    return parsed;
+}
+
+/* The value of the parameter that is next; NULL: something else is, or it has none. */
+static const struct kl_val *next_param(const struct kl_parser *p) {
+    int64_t n;
+    bool is = p->tok.kind == KL_TOK_PARAM && kl_parse_i64(kl_slice_from(p->tok.text, 1), &n);
+    return is && n >= 1 && (uint64_t)n <= p->params.n ? &p->params.vals[n - 1] : NULL;
+}
+
+enum kl_rc kl_sql__take_moment(struct kl_parser *p, int64_t *ret_us) {
+    struct kl_slice text;
+    int64_t us;
+    (void)(kl_sql__take(p, "timestamp") || kl_sql__take(p, "timestamptz"));
+    int at = kl_sql__here(p);
+    const struct kl_val *v = next_param(p);
+    if (v != NULL && (v->null ? p->ctx->inferred != NULL : v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME)) {
+        us = v->null ? kl_clock_wall_us() : v->i;
+        kl_sql__advance(p);
+    } else {
+        KL_TRY(kl_sql__take_string(p, &text));
+        if (!parse_moment(p, text, &us)) {
+            kl_fail_at(p->err, KL_E_INVALID_SQL, at, "'%.*s' is no moment", KL_FMT(kl_slice_head(text, 60)));
+            kl_err_hint(p->err, "Write '10 minutes ago', or '2026-03-01 14:30:00', which is in UTC without an offset.");
+            return KL_E_INVALID_SQL;
+        }
+    }
+    *ret_us = KL_MAX(us, 1);
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds) {
+    struct kl_slice text = KL_S("off");
+    struct kl_interval iv = {0};
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take(p, "null") || kl_sql__take(p, "off") ? KL_OK : kl_sql__take_string(p, &text));
+    if (kl_slice_ieq_str(text, "off")) {
+        *ret_seconds = 0;
+        return KL_OK;
+    }
+    bool is_length = kl_interval_parse(text, &iv, NULL) == KL_OK && iv.months == 0 && iv.us % KL_US_PER_SEC == 0;
+    int64_t seconds = is_length ? (int64_t)iv.days * 86400 + iv.us / KL_US_PER_SEC : 0;
+    if (seconds < 1 || seconds > (int64_t)HISTORY_MAX_DAYS * 86400) {
+        kl_fail_at(
+            p->err, KL_E_INVALID_SQL, at, "HISTORY must be from '1 second' to '%d days', or 'off'", HISTORY_MAX_DAYS);
+        kl_err_hint(p->err, "Months and years differ in length: write HISTORY = '30 days'.");
+        return KL_E_INVALID_SQL;
+    }
+    *ret_seconds = (uint32_t)seconds;
+    return KL_OK;
+}
