@@ -55,6 +55,12 @@ enum kl_rc kl_auth__get(
 /* ---- login.c ---- */
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]);
 
+/* ---- agent.c: its part in the sweep of logins ---- */
+/* For a record of KL_META_AGENT_TOKEN. *ret_used_us: the use to write down; 0: it goes. KL_E_UNCHANGED. */
+enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
+    struct kl_slice record, int64_t *ret_used_us, struct kl_err *err);
+void kl_auth__agent_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us);
+
 /* ---- revoked.c ---- */
 enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err);
 enum kl_rc kl_auth__revoked_follow(struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err);

@@ -171,18 +171,7 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
 
 /* ---- the sweep ---- */
 
-/* A change: i64 when it was used, 0: it has ended | s key. */
-static bool put_change(
-    const struct kl_map *in_use, struct kl_slice key, const struct kl_login *l, bool ended, struct kl_buf *out) {
-    int64_t used = ended ? 0 : used_us(in_use, l);
-    if (used == l->used_us) {
-        return false;
-    }
-    kl_buf_le64(out, (uint64_t)used);
-    kl_buf_lstr(out, key);
-    return true;
-}
-
+/* A change is: i64 when it was used, 0: it has ended | s key. Tokens of agents are swept in the same way. */
 void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
     struct kl_reader r;
     struct kl_buf bytes = {0};
@@ -191,10 +180,14 @@ void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
         int64_t used = (int64_t)kl_read_le64(&r);
         struct kl_slice key = kl_read_lstr(&r);
         KL_ASSERT(!r.failed);
-        if (used == 0) {
+        if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) != KL_OK) { /* it has ended meanwhile */
+            continue;
+        }
+        if (key.ptr[0] == KL_META_AGENT_TOKEN) {
+            kl_auth__agent_change(b, key, kl_buf_view(&bytes), used);
+        } else if (used == 0) {
             kl_batch_del(b, KL_CF_META, key);
-        } else if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) == KL_OK && /* it may have ended meanwhile */
-                   decode(key, kl_buf_view(&bytes), &l, NULL) == KL_OK) {
+        } else if (decode(key, kl_buf_view(&bytes), &l, NULL) == KL_OK) {
             l.used_us = KL_MAX(l.used_us, used);
             put(b, key, &l);
         }
@@ -202,21 +195,36 @@ void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
     kl_buf_deinit(&bytes);
 }
 
-static enum kl_rc sweep(
-    struct kl_tokens *t, const struct kl_map *in_use, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
-    char prefix = KL_META_LOGIN;
+/* *ret_used_us: as in a change. KL_E_UNCHANGED: the record stays as it is. */
+static enum kl_rc sweep_record(
+    struct kl_tokens *t, const struct kl_map *in_use, struct kl_iter *it, int64_t *ret_used_us, struct kl_err *err) {
     int64_t gone_us = kl_clock_wall_us() - 2 * KL_AUTH_LEEWAY_S * 1000000LL; /* nothing can refresh them any more */
+    struct kl_login l;
+    if (kl_iter_key(it).ptr[0] == KL_META_AGENT_TOKEN) {
+        return kl_auth__agent_swept(t->store, in_use, kl_iter_key(it), kl_iter_value(it), ret_used_us, err);
+    }
+    KL_TRY(decode(kl_iter_key(it), kl_iter_value(it), &l, err));
+    bool ended = l.expires_us < gone_us || kl_grant_check(t, t->store, l.user, &l.grant) != KL_GRANT_HOLDS;
+    *ret_used_us = ended ? 0 : used_us(in_use, &l);
+    return *ret_used_us != l.used_us ? KL_OK : KL_E_UNCHANGED;
+}
+
+static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map *in_use, kl_logins_commit *commit,
+    void *ctx, struct kl_err *err) {
     struct kl_iter *it =
-        kl_iter_new(t->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});
+        kl_iter_new(t->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&kind, 1)});
     struct kl_buf changes = {0};
     enum kl_rc rc = KL_OK;
     size_t n = 0;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_login l;
-        rc = decode(kl_iter_key(it), kl_iter_value(it), &l, err);
-        bool ended =
-            rc == KL_OK && (l.expires_us < gone_us || kl_grant_check(t, t->store, l.user, &l.grant) != KL_GRANT_HOLDS);
-        n += rc == KL_OK && put_change(in_use, kl_iter_key(it), &l, ended, &changes);
+        int64_t used = 0;
+        rc = sweep_record(t, in_use, it, &used, err);
+        if (rc == KL_OK) {
+            kl_buf_le64(&changes, (uint64_t)used);
+            kl_buf_lstr(&changes, kl_iter_key(it));
+            n++;
+        }
+        rc = rc == KL_E_UNCHANGED ? KL_OK : rc;
         if (n == AT_ONCE) {
             rc = commit(ctx, kl_buf_view(&changes), err);
             kl_buf_clear(&changes);
@@ -235,7 +243,8 @@ enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *
     struct kl_map in_use = t->in_use; /* those without a record are forgotten */
     kl_map_init(&t->in_use);
     pthread_mutex_unlock(&t->lock);
-    enum kl_rc rc = sweep(t, &in_use, commit, ctx, err);
+    enum kl_rc rc = sweep_kind(t, KL_META_LOGIN, &in_use, commit, ctx, err);
+    rc = rc == KL_OK ? sweep_kind(t, KL_META_AGENT_TOKEN, &in_use, commit, ctx, err) : rc;
     kl_map_deinit(&in_use);
     return rc;
 }

@@ -187,6 +187,11 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_RESTORE_USER:
         kl__user_start(r, s);
         return false;
+    case KL_PLAN_CREATE_TOKEN:
+    case KL_PLAN_ALTER_TOKEN:
+    case KL_PLAN_DROP_TOKEN:
+        kl__token_start(r, s);
+        return false;
     case KL_PLAN_BACKUP:
     case KL_PLAN_RESTORE:
     case KL_PLAN_RESTORE_TABLE:

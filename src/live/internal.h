@@ -85,7 +85,8 @@ struct kl_live__query {
     struct kl_plan *plan; /* counted; queries that differ only in literals share it */
     uint16_t n_vals, user_len, claims_len;
     uint8_t ns_len; /* 0: unqualified names are those of `default` */
-    uint8_t role : 7;
+    uint8_t role : 6;
+    bool by_agent : 1;
     bool acts_for_all : 1;
     struct kl_val vals[]; /* then the texts that they borrow, the user, the claims and the namespace */
 };
@@ -99,7 +100,7 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
 void kl_live__query_free(struct kl_live__query *q); /* accepts NULL */
 struct kl_session kl_live__session_of(
-    struct kl_slice user, enum kl_role role, bool acts_for_all, struct kl_slice claims);
+    struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims);
 bool kl_live__query_uses_session(const struct kl_live__query *q);         /* only then it has the claims */
 struct kl_session kl_live__query_session(const struct kl_live__query *q); /* borrows from q */
 struct kl_slice kl_live__query_user(const struct kl_live__query *q);  /* who asks; empty when the result does not depend
@@ -242,7 +243,7 @@ struct kl_live_client {
     uint8_t session[16];         /* of its login; changed under hub->lock; zeros: none */
     uint16_t user_len;
     uint8_t role;
-    bool acts_for_all;
+    bool acts_for_all, by_agent;
     bool to_wake; /* stands in hub->to_wake */
     bool stalled; /* a subscription or a load waits for room */
     bool overrun; /* a message is missing: the connection has to be closed */
@@ -254,7 +255,7 @@ static inline struct kl_slice kl_live__client_user(const struct kl_live_client *
 }
 static inline struct kl_session kl_live__client_session(const struct kl_live_client *c) {
     struct kl_slice claims = c->claims != NULL ? kl_slice_str(c->claims) : KL_SLICE_NONE;
-    return kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role, c->acts_for_all, claims);
+    return kl_live__session_of(kl_live__client_user(c), (enum kl_role)c->role, c->acts_for_all, c->by_agent, claims);
 }
 /* Takes a reference to the frame. NULL: there was no memory for it, and the client is cut off. answer: to a request of
  * the client; these may exceed the bound, up to a limit at which the client is cut off. */

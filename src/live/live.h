@@ -61,7 +61,7 @@ struct kl_live_client_ops {
      * kl_live_client_close. */
     void (*ready)(void *ctx);
 };
-/* Of the session only user, role and acts_for_all are used.
+/* Of the session only user, role, acts_for_all and whether it has an agent are used.
  * All calls for a client are made on its connection's loop. */
 struct kl_live_client *kl_live_client_new(
     struct kl_live *l, struct kl_loop *loop, const struct kl_session *session, const struct kl_live_client_ops *ops);

@@ -66,7 +66,8 @@ static struct kl_live__query *make_query(const struct kl_bound *b, const struct 
     q->plan = b->plan;
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
-    q->role = session->role & 0x7f;
+    q->role = session->role & 0x3f;
+    q->by_agent = session->agent != NULL;
     q->acts_for_all = session->acts_for_all;
     return q;
 }
@@ -161,7 +162,7 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
 
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
     if (a->plan != b->plan || a->n_vals != b->n_vals || !kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
-        !kl_claims_same(query_claims(a), query_claims(b))) {
+        a->by_agent != b->by_agent || !kl_claims_same(query_claims(a), query_claims(b))) {
         return false;
     }
     for (size_t i = 0; i < a->n_vals; i++) {
@@ -176,18 +177,21 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 /* ---- evaluating ---- */
 
 struct kl_session kl_live__session_of(
-    struct kl_slice user, enum kl_role role, bool acts_for_all, struct kl_slice claims) {
+    struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims) {
+    static const struct kl_agent reader = {.scopes = KL_AGENT_READ, .user_role = KL_ROLE_USER}; /* any agent, here */
     return (struct kl_session){.user = user,
         .role = role,
         .actor = user,
         .actor_role = role,
         .ns = KL_S("default"),
         .claims = claims,
-        .acts_for_all = acts_for_all};
+        .acts_for_all = acts_for_all,
+        .agent = by_agent ? &reader : NULL};
 }
 
 struct kl_session kl_live__query_session(const struct kl_live__query *q) {
-    return kl_live__session_of(kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, query_claims(q));
+    return kl_live__session_of(
+        kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, q->by_agent, query_claims(q));
 }
 
 void kl_live__evaluation_init(

@@ -3,8 +3,13 @@
  * A token that was checked is remembered per loop until users or revocations change (the tokens'
  * generation) or it expires, so that a request costs a hash and a comparison. Basic credentials
  * cost a password hash and are checked in the pool; a success is remembered for five minutes
- * under a keyed digest. Both need loopback: neither may cross a network in clear. */
+ * under a keyed digest. Both need loopback: neither may cross a network in clear.
+ *
+ * The token of an agent opens only the doors that ask for one. It is checked in the store for each request, in a cluster
+ * after this server has caught up, so DROP TOKEN counts everywhere at once. */
 #include "net/internal.h"
+
+#include "auth/agent.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -57,6 +62,7 @@ static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice
 
 static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
     struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
+    KL_TRY(kl_agent_is_secret(token) ? kl_agent_wrong_door(err) : KL_OK);
     KL_TRY(kl_oidc_is_foreign(l->net->o.oidc, token) ? verify_foreign(&l->net->o, token, arena, ret, err)
                                                      : verify_own(l, token, arena, ret, err));
     kl_session_cache_put(l->sessions, token,
@@ -232,6 +238,9 @@ static void take_token(struct kl_net__request *r) {
 enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     struct kl_net__identity who;
+    if (r->session.agent) {
+        return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
+    }
     if (!r->req) { /* and with it the token */
         return kl_fail(&x->err, KL_E_CANCELLED, "The request was given up");
     }
@@ -257,6 +266,49 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
     r->token = kl_auth_scheme(header, "Bearer");
     take_token(r);
 }
+
+/* ---- agents ---- */
+
+static void take_agent(struct kl_net__request *r) {
+    struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
+    struct kl_err *err = &r->exec.err;
+    if (!kl_net__is_fresh(r)) {
+        kl_net__is_filling(r->loop->net) && kl_net__may_forward(r) ? kl_net__forward(r)
+                                                                   : kl_net__when_fresh(r, take_agent);
+        return;
+    }
+    enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, err);
+        return;
+    }
+    r->session = s;
+    r->session_expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
+    kl_net__body_begin(r);
+}
+
+void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    r->authenticated = next;
+    kl_net__anonymous(r);
+    if (!kl_net__serving(r)) {
+        return;
+    }
+    r->token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    if (kl_agent_is_secret(r->token)) {
+        take_agent(r);
+    } else {
+        fail(r, r->headers.authorization.len ? KL_E_INVALID_CREDENTIALS : KL_E_MISSING_AUTHORIZATION,
+            "This address takes the token of an agent: make one with CREATE TOKEN or `kalam token create`, and send it "
+            "as `Authorization: Bearer kalam_...`");
+    }
+}
+
+void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    bool is_agent = kl_agent_is_secret(kl_auth_scheme(r->headers.authorization, "Bearer"));
+    (is_agent ? kl_net__authenticate_agent : kl_net__authenticate)(r, next);
+}
+
+/* ---- links ---- */
 
 void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     struct kl_slice cookie = kl_cookie_get(kl_net__header(r, "cookie"), "kalamdb_auth");

@@ -422,6 +422,10 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
 /* The same for what a page links to, which can send no header: the cookie of a login will do. For GET alone. The cookie
  * is SameSite=Strict, so no other site can use it; the answer must say that it is private. */
 void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+/* The same for the token of an agent, and no other: r->session.agent is set. */
+void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+/* The same for an agent or a person. */
+void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 enum kl_rc kl_net__check_caller(struct kl_exec *x); /* of struct kl_exec */
 struct kl_net__identity {
     struct kl_slice user, claims; /* from the arena; claims: at most KL_CLAIMS_MAX bytes */

@@ -14,5 +14,9 @@ enum kl_rc kl_sql__explain_options(
 /* Notes in the plan of a live query where its text has values, so that each subscription can be shown its own. */
 enum kl_rc kl_sql__live_text_keep(
     struct kl_plan *p, struct kl_slice stmt, const struct kl_shape *shape, struct kl_err *err);
+/* For the session of an agent, after the statement was bound into b with the code `bound`: refuses what the token does
+ * not allow, and binds what only its scopes do. The caller releases b->plan on an error. */
+enum kl_rc kl_sql__bind_for_agent(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
+    enum kl_rc bound, struct kl_bound *b, struct kl_err *err);
 
 #endif

@@ -406,6 +406,9 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
     if (rc == KL_OK) {
         rc = check_as(&b);
     }
+    if (ctx->session->agent != NULL) {
+        rc = kl_sql__bind_for_agent(ctx, stmt, (struct kl_params){params, n_params}, rc, &bound, err);
+    }
     if (rc != KL_OK) {
         kl_sql__hint_params(stmt, (struct kl_params){params, n_params}, err);
         kl_plan_unref(bound.plan);

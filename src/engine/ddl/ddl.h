@@ -7,6 +7,7 @@
 /* Starts DDL or a user statement; ends in kl__run_resume. */
 void kl__ddl_start(struct kl__run *r, struct kl__stmt *s);
 void kl__user_start(struct kl__run *r, struct kl__stmt *s);
+void kl__token_start(struct kl__run *r, struct kl__stmt *s);
 /* Whether it writes every row, or the entries of their primary key. That takes a transaction. */
 bool kl__ddl_alters_each_row(const struct kl_plan *p);
 /* After a COMMIT of definitions (r->defined): fills the next index that it has left unfilled, and ends in r->go_on.

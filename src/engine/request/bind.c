@@ -52,6 +52,11 @@ bool kl__is_dml(const struct kl_plan *p) {
     return p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
 }
 
+static bool is_about_messages(const struct kl_plan *p) {
+    return p->kind == KL_PLAN_CONSUME || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_NACK ||
+           p->kind == KL_PLAN_PUBLISH;
+}
+
 /* Positions are counted in the statement that was bound; the caller wants them in its text. */
 static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
     const char *base = s->part->sql.ptr, *at = s->inner.ptr;
@@ -189,6 +194,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
     s->is_bound = true;
     s->bound.as_user = s->session.user;
+    if (s->session.agent != NULL && is_about_messages(s->bound.plan)) { /* the binder has seen the scope */
+        s->session.role = s->session.agent->user_role;
+    }
     return s->step != NULL ? make_given(r, s) : KL_OK;
 }
 

@@ -19,6 +19,8 @@ static const struct kl_sink_col consume[] = {COLUMN("topic_id", TEXT), COLUMN("p
 static const struct kl_sink_col ack[] = {
     COLUMN("topic", TEXT), COLUMN("group_id", TEXT), COLUMN("partition", INT), COLUMN("committed_offset", BIGINT)};
 static const struct kl_sink_col publish[] = {COLUMN("partition_id", INT), COLUMN("offset", BIGINT)};
+static const struct kl_sink_col token[] = {COLUMN("token_id", TEXT), COLUMN("user_id", TEXT), COLUMN("name", TEXT),
+    COLUMN("scope", TEXT), COLUMN("expires_at", TIMESTAMP), COLUMN("secret", TEXT)};
 static const struct kl_sink_col cluster[] = {COLUMN("action", TEXT), COLUMN("group_id", TEXT),
     COLUMN("success", BOOLEAN), COLUMN("error", TEXT), COLUMN("snapshot_index", BIGINT),
     COLUMN("target_node_id", BIGINT), COLUMN("upto", BIGINT), COLUMN("snapshots_dir", TEXT)};
@@ -57,6 +59,8 @@ struct kl__columns kl__own_columns(const struct kl_bound *b) {
         return COLUMNS(ack);
     case KL_PLAN_PUBLISH:
         return COLUMNS(publish);
+    case KL_PLAN_CREATE_TOKEN:
+        return COLUMNS(token);
     case KL_PLAN_CLUSTER:
         return cluster_columns(b->plan->cluster->action);
     default:

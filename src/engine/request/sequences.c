@@ -2,6 +2,7 @@
  *
  * A name means the counter of the caller's own partition. What they move is committed with the open transaction, if
  * there is one, and else before the request is answered. */
+#include "auth/agent.h"
 #include "engine/request/run.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
@@ -56,6 +57,8 @@ static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const stru
     int64_t max = kl_sequence_max(s, ref->column->type);
     struct kl__held_counters *held = &r->counters;
     struct kl_batch *own = NULL;
+    KL_TRY(c->op == KL_SETVAL ? kl_agent_refuse(c->session, "setval(), which cannot be undone,", err)
+                              : kl_agent_need(c->session, KL_AGENT_WRITE, "nextval()", err));
     KL_TRY(may_move(c->session, t, err));
     if (r->x->block.read_only || (r->open != NULL && r->open->read_only)) {
         return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",

@@ -1,4 +1,5 @@
-/* Sessions of users, and what happens to their data: exports and erasures. */
+/* Sessions and tokens of users, and what happens to their data: exports and erasures. */
+#include "auth/agent.h"
 #include "engine/system/system_internal.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -31,6 +32,37 @@ static enum kl_rc session_row(void *ctx, const struct kl_login *l) {
 enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err) {
     struct kl_slice user = kl_role_is_admin(r->session->role) ? KL_SLICE_NONE : r->session->user;
     return kl_login_each(r->engine->o.tokens, user, session_row, r, err);
+}
+
+/* ---- tokens of agents ---- */
+
+static void put_limit(struct kl__sys *r, uint64_t rows) {
+    kl__sys_put(r, rows > 0 ? kl_val_i64((int64_t)rows) : kl_val_null(KL_T_BIGINT));
+}
+
+static enum kl_rc token_row(void *ctx, const struct kl_agent_token *t) {
+    struct kl__sys *r = ctx;
+    struct kl_buf scopes = {0};
+    kl_agent_scopes_text(t->agent.scopes, ", ", &scopes);
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->agent.id));
+    kl__sys_copy(r, KL_T_TEXT, t->user);
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->agent.name));
+    kl__sys_buf(r, KL_T_TEXT, &scopes);
+    kl_buf_deinit(&scopes);
+    kl__sys_copy(r, KL_T_TEXT, t->ns);
+    put_limit(r, t->agent.max_reads);
+    put_limit(r, t->agent.max_writes);
+    kl__sys_copy(r, KL_T_TEXT, t->created_by);
+    kl__sys_time(r, t->created_us);
+    kl__sys_time(r, t->agent.expires_us);
+    kl__sys_time(r, t->used_us);
+    kl__sys_time(r, t->kept_us);
+    return kl__sys_rc(r);
+}
+
+enum kl_rc kl__sys_tokens(struct kl__sys *r, struct kl_err *err) {
+    struct kl_slice user = kl_role_is_admin(r->session->role) ? KL_SLICE_NONE : r->session->user;
+    return kl_agent_token_each(r->engine->o.tokens, NULL, user, token_row, r, err);
 }
 
 /* ---- exports ----

@@ -1,4 +1,5 @@
 /* See topics.h. */
+#include "auth/agent.h"
 #include "engine/shard/relay.h"
 #include "engine/topics/topics.h"
 
@@ -35,6 +36,7 @@ enum kl_rc kl__topic_may_use(
     if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_ieq_str(name, KL__MAILS_TOPIC)) {
         return KL_OK;
     }
+    KL_TRY(kl_agent_refuse(s, "Topic auth.mails, whose messages open accounts,", err));
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
     if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {

@@ -1,4 +1,5 @@
 /* EXECUTE AS USER: who may act as whom. Requests and live queries ask here. */
+#include "auth/agent.h"
 #include "engine/shard/writer.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
@@ -11,6 +12,7 @@ enum kl_rc kl_engine_act_as(
     struct kl_engine *e, struct kl_session *s, struct kl_slice target, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user u;
     struct kl_slice acts_for;
+    KL_TRY(kl_agent_refuse(s, "EXECUTE AS USER", err));
     KL_TRY(kl_user_id_check(target, err));
     KL_TRY(kl_acts_for(e->o.store, s, arena, &acts_for, err));
     enum kl_rc rc = kl_user_get(e->o.store, target, arena, &u, err);

@@ -17,6 +17,7 @@
  *
  * The digest is SHA-256 over one line for each thing, in the order of keys: "row <table id> <_seq>", "file <storage>
  * <path> <bytes> <XXH3>", "export <name> <bytes>". */
+#include "auth/agent.h"
 #include "engine/dml/dml.h"
 #include "engine/index/vector.h"
 #include "engine/jobs/running.h"
@@ -338,6 +339,7 @@ static enum kl_rc apply_bare(struct kl__cmd *c, struct kl__writer *w, struct kl_
         .storage_id = old.storage_id}; /* where files may still be */
     kl_user_put(s->batch, &bare);
     KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, old.id, &c->err));
+    KL_TRY(kl_agent_tokens_forget(s->batch, old.id, &c->err));
     return kl_logins_forget(x->engine->o.tokens, s->batch, old.id, &c->err);
 }
 

@@ -3,6 +3,7 @@
  * Passwords are hashed on their own threads (hashing.c), changes of a user's record go through the metadata writer, and
  * tokens are issued on the loop at the end. An unknown user costs the same bcrypt and gets the same answer as a wrong
  * password. Wrong passwords delay the next attempts from the same address. */
+#include "auth/agent.h"
 #include "engine/shard/ask.h"
 #include "engine/shard/writer.h"
 #include "engine/users/audit.h"
@@ -415,7 +416,11 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
     r->now_us = kl_clock_wall_us();
     op->run_ = r;
     enum kl_rc rc;
-    if (op->kind == KL_AUTH_REFRESH) {
+    if (kl_agent_is_secret(op->token)) {
+        struct kl_err why;
+        rc = kl_agent_wrong_door(&why);
+        rc = refuse_login(op, rc, "forbidden", "%s", why.msg);
+    } else if (op->kind == KL_AUTH_REFRESH) {
         rc = start_refresh(r);
     } else if (op->kind == KL_AUTH_LOGOUT) {
         rc = start_logout(r);

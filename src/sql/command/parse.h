@@ -82,6 +82,9 @@ enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p);
 enum kl_rc kl_sql__parse_update_user(struct kl_parser *p); /* UPDATE system.users SET storage_.. */
 enum kl_rc kl_sql__parse_drop_user(struct kl_parser *p);
 enum kl_rc kl_sql__parse_restore_user(struct kl_parser *p);
+enum kl_rc kl_sql__parse_create_token(struct kl_parser *p);
+enum kl_rc kl_sql__parse_alter_token(struct kl_parser *p);
+enum kl_rc kl_sql__parse_drop_token(struct kl_parser *p);
 enum kl_rc kl_sql__parse_export(struct kl_parser *p); /* EXPORT USER DATA */
 enum kl_rc kl_sql__parse_show(struct kl_parser *p);
 enum kl_rc kl_sql__parse_describe(struct kl_parser *p);

@@ -53,8 +53,10 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"create type", kl_sql__parse_create_type}, {"alter type", kl_sql__parse_alter_type},
         {"drop type", kl_sql__parse_drop_type}, {"create policy", kl_sql__parse_create_policy},
         {"alter policy", kl_sql__parse_alter_policy}, {"drop policy", kl_sql__parse_drop_policy},
-        {"create storage", kl_sql__parse_create_storage}, {"create extension", kl_sql__parse_create_extension},
-        {"create", create}, {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
+        {"create token", kl_sql__parse_create_token}, {"alter token", kl_sql__parse_alter_token},
+        {"drop token", kl_sql__parse_drop_token}, {"create storage", kl_sql__parse_create_storage},
+        {"create extension", kl_sql__parse_create_extension}, {"create", create},
+        {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
         {"alter shared table", kl_sql__parse_alter_table}, {"alter stream table", kl_sql__parse_alter_table},
         {"alter namespace", kl_sql__parse_alter_namespace}, {"alter storage", kl_sql__parse_alter_storage},
         {"alter backup schedule", kl_sql__parse_alter_schedule}, {"alter topic", kl_sql__parse_alter_topic},
@@ -200,6 +202,9 @@ static void hint_form(const struct kl_parser *p) {
         {KL_PLAN_CREATE_BACKUP_SCHEDULE,
             "CREATE BACKUP SCHEDULE nightly TO '/srv/backups' EVERY '1 day' [AT '03:00'] [KEEP 7] [WITH LOG]"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
+        {KL_PLAN_CREATE_TOKEN,
+            "CREATE TOKEN 'assistant' [FOR USER 'alice'] [WITH (SCOPE = 'read', EXPIRES = '1 day')]"},
+        {KL_PLAN_ALTER_TOKEN, "ALTER TOKEN 'assistant' [FOR USER 'alice'] KEEP CHANGES, or SET (MAX_WRITES = 1000)"},
         {KL_PLAN_CREATE_USER, "CREATE USER 'alice' WITH PASSWORD 'at least 8 characters' [ROLE 'user']"}};
     for (size_t i = 0; p->err != NULL && p->err->hint[0] == '\0' && i < KL_LEN(forms); i++) {
         if (p->plan->kind == forms[i].kind) {

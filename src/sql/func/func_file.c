@@ -1,4 +1,5 @@
 /* FILE_URL: a link to a file, for whoever gets it. */
+#include "auth/agent.h"
 #include "file/file.h"
 #include "sql/func/family.h"
 
@@ -9,6 +10,8 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]);
     struct kl_buf out = {0};
     struct kl_file f = {0};
+    KL_ASSERT(ev->session != NULL);
+    KL_TRY(kl_agent_refuse(ev->session, "FILE_URL, whose link opens the file to anybody,", err));
     if (args[1].i < 1 || args[1].i > MAX_SECONDS) {
         return kl_fail(err, KL_E_INVALID_INPUT, "FILE_URL: a link works for 1 to %d seconds", MAX_SECONDS);
     }
@@ -16,7 +19,6 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
         *ret = kl_val_null(KL_T_TEXT);
         return KL_OK;
     }
-    KL_ASSERT(ev->session != NULL);
     KL_TRY(kl_json_unquote(kl_json_member(json, KL_S("name")), ev->arena, &f.name, err));
     kl_file_put_link(ev->session->user, &f, ev->now_us / 1000000 + args[1].i, &out);
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);

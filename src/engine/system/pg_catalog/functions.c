@@ -1,5 +1,6 @@
 /* The functions of pg_functions.def that look into the catalog, but for those about privileges. As in PostgreSQL a name
  * that nothing has is an error, and an OID that nothing has gives NULL. */
+#include "auth/agent.h"
 #include "engine/jobs/connections.h"
 #include "engine/system/pg_catalog/internal.h"
 #include "sql/bind/search_path.h"
@@ -351,6 +352,7 @@ static enum kl_rc cancel_if_meant(void *ctx, const struct kl_activity *a) {
 /* False for a connection that the caller does not see, as for one that does not exist. */
 enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
     struct cancelling x = {.by = f->c->session};
+    KL_TRY(kl_agent_refuse(x.by, "pg_cancel_backend()", f->err));
     KL_TRY(number_at(f, 0, &x.id));
     KL_TRY(kl_engine_each_connection(f->c->engine, cancel_if_meant, &x));
     return kl__pg_answer(f, x.found);

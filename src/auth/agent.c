@@ -1,0 +1,320 @@
+/* Records and secrets of agents' tokens: see agent.h.
+ *
+ *   secret   "kalam_" | id, 16 hex digits | 32 random bytes in hex
+ *   key 1c | u8 1 | id             -> user id
+ *   key 1c | u8 2 | user, 0 | id   -> u8 format 1 | SHA-256 of the secret, 32 bytes | u8 scopes | u32 token epoch
+ *       | u64 max reads | u64 max writes | i64 expires | i64 created | i64 used | i64 kept
+ *       | s name | s namespace | s created by
+ *
+ * Integers are little-endian, times are microseconds since 1970. A use writes nothing: it is noted in memory under the
+ * token's id, as that of a login is under its session, and the same sweep writes it down (login.c). */
+#include "auth/agent.h"
+#include "auth/internal.h"
+
+#include <openssl/crypto.h>
+#include <openssl/sha.h>
+
+#define FORMAT 1
+#define BY_ID 1
+#define BY_USER 2
+#define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
+#define ENDED_KEPT_US (7 * KL_US_PER_DAY) /* as long as its changes can be undone */
+
+struct key {
+    char data[2 + KL_USER_ID_MAX + 1 + KL_AGENT_ID_BYTES];
+};
+
+/* The key of a record; with parts left empty, the prefix of several. */
+static struct kl_slice make_key(struct key *k, char by, struct kl_slice user, struct kl_slice id) {
+    size_t n = 2;
+    KL_ASSERT(user.len <= KL_USER_ID_MAX && id.len <= KL_AGENT_ID_BYTES);
+    k->data[0] = KL_META_AGENT_TOKEN;
+    k->data[1] = by;
+    if (user.len > 0) {
+        memcpy(k->data + n, user.ptr, user.len);
+        n += user.len;
+        k->data[n++] = '\0'; /* no user's id has one */
+    }
+    if (id.len > 0) {
+        memcpy(k->data + n, id.ptr, id.len);
+    }
+    return kl_slice(k->data, n + id.len);
+}
+
+/* ---- records ---- */
+
+void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t) {
+    const struct kl_agent *a = &t->agent;
+    const int64_t times[] = {a->expires_us, t->created_us, t->used_us, t->kept_us};
+    struct kl_buf record = {0};
+    struct key key;
+    kl_buf_u8(&record, FORMAT);
+    kl_buf_append(&record, t->hash, sizeof(t->hash));
+    kl_buf_u8(&record, (uint8_t)a->scopes);
+    kl_buf_le32(&record, t->epoch);
+    kl_buf_le64(&record, a->max_reads);
+    kl_buf_le64(&record, a->max_writes);
+    for (size_t i = 0; i < KL_LEN(times); i++) {
+        kl_buf_le64(&record, (uint64_t)times[i]);
+    }
+    kl_buf_lstr(&record, kl_slice_str(a->name));
+    kl_buf_lstr(&record, t->ns);
+    kl_buf_lstr(&record, t->created_by);
+    KL_ASSERT(!record.failed && t->user.len > 0); /* every field has a small limit */
+    kl_batch_put(b, KL_CF_META, make_key(&key, BY_USER, t->user, kl_slice_str(a->id)), kl_buf_view(&record));
+    kl_batch_put(b, KL_CF_META, make_key(&key, BY_ID, KL_SLICE_NONE, kl_slice_str(a->id)), t->user);
+    kl_buf_deinit(&record);
+}
+
+static void remove_keys(struct kl_batch *b, struct kl_slice user, struct kl_slice id) {
+    struct key key;
+    kl_batch_del(b, KL_CF_META, make_key(&key, BY_USER, user, id));
+    kl_batch_del(b, KL_CF_META, make_key(&key, BY_ID, KL_SLICE_NONE, id));
+}
+
+void kl_agent_token_remove(struct kl_batch *b, const struct kl_agent_token *t) {
+    remove_keys(b, t->user, kl_slice_str(t->agent.id));
+}
+
+static enum kl_rc fail_damaged(struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "The record of an agent's token is damaged");
+}
+
+/* Borrows from key and record. */
+static enum kl_rc decode_token(
+    struct kl_slice key, struct kl_slice record, struct kl_agent_token *ret, struct kl_err *err) {
+    struct kl_agent_token t = {0};
+    int64_t *const times[] = {&t.agent.expires_us, &t.created_us, &t.used_us, &t.kept_us};
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    uint8_t format = kl_read_u8(&r);
+    struct kl_slice hash = kl_read_bytes(&r, sizeof(t.hash));
+    t.agent.scopes = kl_read_u8(&r);
+    t.epoch = kl_read_le32(&r);
+    t.agent.max_reads = kl_read_le64(&r);
+    t.agent.max_writes = kl_read_le64(&r);
+    for (size_t i = 0; i < KL_LEN(times); i++) {
+        *times[i] = (int64_t)kl_read_le64(&r);
+    }
+    struct kl_slice name = kl_read_lstr(&r);
+    t.ns = kl_read_lstr(&r);
+    t.created_by = kl_read_lstr(&r);
+    if (r.failed || r.ptr != r.end || format != FORMAT || name.len == 0 || name.len > KL_AGENT_NAME_MAX ||
+        key.len < 4 + KL_AGENT_ID_BYTES || key.len > sizeof(struct key)) {
+        return fail_damaged(err);
+    }
+    memcpy(t.hash, hash.ptr, sizeof(t.hash));
+    memcpy(t.agent.name, name.ptr, name.len);
+    memcpy(t.agent.id, key.ptr + key.len - KL_AGENT_ID_BYTES, KL_AGENT_ID_BYTES);
+    t.user = kl_slice(key.ptr + 2, key.len - 3 - KL_AGENT_ID_BYTES);
+    *ret = t;
+    return KL_OK;
+}
+
+static enum kl_rc read_value(struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err) {
+    struct kl_buf value = {0};
+    enum kl_rc rc = kl_auth__get(s, b, key, &value, err);
+    *ret = rc == KL_OK ? kl_arena_dup(arena, kl_buf_view(&value)) : KL_SLICE_NONE;
+    kl_buf_deinit(&value);
+    return rc == KL_OK && ret->ptr == NULL ? kl_fail(err, KL_E_NOMEM, "out of memory") : rc;
+}
+
+enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
+    struct kl_agent_token *ret, struct kl_err *err) {
+    struct key room;
+    struct kl_slice user, record;
+    if (!kl_agent_is_id(id)) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(read_value(s, b, make_key(&room, BY_ID, KL_SLICE_NONE, id), arena, &user, err));
+    KL_TRY(kl_user_id_check(user, NULL) == KL_OK ? KL_OK : fail_damaged(err));
+    struct kl_slice key = make_key(&room, BY_USER, user, id);
+    KL_TRY(read_value(s, b, key, arena, &record, err));
+    KL_TRY(decode_token(key, record, ret, err));
+    ret->user = user;
+    return KL_OK;
+}
+
+/* ---- secrets ---- */
+
+bool kl_agent_is_id(struct kl_slice text) {
+    bool is = text.len == KL_AGENT_ID_BYTES;
+    for (size_t i = 0; is && i < text.len; i++) {
+        is = kl_hex_value(text.ptr[i]) >= 0;
+    }
+    return is;
+}
+
+struct kl_slice kl_agent_id_of(struct kl_slice secret) {
+    bool is = secret.len == KL_AGENT_SECRET_BYTES && kl_agent_is_secret(secret);
+    return is ? kl_slice(secret.ptr + PREFIX_BYTES, KL_AGENT_ID_BYTES) : KL_SLICE_NONE;
+}
+
+void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SECRET_BYTES + 1]) {
+    unsigned char noise[(KL_AGENT_SECRET_BYTES - PREFIX_BYTES) / 2];
+    struct kl_buf text = kl_buf_on(ret_secret, KL_AGENT_SECRET_BYTES + 1);
+    kl_random_bytes(noise, sizeof(noise));
+    kl_buf_puts(&text, KL_AGENT_PREFIX);
+    kl_hex_encode(&text, kl_slice(noise, sizeof(noise)));
+    OPENSSL_cleanse(noise, sizeof(noise));
+    KL_ASSERT(text.data == ret_secret && text.len == KL_AGENT_SECRET_BYTES);
+    ret_secret[text.len] = '\0';
+    memcpy(t->agent.id, ret_secret + PREFIX_BYTES, KL_AGENT_ID_BYTES);
+    t->agent.id[KL_AGENT_ID_BYTES] = '\0';
+    SHA256((const unsigned char *)ret_secret, KL_AGENT_SECRET_BYTES, t->hash);
+}
+
+/* ---- whether one holds ---- */
+
+static enum kl_rc fail_invalid(struct kl_err *err) {
+    return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+        "Invalid credentials: there is no such token, or it was dropped, or its user's password or role was changed");
+}
+
+static bool is_current(const struct kl_agent_token *t, const struct kl_user *u) {
+    return u->deleted_us == 0 && u->token_epoch == t->epoch && u->role >= KL_ROLE_USER;
+}
+
+static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t, struct kl_arena *arena,
+    struct kl_user *ret_user, struct kl_err *err) {
+    enum kl_rc rc = kl_user_get(s, t->user, arena, ret_user, err);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !is_current(t, ret_user))) {
+        return fail_invalid(err);
+    }
+    return rc == KL_OK && kl_agent_has_ended(&t->agent, kl_clock_wall_us())
+               ? kl_fail(err, KL_E_TOKEN_EXPIRED, "Token '%s' has expired: its user can make a new one", t->agent.name)
+               : rc;
+}
+
+/* Those of the user in person, and "token_id", by which a policy can tell an agent. */
+static enum kl_rc make_claims(
+    struct kl_user u, const struct kl_agent *a, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+    struct kl_slice own;
+    u.role = KL_ROLE_USER;
+    KL_TRY(kl_user_claims(&u, arena, &own, err));
+    const char *json = kl_arena_printf(arena, "%.*s,\"token_id\":\"%s\"}", (int)own.len - 1, own.ptr, a->id);
+    *ret = json != NULL ? kl_slice_str(json) : KL_SLICE_NONE;
+    return json != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+enum kl_rc kl_agent_verify(
+    struct kl_tokens *t, struct kl_slice secret, struct kl_arena *arena, struct kl_session *ret, struct kl_err *err) {
+    struct kl_agent_token *token = KL_ARENA_NEW(arena, struct kl_agent_token);
+    unsigned char hash[SHA256_DIGEST_LENGTH];
+    struct kl_user user;
+    struct kl_grant used = {0};
+    KL_TRY(token != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_agent_id_of(secret), arena, token, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc);
+    SHA256((const unsigned char *)secret.ptr, secret.len, hash);
+    KL_TRY(CRYPTO_memcmp(hash, token->hash, sizeof(hash)) == 0 ? KL_OK : fail_invalid(err));
+    KL_TRY(check_token(t->store, token, arena, &user, err));
+    KL_TRY(make_claims(user, &token->agent, arena, &ret->claims, err));
+    token->agent.user_role = user.role;
+    ret->user = ret->actor = token->user;
+    ret->role = ret->actor_role = KL_ROLE_USER;
+    ret->ns = token->ns;
+    ret->agent = &token->agent;
+    _Static_assert(sizeof(used.session) == KL_AGENT_ID_BYTES, "an id stands in the place of a session");
+    memcpy(used.session, token->agent.id, KL_AGENT_ID_BYTES);
+    kl_login_used(t, &used);
+    return KL_OK;
+}
+
+enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, struct kl_err *err) {
+    struct kl_agent_token token;
+    struct kl_user user;
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_slice_str(agent->id), &arena, &token, err);
+    rc = rc == KL_OK ? check_token(t->store, &token, &arena, &user, err) : rc;
+    kl_arena_deinit(&arena);
+    return rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc;
+}
+
+/* ---- many ---- */
+
+static int64_t last_use_us(const struct kl_map *in_use, const struct kl_agent_token *t) {
+    int64_t used_s = (int64_t)(intptr_t)kl_map_get(in_use, kl_slice_str(t->agent.id));
+    return used_s > 0 ? KL_MAX(KL_MAX(used_s * KL_US_PER_SEC, t->created_us), t->used_us) : t->used_us;
+}
+
+/* A token that a change of its user has ended counts as expired since the user's last change. */
+static enum kl_rc note_end(struct kl_store *s, struct kl_batch *b, struct kl_agent_token *t, struct kl_err *err) {
+    struct kl_arena arena;
+    struct kl_user u;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc =
+        b != NULL ? kl_user_get_in_batch(b, t->user, &arena, &u, err) : kl_user_get(s, t->user, &arena, &u, err);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !is_current(t, &u))) {
+        int64_t end_us = KL_MIN(KL_MAX(rc == KL_OK ? u.updated_us : 0, t->created_us), kl_clock_wall_us());
+        t->agent.expires_us = kl_agent_has_ended(&t->agent, end_us) ? t->agent.expires_us : end_us;
+        rc = KL_OK;
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+static struct kl_iter *tokens_of(struct kl_store *s, struct kl_batch *b, struct kl_slice user) {
+    struct key prefix;
+    const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = make_key(&prefix, BY_USER, user, KL_SLICE_NONE)};
+    return b != NULL ? kl_batch_iter(b, &o) : kl_iter_new(s, &o);
+}
+
+enum kl_rc kl_agent_token_each(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user,
+    enum kl_rc (*visit)(void *ctx, const struct kl_agent_token *token), void *ctx, struct kl_err *err) {
+    struct kl_iter *it = tokens_of(t->store, b, user);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_agent_token token;
+        rc = decode_token(kl_iter_key(it), kl_iter_value(it), &token, err);
+        rc = rc == KL_OK ? note_end(t->store, b, &token, err) : rc;
+        if (rc == KL_OK) {
+            pthread_mutex_lock(&t->lock);
+            token.used_us = last_use_us(&t->in_use, &token);
+            pthread_mutex_unlock(&t->lock);
+            rc = visit(ctx, &token);
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+enum kl_rc kl_agent_tokens_forget(struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
+    struct kl_buf ids = {0};
+    KL_ASSERT(user.len > 0);
+    struct kl_iter *it = tokens_of(NULL, b, user);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_slice(&ids, kl_slice_head(kl_slice_from(kl_iter_key(it), user.len + 3), KL_AGENT_ID_BYTES));
+    }
+    enum kl_rc rc = kl_iter_end(it, ids.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
+    for (size_t at = 0; rc == KL_OK && at + KL_AGENT_ID_BYTES <= ids.len; at += KL_AGENT_ID_BYTES) {
+        remove_keys(b, user, kl_slice(ids.data + at, KL_AGENT_ID_BYTES));
+    }
+    kl_buf_deinit(&ids);
+    return rc;
+}
+
+/* ---- the sweep ---- */
+
+enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
+    struct kl_slice record, int64_t *ret_used_us, struct kl_err *err) {
+    struct kl_agent_token t;
+    if (key.len < 2 || key.ptr[1] != BY_USER) {
+        return KL_E_UNCHANGED;
+    }
+    KL_TRY(decode_token(key, record, &t, err));
+    KL_TRY(note_end(s, NULL, &t, err));
+    bool goes = kl_agent_has_ended(&t.agent, kl_clock_wall_us() - ENDED_KEPT_US);
+    *ret_used_us = goes ? 0 : last_use_us(in_use, &t);
+    return goes || *ret_used_us != t.used_us ? KL_OK : KL_E_UNCHANGED;
+}
+
+void kl_auth__agent_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us) {
+    struct kl_agent_token t;
+    if (decode_token(key, record, &t, NULL) != KL_OK) {
+        return;
+    }
+    t.used_us = KL_MAX(t.used_us, used_us);
+    (used_us == 0 ? kl_agent_token_remove : kl_agent_token_put)(b, &t);
+}

@@ -1,0 +1,69 @@
+/* Scopes of agents' tokens: their names, and the errors that name them. Any thread, no state. */
+#include "auth/agent.h"
+
+static const char *const names[] = {"read", "write", "write:shared", "define", "topic"}; /* by bit */
+
+enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_err *err) {
+    unsigned scopes = 0;
+    for (size_t at = 0, end = 0; at < text.len; at = ++end) {
+        while (end < text.len && text.ptr[end] != ',' && text.ptr[end] != ' ') {
+            end++;
+        }
+        struct kl_slice word = kl_slice(text.ptr + at, end - at);
+        size_t i = 0;
+        while (i < KL_LEN(names) && !kl_slice_ieq_str(word, names[i])) {
+            i++;
+        }
+        if (i == KL_LEN(names) && word.len > 0) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "Unknown scope '%.*s'. Scopes: read, write, write:shared, define, topic",
+                KL_FMT(kl_utf8_cut(word, 40)));
+        }
+        scopes |= word.len > 0 ? 1u << i : 0;
+    }
+    if (!(scopes & KL_AGENT_READ)) { /* conditions, RETURNING and errors of a write show rows as well */
+        return kl_fail(err, KL_E_INVALID_INPUT, "Every token can read, so its scopes must include 'read'");
+    }
+    *ret = scopes | (scopes & KL_AGENT_WRITE_SHARED ? KL_AGENT_WRITE : 0);
+    return KL_OK;
+}
+
+void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf *out) {
+    const char *before = "";
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (scopes & 1u << i) {
+            kl_buf_printf(out, "%s%s", before, names[i]);
+            before = separator;
+        }
+    }
+}
+
+unsigned kl_agent_scopes_of_role(enum kl_role role) {
+    unsigned of_users = KL_AGENT_READ | KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED;
+    return role >= KL_ROLE_SERVICE ? of_users | KL_AGENT_DEFINE | KL_AGENT_TOPIC : of_users;
+}
+
+enum kl_rc kl_agent_need(
+    const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err) {
+    if (s->agent == NULL || s->agent->scopes & scope) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_SCOPE, "%s needs the scope '%s', which token '%s' does not have", action,
+        names[__builtin_ctz(scope)], s->agent->name);
+    kl_err_hint(err, "Only its user can make a token with more scopes.");
+    return KL_E_SCOPE;
+}
+
+enum kl_rc kl_agent_refuse(const struct kl_session *s, const char *action, struct kl_err *err) {
+    if (s->agent == NULL) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_SCOPE, "%s is not allowed to the token of an agent, whatever its scopes", action);
+    kl_err_hint(err, "Ask the user to do it in person.");
+    return KL_E_SCOPE;
+}
+
+enum kl_rc kl_agent_wrong_door(struct kl_err *err) {
+    return kl_fail(err, KL_E_SCOPE,
+        "This is the token of an agent: it works at /mcp and /v1/streams/ only. Log in to use the rest");
+}

@@ -1,0 +1,227 @@
+/* CREATE, ALTER and DROP TOKEN, as commands of the metadata writer. The tokens of a user are managed by that user and
+ * by those who may act as that user. A secret is in the answer of CREATE TOKEN and nowhere else. */
+#include "base/format.h"
+#include "engine/ddl/ddl.h"
+#include "engine/users/audit.h"
+#include "engine/users/users.h"
+#include "sql/plan/token.h"
+
+/* A stolen login must not become a key for ever. Services and administrators look after their own. */
+#define USERS_MAX_DAYS 366
+
+struct token_stmt {
+    struct kl__cmd cmd;
+    struct kl__run *run;
+    struct kl__stmt *stmt;
+    struct kl_slice user; /* whose token it is */
+    int64_t now_us;
+    struct kl_agent_token token;
+    char secret[KL_AGENT_SECRET_BYTES + 1];
+    /* of the user's tokens: */
+    size_t count;
+    char named[KL_AGENT_ID_BYTES + 1]; /* id of the one that the statement names; empty: there is none */
+    char ended[KL_AGENT_ID_BYTES + 1]; /* of one that has ended; the same */
+    bool named_holds;
+};
+
+/* ---- on the metadata writer ---- */
+
+static enum kl_rc note_token(void *ctx, const struct kl_agent_token *t) {
+    struct token_stmt *x = ctx;
+    struct kl_slice name = x->stmt->bound.plan->name;
+    bool has_ended = kl_agent_has_ended(&t->agent, kl_clock_wall_us());
+    x->count++;
+    if (kl_slice_eq_str(name, t->agent.name) || kl_slice_eq_str(name, t->agent.id)) {
+        memcpy(x->named, t->agent.id, sizeof(x->named));
+        x->named_holds = !has_ended;
+    } else if (has_ended) {
+        memcpy(x->ended, t->agent.id, sizeof(x->ended));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *u, struct kl_err *err) {
+    const struct kl_plan_token *p = x->stmt->bound.plan->token;
+    if (u->deleted_us != 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(u->id));
+    }
+    if (p->scopes & ~kl_agent_scopes_of_role(u->role)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "A token cannot do more than its user: the scopes 'define' and 'topic' need the role service or above, and "
+            "'%.*s' has the role %s",
+            KL_FMT(u->id), kl_role_name(u->role));
+    }
+    bool is_long = p->expires_us == 0 || p->expires_us - x->now_us > USERS_MAX_DAYS * KL_US_PER_DAY;
+    return is_long && x->stmt->session.actor_role < KL_ROLE_SERVICE
+               ? kl_fail(err, KL_E_PERMISSION_DENIED, "A token that a user makes lasts at most %d days", USERS_MAX_DAYS)
+               : KL_OK;
+}
+
+/* A token that has ended makes room: for its name, or when the user has as many as there may be. */
+static enum kl_rc make_room(const struct token_stmt *x, struct kl_batch *b, struct kl_err *err) {
+    struct kl_slice name = x->stmt->bound.plan->name;
+    struct kl_agent_token old = {.user = x->user};
+    if (x->named_holds) {
+        kl_fail(err, KL_E_EXISTS, "Token '%.*s' already exists", KL_FMT(name));
+        kl_err_hint(err, "Its secret cannot be shown again: DROP TOKEN and make it anew, or choose another name.");
+        return KL_E_EXISTS;
+    }
+    if (x->named[0] == '\0' && x->count < KL_AGENT_TOKENS_MAX) {
+        return KL_OK;
+    }
+    memcpy(old.agent.id, x->named[0] != '\0' ? x->named : x->ended, sizeof(old.agent.id));
+    if (old.agent.id[0] == '\0') {
+        return kl_fail(err, KL_E_INVALID_INPUT, "A user has at most %d tokens: DROP TOKEN one of system.tokens",
+            KL_AGENT_TOKENS_MAX);
+    }
+    kl_agent_token_remove(b, &old);
+    return KL_OK;
+}
+
+static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_plan *plan = x->stmt->bound.plan;
+    const struct kl_plan_token *p = plan->token;
+    struct kl_user u;
+    if (kl_format() < KL_FORMAT_AGENTS) {
+        kl_fail(
+            err, KL_E_UNSUPPORTED, "A token needs CLUSTER UPGRADE: the cluster still writes what older programs read");
+        kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
+        return KL_E_UNSUPPORTED;
+    }
+    KL_TRY(kl_user_get_in_batch(b, x->user, arena, &u, err));
+    KL_TRY(check_owner(x, &u, err));
+    KL_TRY(make_room(x, b, err));
+    x->token = (struct kl_agent_token){
+        .agent = {.scopes = p->scopes,
+            .max_reads = p->max_reads,
+            .max_writes = p->max_writes,
+            .expires_us = p->expires_us},
+        .user = x->user,
+        .ns = p->ns,
+        .created_by = x->stmt->session.actor,
+        .epoch = u.token_epoch,
+        .created_us = x->now_us,
+    };
+    memcpy(x->token.agent.name, plan->name.ptr, plan->name.len);
+    kl_agent_token_issue(&x->token, x->secret);
+    kl_agent_token_put(b, &x->token);
+    return KL_OK;
+}
+
+/* An administrator drops any token by its id: a secret that has leaked does not say whose it is. */
+static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_plan *plan = x->stmt->bound.plan;
+    const struct kl_plan_token *p = plan->token;
+    struct kl_agent_token *t = &x->token;
+    bool of_any = plan->kind == KL_PLAN_DROP_TOKEN && p->user.len == 0 && kl_role_is_admin(x->stmt->session.role);
+    struct kl_slice id = x->named[0] == '\0' && of_any ? plan->name : kl_slice_str(x->named);
+    enum kl_rc rc = kl_agent_token_get(NULL, b, id, arena, t, err);
+    if (rc == KL_E_NOT_FOUND) {
+        return plan->if_exists ? KL_E_UNCHANGED
+                               : kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' has no token '%.*s': see system.tokens",
+                                     KL_FMT(x->user), KL_FMT(plan->name));
+    }
+    KL_TRY(rc);
+    t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
+    t->agent.max_writes = p->set_max_writes ? p->max_writes : t->agent.max_writes;
+    t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, x->now_us) : t->kept_us;
+    (plan->kind == KL_PLAN_DROP_TOKEN ? kl_agent_token_remove : kl_agent_token_put)(b, t);
+    return KL_OK;
+}
+
+/* The entry has the token's id and not its name, which is the user's own text and must go when the user is erased. */
+static void audit_token(const struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena) {
+    const struct kl_plan *plan = x->stmt->bound.plan;
+    const struct kl_agent *a = &x->token.agent;
+    struct kl__audit_entry e;
+    struct kl_buf target = {0}, details = {0};
+    KL_ASSERT(kl__audit_of(plan, &x->stmt->session, arena, &e));
+    kl_buf_printf(&target, "token:%s", a->id);
+    kl_agent_scopes_text(a->scopes, ", ", &details);
+    kl_buf_printf(&details, "; max_reads %llu, max_writes %llu", (unsigned long long)a->max_reads,
+        (unsigned long long)a->max_writes);
+    e.target = kl_buf_view(&target);
+    e.details = plan->token->keep_changes ? KL_S("keep changes") : kl_buf_view(&details);
+    e.subject = x->token.user;
+    kl__audit(b, &e);
+    kl_buf_deinit(&target);
+    kl_buf_deinit(&details);
+}
+
+static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct token_stmt *x = KL_CONTAINER_OF(c, struct token_stmt, cmd);
+    bool creates = x->stmt->bound.plan->kind == KL_PLAN_CREATE_TOKEN;
+    x->now_us = kl__ddl_now_us(c->engine);
+    KL_TRY(kl_agent_token_each(c->engine->o.tokens, s->batch, x->user, note_token, x, &c->err));
+    enum kl_rc rc = (creates ? create_token : change_token)(x, s->batch, &w->scratch, &c->err);
+    if (rc == KL_OK) {
+        audit_token(x, s->batch, &w->scratch);
+    }
+    return rc == KL_E_UNCHANGED ? KL_OK : rc;
+}
+
+/* ---- on the loop ---- */
+
+static enum kl_rc send_secret(struct token_stmt *x) {
+    struct kl__run *r = x->run;
+    struct kl_sink *sink = r->x->sink;
+    const struct kl_agent *a = &x->token.agent;
+    struct kl_buf scopes = kl_buf_on((char[64]){0}, 64);
+    kl_agent_scopes_text(a->scopes, ", ", &scopes);
+    const struct kl_val vals[] = {kl_val_text(kl_slice_str(a->id)), kl_val_text(x->user),
+        kl_val_text(kl_slice_str(a->name)), kl_val_text(kl_buf_view(&scopes)),
+        a->expires_us != 0 ? kl_val_int(KL_T_TIMESTAMP, a->expires_us) : kl_val_null(KL_T_TIMESTAMP),
+        kl_val_text(kl_slice_str(x->secret))};
+    KL_TRY(kl__begin_own_rows(r, sink, r->err));
+    KL_TRY(sink->row(sink, vals, r->err));
+    sink->end(sink, 1);
+    return KL_OK;
+}
+
+static void answer_token(struct kl_task *t) {
+    struct token_stmt *x = KL_CONTAINER_OF(t, struct token_stmt, cmd.task);
+    struct kl__run *r = x->run;
+    const struct kl_plan *plan = x->stmt->bound.plan;
+    const char *name = x->token.agent.name;
+    r->rc = x->cmd.rc;
+    if (r->rc != KL_OK) {
+        *r->err = x->cmd.err;
+    } else if (plan->kind == KL_PLAN_CREATE_TOKEN) {
+        r->rc = send_secret(x);
+    } else if (name[0] == '\0') {
+        kl__run_message(r, 0, "Token '%.*s' does not exist (skipped)", KL_FMT(plan->name));
+    } else if (plan->token->keep_changes) {
+        kl__run_message(r, 0, "Changes of token '%s' kept", name);
+    } else {
+        kl__run_message(r, 0, "Token '%s' %s", name, plan->kind == KL_PLAN_DROP_TOKEN ? "dropped" : "updated");
+    }
+    explicit_bzero(x->secret, sizeof(x->secret));
+    r->go_on(r);
+}
+
+static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
+    struct kl_slice target = s->bound.plan->token->user;
+    struct kl_session owner = s->session;
+    struct token_stmt *x = KL_ARENA_NEW(r->x->arena, struct token_stmt);
+    KL_TRY(x != NULL ? KL_OK : kl_fail(r->err, KL_E_NOMEM, "out of memory"));
+    KL_ASSERT(owner.agent == NULL); /* sql/bind_agent.c */
+    if (owner.role < KL_ROLE_USER) {
+        return kl_fail(r->err, KL_E_PERMISSION_DENIED, "Tokens belong to users: log in first");
+    }
+    KL_TRY(kl_engine_may_record(r->e, r->err));
+    KL_TRY(target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK);
+    x->run = r;
+    x->stmt = s;
+    x->user = owner.user;
+    x->cmd = (struct kl__cmd){
+        .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_token, .finish = answer_token};
+    return kl__cmd_post(&x->cmd);
+}
+
+void kl__token_start(struct kl__run *r, struct kl__stmt *s) {
+    enum kl_rc rc = post_token(r, s); /* KL_OK: the run belongs to the writer now */
+    if (rc != KL_OK) {
+        r->rc = rc;
+        kl__run_resume(r);
+    }
+}

@@ -1,0 +1,175 @@
+/* The statements that the token of an agent may run. Every statement of such a session passes here when it is bound.
+ *
+ * The plan decides, never the text, and a kind of plan that is not listed is refused. A plan writes to its `table`
+ * only: the steps of a WITH are bound one by one, views cannot be written, and a foreign key never leads from a USER
+ * table to a SHARED one. Functions that reach further (file_url, setval, pg_cancel_backend) refuse agents when they are
+ * evaluated.
+ *
+ * An agent has the role `user`. A statement that this role may not run is bound once more with the role of the token's
+ * user, and that plan counts only if it is one that the scopes `define` and `topic` are about. */
+#include "auth/agent.h"
+#include "sql/command/command.h"
+#include "sql/stmt.h"
+
+#include <stdio.h>
+
+static enum kl_rc need_write(
+    const struct kl_session *s, const char *verb, struct kl_slice table, bool is_shared, struct kl_err *err) {
+    char action[200];
+    snprintf(action, sizeof(action), "%s %.*s%s", verb, KL_FMT(table), is_shared ? ", which others can read," : "");
+    return kl_agent_need(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
+}
+
+/* ---- define ----
+ * A definition holds for all users and UNDO does not take it back, so an agent only adds: nothing that removes,
+ * replaces, or looks at the rows of others. */
+
+static enum kl_rc check_new_table(const struct kl_sql_ctx *ctx, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_session *s = ctx->session;
+    const struct kl_table_def *def = p->create;
+    KL_TRY(kl_auth_may_use_namespace(s->role, def->ns, err));
+    if (def->type != KL_TABLE_SHARED && !def->options.shared_scope) {
+        return KL_OK;
+    }
+    KL_TRY(kl_agent_need(s, KL_AGENT_WRITE_SHARED, "A table that is not of TYPE 'USER'", err));
+    /* Inserts would tell which keys a closed table has, and hold back the deletes of others. */
+    return def->n_foreign_keys > 0 ? kl_agent_refuse(s, "A foreign key between SHARED tables", err) : KL_OK;
+}
+
+static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_table *t;
+    KL_TRY(kl_auth_may_use_namespace(s->role, p->create->ns, err));
+    KL_TRY(p->replace ? kl_agent_refuse(s, "CREATE OR REPLACE VIEW", err) : KL_OK);
+    KL_TRY(p->query->uses & KL_USES_SEQUENCE ? kl_agent_refuse(s, "A view that moves a sequence", err) : KL_OK);
+    for (size_t i = 0; (t = kl_plan_next_table(p->query, &i)) != NULL;) {
+        KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));
+    }
+    return KL_OK;
+}
+
+/* ADD COLUMN and CREATE INDEX. */
+static enum kl_rc check_addition(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_table *t = p->table;
+    if (t == NULL) { /* IF EXISTS found none */
+        return KL_OK;
+    }
+    if (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique) {
+        return kl_agent_refuse(s, "A unique index, which tests the rows of all users,", err);
+    }
+    if (p->kind == KL_PLAN_ALTER_TABLE) {
+        const struct kl_column_def *c = &p->alter->add;
+        bool is_plain = p->alter->op == KL_ALTER_ADD && p->text.len == 0 &&
+                        (c->def.kind == KL_DEFAULT_LITERAL ? c->nullable || !c->def.value.null
+                                                           : c->nullable && c->def.kind == KL_DEFAULT_NONE);
+        KL_TRY(is_plain
+                   ? KL_OK
+                   : kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a constant as default,", err));
+    }
+    KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));
+    return kl_table_is_shared(t) ? need_write(s, "Changing", t->qualified, true, err) : KL_OK;
+}
+
+/* ---- the list ---- */
+
+/* The scope under which the role of the token's user counts for a kind of plan; 0: it never does. */
+static unsigned scope_for_role(enum kl_plan_kind kind) {
+    switch (kind) {
+    case KL_PLAN_CREATE_TABLE:
+    case KL_PLAN_CREATE_VIEW:
+    case KL_PLAN_CREATE_INDEX:
+    case KL_PLAN_ALTER_TABLE:
+        return KL_AGENT_DEFINE;
+    case KL_PLAN_CONSUME:
+    case KL_PLAN_ACK:
+    case KL_PLAN_NACK:
+    case KL_PLAN_PUBLISH:
+        return KL_AGENT_TOPIC;
+    default:
+        return 0;
+    }
+}
+
+static enum kl_rc check_plan(const struct kl_sql_ctx *ctx, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_session *s = ctx->session;
+    char action[60];
+    snprintf(action, sizeof(action), "'%s'", kl_plan_kind_name(p->kind));
+    KL_TRY(scope_for_role(p->kind) != 0 ? kl_agent_need(s, scope_for_role(p->kind), action, err) : KL_OK);
+    switch (p->kind) {
+    case KL_PLAN_SELECT:
+    case KL_PLAN_DUCK:
+    case KL_PLAN_SUBSCRIBE:
+    case KL_PLAN_DESCRIBE:
+    case KL_PLAN_DESCRIBE_HISTORY:
+    case KL_PLAN_SHOW_STATS:
+    case KL_PLAN_SHOW_CHANGE:
+    case KL_PLAN_BEGIN:
+    case KL_PLAN_COMMIT:
+    case KL_PLAN_ROLLBACK:
+    case KL_PLAN_SAVEPOINT:
+    case KL_PLAN_ROLLBACK_TO:
+    case KL_PLAN_RELEASE:
+    case KL_PLAN_SET_CONSTRAINTS:
+        return kl_agent_need(s, KL_AGENT_READ, action, err);
+    case KL_PLAN_INSERT:
+    case KL_PLAN_UPDATE:
+    case KL_PLAN_DELETE:
+        KL_TRY(p->restart ? kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err) : KL_OK);
+        return need_write(s, "Writing to", p->table->qualified, kl_table_is_shared(p->table), err);
+    case KL_PLAN_UNDO: /* of its own changes, and a token's scopes never change */
+        return kl_agent_need(s, KL_AGENT_WRITE, action, err);
+    case KL_PLAN_CREATE_TABLE:
+        return check_new_table(ctx, p, err);
+    case KL_PLAN_CREATE_VIEW:
+        return check_new_view(s, p, err);
+    case KL_PLAN_CREATE_INDEX:
+    case KL_PLAN_ALTER_TABLE:
+        return check_addition(s, p, err);
+    case KL_PLAN_CONSUME:
+    case KL_PLAN_ACK:
+    case KL_PLAN_NACK:
+    case KL_PLAN_PUBLISH:
+        return KL_OK;
+    default:
+        return kl_agent_refuse(s, action, err);
+    }
+}
+
+/* A command that was denied to the role `user`. Its error stays unless the second plan has a better one. */
+static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
+    struct kl_bound *ret, struct kl_err *err) {
+    struct kl_session raised = *ctx->session;
+    struct kl_sql_ctx with_role = *ctx;
+    struct kl_plan *plan;
+    struct kl_err other = {0};
+    raised.role = raised.agent->user_role;
+    with_role.session = &raised;
+    with_role.cache = NULL;
+    enum kl_rc rc = kl_sql__bind_command(&with_role, stmt, params, &plan, &other);
+    if (rc != KL_OK && !(raised.agent->scopes & (KL_AGENT_DEFINE | KL_AGENT_TOPIC))) {
+        return KL_E_PERMISSION_DENIED;
+    }
+    if (rc == KL_OK) {
+        rc = check_plan(ctx, plan, &other);
+        if (rc == KL_OK && scope_for_role(plan->kind) != 0) {
+            *ret = (struct kl_bound){.plan = plan};
+            kl_err_clear(err);
+            return KL_OK;
+        }
+        kl_plan_unref(plan);
+    }
+    if (rc != KL_OK && err != NULL) {
+        *err = other;
+    }
+    return rc != KL_OK ? rc : KL_E_PERMISSION_DENIED;
+}
+
+enum kl_rc kl_sql__bind_for_agent(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
+    enum kl_rc bound, struct kl_bound *b, struct kl_err *err) {
+    if (bound == KL_OK) {
+        return b->as_user.ptr != NULL ? kl_agent_refuse(ctx->session, "EXECUTE AS USER", err)
+                                      : check_plan(ctx, b->plan, err);
+    }
+    bool may_rise = bound == KL_E_PERMISSION_DENIED && b->plan == NULL && kl_sql_is_command(stmt) &&
+                    ctx->session->agent->user_role > ctx->session->role;
+    return may_rise ? bind_with_role(ctx, stmt, params, b, err) : bound;
+}

@@ -1,0 +1,152 @@
+/* Tokens of agents. The engine decides for whom the caller may manage them.
+ *
+ *   CREATE TOKEN 'name' [FOR USER 'alice'] [WITH (SCOPE = 'read, write', EXPIRES = '30 days' | 'never',
+ *     NAMESPACE = 'app', MAX_READS = 100000 | NULL, MAX_WRITES = 10000 | NULL)]
+ *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES | SET (MAX_READS = .., MAX_WRITES = ..)
+ *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice']
+ */
+#include "sql/command/parse.h"
+#include "sql/plan/token.h"
+
+#define DEFAULT_DAYS 90
+#define DEFAULT_READS 100000
+#define DEFAULT_WRITES 10000
+
+enum option { MAX_READS, MAX_WRITES, SCOPE, EXPIRES, NAMESPACE };
+
+/* 'name' [FOR USER 'alice'] */
+static enum kl_rc take_token(struct kl_parser *p, enum kl_plan_kind kind) {
+    kl_sql__start_plan(p, kind);
+    struct kl_plan_token *t = p->plan->token = KL_ARENA_NEW(p->arena, struct kl_plan_token);
+    KL_TRY(t != NULL ? KL_OK : kl_sql__no_room(p->err));
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_text(p, &p->plan->name));
+    if (kind != KL_PLAN_CREATE_TOKEN && kl_agent_id_of(p->plan->name).len > 0) { /* a secret that was found somewhere */
+        p->plan->name = kl_agent_id_of(p->plan->name);
+    }
+    struct kl_slice name = p->plan->name;
+    bool is_plain = name.len > 0 && name.len <= KL_AGENT_NAME_MAX && kl_utf8_valid(name);
+    for (size_t i = 0; is_plain && i < name.len; i++) {
+        is_plain = (unsigned char)name.ptr[i] >= ' ' && name.ptr[i] != 0x7f;
+    }
+    if (!is_plain) {
+        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
+            "The name of a token has 1 to %d bytes, and no control characters", KL_AGENT_NAME_MAX);
+    }
+    if (kind == KL_PLAN_CREATE_TOKEN && kl_agent_is_id(name)) {
+        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "A name of 16 hex digits would be taken for a token's id");
+    }
+    if (!kl_sql__take(p, "for user")) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__take_text(p, &t->user));
+    return kl_user_id_check(t->user, p->err);
+}
+
+static enum kl_rc take_limit(struct kl_parser *p, const char *name, uint64_t *ret) {
+    int64_t rows = 0;
+    enum kl_rc rc = kl_sql__take(p, "null") ? KL_OK : kl_sql__take_count(p, name, 1, INT64_MAX / 2, &rows);
+    if (rc != KL_OK) {
+        kl_err_hint(p->err, "%s takes rows an hour, or NULL for no limit.", name);
+    }
+    *ret = (uint64_t)rows;
+    return rc;
+}
+
+static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
+    struct kl_slice text;
+    struct kl_interval lifetime;
+    int at = kl_sql__here(p);
+    int64_t now_us = kl_clock_wall_us();
+    KL_TRY(kl_sql__take_string(p, &text));
+    if (kl_slice_ieq_str(text, "never")) {
+        *ret_us = 0;
+        return KL_OK;
+    }
+    bool is_later = kl_interval_parse(text, &lifetime, NULL) == KL_OK &&
+                    kl_timestamp_add(now_us, lifetime, ret_us) == KL_OK && *ret_us > now_us;
+    return is_later ? KL_OK
+                    : kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
+                          "EXPIRES takes how long the token lasts, such as '12 hours' or '30 days', or 'never'");
+}
+
+static enum kl_rc take_value(struct kl_parser *p, enum option option) {
+    struct kl_plan_token *t = p->plan->token;
+    struct kl_slice text;
+    int at = kl_sql__here(p);
+    switch (option) {
+    case MAX_READS:
+        t->set_max_reads = true;
+        return take_limit(p, "MAX_READS", &t->max_reads);
+    case MAX_WRITES:
+        t->set_max_writes = true;
+        return take_limit(p, "MAX_WRITES", &t->max_writes);
+    case SCOPE:
+        KL_TRY(kl_sql__take_string(p, &text));
+        return kl_agent_scopes_parse(text, &t->scopes, p->err);
+    case EXPIRES:
+        return take_expiry(p, &t->expires_us);
+    case NAMESPACE:
+        KL_TRY(kl_sql__take_text(p, &t->ns));
+        return kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, t->ns)) != NULL
+                   ? KL_OK
+                   : kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist",
+                         KL_FMT(kl_utf8_cut(t->ns, 100)));
+    }
+    KL_UNREACHABLE();
+}
+
+/* (name = value, ..), of the options up to `last`, each once. */
+static enum kl_rc take_options(struct kl_parser *p, enum option last) {
+    static const char *const names[] = {"max_reads", "max_writes", "scope", "expires", "namespace"};
+    unsigned given = 0;
+    KL_TRY(kl_sql__need_punct(p, '('));
+    do {
+        int at = kl_sql__here(p);
+        unsigned i = 0;
+        while (i <= last && !kl_sql__take(p, names[i])) {
+            i++;
+        }
+        if (i > last) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s",
+                last == NAMESPACE ? "Options of a token: SCOPE, EXPIRES, NAMESPACE, MAX_READS, MAX_WRITES"
+                                  : "ALTER TOKEN sets MAX_READS and MAX_WRITES. For anything else make a new token");
+        }
+        if (given & 1u << i) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Option %s is given twice", names[i]);
+        }
+        given |= 1u << i;
+        KL_TRY(kl_sql__need_op(p, "="));
+        KL_TRY(take_value(p, (enum option)i));
+    } while (kl_sql__take_punct(p, ','));
+    return kl_sql__need_punct(p, ')');
+}
+
+enum kl_rc kl_sql__parse_create_token(struct kl_parser *p) {
+    KL_TRY(take_token(p, KL_PLAN_CREATE_TOKEN));
+    struct kl_plan_token *t = p->plan->token;
+    t->ns = p->ctx->session->ns;
+    t->scopes = KL_AGENT_READ | KL_AGENT_WRITE;
+    t->expires_us = kl_clock_wall_us() + DEFAULT_DAYS * KL_US_PER_DAY;
+    t->max_reads = DEFAULT_READS;
+    t->max_writes = DEFAULT_WRITES;
+    KL_TRY(kl_sql__take(p, "with") ? take_options(p, NAMESPACE) : KL_OK);
+    KL_TRY(kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, t->ns), &t->ns, p->err));
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_alter_token(struct kl_parser *p) {
+    KL_TRY(take_token(p, KL_PLAN_ALTER_TOKEN));
+    p->plan->token->keep_changes = kl_sql__take(p, "keep changes");
+    if (!p->plan->token->keep_changes) {
+        KL_TRY(kl_sql__need(p, "set"));
+        KL_TRY(take_options(p, MAX_WRITES));
+    }
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_drop_token(struct kl_parser *p) {
+    p->plan->if_exists = kl_sql__take(p, "if exists");
+    KL_TRY(take_token(p, KL_PLAN_DROP_TOKEN));
+    return kl_sql__need_end(p);
+}
