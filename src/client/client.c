@@ -71,6 +71,8 @@ struct kl_client *kl_client_beside(
     return beside;
 }
 
+void kl_client_set_cancel(struct kl_client *client, int cancel_fd) { client->options.cancel_fd = cancel_fd; }
+
 int64_t kl_client__deadline(int timeout_ms) { return timeout_ms > 0 ? kl_clock_mono_ms() + timeout_ms : 0; }
 
 const struct kl_url *kl_client_url(const struct kl_client *client) { return &client->options.url; }
@@ -139,14 +141,15 @@ static bool token_ok(const char *token) {
 struct payload {
     struct kl_slice json;
     const struct kl_client__body *body;
+    const char *headers; /* NULL: it accepts JSON, and has no others */
 };
 
 static enum kl_rc write_request(struct kl_client *client, const char *method, const char *path, const char *token,
     const struct payload *p, struct kl_err *err) {
     struct kl_buf *b = &client->out;
     kl_buf_clear(b);
-    kl_buf_printf(b, "%s %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\nAccept: application/json\r\n", method, path,
-        client->options.url.authority, KL_VERSION);
+    kl_buf_printf(b, "%s %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\n%s", method, path,
+        client->options.url.authority, KL_VERSION, p->headers != NULL ? p->headers : "Accept: application/json\r\n");
     if (token != NULL) {
         if (!token_ok(token)) {
             return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token holds characters that no token has");
@@ -329,6 +332,11 @@ static enum kl_rc post(struct kl_client *client, const char *path, const struct 
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err) {
     return post(client, path, &(struct payload){.json = json}, ret, err);
+}
+
+enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const char *headers, struct kl_slice json,
+    struct kl_client_response *ret, struct kl_err *err) {
+    return post(client, path, &(struct payload){.json = json, .headers = headers}, ret, err);
 }
 
 enum kl_rc kl_client__post_body(struct kl_client *client, const char *path, const struct kl_client__body *body,
