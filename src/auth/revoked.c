@@ -9,7 +9,7 @@
  * by what can be issued in one refresh lifetime. Entries past that are dropped with a later
  * one, at most once a minute.
  *
- * A refresh token works once. It may come again within ten seconds, from a second tab or because the answer got lost:
+ * A refresh token works once. It may come again within a minute, from a second tab or because the answer got lost:
  * then the same new tokens are made again. Later somebody has a copy that he should not have, and nobody can tell who:
  * the session ends.
  *
@@ -17,7 +17,7 @@
 #include "auth/internal.h"
 
 #define PURGE_EVERY_S 60
-#define USED_AGAIN_S 10
+#define USED_AGAIN_S 60
 #define FORMAT_ENDED 1
 #define FORMAT_USED 2
 
