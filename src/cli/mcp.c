@@ -1,6 +1,6 @@
 /* kalam mcp: MCP's transport by pipes, passed on to the server's /mcp.
  *
- * A line of standard input is a POST, and its answer a line of standard output. Each call under way has a thread and a
+ * A line of standard input is a POST, and its answer, or each event of it, a line of standard output. Each call under way has a thread and a
  * connection, so that a `watch` holds up no other. To cancel a call is to close its connection. Messages pass as they
  * are; the headers that HTTP needs are made from them. */
 #include "base/json.h"
@@ -28,6 +28,7 @@ struct call {
     pthread_t thread;
     struct kl_buf message, headers;
     struct kl_slice id;   /* as JSON, in `message`; ptr NULL: a notification */
+    bool answered;        /* by an event */
     bool busy, cancelled; /* guarded by the bridge's lock */
 };
 
@@ -93,13 +94,24 @@ static void put_answer(struct kl_buf *out, struct kl_slice id, const struct kl_c
     kl_arena_deinit(&arena);
 }
 
+static void take_event(void *ctx, struct kl_slice data) {
+    struct call *c = ctx;
+    pthread_mutex_lock(&c->bridge->lock);
+    if (!c->cancelled && kl_json_valid(data)) {
+        c->answered = c->answered || member(data, "id").ptr != NULL;
+        write_line(data);
+    }
+    pthread_mutex_unlock(&c->bridge->lock);
+}
+
 static void *run_call(void *arg) {
     struct call *c = arg;
     struct bridge *b = c->bridge;
     struct kl_client_response response;
     struct kl_buf out = {0};
     struct kl_err err = {0};
-    enum kl_rc rc = kl_client_post_with(c->client, "/mcp", c->headers.data, kl_buf_view(&c->message), &response, &err);
+    const struct kl_client_extras extras = {c->headers.data, take_event, c};
+    enum kl_rc rc = kl_client_post_with(c->client, "/mcp", &extras, kl_buf_view(&c->message), &response, &err);
     if (c->id.ptr != NULL && rc == KL_OK) {
         put_answer(&out, c->id, &response);
     } else if (c->id.ptr != NULL) {
@@ -111,7 +123,7 @@ static void *run_call(void *arg) {
     if (version.len > 0 && version.len < sizeof(b->version)) {
         snprintf(b->version, sizeof(b->version), "%.*s", KL_FMT(version));
     }
-    if (out.len > 0 && !c->cancelled) {
+    if (out.len > 0 && !c->cancelled && !c->answered) {
         write_line(kl_buf_view(&out));
     }
     c->busy = false;
@@ -186,7 +198,7 @@ static bool start_call(struct bridge *b, struct kl_slice message) {
     c->id = member(kl_buf_view(&c->message), "id");
     make_headers(c);
     c->busy = true;
-    c->cancelled = false;
+    c->cancelled = c->answered = false;
     KL_ASSERT(!c->message.failed && !c->headers.failed && pthread_create(&c->thread, NULL, run_call, c) == 0);
     return true;
 }

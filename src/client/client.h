@@ -65,9 +65,15 @@ enum kl_rc kl_client_request(struct kl_client *client, const char *method, const
  * and is then sent once more, since it did not run. */
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err);
-/* The same with more headers: lines that end with CRLF, Accept among them. */
-enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const char *headers, struct kl_slice json,
-    struct kl_client_response *ret, struct kl_err *err);
+/* The same with more headers, and an answer that may be server-sent events. */
+struct kl_client_extras {
+    const char *headers; /* lines that end with CRLF, Accept among them */
+    /* Gets the text of each `data:` line as it comes. The response has no body then. */
+    void (*take_event)(void *ctx, struct kl_slice data);
+    void *ctx;
+};
+enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const struct kl_client_extras *extras,
+    struct kl_slice json, struct kl_client_response *ret, struct kl_err *err);
 
 /* POST /v1/api/auth/login; keeps the access and the refresh token. */
 enum kl_rc kl_client_login(struct kl_client *client, const char *user, const char *password, struct kl_err *err);
