@@ -8,6 +8,7 @@
 #include "net/page.h"
 
 #include <openssl/crypto.h>
+#include <stdio.h>
 
 #define QUERY_MAX 4096
 #define BODY_MAX 16384
@@ -32,13 +33,15 @@ struct asking {
     struct kl_slice user;   /* as it was typed */
 };
 
-/* Names of other servers' scopes are passed over: some clients always send their own. */
+/* Names of other servers' scopes are passed over: some clients always send their own. Every token reads. */
 static unsigned read_scopes(struct kl_slice text) {
     unsigned all = 0, one;
     while (text.len > 0) {
         const char *blank = memchr(text.ptr, ' ', text.len);
         size_t n = blank != NULL ? (size_t)(blank - text.ptr) : text.len;
-        all |= kl_agent_scopes_parse(kl_slice_head(text, n), &one, NULL) == KL_OK ? one : 0;
+        char with_read[32];
+        snprintf(with_read, sizeof(with_read), "read %.*s", (int)n, text.ptr);
+        all |= n > 0 && kl_agent_scopes_parse(kl_slice_str(with_read), &one, NULL) == KL_OK ? one : 0;
         text = kl_slice_from(text, n + (blank != NULL));
     }
     return KL_AGENT_READ | (all != 0 ? all : KL_AGENT_WRITE);
