@@ -80,8 +80,7 @@ static enum kl_rc fail_damaged(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "The record of an agent's token is damaged");
 }
 
-/* Borrows from key and record. */
-static enum kl_rc decode_token(
+enum kl_rc kl_agent_token_decode(
     struct kl_slice key, struct kl_slice record, struct kl_agent_token *ret, struct kl_err *err) {
     struct kl_agent_token t = {0};
     int64_t *const times[] = {&t.agent.expires_us, &t.created_us, &t.used_us, &t.kept_us};
@@ -131,7 +130,7 @@ enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_
     KL_TRY(kl_user_id_check(user, NULL) == KL_OK ? KL_OK : fail_damaged(err));
     struct kl_slice key = make_key(&room, BY_USER, user, id);
     KL_TRY(read_value(s, b, key, arena, &record, err));
-    KL_TRY(decode_token(key, record, ret, err));
+    KL_TRY(kl_agent_token_decode(key, record, ret, err));
     ret->user = user;
     return KL_OK;
 }
@@ -268,7 +267,7 @@ enum kl_rc kl_agent_token_each(struct kl_tokens *t, struct kl_batch *b, struct k
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_agent_token token;
-        rc = decode_token(kl_iter_key(it), kl_iter_value(it), &token, err);
+        rc = kl_agent_token_decode(kl_iter_key(it), kl_iter_value(it), &token, err);
         rc = rc == KL_OK ? note_end(t->store, b, &token, err) : rc;
         if (rc == KL_OK) {
             pthread_mutex_lock(&t->lock);
@@ -303,7 +302,7 @@ enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use,
     if (key.len < 2 || key.ptr[1] != BY_USER) {
         return KL_E_UNCHANGED;
     }
-    KL_TRY(decode_token(key, record, &t, err));
+    KL_TRY(kl_agent_token_decode(key, record, &t, err));
     KL_TRY(note_end(s, NULL, &t, err));
     bool goes = kl_agent_has_ended(&t.agent, kl_clock_wall_us() - ENDED_KEPT_US);
     *ret_used_us = goes ? 0 : last_use_us(in_use, &t);
@@ -312,7 +311,7 @@ enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use,
 
 void kl_auth__agent_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us) {
     struct kl_agent_token t;
-    if (decode_token(key, record, &t, NULL) != KL_OK) {
+    if (kl_agent_token_decode(key, record, &t, NULL) != KL_OK) {
         return;
     }
     t.used_us = KL_MAX(t.used_us, used_us);

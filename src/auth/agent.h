@@ -54,6 +54,9 @@ enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, str
 void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SECRET_BYTES + 1]);
 void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t);
 void kl_agent_token_remove(struct kl_batch *b, const struct kl_agent_token *t);
+/* A record of the meta family; the texts borrow from both. KL_E_CORRUPT. */
+enum kl_rc kl_agent_token_decode(
+    struct kl_slice key, struct kl_slice record, struct kl_agent_token *ret, struct kl_err *err);
 /* Tokens that have ended are found for another week, with an expires_us in the past. */
 static inline bool kl_agent_has_ended(const struct kl_agent *a, int64_t now_us) {
     return a->expires_us != 0 && a->expires_us <= now_us;

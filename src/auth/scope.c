@@ -39,8 +39,8 @@ void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf 
 }
 
 unsigned kl_agent_scopes_of_role(enum kl_role role) {
-    unsigned of_users = KL_AGENT_READ | KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED;
-    return role >= KL_ROLE_SERVICE ? of_users | KL_AGENT_DEFINE | KL_AGENT_TOPIC : of_users;
+    unsigned of_users = KL_AGENT_READ | KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED | KL_AGENT_TOPIC;
+    return role >= KL_ROLE_SERVICE ? of_users | KL_AGENT_DEFINE : of_users;
 }
 
 enum kl_rc kl_agent_need(

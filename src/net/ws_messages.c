@@ -105,6 +105,8 @@ static void await_introduction(struct kl_net__ws *ws, struct kl_slice token);
 static void refuse_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_TOKEN_EXPIRED) {
         refuse(ws, "Token expired");
+    } else if (rc == KL_E_SCOPE) { /* of an agent */
+        refuse(ws, err->msg);
     } else if (!kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
         refuse(ws, "Invalid credentials");
     } else if (rc == KL_E_INVALID_CREDENTIALS) {

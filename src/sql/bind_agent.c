@@ -13,27 +13,27 @@
 
 #include <stdio.h>
 
-static enum kl_rc need_write(
-    const struct kl_session *s, const char *verb, struct kl_slice table, bool is_shared, struct kl_err *err) {
+static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
+    bool is_shared = kl_table_is_shared(p->table);
     char action[200];
-    snprintf(action, sizeof(action), "%s %.*s%s", verb, KL_FMT(table), is_shared ? ", which others can read," : "");
+    KL_TRY(p->restart ? kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err) : KL_OK);
+    snprintf(action, sizeof(action), "Writing to %.*s%s", KL_FMT(p->table->qualified),
+        is_shared ? ", which others can read," : "");
     return kl_agent_need(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
 }
 
 /* ---- define ----
- * A definition holds for all users and UNDO does not take it back, so an agent only adds: nothing that removes,
- * replaces, or looks at the rows of others. */
+ * A definition holds for all users and UNDO does not take it back, so an agent only adds, and only to private tables:
+ * nothing that removes, replaces, or tests the rows of others. */
 
-static enum kl_rc check_new_table(const struct kl_sql_ctx *ctx, const struct kl_plan *p, struct kl_err *err) {
-    const struct kl_session *s = ctx->session;
-    const struct kl_table_def *def = p->create;
+static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_table_def *def, struct kl_err *err) {
     KL_TRY(kl_auth_may_use_namespace(s->role, def->ns, err));
     if (def->type != KL_TABLE_SHARED && !def->options.shared_scope) {
         return KL_OK;
     }
-    KL_TRY(kl_agent_need(s, KL_AGENT_WRITE_SHARED, "A table that is not of TYPE 'USER'", err));
-    /* Inserts would tell which keys a closed table has, and hold back the deletes of others. */
-    return def->n_foreign_keys > 0 ? kl_agent_refuse(s, "A foreign key between SHARED tables", err) : KL_OK;
+    enum kl_rc rc = kl_agent_refuse(s, "Making a table that users share", err);
+    kl_err_hint(err, "WITH (TYPE = 'USER') gives each user private rows.");
+    return rc;
 }
 
 static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
@@ -66,7 +66,7 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
                    : kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a constant as default,", err));
     }
     KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));
-    return kl_table_is_shared(t) ? need_write(s, "Changing", t->qualified, true, err) : KL_OK;
+    return kl_table_is_shared(t) ? kl_agent_refuse(s, "Changing a table that users share", err) : KL_OK;
 }
 
 /* ---- the list ---- */
@@ -89,8 +89,7 @@ static unsigned scope_for_role(enum kl_plan_kind kind) {
     }
 }
 
-static enum kl_rc check_plan(const struct kl_sql_ctx *ctx, const struct kl_plan *p, struct kl_err *err) {
-    const struct kl_session *s = ctx->session;
+static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     char action[60];
     snprintf(action, sizeof(action), "'%s'", kl_plan_kind_name(p->kind));
     KL_TRY(scope_for_role(p->kind) != 0 ? kl_agent_need(s, scope_for_role(p->kind), action, err) : KL_OK);
@@ -113,12 +112,13 @@ static enum kl_rc check_plan(const struct kl_sql_ctx *ctx, const struct kl_plan 
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
-        KL_TRY(p->restart ? kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err) : KL_OK);
-        return need_write(s, "Writing to", p->table->qualified, kl_table_is_shared(p->table), err);
+        return check_write(s, p, err);
     case KL_PLAN_UNDO: /* of its own changes, and a token's scopes never change */
         return kl_agent_need(s, KL_AGENT_WRITE, action, err);
+    case KL_PLAN_STANDING: /* with the role `user`: a query of its own user, on a topic that takes such */
+        return kl_agent_need(s, KL_AGENT_TOPIC, "A standing query", err);
     case KL_PLAN_CREATE_TABLE:
-        return check_new_table(ctx, p, err);
+        return check_new_table(s, p->create, err);
     case KL_PLAN_CREATE_VIEW:
         return check_new_view(s, p, err);
     case KL_PLAN_CREATE_INDEX:
@@ -149,7 +149,7 @@ static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice s
         return KL_E_PERMISSION_DENIED;
     }
     if (rc == KL_OK) {
-        rc = check_plan(ctx, plan, &other);
+        rc = check_plan(ctx->session, plan, &other);
         if (rc == KL_OK && scope_for_role(plan->kind) != 0) {
             *ret = (struct kl_bound){.plan = plan};
             kl_err_clear(err);
@@ -167,7 +167,7 @@ enum kl_rc kl_sql__bind_for_agent(const struct kl_sql_ctx *ctx, struct kl_slice 
     enum kl_rc bound, struct kl_bound *b, struct kl_err *err) {
     if (bound == KL_OK) {
         return b->as_user.ptr != NULL ? kl_agent_refuse(ctx->session, "EXECUTE AS USER", err)
-                                      : check_plan(ctx, b->plan, err);
+                                      : check_plan(ctx->session, b->plan, err);
     }
     bool may_rise = bound == KL_E_PERMISSION_DENIED && b->plan == NULL && kl_sql_is_command(stmt) &&
                     ctx->session->agent->user_role > ctx->session->role;

@@ -14,6 +14,7 @@ struct token_stmt {
     struct kl__run *run;
     struct kl__stmt *stmt;
     struct kl_slice user; /* whose token it is */
+    uint32_t actor_epoch; /* CREATE: see check_login */
     int64_t now_us;
     struct kl_agent_token token;
     char secret[KL_AGENT_SECRET_BYTES + 1];
@@ -47,7 +48,7 @@ static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *
     }
     if (p->scopes & ~kl_agent_scopes_of_role(u->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "A token cannot do more than its user: the scopes 'define' and 'topic' need the role service or above, and "
+            "A token cannot do more than its user: the scope 'define' needs the role service or above, and "
             "'%.*s' has the role %s",
             KL_FMT(u->id), kl_role_name(u->role));
     }
@@ -87,6 +88,10 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
             err, KL_E_UNSUPPORTED, "A token needs CLUSTER UPGRADE: the cluster still writes what older programs read");
         kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
         return KL_E_UNSUPPORTED;
+    }
+    KL_TRY(kl_user_get_in_batch(b, x->stmt->session.actor, arena, &u, err));
+    if (u.token_epoch != x->actor_epoch) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
     KL_TRY(kl_user_get_in_batch(b, x->user, arena, &u, err));
     KL_TRY(check_owner(x, &u, err));
@@ -199,6 +204,17 @@ static void answer_token(struct kl_task *t) {
     r->go_on(r);
 }
 
+/* A thief could keep a request open until the password is changed, and get a token of the new epoch. So the login is
+ * checked once more, past the caches, and the writer sees that the epoch is still the one from before this check. */
+static enum kl_rc check_login(struct token_stmt *x) {
+    struct kl__run *r = x->run;
+    struct kl_user actor;
+    KL_TRY(kl_user_get(r->e->o.store, x->stmt->session.actor, r->x->arena, &actor, r->err));
+    x->actor_epoch = actor.token_epoch;
+    kl_tokens_touch(r->e->o.tokens);
+    return r->x->check_caller != NULL ? r->x->check_caller(r->x) : KL_OK;
+}
+
 static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice target = s->bound.plan->token->user;
     struct kl_session owner = s->session;
@@ -213,6 +229,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     x->run = r;
     x->stmt = s;
     x->user = owner.user;
+    KL_TRY(s->bound.plan->kind == KL_PLAN_CREATE_TOKEN ? check_login(x) : KL_OK);
     x->cmd = (struct kl__cmd){
         .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_token, .finish = answer_token};
     return kl__cmd_post(&x->cmd);

@@ -1,4 +1,5 @@
 /* Logins that have not ended: what is kept of them, and when it goes. */
+#include "auth/agent.h"
 #include "helper.h"
 
 #define SECOND 1000000LL
@@ -111,11 +112,37 @@ static void what_has_ended_is_hidden_and_swept(void **state) {
     kl_tokens_free(tokens);
 }
 
+static void tokens_of_agents_are_swept_too(void **state) {
+    struct kl_agent_token t = {.agent = {.name = "a", .scopes = KL_AGENT_READ}, .user = KL_S("ann")}, now;
+    struct kl_session s = {0};
+    char secret[KL_AGENT_SECRET_BYTES + 1];
+    open_tokens();
+    put_user("ann", KL_ROLE_DBA, 0, 0);
+    t.agent.expires_us = world.now_us + 3600 * SECOND;
+    kl_agent_token_issue(&t, secret);
+    kl_agent_token_put(world.batch, &t);
+    commit();
+    OK(kl_agent_verify(tokens, kl_slice_str(secret), &world.arena, &s, &world.err));
+    assert_true(s.role == KL_ROLE_USER && s.agent->user_role == KL_ROLE_DBA);
+    int64_t use_us = world.now_us;
+    world.now_us += 7 * 24 * 3600 * SECOND;
+    assert_int_equal(kl_agent_check(tokens, s.agent, NULL), KL_E_TOKEN_EXPIRED);
+    records_after_a_sweep();
+    OK(kl_agent_token_get(world.store, NULL, kl_slice_str(t.agent.id), &world.arena, &now, &world.err));
+    assert_int_equal(now.used_us, use_us);
+    world.now_us += 3600 * SECOND;
+    records_after_a_sweep();
+    const struct kl_iter_options both_keys = {.cf = KL_CF_META, .prefix = {&(char){KL_META_AGENT_TOKEN}, 1}};
+    assert_int_equal(kl_store_has(world.store, &both_keys, NULL), KL_E_NOT_FOUND);
+    kl_tokens_free(tokens);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         CASE(of_one_user_or_all),
         CASE(uses_are_kept_by_the_sweep),
         CASE(what_has_ended_is_hidden_and_swept),
+        CASE(tokens_of_agents_are_swept_too),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
