@@ -9,15 +9,16 @@
  * by what can be issued in one refresh lifetime. Entries past that are dropped with a later
  * one, at most once a minute.
  *
- * A refresh token works once. It may come again within ten seconds, from a second tab or because the answer got lost:
+ * A refresh token works once. It may come again within a minute, from a second tab or because the answer got lost:
  * then the same new tokens are made again. Later somebody has a copy that he should not have, and nobody can tell who:
  * the session ends.
  *
  * Threads: revoke and use by whoever owns the batch; the rest by any. */
 #include "auth/internal.h"
+#include "auth/single_use.h"
 
 #define PURGE_EVERY_S 60
-#define USED_AGAIN_S 10
+#define USED_AGAIN_S 60
 #define FORMAT_ENDED 1
 #define FORMAT_USED 2
 
@@ -185,4 +186,18 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
     kl_buf_deinit(&bytes);
     *ret_used_s = rec.used_s;
     return rc;
+}
+
+enum kl_rc kl_tokens_use_once(
+    struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, int64_t expires_s, struct kl_err *err) {
+    struct kl_auth__key key;
+    struct kl_buf bytes = {0};
+    kl_auth__key(&key, KL_META_REVOKED, id);
+    enum kl_rc rc = kl_batch_get(b, KL_CF_META, kl_auth__key_view(&key), &bytes, err);
+    kl_buf_deinit(&bytes);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc == KL_OK ? KL_E_EXISTS : rc;
+    }
+    add(t, b, id, &(struct record){.format = FORMAT_USED, .expires_s = expires_s, .used_s = now_s()});
+    return KL_OK;
 }

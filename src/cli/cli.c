@@ -77,6 +77,10 @@ static int run(struct kl_cli *cli) {
         ok = kl_cli__dump(cli, cli->o.copy.table, cli->o.types.output);
     } else if (cli->o.ui) {
         ok = kl_cli__ui(cli);
+    } else if (cli->o.agent.wanted) {
+        ok = kl_cli__token(cli);
+    } else if (cli->o.mcp) {
+        ok = kl_cli__mcp(cli);
     } else if (cli->o.n_cluster > 0) {
         ok = run_cluster(cli);
     } else if (cli->o.subscribe != NULL) {

@@ -44,6 +44,15 @@ struct kl_copy_options {
     const char *script; /* or NULL */
 };
 
+/* kalam token */
+enum kl_token_verb { KL_TOKEN_NO_VERB, KL_TOKEN_CREATE, KL_TOKEN_LIST, KL_TOKEN_DROP };
+struct kl_token_options {
+    bool wanted;
+    enum kl_token_verb verb;
+    const char *name, *user, *scope, *expires; /* NULL: not given */
+    int64_t max_reads, max_writes;             /* 0: not given */
+};
+
 struct kl_cli_options {
     const char *url, *host;
     int port; /* 0: default */
@@ -60,13 +69,14 @@ struct kl_cli_options {
     int64_t consume_limit;              /* 0: none */
     enum kl_cli_format format;
     bool no_color, version, help;
-    bool ui;                /* kalam ui */
+    bool ui, mcp;           /* kalam ui, kalam mcp */
     const char *cluster[8]; /* kalam cluster: that word, and those behind it */
     size_t n_cluster;
     int timeout_ms;              /* 0: none */
     int subscription_timeout_ms; /* 0: none */
     struct kl_types_options types;
     struct kl_copy_options copy;
+    struct kl_token_options agent;
 };
 /* Borrows from argv. */
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err);
@@ -309,6 +319,12 @@ enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err);
 
 /* ui.c */
 bool kl_cli__ui(struct kl_cli *cli);
+
+/* token.c */
+bool kl_cli__token(struct kl_cli *cli);
+
+/* mcp.c */
+bool kl_cli__mcp(struct kl_cli *cli);
 
 /* prompt.c */
 int kl_cli__prompt(struct kl_cli *cli);

@@ -12,6 +12,8 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "       kalam dump [OPTION]... [NAMESPACE]\n"
                              "       kalam types [OPTION]...\n"
                              "       kalam ui [OPTION]...\n"
+                             "       kalam token [OPTION]... create [NAME]|list|drop NAME\n"
+                             "       kalam mcp [OPTION]...\n"
                              "       kalam cluster [OPTION]... [can-stop ID|transfer-leader ID|...]\n"
                              "       kalam query SQL, kalam subscribe SQL, kalam connect [URL]\n"
                              "\n"
@@ -89,6 +91,17 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "\n"
                              "kalam ui: the console in a browser, logged in as root. On the server's machine\n"
                              "\n"
+                             "kalam token: tokens by which an agent works with the data of one user\n"
+                             "      --for USER         whose data (default: one's own)\n"
+                             "      --scope LIST       of read, write, write:shared, define and topic\n"
+                             "      --expires TIME     as 12h, 30d or never\n"
+                             "      --namespace NAME   where its tables are looked for\n"
+                             "      --max-reads N      rows that it may read an hour\n"
+                             "      --max-writes N     and write\n"
+                             "\n"
+                             "kalam mcp: an MCP server on standard input and output, for clients that start a\n"
+                             "program. The agent's token is in KALAMDB_TOKEN\n"
+                             "\n"
                              "kalam cluster: the servers; can-stop ID fails when that one must not be stopped\n"
                              "now, and says why; anything else is run as a CLUSTER statement\n"
                              "\n"
@@ -130,6 +143,11 @@ enum {
     OPT_ENCODING,
     OPT_NULL,
     OPT_NO_HEADER,
+    OPT_FOR,
+    OPT_SCOPE,
+    OPT_EXPIRES,
+    OPT_MAX_READS,
+    OPT_MAX_WRITES,
     OPT_HELP
 };
 
@@ -171,6 +189,11 @@ static const struct option long_options[] = {
     {"encoding", required_argument, NULL, OPT_ENCODING},
     {"null", required_argument, NULL, OPT_NULL},
     {"no-header", no_argument, NULL, OPT_NO_HEADER},
+    {"for", required_argument, NULL, OPT_FOR},
+    {"scope", required_argument, NULL, OPT_SCOPE},
+    {"expires", required_argument, NULL, OPT_EXPIRES},
+    {"max-reads", required_argument, NULL, OPT_MAX_READS},
+    {"max-writes", required_argument, NULL, OPT_MAX_WRITES},
     {"version", no_argument, NULL, 'v'},
     {"help", no_argument, NULL, OPT_HELP},
     {0},
@@ -209,10 +232,10 @@ static enum kl_rc parse_port(const char *name, int *ret, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc parse_limit(int64_t *ret, struct kl_err *err) {
+static enum kl_rc parse_limit(const char *name, const char *of, int64_t *ret, struct kl_err *err) {
     return kl_parse_i64(kl_slice_str(optarg), ret) && *ret > 0
                ? KL_OK
-               : kl_fail(err, KL_E_INVALID_INPUT, "--consume-limit wants a number of messages, not \"%s\"", optarg);
+               : kl_fail(err, KL_E_INVALID_INPUT, "%s wants a number of %s, not \"%s\"", name, of, optarg);
 }
 
 static enum kl_rc parse_from(const char **ret, struct kl_err *err) {
@@ -416,7 +439,20 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
     case OPT_FROM:
         return parse_from(&o->from, err);
     case OPT_CONSUME_LIMIT:
-        return parse_limit(&o->consume_limit, err);
+        return parse_limit("--consume-limit", "messages", &o->consume_limit, err);
+    case OPT_FOR:
+        o->agent.user = optarg;
+        return KL_OK;
+    case OPT_SCOPE:
+        o->agent.scope = optarg;
+        return KL_OK;
+    case OPT_EXPIRES:
+        o->agent.expires = optarg;
+        return KL_OK;
+    case OPT_MAX_READS:
+        return parse_limit("--max-reads", "rows", &o->agent.max_reads, err);
+    case OPT_MAX_WRITES:
+        return parse_limit("--max-writes", "rows", &o->agent.max_writes, err);
     case OPT_HELP:
         o->help = true;
         return KL_OK;
@@ -451,8 +487,8 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
         text = "types, ui, cluster, import, export and dump take no statements";
     } else if (o->ui && (o->user || o->token || o->provider)) {
         text = "ui is for root on the server's machine; others log in at the server's address, /ui";
-    } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || t->namespace_id || t->bigint ||
-                                 t->n_queries > 0 || t->watch)) {
+    } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || (t->namespace_id && !o->agent.wanted) ||
+                                 t->bigint || t->n_queries > 0 || t->watch)) {
         text = "--output, --namespace, --bigint, --queries and --watch are for kalam types";
     } else if (o->copy.postgres && o->copy.way != KL_COPY_DUMP) {
         text = "--postgres is for kalam dump";
@@ -474,6 +510,26 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
         text = "--callback-port needs --provider";
     } else if (o->password && !o->user) {
         text = "--password needs --user";
+    }
+    return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
+}
+
+static enum kl_rc check_agent(const struct kl_cli_options *o, struct kl_err *err) {
+    const struct kl_token_options *a = &o->agent;
+    const char *text = NULL;
+    if ((a->wanted || o->mcp) && (o->n_runs > 0 || o->subscribe || o->consume)) {
+        text = "token and mcp take no statements";
+    } else if (o->mcp && (o->user || o->provider)) {
+        text = "mcp takes the token of an agent, in KALAMDB_TOKEN, and no login";
+    } else if (a->wanted && a->verb == KL_TOKEN_NO_VERB) {
+        text = "token wants create, list or drop";
+    } else if (a->verb == KL_TOKEN_DROP && a->name == NULL) {
+        text = "token drop wants the name or the id of a token";
+    } else if (a->user && !a->wanted) {
+        text = "--for is for kalam token";
+    } else if (a->verb != KL_TOKEN_CREATE &&
+               (a->scope || a->expires || a->max_reads || a->max_writes || (a->wanted && o->types.namespace_id))) {
+        text = "--scope, --expires, --namespace, --max-reads and --max-writes are for kalam token create";
     }
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
@@ -522,6 +578,18 @@ static bool take_verb(struct kl_cli_options *o, const char *word) {
     return o->object != NULL;
 }
 
+static bool take_token_word(struct kl_token_options *a, const char *word) {
+    static const char *const verbs[] = {"create", "list", "drop", NULL};
+    int at;
+    if (a->verb == KL_TOKEN_NO_VERB && find_name(verbs, word, &at)) {
+        a->verb = (enum kl_token_verb)(KL_TOKEN_CREATE + at);
+        return true;
+    }
+    bool is_name = (a->verb == KL_TOKEN_CREATE || a->verb == KL_TOKEN_DROP) && a->name == NULL;
+    a->name = is_name ? word : a->name;
+    return is_name;
+}
+
 /* What to do, where it is not SQL, and with what. NULL ends the arguments. */
 static bool take_word(struct kl_cli_options *o, const char *word) {
     struct kl_copy_options *c = &o->copy;
@@ -534,8 +602,11 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
         *(file ? &c->file : &c->table) = word;
         return true;
     }
-    if (!word || o->types.wanted || o->ui || c->way != KL_COPY_NOTHING) {
+    if (!word || o->types.wanted || o->ui || o->mcp || c->way != KL_COPY_NOTHING) {
         return false;
+    }
+    if (o->agent.wanted) {
+        return take_token_word(&o->agent, word);
     }
     if (o->n_cluster > 0 || (o->object == NULL && strcmp(word, "cluster") == 0)) {
         bool fits = o->n_cluster < KL_LEN(o->cluster);
@@ -549,11 +620,13 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
     }
     o->types.wanted = strcmp(word, "types") == 0;
     o->ui = strcmp(word, "ui") == 0;
+    o->mcp = strcmp(word, "mcp") == 0;
+    o->agent.wanted = strcmp(word, "token") == 0;
     c->way = strcmp(word, "import") == 0   ? KL_COPY_IMPORT
              : strcmp(word, "export") == 0 ? KL_COPY_EXPORT
              : strcmp(word, "dump") == 0   ? KL_COPY_DUMP
                                            : KL_COPY_NOTHING;
-    return o->types.wanted || o->ui || c->way != KL_COPY_NOTHING;
+    return o->types.wanted || o->ui || o->mcp || o->agent.wanted || c->way != KL_COPY_NOTHING;
 }
 
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err) {
@@ -588,6 +661,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     o.object = NULL;
     if (!o.help && !o.version) {
         KL_TRY(check_together(&o, err));
+        KL_TRY(check_agent(&o, err));
         KL_TRY(check_copy(&o.copy, err));
     }
     *ret = o;

@@ -209,6 +209,11 @@ enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
         kl_client_set_token(cli->client, token);
         return not_running(cli, err);
     }
+    if (cli->o.mcp) {
+        kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam mcp needs the token of an agent in KALAMDB_TOKEN");
+        kl_err_hint(err, "kalam token create --for USER makes one.");
+        return KL_E_INVALID_CREDENTIALS;
+    }
     if (cli->o.user != NULL) {
         return login(cli, err);
     }

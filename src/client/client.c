@@ -71,6 +71,8 @@ struct kl_client *kl_client_beside(
     return beside;
 }
 
+void kl_client_set_cancel(struct kl_client *client, int cancel_fd) { client->options.cancel_fd = cancel_fd; }
+
 int64_t kl_client__deadline(int timeout_ms) { return timeout_ms > 0 ? kl_clock_mono_ms() + timeout_ms : 0; }
 
 const struct kl_url *kl_client_url(const struct kl_client *client) { return &client->options.url; }
@@ -139,14 +141,16 @@ static bool token_ok(const char *token) {
 struct payload {
     struct kl_slice json;
     const struct kl_client__body *body;
+    const struct kl_client_extras *extras; /* or NULL */
 };
 
 static enum kl_rc write_request(struct kl_client *client, const char *method, const char *path, const char *token,
     const struct payload *p, struct kl_err *err) {
     struct kl_buf *b = &client->out;
     kl_buf_clear(b);
-    kl_buf_printf(b, "%s %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\nAccept: application/json\r\n", method, path,
-        client->options.url.authority, KL_VERSION);
+    kl_buf_printf(b, "%s %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\n%s", method, path,
+        client->options.url.authority, KL_VERSION,
+        p->extras != NULL ? p->extras->headers : "Accept: application/json\r\n");
     if (token != NULL) {
         if (!token_ok(token)) {
             return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token holds characters that no token has");
@@ -169,7 +173,25 @@ static enum kl_rc write_request(struct kl_client *client, const char *method, co
     return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the request is larger than 64 MiB") : KL_OK;
 }
 
-static enum kl_rc read_response(struct kl_client *client, int64_t deadline, struct kl_err *err) {
+/* Takes the whole lines out of a body that is an event stream. */
+static void pass_events(struct kl_http *http, const struct kl_client_extras *extras) {
+    struct kl_slice rest = kl_buf_view(&http->body);
+    if (rest.len == 0 || !kl_slice_starts_with(kl_http_header(http, "content-type"), KL_S("text/event-stream"))) {
+        return;
+    }
+    for (const char *end; (end = memchr(rest.ptr, '\n', rest.len)) != NULL;) {
+        struct kl_slice line = kl_slice(rest.ptr, (size_t)(end - rest.ptr));
+        if (kl_slice_starts_with(line, KL_S("data:"))) {
+            extras->take_event(extras->ctx, kl_slice_trim(kl_slice_from(line, 5)));
+        }
+        rest = kl_slice_from(rest, line.len + 1);
+    }
+    memmove(http->body.data, rest.ptr, rest.len);
+    http->body.len = rest.len;
+}
+
+static enum kl_rc read_response(
+    struct kl_client *client, const struct payload *p, int64_t deadline, struct kl_err *err) {
     struct kl_http *http = &client->http;
     char bytes[64 * 1024];
     kl_http_reset(http);
@@ -182,6 +204,9 @@ static enum kl_rc read_response(struct kl_client *client, int64_t deadline, stru
         }
         KL_TRY(rc);
         KL_TRY(kl_http_feed(http, kl_slice(bytes, n), &used, err));
+        if (p->extras != NULL) {
+            pass_events(http, p->extras);
+        }
         if (http->state == KL_HTTP_DONE && used < n) {
             http->keep_alive = false; /* bytes that nobody asked for */
         }
@@ -202,7 +227,7 @@ static enum kl_rc send_request(struct kl_client *client, const char *method, con
     }
     /* A server that refuses a large request answers before it has read it all, and that answer is
      * worth more than "broken pipe". */
-    enum kl_rc rc = wrote == KL_OK || wrote == KL_E_IO ? read_response(client, deadline, err) : wrote;
+    enum kl_rc rc = wrote == KL_OK || wrote == KL_E_IO ? read_response(client, p, deadline, err) : wrote;
     if (rc != KL_OK && wrote != KL_OK && err != NULL) {
         *err = write_err;
     }
@@ -329,6 +354,11 @@ static enum kl_rc post(struct kl_client *client, const char *path, const struct 
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err) {
     return post(client, path, &(struct payload){.json = json}, ret, err);
+}
+
+enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const struct kl_client_extras *extras,
+    struct kl_slice json, struct kl_client_response *ret, struct kl_err *err) {
+    return post(client, path, &(struct payload){.json = json, .extras = extras}, ret, err);
 }
 
 enum kl_rc kl_client__post_body(struct kl_client *client, const char *path, const struct kl_client__body *body,

@@ -46,6 +46,8 @@ const struct kl_url *kl_client_remote_url(const struct kl_client *client); /* on
  * */
 void kl_client_set_token(struct kl_client *client, const char *token);
 void kl_client_share_token(const struct kl_client *client, struct kl_client *with);
+/* Another cancel_fd than that of the options, from its next connection on. */
+void kl_client_set_cancel(struct kl_client *client, int cancel_fd);
 /* Opens the connection when there is none. Not needed before a request. */
 enum kl_rc kl_client_connect(struct kl_client *client, struct kl_err *err);
 /* Closes the connection; the next request opens another. */
@@ -63,6 +65,15 @@ enum kl_rc kl_client_request(struct kl_client *client, const char *method, const
  * and is then sent once more, since it did not run. */
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err);
+/* The same with more headers, and an answer that may be server-sent events. */
+struct kl_client_extras {
+    const char *headers; /* lines that end with CRLF, Accept among them */
+    /* Gets the text of each `data:` line as it comes. The response has no body then. */
+    void (*take_event)(void *ctx, struct kl_slice data);
+    void *ctx;
+};
+enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const struct kl_client_extras *extras,
+    struct kl_slice json, struct kl_client_response *ret, struct kl_err *err);
 
 /* POST /v1/api/auth/login; keeps the access and the refresh token. */
 enum kl_rc kl_client_login(struct kl_client *client, const char *user, const char *password, struct kl_err *err);

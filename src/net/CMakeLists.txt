@@ -22,6 +22,8 @@ add_custom_command(OUTPUT ${ui_dir}/ui_built.c
 add_library(kl_net STATIC ${sources} ${ui_dir}/ui_built.c)
 set_source_files_properties(welcome.c PROPERTIES COMPILE_DEFINITIONS KL_WELCOME_PAGE="${CMAKE_CURRENT_SOURCE_DIR}/welcome.html"
     OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/welcome.html)
+set_source_files_properties(oauth_consent.c PROPERTIES COMPILE_DEFINITIONS KL_CONSENT_PAGE="${CMAKE_CURRENT_SOURCE_DIR}/consent.html"
+    OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/consent.html)
 set_source_files_properties(openapi.c PROPERTIES COMPILE_DEFINITIONS KL_OPENAPI="${CMAKE_SOURCE_DIR}/api/openapi.json"
     OBJECT_DEPENDS ${CMAKE_SOURCE_DIR}/api/openapi.json)
 target_include_directories(kl_net PUBLIC ${CMAKE_SOURCE_DIR}/src)

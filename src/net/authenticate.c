@@ -7,7 +7,8 @@
  *
  * The token of an agent opens only the doors that ask for one. It is checked in the store for each request, in a cluster
  * after this server has caught up, so DROP TOKEN counts everywhere at once. */
-#include "net/internal.h"
+#include "net/oauth.h"
+#include "net/page.h"
 
 #include "auth/agent.h"
 
@@ -269,6 +270,19 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
 
 /* ---- agents ---- */
 
+void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes) {
+    struct kl_slice address = kl_net__own_address(r);
+    struct kl_buf text = {0};
+    kl_buf_printf(&text, "Bearer %sscope=\"",
+        scopes != 0                        ? "error=\"insufficient_scope\", "
+        : r->headers.authorization.len > 0 ? "error=\"invalid_token\", "
+                                           : "");
+    kl_agent_scopes_text(scopes != 0 ? scopes : KL_AGENT_READ | KL_AGENT_WRITE, " ", &text);
+    kl_buf_printf(&text, "\", resource_metadata=\"%.*s/.well-known/oauth-protected-resource/mcp\"", KL_FMT(address));
+    kl_net__add_header(r, "www-authenticate", kl_buf_view(&text));
+    kl_buf_deinit(&text);
+}
+
 static void take_agent(struct kl_net__request *r) {
     struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
     struct kl_err *err = &r->exec.err;
@@ -279,6 +293,9 @@ static void take_agent(struct kl_net__request *r) {
     }
     enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
     if (rc != KL_OK) {
+        if (kl_rc_http_status(rc) == 401) {
+            kl_net__add_challenge(r, 0);
+        }
         kl_net__respond_failure(r, rc, err);
         return;
     }
@@ -297,6 +314,7 @@ void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct k
     if (kl_agent_is_secret(r->token)) {
         take_agent(r);
     } else {
+        kl_net__add_challenge(r, 0);
         fail(r, r->headers.authorization.len ? KL_E_INVALID_CREDENTIALS : KL_E_MISSING_AUTHORIZATION,
             "This address takes the token of an agent: make one with CREATE TOKEN or `kalam token create`, and send it "
             "as `Authorization: Bearer kalam_...`");

@@ -1,6 +1,7 @@
 /* Which endpoint answers which path. One handler for every path: the table is short and the order
  * of checks (limits, preflight, method) is the same for all. */
 #include "net/internal.h"
+#include "net/oauth.h"
 
 enum method { GET = 1, POST = 2 };
 
@@ -57,6 +58,13 @@ static const struct route routes[] = {
     {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE},
     {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE},
+    {"/.well-known/oauth-protected-resource", GET, kl_net__oauth_resource, 0},
+    {"/.well-known/oauth-protected-resource/mcp", GET, kl_net__oauth_resource, 0},
+    {"/.well-known/oauth-authorization-server", GET, kl_net__oauth_server, 0},
+    {"/oauth/register", POST, kl_net__oauth_register, AUTH_ENVELOPE | STORE},
+    {"/oauth/authorize", GET, kl_net__oauth_authorize, AUTH_ENVELOPE | STORE},
+    {"/oauth/consent", POST, kl_net__oauth_consent, AUTH_ENVELOPE | LEADER},
+    {"/oauth/token", POST, kl_net__oauth_token, AUTH_ENVELOPE | LEADER},
 };
 
 static unsigned method_of(const h2o_req_t *req) {

@@ -66,6 +66,8 @@ static void finish_note(struct kl_task *t) {
         c->rc = KL_OK;
     }
     if (begins && c->rc == KL_OK) {
+        uint64_t max = c->session->agent->max_reads;
+        c->reads_left = max == 0 ? UINT64_MAX : max - KL_MIN(p->note.usage.reads, max);
         kl__allowance_grant(&c->allowance, &p->note.usage);
         c->session->allowance = &c->allowance;
     } else {

@@ -23,6 +23,7 @@ struct kl_agent_call {
     int64_t change;        /* kl_exec.change */
     struct kl_slice error; /* empty: it has succeeded */
     /* out: at done */
+    uint64_t reads_left; /* at the beginning. A call that writes keeps its answer within them; UINT64_MAX: any */
     enum kl_rc rc;
     struct kl_err err;
     /* the engine's own */

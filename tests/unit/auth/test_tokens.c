@@ -326,7 +326,7 @@ static void refresh(void **state) {
     world_close(); /* the answer got lost with the server */
     world_open();
     t = open_tokens(SECRET);
-    world.now_us += 9 * 1000000LL;
+    world.now_us += 59 * 1000000LL;
     OK(use(t, &first, &later));
     assert_int_equal(later, at);
     assert_true(kl_slice_eq(exchange(t, &first, later, &again), one));

@@ -1,0 +1,290 @@
+/* kalam mcp: MCP's transport by pipes, passed on to the server's /mcp.
+ *
+ * A line of standard input is a POST, and its answer, or each event of it, a line of standard output. Each call under way has a thread and a
+ * connection, so that a `watch` holds up no other. To cancel a call is to close its connection. Messages pass as they
+ * are; the headers that HTTP needs are made from them. */
+#include "base/json.h"
+#include "cli/internal.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <sys/eventfd.h>
+#include <time.h>
+#include <unistd.h>
+
+#define CALLS_MAX 32
+#define LINE_BYTES ((size_t)16 << 20)
+#define LAST_ANSWERS_S 5 /* after the end of the input */
+#define VERSION_KEY "io.modelcontextprotocol/protocolVersion"
+
+enum { PARSE_ERROR = -32700, INVALID_REQUEST = -32600, INTERNAL_ERROR = -32603 }; /* of JSON-RPC */
+
+struct call {
+    struct bridge *bridge;
+    struct kl_client *client; /* with its connection, for the next call too; NULL: there was no call yet */
+    int cancel_fd;
+    pthread_t thread;
+    struct kl_buf message, headers;
+    struct kl_slice id;   /* as JSON, in `message`; ptr NULL: a notification */
+    bool answered;        /* by an event */
+    bool busy, cancelled; /* guarded by the bridge's lock */
+};
+
+struct bridge {
+    struct kl_cli *cli;
+    pthread_mutex_t lock; /* also of standard output */
+    pthread_cond_t ended;
+    struct call calls[CALLS_MAX];
+    char version[32]; /* quoted, as `initialize` has agreed it; empty: there was none. Guarded by lock */
+    struct kl_buf line;
+};
+
+static struct kl_slice member(struct kl_slice json, const char *name) {
+    return kl_json_member(json, kl_slice_str(name));
+}
+
+/* ---- answers ---- */
+
+/* With the lock. In JSON a line break can only be white space. */
+static void write_line(struct kl_slice json) {
+    for (size_t i = 0; i < json.len; i++) {
+        putchar_unlocked(json.ptr[i] == '\n' || json.ptr[i] == '\r' ? ' ' : json.ptr[i]);
+    }
+    putchar_unlocked('\n');
+    fflush(stdout);
+}
+
+static void put_error(struct kl_buf *out, struct kl_slice id, int code, struct kl_slice message) {
+    kl_buf_puts(out, "{\"jsonrpc\":\"2.0\",\"id\":");
+    kl_buf_slice(out, id.ptr != NULL ? id : KL_S("null"));
+    kl_buf_printf(out, ",\"error\":{\"code\":%d,\"message\":", code);
+    kl_json_str(out, message);
+    kl_buf_puts(out, "}}");
+}
+
+static void refuse_line(struct bridge *b, struct kl_slice id, int code, const char *message) {
+    struct kl_buf out = {0};
+    put_error(&out, id, code, kl_slice_str(message));
+    pthread_mutex_lock(&b->lock);
+    write_line(kl_buf_view(&out));
+    pthread_mutex_unlock(&b->lock);
+    kl_buf_deinit(&out);
+}
+
+/* A refusal of the door, of the token say, knows no id: the client would wait for ever. */
+static void put_answer(struct kl_buf *out, struct kl_slice id, const struct kl_client_response *response) {
+    struct kl_slice body = kl_json_valid(response->body) ? response->body : KL_S("{}"), error = member(body, "error");
+    enum kl_json_kind answered = kl_json_kind(member(body, "id"));
+    if (answered == KL_JSON_NUMBER || answered == KL_JSON_STRING) {
+        kl_buf_slice(out, body);
+        return;
+    }
+    if (kl_json_kind(member(error, "code")) == KL_JSON_NUMBER) {
+        kl_buf_printf(out, "{\"jsonrpc\":\"2.0\",\"id\":%.*s,\"error\":%.*s}", KL_FMT(id), KL_FMT(error));
+        return;
+    }
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_slice said = kl_json_text(kl_json_kind(error) == KL_JSON_OBJECT ? error : body, "message", &arena);
+    kl_autofree char *text =
+        kl_xprintf("KalamDB answered with HTTP status %d%s%.*s", response->status, said.len ? ": " : "", KL_FMT(said));
+    put_error(out, id, INTERNAL_ERROR, kl_slice_str(text));
+    kl_arena_deinit(&arena);
+}
+
+static void take_event(void *ctx, struct kl_slice data) {
+    struct call *c = ctx;
+    pthread_mutex_lock(&c->bridge->lock);
+    if (!c->cancelled && kl_json_valid(data)) {
+        c->answered = c->answered || member(data, "id").ptr != NULL;
+        write_line(data);
+    }
+    pthread_mutex_unlock(&c->bridge->lock);
+}
+
+static void *run_call(void *arg) {
+    struct call *c = arg;
+    struct bridge *b = c->bridge;
+    struct kl_client_response response;
+    struct kl_buf out = {0};
+    struct kl_err err = {0};
+    const struct kl_client_extras extras = {c->headers.data, take_event, c};
+    enum kl_rc rc = kl_client_post_with(c->client, "/mcp", &extras, kl_buf_view(&c->message), &response, &err);
+    if (c->id.ptr != NULL && rc == KL_OK) {
+        put_answer(&out, c->id, &response);
+    } else if (c->id.ptr != NULL) {
+        put_error(&out, c->id, INTERNAL_ERROR, kl_slice_str(err.msg));
+    }
+    bool begins = kl_json_string_is(member(kl_buf_view(&c->message), "method"), KL_S("initialize"));
+    struct kl_slice version = begins ? member(member(kl_buf_view(&out), "result"), "protocolVersion") : KL_SLICE_NONE;
+    pthread_mutex_lock(&b->lock);
+    if (version.len > 0 && version.len < sizeof(b->version)) {
+        snprintf(b->version, sizeof(b->version), "%.*s", KL_FMT(version));
+    }
+    if (out.len > 0 && !c->cancelled && !c->answered) {
+        write_line(kl_buf_view(&out));
+    }
+    c->busy = false;
+    pthread_cond_signal(&b->ended);
+    pthread_mutex_unlock(&b->lock);
+    kl_buf_deinit(&out);
+    return NULL;
+}
+
+/* ---- messages ---- */
+
+/* Of a JSON string. A text that cannot stand in a header goes in base64, between the protocol's marks. */
+static void put_header(struct kl_buf *out, const char *name, struct kl_slice quoted, struct kl_arena *arena) {
+    struct kl_slice text;
+    if (kl_json_kind(quoted) != KL_JSON_STRING || kl_json_unquote(quoted, arena, &text, NULL) != KL_OK) {
+        return;
+    }
+    bool plain = !kl_slice_starts_with(text, KL_S("=?"));
+    for (size_t i = 0; i < text.len; i++) {
+        plain = plain && text.ptr[i] > ' ' && text.ptr[i] <= '~';
+    }
+    kl_buf_printf(out, "%s: %s", name, plain ? "" : "=?base64?");
+    (plain ? kl_buf_slice(out, text) : kl_base64_encode(out, text, false));
+    kl_buf_puts(out, plain ? "\r\n" : "?=\r\n");
+}
+
+/* With the lock. */
+static void make_headers(struct call *c) {
+    struct kl_slice message = kl_buf_view(&c->message), params = member(message, "params");
+    struct kl_slice version = member(member(params, "_meta"), VERSION_KEY), name = member(params, "name");
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    kl_buf_clear(&c->headers);
+    kl_buf_puts(&c->headers, "Accept: application/json, text/event-stream\r\n");
+    put_header(&c->headers, "MCP-Protocol-Version", version.ptr ? version : kl_slice_str(c->bridge->version), &arena);
+    put_header(&c->headers, "Mcp-Method", member(message, "method"), &arena);
+    put_header(&c->headers, "Mcp-Name", name.ptr != NULL ? name : member(params, "uri"), &arena);
+    kl_buf_putc(&c->headers, '\0');
+    kl_arena_deinit(&arena);
+}
+
+/* With the lock. id ptr NULL: all of them. */
+static void cancel_calls(struct bridge *b, struct kl_slice id) {
+    for (struct call *c = b->calls; c < b->calls + CALLS_MAX; c++) {
+        if (c->busy && (id.ptr == NULL || kl_slice_eq(c->id, id))) {
+            c->cancelled = true;
+            eventfd_write(c->cancel_fd, 1);
+        }
+    }
+}
+
+/* With the lock. False: too many are under way. */
+static bool start_call(struct bridge *b, struct kl_slice message) {
+    struct call *c = b->calls;
+    eventfd_t ignored;
+    while (c < b->calls + CALLS_MAX && c->busy) {
+        c++;
+    }
+    if (c == b->calls + CALLS_MAX || (c->client == NULL && (c->cancel_fd = eventfd(0, EFD_NONBLOCK)) < 0)) {
+        return false;
+    }
+    if (c->client == NULL) {
+        c->bridge = b;
+        c->client = kl_client_beside(b->cli->client, NULL, NULL);
+        kl_client_set_cancel(c->client, c->cancel_fd);
+    } else {
+        pthread_join(c->thread, NULL);
+        eventfd_read(c->cancel_fd, &ignored);
+    }
+    kl_buf_clear(&c->message);
+    kl_buf_slice(&c->message, message);
+    c->id = member(kl_buf_view(&c->message), "id");
+    make_headers(c);
+    c->busy = true;
+    c->cancelled = c->answered = false;
+    KL_ASSERT(!c->message.failed && !c->headers.failed && pthread_create(&c->thread, NULL, run_call, c) == 0);
+    return true;
+}
+
+static void take_line(struct bridge *b, struct kl_slice line) {
+    if (!kl_json_valid(line)) {
+        refuse_line(b, KL_SLICE_NONE, PARSE_ERROR, "The line is no JSON");
+        return;
+    }
+    struct kl_slice id = member(line, "id"), method = member(line, "method");
+    if (kl_json_kind(method) != KL_JSON_STRING) {
+        refuse_line(b, id, INVALID_REQUEST, "A line is one object with a \"method\"");
+        return;
+    }
+    struct kl_slice cancelled = member(member(line, "params"), "requestId");
+    bool started = true;
+    pthread_mutex_lock(&b->lock);
+    if (!kl_json_string_is(method, KL_S("notifications/cancelled"))) {
+        started = start_call(b, line);
+    } else if (cancelled.ptr != NULL) {
+        cancel_calls(b, cancelled);
+    }
+    pthread_mutex_unlock(&b->lock);
+    if (!started && id.ptr != NULL) {
+        refuse_line(b, id, INTERNAL_ERROR, "32 calls are under way: wait for one, or cancel it");
+    }
+}
+
+static void end_line(struct bridge *b) {
+    struct kl_slice line = kl_slice_trim(kl_buf_view(&b->line));
+    if (b->line.failed) {
+        refuse_line(b, KL_SLICE_NONE, INVALID_REQUEST, "The line is longer than 16 MiB");
+    } else if (line.len > 0) {
+        take_line(b, line);
+    }
+    kl_buf_clear(&b->line);
+}
+
+/* Until its end, or Ctrl+C. */
+static void read_input(struct bridge *b) {
+    struct pollfd fds[] = {{.fd = STDIN_FILENO, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
+    char bytes[65536];
+    while (!kl_cli__interrupted()) {
+        if (poll(fds, KL_LEN(fds), -1) <= 0 || fds[0].revents == 0) {
+            continue;
+        }
+        ssize_t n = read(STDIN_FILENO, bytes, sizeof(bytes));
+        if (n == 0 || (n < 0 && errno != EINTR && errno != EAGAIN)) {
+            end_line(b);
+            return;
+        }
+        for (ssize_t i = 0; i < n; i++) {
+            (bytes[i] == '\n' ? end_line(b) : kl_buf_putc(&b->line, bytes[i]));
+        }
+    }
+}
+
+static void end_calls(struct bridge *b) {
+    struct timespec until;
+    clock_gettime(CLOCK_REALTIME, &until);
+    until.tv_sec += kl_cli__interrupted() ? 0 : LAST_ANSWERS_S;
+    pthread_mutex_lock(&b->lock);
+    for (struct call *c = b->calls; c < b->calls + CALLS_MAX; c++) {
+        while (c->busy && pthread_cond_timedwait(&b->ended, &b->lock, &until) == 0) {
+        }
+    }
+    cancel_calls(b, KL_SLICE_NONE);
+    pthread_mutex_unlock(&b->lock);
+    for (struct call *c = b->calls; c < b->calls + CALLS_MAX && c->client != NULL; c++) {
+        pthread_join(c->thread, NULL);
+        kl_client_free(c->client);
+        close(c->cancel_fd);
+        kl_buf_deinit(&c->message);
+        kl_buf_deinit(&c->headers);
+    }
+}
+
+bool kl_cli__mcp(struct kl_cli *cli) {
+    struct bridge b = {.cli = cli, .lock = PTHREAD_MUTEX_INITIALIZER, .ended = PTHREAD_COND_INITIALIZER};
+    if (isatty(STDIN_FILENO)) {
+        fprintf(stderr, "kalam mcp is for programs: it passes lines of JSON-RPC on to %s. Ctrl+D ends it.\n",
+            kl_client_url(cli->client)->authority);
+    }
+    kl_buf_init(&b.line, LINE_BYTES);
+    read_input(&b);
+    end_calls(&b);
+    kl_buf_deinit(&b.line);
+    return true;
+}

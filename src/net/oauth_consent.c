@@ -1,0 +1,234 @@
+/* The page on which a person signs in and lets a client act for them (consent.html), and its form.
+ *
+ * The form brings the client's request along, which is checked anew. The password is the only proof: no cookie counts,
+ * so another site gains nothing by posting it. Anybody can register any redirect_uri; so a wrong request ends on our
+ * page, and only a person's own choice sends the browser on. */
+#include "auth/agent.h"
+#include "net/oauth.h"
+#include "net/page.h"
+
+#include <openssl/crypto.h>
+#include <stdio.h>
+
+#define QUERY_MAX 4096
+#define BODY_MAX 16384
+#define CODE_S 60
+
+KL_NET__BUILT_IN(kl_net__consent_page, KL_CONSENT_PAGE);
+
+/* The scopes that a person can leave out: the name of each one's box, and of the part that ticks it. */
+static const struct {
+    enum kl_agent_scope scope;
+    const char *box, *ticked;
+} choices[] = {{KL_AGENT_WRITE, "write", "write_ticked"}, {KL_AGENT_WRITE_SHARED, "shared", "shared_ticked"},
+    {KL_AGENT_DEFINE, "define", "define_ticked"}, {KL_AGENT_TOPIC, "topic", "topic_ticked"}};
+
+/* A client's request, and the person's answer so far. */
+struct asking {
+    struct kl_net__request *r;
+    struct kl_slice query, client_id, uri, state, challenge;
+    struct kl_oauth_client client;
+    struct kl_redirect redirect;
+    unsigned asked, chosen; /* scopes */
+    struct kl_slice user;   /* as it was typed */
+};
+
+/* Names of other servers' scopes are passed over: some clients always send their own. Every token reads. */
+static unsigned read_scopes(struct kl_slice text) {
+    unsigned all = 0, one;
+    while (text.len > 0) {
+        const char *blank = memchr(text.ptr, ' ', text.len);
+        size_t n = blank != NULL ? (size_t)(blank - text.ptr) : text.len;
+        char with_read[32];
+        snprintf(with_read, sizeof(with_read), "read %.*s", (int)n, text.ptr);
+        all |= n > 0 && kl_agent_scopes_parse(kl_slice_str(with_read), &one, NULL) == KL_OK ? one : 0;
+        text = kl_slice_from(text, n + (blank != NULL));
+    }
+    return KL_AGENT_READ | (all != 0 ? all : KL_AGENT_WRITE);
+}
+
+static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query, struct asking *a, struct kl_err *err) {
+    const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
+    if (query.len > QUERY_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "Its request is longer than %d bytes", QUERY_MAX);
+    }
+    *a = (struct asking){.r = r,
+        .query = query,
+        .client_id = kl_net__form_value(r, query, "client_id"),
+        .uri = kl_net__form_value(r, query, "redirect_uri"),
+        .state = kl_net__form_value(r, query, "state"),
+        .challenge = kl_net__form_value(r, query, "code_challenge"),
+        .asked = read_scopes(kl_net__form_value(r, query, "scope"))};
+    if (!kl_oauth_client_open(&keys, a->client_id, &a->client)) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "Its client_id is not one of this server. Remove the server from the program, and add it again");
+    }
+    if (!kl_oauth_client_has(&a->client, a->uri)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Its redirect_uri is not one that it has registered");
+    }
+    if (!kl_slice_eq_str(kl_net__form_value(r, query, "response_type"), "code")) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Its response_type has to be code");
+    }
+    if (!kl_slice_eq_str(kl_net__form_value(r, query, "code_challenge_method"), "S256") ||
+        !kl_oauth_is_challenge(a->challenge)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "It has to use PKCE: a code_challenge, with code_challenge_method=S256");
+    }
+    KL_TRY(kl_net__check_resource(kl_net__form_value(r, query, "resource"), kl_net__own_address(r), err));
+    return kl_redirect_parse(a->uri, &a->redirect, err);
+}
+
+/* ---- answers ---- */
+
+static void respond_broken(struct kl_net__request *r, const struct kl_err *err) {
+    const struct kl_net__page_part why = {"broken", kl_slice_str(err->msg)};
+    kl_net__ended(r, 400, "invalid_request", err->msg);
+    kl_net__add_header(r, "cache-control", KL_S("no-store"));
+    kl_net__respond_page(r, 400, &(struct kl_net__page){kl_net__consent_page, &why, 1, false});
+}
+
+static struct kl_slice shown_if(bool shown) { return shown ? KL_S("yes") : KL_SLICE_NONE; }
+
+static void respond_form(const struct asking *a, int status, const char *problem) {
+    struct kl_net__request *r = a->r;
+    struct kl_net__page_part parts[10 + 2 * KL_LEN(choices)] = {{"client", kl_slice_str(a->client.name)},
+        {"server", kl_net__own_address(r)}, {"request", a->query}, {"user", a->user},
+        {"problem", kl_slice_str(problem)},
+        {"days", kl_slice_str(kl_arena_printf(&r->arena, "%d", KL_NET__OAUTH_DAYS))}, {"place", a->redirect.place},
+        {"to_web", shown_if(a->redirect.kind == KL_REDIRECT_WEB)},
+        {"to_loopback", shown_if(a->redirect.kind == KL_REDIRECT_LOOPBACK)},
+        {"to_app", shown_if(a->redirect.kind == KL_REDIRECT_APP)}};
+    struct kl_net__page_part *p = parts + 10;
+    for (size_t i = 0; i < KL_LEN(choices); i++) {
+        *p++ = (struct kl_net__page_part){choices[i].box, shown_if(a->asked & choices[i].scope)};
+        *p++ = (struct kl_net__page_part){choices[i].ticked, shown_if(a->chosen & choices[i].scope)};
+    }
+    if (problem != NULL) {
+        kl_net__ended(r, status, status == 429 ? "rate_limited" : "unauthorized", problem);
+    }
+    if (status == 429) {
+        kl_net__add_retry(r);
+    }
+    kl_net__add_header(r, "cache-control", KL_S("no-store"));
+    kl_net__respond_page(r, status, &(struct kl_net__page){kl_net__consent_page, parts, KL_LEN(parts), true});
+}
+
+/* code NULL: the person has said no. 303, so that the browser does not post the password there. */
+static void send_back(const struct asking *a, const struct kl_oauth_code *code) {
+    struct kl_net__request *r = a->r;
+    const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
+    struct kl_buf to = {0};
+    kl_buf_printf(&to, "%.*s%c%s", KL_FMT(a->uri), memchr(a->uri.ptr, '?', a->uri.len) ? '&' : '?',
+        code != NULL ? "code=" : "error=access_denied");
+    if (code != NULL) {
+        kl_oauth_code_seal(&keys, code, &to);
+    }
+    kl_buf_puts(&to, a->state.ptr != NULL ? "&state=" : "");
+    kl_percent_encode(&to, a->state, "");
+    kl_buf_puts(&to, "&iss=");
+    kl_percent_encode(&to, kl_net__own_address(r), "");
+    kl_net__add_header(r, "location", kl_buf_view(&to));
+    kl_net__add_header(r, "cache-control", KL_S("no-store"));
+    kl_buf_deinit(&to);
+    kl_net__respond(r, 303, NULL);
+}
+
+/* ---- endpoints ---- */
+
+/* Scopes that reach other people begin unticked. */
+void kl_net__oauth_authorize(struct kl_net__request *r) {
+    struct asking a;
+    struct kl_err err = {0};
+    if (read_request(r, r->query, &a, &err) != KL_OK) {
+        respond_broken(r, &err);
+        return;
+    }
+    a.chosen = a.asked & (KL_AGENT_READ | KL_AGENT_WRITE);
+    respond_form(&a, 200, NULL);
+}
+
+static void grant_code(struct kl_auth_op *op) {
+    struct asking *a = op->ctx;
+    struct kl_net__request *r = a->r;
+    if (op->password.len > 0) {
+        OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    int status = kl_rc_http_status(op->rc);
+    if (op->rc != KL_OK && status >= 500) {
+        kl_net__respond_failure(r, op->rc, &op->err);
+        return;
+    }
+    if (op->rc != KL_OK) {
+        r->retry_s = op->retry_s;
+        kl_net__count_error(r, op->rc);
+        respond_form(a, status == 429 ? 429 : 403, status == 429 ? op->err.msg : "The name or the password is wrong.");
+        return;
+    }
+    struct kl_oauth_code code = {.expires_s = kl_clock_wall_us() / KL_US_PER_SEC + CODE_S,
+        .user = op->record.id,
+        .user_created_us = op->record.created_us,
+        .epoch = op->record.token_epoch,
+        .scopes = a->chosen & kl_agent_scopes_of_role(op->record.role),
+        .issuer = kl_net__own_address(r),
+        .challenge = a->challenge};
+    kl_token_id_new(code.id);
+    kl_oauth_digest(a->client_id, code.client);
+    kl_oauth_digest(a->uri, code.uri);
+    send_back(a, &code);
+}
+
+/* One field takes the name of an account or its e-mail address. */
+static void check_password(struct asking *a, struct kl_slice password) {
+    struct kl_net__request *r = a->r;
+    struct kl_user named;
+    bool is_email = memchr(a->user.ptr, '@', a->user.len) != NULL &&
+                    kl_user_get(r->loop->net->o.store, a->user, &r->arena, &named, NULL) != KL_OK;
+    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        .user = is_email ? KL_SLICE_NONE : a->user,
+        .email = is_email ? a->user : KL_SLICE_NONE,
+        .password = password,
+        .bare = true,
+        .loopback = r->local,
+        .client_ip = kl_slice_str(r->ip_text),
+        .address = kl_ip_site(&r->ip),
+        .cancelled = &r->exec.cancelled,
+        .arena = &r->arena,
+        .done = grant_code,
+        .ctx = a};
+    kl_net__request_hold(r);
+    kl_engine_auth(r->loop->engine, &r->auth);
+}
+
+void kl_net__oauth_consent(struct kl_net__request *r) {
+    struct asking *a = KL_ARENA_NEW(&r->arena, struct asking);
+    struct kl_slice form;
+    struct kl_err err = {0};
+    kl_net__anonymous(r);
+    if (!kl_net__serving(r)) {
+        return;
+    }
+    enum kl_rc rc = a != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail(&err, KL_E_NOMEM, "out of memory");
+    if (rc != KL_OK || read_request(r, kl_net__form_value(r, form, "request"), a, &err) != KL_OK) {
+        respond_broken(r, &err);
+        return;
+    }
+    a->chosen = KL_AGENT_READ;
+    for (size_t i = 0; i < KL_LEN(choices); i++) {
+        a->chosen |= kl_query_get(form, choices[i].box).ptr != NULL ? a->asked & choices[i].scope : 0;
+    }
+    a->chosen &= a->chosen & KL_AGENT_WRITE ? ~0u : ~(unsigned)KL_AGENT_WRITE_SHARED; /* it would bring write back */
+    struct kl_slice user = kl_net__form_value(r, form, "user"), password = kl_net__form_value(r, form, "password");
+    a->user = user.len <= KL_EMAIL_MAX && kl_utf8_valid(user) ? user : KL_SLICE_NONE;
+    if (kl_query_get(form, "deny").ptr != NULL) {
+        send_back(a, NULL);
+    } else if (a->user.len == 0 || password.len == 0 || password.len > 256) {
+        respond_form(a, 403, "Give your name and your password.");
+    } else if (!kl_net__admit_auth(r->loop, &r->ip, false)) {
+        respond_form(a, 429, "Too many attempts. Try again in a moment.");
+    } else {
+        check_password(a, password);
+    }
+}
