@@ -56,22 +56,24 @@ uint64_t kl_slice_hash(struct kl_slice s) {
     return XXH3_64bits_withSecret(s.len ? s.ptr : "", s.len, hash_secret, sizeof(hash_secret));
 }
 
+/* Two neighbours that have changed places count as one mistake, as they do for whoever typed "titel". */
 size_t kl_slice_distance(struct kl_slice a, struct kl_slice b) {
-    size_t row[KL_SLICE_FAR];
+    size_t rows[3][KL_SLICE_FAR];
     if (a.len >= KL_SLICE_FAR || b.len >= KL_SLICE_FAR) {
         return KL_SLICE_FAR;
     }
     for (size_t j = 0; j <= b.len; j++) {
-        row[j] = j;
+        rows[0][j] = j;
     }
     for (size_t i = 1; i <= a.len; i++) {
-        size_t diagonal = row[0];
+        size_t *row = rows[i % 3], *above = rows[(i + 2) % 3], *two_above = rows[(i + 1) % 3];
         row[0] = i;
         for (size_t j = 1; j <= b.len; j++) {
-            size_t above = row[j], replaced = diagonal + (a.ptr[i - 1] != b.ptr[j - 1]);
-            row[j] = KL_MIN(replaced, KL_MIN(above, row[j - 1]) + 1);
-            diagonal = above;
+            row[j] = KL_MIN(above[j - 1] + (a.ptr[i - 1] != b.ptr[j - 1]), KL_MIN(above[j], row[j - 1]) + 1);
+            if (i > 1 && j > 1 && a.ptr[i - 1] == b.ptr[j - 2] && a.ptr[i - 2] == b.ptr[j - 1]) {
+                row[j] = KL_MIN(row[j], two_above[j - 2] + 1);
+            }
         }
     }
-    return row[b.len];
+    return rows[a.len % 3][b.len];
 }
