@@ -1,5 +1,5 @@
 # Order is from the ground up: a folder may use only those above its line.
-foreach(folder base os websocket http web blob types copy text messages store cluster log file catalog auth oidc duck cold sql topic engine live pg net client server cli)
+foreach(folder base os websocket http web blob types copy text messages store cluster log file catalog auth oidc duck cold sql topic engine live pg mcp net client server cli)
     if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${folder}/CMakeLists.txt)
         add_subdirectory(${folder})
     endif()

@@ -187,6 +187,7 @@ struct kl_net {
     struct kl_pool *scraper;               /* one thread, which writes what /metrics answers */
     struct kl_pool *provisions;            /* waits for accounts to be made: introduce.c */
     struct kl_net__ui ui;
+    struct kl_mcp *mcp;
     struct kl_net__advisory *advisory;       /* pg_locks.c */
     struct kl_net__certificate *certificate; /* pg_tls.c; NULL: none */
     struct kl_net__pg_relay *relay;          /* pg_relay.c; NULL without a cluster */
@@ -267,6 +268,7 @@ struct kl_net__request {
     struct kl_delayed later;                      /* an answer that waits */
     struct kl_net__forward *forward;              /* while another server works on it; else NULL */
     void (*on_cancel)(struct kl_net__request *r); /* of who else works on it, or NULL */
+    struct kl_net__mcp *mcp;                      /* mcp_route.c; not set for other paths */
     struct kl_net__stream *stream;                /* stream.h; NULL: it is for another path */
     /* Four times a second while it is held, or NULL. Must not release it. */
     void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
@@ -706,6 +708,7 @@ void kl_net__cluster_health(struct kl_net__request *r);
 void kl_net__metrics(struct kl_net__request *r);       /* metrics.c */
 void kl_net__export(struct kl_net__request *r);        /* export_route.c */
 void kl_net__stream(struct kl_net__request *r);        /* stream_route.c */
+void kl_net__mcp(struct kl_net__request *r);           /* mcp_route.c */
 void kl_net__topic_consume(struct kl_net__request *r); /* topic_route.c */
 void kl_net__topic_ack(struct kl_net__request *r);
 void kl_net__topic_nack(struct kl_net__request *r);

@@ -26,6 +26,7 @@ static const struct route routes[] = {
     {"/api/sql", POST, kl_net__sql, OF_NODE},
     {"/api/v1/query", POST, kl_net__sql, OF_NODE},
     {"/v1/api/copy", POST, kl_net__copy, LEADER},
+    {"/mcp", POST, kl_net__mcp, 0},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},

@@ -9,6 +9,8 @@
  * when every connection is gone or time is up) -> free. */
 #include "net/pg.h"
 
+#include "mcp/mcp.h"
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -386,6 +388,7 @@ bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0
 void kl_net_run(struct kl_net *n) {
     kl_net__pg_relay_start(n);
     kl_net__advisory_start(n);
+    n->mcp = kl_mcp_new(n->o.engine, n->o.live);
     for (unsigned i = 0; i < n->n_loops; i++) {
         KL_ASSERT(kl_loop_start(n->loops[i].loop) == KL_OK);
     }
@@ -533,6 +536,7 @@ void kl_net_free(struct kl_net *n) {
     }
     kl_net__pg_relay_free(n);
     kl_net__advisory_free(n);
+    kl_mcp_free(n->mcp);
     kl_pool_free(n->scraper);
     kl_pool_free(n->provisions);
     for (unsigned i = 0; i < n->n_loops; i++) {

@@ -111,7 +111,7 @@ test('OpenAPI: every address that the server answers, who may ask, and what come
   }
   const routes = [...read('src/net/routes.c').matchAll(/\{"([^"]+)", (\w+), (\w+),/g)]
     .map(([, path, method, run]) => ({ path: path!, method, run }))
-    .filter(({ run }) => !run!.startsWith('kl_net__oauth_')); // their own documents describe them
+    .filter(({ run }) => !/^kl_net__(oauth_|mcp)/.test(run!)); // their own documents describe them
   assert.ok(routes.length > 20);
   const isAnswered = (route: typeof routes[0]) => described.some(({ method, path }) => method === route.method &&
     (path === route.path || (/.\/$/.test(route.path) && path.startsWith(route.path))));

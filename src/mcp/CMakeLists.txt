@@ -1,0 +1,1 @@
+kl_library(mcp DEPS live engine sql messages types base LIBS xxhash)

@@ -1,0 +1,270 @@
+/* A call of a tool, or the reading of a resource, from its row in system.calls to its answer. On the loop.
+ *
+ *     kl_engine_call_begin --> the tool --> kl_mcp__finish --> kl_engine_call_end --> answer --> done
+ *
+ * A call that is refused takes the same way without the tool, so that its user sees the attempt.
+ *
+ * The statements of a tool run with a copy of the token that has only that tool's scopes. The engine checks scopes by
+ * the plan, so `query` cannot write whatever its text says. */
+#include "mcp/internal.h"
+
+#include "base/text.h"
+
+/* ---- the answer ---- */
+
+/* The door answers these: the client has to sign in, or to ask again or elsewhere. */
+static bool is_for_door(enum kl_rc rc) {
+    return kl_rc_http_status(rc) == 401 || rc == KL_E_NOT_LEADER || rc == KL_E_SHUTTING_DOWN;
+}
+
+static const char *next_step(const struct kl_mcp__call *c) {
+    const char *state = kl_err_sqlstate(&c->err, c->rc);
+    if (strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0) {
+        return "The tool schema lists tables and columns.";
+    }
+    if (c->rc == KL_E_TIMEOUT) {
+        return "Ask for less, by the indexed columns that schema shows.";
+    }
+    if (c->rc == KL_E_COMMIT_UNKNOWN) {
+        return "Look with query whether it has happened before you repeat it.";
+    }
+    return kl_rc_retryable(c->rc) ? "Try again in a moment." : "";
+}
+
+/* The engine saw the narrowed token, and may name a scope that the real one has. */
+static void name_right_tool(struct kl_mcp__call *c) {
+    static const struct {
+        unsigned scope;
+        const char *said, *tool;
+    } tools[] = {{KL_AGENT_WRITE, "the scope 'write'", "write"},
+        {KL_AGENT_WRITE_SHARED, "the scope 'write:shared'", "write"}, {KL_AGENT_DEFINE, "the scope 'define'", "define"},
+        {KL_AGENT_TOPIC, "the scope 'topic'", "topic"}};
+    for (size_t i = 0; i < KL_LEN(tools); i++) {
+        if (c->r->session.agent->scopes & tools[i].scope && strstr(c->err.msg, tools[i].said) != NULL) {
+            kl_fail(&c->err, KL_E_SCOPE, "The tool %s does not run this statement: use the tool %s", c->tool->name,
+                tools[i].tool);
+        }
+    }
+}
+
+static void describe_failure(struct kl_mcp__call *c) {
+    struct kl_slice message = kl_slice_str(c->err.msg);
+    const char *hint = c->err.hint[0] != '\0' ? c->err.hint : next_step(c);
+    kl_mcp__answer_clear(&c->answer);
+    bool has_stop = message.len == 0 || message.ptr[message.len - 1] == '.';
+    kl_mcp__note(&c->answer, "%.*s%s%s%s", KL_FMT(message), has_stop ? "" : ".", hint[0] != '\0' ? " " : "", hint);
+    kl_buf_printf(&c->answer.members, ",\"error\":\"%s\"", kl_rc_wire(c->rc));
+}
+
+static void put_tool_result(struct kl_mcp__call *c) {
+    struct kl_buf *out = c->r->out, text = {0};
+    kl_mcp__put_text(&c->answer, &text);
+    kl_mcp__begin_result(c);
+    kl_buf_puts(out, "\"content\":[{\"type\":\"text\",\"text\":");
+    kl_json_str(out, kl_buf_view(&text));
+    kl_buf_puts(out, "}],\"structuredContent\":");
+    kl_mcp__put_structured(&c->answer, out);
+    kl_buf_puts(out, c->rc != KL_OK ? ",\"isError\":true" : "");
+    kl_mcp__end_result(c, -1);
+    out->failed |= text.failed;
+    kl_buf_deinit(&text);
+}
+
+static void put_resource(struct kl_mcp__call *c) {
+    struct kl_buf *out = c->r->out, text = {0};
+    kl_mcp__put_structured(&c->answer, &text);
+    kl_mcp__begin_result(c);
+    kl_buf_puts(out, "\"contents\":[{\"uri\":");
+    kl_json_str(out, c->name);
+    kl_buf_puts(out, ",\"mimeType\":\"application/json\",\"text\":");
+    kl_json_str(out, kl_buf_view(&text));
+    kl_buf_puts(out, "}]");
+    kl_mcp__end_result(c, 0);
+    out->failed |= text.failed;
+    kl_buf_deinit(&text);
+}
+
+/* A tool's failure is a result, which the model reads. A protocol error reaches only the client's program. */
+static void put_failure(struct kl_mcp__call *c) {
+    describe_failure(c);
+    const char *text = kl_arena_dup(c->r->arena, kl_buf_view(&c->answer.note)).ptr;
+    if (c->r->missing_scopes != 0) {
+        kl_mcp__put_error(c, 403, KL_MCP__INVALID_REQUEST, text, KL_SLICE_NONE);
+    } else if (c->tool == NULL) {
+        kl_mcp__put_error(c, 200, KL_MCP__INVALID_PARAMS, text, KL_SLICE_NONE);
+    } else if (!c->is_resource) {
+        put_tool_result(c);
+    } else {
+        enum kl_mcp__error code = c->rc == KL_E_NOT_FOUND && !c->is_modern ? KL_MCP__NO_RESOURCE
+                                  : kl_rc_http_status(c->rc) < 429         ? KL_MCP__INVALID_PARAMS
+                                                                           : KL_MCP__INTERNAL_ERROR;
+        kl_mcp__put_error(c, 200, code, text, KL_SLICE_NONE);
+    }
+}
+
+static void send_answer(struct kl_mcp__call *c) {
+    struct kl_mcp_request *r = c->r;
+    if (c->rc != KL_OK) {
+        kl_mcp_unread(r);
+    }
+    if (is_for_door(c->rc) || (c->rc == KL_E_CANCELLED && c->exec.cancelled)) {
+        r->rc = c->rc;
+        r->err = c->err;
+    } else if (c->rc != KL_OK) {
+        put_failure(c);
+    } else {
+        (c->is_resource ? put_resource : put_tool_result)(c);
+    }
+    kl_mcp__answer_deinit(&c->answer);
+    r->ops->done(r);
+}
+
+void kl_mcp_unread(struct kl_mcp_request *r) { kl_engine_exec_unread(r->engine, &r->call->exec); }
+
+/* ---- the log of calls ---- */
+
+/* Rows that the log does not show, or that are over the budget, are not handed out. */
+static void on_call_ended(struct kl_agent_call *logged) {
+    struct kl_mcp__call *c = logged->ctx;
+    if (logged->rc != KL_OK && c->rc == KL_OK) {
+        c->rc = logged->rc;
+        c->err = logged->err;
+    }
+    send_answer(c);
+}
+
+void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
+    c->rc = rc;
+    if (kl_rc_http_status(rc) == 500) {
+        struct kl_slice id = c->r->session.request_id;
+        kl_log_error("mcp", "request %.*s: %s: %s", KL_FMT(id), kl_rc_name(rc), c->err.msg);
+        kl_fail(&c->err, rc, "The server could not run this call (request id %.*s)", KL_FMT(id));
+    }
+    c->logged.rows_read = rc == KL_OK && !c->is_described ? c->answer.n_rows : 0;
+    c->logged.change = c->exec.change;
+    c->logged.error = rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(c->err.msg[0] != '\0' ? c->err.msg : kl_rc_name(rc));
+    c->logged.done = on_call_ended;
+    kl_engine_call_end(c->r->engine, &c->logged);
+}
+
+static void on_call_begun(struct kl_agent_call *logged) {
+    struct kl_mcp__call *c = logged->ctx;
+    if (logged->rc != KL_OK) {
+        c->rc = logged->rc;
+        c->err = logged->err;
+        send_answer(c);
+    } else if (c->rc != KL_OK) {
+        kl_mcp__finish(c, c->rc);
+    } else {
+        c->agent = *c->r->session.agent;
+        c->agent.scopes &= c->tool->scopes | KL_AGENT_READ;
+        c->session = c->r->session;
+        c->session.agent = &c->agent;
+        c->session.reason = c->args.reason;
+        c->tool->run(c);
+    }
+}
+
+void kl_mcp__begin_call(struct kl_mcp__call *c) {
+    struct kl_slice arguments = kl_mcp__member(c->params, "arguments");
+    c->logged = (struct kl_agent_call){.session = &c->r->session,
+        .tool = c->is_resource ? KL_S("resources/read") : kl_utf8_cut(c->name, 64),
+        .reason = c->args.reason,
+        .arguments = c->is_resource      ? kl_mcp__member(c->params, "uri")
+                     : arguments.len > 0 ? arguments
+                                         : KL_S("{}"),
+        .writes = c->rc == KL_OK && c->tool->need == KL_MCP_WRITES,
+        .done = on_call_begun,
+        .ctx = c};
+    kl_engine_call_begin(c->r->engine, &c->logged);
+}
+
+/* ---- statements ---- */
+
+static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return kl_mcp__begin_table(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, ",", cols, n, err);
+}
+
+/* The error stops the query; on_executed takes it for its end. */
+static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    return kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, vals)
+               ? KL_OK
+               : kl_fail(err, KL_E_TOO_LARGE, "the answer of the tool is full");
+}
+
+static void end_rows(struct kl_sink *s, uint64_t n) {}
+
+static void take_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {
+    struct kl_mcp__answer *a = &KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer;
+    if (a->note.len < 300) {
+        kl_mcp__note(a, "%.*s.", KL_FMT(kl_utf8_cut(message, 200)));
+    }
+}
+
+static enum kl_rc check_caller(struct kl_exec *x) {
+    struct kl_mcp__call *c = x->ctx;
+    return c->r->ops->check_caller(c->r, &x->err);
+}
+
+static void on_executed(struct kl_exec *x) {
+    struct kl_mcp__call *c = x->ctx;
+    bool was_stopped = x->rc == KL_E_TOO_LARGE && c->answer.more && c->sink.row == take_row;
+    c->rc = was_stopped ? KL_OK : x->rc;
+    c->err = x->err;
+    kl_mcp__end_table(&c->answer);
+    if (c->rc == KL_E_SCOPE) {
+        name_right_tool(c);
+    }
+    if (c->rc == KL_OK) {
+        c->executed(c);
+    } else {
+        kl_mcp__finish(c, c->rc);
+    }
+}
+
+void kl_mcp__execute(
+    struct kl_mcp__call *c, const struct kl_exec_part *parts, size_t n, void (*executed)(struct kl_mcp__call *c)) {
+    struct kl_exec *x = &c->exec;
+    c->sink = c->sink.row != NULL ? c->sink : (struct kl_sink){begin_rows, take_row, end_rows, take_message};
+    c->executed = executed;
+    c->started_ms = kl_clock_mono_ms();
+    x->session = c->session;
+    x->parts = parts;
+    x->n_parts = n;
+    x->block.read_only = c->tool->need != KL_MCP_WRITES;
+    x->passed_on = c->r->passed_on;
+    x->sink = &c->sink;
+    x->arena = c->r->arena;
+    x->charge = c->r->charge;
+    x->check_caller = check_caller;
+    x->done = on_executed;
+    x->ctx = c;
+    kl_engine_exec(c->r->engine, x);
+}
+
+void kl_mcp__execute_text(struct kl_mcp__call *c, struct kl_buf *sql, const struct kl_val *params, size_t n_params,
+    void (*executed)(struct kl_mcp__call *c)) {
+    struct kl_exec_part *part = KL_ARENA_NEW(c->r->arena, struct kl_exec_part);
+    struct kl_val *vals = KL_ARENA_ARRAY(c->r->arena, struct kl_val, n_params + 1);
+    struct kl_slice text = sql->failed ? KL_SLICE_NONE : kl_arena_dup(c->r->arena, kl_buf_view(sql));
+    kl_buf_deinit(sql);
+    if (part == NULL || vals == NULL || text.ptr == NULL) {
+        kl_mcp__finish(c, kl_mcp__no_memory(&c->err));
+        return;
+    }
+    for (size_t i = 0; i < n_params; i++) {
+        vals[i] = params[i];
+    }
+    *part = (struct kl_exec_part){text, vals, n_params};
+    kl_mcp__execute(c, part, 1, executed);
+}
+
+void kl_mcp__put_table_name(struct kl_slice name, struct kl_buf *out) {
+    const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
+    if (dot != NULL) {
+        kl_name_to_sql(kl_slice(name.ptr, (size_t)(dot - name.ptr)), out);
+        kl_buf_putc(out, '.');
+        name = kl_slice_from(name, (size_t)(dot - name.ptr) + 1);
+    }
+    kl_name_to_sql(name, out);
+}

@@ -1,0 +1,364 @@
+/* The tools that read the catalog: schema describes tables, search writes the SQL for words and vectors. On the loop.
+ */
+#include "mcp/internal.h"
+
+#include "base/text.h"
+
+#define SAMPLE_ROWS 3
+#define SAMPLE_BYTES 200     /* of a value in them */
+#define FOUND_BYTES 1000     /* of a value in a row that was searched for */
+#define COLUMNS_BYTES 1500   /* of a table's columns in the list of all tables */
+#define DEFINITION_ROOM 8000 /* bytes of the answer */
+#define SEARCH_LIMIT 10
+
+bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_table *t) {
+    return t->type != KL_TABLE_SYSTEM && kl_temporary_number(kl_slice_str(t->ns)) == 0 && kl_auth_may_query(s, t);
+}
+
+/* The binder decides whether the table exists and may be read, and words the error. ret: counted. */
+static enum kl_rc find_table(struct kl_mcp__call *c, struct kl_table **ret) {
+    struct kl_slice name = c->args.table, ns = KL_SLICE_NONE;
+    const char *dot = memchr(name.ptr, '.', name.len);
+    if (dot != NULL) {
+        ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
+        name = kl_slice_from(name, ns.len + 1);
+    }
+    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session};
+    struct kl_bound bound;
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT 1 FROM ");
+    kl_mcp__put_table_name(c->args.table, &sql);
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_buf_view(&sql), NULL, 0, c->r->arena, &bound, &c->err);
+    if (rc == KL_OK) {
+        kl_bound_release(&bound);
+        *ret = kl_cat_table(ctx.cat, kl_sql_namespace_of(ctx.cat, &c->session, ns, name), name);
+        if (*ret != NULL) {
+            kl_table_ref(*ret);
+        } else {
+            rc = kl_fail(&c->err, KL_E_NOT_FOUND, "%.*s has no description: read it with query", KL_FMT(c->args.table));
+        }
+    }
+    kl_buf_deinit(&sql);
+    kl_cat_release(ctx.cat);
+    return rc;
+}
+
+static const struct kl_index *text_index(const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (t->indexes[i].method == KL_INDEX_TEXT) {
+            return &t->indexes[i];
+        }
+    }
+    return NULL;
+}
+
+/* The columns of the text index. Without one: the texts that are neither key nor enum. Returns how many. */
+static size_t searched_columns(const struct kl_table *t, uint16_t ret[KL_INDEX_COLS_MAX]) {
+    const struct kl_index *index = text_index(t);
+    size_t n = 0;
+    if (index != NULL) {
+        memcpy(ret, index->cols, sizeof index->cols);
+        return index->n_cols;
+    }
+    for (size_t i = 0; i < t->n_cols && n < KL_INDEX_COLS_MAX; i++) {
+        if (t->cols[i].type.id == KL_T_TEXT && t->cols[i].pk_pos == 0 && t->cols[i].declared.enum_type == NULL) {
+            ret[n++] = (uint16_t)i;
+        }
+    }
+    return n;
+}
+
+/* As it has to be written in SQL. */
+static void put_name(struct kl_buf *out, const char *name) {
+    bool is_plain = name[strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789_")] == '\0';
+    if (is_plain && !kl_name_is_keyword(kl_slice_str(name))) {
+        kl_buf_puts(out, name);
+    } else {
+        kl_name_to_sql(kl_slice_str(name), out);
+    }
+}
+
+static void put_names(struct kl_buf *out, const struct kl_table *t, const uint16_t *cols, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_puts(out, i > 0 ? ", " : "(");
+        put_name(out, t->cols[cols[i]].name);
+    }
+    kl_buf_putc(out, ')');
+}
+
+/* ---- schema: all tables ---- */
+
+static void put_column(struct kl_buf *out, const struct kl_table *t, const struct kl_column *col) {
+    put_name(out, col->name);
+    kl_buf_putc(out, ' ');
+    kl_declared_text(&col->declared, col->type, out);
+    kl_buf_puts(out, col->pk_pos > 0 && t->n_pk == 1 ? " PRIMARY KEY" : "");
+}
+
+static const char *kind_of(const struct kl_table *t) {
+    return t->type == KL_TABLE_VIEW     ? "view"
+           : t->type == KL_TABLE_SYSTEM ? "system"
+           : t->type == KL_TABLE_STREAM ? (kl_table_is_shared(t) ? "shared stream" : "private stream")
+           : kl_table_is_shared(t)      ? "shared"
+                                        : "private";
+}
+
+static void add_table_row(struct kl_mcp__answer *a, const struct kl_table *t) {
+    struct kl_buf columns = {0};
+    uint16_t searched[KL_INDEX_COLS_MAX];
+    bool has_text = searched_columns(t, searched) > 0, has_vector = false;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        kl_buf_puts(&columns, i > 0 ? ", " : "");
+        put_column(&columns, t, &t->cols[i]);
+        has_vector |= t->cols[i].type.id == KL_T_EMBEDDING;
+    }
+    if (t->n_pk > 1) {
+        kl_buf_puts(&columns, ", PRIMARY KEY ");
+        put_names(&columns, t, t->pk, t->n_pk);
+    }
+    const char *search = has_text && has_vector ? "text, vector" : has_text ? "text" : has_vector ? "vector" : NULL;
+    const struct kl_val row[] = {kl_val_text(t->qualified), kl_val_text(kl_slice_str(kind_of(t))),
+        kl_val_text(kl_buf_view(&columns)), search != NULL ? kl_val_text(kl_slice_str(search)) : kl_val_null(KL_T_TEXT),
+        t->comment != NULL ? kl_val_text(kl_slice_str(t->comment)) : kl_val_null(KL_T_TEXT)};
+    kl_mcp__add_row(a, row);
+    kl_buf_deinit(&columns);
+}
+
+/* The tables of the token's namespace come first, so that they are among those that fit. */
+static enum kl_rc list_tables(struct kl_mcp__call *c) {
+    static const struct kl_sink_col cols[] = {{.name = KL_S("table")}, {.name = KL_S("kind")},
+        {.name = KL_S("columns")}, {.name = KL_S("search")}, {.name = KL_S("comment")}};
+    struct kl_mcp__answer *a = &c->answer;
+    KL_TRY(kl_mcp__begin_table(a, ",", cols, KL_LEN(cols), &c->err));
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
+    a->cell_max = COLUMNS_BYTES;
+    for (int is_own = 1; is_own >= 0; is_own--) {
+        for (size_t i = 0; i < kl_cat_n_tables(cat) && !a->more; i++) {
+            const struct kl_table *t = kl_cat_table_at(cat, i);
+            if (kl_slice_ieq_str(c->session.ns, t->ns) == is_own && kl_mcp__is_listed(&c->session, t)) {
+                add_table_row(a, t);
+            }
+        }
+    }
+    kl_cat_release(cat);
+    kl_mcp__end_table(a);
+    kl_mcp__note(a,
+        "%zu table%s. Names without a namespace are in %.*s. A private table has only this user's rows; others read "
+        "shared ones too.",
+        a->n_rows, a->n_rows == 1 ? "" : "s", KL_FMT(c->session.ns));
+    if (a->more) {
+        kl_mcp__note(a, "There are more: query information_schema.tables for their names.");
+    }
+    c->is_described = true;
+    return KL_OK;
+}
+
+/* ---- schema: one table. Each line of a definition ends in a NUL ---- */
+
+static void put_column_line(struct kl_buf *out, const struct kl_table *t, const struct kl_column *col) {
+    put_column(out, t, col);
+    const struct kl_enum *e = col->declared.enum_type;
+    for (size_t i = 0; e != NULL && i < e->n_labels; i++) {
+        kl_buf_puts(out, i > 0 ? ", " : " ENUM (");
+        kl_text_to_sql(kl_slice_str(e->labels[i]), out);
+        kl_buf_puts(out, i + 1 == e->n_labels ? ")" : "");
+    }
+    kl_buf_puts(out, !col->nullable && col->pk_pos == 0 ? " NOT NULL" : "");
+    if (col->def.kind != KL_DEFAULT_NONE) {
+        kl_buf_puts(out, " DEFAULT ");
+        kl_default_text(&col->def, out);
+    }
+    if (col->comment != NULL) {
+        kl_buf_printf(out, " -- %s", col->comment);
+    }
+    kl_buf_putc(out, '\0');
+}
+
+static void put_definition(struct kl_buf *out, const struct kl_cat *cat, struct kl_table *t) {
+    if (t->comment != NULL) {
+        kl_buf_printf(out, "-- %s%c", t->comment, '\0');
+    }
+    for (size_t i = 0; i < t->n_cols; i++) {
+        put_column_line(out, t, &t->cols[i]);
+    }
+    if (t->n_pk > 1) {
+        kl_buf_puts(out, "PRIMARY KEY ");
+        put_names(out, t, t->pk, t->n_pk);
+        kl_buf_putc(out, '\0');
+    }
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        const struct kl_index *x = &t->indexes[i];
+        kl_buf_printf(out, "%sINDEX USING %s ", x->unique ? "UNIQUE " : "", kl_index_method_name(x->method));
+        put_names(out, t, x->cols, x->n_cols);
+        kl_buf_putc(out, '\0');
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        kl_buf_printf(out, "CHECK (%s)%c", t->checks[i].expr, '\0');
+    }
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        struct kl_reference key;
+        if (kl_cat_reference(cat, t, &t->foreign_keys[i], &key, NULL) == KL_OK) {
+            kl_buf_puts(out, "FOREIGN KEY ");
+            put_names(out, t, key.cols, key.key->n_cols);
+            kl_buf_printf(out, " REFERENCES %.*s ", KL_FMT(key.parent->qualified));
+            put_names(out, key.parent, key.parent_cols, key.key->n_cols);
+            kl_buf_printf(out, " ON DELETE %s%c", kl_key_action_name(key.key->rules.on_delete), '\0');
+        }
+    }
+}
+
+/* The declared columns: `*` would add _seq and _deleted. */
+static void put_select(struct kl_buf *sql, const struct kl_table *t, bool with_embeddings) {
+    size_t n = 0;
+    kl_buf_puts(sql, "SELECT ");
+    for (size_t i = 0; i < t->n_cols && n + 1 < KL_MCP__COLUMNS_MAX / 2; i++) {
+        if (with_embeddings || t->cols[i].type.id != KL_T_EMBEDDING || (n == 0 && i + 1 == t->n_cols)) {
+            kl_buf_puts(sql, n++ > 0 ? ", " : "");
+            kl_name_to_sql(kl_slice_str(t->cols[i].name), sql);
+        }
+    }
+    kl_buf_puts(sql, " FROM ");
+    kl_mcp__put_table_name(t->qualified, sql);
+}
+
+static void on_sampled(struct kl_mcp__call *c) { kl_mcp__finish(c, KL_OK); }
+
+static void describe_table(struct kl_mcp__call *c, struct kl_table *t, struct kl_buf *sql) {
+    struct kl_buf lines = {0};
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
+    put_definition(&lines, cat, t);
+    kl_cat_release(cat);
+    kl_mcp__note(&c->answer, "%.*s (%s): its definition, and up to %d rows as examples.", KL_FMT(t->qualified),
+        kind_of(t), SAMPLE_ROWS);
+    if (!kl_mcp__add_lines(&c->answer, "definition", kl_buf_view(&lines), DEFINITION_ROOM)) {
+        kl_mcp__note(&c->answer, "The definition is longer: query information_schema.columns for the rest.");
+    }
+    kl_buf_deinit(&lines);
+    c->answer.cell_max = SAMPLE_BYTES;
+    put_select(sql, t, true);
+    kl_buf_printf(sql, " LIMIT %d", SAMPLE_ROWS);
+}
+
+void kl_mcp__schema(struct kl_mcp__call *c) {
+    struct kl_table *t = NULL;
+    struct kl_buf sql = {0};
+    enum kl_rc rc = c->args.table.len > 0 ? find_table(c, &t) : list_tables(c);
+    if (t == NULL) {
+        kl_mcp__finish(c, rc);
+        return;
+    }
+    describe_table(c, t, &sql);
+    kl_table_unref(t);
+    kl_mcp__execute_text(c, &sql, NULL, 0, on_sampled);
+}
+
+/* ---- search ---- */
+
+/* In the form that a text index serves. Any of the words will do, since agents ask whole questions. */
+static enum kl_rc put_match(struct kl_mcp__call *c, const struct kl_table *t, struct kl_buf *sql) {
+    const struct kl_index *index = text_index(t);
+    struct kl_slice language = index != NULL && index->options[0] ? kl_slice_str(index->options) : KL_S("english");
+    uint16_t cols[KL_INDEX_COLS_MAX];
+    size_t n = searched_columns(t, cols);
+    if (n == 0) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%.*s has no text to search in: use query", KL_FMT(t->qualified));
+    }
+    kl_buf_puts(sql, "to_tsvector(");
+    kl_text_to_sql(language, sql);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_puts(sql, i > 0 ? " || ' ' || coalesce(" : ", coalesce(");
+        kl_name_to_sql(kl_slice_str(t->cols[cols[i]].name), sql);
+        kl_buf_puts(sql, ", '')");
+    }
+    kl_buf_puts(sql, ") @@ question_to_tsquery(");
+    kl_text_to_sql(language, sql);
+    kl_buf_puts(sql, ", $1)");
+    return KL_OK;
+}
+
+/* The first column with as many dimensions as the vector has. */
+static enum kl_rc find_embedding(struct kl_mcp__call *c, const struct kl_table *t, size_t *ret) {
+    long long dim = kl_json_length(c->args.vector), other = 0;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        other = t->cols[i].type.id == KL_T_EMBEDDING ? t->cols[i].type.dim : other;
+        if (t->cols[i].type.id == KL_T_EMBEDDING && other == dim) {
+            *ret = i;
+            return KL_OK;
+        }
+    }
+    return other == 0
+               ? kl_fail(&c->err, KL_E_INVALID_INPUT, "%.*s has no embeddings: search by text", KL_FMT(t->qualified))
+               : kl_fail(&c->err, KL_E_INVALID_INPUT, "vector has %lld numbers; the embeddings of %.*s have %lld", dim,
+                     KL_FMT(t->qualified), other);
+}
+
+/* The distance that the column's index serves; cosine without one. */
+static const char *distance_operator(const struct kl_table *t, size_t col) {
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (t->indexes[i].method == KL_INDEX_HNSW && t->indexes[i].cols[0] == col) {
+            enum kl_metric metric = kl_index_hnsw(&t->indexes[i]).metric;
+            return metric == KL_METRIC_L2 ? "<->" : metric == KL_METRIC_COSINE ? "<=>" : "<#>";
+        }
+    }
+    return "<=>";
+}
+
+static enum kl_rc put_search(struct kl_mcp__call *c, const struct kl_table *t, struct kl_buf *sql) {
+    bool by_text = c->args.text.len > 0;
+    size_t col = 0;
+    put_select(sql, t, false);
+    if (c->args.vector.len == 0) {
+        kl_buf_puts(sql, " WHERE ");
+        KL_TRY(put_match(c, t, sql));
+        kl_buf_puts(sql, " ORDER BY RANK() DESC");
+        return KL_OK;
+    }
+    KL_TRY(find_embedding(c, t, &col));
+    if (by_text) {
+        kl_buf_puts(sql, " ORDER BY HYBRID(");
+        KL_TRY(put_match(c, t, sql));
+        kl_buf_puts(sql, ", ");
+    } else {
+        kl_buf_puts(sql, " WHERE ");
+        kl_name_to_sql(kl_slice_str(t->cols[col].name), sql);
+        kl_buf_puts(sql, " IS NOT NULL ORDER BY ");
+    }
+    kl_name_to_sql(kl_slice_str(t->cols[col].name), sql);
+    kl_buf_printf(sql, " %s %s", distance_operator(t, col), by_text ? "$2)" : "$1");
+    return KL_OK;
+}
+
+static void on_searched(struct kl_mcp__call *c) {
+    struct kl_mcp__answer *a = &c->answer;
+    if (a->n_rows == 0) {
+        kl_mcp__note(a, "Nothing was found. Try other words, or query with ILIKE for parts of words.");
+    } else {
+        kl_mcp__note(a, "%zu row%s, the best first.", a->n_rows, a->n_rows == 1 ? "" : "s");
+    }
+    if (a->more || a->cut) {
+        kl_mcp__note(a, "%s: read on with query.", a->more ? "More did not fit" : "Long values were cut");
+    }
+    kl_mcp__finish(c, KL_OK);
+}
+
+void kl_mcp__search(struct kl_mcp__call *c) {
+    const struct kl_mcp__arguments *args = &c->args;
+    struct kl_table *t = NULL;
+    struct kl_buf sql = {0};
+    enum kl_rc rc = args->text.len > 0 || args->vector.len > 0
+                        ? find_table(c, &t)
+                        : kl_fail(&c->err, KL_E_INVALID_INPUT, "search needs text, vector or both");
+    rc = rc == KL_OK ? put_search(c, t, &sql) : rc;
+    kl_table_unref(t);
+    if (rc != KL_OK) {
+        kl_buf_deinit(&sql);
+        kl_mcp__finish(c, rc);
+        return;
+    }
+    kl_buf_printf(&sql, " LIMIT %lld", (long long)(args->limit >= 0 ? args->limit : SEARCH_LIMIT));
+    struct kl_val params[] = {kl_val_text(args->text), kl_val_text(args->vector)};
+    params[0].flags = params[1].flags = KL_VAL_UNKNOWN;
+    size_t first = args->text.len > 0 ? 0 : 1, end = args->vector.len > 0 ? 2 : 1;
+    c->answer.cell_max = FOUND_BYTES;
+    kl_mcp__execute_text(c, &sql, params + first, end - first, on_searched);
+}

@@ -1,0 +1,297 @@
+/* The tools: one table says what tools/list shows and what tools/call accepts. Any thread.
+ *
+ * Every word here is read by a model in each conversation. tests/clients/mcp.test.ts counts the tokens. */
+#include "mcp/internal.h"
+
+#include "base/text.h"
+#include "messages/messages.h"
+
+#define NAME_MAX_BYTES 200
+#define WATCHED_SQL_BYTES 32768 /* is bound on the loop */
+#define STATEMENTS_MAX 100
+
+enum kind {
+    TEXT,
+    STATEMENT, /* a text that is one SQL statement */
+    PARAMS,
+    STATEMENTS,
+    VECTOR,
+    WHOLE,
+};
+struct kl_mcp__parameter {
+    const char *name; /* NULL ends a list */
+    enum kind kind;
+    size_t at; /* in struct kl_mcp__arguments, or in a struct kl_exec_part of STATEMENTS */
+    bool is_required;
+    size_t most; /* TEXT and STATEMENT: bytes; WHOLE: the value. 0: no limit of its own */
+    const char *description;
+};
+#define AT(field) offsetof(struct kl_mcp__arguments, field)
+#define PARAMETERS(...) ((const struct kl_mcp__parameter[]){__VA_ARGS__, {0}})
+#define ONLY_READS "{\"readOnlyHint\":true}"
+#define CHANGES "{\"openWorldHint\":false}"
+
+static const struct kl_mcp__parameter statement_parameters[] = {
+    {"sql", STATEMENT, offsetof(struct kl_exec_part, sql), true, 0, NULL}, {"params", PARAMS, 0, false, 0, NULL}, {0}};
+
+/* In a fixed order, so that a client's prompt stays cached. */
+static const struct kl_mcp__tool tools[] = {
+    {"schema", KL_AGENT_READ, KL_MCP_READS, kl_mcp__schema,
+        "List this user's tables with their columns. With table: its defaults, constraints, indexes and 3 example "
+        "rows. Call this first.",
+        ONLY_READS, PARAMETERS({"table", TEXT, AT(table), false, NAME_MAX_BYTES, NULL})},
+    {"query", KL_AGENT_READ, KL_MCP_READS, kl_mcp__query,
+        "Run one SELECT (PostgreSQL dialect). Private tables hold only this user's rows: no filter by user is needed. "
+        "At most 100 rows.",
+        ONLY_READS,
+        PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
+            {"params", PARAMS, AT(statement), false, 0, "Values of $1, $2, ..."})},
+    {"search", KL_AGENT_READ, KL_MCP_READS, kl_mcp__search,
+        "Find a table's rows by words, by an embedding, or both. Best first.", ONLY_READS,
+        PARAMETERS({"table", TEXT, AT(table), true, NAME_MAX_BYTES, NULL},
+            {"text", TEXT, AT(text), false, 0, "Words or a question"}, {"vector", VECTOR, AT(vector), false, 0, NULL},
+            {"limit", WHOLE, AT(limit), false, KL_MCP__ROWS_MAX, "Default 10"})},
+    {"write", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__write,
+        "Run INSERT, UPDATE and DELETE statements as one transaction. RETURNING works. Answers a change_id for undo.",
+        CHANGES,
+        PARAMETERS({"statements", STATEMENTS, 0, true, 0, NULL},
+            {"reason", TEXT, AT(reason), true, KL_REASON_MAX, "Why, in one sentence that the user will read"})},
+    {"undo", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__undo,
+        "Take back one of your writes. Rows that were changed since are listed and left alone.", CHANGES,
+        PARAMETERS({"change_id", TEXT, AT(change_id), true, NAME_MAX_BYTES, NULL})},
+    {"watch", KL_AGENT_READ, KL_MCP_WAITS, kl_mcp__watch,
+        "Wait until the result of a SELECT changes. Answers the changed rows and a cursor.", ONLY_READS,
+        PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, WATCHED_SQL_BYTES, NULL},
+            {"params", PARAMS, AT(statement), false, 0, NULL},
+            {"since", TEXT, AT(since), false, NAME_MAX_BYTES,
+                "The last cursor, to miss nothing; 0 for all rows. Default: from now"},
+            {"seconds", WHOLE, AT(seconds), false, KL_MCP__WAIT_MAX_S, "Default 25"})},
+    {"define", KL_AGENT_DEFINE, KL_MCP_WRITES, kl_mcp__define,
+        "Run one CREATE TABLE, CREATE INDEX, CREATE VIEW or ALTER TABLE ADD COLUMN. A table made WITH (TYPE = 'USER') "
+        "gives each user private rows. Cannot be undone.",
+        CHANGES, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
+    {"topic", KL_AGENT_TOPIC, KL_MCP_WRITES, kl_mcp__topic,
+        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset.", CHANGES,
+        PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive or ack"},
+            {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", TEXT, AT(value), false, 0, NULL},
+            {"key", TEXT, AT(key), false, 0, NULL},
+            {"group", TEXT, AT(group), false, NAME_MAX_BYTES, "Receivers that share the work. Default: your name"},
+            {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL})},
+};
+
+const struct kl_mcp__tool *kl_mcp__find_tool(struct kl_slice name) {
+    for (size_t i = 0; i < KL_LEN(tools); i++) {
+        if (kl_slice_eq_str(name, tools[i].name)) {
+            return &tools[i];
+        }
+    }
+    return NULL;
+}
+
+/* ---- tools/list ---- */
+
+/* The items of `params` name their types, since some model providers refuse an array without. */
+static void put_schema(const struct kl_mcp__parameter *parameters, struct kl_buf *out) {
+    static const char *const types[] = {[TEXT] = "\"string\"",
+        [STATEMENT] = "\"string\"",
+        [PARAMS] = "\"array\",\"items\":{\"type\":[\"string\",\"number\",\"boolean\",\"null\"]}",
+        [STATEMENTS] = "\"array\",\"items\":",
+        [VECTOR] = "\"array\",\"items\":{\"type\":\"number\"}",
+        [WHOLE] = "\"integer\""};
+    kl_buf_puts(out, "{\"type\":\"object\",\"properties\":{");
+    for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
+        kl_buf_printf(out, "%s\"%s\":{\"type\":%s", p > parameters ? "," : "", p->name, types[p->kind]);
+        if (p->kind == STATEMENTS) {
+            put_schema(statement_parameters, out);
+        }
+        if (p->kind == WHOLE && p->most > 0) {
+            kl_buf_printf(out, ",\"maximum\":%zu", p->most);
+        }
+        if (p->description != NULL) {
+            kl_buf_printf(out, ",\"description\":\"%s\"", p->description);
+        }
+        kl_buf_putc(out, '}');
+    }
+    kl_buf_putc(out, '}');
+    size_t n = 0;
+    for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
+        if (p->is_required) {
+            kl_buf_printf(out, "%s\"%s\"", n++ > 0 ? "," : ",\"required\":[", p->name);
+        }
+    }
+    kl_buf_puts(out, n > 0 ? "]}" : "}");
+}
+
+void kl_mcp__put_tools(unsigned scopes, struct kl_buf *out) {
+    for (size_t i = 0, n = 0; i < KL_LEN(tools); i++) {
+        if (tools[i].scopes & scopes) {
+            kl_buf_printf(out,
+                "%s{\"name\":\"%s\",\"description\":\"%s\",\"annotations\":%s,\"inputSchema\":", n++ > 0 ? "," : "",
+                tools[i].name, tools[i].description, tools[i].annotations);
+            put_schema(tools[i].parameters, out);
+            kl_buf_putc(out, '}');
+        }
+    }
+}
+
+/* ---- arguments ---- */
+
+static enum kl_rc read_object(
+    struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters, struct kl_slice json, void *ret);
+
+static enum kl_rc read_text(
+    struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, struct kl_slice *ret) {
+    struct kl_slice text = json;
+    if (!kl_slice_eq_str(json, "0")) { /* a cursor; other numbers may have been rounded on their way */
+        KL_TRY(kl_json_kind(json) == KL_JSON_STRING
+                   ? kl_json_unquote(json, c->r->arena, &text, &c->err)
+                   : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a string", p->name));
+    }
+    if (text.len > 0 && (memchr(text.ptr, '\0', text.len) != NULL || !kl_utf8_valid(text))) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be UTF-8 without \\u0000", p->name);
+    }
+    if (p->most > 0 && text.len > p->most) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s is longer than %zu bytes", p->name, p->most);
+    }
+    if (p->is_required && kl_slice_trim(text).len == 0) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must not be empty", p->name);
+    }
+    *ret = kl_arena_dup(c->r->arena, text);
+    return ret->ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
+}
+
+/* A BEGIN would let the statements of `write` commit in several parts. */
+static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) {
+    struct kl_stmt_text *texts;
+    struct kl_lexer scan;
+    struct kl_tok first;
+    size_t n;
+    KL_TRY(kl_sql_split(*sql, c->r->arena, &texts, &n, &c->err));
+    if (n != 1) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "sql must be one statement, and has %zu", n);
+    }
+    kl_sql__scan_init(&scan, texts[0].text);
+    kl_sql__scan(&scan, &first);
+    if (kl_slice_ieq_str(first.text, "begin") || kl_slice_ieq_str(first.text, "start")) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "Leave out BEGIN and COMMIT: a call is one transaction");
+    }
+    *sql = texts[0].text;
+    return KL_OK;
+}
+
+static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, struct kl_exec_part *ret) {
+    struct kl_slice copy = kl_arena_dup(c->r->arena, json); /* reading changes it */
+    struct kl_msg_params params = {0};
+    KL_TRY(copy.ptr != NULL ? kl_msg_read_params((char *)copy.ptr, copy.len, c->r->arena, &params, &c->err)
+                            : kl_mcp__no_memory(&c->err));
+    ret->params = params.vals;
+    ret->n_params = params.n;
+    return KL_OK;
+}
+
+static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) {
+    struct kl_mcp__arguments *args = &c->args;
+    int64_t n = kl_json_length(json);
+    struct kl_json_walk walk;
+    struct kl_slice key, element;
+    if (n < 1 || n > STATEMENTS_MAX) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "statements must have 1 to %d elements", STATEMENTS_MAX);
+    }
+    args->statements = KL_ARENA_ARRAY(c->r->arena, struct kl_exec_part, (size_t)n);
+    args->n_statements = 0;
+    KL_TRY(args->statements != NULL ? KL_OK : kl_mcp__no_memory(&c->err));
+    for (kl_json_walk(&walk, json, false); kl_json_next(&walk, &key, &element);) {
+        enum kl_rc rc = read_object(c, statement_parameters, element, &args->statements[args->n_statements++]);
+        if (rc != KL_OK) {
+            kl_err_prefix(&c->err, "Statement %zu", args->n_statements);
+            return rc;
+        }
+    }
+    return KL_OK;
+}
+
+/* Also "5": small models put numbers in quotes. */
+static enum kl_rc read_whole(
+    struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, int64_t *ret) {
+    struct kl_slice digits = json.ptr[0] == '"' ? kl_slice(json.ptr + 1, json.len - 2) : json;
+    if (!kl_parse_i64(digits, ret) || *ret < 0) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a whole number, 0 or more", p->name);
+    }
+    return p->most == 0 || (size_t)*ret <= p->most
+               ? KL_OK
+               : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
+}
+
+static enum kl_rc read_value(
+    struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, void *ret) {
+    bool is_list = p->kind == PARAMS || p->kind == STATEMENTS || p->kind == VECTOR;
+    if (is_list && kl_json_kind(json) != KL_JSON_ARRAY) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be an array", p->name);
+    }
+    switch (p->kind) {
+    case TEXT:
+        return read_text(c, p, json, ret);
+    case STATEMENT:
+        KL_TRY(read_text(c, p, json, ret));
+        return check_statement(c, ret);
+    case PARAMS:
+        return read_params(c, json, ret);
+    case STATEMENTS:
+        return read_statements(c, json);
+    case VECTOR:
+        *(struct kl_slice *)ret = kl_json_length(json) > 0 ? json : KL_SLICE_NONE;
+        return KL_OK;
+    case WHOLE:
+        return read_whole(c, p, json, ret);
+    }
+    return KL_E_INTERNAL;
+}
+
+static enum kl_rc hint_parameters(struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters) {
+    char room[sizeof c->err.hint];
+    struct kl_buf names = kl_buf_on(room, sizeof room);
+    for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
+        kl_buf_printf(&names, "%s%s%s", p > parameters ? ", " : "", p->name, p->is_required ? "" : "?");
+    }
+    kl_err_hint(&c->err, "Give {%.*s}.", KL_FMT(kl_buf_view(&names)));
+    return KL_E_INVALID_INPUT;
+}
+
+/* An unknown argument is an error: the agent would believe that it had an effect. A null is an absent argument. */
+static enum kl_rc read_object(
+    struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters, struct kl_slice json, void *ret) {
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    unsigned given = 0;
+    if (!kl_json_walk(&walk, json, true)) {
+        kl_fail(&c->err, KL_E_INVALID_INPUT, "An object is expected");
+        return hint_parameters(c, parameters);
+    }
+    while (kl_json_next(&walk, &key, &value)) {
+        const struct kl_mcp__parameter *p = parameters;
+        while (p->name != NULL && !kl_mcp__is(key, p->name)) {
+            p++;
+        }
+        if (p->name == NULL) {
+            kl_fail(&c->err, KL_E_INVALID_INPUT, "There is no argument %.*s", KL_FMT(kl_utf8_cut(key, 64)));
+            return hint_parameters(c, parameters);
+        }
+        if (kl_json_kind(value) != KL_JSON_NULL) {
+            KL_TRY(read_value(c, p, value, (char *)ret + p->at));
+            given |= 1u << (p - parameters);
+        }
+    }
+    for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
+        if (p->is_required && !(given & 1u << (p - parameters))) {
+            kl_fail(&c->err, KL_E_INVALID_INPUT, "%s is missing", p->name);
+            return hint_parameters(c, parameters);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_mcp__read_arguments(struct kl_mcp__call *c, struct kl_slice json) {
+    c->args = (struct kl_mcp__arguments){.limit = -1, .seconds = -1, .partition = -1, .offset = -1};
+    bool is_absent = json.len == 0 || kl_json_kind(json) == KL_JSON_NULL;
+    return read_object(c, c->tool->parameters, is_absent ? KL_S("{}") : json, &c->args);
+}

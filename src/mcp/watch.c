@@ -1,0 +1,439 @@
+/* The tool `watch`: subscribes to a live query, waits for a change, answers and unsubscribes. On the loop.
+ *
+ * Nothing is kept between two calls. The cursor "<_seq>[.<digest>]" says what the agent knows:
+ *
+ *   _seq     A query that is followed row by row resumes there. A full answer ends at the _seq of its last row, and the
+ *            next call goes on behind it.
+ *   digest   The sum of the hashes of all rows. Where live queries can only send the whole result again (aggregates,
+ *            joins, after ALTER TABLE), an equal digest means that there is nothing to tell. Else the answer is the
+ *            whole result, marked "reset".
+ *
+ * A call ends at a `synced` message, so that it holds all that was committed before it began and never half a commit,
+ * unless it is full. */
+#include "mcp/internal.h"
+
+#include "base/text.h"
+
+#include <stdio.h>
+#include <xxhash.h>
+
+#define WAITING_MAX 16    /* requests of one user at one server */
+#define DEFAULT_WAIT_S 25 /* below the 30 s at which proxies tend to give up */
+#define LOAD_MAX_MS 55000
+
+struct watch {
+    struct kl_mcp__call *c;
+    struct kl_exec_part query;
+    bool by_row;                                  /* else it is run again as a whole */
+    bool is_stream;                               /* by row, of a STREAM table, which sends all rows at each resume */
+    struct kl_sink_col cols[KL_MCP__COLUMNS_MAX]; /* of the answer: _change, then the query's */
+    size_t n_cols;
+    bool has_key;
+    int64_t since, seq; /* the agent's; up to which the answer tells. since -1: from now on */
+    uint64_t known, digest;
+    bool has_known, has_digest;
+    bool is_loading; /* a whole result is arriving */
+    bool is_reset;
+    bool seeks_end; /* a whole result was too long: only its cursor is wanted */
+    unsigned syncs; /* not answered yet */
+    int64_t until_ms;
+};
+
+/* ---- the client of live queries ---- */
+
+static bool count_waiting(struct kl_mcp *m, struct kl_slice user, int more) {
+    pthread_mutex_lock(&m->lock);
+    intptr_t n = (intptr_t)kl_map_get(&m->waiting, user) + more;
+    if (n == 0) {
+        kl_map_del(&m->waiting, user);
+    } else if (n <= WAITING_MAX) {
+        kl_map_put(&m->waiting, user, (void *)n);
+    }
+    pthread_mutex_unlock(&m->lock);
+    return n <= WAITING_MAX;
+}
+
+enum kl_rc kl_mcp__open_client(struct kl_mcp__call *c, void *ctx, void (*ready)(void *ctx)) {
+    static const uint8_t no_login[16];
+    struct kl_mcp *m = c->r->mcp;
+    if (!count_waiting(m, c->session.user, 1)) {
+        return kl_fail(&c->err, KL_E_RATE_LIMIT, "This user's agents are waiting in %d requests already", WAITING_MAX);
+    }
+    c->client = kl_live_client_new(m->live, c->r->loop, &c->session, &(struct kl_live_client_ops){ctx, ready});
+    kl_live_client_set_session(c->client, no_login, c->session.claims);
+    return KL_OK;
+}
+
+void kl_mcp__close_client(struct kl_mcp__call *c) {
+    if (c->client != NULL) {
+        kl_loop_take_back(c->r->loop, &c->tick);
+        kl_live_client_close(c->client);
+        c->client = NULL;
+        count_waiting(c->r->mcp, c->session.user, -1);
+    }
+}
+
+/* A client of live queries has a role and no token, so the token's rights are checked here. */
+enum kl_rc kl_mcp__check_live(
+    struct kl_mcp__call *c, const struct kl_exec_part *query, struct kl_plan **ret, struct kl_err *err) {
+    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session};
+    const struct kl_params params = {query->params, query->n_params};
+    struct kl_bound bound = {0};
+    enum kl_rc rc = kl_sql_bind_live(&ctx, query->sql, &params, c->r->arena, &bound, err);
+    kl_cat_release(ctx.cat);
+    if (rc == KL_OK && (bound.live.from >= 0 || bound.live.last_rows >= 0 || bound.live.batch_size >= 0)) {
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "watch takes no OPTIONS: give a cursor as since");
+    }
+    if (rc == KL_OK) {
+        *ret = bound.plan;
+        kl_plan_ref(*ret);
+    }
+    kl_bound_release(&bound);
+    return rc;
+}
+
+enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
+    if (c->exec.cancelled) {
+        return kl_fail(&c->err, KL_E_CANCELLED, "The request was given up");
+    }
+    if (kl_live_client_overrun(c->client)) {
+        return kl_fail(&c->err, KL_E_OVERLOADED, "A message of the live query could not be kept");
+    }
+    return c->r->ops->check_caller(c->r, &c->err);
+}
+
+static void subscribe(struct watch *w, bool with_rows, int64_t from) {
+    struct kl_mcp__call *c = w->c;
+    kl_live_subscribe(c->client, &(struct kl_live_subscribe){.id = w->seeks_end ? KL_S("end") : KL_S("watch"),
+                                     .sql = w->query.sql,
+                                     .ns = c->session.ns,
+                                     .snapshot = with_rows,
+                                     .from = from,
+                                     .last_rows = -1,
+                                     .batch_size = -1,
+                                     .params = {w->query.params, w->query.n_params},
+                                     .client_ip = c->session.client_ip});
+    kl_live_client_sync(c->client, ++w->syncs);
+}
+
+/* ---- rows of messages (api/messages.def) ---- */
+
+static int64_t seq_of(struct kl_slice json) {
+    int64_t seq;
+    return json.len > 2 && json.ptr[0] == '"' && kl_parse_i64(kl_slice(json.ptr + 1, json.len - 2), &seq) ? seq : 0;
+}
+
+/* The reverse of kl_val_to_json, as far as an answer needs it. */
+static struct kl_val value_of(struct kl_slice json, struct kl_type type, struct kl_arena *arena) {
+    struct kl_val v = kl_val_null(type.id), list = kl_val_str(KL_T_JSON, json);
+    struct kl_slice text;
+    int64_t i;
+    double d;
+    switch (json.len > 0 ? kl_json_kind(json) : KL_JSON_NULL) {
+    case KL_JSON_TRUE:
+    case KL_JSON_FALSE:
+        return kl_val_bool(json.ptr[0] == 't');
+    case KL_JSON_NUMBER:
+        if (!kl_type_is_float(type.id) && kl_parse_i64(json, &i)) {
+            return kl_type_is_temporal(type.id) ? (struct kl_val){.type = type.id, .i = i} : kl_val_i64(i);
+        }
+        return kl_parse_double(json, &d) ? kl_val_double(d) : v;
+    case KL_JSON_STRING:
+        if (kl_json_unquote(json, arena, &text, NULL) != KL_OK) {
+            return kl_val_text(json);
+        }
+        return type.id == KL_T_BIGINT && kl_parse_i64(text, &i) ? kl_val_i64(i) : kl_val_text(text);
+    case KL_JSON_ARRAY:
+        return kl_val_cast(&list, type, KL_CAST_ASSIGN, arena, &v, NULL) == KL_OK ? v : list;
+    default:
+        return v;
+    }
+}
+
+static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
+    struct kl_arena *arena = w->c->r->arena;
+    struct kl_val vals[KL_MCP__COLUMNS_MAX];
+    if (w->c->answer.more) {
+        return false;
+    }
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    vals[0] = kl_val_text(kl_slice_str(change));
+    for (size_t i = 1; i < w->n_cols; i++) {
+        vals[i] = value_of(kl_json_member(row, w->cols[i].name), w->cols[i].type, arena);
+    }
+    bool fits = kl_mcp__add_row(&w->c->answer, vals);
+    kl_arena_rewind(arena, mark);
+    return fits;
+}
+
+/* sign: 1, the rows come; -1, they go. change NULL: they count for the digest alone. */
+static void take_rows(struct watch *w, struct kl_slice rows, int sign, const char *change) {
+    struct kl_json_walk walk;
+    struct kl_slice key, row;
+    for (bool any = rows.len > 0 && kl_json_walk(&walk, rows, false); any && kl_json_next(&walk, &key, &row);) {
+        int64_t seq = w->by_row ? seq_of(kl_json_member(row, KL_S("_seq"))) : 0;
+        w->digest += (uint64_t)sign * XXH3_64bits(row.ptr, row.len);
+        bool is_told = w->is_stream && sign > 0 && seq <= w->since;
+        if (change != NULL && !is_told && add_row(w, change, row)) {
+            w->seq = KL_MAX(w->seq, seq);
+        }
+    }
+}
+
+static enum kl_rc begin_answer(struct watch *w) {
+    kl_mcp__answer_clear(&w->c->answer);
+    return kl_mcp__begin_table(&w->c->answer, ",", w->cols, w->n_cols, &w->c->err);
+}
+
+static enum kl_rc take_schema(struct watch *w, struct kl_slice schema) {
+    struct kl_json_walk walk;
+    struct kl_slice key, column;
+    w->cols[0].name = KL_S("_change");
+    w->n_cols = 1;
+    w->has_key = false;
+    for (bool any = kl_json_walk(&walk, schema, false); any && kl_json_next(&walk, &key, &column);) {
+        struct kl_sink_col col = {.name = kl_json_text(column, "name", w->c->r->arena)};
+        struct kl_slice flags = kl_mcp__member(column, "flags");
+        bool is_added = w->by_row && (kl_slice_eq_str(col.name, "_seq") || kl_slice_eq_str(col.name, "_deleted"));
+        if (is_added || kl_slice_eq_str(kl_mcp__member(column, "hidden"), "true")) {
+            continue;
+        }
+        if (w->n_cols == KL_LEN(w->cols)) {
+            return kl_fail(&w->c->err, KL_E_TOO_LARGE, "The query has too many columns: name those you need");
+        }
+        if (col.name.ptr == NULL || kl_type_from_json_name(kl_mcp__member(column, "data_type"), &col.type) != KL_OK) {
+            return kl_mcp__no_memory(&w->c->err);
+        }
+        w->has_key |= flags.len > 0 && kl_json_has(flags, KL_S("pk"));
+        w->cols[w->n_cols++] = col;
+    }
+    return begin_answer(w);
+}
+
+/* ---- messages ---- */
+
+static bool is_pageable(const struct watch *w) { return w->by_row && !w->is_reset; }
+
+static void take_position(struct watch *w, struct kl_slice message) {
+    if (!w->c->answer.more || !is_pageable(w)) {
+        w->seq = KL_MAX(w->seq, seq_of(kl_mcp__member(kl_mcp__member(message, "batch_control"), "last_seq_id")));
+    }
+}
+
+/* A second acknowledgement means that the columns have changed, or that a result must be sent whole. */
+static enum kl_rc take_acknowledgement(struct watch *w, struct kl_slice message) {
+    bool is_first = w->n_cols == 0, resyncs = kl_slice_eq_str(kl_mcp__member(message, "resync"), "true");
+    if (w->by_row && !is_first && !resyncs) {
+        return kl_fail(&w->c->err, KL_E_CONFLICT, "The table was altered: read it again with query, then watch");
+    }
+    KL_TRY(take_schema(w, kl_mcp__member(message, "schema")));
+    bool is_whole = !w->by_row || resyncs || w->since == 0;
+    w->is_reset = is_whole && !(w->is_stream && w->since > 0);
+    w->is_loading = w->has_digest = w->is_reset;
+    w->digest = 0;
+    w->seq = w->is_reset ? 0 : KL_MAX(w->since, (int64_t)0);
+    take_position(w, message);
+    return KL_OK;
+}
+
+static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
+    take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
+    take_position(w, message);
+    if (!w->is_loading) {
+        return KL_OK;
+    }
+    if (kl_slice_eq_str(kl_mcp__member(kl_mcp__member(message, "batch_control"), "has_more"), "true")) {
+        if (w->by_row && w->c->answer.more) { /* the table may be huge */
+            w->seeks_end = true;
+            w->has_digest = false;
+            kl_live_unsubscribe(w->c->client, KL_S("watch"));
+            subscribe(w, false, -1);
+        }
+        return KL_OK;
+    }
+    w->is_loading = false;
+    if (w->since < 0 && !w->by_row && !w->has_known) { /* the result at the beginning of the call */
+        w->known = w->digest;
+        w->has_known = true;
+    }
+    w->is_reset = !w->has_known || w->known != w->digest;
+    return w->is_reset ? KL_OK : begin_answer(w);
+}
+
+/* An update of a row without a key is told as the old row that goes and the new one that comes. */
+static void take_change(struct watch *w, struct kl_slice message) {
+    bool deletes = kl_mcp__is(kl_mcp__member(message, "change_type"), "delete");
+    take_rows(w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
+    take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
+    w->has_digest = !w->by_row; /* old_values of a single row are not whole */
+}
+
+static bool has_news(const struct watch *w) { return w->is_reset || w->c->answer.n_rows > 0 || w->c->answer.more; }
+
+/* KL_E_END: the answer is complete. */
+static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
+    struct kl_slice type = kl_mcp__member(message, "type");
+    if (kl_mcp__is(type, "error")) {
+        struct kl_slice text = kl_json_text(message, "message", w->c->r->arena);
+        return kl_fail(&w->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));
+    }
+    if (kl_mcp__is(type, "synced")) {
+        w->syncs--;
+        return w->syncs == 0 && (has_news(w) || kl_clock_mono_ms() >= w->until_ms) ? KL_E_END : KL_OK;
+    }
+    bool is_acknowledgement = kl_mcp__is(type, "subscription_ack");
+    if (w->seeks_end) {
+        if (is_acknowledgement && kl_mcp__is(kl_mcp__member(message, "subscription_id"), "end")) {
+            take_position(w, message);
+            return KL_E_END;
+        }
+        return KL_OK;
+    }
+    if (is_acknowledgement) {
+        KL_TRY(take_acknowledgement(w, message));
+    } else if (kl_mcp__is(type, "change")) {
+        take_change(w, message);
+    } else {
+        KL_TRY(take_batch(w, message));
+    }
+    return w->c->answer.more && is_pageable(w) ? KL_E_END : KL_OK;
+}
+
+/* ---- the answer ---- */
+
+static void put_outcome(struct watch *w) {
+    struct kl_mcp__answer *a = &w->c->answer;
+    char cursor[48];
+    int len = snprintf(cursor, sizeof cursor, "%lld", (long long)KL_MAX(w->seq, (int64_t)1));
+    if (w->has_digest) {
+        snprintf(cursor + len, sizeof cursor - (size_t)len, ".%016llx", (unsigned long long)w->digest);
+    }
+    kl_mcp__end_table(a);
+    kl_buf_printf(&a->members, ",\"cursor\":\"%s\"%s", cursor, w->is_reset ? ",\"reset\":true" : "");
+    if (w->is_reset) {
+        kl_mcp__note(a, "This is the whole result now, in place of the one you had.");
+    } else if (!has_news(w)) {
+        kl_mcp__note(a, "No change.");
+    } else {
+        kl_mcp__note(a, "%zu change%s, in order: put is a new or changed row, delete one that left the result.",
+            a->n_rows, a->n_rows == 1 ? "" : "s");
+    }
+    if (a->more) {
+        kl_mcp__note(a, is_pageable(w) ? "More are waiting." : "Not all of it fits: read the result with query.");
+    }
+    if (a->cut) {
+        kl_mcp__note(a, "Long values were cut: read them with query.");
+    }
+    kl_mcp__note(a, "Go on with since \"%s\".", cursor);
+}
+
+/* The token is checked once more: no row leaves after it was revoked. */
+static void end_watch(struct watch *w, enum kl_rc rc) {
+    struct kl_mcp__call *c = w->c;
+    rc = rc == KL_E_END ? kl_mcp__check_waiting(c) : rc;
+    kl_mcp__close_client(c);
+    if (rc == KL_OK) {
+        put_outcome(w);
+    }
+    kl_mcp__finish(c, rc);
+}
+
+static void ask_sync(struct watch *w) {
+    if (w->syncs == 0) {
+        kl_live_client_sync(w->c->client, ++w->syncs);
+    }
+}
+
+static void on_ready(void *ctx) {
+    struct watch *w = ctx;
+    struct kl_live_client *client = w->c->client;
+    enum kl_rc rc = KL_OK;
+    size_t bytes = 0;
+    for (struct kl_frame *f; rc == KL_OK && (f = kl_live_client_take(client)) != NULL; kl_frame_unref(f)) {
+        bytes += kl_frame_json(f).len;
+        rc = take_message(w, kl_frame_json(f));
+    }
+    if (rc != KL_OK) {
+        end_watch(w, rc);
+        return;
+    }
+    kl_live_client_sent(client, bytes);
+    if (has_news(w)) {
+        ask_sync(w);
+    }
+}
+
+static void on_tick(struct kl_task *t) {
+    struct kl_mcp__call *c = KL_CONTAINER_OF(t, struct kl_mcp__call, tick.task);
+    struct watch *w = c->waiter;
+    int64_t now_ms = kl_clock_mono_ms();
+    enum kl_rc rc = kl_mcp__check_waiting(c);
+    if (rc == KL_OK && now_ms - c->started_ms > LOAD_MAX_MS) {
+        rc = kl_fail(&c->err, KL_E_TIMEOUT, "The rows of the query were not read within %d s", LOAD_MAX_MS / 1000);
+    }
+    if (rc != KL_OK) {
+        end_watch(w, rc);
+        return;
+    }
+    int64_t left_ms = w->until_ms - now_ms;
+    if (left_ms <= 0) {
+        ask_sync(w);
+    }
+    kl_loop_post_later(c->r->loop, &c->tick, left_ms > 0 && left_ms < KL_MCP__TICK_MS ? left_ms : KL_MCP__TICK_MS);
+}
+
+/* ---- the beginning ---- */
+
+static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
+    const char *dot = text.len > 0 ? memchr(text.ptr, '.', text.len) : NULL;
+    struct kl_slice seq = dot != NULL ? kl_slice(text.ptr, (size_t)(dot - text.ptr)) : text;
+    bool is_valid = kl_parse_i64(seq, &w->since) && w->since >= 0 && (dot == NULL || text.len - seq.len == 17);
+    for (size_t i = seq.len + 1; is_valid && i < text.len; i++) {
+        is_valid = kl_hex_value(text.ptr[i]) >= 0;
+        w->known = w->known << 4 | (uint64_t)(kl_hex_value(text.ptr[i]) & 15);
+    }
+    w->has_known = dot != NULL;
+    w->since = text.len > 0 ? w->since : -1;
+    return is_valid || text.len == 0
+               ? KL_OK
+               : kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor of an earlier answer, or \"0\"");
+}
+
+/* Without the primary key among its columns, a row that goes could not be told from others. As a subquery the same
+ * SELECT is run as a whole, and its old rows are known. */
+static enum kl_rc choose_query(struct watch *w) {
+    struct kl_mcp__call *c = w->c;
+    struct kl_plan *plan;
+    w->query = c->args.statement;
+    KL_TRY(kl_mcp__check_live(c, &w->query, &plan, &c->err));
+    bool lacks_key = plan->live != NULL && !plan->live->keyed;
+    w->by_row = plan->live != NULL && !lacks_key;
+    w->is_stream = w->by_row && plan->table->type == KL_TABLE_STREAM;
+    kl_plan_unref(plan);
+    if (lacks_key) {
+        w->query.sql = kl_slice_str(kl_arena_printf(c->r->arena, "SELECT * FROM (%.*s\n) AS q", KL_FMT(w->query.sql)));
+    }
+    return w->query.sql.ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
+}
+
+void kl_mcp__watch(struct kl_mcp__call *c) {
+    struct watch *w = KL_ARENA_NEW(c->r->arena, struct watch);
+    if (w == NULL) {
+        kl_mcp__finish(c, kl_mcp__no_memory(&c->err));
+        return;
+    }
+    w->c = c;
+    enum kl_rc rc = read_cursor(w, c->args.since);
+    rc = rc == KL_OK ? choose_query(w) : rc;
+    rc = rc == KL_OK ? kl_mcp__open_client(c, w, on_ready) : rc;
+    if (rc != KL_OK) {
+        kl_mcp__finish(c, rc);
+        return;
+    }
+    c->started_ms = kl_clock_mono_ms();
+    w->until_ms = c->started_ms + 1000 * (c->args.seconds >= 0 ? c->args.seconds : DEFAULT_WAIT_S);
+    c->waiter = w;
+    c->tick.task.run = on_tick;
+    kl_loop_post_later(c->r->loop, &c->tick, KL_MCP__TICK_MS);
+    subscribe(w, !w->by_row || w->since >= 0, w->by_row ? w->since : -1);
+}

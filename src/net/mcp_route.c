@@ -1,0 +1,210 @@
+/* POST /mcp: HTTP around the Model Context Protocol (src/mcp/). Origin, token, leader, and the stream of a listener.
+ *
+ * The request is held from kl_mcp_start until `done`. Body and headers are its own copies: other threads read them,
+ * whatever becomes of the connection. */
+#include "net/oauth.h"
+
+#include "auth/agent.h"
+#include "mcp/mcp.h"
+
+struct kl_net__mcp {
+    struct kl_mcp_request request;
+    struct kl_net__request *r;
+    enum kl_mcp_need need;
+    h2o_generator_t generator; /* of events, as the rest */
+    char *events;              /* on their way; in the arena */
+    bool streams, is_sending, has_ended;
+};
+
+static struct kl_net__mcp *door_of(struct kl_mcp_request *m) { return KL_CONTAINER_OF(m, struct kl_net__mcp, request); }
+
+static void refuse(struct kl_net__request *r, enum kl_rc rc, const char *message) {
+    struct kl_err err = {0};
+    kl_net__respond_failure(r, kl_fail(&err, rc, "%s", message), &err);
+}
+
+/* ---- the answer ---- */
+
+static void give_back(struct kl_net__request *r) { kl_mcp_unread(&r->mcp->request); }
+
+static void send_last_event(struct kl_net__request *r) {
+    h2o_iovec_t last = h2o_iovec_init(r->out.data, r->out.len);
+    r->req->http1_is_persistent &= r->loop->phase == KL_NET_SERVING;
+    h2o_send(r->req, &last, 1, H2O_SEND_STATE_FINAL);
+}
+
+static void on_events_sent(h2o_generator_t *g, h2o_req_t *req) {
+    struct kl_net__mcp *d = KL_CONTAINER_OF(g, struct kl_net__mcp, generator);
+    d->is_sending = false;
+    kl_net__list_del(&d->r->sending);
+    if (d->has_ended) {
+        send_last_event(d->r);
+    }
+}
+
+static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
+    struct kl_net__mcp *d = door_of(m);
+    struct kl_net__request *r = d->r;
+    if (!r->req || d->is_sending || (!d->events && !(d->events = kl_arena_alloc(&r->arena, KL_MCP_EVENTS_MAX)))) {
+        return false;
+    }
+    KL_ASSERT(events.len <= KL_MCP_EVENTS_MAX);
+    h2o_iovec_t copy = h2o_iovec_init(memcpy(d->events, events.ptr, events.len), events.len);
+    if (!d->streams) {
+        d->streams = true;
+        d->generator = (h2o_generator_t){on_events_sent, NULL};
+        kl_net__add_header(r, "cache-control", KL_S("no-store"));
+        kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* for nginx */
+        kl_net__ended(r, 200, "", "");
+        kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
+    } else {
+        kl_net__sending(r, SIZE_MAX); /* however short they are, the socket may be full */
+    }
+    d->is_sending = true;
+    h2o_send(r->req, &copy, 1, H2O_SEND_STATE_IN_PROGRESS);
+    return true;
+}
+
+static void respond(struct kl_net__request *r) {
+    struct kl_mcp_request *m = &r->mcp->request;
+    if (kl_rc_http_status(m->rc) == 401 || (m->rc == KL_OK && m->missing_scopes != 0)) {
+        kl_net__add_challenge(r, m->rc == KL_OK ? r->session.agent->scopes | m->missing_scopes : 0);
+    }
+    if (m->rc == KL_E_NOT_LEADER && !r->passed_on) {
+        kl_net__forward(r);
+    } else if (m->rc != KL_OK) {
+        kl_net__respond_failure(r, m->rc, &m->err);
+    } else if (m->status == 202) {
+        kl_net__respond(r, 202, NULL);
+    } else if (m->status == 200 && r->mcp->need == KL_MCP_WRITES) {
+        kl_net__ended(r, 200, "", "");
+        kl_net__respond_watched(r, give_back);
+    } else {
+        kl_net__ended(r, m->status, m->status == 200 ? "" : "MCP", "");
+        kl_net__respond_json(r, m->status);
+    }
+}
+
+static void on_done(struct kl_mcp_request *m) {
+    struct kl_net__mcp *d = door_of(m);
+    struct kl_net__request *r = d->r;
+    r->on_cancel = NULL;
+    if (!r->req) {
+        give_back(r);
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    d->has_ended = true;
+    if (!d->streams) {
+        respond(r);
+    } else if (!d->is_sending) {
+        send_last_event(r);
+    }
+}
+
+/* ---- the request ---- */
+
+/* A server that is cut off from its cluster hears neither of changes nor of DROP TOKEN. */
+static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
+    const struct kl_net_options *o = &door_of(m)->r->loop->net->o;
+    struct kl_cluster *cluster = kl_engine_cluster(o->engine);
+    if (cluster && kl_cluster_staleness_ms(cluster) > o->leader_timeout_ms) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "This server is cut off from its cluster");
+    }
+    return kl_agent_check(o->tokens, m->session.agent, err);
+}
+
+static void on_cancel(struct kl_net__request *r) { kl_mcp_cancel(&r->mcp->request); }
+
+static void read_message(struct kl_net__request *r) { r->mcp->need = kl_mcp_read(&r->mcp->request); }
+
+static void start_message(struct kl_net__request *r) {
+    struct kl_net__mcp *d = r->mcp;
+    if (d->need == KL_MCP_ANSWERED) {
+        respond(r);
+    } else if (d->need == KL_MCP_WRITES && kl_net__may_forward(r)) {
+        kl_net__forward(r);
+    } else if (kl_net__serving(r)) {
+        r->waited = d->need == KL_MCP_WAITS;
+        r->on_cancel = on_cancel;
+        kl_net__request_hold(r);
+        kl_mcp_start(&d->request);
+    }
+}
+
+static struct kl_slice own_header(struct kl_net__request *r, const char *name) {
+    struct kl_slice value = kl_net__header(r, name);
+    return value.ptr ? kl_arena_dup(&r->arena, value) : value;
+}
+
+static void take_body(struct kl_net__request *r) {
+    static const struct kl_mcp_ops ops = {check_caller, send_events, on_done};
+    struct kl_err *err = &r->exec.err;
+    struct kl_slice body;
+    if (!kl_net__serving(r) || !kl_net__allowed_rate(r)) {
+        return;
+    }
+    enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")
+                        ? kl_net__body(r, KL_MCP_BODY_MAX, &body, err)
+                        : kl_fail(err, KL_E_INVALID_INPUT, "Content-Type must be application/json");
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, err);
+        return;
+    }
+    kl_net__charge(r);
+    body = kl_net__own_body(r, body);
+    r->kept = r->whole.data ? body : KL_SLICE_NONE;
+    r->mcp = body.ptr ? KL_ARENA_NEW(&r->arena, struct kl_net__mcp) : NULL;
+    if (!r->mcp) {
+        refuse(r, KL_E_NOMEM, "out of memory");
+        return;
+    }
+    r->mcp->r = r;
+    r->mcp->request = (struct kl_mcp_request){.body = body,
+        .version_header = own_header(r, "mcp-protocol-version"),
+        .method_header = own_header(r, "mcp-method"),
+        .name_header = own_header(r, "mcp-name"),
+        .session = r->session,
+        .arena = &r->arena,
+        .out = &r->out,
+        .mcp = r->loop->net->mcp,
+        .loop = r->loop->loop,
+        .engine = r->loop->engine,
+        .charge = &r->charge,
+        .passed_on = kl_net__is_for_leader(r),
+        .ops = &ops};
+    if (body.len > KL_NET__SHORT_BODY) {
+        kl_net__in_pool(r, read_message, start_message);
+    } else {
+        read_message(r);
+        start_message(r);
+    }
+}
+
+static bool is_loopback_origin(struct kl_slice origin) {
+    struct kl_url url;
+    return kl_url_parse(origin, &url, NULL) == KL_OK && kl_url_is_local(&url);
+}
+
+/* Unlike other paths, this one is closed to pages of other origins until the configuration names them. The Host header
+ * proves nothing: by DNS rebinding a foreign page has the server's address under its own name. */
+static bool is_origin_allowed(const struct kl_net__request *r) {
+    const struct kl_net_options *o = &r->loop->net->o;
+    struct kl_slice origin = r->headers.origin;
+    return !origin.ptr || is_loopback_origin(origin) || o->cors.any_origin ||
+           kl_origin_listed(origin, o->cors.origins, o->cors.n_origins) ||
+           (o->public_origin && kl_origin_listed(origin, &o->public_origin, 1));
+}
+
+void kl_net__mcp(struct kl_net__request *r) {
+    kl_net__anonymous(r);
+    if (!is_origin_allowed(r)) {
+        refuse(r, KL_E_PERMISSION_DENIED, "Pages of this origin may not call /mcp: see security.cors.allowed_origins");
+    } else if (r->query.len > 0) { /* a `read_only=true` that is ignored would be believed */
+        refuse(
+            r, KL_E_INVALID_INPUT, "/mcp takes no parameters in its address: the token's scope says what is allowed");
+    } else {
+        kl_net__authenticate_agent(r, take_body);
+    }
+}

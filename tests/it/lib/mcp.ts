@@ -1,0 +1,104 @@
+// A small client of /mcp, in revision 2026-07-28: makes a token, calls tools. tests/clients tries the official ones.
+import assert from 'node:assert/strict';
+import type { Client, Row } from './http.js';
+
+export const REVISION = '2026-07-28';
+
+/** The structuredContent of a tool's result. docs/mcp.md says which tool has which members. */
+export interface Structured {
+  note: string;
+  error?: string;
+  columns?: string[];
+  rows?: unknown[][] | number;
+  more?: boolean;
+  change_id?: string | null;
+  returning?: { columns: string[]; rows: unknown[][] }[];
+  cursor?: string;
+  reset?: boolean;
+  [member: string]: unknown;
+}
+export interface Outcome {
+  http: number;
+  bytes: number; // of the whole answer
+  isError: boolean; // of the tool, the protocol or HTTP
+  text: string; // for the model, or the error's message
+  structured: Structured;
+}
+
+export class Agent {
+  private next = 1;
+  constructor(private readonly base: () => string, readonly secret: string, readonly id = '') {}
+
+  /** A token of this user's own. options: what stands in WITH (..). */
+  static async create(user: Client, name = 'assistant', options = "SCOPE = 'read, write'"): Promise<Agent> {
+    const [token] = await user.objects(`CREATE TOKEN '${name}' WITH (${options})`);
+    return new Agent(() => user.url, token.secret as string, token.token_id as string);
+  }
+
+  /** The same token at another server. */
+  at(server: { url: string }): Agent {
+    return new Agent(() => server.url, this.secret, this.id);
+  }
+
+  async post(body: unknown, headers: Record<string, string> = {}, signal?: AbortSignal): Promise<Response> {
+    return await fetch(`${this.base()}/mcp`, {
+      method: 'POST',
+      headers: {
+        'content-type': 'application/json', accept: 'application/json, text/event-stream',
+        authorization: `Bearer ${this.secret}`, ...headers,
+      },
+      body: typeof body === 'string' ? body : JSON.stringify(body),
+      signal,
+    });
+  }
+
+  async request(method: string, params: Row = {}, signal?: AbortSignal): Promise<Response> {
+    const _meta =
+      { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
+    const name = params.name ?? params.uri;
+    return await this.post({ jsonrpc: '2.0', id: this.next++, method, params: { ...params, _meta } },
+      { 'mcp-protocol-version': REVISION, 'mcp-method': method, ...(name ? { 'mcp-name': String(name) } : {}) },
+      signal);
+  }
+
+  /** The result of a request that must succeed. */
+  async result<T = Row>(method: string, params: Row = {}): Promise<T> {
+    const answer = await (await this.request(method, params)).json() as { result?: T };
+    assert.ok(answer.result, `${method}: ${JSON.stringify(answer)}`);
+    return answer.result;
+  }
+
+  async call(name: string, args: Row = {}, signal?: AbortSignal): Promise<Outcome> {
+    const reply = await this.request('tools/call', { name, arguments: args }, signal);
+    const body = await reply.text();
+    const { result, error, message } = JSON.parse(body);
+    const text: string = result?.content[0].text ?? error.message ?? message;
+    return {
+      http: reply.status, bytes: Buffer.byteLength(body), isError: !result || result.isError === true, text,
+      structured: result?.structuredContent ?? { note: text, error: String(error.code ?? error) },
+    };
+  }
+
+  /** Of a call that must succeed. */
+  async ok(name: string, args: Row = {}): Promise<Structured> {
+    const outcome = await this.call(name, args);
+    assert.ok(!outcome.isError, `${name} ${JSON.stringify(args).slice(0, 500)}: ${outcome.http} ${outcome.text}`);
+    return outcome.structured;
+  }
+
+  /** The text of a call that must fail. */
+  async fails(name: string, args: Row = {}): Promise<string> {
+    const outcome = await this.call(name, args);
+    assert.ok(outcome.isError, `${name} ${JSON.stringify(args).slice(0, 500)} has succeeded: ${outcome.text}`);
+    return outcome.text;
+  }
+
+  async rows(sql: string, params?: unknown[]): Promise<unknown[][]> {
+    return (await this.ok('query', { sql, params })).rows as unknown[][];
+  }
+
+  /** One transaction. */
+  async write(sql: string | string[], reason = 'a test'): Promise<Structured> {
+    return await this.ok('write', { statements: [sql].flat().map((text) => ({ sql: text })), reason });
+  }
+}
