@@ -6,7 +6,7 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-search bench-policies bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-streams bench-search bench-policies bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -35,7 +35,7 @@ check: ## format, rules, types, folders' order and faults in what changed, witho
 
 test: ## install what tests need and is missing, build, then check and all tests; ends with "N passed, N failed"
 	@scripts/setup.sh test check
-	@scripts/setup-clients.sh node python
+	@scripts/setup-clients.sh node python durable-streams
 	@scripts/build.sh release
 	@scripts/test.sh
 
@@ -64,6 +64,10 @@ bench-cold: bench-build ## the same for archived rows
 bench-topics: bench-build ## topics beside Redis Streams
 	@scripts/setup.sh test
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/topics.ts
+
+bench-streams: bench-build ## durable streams beside the protocol's reference server
+	@scripts/setup-clients.sh durable-streams
+	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/streams.ts
 
 bench-search: bench-build ## search by meaning beside a bare scan, by word beside PostgreSQL
 	@scripts/setup.sh test

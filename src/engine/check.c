@@ -4,10 +4,12 @@
  *   - segments of a partition follow each other, their files are there and are what was written
  *   - every live row is what its primary key and its indexes point at, and they point at nothing else
  *   - files of FILE columns are there and are what was written
+ *   - durable streams can be read to their ends (durable/check.c)
  *   - the next table gets an id that nothing has
  *   - every file of the storage `local` is one of them or a segment's, or waits to be removed, or lies where statements
  *     may write (COPY .. TO STORAGE) */
 #include "engine/dml/dml.h"
+#include "engine/durable/internal.h"
 #include "engine/engine.h"
 #include "engine/scan/storages.h"
 #include "engine/users/erasure.h"
@@ -369,6 +371,8 @@ static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
     return rc;
 }
 
+static void report_stream(void *ctx, const char *problem) { report_problem(ctx, "%s", problem); }
+
 /* What a start would store. */
 static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
     struct kl_batch *batch = kl_batch_new(c->engine.o.store);
@@ -407,6 +411,9 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
     }
     if (rc == KL_OK) {
         rc = check_files(&c, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__durable_check(&c.engine, report_stream, &c, err);
     }
     kl__cold_free(&c.engine);
     kl__partition_cache_free(c.engine.partition_cache);

@@ -3,6 +3,7 @@
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
+#include "engine/durable/internal.h"
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
@@ -110,6 +111,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     pthread_mutex_init(&e->logged_lock, NULL);
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
+    e->durable = kl__durable_new();
     e->counters = kl__counters_new();
     e->meters = kl__meters_new();
     e->txns = kl__running_list_new();
@@ -216,6 +218,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl_map_deinit(&e->logged);
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
+    kl__durable_free(e->durable);
     kl__counters_free(e->counters);
     kl__meters_free(e->meters);
     kl__running_list_free(e->txns);

@@ -9,6 +9,7 @@
  *   segments         clients hear of a flush
  *   ranges           whatever is cached of a user who was erased goes
  *   files            those that segments and uploads name are fetched, in the background
+ *   durable streams  their readers are woken
  *   messages         the ends of topics, and who waits for them
  *
  * An entry is read twice: first for the batch and all that is no row, then for the rows, which need the tables that the
@@ -17,6 +18,7 @@
 #include "engine/follow.h"
 #include "engine/archive/archive.h"
 #include "engine/ddl/upgrade.h"
+#include "engine/durable/internal.h"
 #include "engine/index/vector.h"
 #include "engine/repair.h"
 #include "engine/scan/tiers.h"
@@ -43,6 +45,7 @@ struct follow {
     struct kl_map erased;  /* users of whom nothing is left */
     struct kl_map flushes; /* table u32 | user -> struct kl_flushed */
     struct kl_map topics;  /* topic u32 be | partition u16 be */
+    struct kl_map streams; /* hashes of the durable ones that have changed */
     struct kl_map files;   /* records that name one, for repair.c */
     struct kl_map rows;    /* _seq of a row of this entry -> 1 + place in writer->changes */
     struct kl_until until; /* for reading old versions from storages; begins with the first */
@@ -215,6 +218,13 @@ static void note_key(struct follow *f, const struct kl_op *op) {
     kl__key_changing(f->writer, kl_key_view(&key));
 }
 
+static void note_stream(struct follow *f, const struct kl_op *op) {
+    if (f->entry.id == KL_STREAMS_ID && kl__durable_is_stream_key(op->key)) {
+        uint64_t hash = kl__durable_hash(&f->entry.scope, kl_slice_from(op->key, 1));
+        kl_map_put(&f->streams, kl_slice(&hash, sizeof(hash)), (void *)(uintptr_t)hash);
+    }
+}
+
 static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
     if (by_seq && op->key.len != sizeof(int64_t)) {
@@ -239,6 +249,9 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
         return KL_OK;
     case KL_CF_SEG:
         return op->kind == KL_OP_PUT ? note_segment(f, op, err) : KL_OK;
+    case KL_CF_DEAD:
+        note_stream(f, op);
+        return KL_OK;
     default:
         return KL_OK;
     }
@@ -374,6 +387,13 @@ static void end_sessions(struct follow *f) {
     }
 }
 
+static void wake_readers(struct follow *f) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&f->streams, &it)) != NULL;) {
+        kl__durable_wake(f->engine, (uintptr_t)en->value);
+    }
+}
+
 static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->topics, &it)) != NULL;) {
@@ -446,12 +466,14 @@ static enum kl_rc apply_entry(
     kl__format_adopt(f->engine, f->format);
     kl__repair_want(f->engine->repair, &f->files);
     end_sessions(f);
+    wake_readers(f);
     return read_topics(f, err);
 }
 
 enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
-    struct kl_map *const maps[] = {&f.catalog, &f.users, &f.erased, &f.flushes, &f.topics, &f.files, &f.rows};
+    struct kl_map *const maps[] = {
+        &f.catalog, &f.users, &f.erased, &f.flushes, &f.topics, &f.streams, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {

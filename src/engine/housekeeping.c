@@ -4,6 +4,7 @@
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
+#include "engine/durable/internal.h"
 #include "engine/files/files.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
@@ -69,6 +70,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
+    kl__timer_add(e, kl__durable_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);
     kl__timer_add(e, kl__storages_mark, STORAGES_MS, STORAGES_MS, false);
     kl__timer_add(e, kl__history_sample, FIRST_SAMPLE_MS, KL__HISTORY_MS, true);

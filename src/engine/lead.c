@@ -12,6 +12,7 @@
 #include "engine/backup/peer.h"
 #include "engine/ddl/ddl.h"
 #include "engine/ddl/upgrade.h"
+#include "engine/durable/internal.h"
 #include "engine/engine.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
@@ -305,8 +306,8 @@ struct joining {
 
 static void serve_questions(struct kl_engine *e) {
     const struct kl_peer_source kinds[] = {kl__consumer_questions, kl__list_questions, kl__kill_questions,
-        kl__audit_notes, kl__login_notes, kl__provision_questions, kl__text_notes, kl__temporary_questions,
-        kl__call_notes};
+        kl__audit_notes, kl__durable_notes, kl__login_notes, kl__provision_questions, kl__text_notes,
+        kl__temporary_questions, kl__call_notes};
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = kinds[i].kind, .answer = kinds[i].answer, .ctx = e});
     }

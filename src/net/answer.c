@@ -4,6 +4,14 @@
 
 #include <stdio.h>
 
+/* The protocol of streams needs these, whatever security.cors says. */
+#define STREAM_HEADERS_IN                                                                                              \
+    "Authorization,Content-Type,If-None-Match,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"                  \
+    "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq"
+#define STREAM_HEADERS_OUT                                                                                             \
+    "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
+    "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
+
 /* ---- headers ---- */
 
 void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value) {
@@ -53,6 +61,9 @@ static void add_cors(struct kl_net__request *r) {
     if (cors->expose && *cors->expose) {
         add_header_str(r, "access-control-expose-headers", cors->expose);
     }
+    if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
+        add_header_str(r, "access-control-expose-headers", STREAM_HEADERS_OUT);
+    }
 }
 
 void kl_net__preflight(struct kl_net__request *r) {
@@ -64,6 +75,9 @@ void kl_net__preflight(struct kl_net__request *r) {
         snprintf(age, sizeof age, "%u", cors->max_age_s);
         add_header_str(r, "access-control-allow-methods", cors->methods ? cors->methods : "");
         kl_net__add_header(r, "access-control-allow-headers", any ? asked : kl_slice_str(cors->headers));
+        if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
+            add_header_str(r, "access-control-allow-headers", STREAM_HEADERS_IN);
+        }
         add_header_str(r, "access-control-max-age", age);
     }
     kl_net__respond(r, 204, NULL);
@@ -76,7 +90,7 @@ static const char *reason_of(int status) {
     } reasons[] = {{200, "OK"}, {201, "Created"}, {202, "Accepted"}, {204, "No Content"}, {206, "Partial Content"},
         {302, "Found"}, {303, "See Other"}, {304, "Not Modified"}, {308, "Permanent Redirect"}, {400, "Bad Request"},
         {401, "Unauthorized"}, {403, "Forbidden"}, {404, "Not Found"}, {405, "Method Not Allowed"}, {409, "Conflict"},
-        {413, "Payload Too Large"}, {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"},
+        {410, "Gone"}, {413, "Payload Too Large"}, {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"},
         {422, "Unprocessable Content"}, {426, "Upgrade Required"}, {428, "Precondition Required"},
         {429, "Too Many Requests"}, {500, "Internal Server Error"}, {501, "Not Implemented"}, {502, "Bad Gateway"},
         {503, "Service Unavailable"}, {507, "Insufficient Storage"}};
@@ -108,7 +122,7 @@ void kl_net__start_response(
     if (status != 204 && status != 304) {
         req->res.content_length = length;
     }
-    if (length > 0) {
+    if (content_type) {
         h2o_add_header(&req->pool, &req->res.headers, H2O_TOKEN_CONTENT_TYPE, NULL, content_type, strlen(content_type));
     }
     h2o_add_header_by_str(&req->pool, &req->res.headers, H2O_STRLIT("x-request-id"), 0, NULL, r->id,

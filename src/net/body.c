@@ -75,6 +75,10 @@ static struct head read_head(struct kl_slice in, const char *end) {
 
 static bool is_copy(struct kl_slice in) { return kl_slice_starts_with(in, KL_S("POST /v1/api/copy?")); }
 
+static bool is_stream(struct kl_slice in) {
+    return kl_slice_starts_with(in, KL_S("POST /v1/streams/")) || kl_slice_starts_with(in, KL_S("PUT /v1/streams/"));
+}
+
 static bool is_sql(struct kl_slice in) {
     static const char *const paths[] = {"POST /v1/api/sql", "POST /api/sql", "POST /api/v1/query"};
     bool is = false;
@@ -91,8 +95,9 @@ static bool is_taken(struct kl_slice in, const struct head *h, struct kl_net__bo
     *ret = (struct kl_net__body){
         .waits = true, .whole = !in_pieces, .chunked = h->chunked, .expects = h->expects, .head_len = h->len};
     bool mcp = kl_slice_starts_with(in, KL_S("POST /mcp "));
-    return (sql || mcp || is_copy(in) || kl_slice_starts_with(in, KL_S("POST /v1/api/topics/"))) && !h->odd &&
-           h->n_framing == 1 && (h->chunked || (kl_parse_u64(h->length, &ret->left) && ret->left > KL_NET__SHORT_BODY));
+    return (sql || mcp || is_stream(in) || is_copy(in) || kl_slice_starts_with(in, KL_S("POST /v1/api/topics/"))) &&
+           !h->odd && h->n_framing == 1 &&
+           (h->chunked || (kl_parse_u64(h->length, &ret->left) && ret->left > KL_NET__SHORT_BODY));
 }
 
 /* Most bodies are short, and shall not pay for this. Where this is wrong, h2o refuses what is long. */
@@ -114,7 +119,7 @@ static bool look_at(struct kl_net__conn *c, h2o_buffer_t *input) {
     size_t skipped = kl_net__empty_line(in);
     struct kl_net__body body;
     in = kl_slice_from(in, skipped);
-    if (in.len < 5 || memcmp(in.ptr, "POST ", 5) != 0) {
+    if (in.len < 5 || (memcmp(in.ptr, "POST ", 5) != 0 && memcmp(in.ptr, "PUT ", 4) != 0)) {
         return in.len >= 5;
     }
     const char *end = memmem(in.ptr, KL_MIN(in.len, HEAD_MAX), "\r\n\r\n", 4);

@@ -5,7 +5,7 @@
  * only members have: nobody else can speak for another address.
  *
  * A request goes to the next leader when nothing of it can have run: there was no connection, or the server that was
- * asked did not lead any more. With an Idempotency-Key it does so whatever has happened.
+ * asked did not lead any more. With an Idempotency-Key or a Producer-Id it does so whatever has happened.
  *
  * So do the requests of consumers, which may arrive twice.
  *
@@ -374,6 +374,16 @@ static bool is_of_consumer(const struct kl_net__request *r) {
            !kl_slice_eq_str(r->path, "/v1/api/topics/publish");
 }
 
+/* However often it is sent. Streams take no Idempotency-Key: they have producers. */
+static bool happens_once(const struct kl_net__request *r) {
+    if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
+        return r->headers.idempotency_key.len > 0;
+    }
+    const struct kl_slice method = kl_net__slice(r->req->method);
+    return kl_slice_eq_str(method, "PUT") ||
+           (kl_slice_eq_str(method, "POST") && kl_net__header(r, "producer-id").len > 0);
+}
+
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
     bool consumer = is_of_consumer(f->r);
@@ -383,7 +393,7 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
         f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
-                 (!unknown || consumer || f->r->headers.idempotency_key.len > 0) && kl_clock_mono_ms() < f->until_ms;
+                 (!unknown || consumer || happens_once(f->r)) && kl_clock_mono_ms() < f->until_ms;
     f->failed = true;
     f->named = 0;
     struct kl_err err = {0};
@@ -425,7 +435,7 @@ static void on_again(struct kl_task *t) {
 
 bool kl_net__may_forward(struct kl_net__request *r) {
     struct kl_cluster *c = cluster_of(r);
-    if (!c || r->passed_on || kl_cluster_may_read(c) || !kl_slice_eq_str(kl_net__slice(r->req->method), "POST")) {
+    if (!c || r->passed_on || kl_cluster_may_read(c) || kl_net__only_reads(r)) {
         return false;
     }
     struct kl_cluster_state s;

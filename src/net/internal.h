@@ -285,6 +285,8 @@ void kl_net__trim_out(struct kl_net__request *r);
 size_t kl_net__empty_line(struct kl_slice in);
 /* It says more than once how long its body is: a proxy before us may have seen other requests in the same bytes. */
 bool kl_net__is_ambiguous(const struct kl_net__request *r);
+bool kl_net__only_reads(const struct kl_net__request *r); /* GET or HEAD */
+#define KL_NET__STREAMS KL_S("/v1/streams/")              /* paths that have a protocol of their own: stream.h */
 bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer);
 /* Of the local root token; whether the request may bring it is for the caller to see. */
 bool kl_net__is_root_token(const struct kl_net *n, struct kl_slice token);

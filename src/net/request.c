@@ -71,6 +71,11 @@ struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lowe
     return at < 0 ? KL_SLICE_NONE : kl_net__slice(r->req->headers.entries[at].value);
 }
 
+bool kl_net__only_reads(const struct kl_net__request *r) {
+    const struct kl_slice method = kl_net__slice(r->req->method);
+    return kl_slice_eq(method, KL_S("GET")) || kl_slice_eq(method, KL_S("HEAD"));
+}
+
 bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {
     for (size_t i = 0; i < n->o.n_trusted_proxies; i++) {
         if (kl_cidr_match(&n->proxies[i], peer)) {
@@ -209,6 +214,8 @@ struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *r
     r->fresh = false;
     r->token = KL_SLICE_NONE;
     r->on_cancel = r->introduced = NULL;
+    r->on_watch = NULL;
+    r->stream = NULL;
     r->kept = KL_SLICE_NONE;
     r->sql = (struct kl_msg_sql_request){0};
     r->term = 0;

@@ -3,7 +3,7 @@
 #include "net/internal.h"
 #include "net/oauth.h"
 
-enum method { GET = 1, POST = 2 };
+enum method { GET = 1, POST = 2, PUT = 4, DELETE = 8 };
 
 struct route {
     const char *path; /* whole, or up to a last '/' that more follows */
@@ -12,7 +12,7 @@ struct route {
     unsigned flags;
 };
 /* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
- * in a cluster, the leader's to answer. At a server that is being filled, STORE: the same; STORE_HERE: refused, since
+ * in a cluster, the leader's to answer, but for GET. At a server that is being filled, STORE: the same; STORE_HERE: refused, since
  * the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was committed.
  * OF_NODE: X-Kalam-Node may say whose it is. */
 enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32 };
@@ -37,6 +37,7 @@ static const struct route routes[] = {
     {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER},
     {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER},
     {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER},
+    {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE},
     {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | OF_NODE},
     {"/health", GET, kl_net__health, UNLIMITED},
     {"/health/live", GET, kl_net__health_live, UNLIMITED},
@@ -72,6 +73,9 @@ static unsigned method_of(const h2o_req_t *req) {
     struct kl_slice m = kl_slice(req->method.base, req->method.len);
     if (kl_slice_eq(m, KL_S("POST"))) {
         return POST;
+    }
+    if (kl_slice_eq(m, KL_S("PUT")) || kl_slice_eq(m, KL_S("DELETE"))) {
+        return m.ptr[0] == 'P' ? PUT : DELETE;
     }
     return kl_slice_eq(m, KL_S("GET")) || kl_slice_eq(m, KL_S("HEAD")) ? GET : 0;
 }
@@ -138,7 +142,10 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
     if (!route) {
         unknown(r);
     } else if (!(method_of(req) & route->methods)) {
-        kl_net__add_header(r, "allow", route->methods == POST ? KL_S("POST, OPTIONS") : KL_S("GET, OPTIONS"));
+        kl_net__add_header(r, "allow",
+            route->methods & PUT     ? KL_S("GET, HEAD, POST, PUT, DELETE, OPTIONS")
+            : route->methods == POST ? KL_S("POST, OPTIONS")
+                                     : KL_S("GET, OPTIONS"));
         kl_net__respond_error(r, 405, "method_not_allowed", "This path does not take this method");
     } else if (!kl_net__refuse_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;

@@ -44,6 +44,9 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
     nfds_t n = 0;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
         struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at);
+        if (r->on_watch) {
+            r->on_watch(r, now);
+        }
         if (out_of_time ||
             (l->phase != KL_NET_SERVING && (r->topic.run != NULL || r->waited))) { /* which may wait for long */
             r->stopped = true;

@@ -84,6 +84,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__txn_run(x, w, w->worker, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
+    KL_TRY(r->x->rider != NULL ? r->x->rider->apply(r->x->rider, w, x->matched, err) : KL_OK);
     if (r->once == NULL) {
         return KL_OK;
     }

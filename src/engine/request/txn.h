@@ -39,6 +39,7 @@ struct kl__txn {
     struct kl__workspace *ws;   /* BESIDE, or that of r->open: what it has done; else NULL */
     int64_t unseen_seq;         /* while the steps of one statement run: what they write is at or above it */
     int64_t change;             /* the id of its commit in history; 0: none */
+    uint64_t matched;           /* rows that its writes have changed, or found to be so already */
     int64_t read_ns;            /* SHORT: that its reads have taken */
 };
 /* Binds the statements inside, and refuses what a transaction cannot have. run->i is the statement concerned. */

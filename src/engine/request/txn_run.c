@@ -95,6 +95,7 @@ static enum kl_rc run_write(
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
     }
     x->entry.writes += write.affected;
+    x->matched += write.affected + write.unchanged;
     if (rc == KL_E_CONFLICT) { /* nobody else writes here */
         rc = kl_fail(err, KL_E_INTERNAL, "a row changed inside its own transaction");
     }
@@ -233,7 +234,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
         r->ctx.until.deadline_ns = deadline > 0 ? KL_MIN(deadline, until) : until;
     }
     kl__answers_clear(&x->answers);
-    x->entry.writes = 0;
+    x->entry.writes = x->matched = 0;
     x->read_ns = x->unseen_seq = 0;
     r->x->sink = &x->answers.sink;
     r->writer = w;

@@ -246,6 +246,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__running_each(e->queries, query_row, r);
     case KL_SYS_TRANSACTIONS:
         return kl__running_each(e->txns, transaction_row, r);
+    case KL_SYS_STREAMS:
+        return kl__sys_streams(r, err);
     case KL_SYS_SESSIONS:
         return kl__sys_sessions(r, err);
     case KL_SYS_TOKENS:

@@ -5,13 +5,15 @@
  *   <namespace>.<table>.parquet   the same rows with their types
  *   files/<namespace>.<table>/..  the files that its rows name: <id>-<name>
  *   system.calls.jsonl            the calls of the user's agents, if there are any
- *   manifest.json                 tables, columns, numbers of rows, the moment
+ *   streams/<number>.<kind>       the content of a durable stream: json, txt or bin
+ *   manifest.json                 tables, columns, numbers of rows, paths of the streams, the moment
  *
  * DuckDB pulls the rows of a table to make the Parquet file, in the temporary folder; on their way they go into the
  * archive as JSON. So each row is read once, and memory does not grow with their number. A table without rows is in the
  * manifest only. The whole archive takes its place when it is done: a crash leaves nothing but a temporary file, and
  * the job starts over. */
 #include "engine/agents/call_log.h"
+#include "engine/durable/internal.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -30,6 +32,7 @@ struct export {
     struct kl_slice user;
     struct kl_snapshot *snap;
     struct kl_zip *zip;
+    uint64_t streams;
     struct kl_duck *duck;
     char zip_path[KL__SEGMENT_PATH_BYTES], parquet_path[KL__SEGMENT_PATH_BYTES];
     struct kl_buf manifest, line;
@@ -342,6 +345,41 @@ static enum kl_rc export_calls(struct export *x, const struct kl_cat *cat, struc
     return kl_zip_end(x->zip, err);
 }
 
+/* ---- durable streams ---- */
+
+static enum kl_rc write_piece(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    const struct export *x = ctx;
+    return *kl__job_stop(x->job) ? kl_until_fail(KL_E_CANCELLED, err) : kl_zip_write(x->zip, bytes, err);
+}
+
+static struct kl__durable_scope streams_of(const struct export *x) {
+    struct kl__durable_scope in = kl__durable_scope(x->engine, x->user);
+    in.snap = x->snap;
+    return in;
+}
+
+/* A path is no safe name of a file, so the manifest has it. */
+static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
+    struct export *x = ctx;
+    const struct kl__durable_scope in = streams_of(x);
+    char name[48];
+    if (kl__durable_is_over(s, kl_clock_wall_us())) {
+        return KL_OK;
+    }
+    snprintf(name, sizeof(name), "streams/%llu.%s", (unsigned long long)++x->streams,
+        kl_durable_is_json(s->content_type)   ? "json"
+        : kl_durable_is_text(s->content_type) ? "txt"
+                                              : "bin");
+    kl_buf_printf(&x->manifest, "%s\n{\"file\":\"%s\",\"path\":", x->streams == 1 ? "\n],\"streams\":[" : ",", name);
+    kl_json_str(&x->manifest, kl_slice_str(path));
+    kl_buf_puts(&x->manifest, ",\"content_type\":");
+    kl_json_str(&x->manifest, kl_slice_str(s->content_type));
+    kl_buf_printf(&x->manifest, ",\"closed\":%s}", s->closed ? "true" : "false");
+    KL_TRY(kl_zip_begin(x->zip, name, true, err));
+    KL_TRY(kl__durable_content(&in, s, write_piece, x, err));
+    return kl_zip_end(x->zip, err);
+}
+
 /* ---- the whole ---- */
 
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
@@ -389,6 +427,8 @@ static enum kl_rc make_archive(struct export *x, uint64_t *ret_bytes, struct kl_
     kl_buf_puts(&x->manifest, ",\"tables\":[");
     kl_buf_deinit(&time);
     KL_TRY(export_tables(x, err));
+    const struct kl__durable_scope streams = streams_of(x);
+    KL_TRY(kl__durable_each(&streams, add_stream, x, err));
     kl_buf_puts(&x->manifest, "\n]}\n");
     if (x->manifest.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");

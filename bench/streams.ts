@@ -1,0 +1,113 @@
+// Durable streams beside the protocol's reference server with its store on disk: appends a second, the time from an
+// append to its reader, and catching up. One process of Node makes the load, so the fastest figures may be its own.
+//
+//   bench/streams.ts [SECONDS]      of each measurement; 5
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { Agent, request, type IncomingMessage } from 'node:http';
+import { installed, missing } from '../tests/clients/example.js';
+import { makeTempDir, Server } from '../tests/it/lib/server.js';
+
+const SECONDS = Number(process.argv[2] ?? 5);
+const WORD = ' a word or two,';
+const agent = new Agent({ keepAlive: true });
+
+interface Peer {
+  name: string;
+  base: string;
+  token: string;
+  stop(): unknown;
+}
+
+function open(peer: Peer, method: string, path: string, body = ''): Promise<IncomingMessage> {
+  const headers = { authorization: `Bearer ${peer.token}`, 'content-type': 'text/plain' };
+  return new Promise((resolve, reject) => request(`${peer.base}/${path}`, { method, headers, agent }, (answer) =>
+    answer.statusCode! < 300 ? resolve(answer) : reject(new Error(`${peer.name}: ${method} ${answer.statusCode}`)))
+    .on('error', reject).end(body));
+}
+
+async function ask(...what: Parameters<typeof open>): Promise<IncomingMessage> {
+  const answer = await open(...what);
+  await once(answer.resume(), 'end');
+  return answer;
+}
+
+/** Each writer has a stream of its own, and waits for one append before the next. */
+async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
+  const paths = Array.from({ length: writers }, (_, i) => `appends-${writers}-${i}`);
+  await Promise.all(paths.map((path) => ask(peer, 'PUT', path)));
+  const began = performance.now();
+  let n = 0;
+  await Promise.all(paths.map(async (path) => {
+    for (; performance.now() < began + SECONDS * 1000; n++) {
+      await ask(peer, 'POST', path, WORD);
+    }
+  }));
+  return n / ((performance.now() - began) / 1000);
+}
+
+/** Milliseconds from sending an append until its event is there, sorted. */
+async function delays(peer: Peer): Promise<number[]> {
+  await ask(peer, 'PUT', 'followed');
+  const events = await open(peer, 'GET', 'followed?offset=-1&live=sse');
+  let arrived = (_at: number) => {};
+  events.on('data', (bytes: Buffer) => bytes.includes(WORD.trim()) && arrived(performance.now()));
+  const all: number[] = [];
+  for (const end = performance.now() + SECONDS * 1000; performance.now() < end;) {
+    const sent = performance.now();
+    const [at] = await Promise.all([new Promise<number>((r) => (arrived = r)), ask(peer, 'POST', 'followed', WORD)]);
+    all.push(at - sent);
+  }
+  events.destroy();
+  return all.sort((a, b) => a - b);
+}
+
+/** Milliseconds to read an answer of 2,000 appends from its beginning: the median of 21. */
+async function catchUp(peer: Peer): Promise<number> {
+  await ask(peer, 'PUT', 'late');
+  for (let i = 0; i < 100; i++) {
+    await Promise.all(Array.from({ length: 20 }, () => ask(peer, 'POST', 'late', WORD)));
+  }
+  const all: number[] = [];
+  while (all.length < 21) {
+    const began = performance.now();
+    if (!(await ask(peer, 'GET', 'late?offset=-1')).headers['stream-up-to-date']) {
+      throw new Error(`${peer.name} has not sent all of it`);
+    }
+    all.push(performance.now() - began);
+  }
+  return all.sort((a, b) => a - b)[10];
+}
+
+async function startKalam(): Promise<Peer> {
+  const server = await Server.start();
+  const { token } = await server.createUser('ann');
+  return { name: 'KalamDB', base: `${server.url}/v1/streams`, token, stop: () => server.stop() };
+}
+
+async function startReference(): Promise<Peer> {
+  const program = `import { DurableStreamTestServer } from '@durable-streams/server';
+    console.log('at', await new DurableStreamTestServer({ port: 0, dataDir: process.argv[1] }).start());`;
+  const child = spawn(process.execPath, ['--input-type=module', '-e', program, makeTempDir()],
+    { cwd: installed('durable-streams'), stdio: ['ignore', 'pipe', 'inherit'] });
+  process.on('exit', () => child.kill());
+  const base = await new Promise<string>((resolve, reject) => {
+    child.on('exit', () => reject(new Error('the reference server has ended')));
+    child.stdout.on('data', (text) => /^at (\S+)/m.exec(String(text))?.slice(1).forEach(resolve));
+  });
+  return { name: 'reference', base, token: '', stop: () => child.kill() };
+}
+
+const lacking = missing('durable-streams');
+console.log('| server | appends/s, 1 writer | 64 writers | to the reader, median ms | p99 | catch up, ms |');
+console.log('|---|--:|--:|--:|--:|--:|');
+for (const start of lacking ? [startKalam] : [startKalam, startReference]) {
+  const peer = await start();
+  const rates = [await appendsPerSecond(peer, 1), await appendsPerSecond(peer, 64)];
+  const all = await delays(peer);
+  const times = [all[all.length >> 1], all[Math.floor(all.length * 0.99)], await catchUp(peer)];
+  console.log(`| ${[peer.name, ...rates.map(Math.round), ...times.map((ms) => ms.toFixed(2))].join(' | ')} |`);
+  await peer.stop();
+}
+console.log(lacking ?? '');
+agent.destroy();

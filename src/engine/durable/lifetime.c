@@ -1,0 +1,194 @@
+/* How long a durable stream lives, and how it goes.
+ *
+ * A time to live begins anew with every read and write. A commit for each read would cost too much, so a read is
+ * recorded only when the last use is a sixteenth of that time ago, and the stream lives a sixteenth longer: it never
+ * ends early.
+ *
+ * An expired stream is missing for clients at once. Its records go when its path is used again, or with the sweep. */
+#include "engine/durable/internal.h"
+#include "engine/scan/tiers.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define TARGET "streams"
+#define SLACK_MAX_US (3600 * KL_US_PER_SEC)
+#define SWEEP_AT_ONCE 16 /* streams in one command: others wait for the writer */
+
+static int64_t slack_us(const struct kl_durable_stream *s) {
+    return KL_MIN(s->ttl_s * KL_US_PER_SEC / 16, SLACK_MAX_US);
+}
+
+int64_t kl__durable_end_us(const struct kl_durable_stream *s) {
+    return s->ttl_s >= 0 ? s->used_us + s->ttl_s * KL_US_PER_SEC + slack_us(s) : s->expires_us;
+}
+
+bool kl__durable_is_over(const struct kl_durable_stream *s, int64_t now_us) {
+    int64_t end_us = kl__durable_end_us(s);
+    return s->deleted || (end_us != 0 && now_us >= end_us);
+}
+
+enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,
+    enum kl_durable_refusal *ret_refusal, struct kl_err *err) {
+    enum kl_rc rc = kl__durable_get(in, path, ret, err);
+    if (rc != KL_E_NOT_FOUND && (rc != KL_OK || !kl__durable_is_over(ret, kl_clock_wall_us()))) {
+        return rc;
+    }
+    if (rc == KL_OK && ret->forks > 0) {
+        *ret_refusal = KL_DURABLE_GONE;
+        return kl_fail(err, KL_E_DECLINED, "The stream '%s' has ended. Its path is taken while it has forks", path);
+    }
+    *ret_refusal = KL_DURABLE_MISSING;
+    return kl_fail(err, KL_E_DECLINED, "You have no stream '%s'", path);
+}
+
+enum kl_rc kl__durable_remove(
+    const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
+    struct kl_durable_stream going = *s, fork;
+    struct kl__durable_usage usage;
+    KL_TRY(kl__durable_get_usage(in, &usage, err));
+    going.deleted = true;
+    while (path != NULL && going.forks == 0 && kl__durable_is_over(&going, kl_clock_wall_us())) {
+        KL_TRY(kl__durable_erase(in, path, &going, err));
+        usage.streams -= KL_MIN(usage.streams, 1);
+        usage.bytes -= KL_MIN(usage.bytes, going.cost);
+        fork = going;
+        path = fork.depth > 0 ? fork.source : NULL;
+        if (path != NULL) {
+            KL_TRY(kl__durable_get(in, path, &going, err));
+            going.forks -= KL_MIN(going.forks, 1);
+        }
+    }
+    if (path != NULL) {
+        kl__durable_put(in, path, &going);
+    }
+    kl__durable_put_usage(in, usage);
+    return KL_OK;
+}
+
+/* ---- reads ---- */
+
+struct use {
+    struct kl__cmd cmd;
+    char user[KL_USER_ID_MAX + 1], path[KL_DURABLE_PATH_MAX + 1];
+};
+
+static bool is_use_due(const struct kl_durable_stream *s, int64_t now_us) {
+    return s->ttl_s > 0 && now_us - s->used_us > slack_us(s) && !kl__durable_is_over(s, now_us);
+}
+
+static enum kl_rc apply_use(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    const struct use *u = KL_CONTAINER_OF(c, struct use, cmd);
+    struct kl__durable_scope in = kl__durable_scope(w->engine, kl_slice_str(u->user));
+    struct kl_durable_stream s;
+    int64_t now_us = kl_clock_wall_us();
+    in.batch = shard->batch;
+    KL_TRY(kl__durable_get(&in, u->path, &s, &c->err));
+    if (is_use_due(&s, now_us) && !kl__is_erased(w->engine, in.scope.user)) {
+        s.used_us = now_us;
+        kl__durable_put(&in, u->path, &s);
+    }
+    return KL_OK;
+}
+
+static void free_use(struct kl_task *t) { free(KL_CONTAINER_OF(t, struct use, cmd.task)); }
+
+/* A full mailbox loses it, and the next read tries again. */
+static void post_use(struct kl_engine *e, struct kl_slice user, struct kl_slice path) {
+    struct use *u = kl_xcalloc(1, sizeof(*u));
+    snprintf(u->user, sizeof(u->user), "%.*s", KL_FMT(user));
+    snprintf(u->path, sizeof(u->path), "%.*s", KL_FMT(path));
+    uint16_t shard = kl__durable_scope(e, kl_slice_str(u->user)).scope.shard;
+    u->cmd = (struct kl__cmd){.engine = e, .shard = shard, .apply = apply_use, .finish = free_use};
+    if (kl__cmd_post(&u->cmd) != KL_OK) {
+        free(u);
+    }
+}
+
+static enum kl_rc take_use(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader r;
+    (void)from, (void)rest, (void)answer;
+    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
+    kl_reader_init(&r, question);
+    const struct kl_slice user = kl_read_lstr(&r), path = kl_read_lstr(&r);
+    KL_TRY(kl__check_read(&r, err));
+    post_use(e, user, path);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__durable_notes = {.kind = "stream-use", .answer = take_use};
+
+void kl__durable_note_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s) {
+    struct kl_engine *e = in->engine;
+    struct kl_buf note = {0};
+    if (!is_use_due(s, kl_clock_wall_us())) {
+        return;
+    }
+    if (!e->follows || e->cluster == NULL) {
+        post_use(e, in->scope.user, kl_slice_str(path));
+        return;
+    }
+    kl_buf_lstr(&note, in->scope.user);
+    kl_buf_lstr(&note, kl_slice_str(path));
+    kl__note_leader(e, &kl__durable_notes, kl_buf_view(&note), NULL);
+    kl_buf_deinit(&note);
+}
+
+/* ---- the sweep ---- */
+
+struct sweep {
+    struct kl__awaited awaited;
+    struct kl__durable_scope in;
+    char paths[SWEEP_AT_ONCE][KL_DURABLE_PATH_MAX + 1];
+    size_t n;
+};
+
+/* Looks again: a stream may have been used or made anew. */
+static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    const struct sweep *x = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
+    struct kl__durable_scope in = x->in;
+    struct kl_durable_stream s;
+    in.batch = shard->batch;
+    for (size_t i = 0; i < x->n && !kl__is_erased(w->engine, in.scope.user); i++) {
+        enum kl_rc rc = kl__durable_get(&in, x->paths[i], &s, &c->err);
+        KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+        if (rc == KL_OK && kl__durable_is_over(&s, kl_clock_wall_us())) {
+            KL_TRY(kl__durable_remove(&in, x->paths[i], &s, &c->err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc commit_expired(struct sweep *x, struct kl_err *err) {
+    kl__awaited_init(&x->awaited, x->in.engine, x->in.scope.shard, remove_expired);
+    enum kl_rc rc = kl__awaited_end(&x->awaited, kl__cmd_post(&x->awaited.cmd), err);
+    x->n = 0;
+    return rc;
+}
+
+/* A source goes with its last fork. */
+static enum kl_rc note_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
+    struct sweep *x = ctx;
+    if (s->forks == 0 && kl__durable_is_over(s, kl_clock_wall_us())) {
+        snprintf(x->paths[x->n++], sizeof(x->paths[0]), "%s", path);
+    }
+    return x->n == SWEEP_AT_ONCE ? commit_expired(x, err) : KL_OK;
+}
+
+static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct sweep *x = ctx;
+    x->in.scope = *scope;
+    KL_TRY(x->in.engine->stopping ? KL_E_END : kl__durable_each(&x->in, note_expired, x, err));
+    return x->n > 0 ? commit_expired(x, err) : KL_OK;
+}
+
+void kl__durable_sweep(struct kl_engine *e) {
+    struct sweep x = {.in.engine = e};
+    struct kl_err err = {0};
+    enum kl_rc rc = kl__each_in(e, KL_CF_DEAD, KL_STREAMS_ID, sweep_user, &x, &err);
+    if (rc != KL_OK && rc != KL_E_END) {
+        kl_log_warn(TARGET, "expired streams stay for now: %s", err.msg);
+    }
+}

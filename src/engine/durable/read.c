@@ -1,0 +1,117 @@
+/* Reading a durable stream: a page of whole appends, at one snapshot. On a loop when little is left to the tail, which
+ * is so for a reader that keeps up; else in the query pool. */
+#include "engine/durable/internal.h"
+
+#define LOOP_BYTES (32u << 10)
+#define LOOP_APPENDS 256
+#define PAGE_APPENDS 65536
+
+static struct kl_slice without_brackets(struct kl_slice array) { return kl_slice(array.ptr + 1, array.len - 2); }
+
+void kl__durable_join(struct kl_buf *out, struct kl_slice append, bool is_json, bool first) {
+    if (is_json && !first) {
+        kl_buf_putc(out, ',');
+    }
+    kl_buf_slice(out, is_json ? without_brackets(append) : append);
+}
+
+/* ---- a page ---- */
+
+struct page {
+    struct kl_durable_read *read;
+    struct kl_buf *out;
+    bool is_json, whole_characters;
+    struct kl_durable_offset at; /* behind all that is in `out`; read->next is behind its last whole character */
+    size_t begin, whole;         /* in `out`: where the page begins, and where read->next is */
+};
+
+static bool ends_inside_character(struct kl_slice text) {
+    for (size_t back = 1; back <= 3 && back <= text.len; back++) {
+        unsigned char c = (unsigned char)text.ptr[text.len - back];
+        if ((c & 0xc0) != 0x80) {
+            return back < (c >= 0xf0 ? 4u : c >= 0xe0 ? 3u : c >= 0xc0 ? 2u : 1u);
+        }
+    }
+    return false;
+}
+
+static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    struct page *p = ctx;
+    struct kl_durable_read *x = p->read;
+    kl__durable_join(p->out, bytes, p->is_json, p->at.appends == x->from.appends);
+    if (p->out->failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    p->at = (struct kl_durable_offset){p->at.appends + 1, p->at.bytes + bytes.len};
+    const struct kl_slice text = kl_slice_from(kl_buf_view(p->out), p->begin);
+    bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= PAGE_APPENDS;
+    bool last = x->stream.closed && p->at.appends == x->stream.tail.appends;
+    bool stuck = p->whole == p->begin && text.len - bytes.len >= x->page_bytes; /* it is no UTF-8, it seems */
+    if (!p->whole_characters || last || !ends_inside_character(text) || stuck) {
+        x->next = p->at;
+        p->whole = p->out->len;
+    }
+    return full && p->whole > p->begin ? KL_E_END : KL_OK;
+}
+
+static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durable_read *x, bool may_wait,
+    struct kl_buf *out, struct kl_err *err) {
+    const struct kl_durable_stream *s = &x->stream;
+    KL_TRY(kl__durable_find(in, x->path, &x->stream, &x->refusal, err));
+    if (x->id != 0 && x->id != s->id) {
+        x->refusal = KL_DURABLE_MISSING;
+        return kl_fail(err, KL_E_DECLINED, "The stream '%s' was deleted", x->path);
+    }
+    x->next = x->from = x->from_tail ? s->tail : x->from;
+    if (!may_wait && (x->from.bytes + LOOP_BYTES < s->tail.bytes || x->from.appends + LOOP_APPENDS < s->tail.appends)) {
+        return KL_E_COSTLY;
+    }
+    struct page p = {.read = x, .out = out, .is_json = kl_durable_is_json(s->content_type), .at = x->from};
+    p.whole_characters = x->whole_characters && kl_durable_is_text(s->content_type);
+    kl_buf_puts(out, p.is_json ? "[" : "");
+    p.whole = p.begin = out->len;
+    x->refusal = KL_DURABLE_INVALID;
+    KL_TRY(kl__durable_each_append(in, s, x->from, add_to_page, &p, err));
+    out->len = p.whole;
+    kl_buf_puts(out, p.is_json ? "]" : "");
+    if (x->is_use) {
+        kl__durable_note_use(in, x->path, s);
+    }
+    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+enum kl_rc kl_durable_read(
+    struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err) {
+    struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
+    x->stamp = kl__durable_stamp(e, kl__durable_hash(&in.scope, kl_slice_str(x->path)));
+    in.snap = kl_snapshot_take(e->o.store);
+    enum kl_rc rc = read_page(&in, x, may_wait, out, err);
+    kl_snapshot_release(e->o.store, in.snap);
+    return rc;
+}
+
+/* ---- the whole ---- */
+
+struct content {
+    kl__visit_append *take;
+    void *ctx;
+    bool any;
+};
+
+static enum kl_rc take_messages(void *ctx, struct kl_slice array, struct kl_err *err) {
+    struct content *c = ctx;
+    KL_TRY(c->any ? c->take(c->ctx, KL_S(","), err) : KL_OK);
+    c->any = true;
+    return c->take(c->ctx, without_brackets(array), err);
+}
+
+enum kl_rc kl__durable_content(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
+    kl__visit_append *take, void *ctx, struct kl_err *err) {
+    const struct kl_durable_offset start = {0};
+    if (!kl_durable_is_json(s->content_type)) {
+        return kl__durable_each_append(in, s, start, take, ctx, err);
+    }
+    KL_TRY(take(ctx, KL_S("["), err));
+    KL_TRY(kl__durable_each_append(in, s, start, take_messages, &(struct content){take, ctx, false}, err));
+    return take(ctx, KL_S("]"), err);
+}

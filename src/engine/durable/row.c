@@ -1,0 +1,167 @@
+/* Streams below into/<namespace>.<table>/<column>/<key>: the commit that closes one writes its content into that row.
+ *
+ * The row is written by ordinary statements, so checks, policies, scopes, history and live queries apply. The close is
+ * their transaction's rider. The content is read before, off the writer; the rider fails when the stream has moved on
+ * since, or is closed already, so the row gets exactly the final content, once.
+ *
+ * UPDATE and INSERT are two attempts: INSERT .. ON CONFLICT would need values for the other NOT NULL columns of a row
+ * that is there. */
+#include "auth/agent.h"
+#include "engine/durable/internal.h"
+
+#define REFUSE(x, ...) ((x)->refusal = KL_DURABLE_INVALID, kl_fail(&(x)->err, KL_E_DECLINED, __VA_ARGS__))
+
+/* On the writer, behind the statement. */
+static enum kl_rc close_stream(
+    struct kl_exec_rider *rider, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
+    struct kl_durable_row *row = KL_CONTAINER_OF(rider, struct kl_durable_row, rider);
+    row->is_missing = matched == 0;
+    row->is_stale = false;
+    enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, row, err);
+    row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
+    return row->is_missing || row->is_stale ? kl_fail(err, KL_E_UNCHANGED, "the stream stays open") : rc;
+}
+
+/* ---- the target ---- */
+
+/* The next part of a path, off the front of *rest. */
+static struct kl_slice next_part(struct kl_slice *rest, char end) {
+    const char *at = memchr(rest->ptr, end, rest->len);
+    const struct kl_slice part = kl_slice(rest->ptr, at != NULL ? (size_t)(at - rest->ptr) : rest->len);
+    *rest = kl_slice_from(*rest, part.len + (at != NULL));
+    return part;
+}
+
+static const char *quote_name(const char *name, struct kl_arena *arena) {
+    struct kl_buf text = {0};
+    kl_buf_putc(&text, '"');
+    for (const char *c = name; *c != '\0'; c++) {
+        kl_buf_append(&text, *c == '"' ? "\"\"" : c, *c == '"' ? 2 : 1);
+    }
+    kl_buf_putc(&text, '"');
+    const char *quoted = text.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&text)).ptr;
+    kl_buf_deinit(&text);
+    return quoted;
+}
+
+static bool write_statements(
+    const struct kl_table *t, const struct kl_column *c, struct kl_arena *arena, struct kl_durable_row *row) {
+    const char *ns = quote_name(t->ns, arena), *table = quote_name(t->name, arena);
+    const char *column = quote_name(c->name, arena), *key = quote_name(t->cols[t->pk[0]].name, arena);
+    if (ns == NULL || table == NULL || column == NULL || key == NULL) {
+        return false;
+    }
+    row->update = row->insert = (struct kl_exec_part){.params = row->params, .n_params = KL_LEN(row->params)};
+    row->update.sql =
+        kl_slice_str(kl_arena_printf(arena, "UPDATE %s.%s SET %s = $1 WHERE %s = $2", ns, table, column, key));
+    row->insert.sql =
+        kl_slice_str(kl_arena_printf(arena, "INSERT INTO %s.%s (%s, %s) VALUES ($1, $2)", ns, table, column, key));
+    return row->update.sql.ptr != NULL && row->insert.sql.ptr != NULL;
+}
+
+static enum kl_rc find_target(
+    const struct kl_cat *cat, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *row) {
+    struct kl_slice key = kl_slice_str(x->path + strlen(KL_DURABLE_INTO));
+    struct kl_slice name = next_part(&key, '/'), column = next_part(&key, '/'), ns = next_part(&name, '.');
+    if (ns.len == 0 || name.len == 0 || column.len == 0 || key.len == 0) {
+        return REFUSE(x, "A path below into/ is into/<namespace>.<table>/<column>/<primary key>");
+    }
+    const struct kl_table *t = kl_cat_table(cat, ns, name);
+    if (t == NULL || (kl_table_is_for_admins(t) && !kl_role_is_admin(x->session->role))) {
+        return REFUSE(x, "There is no table %.*s.%.*s for the stream to go into", KL_FMT(ns), KL_FMT(name));
+    }
+    if (!kl_table_is_stored(t) || t->n_pk != 1) {
+        return REFUSE(x, "A stream goes into a USER or SHARED table with a primary key of one column, which %s is not",
+            t->qualified.ptr);
+    }
+    int at = kl_table_col(t, column);
+    if (at < 0 || (size_t)at >= t->n_cols) {
+        return REFUSE(x, "The table %s has no column %.*s", t->qualified.ptr, KL_FMT(column));
+    }
+    const struct kl_column *c = &t->cols[at];
+    if (c->pk_pos != 0 || (c->type.id != KL_T_TEXT && c->type.id != KL_T_JSON && c->type.id != KL_T_BYTES)) {
+        return REFUSE(x, "A stream goes into a column of TEXT, JSON or BYTES beside the key, which %s is not", c->name);
+    }
+    if (kl_val_parse(t->cols[t->pk[0]].type, key, arena, &row->params[1], &x->err) != KL_OK) {
+        kl_err_prefix(&x->err, "The path does not end in a key of %s", t->qualified.ptr);
+        x->refusal = KL_DURABLE_INVALID;
+        return KL_E_DECLINED;
+    }
+    row->type = c->type;
+    return write_statements(t, c, arena, row) ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+}
+
+enum kl_rc kl_durable_row_find(
+    struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret) {
+    *ret = (struct kl_durable_row){.rider.apply = close_stream, .write = x};
+    KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
+    if (x->source != NULL) {
+        return REFUSE(x, "A stream below into/ cannot be a fork");
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    enum kl_rc rc = find_target(cat, x, arena, ret);
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* ---- the content ---- */
+
+static enum kl_rc take_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    struct kl_buf *content = ctx;
+    kl_buf_slice(content, bytes);
+    return content->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+/* A stream that is being created has nothing yet. */
+static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_durable_row *row, struct kl_buf *out) {
+    struct kl_durable_write *x = row->write;
+    struct kl_durable_stream s = {0};
+    if (x->kind == KL_DURABLE_CREATE) {
+        memcpy(s.content_type, x->content_type, strlen(x->content_type));
+    } else {
+        KL_TRY(kl__durable_find(in, x->path, &s, &x->refusal, &x->err));
+    }
+    row->id = s.id;
+    row->tail = s.tail;
+    KL_TRY(kl__durable_content(in, &s, take_bytes, out, &x->err));
+    if (!kl_durable_is_json(s.content_type)) {
+        kl_buf_slice(out, x->body);
+    } else if (x->messages.len > 0) {
+        out->len--; /* its bracket */
+        kl__durable_join(out, x->messages, true, s.tail.appends == 0);
+        kl_buf_putc(out, ']');
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena) {
+    struct kl_durable_write *x = row->write;
+    struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
+    struct kl_buf out = {.charge = arena->charge};
+    in.snap = kl_snapshot_take(e->o.store);
+    enum kl_rc rc = read_content(&in, row, &out);
+    kl_snapshot_release(e->o.store, in.snap);
+    const struct kl_slice content = rc == KL_OK && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)) : KL_SLICE_NONE;
+    kl_buf_deinit(&out);
+    KL_TRY(rc);
+    KL_TRY(content.ptr != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory"));
+    if (row->type.id == KL_T_BYTES) {
+        row->params[0] = kl_val_str(KL_T_BYTES, content);
+        return KL_OK;
+    }
+    if (!kl_utf8_valid(content) || memchr(content.ptr, '\0', content.len) != NULL) {
+        return REFUSE(x, "The stream is not text in UTF-8, which its column needs. It stays open");
+    }
+    if (row->type.id == KL_T_TEXT) {
+        row->params[0] = kl_val_text(content);
+        return KL_OK;
+    }
+    return kl_val_parse(row->type, content, arena, &row->params[0], &x->err) == KL_OK
+               ? KL_OK
+               : REFUSE(x, "The stream is not JSON, which its column needs. It stays open");
+}
+
+void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row) {
+    const struct kl_scope scope = kl__durable_scope(e, row->write->session->user).scope;
+    kl__durable_wake(e, kl__durable_hash(&scope, kl_slice_str(row->write->path)));
+}

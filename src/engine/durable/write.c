@@ -1,0 +1,389 @@
+/* Creating, appending to, closing and deleting a durable stream: one command on the writer of its user's shard. An
+ * append, the producer's number, the stream's record and the user's usage are in one commit.
+ *
+ * A refusal is KL_E_DECLINED, so the command's save point takes back whatever it has put until then. */
+#include "auth/agent.h"
+#include "base/format.h"
+#include "base/json.h"
+#include "engine/durable/internal.h"
+
+#include <stdio.h>
+
+#define APPEND_COST 32      /* bytes that an append counts for beside its own: key and position */
+#define STREAM_COST 256     /* the same for a stream's record */
+#define PRODUCERS_MAX 10000 /* of a stream */
+#define LINGER_S 3600       /* of a stream that has become a row, for late readers */
+
+struct writing {
+    struct kl_durable_write *x;
+    struct kl_durable_stream *s; /* x->stream */
+    struct kl__durable_scope in;
+    const struct kl_durable_options *limits;
+    const struct kl_durable_row *row;
+    struct kl_arena *scratch;
+    int64_t now_us;
+    struct kl_err *err;
+};
+
+#define REFUSE(w, why, ...) ((w)->x->refusal = KL_DURABLE_##why, kl_fail((w)->err, KL_E_DECLINED, __VA_ARGS__))
+
+bool kl_durable_find_messages(struct kl_durable_write *x, struct kl_arena *arena) {
+    const struct kl_slice json = kl_slice_trim(x->body);
+    x->messages = KL_SLICE_NONE;
+    if (!kl_json_valid(x->body)) {
+        return true;
+    }
+    x->messages = json.ptr[0] == '[' ? json : kl_slice_str(kl_arena_printf(arena, "[%.*s]", KL_FMT(json)));
+    if (x->messages.len >= 2 && kl_slice_trim(kl_slice(x->messages.ptr + 1, x->messages.len - 2)).len == 0) {
+        x->messages.len = 0;
+    }
+    return x->messages.ptr != NULL;
+}
+
+static bool is_same_type(const char *a, const char *b) {
+    return kl_slice_ieq(kl_slice(a, strcspn(a, "; \t")), kl_slice(b, strcspn(b, "; \t")));
+}
+
+/* ---- what creating and appending share ---- */
+
+static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
+    bool into = kl_durable_is_into(w->x->path);
+    uint64_t of_row = w->in.engine->o.max_param_bytes, most = w->limits->max_stream_bytes;
+    if (w->s->tail.bytes + bytes.len > (into ? KL_MIN(most, of_row) : most)) {
+        return into && of_row < most
+                   ? REFUSE(w, TOO_LARGE,
+                         "A stream that becomes a row may have %llu bytes (execution.max_parameter_size_bytes)",
+                         (unsigned long long)of_row)
+                   : REFUSE(w, TOO_LARGE, "A stream may have %llu bytes (durable_streams.max_stream_bytes)",
+                         (unsigned long long)most);
+    }
+    w->s->cost += bytes.len + APPEND_COST;
+    return kl__durable_put_append(&w->in, w->s, bytes, w->err);
+}
+
+static enum kl_rc add_body(struct writing *w) {
+    const struct kl_durable_write *x = w->x;
+    if (x->body.len == 0 || !kl_durable_is_json(w->s->content_type)) {
+        return x->body.len > 0 ? add_append(w, x->body) : KL_OK;
+    }
+    if (x->messages.ptr == NULL) {
+        return REFUSE(w, INVALID, "The body is not valid JSON, which a stream of application/json needs");
+    }
+    if (x->messages.len == 0 && x->kind == KL_DURABLE_APPEND) {
+        return REFUSE(w, INVALID, "An empty array appends no message. To append one as a message, send [[]]");
+    }
+    return x->messages.len > 0 ? add_append(w, x->messages) : KL_OK;
+}
+
+/* Closes it if that is asked for, and stores its record. paid: its cost before this write; 0: it is new. */
+static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
+    struct kl_durable_stream *s = w->s;
+    struct kl__durable_usage usage;
+    KL_TRY(kl__durable_get_usage(&w->in, &usage, w->err));
+    usage.streams += paid == 0;
+    usage.bytes += s->cost - paid;
+    if (paid == 0 && usage.streams > w->limits->max_user_streams) {
+        return REFUSE(w, QUOTA, "A user may have %u streams (durable_streams.max_user_streams): delete some",
+            w->limits->max_user_streams);
+    }
+    if (usage.bytes > w->limits->max_user_bytes && (paid == 0 || w->x->body.len > 0)) { /* closing always works */
+        return REFUSE(w, QUOTA, "A user's streams may have %llu bytes (durable_streams.max_user_bytes): delete some",
+            (unsigned long long)w->limits->max_user_bytes);
+    }
+    if (w->x->close && kl_durable_is_into(w->x->path)) {
+        if (w->row == NULL) {
+            return REFUSE(w, NEEDS_ROW, "The stream closes with the commit of its row");
+        }
+        if (!s->ttl_given && s->expires_us == 0 && (s->ttl_s < 0 || s->ttl_s > LINGER_S)) {
+            s->ttl_s = LINGER_S;
+        }
+    }
+    s->closed = w->x->close;
+    s->used_us = w->now_us;
+    kl__durable_put(&w->in, w->x->path, s);
+    if (s->cost != paid) {
+        kl__durable_put_usage(&w->in, usage);
+    }
+    return KL_OK;
+}
+
+/* ---- forks ---- */
+
+struct first_append {
+    struct writing *writing;
+    struct kl_slice part; /* of it, up to the sub-offset; empty: it is shorter */
+};
+
+static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    struct first_append *f = ctx;
+    const struct writing *w = f->writing;
+    uint64_t n = w->x->sub_offset;
+    bool is_json = kl_durable_is_json(w->s->content_type);
+    size_t len = n <= bytes.len && !is_json ? (size_t)n : 0;
+    struct kl_json_walk walk;
+    struct kl_slice key, message;
+    if (is_json && kl_json_walk(&walk, bytes, false)) {
+        while (n > 0 && kl_json_next(&walk, &key, &message)) {
+            len = --n == 0 ? (size_t)(message.ptr + message.len - bytes.ptr) + 1 : 0;
+        }
+    }
+    f->part = kl_arena_dup(w->scratch, kl_slice_head(bytes, len));
+    if (f->part.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (is_json && len > 0) {
+        ((char *)f->part.ptr)[f->part.len - 1] = ']';
+    }
+    return KL_E_END;
+}
+
+static enum kl_rc begin_fork(struct writing *w) {
+    struct kl_durable_write *x = w->x;
+    struct kl_durable_stream *s = w->s, source;
+    struct first_append first = {.writing = w};
+    enum kl_rc rc = kl__durable_find(&w->in, x->source, &source, &x->refusal, w->err);
+    x->refusal = x->refusal == KL_DURABLE_GONE ? KL_DURABLE_CONFLICT : x->refusal;
+    KL_TRY(rc);
+    if (x->content_type[0] != '\0' && !is_same_type(x->content_type, source.content_type)) {
+        return REFUSE(w, CONFLICT, "A fork has the Content-Type of its source, %s", source.content_type);
+    }
+    if (source.depth == KL__DURABLE_DEPTH_MAX) {
+        return REFUSE(w, INVALID, "Forks of forks may be %d deep", KL__DURABLE_DEPTH_MAX);
+    }
+    if (x->content_type[0] == '\0') {
+        memcpy(s->content_type, source.content_type, sizeof(s->content_type));
+    }
+    if (x->ttl_s < 0 && x->expires_us == 0) {
+        s->ttl_s = source.ttl_s;
+        s->ttl_given = source.ttl_given;
+        s->expires_us = source.expires_us;
+    }
+    snprintf(s->source, sizeof(s->source), "%s", x->source);
+    s->tail = s->base = x->has_base ? x->base : source.tail;
+    s->sub_offset = x->sub_offset;
+    s->depth = source.depth + 1;
+    x->refusal = KL_DURABLE_INVALID;
+    KL_TRY(kl__durable_each_append(&w->in, &source, s->base, take_part, &first, w->err));
+    if (x->sub_offset > 0 && first.part.len == 0) {
+        return REFUSE(w, INVALID, "Stream-Fork-Sub-Offset lies beyond the append that follows Stream-Fork-Offset");
+    }
+    source.forks++;
+    kl__durable_put(&w->in, x->source, &source);
+    return x->sub_offset > 0 ? add_append(w, first.part) : KL_OK;
+}
+
+/* ---- creating ---- */
+
+static const char *type_of_new(const struct kl_durable_write *x) {
+    return x->content_type[0] != '\0' ? x->content_type : "application/octet-stream";
+}
+
+/* NULL: it is the stream that x asks for. A fork need not name what it inherits. */
+static const char *find_difference(const struct kl_durable_write *x, const struct kl_durable_stream *s) {
+    bool is_fork = x->source != NULL;
+    if (strcmp(is_fork ? x->source : "", s->source) != 0 || x->sub_offset != s->sub_offset ||
+        (x->has_base && !kl_durable_offset_eq(x->base, s->base))) {
+        return "another source";
+    }
+    if (!(is_fork && x->content_type[0] == '\0') && !is_same_type(type_of_new(x), s->content_type)) {
+        return "another Content-Type";
+    }
+    if (!(is_fork && x->ttl_s < 0 && x->expires_us == 0) &&
+        (x->ttl_s != (s->ttl_given ? s->ttl_s : -1) || x->expires_us != s->expires_us)) {
+        return "another lifetime";
+    }
+    return x->close == s->closed ? NULL : s->closed ? "its end: it is closed" : "no end yet: it is open";
+}
+
+static enum kl_rc create_stream(struct writing *w) {
+    struct kl_durable_write *x = w->x;
+    struct kl_durable_stream *s = w->s;
+    enum kl_rc rc = kl__durable_get(&w->in, x->path, s, w->err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (rc == KL_OK && !kl__durable_is_over(s, w->now_us)) {
+        const char *difference = find_difference(x, s);
+        x->repeated = true;
+        return difference == NULL ? KL_OK : REFUSE(w, CONFLICT, "The stream '%s' exists, with %s", x->path, difference);
+    }
+    if (rc == KL_OK && s->forks > 0) {
+        return REFUSE(w, CONFLICT, "The stream '%s' has ended. Its path is taken while it has forks", x->path);
+    }
+    KL_TRY(rc == KL_OK ? kl__durable_remove(&w->in, x->path, s, w->err) : KL_OK);
+    bool by_default = x->ttl_s < 0 && x->expires_us == 0 && w->limits->default_ttl_s > 0;
+    *s = (struct kl_durable_stream){.id = kl_random_u64() | 1,
+        .created_us = w->now_us,
+        .ttl_s = by_default ? (int64_t)w->limits->default_ttl_s : x->ttl_s,
+        .ttl_given = x->ttl_s >= 0,
+        .expires_us = x->expires_us,
+        .cost = STREAM_COST + strlen(x->path)};
+    snprintf(s->content_type, sizeof(s->content_type), "%s", type_of_new(x));
+    snprintf(s->agent, sizeof(s->agent), "%s", x->session->agent != NULL ? x->session->agent->id : "");
+    KL_TRY(x->source != NULL ? begin_fork(w) : KL_OK);
+    KL_TRY(add_body(w));
+    return store_stream(w, 0);
+}
+
+/* ---- appending ---- */
+
+/* Sets x->known, and x->repeated for a number that was taken before. */
+static enum kl_rc check_producer(struct writing *w, bool *ret_is_new) {
+    struct kl_durable_write *x = w->x;
+    const struct kl_durable_producer *p = &x->producer;
+    x->known = (struct kl_durable_producer){.id = p->id, .epoch = p->epoch};
+    enum kl_rc rc = kl__durable_get_producer(&w->in, w->s->id, &x->known, w->err);
+    *ret_is_new = rc == KL_E_NOT_FOUND;
+    KL_TRY(*ret_is_new ? KL_OK : rc);
+    if (p->epoch < x->known.epoch) {
+        return REFUSE(w, STALE_EPOCH, "The producer has gone on with epoch %llu", (unsigned long long)x->known.epoch);
+    }
+    x->repeated = p->epoch == x->known.epoch && p->seq < x->known.seq;
+    return KL_OK;
+}
+
+static enum kl_rc advance_producer(struct writing *w, bool is_new) {
+    struct kl_durable_write *x = w->x;
+    const struct kl_durable_producer *p = &x->producer;
+    if (p->epoch > x->known.epoch && p->seq != 0) {
+        return REFUSE(w, INVALID, "A new Producer-Epoch begins with Producer-Seq 0");
+    }
+    if (p->epoch == x->known.epoch && p->seq != x->known.seq) {
+        return REFUSE(w, SEQ_GAP, "The producer's next Producer-Seq is %llu", (unsigned long long)x->known.seq);
+    }
+    if (is_new && w->s->producers++ >= PRODUCERS_MAX) {
+        return REFUSE(w, QUOTA, "A stream may have %d producers: use a Producer-Id again", PRODUCERS_MAX);
+    }
+    w->s->cost += is_new ? APPEND_COST + p->id.len : 0;
+    x->known = (struct kl_durable_producer){p->id, p->epoch, p->seq + 1};
+    kl__durable_put_producer(&w->in, w->s->id, &x->known);
+    return KL_OK;
+}
+
+static bool is_own(const struct kl_session *session, const struct kl_durable_stream *s) {
+    return session->agent != NULL && strcmp(session->agent->id, s->agent) == 0;
+}
+
+static enum kl_rc append_to_stream(struct writing *w) {
+    struct kl_durable_write *x = w->x;
+    struct kl_durable_stream *s = w->s;
+    bool has_producer = x->producer.id.len > 0, is_new = false;
+    KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
+    uint64_t paid = s->cost;
+    if (w->row != NULL && (w->row->id != s->id || !kl_durable_offset_eq(w->row->tail, s->tail))) {
+        return REFUSE(w, NEEDS_ROW, "The stream has changed since its content was read");
+    }
+    KL_TRY(has_producer ? check_producer(w, &is_new) : KL_OK);
+    x->repeated = x->repeated || (s->closed && x->body.len == 0 && !has_producer);
+    if (x->repeated) {
+        return KL_OK;
+    }
+    if (s->closed) {
+        return REFUSE(w, CLOSED, "The stream '%s' is closed", x->path);
+    }
+    if (x->body.len > 0 && !is_same_type(x->content_type, s->content_type)) {
+        return REFUSE(w, CONFLICT, "The stream has the Content-Type %s", s->content_type);
+    }
+    KL_TRY(has_producer ? advance_producer(w, is_new) : KL_OK);
+    if (x->seq.len > 0 && kl_slice_cmp(x->seq, kl_slice_str(s->last_seq)) <= 0) {
+        return REFUSE(w, CONFLICT, "Stream-Seq must come after '%s', byte by byte", s->last_seq);
+    }
+    if (x->seq.len > 0) {
+        snprintf(s->last_seq, sizeof(s->last_seq), "%.*s", KL_FMT(x->seq));
+    }
+    if (x->body.len > 0 && !is_own(x->session, s)) {
+        s->agent[0] = '\0';
+    }
+    KL_TRY(add_body(w));
+    return store_stream(w, paid);
+}
+
+/* ---- deleting ---- */
+
+/* A deletion cannot be undone, so an agent deletes only what nobody else has written. */
+static enum kl_rc delete_stream(struct writing *w) {
+    struct kl_durable_write *x = w->x;
+    KL_TRY(kl__durable_find(&w->in, x->path, w->s, &x->refusal, w->err));
+    if (x->session->agent != NULL && !is_own(x->session, w->s)) {
+        return kl_fail(w->err, KL_E_PERMISSION_DENIED,
+            "An agent deletes only streams that its token has made and that nobody else has appended to");
+    }
+    return kl__durable_remove(&w->in, x->path, w->s, w->err);
+}
+
+/* ---- the command ---- */
+
+enum kl_rc kl__durable_apply(
+    struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_row *row, struct kl_err *err) {
+    struct kl_engine *e = w->engine;
+    struct writing writing = {.x = x,
+        .s = &x->stream,
+        .in = kl__durable_scope(e, x->session->user),
+        .limits = &e->o.durable,
+        .row = row,
+        .scratch = &w->scratch,
+        .now_us = kl_clock_wall_us(),
+        .err = err};
+    writing.in.batch = kl__shard(e, writing.in.scope.shard)->batch;
+    x->repeated = false;
+    if (kl__is_erased_since(e, x->session->user, x->begun_ns)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "User '%.*s' was dropped", KL_FMT(x->session->user));
+    }
+    if (x->kind == KL_DURABLE_DELETE) {
+        return delete_stream(&writing);
+    }
+    KL_TRY(kl__check_room(e, err));
+    return x->kind == KL_DURABLE_CREATE ? create_stream(&writing) : append_to_stream(&writing);
+}
+
+struct command {
+    struct kl__cmd cmd;
+    struct kl_durable_write *write;
+    uint64_t hash;
+};
+
+static enum kl_rc apply_command(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    (void)shard;
+    return kl__durable_apply(KL_CONTAINER_OF(c, struct command, cmd)->write, w, NULL, &c->err);
+}
+
+static void finish_command(struct kl_task *t) {
+    struct command *c = KL_CONTAINER_OF(t, struct command, cmd.task);
+    struct kl_durable_write *x = c->write;
+    x->rc = c->cmd.rc;
+    if (x->rc != KL_OK) {
+        x->err = c->cmd.err;
+    } else if (c->cmd.durable) {
+        kl__durable_wake(c->cmd.engine, c->hash);
+    }
+    x->done(x);
+}
+
+static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write *x, struct kl_arena *arena) {
+    struct kl_engine *e = l->engine;
+    const struct kl_scope scope = kl__durable_scope(e, x->session->user).scope;
+    struct command *c = KL_ARENA_NEW(arena, struct command);
+    KL_TRY(c != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory"));
+    KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
+    if (kl_format() < KL_FORMAT_AGENTS) {
+        return kl_fail(&x->err, KL_E_UNSUPPORTED, "Durable streams need the newest format: run CLUSTER UPGRADE");
+    }
+    *c = (struct command){.write = x,
+        .hash = kl__durable_hash(&scope, kl_slice_str(x->path)),
+        .cmd = {.engine = e,
+            .loop = l->loop,
+            .shard = scope.shard,
+            .apply = apply_command,
+            .finish = finish_command,
+            .reads_batch = true}};
+    enum kl_rc rc = kl__cmd_post(&c->cmd);
+    return rc == KL_OK ? KL_OK
+                       : kl_fail(&x->err, rc, "The server is %s",
+                             rc == KL_E_SHUTTING_DOWN ? "shutting down" : "overloaded: try again");
+}
+
+void kl_durable_write(struct kl_engine_loop *l, struct kl_durable_write *x, struct kl_arena *arena) {
+    enum kl_rc rc = post_command(l, x, arena);
+    if (rc != KL_OK) {
+        x->rc = rc;
+        x->done(x);
+    }
+}

@@ -1,0 +1,376 @@
+/* GET and HEAD of a durable stream: a page from an offset, at once or (live=long-poll) when there is one, or
+ * (live=sse) page after page as server-sent events.
+ *
+ *   read_page ─ here, or in the pool ─> on_page ─> answer, or events ─ h2o has written them ─> read_page
+ *       ^                                  │ nothing new
+ *       └── a commit, the time, a token ── wait
+ *
+ * A reader is in one of these steps at a time, and held while it waits or the pool reads. The next page is read when
+ * the last one has gone, so a slow client costs one page and a waiting one none. The caller's token is looked at after
+ * each read, before anything is sent. */
+#include "net/stream.h"
+
+#include <stdio.h>
+
+#define PAGE_BYTES ((size_t)1 << 20)
+#define EVENT_BYTES ((size_t)64 << 10)
+#define CURSOR_EPOCH_S 1728432000 /* 2024-10-09; this and the next are the protocol's */
+#define CURSOR_STEP_S 20
+#define NS_PER_SEC INT64_C(1000000000)
+
+struct kl_net__stream_reader {
+    struct kl_net__request *r;
+    enum { AT_ONCE, LONG_POLL, EVENTS } mode;
+    struct kl_durable_read read;
+    struct kl_durable_waiter waiter;
+    enum kl_rc rc;
+    h2o_generator_t generator;
+    bool has_begun;         /* EVENTS: the head of the answer is out */
+    uint64_t cursor;        /* the lowest that may be answered */
+    int64_t checked_ns;     /* when the token was looked at */
+    int64_t quiet_until_ns; /* then the client hears that nothing has come */
+};
+
+static void read_page(struct kl_net__stream_reader *d);
+
+static struct kl_engine *engine_of(const struct kl_net__request *r) { return r->loop->net->o.engine; }
+
+static bool is_at_tail(const struct kl_durable_read *x) { return kl_durable_offset_eq(x->next, x->stream.tail); }
+
+static bool has_news(const struct kl_durable_read *x) { return x->next.appends > x->from.appends; }
+
+/* It only has to differ from the client's last one, so that a cache does not answer the next poll. */
+static uint64_t next_cursor(const struct kl_net__stream_reader *d) {
+    int64_t steps = (kl_clock_wall_us() / KL_US_PER_SEC - CURSOR_EPOCH_S) / CURSOR_STEP_S;
+    return KL_MAX((uint64_t)KL_MAX(steps, 0), d->cursor);
+}
+
+static void restart_quiet(struct kl_net__stream_reader *d) {
+    d->quiet_until_ns = kl_clock_mono_ns() + kl_durable_options(engine_of(d->r))->long_poll_s * NS_PER_SEC;
+}
+
+/* ---- the caller's token ---- */
+
+static bool has_expired(const struct kl_net__request *r) {
+    return kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s;
+}
+
+static enum kl_rc check_token(struct kl_net__request *r) {
+    uint64_t generation = kl_tokens_generation(r->loop->net->o.tokens);
+    if (r->waited && has_expired(r)) {
+        return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "Token expired");
+    }
+    r->stream->reader->checked_ns = kl_clock_mono_ns();
+    if (generation == r->stream->generation && !(r->session.agent && r->waited)) { /* DROP TOKEN begins no generation */
+        return KL_OK;
+    }
+    if (!r->token.ptr && r->waited) {
+        return kl_fail(
+            &r->exec.err, KL_E_OVERLOADED, "Accounts have changed, and the password is needed anew: ask again");
+    }
+    const struct kl_arena_mark mark = kl_arena_mark(&r->arena);
+    r->stream->generation = generation;
+    r->exec.ctx = r;
+    enum kl_rc rc = kl_net__check_caller(&r->exec);
+    kl_arena_rewind(&r->arena, mark);
+    return rc;
+}
+
+/* ---- waiting ---- */
+
+static void on_cancel(struct kl_net__request *r) { kl_durable_interrupt(engine_of(r), &r->stream->reader->waiter); }
+
+static void on_watch(struct kl_net__request *r, int64_t now_ns) {
+    const struct kl_net__stream_reader *d = r->stream->reader;
+    if (now_ns >= d->quiet_until_ns || has_expired(r) || (r->session.agent && now_ns - d->checked_ns > NS_PER_SEC) ||
+        r->stream->generation != kl_tokens_generation(r->loop->net->o.tokens)) {
+        on_cancel(r);
+    }
+}
+
+static void on_woken(struct kl_task *t) {
+    struct kl_net__stream_reader *d = KL_CONTAINER_OF(t, struct kl_net__stream_reader, waiter.task);
+    if (kl_net__request_release(d->r)) {
+        read_page(d);
+    }
+}
+
+static void wait_for_news(struct kl_net__stream_reader *d) {
+    kl_net__trim_out(d->r);
+    d->waiter.task.run = on_woken;
+    kl_net__request_hold(d->r);
+    kl_durable_wait(engine_of(d->r), &d->waiter, &d->read);
+}
+
+/* The client has gone, or the server stops. */
+static bool must_end(const struct kl_net__request *r) { return r->exec.cancelled || r->loop->phase != KL_NET_SERVING; }
+
+/* ---- one answer ---- */
+
+static void add_lifetime(struct kl_net__request *r, const struct kl_durable_stream *s) {
+    char room[48];
+    struct kl_buf time = kl_buf_on(room, sizeof room);
+    if (s->ttl_given) {
+        kl_net__add_number(r, "stream-ttl", (uint64_t)s->ttl_s);
+    } else if (s->expires_us != 0) {
+        kl_rfc3339(&time, s->expires_us);
+        kl_net__add_header(r, "stream-expires-at", kl_buf_view(&time));
+    }
+}
+
+/* True: the client has this page. */
+static bool add_tag(struct kl_net__request *r, const struct kl_durable_read *x) {
+    char tag[80];
+    snprintf(tag, sizeof tag, "\"%016llx:%llu:%llu%s\"", (unsigned long long)x->stream.id,
+        (unsigned long long)x->from.appends, (unsigned long long)x->next.appends,
+        !is_at_tail(x)     ? ""
+        : x->stream.closed ? ":c"
+                           : ":t");
+    kl_net__add_header(r, "etag", kl_slice_str(tag));
+    return kl_header_has_token(kl_net__header(r, "if-none-match"), tag);
+}
+
+static void answer_page(struct kl_net__stream_reader *d) {
+    struct kl_net__request *r = d->r;
+    const struct kl_durable_read *x = &d->read;
+    bool is_empty = d->mode == LONG_POLL && !has_news(x), may_keep = !x->from_tail && !is_empty;
+    int status = is_empty ? 204 : may_keep && add_tag(r, x) ? 304 : 200;
+    kl_net__stream_guard(r, may_keep);
+    kl_net__stream_position(r, &x->stream, x->next);
+    kl_net__add_header(r, "content-disposition", KL_S("attachment"));
+    if (!kl_net__wants_body(r)) {
+        add_lifetime(r, &x->stream);
+        kl_buf_clear(&r->out);
+    } else if (is_at_tail(x)) {
+        kl_net__add_header(r, "stream-up-to-date", KL_S("true"));
+    }
+    if (d->mode == LONG_POLL) {
+        kl_net__add_number(r, "stream-cursor", next_cursor(d));
+    }
+    kl_net__ended(r, status, "", "");
+    kl_net__respond(r, status, status == 200 ? x->stream.content_type : NULL);
+}
+
+/* ---- events ---- */
+
+/* Every line of the text is a field of its own, so no text ends the event. A reader drops one space after the colon. */
+static void put_lines(struct kl_buf *out, struct kl_slice text) {
+    for (size_t at = 0, end; at <= text.len; at = end + 1) {
+        for (end = at; end < text.len && text.ptr[end] != '\n' && text.ptr[end] != '\r'; end++) {
+        }
+        kl_buf_puts(out, end > at && text.ptr[at] == ' ' ? "data: " : "data:");
+        kl_buf_append(out, text.ptr + at, end - at);
+        kl_buf_putc(out, '\n');
+        end += end + 1 < text.len && text.ptr[end] == '\r' && text.ptr[end + 1] == '\n';
+    }
+}
+
+/* r->out has the page, and then its events. */
+static void put_events(struct kl_net__stream_reader *d) {
+    const struct kl_durable_read *x = &d->read;
+    struct kl_buf *out = &d->r->out, page = *out;
+    char offset[KL_DURABLE_OFFSET_BYTES];
+    *out = (struct kl_buf){.limit = page.limit, .charge = page.charge};
+    if (has_news(x) && kl_durable_is_text(x->stream.content_type)) {
+        kl_buf_puts(out, "event: data\n");
+        put_lines(out, kl_buf_view(&page));
+        kl_buf_putc(out, '\n');
+    } else if (has_news(x)) {
+        kl_buf_puts(out, "event: data\ndata:");
+        kl_base64_encode(out, kl_buf_view(&page), false);
+        kl_buf_puts(out, "\n\n");
+    }
+    kl_buf_deinit(&page);
+    kl_buf_printf(out, "event: control\ndata:{\"streamNextOffset\":\"%s\"", kl_durable_offset_text(x->next, offset));
+    if (is_at_tail(x) && x->stream.closed) {
+        kl_buf_puts(out, ",\"streamClosed\":true");
+    } else {
+        kl_buf_printf(out, ",\"streamCursor\":\"%llu\"", (unsigned long long)next_cursor(d));
+    }
+    kl_buf_puts(out, is_at_tail(x) ? ",\"upToDate\":true}\n\n" : "}\n\n");
+}
+
+static void on_sent(h2o_generator_t *g, h2o_req_t *req) {
+    struct kl_net__stream_reader *d = KL_CONTAINER_OF(g, struct kl_net__stream_reader, generator);
+    (void)req;
+    kl_net__list_del(&d->r->sending);
+    if (is_at_tail(&d->read) && !must_end(d->r)) {
+        wait_for_news(d);
+    } else {
+        read_page(d);
+    }
+}
+
+static void begin_events(struct kl_net__stream_reader *d) {
+    struct kl_net__request *r = d->r;
+    d->has_begun = true;
+    d->generator = (h2o_generator_t){on_sent, NULL};
+    kl_net__stream_guard(r, true);
+    kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* for nginx */
+    if (!kl_durable_is_text(d->read.stream.content_type)) {
+        kl_net__add_header(r, "stream-sse-data-encoding", KL_S("base64"));
+    }
+    kl_net__ended(r, 200, "", "");
+    kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
+    kl_net__list_del(&r->sending);
+}
+
+/* The client asks again from its offset, and is told the reason then. */
+static void end_events(struct kl_net__request *r) {
+    r->req->http1_is_persistent &= r->loop->phase == KL_NET_SERVING;
+    h2o_send(r->req, NULL, 0, H2O_SEND_STATE_FINAL);
+}
+
+static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
+    if (d->has_begun) {
+        end_events(d->r);
+    } else {
+        kl_net__stream_fail(d->r, rc, d->read.refusal, &d->r->exec.err);
+    }
+}
+
+static void send_events(struct kl_net__stream_reader *d) {
+    struct kl_net__request *r = d->r;
+    put_events(d);
+    if (r->out.failed) {
+        fail_reader(d, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"));
+        return;
+    }
+    if (!d->has_begun) {
+        begin_events(d);
+    }
+    restart_quiet(d);
+    h2o_iovec_t events = h2o_iovec_init(r->out.data, r->out.len);
+    bool is_last = is_at_tail(&d->read) && d->read.stream.closed;
+    kl_net__sending(r, SIZE_MAX); /* however short they are, the socket may be full */
+    h2o_send(r->req, &events, 1, is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
+}
+
+/* ---- reading ---- */
+
+/* Its readers would wait for commits that go past it. */
+static bool is_cut_off(const struct kl_net__request *r) {
+    struct kl_cluster *c = kl_engine_cluster(engine_of(r));
+    return c && kl_cluster_staleness_ms(c) > r->loop->net->o.leader_timeout_ms;
+}
+
+static void on_page(struct kl_net__request *r) {
+    struct kl_net__stream_reader *d = r->stream->reader;
+    const struct kl_durable_read *x = &d->read;
+    enum kl_rc rc = check_token(r);
+    rc = rc == KL_OK ? d->rc : rc;
+    if (rc != KL_OK) {
+        fail_reader(d, rc);
+        return;
+    }
+    bool is_late = kl_clock_mono_ns() >= d->quiet_until_ns;
+    bool has_answer = has_news(x) || x->stream.closed || is_late || must_end(r);
+    if (d->has_begun && (must_end(r) || (is_late && is_cut_off(r)))) {
+        end_events(r);
+    } else if (d->mode == EVENTS && (has_answer || !d->has_begun)) {
+        send_events(d);
+    } else if (d->mode == AT_ONCE || has_answer) {
+        answer_page(d);
+    } else {
+        wait_for_news(d);
+    }
+}
+
+static void read_in_pool(struct kl_net__request *r) {
+    struct kl_net__stream_reader *d = r->stream->reader;
+    d->rc = kl_durable_read(engine_of(r), &d->read, true, &r->out, &r->exec.err);
+}
+
+/* From where the last one has ended, in the same stream. */
+static void read_page(struct kl_net__stream_reader *d) {
+    struct kl_net__request *r = d->r;
+    struct kl_durable_read *x = &d->read;
+    if (d->has_begun && must_end(r)) {
+        end_events(r);
+        return;
+    }
+    if (x->stream.id != 0) {
+        x->id = x->stream.id;
+        x->from = x->next;
+        x->from_tail = x->from_tail && d->mode == AT_ONCE;
+    }
+    x->is_use = kl_net__wants_body(r) && !has_expired(r);
+    kl_buf_clear(&r->out);
+    d->rc = kl_durable_read(engine_of(r), x, false, &r->out, &r->exec.err);
+    if (d->rc == KL_E_COSTLY && r->loop->phase == KL_NET_SERVING) {
+        kl_net__in_pool(r, read_in_pool, on_page);
+        return;
+    }
+    d->rc = d->rc == KL_E_COSTLY ? kl_fail(&r->exec.err, KL_E_SHUTTING_DOWN, "The server is shutting down") : d->rc;
+    on_page(r);
+}
+
+/* ---- the beginning ---- */
+
+static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice query, struct kl_err *err) {
+    const struct kl_slice offset = kl_query_get(query, "offset"), live = kl_query_get(query, "live");
+    const struct kl_slice behind =
+        offset.ptr ? kl_slice_from(query, (size_t)(offset.ptr - query.ptr) + offset.len) : query;
+    d->mode = kl_slice_eq_str(live, "sse") ? EVENTS : kl_slice_eq_str(live, "long-poll") ? LONG_POLL : AT_ONCE;
+    d->read.from_tail = kl_slice_eq_str(offset, "now");
+    if (live.ptr && d->mode == AT_ONCE) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "live is long-poll or sse");
+    }
+    bool is_known =
+        d->read.from_tail || kl_slice_eq_str(offset, "-1") || kl_durable_offset_parse(offset, &d->read.from);
+    if ((offset.ptr || live.ptr) && (!is_known || kl_query_get(behind, "offset").ptr)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Give one offset: -1, now, or one that the stream has answered");
+    }
+    uint64_t cursor;
+    d->cursor = kl_parse_u64(kl_query_get(query, "cursor"), &cursor) && cursor < UINT32_MAX ? cursor + 1 : 0;
+    return KL_OK;
+}
+
+/* A live reader counts for as long as h2o has its request. */
+struct counted {
+    struct kl_engine *engine;
+    size_t len;
+    char user[KL_USER_ID_MAX];
+};
+
+static void uncount_reader(void *chunk) {
+    const struct counted *c = chunk;
+    kl_durable_leave(c->engine, kl_slice(c->user, c->len));
+}
+
+static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
+    if (!kl_durable_enter(engine_of(r), r->session.user)) {
+        return kl_fail(err, KL_E_RATE_LIMIT,
+            "A user may have %u live readers at a server (durable_streams.max_user_readers)",
+            kl_durable_options(engine_of(r))->max_user_readers);
+    }
+    struct counted *c = h2o_mem_alloc_shared(&r->req->pool, sizeof *c, uncount_reader);
+    *c = (struct counted){.engine = engine_of(r), .len = r->session.user.len};
+    memcpy(c->user, r->session.user.ptr, c->len);
+    r->waited = true;
+    r->on_cancel = on_cancel;
+    r->on_watch = on_watch;
+    return KL_OK;
+}
+
+void kl_net__stream_read(struct kl_net__request *r) {
+    struct kl_net__stream_reader *d = r->stream->reader = KL_ARENA_NEW(&r->arena, struct kl_net__stream_reader);
+    bool is_head = !kl_net__wants_body(r);
+    if (!d) {
+        kl_net__respond_error(r, 500, "internal_error", "out of memory");
+        return;
+    }
+    d->r = r;
+    d->waiter.loop = r->loop->loop;
+    d->read = (struct kl_durable_read){.session = &r->session, .path = r->stream->path, .from_tail = is_head};
+    enum kl_rc rc = is_head ? KL_OK : read_query(d, r->query, &r->exec.err);
+    rc = rc == KL_OK && d->mode != AT_ONCE ? count_reader(r, &r->exec.err) : rc;
+    if (rc != KL_OK) {
+        fail_reader(d, rc);
+        return;
+    }
+    d->read.page_bytes = d->mode == EVENTS ? EVENT_BYTES : PAGE_BYTES;
+    d->read.whole_characters = d->mode == EVENTS;
+    restart_quiet(d);
+    read_page(d);
+}

@@ -1,0 +1,398 @@
+/* PUT, POST and DELETE of a durable stream. The request is held from begin_write to answer_write, also when its client
+ * has gone.
+ *
+ *   headers ─> [an agent's call begins] ─> [PUT below into/: UPDATE is described] ─> write ─> [call ends] ─> answer
+ *                                                                                     │ ^
+ *                           it would close a stream below into/: content ─> UPDATE ─> INSERT, with the close as rider
+ *
+ * An agent's log has a call for creating, closing and deleting. An append has none: the stream itself shows it, and two
+ * more commits for every few words would triple its cost. */
+#include "engine/agents/calls.h"
+#include "net/stream.h"
+
+#define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* the protocol's */
+#define CLOSE_ATTEMPTS 8                              /* while others append */
+
+struct kl_net__stream_write {
+    struct kl_net__request *r;
+    struct kl_durable_write x;
+    struct kl_agent_call call; /* session NULL: there is none */
+    struct kl_durable_row row;
+    struct kl_description description;
+    struct kl_sink sink;
+    unsigned attempts;
+};
+
+/* ---- headers ---- */
+
+static enum kl_rc read_text(
+    struct kl_net__request *r, const char *lower_name, size_t max, struct kl_slice *ret, struct kl_err *err) {
+    const struct kl_slice given = kl_net__header(r, lower_name);
+    bool is_plain = given.len <= max;
+    for (size_t i = 0; is_plain && i < given.len; i++) {
+        is_plain = (unsigned char)given.ptr[i] >= ' ' || given.ptr[i] == '\t';
+    }
+    if (!is_plain) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "The header %s may have %zu bytes of text", lower_name, max);
+    }
+    *ret = kl_arena_dup(&r->arena, given);
+    return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+/* An absent header leaves *ret as it is. */
+static enum kl_rc read_number(
+    struct kl_net__request *r, const char *lower_name, uint64_t max, uint64_t *ret, struct kl_err *err) {
+    const struct kl_slice text = kl_net__header(r, lower_name);
+    bool is_plain = text.len > 0 && (text.len == 1 || text.ptr[0] != '0');
+    for (size_t i = 0; is_plain && i < text.len; i++) {
+        is_plain = text.ptr[i] >= '0' && text.ptr[i] <= '9';
+    }
+    return !text.ptr || (is_plain && kl_parse_u64(text, ret) && *ret <= max)
+               ? KL_OK
+               : kl_fail(err, KL_E_INVALID_INPUT, "The header %s must be a number from 0 to %llu, in plain digits",
+                     lower_name, (unsigned long long)max);
+}
+
+static enum kl_rc read_lifetime(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
+    const struct kl_slice at = kl_net__header(r, "stream-expires-at");
+    uint64_t ttl_s = UINT64_MAX;
+    struct kl_val time;
+    KL_TRY(read_number(r, "stream-ttl", KL_DURABLE_TTL_MAX, &ttl_s, err));
+    x->ttl_s = ttl_s == UINT64_MAX ? -1 : (int64_t)ttl_s;
+    if (!at.ptr) {
+        return KL_OK;
+    }
+    if (x->ttl_s >= 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "A stream has Stream-TTL or Stream-Expires-At, not both");
+    }
+    if (at.len < 20 || at.ptr[4] != '-' || (at.ptr[10] | 32) != 't' ||
+        kl_val_parse(KL_TYPE(DATETIME), at, &r->arena, &time, err) != KL_OK) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Stream-Expires-At must be a time like 2030-01-31T12:00:00Z");
+    }
+    x->expires_us = KL_MAX(time.i, 1);
+    return KL_OK;
+}
+
+static enum kl_rc read_fork(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
+    const struct kl_slice source = kl_net__header(r, "stream-forked-from"),
+                          base = kl_net__header(r, "stream-fork-offset");
+    if (!source.ptr) {
+        return base.ptr || kl_net__header(r, "stream-fork-sub-offset").ptr
+                   ? kl_fail(err, KL_E_INVALID_INPUT, "The offset of a fork needs Stream-Forked-From")
+                   : KL_OK;
+    }
+    KL_TRY(kl_net__stream_path(r, source, &x->source, err));
+    x->has_base = base.ptr != NULL;
+    if (x->has_base && !kl_slice_eq_str(base, "-1") && !kl_durable_offset_parse(base, &x->base)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Stream-Fork-Offset must be an offset that the source has answered");
+    }
+    return read_number(r, "stream-fork-sub-offset", UINT32_MAX, &x->sub_offset, err);
+}
+
+static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
+    struct kl_durable_producer *p = &x->producer;
+    p->epoch = p->seq = UINT64_MAX;
+    KL_TRY(read_text(r, "stream-seq", KL_DURABLE_NAME_MAX, &x->seq, err));
+    KL_TRY(read_text(r, "producer-id", KL_DURABLE_NAME_MAX, &p->id, err));
+    KL_TRY(read_number(r, "producer-epoch", PRODUCER_NUMBER_MAX, &p->epoch, err));
+    KL_TRY(read_number(r, "producer-seq", PRODUCER_NUMBER_MAX, &p->seq, err));
+    int given = (p->id.len > 0) + (p->epoch != UINT64_MAX) + (p->seq != UINT64_MAX);
+    if (given != 3 && (given > 0 || kl_net__header(r, "producer-id").ptr)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "Producer-Id, Producer-Epoch and Producer-Seq come together, none empty");
+    }
+    if (x->body.len == 0 && !x->close) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "An append needs a body. To close the stream, send Stream-Closed: true");
+    }
+    return x->body.len > 0 && !x->content_type[0]
+               ? kl_fail(err, KL_E_INVALID_INPUT, "An append needs the Content-Type of its stream")
+               : KL_OK;
+}
+
+static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
+    uint64_t most = kl_durable_options(r->loop->net->o.engine)->max_append_bytes;
+    struct kl_slice type;
+    if (x->kind == KL_DURABLE_DELETE) {
+        return KL_OK;
+    }
+    KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &x->body, err));
+    if (x->body.len > most) {
+        x->refusal = KL_DURABLE_TOO_LARGE;
+        return kl_fail(err, KL_E_DECLINED, "An append may have %llu bytes (durable_streams.max_append_bytes)",
+            (unsigned long long)most);
+    }
+    r->kept = x->body = kl_net__own_body(r, x->body);
+    KL_TRY(x->body.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
+    KL_TRY(read_text(r, "content-type", KL_DURABLE_TYPE_MAX, &type, err));
+    x->content_type = type.ptr;
+    x->close = kl_slice_ieq_str(kl_net__header(r, "stream-closed"), "true");
+    if (x->kind == KL_DURABLE_APPEND) {
+        return read_append(r, x, err);
+    }
+    KL_TRY(read_lifetime(r, x, err));
+    return read_fork(r, x, err);
+}
+
+/* ---- the answer ---- */
+
+static void add_location(struct kl_net__request *r) {
+    const char *origin = r->loop->net->o.public_origin;
+    const char *url = origin && *origin ? kl_arena_printf(&r->arena, "%s%.*s", origin,
+                                              KL_FMT(kl_slice_from(r->path, origin[strlen(origin) - 1] == '/')))
+                                        : kl_arena_printf(&r->arena, "http%s://%.*s%.*s", r->https ? "s" : "",
+                                              KL_FMT(kl_net__slice(r->req->authority)), KL_FMT(r->path));
+    kl_net__add_header(r, "location", kl_slice_str(url));
+}
+
+static void answer_refusal(struct kl_net__request *r, const struct kl_durable_write *x) {
+    if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_CLOSED) {
+        kl_net__stream_position(r, &x->stream, x->stream.tail);
+    } else if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_STALE_EPOCH) {
+        kl_net__add_number(r, "producer-epoch", x->known.epoch);
+    } else if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_SEQ_GAP) {
+        kl_net__add_number(r, "producer-expected-seq", x->known.seq);
+        kl_net__add_number(r, "producer-received-seq", x->producer.seq);
+    }
+    kl_net__stream_fail(r, x->rc, x->refusal, &x->err);
+}
+
+static void answer_write(struct kl_net__stream_write *w) {
+    struct kl_net__request *r = w->r;
+    const struct kl_durable_write *x = &w->x;
+    bool creates = x->kind == KL_DURABLE_CREATE, has_producer = x->producer.id.len > 0;
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (x->rc == KL_E_NOT_LEADER && !r->passed_on && kl_engine_cluster(r->loop->net->o.engine)) {
+        kl_net__forward(r);
+        return;
+    }
+    if (x->rc != KL_OK) {
+        answer_refusal(r, x);
+        return;
+    }
+    kl_net__stream_guard(r, false);
+    if (x->kind != KL_DURABLE_DELETE) {
+        kl_net__stream_position(r, &x->stream, x->stream.tail);
+    }
+    if (has_producer) {
+        kl_net__add_number(r, "producer-epoch", x->known.epoch);
+        kl_net__add_number(r, "producer-seq", x->known.seq - 1);
+    }
+    if (creates && !x->repeated) {
+        add_location(r);
+    }
+    int status = creates ? (x->repeated ? 200 : 201) : has_producer && !x->repeated && x->body.len > 0 ? 200 : 204;
+    kl_net__ended(r, status, "", "");
+    kl_net__respond(r, status, creates ? x->stream.content_type : NULL);
+}
+
+/* What was written stays so, whatever becomes of the log's record. */
+static void on_call_ended(struct kl_agent_call *c) { answer_write(c->ctx); }
+
+static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
+    w->x.rc = rc;
+    if (!w->call.session) {
+        answer_write(w);
+        return;
+    }
+    w->call.error = rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(w->x.err.msg[0] ? w->x.err.msg : kl_rc_name(rc));
+    w->call.done = on_call_ended;
+    kl_engine_call_end(w->r->loop->engine, &w->call);
+}
+
+/* ---- the row of a stream below into/ ---- */
+
+static void submit_write(struct kl_net__stream_write *w) { kl_durable_write(w->r->loop->engine, &w->x, &w->r->arena); }
+
+static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice text) { (void)s, (void)rows, (void)text; }
+
+static struct kl_exec *prepare_exec(
+    struct kl_net__stream_write *w, const struct kl_exec_part *part, void (*done)(struct kl_exec *x)) {
+    struct kl_net__request *r = w->r;
+    struct kl_exec *x = &r->exec;
+    kl_net__clear_exec(r);
+    w->sink.message = ignore_message;
+    x->session = r->session;
+    x->parts = part;
+    x->n_parts = 1;
+    x->passed_on = r->passed_on;
+    x->charge = &r->charge;
+    x->sink = &w->sink;
+    x->arena = &r->arena;
+    x->done = done;
+    x->ctx = r;
+    return x;
+}
+
+static void on_row_written(struct kl_exec *x);
+
+static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part *statement) {
+    struct kl_exec *x = prepare_exec(w, statement, on_row_written);
+    x->transaction = true;
+    x->rider = &w->row.rider;
+    x->session.reason = KL_S("A stream was closed into the row");
+    kl_engine_exec(w->r->loop->engine, x);
+}
+
+static void on_row_written(struct kl_exec *x) {
+    struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
+    bool inserted = x->parts == &w->row.insert;
+    if (x->rc == KL_OK) {
+        kl_durable_row_committed(w->r->loop->net->o.engine, &w->row);
+        w->call.change = x->change;
+        end_write(w, KL_OK);
+    } else if (x->rc == KL_E_UNCHANGED && w->row.is_missing && !inserted) {
+        write_row(w, &w->row.insert);
+    } else if (x->rc == KL_E_UNCHANGED || (inserted && x->rc == KL_E_CONSTRAINT && w->attempts == 1)) {
+        submit_write(w); /* the stream has changed, or somebody may have inserted the row meanwhile */
+    } else {
+        w->x.err = x->err;
+        if (kl_rc_http_status(x->rc) < 500) {
+            kl_err_prefix(&w->x.err, "The stream stays open, since its row cannot be written");
+        }
+        end_write(w, x->rc);
+    }
+}
+
+static void on_content(struct kl_task *t) {
+    struct kl_net__stream_write *w = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t)->stream->write;
+    if (w->x.rc == KL_OK) {
+        write_row(w, &w->row.update);
+    } else {
+        end_write(w, w->x.rc);
+    }
+}
+
+/* In the query pool. */
+static void read_content(struct kl_task *t) {
+    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
+    struct kl_net__stream_write *w = r->stream->write;
+    w->x.rc = kl_durable_row_fill(r->loop->net->o.engine, &w->row, &r->arena);
+    t->run = on_content;
+    kl_loop_post(r->loop->loop, t);
+}
+
+static void on_written(struct kl_durable_write *x) {
+    struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, x);
+    struct kl_net__request *r = w->r;
+    bool needs_row = x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_NEEDS_ROW;
+    enum kl_rc rc = !needs_row ? x->rc
+                    : w->attempts++ < CLOSE_ATTEMPTS
+                        ? kl_durable_row_find(r->loop->net->o.engine, x, &r->arena, &w->row)
+                        : kl_fail(&x->err, KL_E_DECLINED, "The stream stays open: others keep appending to it");
+    if (!needs_row || rc != KL_OK) {
+        end_write(w, rc);
+        return;
+    }
+    r->turn = (struct kl_turn){.task.run = read_content};
+    kl_engine_pool_post_for(r->loop->net->o.engine, &r->turn, r->session.user);
+}
+
+static void on_described(struct kl_exec *x) {
+    struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
+    if (x->rc == KL_OK) {
+        submit_write(w);
+        return;
+    }
+    w->x.err = x->err;
+    kl_err_prefix(&w->x.err, "No stream can go into this row");
+    end_write(w, x->rc);
+}
+
+/* ---- the beginning ---- */
+
+/* Binding the UPDATE finds out whether the caller may write there: better now than after a long answer. */
+static void check_target(struct kl_net__stream_write *w) {
+    struct kl_net__request *r = w->r;
+    if (w->x.kind != KL_DURABLE_CREATE || !kl_durable_is_into(w->x.path)) {
+        submit_write(w);
+        return;
+    }
+    enum kl_rc rc = kl_durable_row_find(r->loop->net->o.engine, &w->x, &r->arena, &w->row);
+    if (rc != KL_OK) {
+        end_write(w, rc);
+        return;
+    }
+    w->row.update.n_params = 0;
+    prepare_exec(w, &w->row.update, on_described)->describe = &w->description;
+    kl_engine_exec(r->loop->engine, &r->exec);
+}
+
+static void on_call_begun(struct kl_agent_call *c) {
+    struct kl_net__stream_write *w = c->ctx;
+    if (c->rc == KL_OK) {
+        check_target(w);
+        return;
+    }
+    w->x.rc = c->rc;
+    w->x.err = c->err;
+    answer_write(w);
+}
+
+static void begin_write(struct kl_net__request *r) {
+    struct kl_net__stream_write *w = r->stream->write;
+    const struct kl_durable_write *x = &w->x;
+    struct kl_buf arguments = {0};
+    if (!kl_net__serving(r)) {
+        return;
+    }
+    kl_net__request_hold(r);
+    if (x->rc != KL_OK) {
+        answer_write(w);
+        return;
+    }
+    if (!r->session.agent || (x->kind == KL_DURABLE_APPEND && !x->close)) {
+        check_target(w);
+        return;
+    }
+    kl_buf_printf(&arguments, "{\"action\":\"%s\",\"path\":",
+        x->kind == KL_DURABLE_CREATE   ? "create"
+        : x->kind == KL_DURABLE_APPEND ? "close"
+                                       : "delete");
+    kl_json_str(&arguments, kl_slice_str(x->path));
+    kl_buf_putc(&arguments, '}');
+    w->call = (struct kl_agent_call){.session = &r->session,
+        .tool = KL_S("stream"),
+        .arguments = kl_arena_dup(&r->arena, kl_buf_view(&arguments)),
+        .writes = true,
+        .done = on_call_begun,
+        .ctx = w};
+    kl_buf_deinit(&arguments);
+    kl_engine_call_begin(r->loop->engine, &w->call);
+}
+
+static void find_messages(struct kl_net__request *r) {
+    struct kl_durable_write *x = &r->stream->write->x;
+    x->rc = kl_durable_find_messages(x, &r->arena) ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+}
+
+void kl_net__stream_write(struct kl_net__request *r) {
+    const struct kl_slice method = kl_net__slice(r->req->method);
+    struct kl_net__stream_write *w = r->stream->write = KL_ARENA_NEW(&r->arena, struct kl_net__stream_write);
+    if (!w) {
+        kl_net__respond_error(r, 500, "internal_error", "out of memory");
+        return;
+    }
+    struct kl_durable_write *x = &w->x;
+    w->r = r;
+    x->kind = kl_slice_eq_str(method, "POST")  ? KL_DURABLE_APPEND
+              : kl_slice_eq_str(method, "PUT") ? KL_DURABLE_CREATE
+                                               : KL_DURABLE_DELETE;
+    x->session = &r->session;
+    x->begun_ns = r->start_ns;
+    x->path = r->stream->path;
+    x->done = on_written;
+    x->rc = read_request(r, x, &x->err);
+    bool may_be_json = x->rc == KL_OK && x->body.len > 0 &&
+                       (kl_durable_is_json(x->content_type) || (x->source && !x->content_type[0]));
+    if (may_be_json && x->body.len > KL_NET__SHORT_BODY) {
+        kl_net__in_pool(r, find_messages, begin_write);
+        return;
+    }
+    if (may_be_json) {
+        find_messages(r);
+    }
+    begin_write(r);
+}

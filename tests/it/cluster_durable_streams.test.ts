@@ -1,0 +1,62 @@
+// Durable streams on three servers: any of them takes any request, and a producer outlives the leader.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
+import { CLOSE, producer, Streams } from './lib/durable.js';
+import { eventually } from './lib/random.js';
+
+test('written at one follower and read at the other, through the death of the leader', async () => {
+  const nodes = await startCluster();
+  const leader = await findLeader(nodes);
+  const followers = nodes.filter((node) => node !== leader);
+  await leader.root().all('CREATE NAMESPACE chat; CREATE USER TABLE chat.messages (id INT PRIMARY KEY, body TEXT)');
+  const ann = await leader.createUser('ann');
+  const [{ secret }] = await ann.objects("CREATE TOKEN 'assistant'");
+  const [writer, reader] = [new Streams(followers[0], secret as string), new Streams(followers[1], ann.token)];
+
+  const created = await writer.create('large', 'x'.repeat(300_000));
+  assert.equal(created.headers.get('content-type'), 'text/plain');
+  assert.equal(created.headers.get('location'), `${followers[0].url}/v1/streams/large`);
+  assert.equal((await reader.read('large')).length, 300_000);
+  await writer.expect(204, 'DELETE', 'large');
+  await reader.expect(404, 'HEAD', 'large');
+
+  const end = async () => Number(await ann.value("SELECT expires_at FROM system.streams WHERE path = 'used'"));
+  await writer.create('used', 'a', { 'stream-ttl': '8' });
+  const first = await end();
+  await eventually(async () => { // a read at a follower counts as a use
+    await reader.read('used');
+    assert.ok((await end()) > first);
+  });
+
+  const path = 'into/chat.messages/body/1';
+  const words = Array.from({ length: 20 }, (_, i) => `word${i} `);
+  await writer.create(path);
+  let events = await reader.follow(path);
+  for (const [i, word] of words.entries()) {
+    const dying = i === 10 ? leader.kill() : undefined;
+    await eventually(async () => {
+      const response = await writer.fetch('POST', path, word, { ...producer(i), ...(i === 19 ? CLOSE : {}) });
+      assert.ok(response.ok, await response.text());
+    }, 60_000);
+    assert.equal(await reader.read(path), words.slice(0, i + 1).join(''));
+    if (i === 5) {
+      await eventually(() => assert.equal(events.text, words.slice(0, 6).join('')));
+    }
+    await dying;
+  }
+  await events.ended;
+  let text = events.text;
+  if (!events.closed) { // its server was without a leader for long
+    events = await reader.follow(path, events.offset);
+    await events.ended;
+    text += events.text;
+  }
+  assert.equal(text, words.join(''));
+
+  await leader.start();
+  await assertSameData(nodes);
+  assert.equal(await ann.value('SELECT body FROM chat.messages'), text);
+  assert.equal(await new Streams(leader, ann.token).read(path), text);
+  await Promise.all(nodes.map((node) => node.stop()));
+});
