@@ -251,10 +251,11 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
-/* Several statements, or the steps of one, that happen as a whole. */
+/* Several statements, or the steps of one, that happen as a whole. UNDO and SHOW CHANGE are transactions too. */
 static bool start_together(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
-    if (!whole && s->step == NULL) {
+    enum kl_plan_kind kind = s->bound.plan->kind;
+    if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE) {
         return false;
     }
     kl__run_enter(r);

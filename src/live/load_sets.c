@@ -48,7 +48,7 @@ static enum kl_rc find_set_change(
         }
         if (origin == 0 || (had_version && ld->sets_moved > ld->from)) {
             *ret = true;
-        } else if (deleted || origin > ld->from) { /* else it was updated in other columns */
+        } else if (deleted || !had_version || origin > ld->from) { /* else it was updated in other columns */
             const struct kl_live__row row = {.vals = vals};
             *ret = kl_live__subquery_test(ld->group->query, q, ld->sets, &row, &ld->arena, ret) != KL_OK || *ret;
         }

@@ -99,7 +99,8 @@ enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader
     }
     r->row = (struct kl_live__row){
         .vals = r->vals, .seq = r->slots[0].i, .deleted = r->slots[1].b, .prev_seq = r->slots[3].i};
-    r->origin = r->slots[2].i;
+    /* A row that UNDO has returned may keep its origin, and is new to every client all the same. */
+    r->origin = r->row.prev_seq == 0 && !r->row.deleted ? r->row.seq : r->slots[2].i;
     KL_ASSERT(r->row.seq <= ld->upto);
     return KL_OK;
 }

@@ -8,6 +8,7 @@
 #define ENTRY_BEFORE 1u
 #define ENTRY_AFTER 2u
 #define ENTRY_ERASED 4u
+#define ENTRY_ORIGIN 8u
 
 /* ---- keys ---- */
 
@@ -145,6 +146,15 @@ void kl__entry_encode(
     kl_buf_append(out, new.ptr + start, new.len - start - end);
 }
 
+void kl__entry_add_origin(struct kl_slice inserted, int64_t seq, struct kl_buf *entry) {
+    struct kl_row_head head;
+    body_of(inserted, seq, &head);
+    kl_buf_be64(entry, (uint64_t)head.origin_seq);
+    if (!entry->failed) {
+        entry->data[0] |= ENTRY_ORIGIN;
+    }
+}
+
 void kl__entry_encode_erased(struct kl_slice before, int64_t before_seq, struct kl_buf *out) {
     put_before(ENTRY_ERASED, before, before_seq, out);
 }
@@ -155,6 +165,11 @@ enum kl_rc kl__entry_decode(struct kl_slice value, int64_t seq, struct kl__histo
     struct kl_slice old = KL_S("");
     kl_reader_init(&r, value);
     uint8_t flags = kl_read_u8(&r);
+    if (flags == (ENTRY_AFTER | ENTRY_ORIGIN) && value.len > sizeof(int64_t)) {
+        head.origin_seq = kl_key_row_seq(value);
+        r.end -= sizeof(int64_t);
+        flags = head.origin_seq > 0 && head.origin_seq <= seq ? ENTRY_AFTER : 0;
+    }
     struct kl__history_entry x = {.seq = seq, .is_erased = flags & ENTRY_ERASED, .has_after = flags & ENTRY_AFTER};
     bool sound = seq > 0 && flags != 0 && flags <= (ENTRY_ERASED | ENTRY_BEFORE);
     if (sound && (flags & ENTRY_BEFORE)) {

@@ -11,8 +11,9 @@
  *               | s token id | s token name | s reason | v tables, each: v id | v inserted | v updated | v deleted
  *   mark     scope | KL_CHANGES_ID u32 | id i64 | 'u'            -> id i64 be of the change that undid it
  *   entry    scope | KL_PAST_ID u32 | table u32 | _seq i64       of the version or tombstone that the commit left
- *            -> u8 flags (1 before, 2 after, 4 erased) | [v _seq before | s row before]
+ *            -> u8 flags (1 before, 2 after, 4 erased, 8 origin) | [v _seq before | s row before]
  *               | [v schema version after | v bytes at the start of its body as before | v at the end | those between]
+ *               | [origin_seq i64 be: of a row that was inserted into a table without a primary key]
  *   start    shard 0, shared | KL_PAST_ID u32 | table i64        -> i64 le time from which the table's history is whole
  *
  * An entry is the net effect of one commit on one row: versions that came and went inside the commit are in none. It
@@ -45,7 +46,7 @@ struct kl__change_record {
     size_t n_tables;
 };
 /* One row of a change. Bytes are those of kl_table_open_row. The version `seq` is the `before_seq` of the entry that
- * replaced it, if that commit kept history: origin_seq of the heads does not tie them together. */
+ * replaced it, if that commit kept history: origin_seq ties them together only in a table without a primary key. */
 struct kl__change_row {
     struct kl_table *table; /* of the reader's catalog */
     enum kl_change_op op;

@@ -149,11 +149,15 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     struct kl__change_table *counts = counts_of(w, &scope, last->table->id);
     kl_buf_clear(value);
     kl__entry_encode(first->old_row, first->prev_seq, is ? last->new_row : KL_SLICE_NONE, last->seq, value);
+    bool has_origin = !was && last->table->n_pk == 0;
+    if (has_origin) {
+        kl__entry_add_origin(first->new_row, first->seq, value);
+    }
     KL_TRY(counts != NULL && !value->failed ? KL_OK : fail_no_room(err));
     ++*(!was ? &counts->inserted : is ? &counts->updated : &counts->deleted);
     kl__entry_key(&key, &scope, last->table->id, last->seq);
-    kl_batch_put_seq(
-        kl__writer_shard(w, scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(value), KL_SEQ_IN_KEY);
+    kl_batch_put_seq(kl__writer_shard(w, scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(value),
+        KL_SEQ_IN_KEY | (has_origin ? KL_SEQ_IN_VALUE : 0));
     return KL_OK;
 }
 

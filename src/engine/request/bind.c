@@ -202,7 +202,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
 
 /* ---- all of them ---- */
 
-static bool changes_definitions(const struct kl_plan *p) { return kl_plan_is_write(p) && !kl__is_dml(p); }
+static bool changes_definitions(const struct kl_plan *p) {
+    return kl_plan_is_write(p) && !kl__is_dml(p) && p->kind != KL_PLAN_UNDO;
+}
 
 /* Whether an earlier definition of the request may be what a statement lacks. A new one gives a name; one that alters
  * or drops gives other columns and types too. Inside a transaction any error can wait, as it takes all back. */

@@ -35,6 +35,11 @@ static const struct kl_sink_col storage_check[] = {COLUMN("storage_id", TEXT), C
     COLUMN("latency_ms", BIGINT), COLUMN("total_bytes", BIGINT), COLUMN("used_bytes", BIGINT), COLUMN("error", TEXT),
     COLUMN("tested_at", TIMESTAMP)};
 
+static const struct kl_sink_col undo[] = {
+    COLUMN("table_name", TEXT), COLUMN("key", JSON), COLUMN("outcome", TEXT), COLUMN("detail", TEXT)};
+static const struct kl_sink_col change[] = {COLUMN("table_name", TEXT), COLUMN("key", JSON), COLUMN("operation", TEXT),
+    COLUMN("before", JSON), COLUMN("after", JSON)};
+
 static struct kl__columns cluster_columns(enum kl_cluster_action action) {
     return action == KL_CLUSTER_UPGRADE ? (struct kl__columns){0}
            : action == KL_CLUSTER_JOIN  ? COLUMNS(cluster_join)
@@ -61,6 +66,10 @@ struct kl__columns kl__own_columns(const struct kl_bound *b) {
         return COLUMNS(publish);
     case KL_PLAN_CREATE_TOKEN:
         return COLUMNS(token);
+    case KL_PLAN_UNDO:
+        return COLUMNS(undo);
+    case KL_PLAN_SHOW_CHANGE:
+        return COLUMNS(change);
     case KL_PLAN_CLUSTER:
         return cluster_columns(b->plan->cluster->action);
     default:

@@ -6,11 +6,11 @@
  * nothing.
  *
  * KalamDB's own statements read their parameters while they are parsed, so they get a text that passes for a name, a
- * number and JSON. As in PostgreSQL, what is wrong with such a statement is said when it runs, unless it is syntax. */
+ * number and JSON; failing that, one that passes for a name and a moment. As in PostgreSQL, what is wrong with such a statement is said when it runs, unless it is syntax. */
 #include "engine/request/describe.h"
 #include "types/pg_type.h"
 
-static const char any_text[] = "1";
+static const char any_text[] = "1", any_moment[] = "2000-01-01";
 
 static enum kl_rc fail_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
@@ -52,8 +52,14 @@ static enum kl_rc bind_query(
     return rc == KL_OK ? bind_steps(r, cache) : rc;
 }
 
-static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache) {
+static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, struct kl_val *vals) {
     enum kl_rc rc = bind_steps(r, cache);
+    if (rc == KL_E_INVALID_SQL && r->x->describe->n_params > 0) {
+        for (size_t i = 0; i < r->x->describe->n_params; i++) {
+            vals[i] = kl_pg_open_text(KL_TYPE(TEXT), kl_slice_str(any_moment));
+        }
+        rc = bind_steps(r, cache);
+    }
     if (rc == KL_E_INVALID_SQL && (r->x->describe->n_params == 0 || strncmp(r->err->msg, "syntax error", 12) == 0)) {
         return rc;
     }
@@ -86,7 +92,7 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     for (size_t i = 0; i < r->n; i++) {
         unwrap(r, &r->stmts[i]);
     }
-    KL_TRY(kl_sql_is_command(r->stmts[0].text.text) ? bind_command(r, cache) : bind_query(r, cache, types, vals));
+    KL_TRY(kl_sql_is_command(r->stmts[0].text.text) ? bind_command(r, cache, vals) : bind_query(r, cache, types, vals));
     for (size_t i = 0; i < n; i++) {
         types[i] = types[i].id == KL_T_NULL ? KL_TYPE(TEXT) : types[i];
     }

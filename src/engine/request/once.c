@@ -185,7 +185,8 @@ size_t kl__once_shards(const struct kl__run *r, struct kl__shard *ret[KL__ONCE_S
 static bool only_reads(const struct kl__run *r) {
     size_t i = 0;
     while (i < r->n && r->stmts[i].is_bound &&
-           (r->stmts[i].bound.plan->kind == KL_PLAN_SELECT || r->stmts[i].bound.plan->kind == KL_PLAN_DUCK)) {
+           (r->stmts[i].bound.plan->kind == KL_PLAN_SELECT || r->stmts[i].bound.plan->kind == KL_PLAN_DUCK ||
+               r->stmts[i].bound.plan->kind == KL_PLAN_SHOW_CHANGE)) {
         i++;
     }
     return i == r->n;

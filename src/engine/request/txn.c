@@ -159,6 +159,11 @@ static enum kl_rc write_beside(struct kl__run *r, struct kl__workspace *ws, stru
     KL_TRY(kl__txn_open_tables(x, err));
     enum kl_rc rc = kl__txn_run(x, kl__workspace_enter(ws), q, err);
     kl__workspace_leave(ws);
+    uint16_t shard;
+    for (size_t i = 0; kl__workspace_shard(ws, i, &shard); i++) { /* the plan of an UNDO names none */
+        kl__txn_add_shard(x, kl__shard(r->e, shard));
+    }
+    x->beside.n_shards = x->n_shards;
     return rc;
 }
 
@@ -256,8 +261,8 @@ static bool may_be_short(const struct kl__txn *x) {
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
         bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
-        if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS ||
-            (kl__is_dml(p) && p->write->query != NULL)) {
+        if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
+            p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL)) {
             return false;
         }
     }
@@ -354,7 +359,7 @@ void kl__txn_start_whole(struct kl__run *r) {
     }
 }
 
-void kl__txn_start_steps(struct kl__run *r) { start_implicit(r, r->i, r->i + r->stmts[r->i].n_steps); }
+void kl__txn_start_steps(struct kl__run *r) { start_implicit(r, r->i, r->i + KL_MAX(r->stmts[r->i].n_steps, 1u)); }
 
 /* ---- the end of one that outlives its request ---- */
 

@@ -44,6 +44,7 @@ struct kl__txn {
 };
 /* Binds the statements inside, and refuses what a transaction cannot have. run->i is the statement concerned. */
 enum kl_rc kl__txn_check(struct kl__txn *x);
+void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard);
 void kl__txn_add_record_shards(struct kl__txn *x); /* of a request with an Idempotency-Key */
 /* Runs all statements. w: the writer, or that of the workspace; NULL for reads only. KL_E_END: ROLLBACK. KL_E_COSTLY,
  * KL_E_ARCHIVED: not on this writer, where others wait. */

@@ -43,7 +43,7 @@ static enum kl_rc count_table(struct kl__txn *x, uint32_t id, struct kl_err *err
     return KL_OK;
 }
 
-static void add_shard(struct kl__txn *x, struct kl__shard *shard) {
+void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard) {
     for (size_t i = 0; i < x->n_shards; i++) {
         if (x->shards[i].shard == shard) {
             return;
@@ -55,7 +55,7 @@ static void add_shard(struct kl__txn *x, struct kl__shard *shard) {
 void kl__txn_add_record_shards(struct kl__txn *x) {
     struct kl__shard *kept[KL__ONCE_SHARDS];
     for (size_t i = 0, n = kl__once_shards(x->run, kept); i < n; i++) {
-        add_shard(x, kept[i]);
+        kl__txn_add_shard(x, kept[i]);
     }
 }
 
@@ -65,7 +65,7 @@ static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const s
         return KL_OK;
     }
     KL_TRY(count_table(x, t->id, err));
-    add_shard(x, kl__shard(x->run->e, kl_table_scope(t, s->session.user, x->run->e->user_shards).shard));
+    kl__txn_add_shard(x, kl__shard(x->run->e, kl_table_scope(t, s->session.user, x->run->e->user_shards).shard));
     return KL_OK;
 }
 
@@ -107,6 +107,19 @@ bool kl__is_definition(const struct kl_plan *p) {
     }
 }
 
+/* An undo is a change of its own. Other writes in its commit would pass for a part of it, and escape the review of
+ * what agents have changed. */
+static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
+    const struct kl__run *r = x->run;
+    if (!x->implicit || x->to - x->from > 1 || r->open != NULL) {
+        kl_fail(err, KL_E_EXEC, "UNDO is not allowed in a transaction");
+        kl_err_hint(err, "It is a transaction of its own: send it alone. SHOW CHANGE shows what it would take back.");
+        return KL_E_EXEC;
+    }
+    x->writes = true;
+    return r->e->follows ? kl__fail_not_leader(r->e, err) : KL_OK;
+}
+
 static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
     bool dml = kl__is_dml(p);
@@ -117,6 +130,9 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         kl_fail(err, KL_E_EXEC, "there is already a transaction in progress");
         kl_err_hint(err, "End it with COMMIT or ROLLBACK first. A part that can be taken back begins with SAVEPOINT.");
         return KL_E_EXEC;
+    }
+    if (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE) {
+        return p->kind == KL_PLAN_UNDO ? check_undo(x, err) : KL_OK;
     }
     if (dml && x->read_only) {
         const char *verb = p->kind == KL_PLAN_INSERT ? "INSERT" : p->kind == KL_PLAN_UPDATE ? "UPDATE" : "DELETE";

@@ -3,6 +3,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
+#include "engine/undo/undo.h"
 
 #define MAX_BYTES ((size_t)100 << 20) /* what one transaction may write */
 
@@ -120,6 +121,13 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
     return rc;
 }
 
+static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl__writer *w, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    const struct kl__undo_call call = {r->e, &r->ctx, p->undo, r->snap, r->x->sink};
+    KL_TRY(kl__begin_own_rows(r, call.to, err));
+    return p->kind == KL_PLAN_UNDO ? kl__undo(&call, x->ws, w, err) : kl__show_change(&call, err);
+}
+
 static enum kl_rc run_statement(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     x->run->e->statements++;
@@ -134,6 +142,9 @@ static enum kl_rc run_statement(
     case KL_PLAN_SELECT:
     case KL_PLAN_DUCK:
         return run_read(x, s, q, err);
+    case KL_PLAN_UNDO:
+    case KL_PLAN_SHOW_CHANGE:
+        return run_undo(x, s->bound.plan, w, err);
     case KL_PLAN_ACK:
     case KL_PLAN_PUBLISH:
         return kl__topic_in_transaction(x->run, s->bound.plan, w, err);

@@ -2,6 +2,7 @@
  * with the role asked first where the statement is for administrators. */
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
+#include "sql/command/parse_undo.h"
 
 static enum kl_rc create(struct kl_parser *p) {
     static const struct {
@@ -34,15 +35,15 @@ static enum kl_rc dispatch(struct kl_parser *p) {
     static const struct {
         const char *word;
         enum kl_rc (*parse)(struct kl_parser *p);
-    } known[] = {{"use", kl_sql__parse_use}, {"set namespace", kl_sql__parse_use}, {"show", kl_sql__parse_show},
-        {"describe", kl_sql__parse_describe}, {"desc", kl_sql__parse_describe}, {"kill", kl_sql__parse_kill},
-        {"begin", kl_sql__parse_begin}, {"start", kl_sql__parse_start}, {"commit", kl_sql__parse_commit},
-        {"end", kl_sql__parse_commit}, {"rollback", kl_sql__parse_rollback}, {"abort", kl_sql__parse_rollback},
-        {"savepoint", kl_sql__parse_savepoint}, {"release", kl_sql__parse_release},
-        {"set constraints", kl_sql__parse_set_constraints}, {"set", kl_sql__parse_set}, {"reset", kl_sql__parse_reset},
-        {"comment on", kl_sql__parse_comment}, {"storage check", kl_sql__parse_check_storage},
-        {"storage flush", kl_sql__parse_flush}, {"flush", kl_sql__parse_flush},
-        {"storage compact", kl_sql__parse_compact}, {"compact", kl_sql__parse_compact},
+    } known[] = {{"undo", kl_sql__parse_undo}, {"show change", kl_sql__parse_show_change}, {"use", kl_sql__parse_use},
+        {"set namespace", kl_sql__parse_use}, {"show", kl_sql__parse_show}, {"describe", kl_sql__parse_describe},
+        {"desc", kl_sql__parse_describe}, {"kill", kl_sql__parse_kill}, {"begin", kl_sql__parse_begin},
+        {"start", kl_sql__parse_start}, {"commit", kl_sql__parse_commit}, {"end", kl_sql__parse_commit},
+        {"rollback", kl_sql__parse_rollback}, {"abort", kl_sql__parse_rollback}, {"savepoint", kl_sql__parse_savepoint},
+        {"release", kl_sql__parse_release}, {"set constraints", kl_sql__parse_set_constraints},
+        {"set", kl_sql__parse_set}, {"reset", kl_sql__parse_reset}, {"comment on", kl_sql__parse_comment},
+        {"storage check", kl_sql__parse_check_storage}, {"storage flush", kl_sql__parse_flush},
+        {"flush", kl_sql__parse_flush}, {"storage compact", kl_sql__parse_compact}, {"compact", kl_sql__parse_compact},
         {"backup", kl_sql__parse_backup}, {"restore user", kl_sql__parse_restore_user},
         {"restore table", kl_sql__parse_restore_table}, {"restore", kl_sql__parse_restore},
         {"export user data", kl_sql__parse_export}, {"clear topic", kl_sql__parse_clear_topic},
@@ -201,6 +202,8 @@ static void hint_form(const struct kl_parser *p) {
                                 "12:00'] [INTO chat.found]"},
         {KL_PLAN_CREATE_BACKUP_SCHEDULE,
             "CREATE BACKUP SCHEDULE nightly TO '/srv/backups' EVERY '1 day' [AT '03:00'] [KEEP 7] [WITH LOG]"},
+        {KL_PLAN_UNDO, "UNDO change_id, or UNDO ALL BY TOKEN 'assistant' [SINCE '10 minutes ago']"},
+        {KL_PLAN_SHOW_CHANGE, "SHOW CHANGE change_id; system.changes lists them"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
         {KL_PLAN_CREATE_TOKEN,
             "CREATE TOKEN 'assistant' [FOR USER 'alice'] [WITH (SCOPE = 'read', EXPIRES = '1 day')]"},

@@ -244,7 +244,7 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
                : kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
                      "SHOW is available for NAMESPACES, TABLES [IN namespace], INDEXES [FROM table], COLUMNS "
                      "FROM table, POLICIES [ON table], CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, STATS FOR "
-                     "TABLE and ALL");
+                     "TABLE, CHANGE and ALL");
 }
 
 /* TABLE, VIEW or TOPIC may stand before the name; a table may be called that too. */

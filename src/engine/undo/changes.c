@@ -1,0 +1,213 @@
+/* The changes that an UNDO or SHOW CHANGE names, and their rows as the caller may see them today. */
+#include "engine/undo/internal.h"
+#include "sql/func/func.h"
+
+#define STOP_EVERY 256
+
+void kl__undo_deinit(struct kl__undo *u) {
+    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        kl_guarding_deinit(&t->guarding);
+        kl_plan_unref(t->rules.plan);
+        kl_map_deinit(&t->rows);
+    }
+    kl_buf_deinit(&u->json);
+    kl_arena_deinit(&u->arena);
+}
+
+enum kl_rc kl__undo_no_room(struct kl__undo *u) {
+    kl_fail(u->err, KL_E_TOO_LARGE, "the changes have more rows than fit into memory");
+    kl_err_hint(u->err, "Undo fewer at a time, the newest first: UNDO ALL BY TOKEN .. SINCE takes a moment.");
+    return KL_E_TOO_LARGE;
+}
+
+enum kl_rc kl__undo_check_stop(struct kl__undo *u) {
+    return ++u->n_seen % STOP_EVERY == 0 ? kl_until_check(&u->call->ctx->until, u->err) : KL_OK;
+}
+
+bool kl__undo_is_refusal(enum kl_rc rc) {
+    return rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC ||
+           rc == KL_E_PERMISSION_DENIED;
+}
+
+/* ---- changes ---- */
+
+static bool is_own_token(const struct kl_session *s, const struct kl__change_record *c) {
+    return s->agent == NULL || kl_slice_eq_str(c->token_id, s->agent->id);
+}
+
+/* The record has the token's name, so a dropped token is found too. Names are a user's own: in the shared scope an
+ * administrator reaches the tokens of others by their ids alone. */
+static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, const struct kl__change_record *c) {
+    const struct kl_session *s = u->call->ctx->session;
+    struct kl_slice token = u->call->plan->token;
+    bool by_name =
+        kl_slice_eq(c->token_name, token) && (scope->kind != KL_SCOPE_SHARED || kl_slice_eq(c->user, s->user));
+    return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_shown(s, scope, c);
+}
+
+/* A change that was undone is left out, unless the token itself has undone it: that undo is taken back with the rest. */
+static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit) {
+    int64_t after = 0, since_us = u->call->plan->since_us;
+    KL_TRY(since_us > 0 ? kl__changes_until(h, since_us - 1, &after, u->err) : KL_OK);
+    while (after < INT64_MAX) {
+        struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+        struct kl__change_record c, undo;
+        KL_TRY(kl__undo_check_stop(u));
+        enum kl_rc rc = kl__change_next(h, after, u->scratch, &c, u->err);
+        if (rc != KL_OK) {
+            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        }
+        bool counts = is_by_token(u, &h->scope, &c);
+        if (counts && c.undone_by != 0) {
+            rc = kl__change_find(h, c.undone_by, u->scratch, &undo, u->err);
+            KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+            counts = rc == KL_OK && is_by_token(u, &h->scope, &undo);
+        }
+        KL_TRY(counts ? visit(u, h, &c) : KL_OK);
+        after = c.id;
+        kl_arena_rewind(u->scratch, mark);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit, bool *found) {
+    const struct kl_session *s = u->call->ctx->session;
+    struct kl__change_record c;
+    enum kl_rc rc = kl__change_find(h, u->call->plan->change, &u->arena, &c, u->err);
+    if (rc != KL_OK || !kl__change_is_shown(s, &h->scope, &c)) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    if (u->ws != NULL && !is_own_token(s, &c)) {
+        return kl_fail(u->err, KL_E_PERMISSION_DENIED,
+            "Change %lld was not made by this token: an agent undoes its own changes alone", (long long)c.id);
+    }
+    *found = true;
+    return visit(u, h, &c);
+}
+
+enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
+    const struct kl__undo_call *call = u->call;
+    struct kl_slice user = call->ctx->session->user;
+    const struct kl_scope scopes[] = {
+        {.shard = kl_shard_of_user(user, call->engine->user_shards), .kind = KL_SCOPE_USER, .user = user},
+        {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}};
+    bool found = call->plan->change == 0;
+    for (size_t i = 0; i < KL_LEN(scopes); i++) {
+        struct kl__history_reader h = {.engine = call->engine, .cat = u->cat, .scope = scopes[i], .snap = call->snap};
+        enum kl_rc rc = call->plan->change == 0 ? each_by_token(u, &h, visit) : visit_by_id(u, &h, visit, &found);
+        kl__history_reader_deinit(&h);
+        KL_TRY(rc);
+    }
+    if (!found) {
+        kl_fail(u->err, KL_E_NOT_FOUND, "Change %lld not found", (long long)call->plan->change);
+        kl_err_hint(u->err, "system.changes lists those that are kept. A change goes when it is older than the HISTORY "
+                            "of its tables, or when they are dropped.");
+        return KL_E_NOT_FOUND;
+    }
+    return KL_OK;
+}
+
+/* ---- tables ---- */
+
+static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
+    struct kl__context *ctx = u->call->ctx;
+    const struct kl_sql_ctx sql = {.cat = (struct kl_cat *)u->cat, .session = ctx->session};
+    KL_TRY(kl_sql_bind_undo_rules(&sql, t->table, u->ws != NULL, &t->rules, u->err));
+    t->bound.plan = t->rules.plan;
+    t->write = (struct kl__write){.ctx = ctx, .bound = &t->bound};
+    t->dml = (struct kl__dml){.cmd = &t->write,
+        .w = u->w,
+        .t = t->table,
+        .user = ctx->session->user,
+        .scope = kl_table_scope(t->table, ctx->session->user, u->call->engine->user_shards),
+        .ev = {.session = ctx->session, .now_us = ctx->now_us, .arena = u->scratch, .steps = &ctx->steps},
+        .err = u->err};
+    if (u->ws != NULL) {
+        KL_TRY(kl__workspace_open(u->ws, t->table, t->dml.user, u->err));
+        t->dml.shard = kl__writer_shard(u->w, t->dml.scope.shard);
+    }
+    if (t->rules.read_guard != NULL) {
+        kl_guarding_init(&t->guarding, u->call->engine, t->rules.plan, &t->dml.ev);
+        t->guarding.writer = u->w;
+        t->guarding.moment = (struct kl_scan){.snap = u->call->snap, .until = &ctx->until};
+        t->dml.guarding = &t->guarding;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret) {
+    struct kl__undo_table **at = &u->tables;
+    while (*at != NULL && (*at)->id != id) {
+        at = &(*at)->next;
+    }
+    if (*at != NULL) {
+        *ret = *at;
+        return KL_OK;
+    }
+    struct kl__undo_table *t = *ret = *at = KL_ARENA_NEW(&u->arena, struct kl__undo_table);
+    KL_TRY(t != NULL ? KL_OK : kl__undo_no_room(u));
+    t->id = id;
+    t->table = kl_cat_table_by_id(u->cat, id);
+    if (t->table == NULL) {
+        t->refusal = "the table was dropped";
+        return KL_OK;
+    }
+    t->a = KL_ARENA_ARRAY(&u->arena, struct kl_val, 2 * (t->table->n_cols + 1));
+    KL_TRY(t->a != NULL ? KL_OK : kl__undo_no_room(u));
+    t->b = t->a + t->table->n_cols + 1;
+    enum kl_rc rc = bind_rules(u, t);
+    if (!kl__undo_is_refusal(rc)) {
+        return rc;
+    }
+    t->refusal = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
+    kl_err_clear(u->err);
+    return t->refusal != NULL ? KL_OK : kl__undo_no_room(u);
+}
+
+/* ---- rows ---- */
+
+enum kl_rc kl__undo_open(
+    struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version v, struct kl_val *ret) {
+    const struct kl_table *table = t->table;
+    struct kl_row_view view;
+    enum kl_rc rc = kl_table_open_row(table, v.bytes, v.seq, &view);
+    for (size_t i = 0; rc == KL_OK && i < table->n_cols; i++) {
+        rc = kl_table_get(table, &view, (unsigned)i, u->scratch, &ret[i]);
+        if (kl__undo_is_refusal(rc)) {
+            return kl_fail(
+                u->err, KL_E_TYPE, "the earlier value of column %s does not fit its new type", table->cols[i].name);
+        }
+    }
+    ret[table->n_cols] = kl_val_i64(v.seq);
+    return rc == KL_OK
+               ? KL_OK
+               : kl_fail(u->err, rc, "row %lld of table %s cannot be read", (long long)v.seq, table->qualified.ptr);
+}
+
+enum kl_rc kl__undo_passes(
+    struct kl__undo *u, struct kl__undo_table *t, const struct kl_guard *g, const struct kl_val *row, bool *ret) {
+    struct kl_eval ev = t->dml.ev;
+    ev.row = row;
+    return kl_guard_test(g, &ev, ret, u->err);
+}
+
+/* Values are those of to_json(), but for numbers that JavaScript would round: these are text, as in results. */
+enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const struct kl_val *row, bool key_only,
+    struct kl_arena *arena, struct kl_slice *ret) {
+    size_t n = key_only ? t->n_pk : t->n_cols;
+    kl_buf_clear(&u->json);
+    for (size_t i = 0; i < n; i++) {
+        size_t col = key_only ? t->pk[i] : i;
+        kl_buf_putc(&u->json, i == 0 ? '{' : ',');
+        kl_json_str(&u->json, kl_slice_str(t->cols[col].name));
+        kl_buf_putc(&u->json, ':');
+        if (row[col].type == KL_T_BIGINT || row[col].type == KL_T_DECIMAL) {
+            kl_val_to_json(&row[col], &u->json);
+        } else {
+            kl_func__put_json(&u->json, &row[col]);
+        }
+    }
+    kl_buf_puts(&u->json, n > 0 ? "}" : "");
+    *ret = n > 0 ? kl_arena_dup(arena, kl_buf_view(&u->json)) : KL_SLICE_NONE;
+    return !u->json.failed && (n == 0 || ret->ptr != NULL) ? KL_OK : kl__undo_no_room(u);
+}

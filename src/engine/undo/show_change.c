@@ -1,0 +1,70 @@
+/* SHOW CHANGE: the rows of one change, before and after, with the columns that their tables have today.
+ *
+ * Today's policies for SELECT are asked about each of the two versions. One that they hide is NULL, and a row without
+ * any version to show is left out. */
+#include "engine/undo/internal.h"
+
+#define ARENA_BYTES ((size_t)256 << 20)
+
+struct showing {
+    struct kl__undo u;
+    uint64_t n_rows;
+};
+
+/* Both stay as they are when the version is not to be shown. */
+static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v,
+    struct kl_slice *key, struct kl_slice *row) {
+    bool is_shown = v.bytes.len > 0;
+    enum kl_rc rc = is_shown ? kl__undo_open(u, t, v, t->a) : KL_OK;
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+        return KL_OK;
+    }
+    KL_TRY(rc == KL_OK && is_shown ? kl__undo_passes(u, t, t->rules.read_guard, t->a, &is_shown) : rc);
+    KL_TRY(is_shown ? kl__undo_json(u, t->table, t->a, true, u->scratch, key) : KL_OK);
+    return is_shown ? kl__undo_json(u, t->table, t->a, false, u->scratch, row) : KL_OK;
+}
+
+static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
+    struct showing *s = ctx;
+    struct kl__undo *u = &s->u;
+    struct kl__undo_table *t;
+    struct kl_slice key = KL_SLICE_NONE, before = KL_SLICE_NONE, after = KL_SLICE_NONE;
+    KL_TRY(kl__undo_check_stop(u));
+    KL_TRY(kl__undo_table(u, row->table->id, &t));
+    if (t->refusal != NULL) {
+        return KL_OK;
+    }
+    kl_arena_reset(u->scratch);
+    KL_TRY(version_json(u, t, (struct kl__undo_version){row->before, row->before_seq}, &key, &before));
+    KL_TRY(version_json(u, t, (struct kl__undo_version){row->after, row->seq}, &key, &after));
+    if (before.len == 0 && after.len == 0) {
+        return KL_OK;
+    }
+    const char *operation = row->op == KL_CHANGE_INSERT ? "insert" : row->op == KL_CHANGE_UPDATE ? "update" : "delete";
+    const struct kl_val cells[] = {kl_val_text(t->table->qualified), kl__undo_cell(KL_T_JSON, key),
+        kl_val_text(kl_slice_str(operation)), kl__undo_cell(KL_T_JSON, before), kl__undo_cell(KL_T_JSON, after)};
+    s->n_rows++;
+    return u->call->to->row(u->call->to, cells, err);
+}
+
+static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
+    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct showing, u), u->err);
+}
+
+enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog); /* after the snapshot: no row in it is newer */
+    struct kl_arena scratch;
+    struct showing s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
+    kl_arena_init(&s.u.arena, ARENA_BYTES);
+    kl_arena_init(&scratch, ARENA_BYTES);
+    call->ctx->steps = kl_steps_until(call->ctx->until);
+    enum kl_rc rc = kl__undo_each_change(&s.u, show_rows);
+    if (rc == KL_OK) {
+        call->to->end(call->to, s.n_rows);
+    }
+    kl__undo_deinit(&s.u);
+    kl_arena_deinit(&scratch);
+    kl_cat_release(cat);
+    return rc;
+}

@@ -1,0 +1,306 @@
+/* UNDO: which rows go back, and to what (docs/adr/075).
+ *
+ *   gather   the changes, oldest first. For each row their newest run without a gap is kept: one change continues the
+ *            run when it found the row as the one before had left it. A gap is an edit by somebody else
+ *   decide   a row that is still as its run has left it goes back to what was before the run; others are skipped
+ *   write    write_rows.c
+ *
+ * Rows are compared by their values, not by _seq: an undo writes new versions, and older changes must still be undone
+ * after it. A row is known by its primary key. Without one it is known by origin_seq, which it keeps when it returns. */
+#include "engine/dml/allowance.h"
+#include "engine/undo/internal.h"
+
+#define ARENA_BYTES ((size_t)1 << 30)
+
+struct kl__undo_change {
+    struct kl_scope scope;
+    int64_t id;
+    bool is_marked;
+};
+struct kl__undo_step {
+    struct kl__undo_step *next;
+    struct kl__undo_change *change;
+};
+
+/* A version that no longer fits the table equals no other. */
+static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version a,
+    struct kl__undo_version b, bool *ret_same) {
+    *ret_same = (a.bytes.len == 0) == (b.bytes.len == 0);
+    if (a.bytes.len == 0 || b.bytes.len == 0 || a.seq == b.seq) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl__undo_open(u, t, a, t->a);
+    rc = rc == KL_OK ? kl__undo_open(u, t, b, t->b) : rc;
+    *ret_same = rc == KL_OK;
+    for (size_t i = 0; *ret_same && i < t->table->n_cols; i++) {
+        *ret_same = kl_val_same(&t->a[i], &t->b[i]);
+    }
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+    }
+    return rc == KL_E_TYPE ? KL_OK : rc;
+}
+
+static enum kl_rc keep_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
+    *ret = (struct kl__undo_version){v.bytes.len > 0 ? kl_arena_dup(&u->arena, v.bytes) : KL_SLICE_NONE, v.seq};
+    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl__undo_no_room(u);
+}
+
+/* ---- gather ---- */
+
+/* The primary key as the store has it, and its columns in t->a. KL_E_TYPE: the version has no key that the table could
+ * have today. */
+static enum kl_rc identify_row(
+    struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v, struct kl_key *ret) {
+    const struct kl_table *table = t->table;
+    struct kl_row_view view;
+    if (kl_table_open_row(table, v.bytes, v.seq, &view) != KL_OK) {
+        return kl_fail(u->err, KL_E_CORRUPT, "row %lld in the history of table %s cannot be read", (long long)v.seq,
+            table->qualified.ptr);
+    }
+    if (table->n_pk == 0) {
+        ret->len = sizeof(view.head.origin_seq);
+        memcpy(ret->data, &view.head.origin_seq, ret->len);
+        return KL_OK;
+    }
+    for (size_t i = 0; i < table->n_pk; i++) {
+        struct kl_val *val = &t->a[table->pk[i]];
+        KL_TRY(kl_table_get(table, &view, table->pk[i], u->scratch, val) == KL_OK && !val->null ? KL_OK : KL_E_TYPE);
+    }
+    return kl__dml_key(&t->dml, t->a, ret) == KL_OK ? KL_OK : KL_E_TYPE;
+}
+
+static enum kl_rc find_row(
+    struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v, struct kl__undo_row **ret) {
+    struct kl_key identity;
+    enum kl_rc rc = identify_row(u, t, v, &identity);
+    *ret = rc == KL_OK ? kl_map_get(&t->rows, kl_key_view(&identity)) : NULL;
+    if (*ret != NULL || (rc != KL_OK && rc != KL_E_TYPE)) {
+        return rc;
+    }
+    struct kl__undo_row *r = *ret = *u->last_row = KL_ARENA_NEW(&u->arena, struct kl__undo_row);
+    KL_TRY(r != NULL ? KL_OK : kl__undo_no_room(u));
+    u->last_row = &r->next;
+    r->of = t;
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+        r->skipped = "the row does not fit the primary key that the table has got since";
+        return KL_OK;
+    }
+    r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
+    KL_TRY(r->identity.ptr != NULL ? KL_OK : kl__undo_no_room(u));
+    kl_map_put(&t->rows, r->identity, r);
+    return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
+}
+
+static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
+    struct kl__undo *u = ctx;
+    const struct kl__undo_version before = {row->before, row->before_seq}, after = {row->after, row->seq};
+    struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+    struct kl__undo_table *t;
+    struct kl__undo_row *r;
+    bool continues = false;
+    (void)err;
+    KL_TRY(kl__undo_check_stop(u));
+    KL_TRY(kl__undo_table(u, row->table->id, &t));
+    if (t->refusal != NULL) {
+        return KL_OK;
+    }
+    t->first_seq = t->first_seq != 0 ? t->first_seq : row->seq;
+    KL_TRY(find_row(u, t, before.bytes.len > 0 ? before : after, &r));
+    KL_TRY(r->steps != NULL ? compare_versions(u, t, r->after, before, &continues) : KL_OK);
+    if (!continues) {
+        r->has_gap = r->steps != NULL;
+        r->steps = NULL;
+        KL_TRY(keep_version(u, before, &r->before));
+    }
+    struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
+    KL_TRY(step != NULL ? keep_version(u, after, &r->after) : kl__undo_no_room(u));
+    *step = (struct kl__undo_step){r->steps, u->change};
+    r->steps = step;
+    kl_arena_rewind(u->scratch, mark);
+    return KL_OK;
+}
+
+static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
+    u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
+    KL_TRY(u->change != NULL ? KL_OK : kl__undo_no_room(u));
+    *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id};
+    for (size_t i = 0; i < c->n_tables; i++) {
+        struct kl__undo_table *t;
+        KL_TRY(kl__undo_table(u, c->tables[i].id, &t));
+        t->n_refused += t->refusal != NULL ? c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted : 0;
+    }
+    return kl__change_rows(h, c, gather_row, u, u->err);
+}
+
+/* ---- decide ---- */
+
+/* No key leads to these rows, so all that were written since the oldest change are looked at. The commit rests on the
+ * whole partition: two undos at once would both return a row. */
+static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t) {
+    static const int16_t slots[] = {KL_COL_ORIGIN, KL_COL_SEQ};
+    const struct kl_scan scan = {.table = t->table,
+        .user = t->dml.scope.user,
+        .snap = u->call->snap,
+        .slots = slots,
+        .n_slots = KL_LEN(slots),
+        .after_seq = t->first_seq - 1,
+        .arena = u->scratch,
+        .until = &u->call->ctx->until,
+        .sees_all = true};
+    struct kl_source *rows;
+    struct kl_val vals[KL_LEN(slots)];
+    enum kl_rc rc;
+    kl__workspace_reads(u->ws, t->table, t->dml.user);
+    KL_TRY(kl_engine_scan(u->call->engine, &scan, &rows, u->err));
+    while ((rc = rows->next(rows, vals, u->err)) == KL_OK && (rc = kl__undo_check_stop(u)) == KL_OK) {
+        struct kl__undo_row *r = kl_map_get(&t->rows, kl_slice((const char *)&vals[0].i, sizeof(vals[0].i)));
+        if (r != NULL) {
+            r->now.seq = vals[1].i;
+        }
+    }
+    rows->close(rows);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__dml *d = &r->of->dml;
+    struct kl__undo_version now = r->now;
+    struct kl_key key = {.len = (uint16_t)r->identity.len};
+    memcpy(key.data, r->identity.ptr, key.len);
+    enum kl_rc rc = d->t->n_pk > 0 ? kl__dml_find_key(d, &key, &now.seq) : now.seq != 0 ? KL_OK : KL_E_NOT_FOUND;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    rc = kl__dml_get_row(d, now.seq, &now.bytes);
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(u->err, KL_E_CORRUPT, "primary key entry of table %s points nowhere", d->t->qualified.ptr);
+    }
+    return rc == KL_OK ? keep_version(u, now, &r->now) : rc;
+}
+
+/* A change may have reached rows that its author cannot read, through a foreign key. */
+static enum kl_rc check_shown(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->of;
+    struct kl_slice key = r->key;
+    bool is_shown;
+    r->key = KL_SLICE_NONE;
+    KL_TRY(kl__undo_open(u, t, r->after.bytes.len > 0 ? r->after : r->before, t->a));
+    KL_TRY(kl__undo_passes(u, t, t->rules.read_guard, t->a, &is_shown));
+    r->key = is_shown ? key : r->key;
+    return is_shown ? KL_OK : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies hide the row");
+}
+
+/* Policies see the tables as they are before the undo. */
+static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->of;
+    const struct kl_plan *p = t->rules.plan;
+    bool is = r->now.bytes.len > 0, was = r->before.bytes.len > 0, passes = true;
+    KL_TRY(is ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
+    KL_TRY(is ? kl__undo_passes(u, t, was ? p->guard : t->rules.delete_guard, t->a, &passes) : KL_OK);
+    KL_TRY(was ? kl__undo_open(u, t, r->before, t->a) : KL_OK);
+    const struct kl_guard *check = is ? p->write->update_guard : p->write->insert_guard;
+    KL_TRY(was && passes ? kl__undo_passes(u, t, check, t->a, &passes) : KL_OK);
+    return passes ? KL_OK
+                  : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s",
+                        !was ? "DELETE"
+                        : is ? "UPDATE"
+                             : "INSERT");
+}
+
+static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
+    bool is_guarded = r->of->dml.guarding != NULL, is_untouched, is_back;
+    if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (is_guarded || !r->has_gap)) {
+        return KL_OK; /* it came and went */
+    }
+    KL_TRY(is_guarded ? check_shown(u, r) : KL_OK);
+    KL_TRY(read_current(u, r));
+    KL_TRY(compare_versions(u, r->of, r->now, r->after, &is_untouched));
+    KL_TRY(compare_versions(u, r->of, r->now, r->before, &is_back));
+    if (is_untouched && !is_back) {
+        KL_TRY(is_guarded ? check_policies(u, r) : KL_OK);
+        r->is_written = true;
+    } else if (!is_untouched || r->has_gap) {
+        r->skipped = is_back && !r->has_gap ? "it is as before already"
+                     : r->now.bytes.len > 0 ? "it was changed since"
+                                            : "it was deleted since";
+    }
+    return KL_OK;
+}
+
+static enum kl_rc decide_rows(struct kl__undo *u) {
+    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        KL_TRY(t->rows.count > 0 && t->table->n_pk == 0 ? find_keyless_rows(u, t) : KL_OK);
+    }
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+        KL_TRY(kl__undo_check_stop(u));
+        KL_TRY(r->skipped == NULL ? kl__undo_skip(u, r, decide_row(u, r)) : KL_OK);
+        kl_arena_rewind(u->scratch, mark);
+    }
+    return KL_OK;
+}
+
+/* ---- the end ---- */
+
+/* A change counts as undone when one of its rows is. */
+static enum kl_rc mark_changes(struct kl__undo *u) {
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
+            struct kl__undo_change *c = s->change;
+            KL_TRY(c->is_marked ? KL_OK : kl__journal_undoes(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
+            c->is_marked = true;
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc send_outcome(
+    struct kl__undo *u, const struct kl_table *t, struct kl_slice key, const char *outcome, const char *detail) {
+    const struct kl_val cells[] = {kl__undo_cell(KL_T_TEXT, t != NULL ? t->qualified : KL_SLICE_NONE),
+        kl__undo_cell(KL_T_JSON, key), kl_val_text(kl_slice_str(outcome)),
+        kl__undo_cell(KL_T_TEXT, kl_slice_str(detail))};
+    return u->call->to->row(u->call->to, cells, u->err);
+}
+
+static enum kl_rc send_outcomes(struct kl__undo *u) {
+    uint64_t n = 0;
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        const char *outcome = r->before.bytes.len == 0 ? "removed" : r->now.bytes.len == 0 ? "returned" : "restored";
+        const char *detail = r->has_gap ? "back to an edit by somebody else; earlier changes stay" : "";
+        if (r->skipped != NULL || r->is_written) {
+            KL_TRY(r->is_written ? send_outcome(u, r->of->table, r->key, outcome, detail)
+                                 : send_outcome(u, r->of->table, r->key, "skipped", r->skipped));
+            n++;
+        }
+    }
+    for (const struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        if (t->refusal != NULL) {
+            const char *detail =
+                kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_refused, t->refusal);
+            KL_TRY(detail != NULL ? send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail) : kl__undo_no_room(u));
+            n++;
+        }
+    }
+    u->call->to->end(u->call->to, n);
+    return KL_OK;
+}
+
+enum kl_rc kl__undo(
+    const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+    struct kl__undo u = {.call = call, .cat = w->cat, .ws = ws, .w = w, .scratch = &w->scratch, .err = err};
+    u.last_row = &u.rows;
+    kl_arena_init(&u.arena, ARENA_BYTES);
+    u.arena.charge = w->scratch.charge;
+    call->ctx->steps = kl_steps_until(call->ctx->until);
+    enum kl_rc rc = kl__undo_each_change(&u, gather_change);
+    rc = rc == KL_OK ? decide_rows(&u) : rc;
+    rc = rc == KL_OK ? kl__undo_write_rows(&u) : rc;
+    rc = rc == KL_OK ? kl__allowance_reserve(call->ctx->session->allowance, w->n_changes, err) : rc;
+    rc = rc == KL_OK && w->n_changes > 0 ? mark_changes(&u) : rc;
+    rc = rc == KL_OK ? send_outcomes(&u) : rc;
+    kl__undo_deinit(&u);
+    kl_arena_reset(&w->scratch);
+    return rc;
+}

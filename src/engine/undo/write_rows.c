@@ -1,0 +1,221 @@
+/* Writes the rows of an UNDO, and leaves out those that a constraint refuses.
+ *
+ *   1   rows that go are deleted, and those that are restored give up their index entries: unique values may have
+ *       changed places
+ *   2   the earlier versions are written. A restored row is an UPDATE for whoever listens
+ *   3   foreign keys are checked, row by row. None of their actions runs: the change has the rows that they wrote, and
+ *       children that came later are somebody else's
+ *
+ * A row that stays keeps its unique values and its parent, which may refuse another row. So a round with a refusal is
+ * taken back, and the next one runs without the refused rows. */
+#include "engine/dml/foreign_keys.h"
+#include "engine/undo/internal.h"
+
+enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc rc) {
+    if (!kl__undo_is_refusal(rc)) {
+        return rc;
+    }
+    r->is_written = false;
+    r->skipped = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
+    kl_err_clear(u->err);
+    return r->skipped != NULL ? KL_OK : kl__undo_no_room(u);
+}
+
+/* ---- one row ---- */
+
+static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->of;
+    if (r->now.bytes.len == 0) {
+        return KL_OK;
+    }
+    if (r->before.bytes.len == 0) {
+        return kl__dml_delete(&t->dml, r->now.bytes, r->now.seq, t->a);
+    }
+    KL_TRY(kl__undo_open(u, t, r->now, t->a));
+    return kl__index_row_removed(&t->dml, t->a, r->now.seq);
+}
+
+static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->of;
+    struct kl__dml *d = &t->dml;
+    bool replaces = r->now.bytes.len > 0, changed = false;
+    struct kl_val *vals = t->b;
+    struct kl_row_head head = {0};
+    struct kl_key key;
+    if (r->before.bytes.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl__check_room(u->call->engine, u->err));
+    KL_TRY(replaces ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
+    KL_TRY(kl__undo_open(u, t, r->before, vals));
+    for (size_t i = 0; i < d->t->n_cols; i++) { /* NOT NULL, lengths and enums may have come since */
+        KL_TRY(kl_sql_assign(&d->t->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
+    }
+    KL_TRY(kl__dml_check_row(d, NULL, vals));
+    KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));
+    if (replaces || d->t->n_pk == 0) {
+        const struct kl__undo_version *v = replaces ? &r->now : &r->before;
+        KL_TRY(kl_row_head(v->bytes, v->seq, &head));
+    }
+    KL_TRY(replaces ? kl__dml_remove_version(d, r->now.seq) : KL_OK);
+    KL_TRY(d->t->n_pk > 0 ? kl__dml_key(d, vals, &key) : KL_OK);
+    KL_TRY(kl__dml_put_row(d, &key, vals, head.origin_seq, r->now.seq));
+    int64_t seq = vals[d->t->n_cols].i;
+    KL_TRY(kl__index_row_added(d, vals, seq));
+    return kl__dml_tell(
+        d, replaces ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT, seq, r->now.seq, kl_buf_view(&d->w->row), r->now.bytes);
+}
+
+/* ---- foreign keys ---- */
+
+/* The values of a key's columns in `row`. False: there is no row, one of them is NULL, or `other` has the same. */
+static bool has_own_values(const struct kl_reference *ref, const uint16_t *cols, const struct kl_val *row,
+    const struct kl_val *other, struct kl_val *ret) {
+    bool differs = other == NULL;
+    for (size_t i = 0; row != NULL && other != NULL && i < ref->key->n_cols; i++) {
+        differs |= !kl_val_same(&row[cols[i]], &other[cols[i]]);
+    }
+    if (row == NULL || !differs) {
+        return false;
+    }
+    size_t nulls = kl__key_values(ref, cols, row, ret);
+    return nulls == 0 || (cols == ref->cols && ref->key->rules.match_full && nulls < ref->key->n_cols);
+}
+
+/* KL_E_NOT_FOUND. The commit rests on a parent that is found. */
+static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *ref, const struct kl_val *vals) {
+    struct kl__parent_entry entry;
+    for (size_t i = 0; i < ref->key->n_cols; i++) {
+        KL_TRY(vals[i].null ? KL_E_NOT_FOUND : KL_OK);
+    }
+    KL_TRY(kl__parent_entry(ref, &d->scope, vals, &d->w->scratch, &entry) ? KL_OK : KL_E_NOT_FOUND);
+    KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
+    return d->w->relates(d->w, ref->parent, d->user, &entry, d->err);
+}
+
+static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->of;
+    struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
+    struct kl_reference ref;
+    if (t->table->n_foreign_keys == 0 || r->before.bytes.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(r->now.bytes.len > 0 ? kl__undo_open(u, t, r->now, t->a) : KL_OK);
+    KL_TRY(kl__undo_open(u, t, r->before, t->b));
+    for (size_t i = 0; i < t->table->n_foreign_keys; i++) {
+        KL_TRY(kl_cat_reference(u->cat, t->table, &t->table->foreign_keys[i], &ref, u->err));
+        bool is_new = has_own_values(&ref, ref.cols, t->b, r->now.bytes.len > 0 ? t->a : NULL, vals);
+        enum kl_rc rc = is_new ? find_parent(&t->dml, &ref, vals) : KL_OK;
+        if (rc == KL_E_NOT_FOUND) {
+            return kl_fail(u->err, KL_E_CONSTRAINT, "the row of %s that it references is gone (foreign key \"%s\")",
+                ref.parent->qualified.ptr, ref.key->name);
+        }
+        KL_TRY(rc);
+    }
+    return KL_OK;
+}
+
+/* A value that a parent loses. */
+struct lost_value {
+    struct kl__key_value value;
+    struct kl__undo_row *row;
+};
+struct orphan_search {
+    struct kl__undo *u;
+    struct kl_reference ref;
+};
+
+static enum kl_rc keep_parent(void *ctx, const struct kl__key_value *value, int64_t seq) {
+    const struct orphan_search *s = ctx;
+    (void)seq;
+    return kl__undo_skip(s->u, KL_CONTAINER_OF(value, const struct lost_value, value)->row,
+        kl_fail(s->u->err, KL_E_CONSTRAINT, "rows of %s still reference it (foreign key \"%s\")",
+            s->ref.child->qualified.ptr, s->ref.key->name));
+}
+
+/* All lost values of one key together: a child without an index is scanned once. */
+static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, const struct kl_referencing *by) {
+    struct orphan_search s = {.u = u};
+    struct kl__key_value *lost = NULL;
+    KL_TRY(kl_cat_reference(u->cat, by->child, by->key, &s.ref, u->err));
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        if (r->of != t || !r->is_written || r->now.bytes.len == 0) {
+            continue;
+        }
+        struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+        struct lost_value *v = KL_ARENA_NEW(u->scratch, struct lost_value);
+        struct kl_val *vals = KL_ARENA_ARRAY(u->scratch, struct kl_val, by->key->n_cols);
+        KL_TRY(v != NULL && vals != NULL ? kl__undo_check_stop(u) : kl__undo_no_room(u));
+        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+        KL_TRY(r->before.bytes.len > 0 ? kl__undo_open(u, t, r->before, t->b) : KL_OK);
+        bool loses = has_own_values(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
+        enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK; /* another row may have it now */
+        if (rc == KL_E_NOT_FOUND) {
+            *v = (struct lost_value){{.next = lost, .vals = vals}, r};
+            lost = &v->value;
+        } else {
+            KL_TRY(rc);
+            kl_arena_rewind(u->scratch, mark);
+        }
+    }
+    KL_TRY(lost != NULL ? u->w->relates(u->w, by->child, t->dml.user, NULL, u->err) : KL_OK);
+    return kl__each_child(&t->dml, &(struct kl__children){.reference = &s.ref,
+                                       .values = lost,
+                                       .one_each = true,
+                                       .rows = &u->n_seen,
+                                       .visit = keep_parent,
+                                       .ctx = &s});
+}
+
+/* ---- rounds ---- */
+
+static enum kl_rc each_written(struct kl__undo *u, enum kl_rc (*step)(struct kl__undo *u, struct kl__undo_row *r)) {
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+        KL_TRY(kl__undo_check_stop(u));
+        KL_TRY(r->is_written ? kl__undo_skip(u, r, step(u, r)) : KL_OK);
+        kl_arena_rewind(u->scratch, mark);
+    }
+    return KL_OK;
+}
+
+static size_t count_written(const struct kl__undo *u) {
+    size_t n = 0;
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        n += r->is_written;
+    }
+    return n;
+}
+
+/* Ends with the first step that refuses one of the n rows: later ones would judge a state that will never be. */
+static enum kl_rc run_round(struct kl__undo *u, size_t n) {
+    KL_TRY(each_written(u, clear_current));
+    KL_TRY(each_written(u, put_earlier));
+    KL_TRY(count_written(u) == n ? each_written(u, check_parents) : KL_OK);
+    bool all_fit = count_written(u) == n;
+    for (struct kl__undo_table *t = u->tables; all_fit && t != NULL; t = t->next) {
+        struct kl_referencing by = {0};
+        while (t->refusal == NULL && kl_cat_next_referencing(u->cat, t->table, &by)) {
+            KL_TRY(u->w->cat_is_ahead ? KL_E_STALE_PLAN : check_children(u, t, &by));
+            kl_arena_reset(u->scratch);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__undo_write_rows(struct kl__undo *u) {
+    for (size_t n = count_written(u); n > 0;) {
+        struct kl__savepoint start = kl__workspace_save(u->ws);
+        enum kl_rc rc = run_round(u, n);
+        size_t left = count_written(u);
+        if (rc != KL_OK || left == n) {
+            kl__workspace_forget(u->ws, &start);
+            return rc;
+        }
+        kl__workspace_leave(u->ws);
+        kl__workspace_restore(u->ws, &start);
+        kl__workspace_enter(u->ws);
+        n = left;
+    }
+    return KL_OK;
+}

@@ -1,0 +1,43 @@
+/* Statements about changes that the history keeps:
+ *
+ *   UNDO change_id
+ *   UNDO ALL BY TOKEN 'name or id' [SINCE '10 minutes ago' | SINCE TIMESTAMP '...']
+ *   SHOW CHANGE change_id
+ *
+ * Everybody may send them. Rights are asked table by table, when the history has said which are concerned. */
+#include "sql/command/parse_undo.h"
+
+#include "sql/command/moment.h"
+#include "sql/plan/undo.h"
+
+static enum kl_rc start_undo_plan(struct kl_parser *p, enum kl_plan_kind kind) {
+    kl_sql__start_plan(p, kind);
+    p->plan->undo = KL_ARENA_NEW(p->arena, struct kl_plan_undo);
+    return p->plan->undo != NULL ? KL_OK : kl_sql__no_room(p->err);
+}
+
+static enum kl_rc take_change(struct kl_parser *p) {
+    KL_TRY(kl_sql__take_count(p, "change_id", 1, INT64_MAX, &p->plan->undo->change));
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_undo(struct kl_parser *p) {
+    KL_TRY(start_undo_plan(p, KL_PLAN_UNDO));
+    struct kl_plan_undo *u = p->plan->undo;
+    if (!kl_sql__take(p, "all")) {
+        return take_change(p);
+    }
+    KL_TRY(kl_sql__need(p, "by token"));
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_string(p, &u->token));
+    if (u->token.len == 0) { /* changes that were made in person have this one */
+        return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "The name of a token cannot be empty");
+    }
+    KL_TRY(kl_sql__take(p, "since") ? kl_sql__take_moment(p, &u->since_us) : KL_OK);
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_show_change(struct kl_parser *p) {
+    KL_TRY(start_undo_plan(p, KL_PLAN_SHOW_CHANGE));
+    return take_change(p);
+}
