@@ -5,12 +5,14 @@
  *   - every live row is what its primary key and its indexes point at, and they point at nothing else
  *   - files of FILE columns are there and are what was written
  *   - durable streams can be read to their ends (durable/check.c)
+ *   - changes follow each other, and have all of their rows
  *   - the next table gets an id that nothing has
  *   - every file of the storage `local` is one of them or a segment's, or waits to be removed, or lies where statements
  *     may write (COPY .. TO STORAGE) */
 #include "engine/dml/dml.h"
 #include "engine/durable/internal.h"
 #include "engine/engine.h"
+#include "engine/history/list.h"
 #include "engine/scan/storages.h"
 #include "engine/users/erasure.h"
 
@@ -341,6 +343,20 @@ static enum kl_rc check_files(struct check *c, struct kl_err *err) {
     return rc;
 }
 
+/* ---- history ---- */
+
+static enum kl_rc check_history(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct check *c = ctx;
+    struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
+    if (kl__history_verify(&c->engine, cat, scope, err) != KL_OK) {
+        report_problem(
+            c, "history of %s%.*s: %s", scope->user.len > 0 ? "user " : "SHARED tables", KL_FMT(scope->user), err->msg);
+    }
+    kl_err_clear(err);
+    kl_cat_release(cat);
+    return KL_OK;
+}
+
 /* ---- the whole ---- */
 
 static enum kl_rc note_erasure(void *ctx, const struct kl__erasure *x) {
@@ -408,6 +424,9 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
     }
     if (rc == KL_OK) {
         rc = check_tables(&c, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__each_in(&c.engine, KL_CF_DEAD, KL_CHANGES_ID, check_history, &c, err);
     }
     if (rc == KL_OK) {
         rc = check_files(&c, err);

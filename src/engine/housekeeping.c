@@ -7,6 +7,7 @@
 #include "engine/durable/internal.h"
 #include "engine/files/files.h"
 #include "engine/follow.h"
+#include "engine/history/history.h"
 #include "engine/housekeeping.h"
 #include "engine/request/once.h"
 #include "engine/scan/storages.h"
@@ -68,6 +69,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
+    kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false); /* before the files that it lets go */
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__durable_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);

@@ -143,6 +143,7 @@ enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query,
     struct kl_slice whole = query;
     KL_TRY(fill_params(query, params, arena, &whole, err));
     enum kl_rc rc = bind_text(ctx, whole, arena, ret, err);
+    rc = rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(whole, true, rc, err) : rc;
     if (rc != KL_OK && err && whole.ptr != query.ptr) {
         err->position = 0; /* of a text that the caller does not have */
     }

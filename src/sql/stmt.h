@@ -11,6 +11,11 @@ enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt,
 /* EXPLAIN [ANALYZE] [VERBOSE] statement, EXPLAIN (option, ...) statement. ret_inner borrows from stmt. */
 enum kl_rc kl_sql__explain_options(
     struct kl_slice stmt, enum kl_explain *ret, struct kl_slice *ret_inner, struct kl_err *err);
+/* Takes AS OF .. off the end of a statement. *ret_us: its moment; 0: it has none. */
+enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
+    struct kl_arena *arena, int64_t *ret_us, struct kl_err *err);
+/* For a statement that has failed with rc: says where AS OF may stand, if it has one. */
+enum kl_rc kl_sql__refuse_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err);
 /* Notes in the plan of a live query where its text has values, so that each subscription can be shown its own. */
 enum kl_rc kl_sql__live_text_keep(
     struct kl_plan *p, struct kl_slice stmt, const struct kl_shape *shape, struct kl_err *err);

@@ -274,8 +274,8 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
     size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     uint64_t temporary = kl_session_temporary(ctx->session);
     buf[0] = (char)((kl_auth_passes_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
-    buf[1] =
-        (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) + (ctx->inferred ? 8 : 0));
+    buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) +
+                    (ctx->inferred ? 8 : 0) + (ctx->as_of ? 16 : 0));
     if (n > 0) {
         memcpy(buf + 2, ctx->session->ns.ptr, n);
     }
@@ -301,6 +301,31 @@ enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt,
     struct binding b = {.ctx = ctx, .stmt = stmt, .arena = arena, .ret = ret, .err = err};
     char buf[PREFIX_BYTES];
     return bind_by_shape(&b, key_prefix(ctx, buf, sizeof(buf)));
+}
+
+/* The clause is no part of a plan, which all moments share. */
+static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct binding *b, struct kl_slice prefix)) {
+    struct kl_sql_ctx ctx = *b->ctx;
+    struct binding cut = *b;
+    char buf[PREFIX_BYTES];
+    int64_t moment_us;
+    KL_TRY(
+        kl_sql__cut_as_of(&ctx, &cut.stmt, (struct kl_params){b->params, b->n_params}, b->arena, &moment_us, b->err));
+    ctx.as_of = moment_us != 0;
+    cut.ctx = &ctx;
+    enum kl_rc rc = bind(&cut, key_prefix(&ctx, buf, sizeof(buf)));
+    if (rc != KL_OK || moment_us == 0) {
+        return rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(cut.stmt, false, rc, b->err) : rc;
+    }
+    const struct kl_plan *p = b->ret->plan;
+    const struct kl_plan *query = p->kind == KL_PLAN_INSERT ? p->write->query : p;
+    if (query == NULL || (query->kind != KL_PLAN_SELECT && query->kind != KL_PLAN_DUCK) || ctx.given != NULL) {
+        return kl_sql__refuse_as_of(b->stmt, false, KL_E_INVALID_SQL, b->err);
+    }
+    b->ret->as_of_us = moment_us;
+    return query->kind == KL_PLAN_SELECT && query->select->tombstones
+               ? kl_fail(b->err, KL_E_INVALID_SQL, "AS OF reads the rows that lived then: leave _deleted out")
+               : KL_OK;
 }
 
 static enum kl_rc bind_wrapped(struct binding *b) {
@@ -343,7 +368,7 @@ static enum kl_rc check_as(struct binding *b) {
 
 /* Planned as written, so that conditions are shown with the values that they have. The role that counts is that of
  * the actor: inside EXECUTE AS USER an administrator sees the user's plan. */
-static enum kl_rc bind_explain(struct binding *b, struct kl_slice prefix) {
+static enum kl_rc bind_explain(struct binding *b) {
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding inner = *b;
     enum kl_explain explain;
@@ -355,7 +380,7 @@ static enum kl_rc bind_explain(struct binding *b, struct kl_slice prefix) {
     }
     ctx.cache = NULL;
     inner.ctx = &ctx;
-    enum kl_rc rc = bind_plain(&inner, prefix);
+    enum kl_rc rc = bind_as_of(&inner, bind_plain);
     if (rc != KL_OK && b->err && b->err->position > 0) {
         b->err->position += (int)(inner.stmt.ptr - b->stmt.ptr);
     }
@@ -372,23 +397,23 @@ static enum kl_rc bind_explain(struct binding *b, struct kl_slice prefix) {
 }
 
 static enum kl_rc bind_any(struct binding *b) {
-    char buf[PREFIX_BYTES];
     switch (form_of(b->stmt)) {
     case FORM_SHAPE:
-        return (b->ctx->inferred ? bind_plain : bind_by_shape)(b, key_prefix(b->ctx, buf, sizeof(buf)));
+        return bind_as_of(b, b->ctx->inferred ? bind_plain : bind_by_shape);
     case FORM_PLAIN:
-        return bind_plain(b, key_prefix(b->ctx, buf, sizeof(buf)));
+        return bind_as_of(b, bind_plain);
     case FORM_WRAPPED:
         return bind_wrapped(b);
     case FORM_LIVE:
         return kl_sql_bind_live(b->ctx, b->stmt, &(struct kl_params){b->params, b->n_params}, b->arena, b->ret, b->err);
     case FORM_EXPLAIN:
-        return bind_explain(b, key_prefix(b->ctx, buf, sizeof(buf)));
+        return bind_explain(b);
     case FORM_COMMAND:
         break;
     }
     struct kl_plan *plan;
-    KL_TRY(kl_sql__bind_command(b->ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err));
+    enum kl_rc rc = kl_sql__bind_command(b->ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err);
+    KL_TRY(rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(b->stmt, false, rc, b->err) : rc);
     b->ret->plan = plan;
     return KL_OK;
 }

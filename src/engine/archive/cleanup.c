@@ -8,6 +8,7 @@
  * from scope to scope by seeking: scope | table, then past the scope. */
 #include "engine/archive/archive.h"
 #include "engine/dml/dml.h"
+#include "engine/history/history.h"
 #include "engine/index/vector.h"
 #include "engine/scan/tiers.h"
 
@@ -106,6 +107,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     KL_TRY(kl__each_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
     KL_TRY(kl__each_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));
     KL_TRY(kl__each_in(e, KL_CF_IDX, r.table, remove_entries, &r, err));
+    KL_TRY(kl__history_drop_table(e, r.table, r.stop, err));
     kl__garbage_sweep(e, 1000);
     kl__job_say(job, "Cleaned up");
     return KL_OK;

@@ -1,6 +1,7 @@
 /* Files that go: their records, and whether their content goes with them. On the writer of their shard. Formats:
  * file/file.h. */
 #include "engine/dml/dml.h"
+#include "engine/history/files.h"
 #include "engine/scan/tiers.h"
 
 #define FILES_AT_ONCE 500
@@ -61,6 +62,7 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
     kl_file_key(&k, scope, table, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
+    kl__history_forget_file(s->batch, scope, table, id);
     KL_TRY(kl__files_count(s, scope, table, &f, -1, err));
     KL_TRY(is_shared(w, s, scope, table, &f, &shared, err));
     if (!shared) {

@@ -1,8 +1,9 @@
 /* Finding a file for somebody who may see it, and reading it. Where policies bind him, he has to see a row that names
- * it, at the moment when he asks. */
+ * it, at the moment when he asks. An earlier version counts too where he could read it, but never for a link. */
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
+#include "engine/history/files.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/users.h"
 
@@ -20,6 +21,7 @@ struct search {
     struct kl_cat *cat;
     struct kl_table *table;
     struct kl_arena *arena;
+    bool in_history; /* too */
 };
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
@@ -97,7 +99,7 @@ static enum kl_rc find_passing(
 }
 
 /* The guard is that of a SELECT of his. KL_E_NOT_FOUND: he sees none of the rows. KL_E_STALE_PLAN. */
-static enum kl_rc find_seen(const struct search *s, struct kl_slice uses, struct kl_err *err) {
+static enum kl_rc find_seen(const struct search *s, int64_t id, struct kl_slice uses, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     const struct kl_sql_ctx ctx = {.cat = s->cat, .session = &s->session};
     const struct kl_until until = {.deadline_ns = kl__deadline_in(GUARD_MS), .cancelled = &e->stopping};
@@ -118,6 +120,7 @@ static enum kl_rc find_seen(const struct search *s, struct kl_slice uses, struct
         .guarding = &g};
     struct kl_cat *now = kl_catalog_acquire(e->o.catalog); /* it knows all rows of the snapshot */
     enum kl_rc rc = kl_cat_version(now) == kl_cat_version(s->cat) ? find_passing(e, &scan, uses, err) : KL_E_STALE_PLAN;
+    rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_shows_file(e, &scan, id, err) : rc;
     kl_cat_release(now);
     kl_guarding_deinit(&g);
     kl_snapshot_release(e->o.store, scan.snap);
@@ -132,8 +135,10 @@ static enum kl_rc find_named(const struct search *s, int64_t id, struct kl_file 
     KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
     kl_file_key_uses(&k, &scope, s->table->id, id);
     const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
-    enum kl_rc rc = kl_auth_is_guarded(&s->session, s->table) ? find_seen(s, uses.prefix, err)
-                                                              : kl_store_has(s->engine->o.store, &uses, err);
+    const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .sees_all = true};
+    bool is_guarded = kl_auth_is_guarded(&s->session, s->table);
+    enum kl_rc rc = is_guarded ? find_seen(s, id, uses.prefix, err) : kl_store_has(s->engine->o.store, &uses, err);
+    rc = rc == KL_E_NOT_FOUND && s->in_history && !is_guarded ? kl__history_shows_file(s->engine, &all, id, err) : rc;
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
@@ -214,6 +219,7 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
     struct search s = {.engine = e, .session = *a->session, .cat = kl_catalog_acquire(e->o.catalog), .arena = arena};
     enum kl_rc rc = choose_table(&s, a, err);
     if (rc == KL_OK) {
+        s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;
         rc = kl_file_stored_id(a->name, &id) ? find_named(&s, id, &ret->about, err) : no_file(err);
     }
     kl_cat_release(s.cat);

@@ -8,13 +8,15 @@
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
+#include "engine/history/files.h"
 #include "engine/scan/storages.h"
 
 #include <stdlib.h>
 
 #define TARGET "files"
 #define LOOKS_AT_ONCE 500
-#define PATIENCE_MS 1000 /* with queries that still run: the next sweep is far away */
+#define HELD_MS (3600 * 1000) /* until the next look at a file that only earlier versions name */
+#define PATIENCE_MS 1000      /* with queries that still run: the next sweep is far away */
 
 struct look {
     struct kl__awaited awaited;
@@ -37,7 +39,11 @@ static enum kl_rc apply_look(struct kl__cmd *c, struct kl__writer *w, struct kl_
     struct look *l = KL_CONTAINER_OF(c, struct look, awaited.cmd);
     struct kl_key k;
     for (size_t i = 0; i < l->n; i++) {
-        if (!kl__file_is_named(s, l->scope, l->table, l->due[i].id)) {
+        bool is_named = kl__file_is_named(s, l->scope, l->table, l->due[i].id);
+        if (!is_named && kl__history_holds_file(w, s, l->scope, l->table, l->due[i].id)) {
+            kl_file_key_due(&k, l->scope, l->table, kl_clock_wall_ms() + HELD_MS, l->due[i].id);
+            kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
+        } else if (!is_named) {
             KL_TRY(kl__file_forget(w, s, l->scope, l->table, l->due[i].id, false, &c->err));
         }
         kl_file_key_due(&k, l->scope, l->table, l->due[i].ms, l->due[i].id);

@@ -43,6 +43,20 @@ void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t tabl
     append_number(k, (uint64_t)seq, 8);
 }
 
+void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t file) {
+    kl__entry_key(k, scope, table, 0);
+    append_number(k, (uint64_t)file, 8);
+}
+
+enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err) {
+    struct kl_key prefix;
+    struct kl_reader r;
+    kl_key_partition(&prefix, scope, KL_PAST_ID);
+    kl_reader_init(&r, kl_slice_from(key, prefix.len));
+    *ret = kl_read_be32(&r);
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "a key is damaged") : KL_OK;
+}
+
 void kl__start_key(struct kl_key *k, uint32_t table) {
     kl_key_row(k, &(struct kl_scope){.shard = KL_SHARD_META, .kind = KL_SCOPE_SHARED}, KL_PAST_ID, table);
 }

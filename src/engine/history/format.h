@@ -9,6 +9,9 @@ void kl__mark_key(struct kl_key *k, const struct kl_scope *scope, int64_t id);
 bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope);            /* of a key under KL_CHANGES_ID */
 void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table); /* the prefix of a table's */
 void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq);
+void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t file); /* see files.h */
+/* Of a key under KL_PAST_ID. KL_E_CORRUPT. */
+enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err);
 void kl__start_key(struct kl_key *k, uint32_t table);
 
 void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out);

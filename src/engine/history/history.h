@@ -14,6 +14,7 @@
  *            -> u8 flags (1 before, 2 after, 4 erased, 8 origin) | [v _seq before | s row before]
  *               | [v schema version after | v bytes at the start of its body as before | v at the end | those between]
  *               | [origin_seq i64 be: of a row that was inserted into a table without a primary key]
+ *   hold     of a file that a row before names: files.h
  *   start    shard 0, shared | KL_PAST_ID u32 | table i64        -> i64 le time from which the table's history is whole
  *
  * An entry is the net effect of one commit on one row: versions that came and went inside the commit are in none. It
@@ -122,11 +123,6 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
 enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err *err);
 
 /* ---- where the history of a table starts (start.c) ---- */
-/* The time of a commit that changes the shard, on its writer: the clock's, but above all earlier ones. */
-int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s);
-void kl__history_start_now(struct kl_engine *e, uint32_t table); /* on writer 0 */
-void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us);
-enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, struct kl_err *err);
 /* On writer 0, in the commit of a change of the catalog. */
 void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
 
@@ -144,9 +140,10 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
 /* ---- removing (sweep.c); these wait for writers ---- */
 void kl__history_sweep(struct kl_engine *e); /* entries and records that are too old: a timer's */
 enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err);
-/* For an erasure, in the shared scope: versions of the table's rows that have this value in its owner column. */
-enum kl_rc kl__history_erase_rows(
-    struct kl_engine *e, struct kl_table *t, const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err);
+/* For an erasure, in the shared scope: versions of the table's rows that have this value in its owner column. The
+ * table was taken after the snapshot. */
+enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
+    const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err);
 /* The same for the name, token and reason in the records of the user's changes. */
 enum kl_rc kl__history_erase_actor(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err);

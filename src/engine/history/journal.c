@@ -3,7 +3,7 @@
  * The list is the one that live queries and topics get (w->changes). Failed statements and savepoints have already cut
  * it, and cascades are in it, so no statement has to think of history. A workspace makes its entries in the query pool,
  * under its own numbers; only the records, which have the time of the commit, are left to the writer. */
-#include "engine/history/format.h"
+#include "engine/history/internal.h"
 
 #include <stdlib.h>
 
@@ -156,8 +156,12 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     KL_TRY(counts != NULL && !value->failed ? KL_OK : fail_no_room(err));
     ++*(!was ? &counts->inserted : is ? &counts->updated : &counts->deleted);
     kl__entry_key(&key, &scope, last->table->id, last->seq);
-    kl_batch_put_seq(kl__writer_shard(w, scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(value),
-        KL_SEQ_IN_KEY | (has_origin ? KL_SEQ_IN_VALUE : 0));
+    struct kl_batch *batch = kl__writer_shard(w, scope.shard)->batch;
+    kl_batch_put_seq(
+        batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(value), KL_SEQ_IN_KEY | (has_origin ? KL_SEQ_IN_VALUE : 0));
+    if (was && first->table->has_files) {
+        kl__history_hold_files(batch, &scope, first, last->seq, &w->scratch);
+    }
     return KL_OK;
 }
 

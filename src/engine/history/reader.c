@@ -1,5 +1,5 @@
 /* Finding changes and their rows. One thread, which may wait for the disk. */
-#include "engine/history/format.h"
+#include "engine/history/internal.h"
 
 static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id, struct kl_iter **kept) {
     struct kl_key prefix;
@@ -25,8 +25,7 @@ static enum kl_rc end_of(struct kl_iter *it, struct kl_err *err) {
 
 /* ---- records ---- */
 
-/* To the first record with this id or a higher one. */
-static enum kl_rc seek_record(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
+enum kl_rc kl__record_from(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
     struct kl_iter *it = open_iter(h, KL_CHANGES_ID, &h->records);
     struct kl_key key;
     kl__record_key(&key, &h->scope, from);
@@ -39,8 +38,7 @@ static enum kl_rc seek_record(struct kl__history_reader *h, int64_t from, int64_
     return end_of(it, err);
 }
 
-/* To the last record with an id below this one. */
-static enum kl_rc seek_record_before(struct kl__history_reader *h, int64_t id, int64_t *ret_id, struct kl_err *err) {
+enum kl_rc kl__record_before(struct kl__history_reader *h, int64_t id, int64_t *ret_id, struct kl_err *err) {
     struct kl_iter *it = open_iter(h, KL_CHANGES_ID, &h->records);
     struct kl_key key;
     kl__record_key(&key, &h->scope, id);
@@ -111,7 +109,7 @@ static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct k
 enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err) {
     int64_t found;
-    KL_TRY(id > 0 ? seek_record(h, id, &found, err) : KL_E_NOT_FOUND);
+    KL_TRY(id > 0 ? kl__record_from(h, id, &found, err) : KL_E_NOT_FOUND);
     return found == id ? take_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
 }
 
@@ -119,7 +117,7 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
     struct kl__change_record *ret, struct kl_err *err) {
     enum kl_rc rc = KL_E_NOT_FOUND;
     while (rc == KL_E_NOT_FOUND && after < INT64_MAX) {
-        KL_TRY(seek_record(h, after + 1, &after, err));
+        KL_TRY(kl__record_from(h, after + 1, &after, err));
         rc = take_record(h, after, arena, ret, err);
     }
     return rc;
@@ -129,7 +127,7 @@ enum kl_rc kl__change_prev(struct kl__history_reader *h, int64_t before, struct 
     struct kl__change_record *ret, struct kl_err *err) {
     enum kl_rc rc = KL_E_NOT_FOUND;
     while (rc == KL_E_NOT_FOUND) {
-        KL_TRY(seek_record_before(h, before, &before, err));
+        KL_TRY(kl__record_before(h, before, &before, err));
         rc = take_record(h, before, arena, ret, err);
     }
     return rc;
@@ -143,7 +141,7 @@ enum kl_rc kl__change_of_version(struct kl__history_reader *h, uint32_t table, i
     KL_TRY(kl_store_get(h->engine->o.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &entry, err));
     kl_pinned_release(&entry);
     int64_t id;
-    KL_TRY(seek_record_before(h, seq + 1, &id, err));
+    KL_TRY(kl__record_before(h, seq + 1, &id, err));
     return take_record(h, id, arena, ret, err);
 }
 
@@ -155,7 +153,7 @@ enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, in
     for (bool at_low = true; low < high; at_low = !at_low) { /* every other look ends the search among few records */
         int64_t from = at_low ? low : low + (high - low) / 2, id;
         struct kl__change_record c;
-        enum kl_rc rc = seek_record(h, from, &id, err);
+        enum kl_rc rc = kl__record_from(h, from, &id, err);
         if (rc == KL_E_NOT_FOUND) {
             high = from;
             continue;

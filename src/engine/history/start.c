@@ -2,7 +2,7 @@
  *
  * That start is a key in the store, written in the commit that makes it true. A query reads it at its own snapshot, so
  * it cannot take swept or unrecorded history for a time in which nothing changed. */
-#include "engine/history/format.h"
+#include "engine/history/internal.h"
 
 /* The shard's highest _seq outlives a restart and reaches the next leader, whose first_id lies above it. So raising it
  * to this time keeps later times above this one, whatever their clock says. */
@@ -35,6 +35,17 @@ enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, stru
     kl_reader_init(&r, value);
     *ret_us = (int64_t)kl_read_le64(&r);
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "the start of a table's history is damaged") : KL_OK;
+}
+
+enum kl_rc kl__history_start(
+    struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err) {
+    struct kl_key key;
+    struct kl_pinned start;
+    kl__start_key(&key, table);
+    KL_TRY(kl_store_get(e->o.store, snap, KL_CF_DEAD, kl_key_view(&key), &start, err));
+    enum kl_rc rc = kl__history_start_decode(start.value, ret_us, err);
+    kl_pinned_release(&start);
+    return rc;
 }
 
 /* Queries rely on NOT NULL and on the primary key, which were checked for the present rows alone. */

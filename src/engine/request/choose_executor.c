@@ -228,6 +228,9 @@ enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b,
         return KL__READ_DUCKDB;
     }
     KL_ASSERT(b->plan->kind == KL_PLAN_SELECT);
+    if (b->as_of_us != 0) { /* nothing in memory tells how many rows have changed since */
+        return KL__READ_NATIVE;
+    }
     if (on_loop) {
         return is_short(r, b->plan) ? KL__READ_HERE : KL__READ_NATIVE;
     }

@@ -2,6 +2,7 @@
  * the query pool.
  *
  * An executor reads only the sources that are opened here, each for the caller's own partition. */
+#include "engine/history/history.h"
 #include "engine/index/text.h"
 #include "engine/index/vector.h"
 #include "engine/request/data_files.h"
@@ -20,7 +21,7 @@
 
 /* The batch with a transaction's own changes, which it reads through; NULL: it has not written this partition. */
 static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_table *t, struct kl_slice user) {
-    if (r->writer == NULL || !kl_table_is_stored(t)) {
+    if (r->writer == NULL || !kl_table_is_stored(t) || r->as_of != NULL) {
         return NULL;
     }
     if (r->writer->kind == KL__PRIVATE && !kl__txn_has_written(r->writer, t, user)) {
@@ -86,6 +87,9 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->sees_all = !kl_auth_is_guarded(r->ctx.session, t);
     scan->guarding = r->guarding;
     ev->subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
+    if (r->as_of != NULL) {
+        return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
+    }
     if (path->search != NULL && scan->snap != NULL && scan->batch == NULL) {
         enum kl_rc rc = kl__text_open(r->e, scan, path, ev, ret, err);
         if (rc != KL_E_NOT_FOUND) {
@@ -150,6 +154,15 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
         kl_cat_release(cat);
     }
     return kl__plan_holds_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
+}
+
+/* AS OF: every table has a history of that moment, whether or not it is opened later. */
+static enum kl_rc check_past(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    struct kl_table *t;
+    for (size_t i = 0; r->as_of != NULL && (t = kl_plan_next_table(p, &i)) != NULL;) {
+        KL_TRY(kl__as_of_check(r->as_of, t, r->view != NULL ? r->view->snap : r->snap, err));
+    }
+    return KL_OK;
 }
 
 /* For a live query. Noted here, whether or not the table is opened later, and however it is read. */
@@ -237,6 +250,7 @@ static enum kl_rc select_rows(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
     struct kl_guarding guarding;
     struct kl_eval ev;
+    KL_TRY(check_past(r, b->plan, err));
     if (b->plan->guard != NULL || kl_plan_has_steps(b->plan)) {
         kl__eval_init(r, b, scratch, &ev);
         begin_guarding(r, b->plan, &ev, &guarding);
@@ -370,7 +384,7 @@ static enum kl_rc worker_duck(
 static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struct kl_err *err) {
     const struct kl__direct_input in = {.plan = d->b->plan, .partition = place_at, .ctx = d, .arena = &w->scratch};
     const struct kl_plan_duck *p = d->b->plan->duck;
-    bool stored = !d->r->no_rows && p->n_files == 0 && !is_large(p) &&
+    bool stored = !d->r->no_rows && d->r->as_of == NULL && p->n_files == 0 && !is_large(p) &&
                   (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
         stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL &&
@@ -401,6 +415,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     struct kl__run *r = d->r;
     struct kl_duck *duck;
     KL_TRY(check_plan(r, d->b->plan));
+    KL_TRY(check_past(r, d->b->plan, err));
     for (size_t i = 0; i < p->n_scans; i++) {
         note_reads(r, d->b, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
     }
@@ -532,8 +547,15 @@ enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     KL_ASSERT(!r->here && (b->plan->kind == KL_PLAN_SELECT || b->plan->kind == KL_PLAN_DUCK));
     KL_TRY(kl_until_check(&r->ctx.until, err)); /* it may have waited for its turn */
+    bool is_past = b->as_of_us != 0 && !r->no_rows;
+    if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
+        return KL_E_COSTLY; /* it needs a snapshot: the transaction goes beside the writer */
+    }
+    r->as_of = is_past ? kl__as_of_new(r->e, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);
     enum kl_rc rc = (b->plan->kind == KL_PLAN_DUCK ? read_duck : read_select)(r, b, to, w, err);
     kl__worker_end(w);
+    kl__as_of_free(r->as_of);
+    r->as_of = NULL;
     return rc;
 }

@@ -74,6 +74,7 @@ enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_tokens(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_streams(struct kl__sys *r, struct kl_err *err);
+enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_exports(struct kl__sys *r);
 enum kl_rc kl__sys_erasures(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err);

@@ -234,6 +234,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__calls_each(e, r->session->user, NULL, call_row, r, err);
     case KL_SYS_JOBS:
         return kl__jobs_each(e->jobs, job_row, r);
+    case KL_SYS_CHANGES:
+        return kl__sys_changes(r, err);
     case KL_SYS_JOB_NODES:
         return list_job_nodes(r);
     case KL_SYS_EXPORTS:

@@ -6,8 +6,10 @@
  *                   Again, until none is found, since others may have changed one meanwhile
  *   2  tombstones   hold the rows as they were, and go at once unless they are archived. Before that the table's
  *                   horizon rises: a subscriber that has missed one gets a full snapshot (archive/retention.c)
- *   3  files        dml/file_forget.c */
+ *   3  history      loses the earlier versions of his rows, and his name (history/sweep.c)
+ *   4  files        dml/file_forget.c */
 #include "engine/archive/archive.h"
+#include "engine/history/history.h"
 #include "engine/txn/txn.h"
 #include "engine/users/erasure.h"
 
@@ -243,6 +245,21 @@ static enum kl_rc remove_tombstones(struct erasing *x, struct kl_err *err) {
     return KL_OK;
 }
 
+/* ---- 3: history ---- */
+
+static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
+    struct kl_engine *e = x->engine;
+    struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
+    struct kl_table *t = kl_catalog_table(e->o.catalog, x->table_id);
+    struct kl_val owner;
+    bool erases =
+        t != NULL && t->options.on_erase != KL_ON_ERASE_KEEP && kl__owner_value(t, x->user, &x->arena, &owner);
+    enum kl_rc rc = erases ? kl__history_erase_rows(e, t, snap, &owner, x->ctx.until.cancelled, err) : KL_OK;
+    kl_table_unref(t);
+    kl_snapshot_release(e->o.store, snap);
+    return rc;
+}
+
 /* ---- the whole ---- */
 
 static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
@@ -250,7 +267,8 @@ static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
     for (int fruitless = 0; fruitless < FRUITLESS_MAX; before = KL_MIN(before, x->live.n)) {
         KL_TRY(find_rows(x, err));
         if (x->live.n == 0) {
-            return x->deleted.n > 0 ? remove_tombstones(x, err) : KL_OK;
+            KL_TRY(x->deleted.n > 0 ? remove_tombstones(x, err) : KL_OK);
+            return erase_history(x, err);
         }
         fruitless += x->live.n >= before && x->live.n < FOUND_MAX;
         KL_TRY(write_rows(x, err));
@@ -288,6 +306,7 @@ enum kl_rc kl__erase_shared(
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     enum kl_rc rc = erase_tables(&x, cat, err);
     kl_cat_release(cat);
+    rc = rc == KL_OK ? kl__history_erase_actor(e, user, stop, err) : rc;
     *rows += x.rows;
     kl_table_unref(x.table);
     kl_arena_deinit(&x.arena);

@@ -14,6 +14,7 @@
  * the job starts over. */
 #include "engine/agents/call_log.h"
 #include "engine/durable/internal.h"
+#include "engine/history/list.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -380,6 +381,24 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     return kl_zip_end(x->zip, err);
 }
 
+/* ---- changes ---- */
+
+static enum kl_rc write_change(void *ctx, const struct kl_val *row, struct kl_err *err) {
+    return write_line(ctx, row, err);
+}
+
+static enum kl_rc export_changes(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
+    const struct kl_session session = {.user = x->user, .role = KL_ROLE_USER};
+    x->table = kl_cat_table_by_id(cat, KL_SYS_CHANGES);
+    x->n = 0;
+    KL_TRY(kl__changes_list(&(struct kl__change_list){x->engine, cat, x->snap, &session, NULL, write_change, x}, err));
+    if (x->n == 0) {
+        return KL_OK;
+    }
+    describe_export(x);
+    return kl_zip_end(x->zip, err);
+}
+
 /* ---- the whole ---- */
 
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
@@ -401,6 +420,7 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
         kl__job_progress(x->job, (double)i / (double)n);
     }
     rc = rc == KL_OK ? export_calls(x, cat, err) : rc;
+    rc = rc == KL_OK ? export_changes(x, cat, err) : rc;
     kl_map_deinit(&x->files);
     kl_arena_deinit(&owners);
     kl_cat_release(cat);

@@ -568,8 +568,17 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     if (in->table->type == KL_TABLE_SYSTEM || in->table->type == KL_TABLE_VIEW) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_chooser__init(&c, in, err);
+    struct kl_access_input asked = *in;
+    if (in->as_of) { /* the path finds the rows that are unchanged, and the others come after them */
+        asked.n_order = asked.n_aggs = 0;
+        asked.limit = asked.offset = NULL;
+        asked.counts = false;
+    }
+    enum kl_rc rc = kl_chooser__init(&c, &asked, err);
     rc = rc == KL_OK ? choose_access(&c, ret) : rc;
     kl_chooser__deinit(&c);
+    if (rc == KL_OK && in->as_of) {
+        ret->exact = ret->ordered = false;
+    }
     return rc;
 }

@@ -334,6 +334,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         return KL_OK;
     }
     struct kl_access_input in = {
+        .as_of = b->ctx->as_of,
         .table = b->table,
         .slots = b->slots,
         .n_slots = b->n_slots,

@@ -91,7 +91,7 @@ static enum kl_reach reach_table(const struct facts *f) {
     enum kl_reach best = KL_REACH_ALL;
     for (size_t i = 0; i <= f->r->table->n_indexes; i++) {
         struct entries e = nth_entries(f->r->table, i);
-        bool is_one = e.unique && e.n > 0;
+        bool is_one = e.unique && e.n > 0 && (i == 0 || !f->p->top->ctx->as_of); /* an index may be younger */
         for (size_t k = 0; k < e.n; k++) {
             is_one &= best_fact(f, e.cols[k]) == KL_REACH_ONE;
         }

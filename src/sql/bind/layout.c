@@ -287,7 +287,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
 /* The first step is asked for the leading keys of ORDER BY that are its own, and is told of LIMIT. */
 static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struct kl_step *step) {
     struct kl_access_path *path = KL_ARENA_NEW(p->eb->arena, struct kl_access_path);
-    struct kl_access_input in = {.table = step->table,
+    struct kl_access_input in = {.as_of = p->top->ctx->as_of,
+        .table = step->table,
         .first = step->first,
         .slots = step->slots,
         .n_slots = step->n_slots,

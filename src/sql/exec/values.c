@@ -16,7 +16,11 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
     }
     KL_TRY(kl_sql__check_counts(query, vals, err));
     KL_TRY(kl_sql__derive_row(query, vals, arena, err));
-    *ret = (struct kl_bound){.plan = query, .vals = vals, .n_vals = n + query->n_derived, .as_user = outer->as_user};
+    *ret = (struct kl_bound){.plan = query,
+        .vals = vals,
+        .n_vals = n + query->n_derived,
+        .as_user = outer->as_user,
+        .as_of_us = outer->as_of_us};
     return KL_OK;
 }
 

@@ -1,0 +1,180 @@
+/* SELECT .. AS OF: the rows of a partition at an earlier moment.
+ *
+ * The moment becomes a _seq for each scope, between two of its changes. The rows of then are
+ *
+ *   the live ones up to that _seq   nobody has touched them since, so keys, indexes, caches and archived files find
+ *                                   them as ever
+ *   the rows before of entries      that lie above it, as far as those rows lie at or below it
+ *
+ * So a query costs what it costs now, and a look at each row of the table that was changed since. The statement's
+ * filter sorts out the second kind; the guard is tested on both. */
+#include "engine/history/internal.h"
+#include "engine/scan/scan_internal.h"
+
+#include <stdlib.h>
+
+#define SLACK_US KL_US_PER_SEC /* '7 days ago' is a little longer ago by the time it is read */
+
+/* A statement reads for one user, and so in two scopes at most. */
+struct kl__as_of {
+    struct kl_engine *engine;
+    int64_t moment_us;
+    int64_t upto[KL_SCOPE_SHARED + 1]; /* by kind of scope; 0: not looked up yet */
+};
+
+struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t moment_us) {
+    struct kl__as_of *a = kl_xcalloc(1, sizeof(*a));
+    *a = (struct kl__as_of){.engine = e, .moment_us = moment_us};
+    return a;
+}
+
+void kl__as_of_free(struct kl__as_of *a) { free(a); }
+
+/* ---- whether there is such a past ---- */
+
+static enum kl_rc fail_no_history(const struct kl_table *t, struct kl_err *err) {
+    kl_fail(err, KL_E_EXEC, "AS OF cannot read %s, which keeps no history", t->qualified.ptr);
+    if (kl_table_is_stored(t)) {
+        kl_err_hint(err, "ALTER TABLE %s SET (HISTORY = '7 days') keeps it from then on.", t->qualified.ptr);
+    }
+    return KL_E_EXEC;
+}
+
+enum kl_rc kl__as_of_check(
+    struct kl__as_of *a, const struct kl_table *t, struct kl_snapshot *snap, struct kl_err *err) {
+    int64_t start_us, kept_from_us = kl_clock_wall_us() - kl__history_keep_us(t, false);
+    enum kl_rc rc =
+        t->options.history_seconds > 0 ? kl__history_start(a->engine, snap, t->id, &start_us, err) : KL_E_NOT_FOUND;
+    KL_TRY(rc == KL_E_NOT_FOUND ? fail_no_history(t, err) : rc);
+    if (a->moment_us >= start_us && a->moment_us >= kept_from_us - SLACK_US) {
+        return KL_OK;
+    }
+    struct kl_buf start = {0};
+    kl_rfc3339(&start, KL_MAX(start_us, kept_from_us));
+    kl_fail(err, KL_E_EXEC, "snapshot too old: the history of table %s begins at %.*s", t->qualified.ptr,
+        KL_FMT(kl_buf_view(&start)));
+    kl_buf_deinit(&start);
+    return KL_E_EXEC;
+}
+
+/* ---- its rows ---- */
+
+struct past_rows {
+    struct kl__row_source base; /* of the entries */
+    struct kl_scan scan;        /* of the live rows: the caller's slots, then _seq */
+    struct kl_eval ev;          /* pays for what is passed over */
+    int64_t upto;
+    uint64_t passed;
+    struct kl_source *live; /* NULL: it has ended */
+    struct kl_val *live_row;
+    struct kl_iter *entries;
+    struct kl_key first; /* of the entries */
+    bool has_begun;      /* with them */
+    int16_t slots[];
+};
+
+static enum kl_rc next_live(struct past_rows *s, struct kl_val *row, struct kl_err *err) {
+    size_t n = s->base.n_slots;
+    for (;;) {
+        KL_TRY(s->live->next(s->live, s->live_row, err));
+        if (s->live_row[n].i <= s->upto) {
+            break;
+        }
+        KL_TRY(kl__scan_passed_over(&s->scan, &s->ev, ++s->passed, err));
+    }
+    for (size_t i = 0; i < n; i++) {
+        row[i] = s->live_row[i];
+    }
+    return KL_OK;
+}
+
+static enum kl_rc next_replaced(struct past_rows *s, struct kl_val *row, struct kl_err *err) {
+    for (;;) {
+        struct kl__history_entry x;
+        if (!s->has_begun) {
+            kl_iter_seek(s->entries, kl_key_view(&s->first));
+        } else if (kl_iter_valid(s->entries)) {
+            kl_iter_next(s->entries);
+        }
+        s->has_begun = true;
+        if (!kl_iter_valid(s->entries)) {
+            KL_TRY(kl_iter_status(s->entries, err));
+            return KL_E_END;
+        }
+        KL_TRY(kl__entry_decode(kl_iter_value(s->entries), kl_key_row_seq(kl_iter_key(s->entries)), &x, err));
+        bool lived_then = x.before_seq != 0 && x.before_seq <= s->upto;
+        enum kl_rc rc =
+            lived_then ? kl__row_source_take(&s->base, x.before, x.before_seq, false, row, err) : KL_E_DECLINED;
+        if (rc != KL_E_DECLINED) {
+            return rc;
+        }
+        KL_TRY(kl__scan_passed_over(&s->scan, &s->ev, ++s->passed, err));
+    }
+}
+
+static enum kl_rc past_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct past_rows *s = KL_CONTAINER_OF(source, struct past_rows, base.source);
+    if (s->live != NULL) {
+        enum kl_rc rc = next_live(s, row, err);
+        if (rc != KL_E_END) {
+            return rc;
+        }
+        s->live->close(s->live);
+        s->live = NULL;
+    }
+    return next_replaced(s, row, err);
+}
+
+static void past_close(struct kl_source *source) {
+    struct past_rows *s = KL_CONTAINER_OF(source, struct past_rows, base.source);
+    if (s->live != NULL) {
+        s->live->close(s->live);
+    }
+    kl_iter_free(s->entries);
+    free(s->live_row);
+    free(s);
+}
+
+static enum kl_rc find_upto(
+    struct kl__as_of *a, const struct kl_scope *scope, struct kl_snapshot *snap, struct kl_err *err) {
+    struct kl__history_reader h = {.engine = a->engine, .scope = *scope, .snap = snap};
+    int64_t upto;
+    enum kl_rc rc = kl__changes_until(&h, a->moment_us, &upto, err);
+    kl__history_reader_deinit(&h);
+    a->upto[scope->kind] = rc == KL_OK ? upto : 0;
+    return rc;
+}
+
+enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(scan->table, scan->user, a->engine->user_shards);
+    struct kl_key prefix;
+    KL_ASSERT(scan->snap != NULL && !scan->tombstones && path->n_ends == 0);
+    KL_TRY(a->upto[scope.kind] == 0 ? find_upto(a, &scope, scan->snap, err) : KL_OK);
+    if (a->upto[scope.kind] == INT64_MAX) {
+        return kl__open_path(a->engine, scan, path, ev, NULL, ret, err);
+    }
+    struct past_rows *s = kl_xcalloc(1, sizeof(*s) + (scan->n_slots + 1) * sizeof(*s->slots));
+    kl__row_source_init(&s->base, scan, scan->table, s->slots);
+    s->base.source = (struct kl_source){.next = past_next, .close = past_close, .n_first = scan->n_slots};
+    s->ev = *ev;
+    s->upto = a->upto[scope.kind];
+    s->slots[scan->n_slots] = KL_COL_SEQ;
+    s->scan = *scan;
+    s->scan.slots = s->slots;
+    s->scan.n_slots++;
+    s->live_row = kl_xcalloc(s->scan.n_slots, sizeof(*s->live_row));
+    kl__entries_key(&prefix, &scope, scan->table->id);
+    kl__entry_key(&s->first, &scope, scan->table->id, s->upto + 1);
+    s->entries = kl_iter_new(a->engine->o.store,
+        &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = scan->snap});
+    struct kl_source *live;
+    enum kl_rc rc = kl__open_path(a->engine, &s->scan, path, ev, NULL, &live, err);
+    if (rc != KL_OK) {
+        past_close(&s->base.source);
+        return rc;
+    }
+    s->live = live;
+    *ret = &s->base.source;
+    return KL_OK;
+}

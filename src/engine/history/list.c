@@ -1,0 +1,148 @@
+/* Walks over whole histories: system.changes, and the check of a data directory. */
+#include "engine/history/list.h"
+
+#include "engine/history/internal.h"
+
+#define ARENA_BYTES ((size_t)64 << 20) /* of one record */
+
+/* ---- system.changes ---- */
+
+/* One of the two scopes, at its next change. */
+struct side {
+    struct kl__history_reader reader;
+    struct kl_arena arena;
+    struct kl__change_record next; /* id INT64_MAX: there is none */
+};
+
+static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, struct kl_err *err) {
+    enum kl_rc rc;
+    do {
+        KL_TRY(l->until != NULL ? kl_until_check(l->until, err) : KL_OK);
+        kl_arena_reset(&s->arena);
+        rc = kl__change_next(&s->reader, s->next.id, &s->arena, &s->next, err);
+    } while (rc == KL_OK && !kl__change_is_shown(l->session, &s->reader.scope, &s->next));
+    s->next.id = rc == KL_OK ? s->next.id : INT64_MAX;
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+static struct kl_val optional_text(struct kl_slice s) { return s.len > 0 ? kl_val_text(s) : kl_val_null(KL_T_TEXT); }
+
+/* parts: the records of one commit. */
+static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl__change_record *const *parts, size_t n,
+    struct kl_buf *names, struct kl_err *err) {
+    const struct kl__change_record *c = parts[0];
+    struct kl__change_table sum = {0};
+    int64_t undone_by = 0;
+    kl_buf_clear(names);
+    for (size_t i = 0; i < n; i++) {
+        for (const struct kl__change_table *of = parts[i]->tables; of < parts[i]->tables + parts[i]->n_tables; of++) {
+            const struct kl_table *t = kl_cat_table_by_id(l->cat, of->id);
+            if (t != NULL) {
+                kl_buf_printf(names, "%s%s", names->len > 0 ? ", " : "", t->qualified.ptr);
+                sum.inserted += of->inserted;
+                sum.updated += of->updated;
+                sum.deleted += of->deleted;
+            }
+        }
+        undone_by = KL_MAX(undone_by, parts[i]->undone_by);
+    }
+    const struct kl_val row[] = {kl_val_i64(c->id), {.type = KL_T_TIMESTAMP, .i = c->at_us}, kl_val_text(c->actor),
+        optional_text(c->token_id), optional_text(c->token_name), optional_text(c->reason),
+        kl_val_text(kl_buf_view(names)), kl_val_i64((int64_t)sum.inserted), kl_val_i64((int64_t)sum.updated),
+        kl_val_i64((int64_t)sum.deleted), kl_val_bool(c->is_undo),
+        undone_by != 0 ? kl_val_i64(undone_by) : kl_val_null(KL_T_BIGINT)};
+    return names->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : l->visit(l->ctx, row, err);
+}
+
+static enum kl_rc merge_sides(
+    const struct kl__change_list *l, struct side sides[2], struct kl_buf *names, struct kl_err *err) {
+    for (int64_t id = 0;;) {
+        const struct kl__change_record *parts[2];
+        size_t n = 0;
+        for (size_t i = 0; i < 2; i++) {
+            KL_TRY(sides[i].next.id == id ? advance_side(l, &sides[i], err) : KL_OK);
+        }
+        if ((id = KL_MIN(sides[0].next.id, sides[1].next.id)) == INT64_MAX) {
+            return KL_OK;
+        }
+        for (size_t i = 0; i < 2; i++) {
+            if (sides[i].next.id == id) {
+                parts[n++] = &sides[i].next;
+            }
+        }
+        KL_TRY(visit_change(l, parts, n, names, err));
+    }
+}
+
+enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err) {
+    struct kl_slice user = l->session->user;
+    const struct kl_scope scopes[] = {{kl_shard_of_user(user, l->engine->user_shards), KL_SCOPE_USER, user},
+        {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}};
+    struct side sides[2];
+    struct kl_buf names = {0};
+    for (size_t i = 0; i < 2; i++) {
+        sides[i] = (struct side){.reader = {.engine = l->engine, .cat = l->cat, .scope = scopes[i], .snap = l->snap}};
+        kl_arena_init(&sides[i].arena, ARENA_BYTES);
+    }
+    enum kl_rc rc = merge_sides(l, sides, &names, err);
+    for (size_t i = 0; i < 2; i++) {
+        kl__history_reader_deinit(&sides[i].reader);
+        kl_arena_deinit(&sides[i].arena);
+    }
+    kl_buf_deinit(&names);
+    return rc;
+}
+
+/* ---- the check ---- */
+
+static enum kl_rc verify_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
+    struct kl_row_view view;
+    (void)ctx;
+    if ((row->before.len > 0 && kl_table_open_row(row->table, row->before, row->before_seq, &view) != KL_OK) ||
+        (row->after.len > 0 && kl_table_open_row(row->table, row->after, row->seq, &view) != KL_OK)) {
+        return kl_fail(err, KL_E_CORRUPT, "the history of row %lld of table %s cannot be read", (long long)row->seq,
+            row->table->qualified.ptr);
+    }
+    return KL_OK;
+}
+
+/* Entries may be missing where the sweep has been, and nowhere else. */
+static enum kl_rc verify_table(struct kl__history_reader *h, struct kl__change_record c, size_t i, struct kl_err *err) {
+    int64_t start_us = INT64_MAX;
+    c.tables += i;
+    c.n_tables = 1;
+    enum kl_rc rc = kl__change_rows(h, &c, verify_row, NULL, err);
+    if (rc != KL_E_EXEC) {
+        return rc;
+    }
+    rc = kl__history_start(h->engine, NULL, c.tables->id, &start_us, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    return c.at_us > start_us ? kl_fail(err, KL_E_CORRUPT, "change %lld lacks rows", (long long)c.id) : KL_OK;
+}
+
+static enum kl_rc verify_records(struct kl__history_reader *h, struct kl_arena *arena, struct kl_err *err) {
+    struct kl__change_record before = {0}, c;
+    enum kl_rc rc;
+    for (int64_t id = 0; (rc = kl__record_from(h, id + 1, &id, err)) == KL_OK; before = c) {
+        kl_arena_reset(arena);
+        KL_TRY(kl__record_decode(kl_iter_value(h->records), id, arena, &c, err));
+        if (c.id <= before.last_seq || c.at_us <= before.at_us) {
+            return kl_fail(err, KL_E_CORRUPT, "change %lld does not follow the one before it", (long long)id);
+        }
+        for (size_t i = 0; i < c.n_tables; i++) {
+            KL_TRY(verify_table(h, c, i, err));
+        }
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl__history_verify(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_scope *scope, struct kl_err *err) {
+    struct kl__history_reader h = {.engine = e, .cat = cat, .scope = *scope};
+    struct kl_arena arena;
+    kl_arena_init(&arena, ARENA_BYTES);
+    enum kl_rc rc = verify_records(&h, &arena, err);
+    kl_arena_deinit(&arena);
+    kl__history_reader_deinit(&h);
+    return rc;
+}

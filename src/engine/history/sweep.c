@@ -1,0 +1,355 @@
+/* Removing history: what is too old, that of dropped tables, and an erased user's part in the shared scope. On threads
+ * that may wait. Everything is read at a snapshot and goes through the writers, so followers get it by the log.
+ *
+ * Entries of a table, and records, go from the oldest on and up to the first that has to stay. So an agent's change in
+ * a table with a shorter HISTORY keeps the entries behind it, for its 7 days at most. */
+#include "engine/history/internal.h"
+
+#define TARGET "history"
+#define SINGLE_KEYS 64 /* fewer go one by one: every range that is deleted slows reads until it is compacted away */
+#define OPS_AT_ONCE 1000
+#define BYTES_AT_ONCE ((size_t)1 << 20)
+#define ARENA_BYTES ((size_t)256 << 20)
+
+struct sweep {
+    struct kl__awaited awaited;
+    struct kl_engine *engine;
+    const _Atomic bool *stop;
+    struct kl_batch *batch; /* not committed yet */
+    uint16_t shard;         /* of its keys */
+    struct kl_arena arena;
+    int64_t now_us;
+    uint32_t table; /* whose history goes as a whole */
+};
+
+static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool *stop) {
+    *s = (struct sweep){.engine = e,
+        .stop = stop,
+        .batch = kl_batch_new(e->o.store),
+        .shard = KL_SHARD_SHARED,
+        .now_us = kl_clock_wall_us()};
+    kl_arena_init(&s->arena, ARENA_BYTES);
+}
+
+static enum kl_rc apply_batch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    (void)w;
+    kl_batch_take(shard->batch, KL_CONTAINER_OF(c, struct sweep, awaited.cmd)->batch, NULL);
+    return KL_OK;
+}
+
+static enum kl_rc commit_batch(struct sweep *s, struct kl_err *err) {
+    if (kl_batch_count(s->batch) == 0) {
+        return KL_OK;
+    }
+    kl__awaited_init(&s->awaited, s->engine, s->shard, apply_batch);
+    KL_TRY(kl__awaited_end(&s->awaited, kl__cmd_post(&s->awaited.cmd), err));
+    kl_batch_clear(s->batch);
+    return KL_OK;
+}
+
+/* Before operations that belong into one commit of the shard. */
+static enum kl_rc make_room(struct sweep *s, uint16_t shard, struct kl_err *err) {
+    bool is_full = kl_batch_count(s->batch) >= OPS_AT_ONCE || kl_batch_bytes(s->batch) >= BYTES_AT_ONCE;
+    KL_TRY(*s->stop ? kl_until_fail(KL_E_CANCELLED, err) : KL_OK);
+    KL_TRY(is_full || shard != s->shard ? commit_batch(s, err) : KL_OK);
+    s->shard = shard;
+    return KL_OK;
+}
+
+static enum kl_rc sweep_end(struct sweep *s, enum kl_rc rc, struct kl_err *err) {
+    rc = rc == KL_OK ? commit_batch(s, err) : rc;
+    kl_batch_free(s->batch);
+    kl_arena_deinit(&s->arena);
+    return rc;
+}
+
+/* ---- ranges ---- */
+
+static bool is_below(struct kl_iter *it, const struct kl_key *to) {
+    return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl_key_view(to)) < 0;
+}
+
+/* The keys in [from, to). The iterator is at the first one behind them afterwards. */
+static enum kl_rc remove_keys(
+    struct sweep *s, struct kl_iter *it, const struct kl_key *from, const struct kl_key *to, struct kl_err *err) {
+    size_t n = 0;
+    for (kl_iter_seek(it, kl_key_view(from)); n < SINGLE_KEYS && is_below(it, to); kl_iter_next(it), n++) {
+        kl_batch_del(s->batch, KL_CF_DEAD, kl_iter_key(it));
+    }
+    if (is_below(it, to)) {
+        kl_batch_del_range(s->batch, KL_CF_DEAD, kl_iter_key(it), kl_key_view(to));
+        kl_iter_seek(it, kl_key_view(to));
+    }
+    return kl_iter_status(it, err);
+}
+
+static struct kl_iter *entries_iter(struct kl_engine *e, const struct kl_key *prefix, struct kl_snapshot *snap) {
+    return kl_iter_new(
+        e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = snap});
+}
+
+/* Its entries, and its holds of files. */
+static enum kl_rc remove_table(
+    struct sweep *s, struct kl_iter *it, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
+    struct kl_key from, to;
+    kl__entries_key(&from, scope, table);
+    kl__entry_key(&to, scope, table, INT64_MAX);
+    return remove_keys(s, it, &from, &to, err);
+}
+
+static enum kl_rc drop_in_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct sweep *s = ctx;
+    struct kl_key prefix;
+    KL_TRY(make_room(s, scope->shard, err));
+    kl__entries_key(&prefix, scope, s->table);
+    struct kl_iter *it = entries_iter(s->engine, &prefix, NULL);
+    return kl_iter_end(it, remove_table(s, it, scope, s->table, err), err);
+}
+
+enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err) {
+    struct sweep s;
+    sweep_init(&s, e, stop);
+    s.table = table;
+    return sweep_end(&s, kl__each_in(e, KL_CF_DEAD, KL_PAST_ID, drop_in_scope, &s, err), err);
+}
+
+/* ---- what is too old ---- */
+
+struct raising {
+    struct kl__awaited awaited;
+    uint32_t table;
+    int64_t start_us;
+};
+
+static enum kl_rc apply_raise(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    const struct raising *r = KL_CONTAINER_OF(c, struct raising, awaited.cmd);
+    struct kl_key key;
+    int64_t start_us;
+    kl__start_key(&key, r->table);
+    enum kl_rc rc = kl_batch_get(shard->batch, KL_CF_DEAD, kl_key_view(&key), &w->value, &c->err);
+    rc = rc == KL_OK ? kl__history_start_decode(kl_buf_view(&w->value), &start_us, &c->err) : rc;
+    if (rc == KL_OK && start_us < r->start_us) {
+        kl__history_put_start(shard->batch, r->table, r->start_us);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Before entries go, and once a sweep: queries learn that the table's history begins later. */
+static enum kl_rc raise_start(struct sweep *s, const struct kl_table *t, struct kl_err *err) {
+    struct raising r = {.table = t->id, .start_us = s->now_us - kl__history_keep_us(t, false)};
+    int64_t start_us;
+    enum kl_rc rc = kl__history_start(s->engine, NULL, t->id, &start_us, err);
+    if (rc != KL_OK || start_us >= r.start_us) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl__awaited_init(&r.awaited, s->engine, KL_SHARD_META, apply_raise);
+    return kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
+}
+
+static bool has_table(const struct kl__change_record *c, uint32_t table) {
+    size_t i = 0;
+    while (i < c->n_tables && c->tables[i].id != table) {
+        i++;
+    }
+    return i < c->n_tables;
+}
+
+/* The _seq up to which entries of the table are too old, from that of its first one on; 0: none is. */
+static enum kl_rc find_old(struct sweep *s, struct kl__history_reader *h, const struct kl_table *t, int64_t first,
+    int64_t *ret_upto, struct kl_err *err) {
+    struct kl__change_record c;
+    int64_t id;
+    enum kl_rc rc = kl__record_before(h, first + 1, &id, err);
+    *ret_upto = rc == KL_E_NOT_FOUND ? first : 0; /* an erasure wrote it again while its record was swept */
+    for (; rc == KL_OK; rc = kl__record_from(h, id + 1, &id, err)) {
+        kl_arena_reset(&s->arena);
+        KL_TRY(kl__record_decode(kl_iter_value(h->records), id, &s->arena, &c, err));
+        bool concerns = has_table(&c, t->id);
+        if (c.at_us > s->now_us - kl__history_keep_us(t, concerns && c.of_all_tables)) {
+            break;
+        }
+        *ret_upto = concerns ? c.last_seq : *ret_upto;
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* ret_first: the _seq of the oldest entry that stays; INT64_MAX: none does. */
+static enum kl_rc sweep_table(
+    struct sweep *s, struct kl__history_reader *h, uint32_t table, int64_t *ret_first, struct kl_err *err) {
+    const struct kl_table *t = kl_cat_table_by_id(h->cat, table);
+    struct kl_key from, to, end;
+    int64_t upto = 0;
+    *ret_first = INT64_MAX;
+    if (t == NULL) {
+        return remove_table(s, h->entries, &h->scope, table, err);
+    }
+    kl__entry_key(&from, &h->scope, table, 1);
+    kl__entry_key(&end, &h->scope, table, INT64_MAX);
+    kl_iter_seek(h->entries, kl_key_view(&from));
+    KL_TRY(is_below(h->entries, &end) ? find_old(s, h, t, kl_key_row_seq(kl_iter_key(h->entries)), &upto, err) : KL_OK);
+    if (upto > 0) {
+        KL_TRY(raise_start(s, t, err));
+        kl__entry_key(&to, &h->scope, table, upto + 1);
+        KL_TRY(remove_keys(s, h->entries, &from, &to, err));
+    }
+    *ret_first = is_below(h->entries, &end) ? kl_key_row_seq(kl_iter_key(h->entries)) : INT64_MAX;
+    return kl_iter_status(h->entries, err);
+}
+
+/* Those before the change that has the entry `first`. A range ends at the snapshot's last record: others come. */
+static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, int64_t first, struct kl_err *err) {
+    struct kl_key from, to;
+    int64_t id;
+    enum kl_rc rc = kl__record_before(h, first == INT64_MAX ? first : first + 1, &id, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl__record_key(&from, &h->scope, 0);
+    kl__record_key(&to, &h->scope, first == INT64_MAX ? id + 1 : id);
+    return remove_keys(s, h->records, &from, &to, err);
+}
+
+static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, struct kl_err *err) {
+    int64_t oldest = INT64_MAX;
+    struct kl_key behind;
+    uint32_t table;
+    for (kl_iter_seek_first(h->entries); kl_iter_valid(h->entries); kl_iter_seek(h->entries, kl_key_view(&behind))) {
+        int64_t first;
+        KL_TRY(kl__entry_key_table(kl_iter_key(h->entries), &h->scope, &table, err));
+        KL_TRY(sweep_table(s, h, table, &first, err));
+        oldest = KL_MIN(oldest, first);
+        kl__entries_key(&behind, &h->scope, table);
+        (void)kl_key_next_prefix(&behind);
+    }
+    KL_TRY(kl_iter_status(h->entries, err));
+    return sweep_records(s, h, oldest, err);
+}
+
+static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct sweep *s = ctx;
+    struct kl_engine *e = s->engine;
+    struct kl_key prefix;
+    KL_TRY(make_room(s, scope->shard, err));
+    struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->o.store)};
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog); /* after the snapshot: a table that it lacks is gone */
+    h.cat = cat;
+    kl_key_partition(&prefix, scope, KL_PAST_ID);
+    h.entries = entries_iter(e, &prefix, h.snap);
+    enum kl_rc rc = sweep_tables(s, &h, err);
+    kl__history_reader_deinit(&h);
+    kl_cat_release(cat);
+    kl_snapshot_release(e->o.store, h.snap);
+    return rc;
+}
+
+void kl__history_sweep(struct kl_engine *e) {
+    struct kl_err err = {0};
+    struct sweep s;
+    sweep_init(&s, e, &e->stopping);
+    enum kl_rc rc = sweep_end(&s, kl__each_in(e, KL_CF_DEAD, KL_CHANGES_ID, sweep_scope, &s, &err), &err);
+    if (rc != KL_OK && !e->stopping) {
+        kl_log_warn(TARGET, "old history stays for now: %s", err.msg);
+    }
+}
+
+/* ---- an erased user's part in the shared scope ---- */
+
+static const struct kl_scope shared_scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
+
+struct erasing {
+    struct sweep sweep;
+    struct kl_table *table;
+    const struct kl_val *owner;
+    struct kl_map unowned; /* _seq of erased versions without an owner */
+    struct kl_buf after, value;
+};
+enum owner { OWNER_ERASED, OWNER_NONE, OWNER_OTHER };
+
+/* A value that cannot be read as the column's type any more is nobody's. */
+static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) {
+    struct kl_row_view view;
+    struct kl_val v;
+    if (row.len == 0) {
+        return OWNER_OTHER;
+    }
+    bool has = kl_table_open_row(x->table, row, seq, &view) == KL_OK &&
+               kl_table_get(x->table, &view, (unsigned)kl_table_owner_col(x->table), &x->sweep.arena, &v) == KL_OK;
+    return !has || v.null ? OWNER_NONE : kl_val_cmp(&v, x->owner) == 0 ? OWNER_ERASED : OWNER_OTHER;
+}
+
+/* From the newest entry to the oldest: versions that had no owner yet go with the row that they became. */
+static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl__history_entry entry;
+    struct kl_slice after;
+    kl_arena_reset(&x->sweep.arena);
+    KL_TRY(kl__entry_decode(value, kl_key_row_seq(key), &entry, err));
+    KL_TRY(kl__entry_after(&entry, &x->after, &after, err));
+    enum owner before = owner_of(x, entry.before, entry.before_seq);
+    bool after_goes = owner_of(x, after, entry.seq) == OWNER_ERASED ||
+                      kl_map_get(&x->unowned, kl_slice(&entry.seq, sizeof(entry.seq))) != NULL;
+    if (!after_goes && before != OWNER_ERASED) {
+        return KL_OK;
+    }
+    if (before == OWNER_NONE) {
+        kl_map_put(&x->unowned, kl_slice(&entry.before_seq, sizeof(entry.before_seq)), x);
+    }
+    kl_buf_clear(&x->value);
+    kl__entry_encode_erased(before == OWNER_OTHER ? entry.before : KL_SLICE_NONE, entry.before_seq, &x->value);
+    KL_TRY(x->value.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK);
+    kl_batch_put(x->sweep.batch, KL_CF_DEAD, key, kl_buf_view(&x->value));
+    return KL_OK;
+}
+
+enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
+    const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err) {
+    struct erasing x = {.table = t, .owner = owner};
+    struct kl_key prefix, first;
+    enum kl_rc rc = KL_OK;
+    sweep_init(&x.sweep, e, stop);
+    kl_map_init(&x.unowned);
+    kl__entries_key(&prefix, &shared_scope, t->id);
+    kl__entry_key(&first, &shared_scope, t->id, 1);
+    struct kl_iter *it = entries_iter(e, &prefix, snap);
+    for (kl_iter_seek_last(it); rc == KL_OK && kl_iter_valid(it) && !is_below(it, &first); kl_iter_prev(it)) {
+        rc = make_room(&x.sweep, KL_SHARD_SHARED, err);
+        rc = rc == KL_OK ? erase_entry(&x, kl_iter_key(it), kl_iter_value(it), err) : rc;
+    }
+    rc = kl_iter_end(it, rc, err);
+    kl_map_deinit(&x.unowned);
+    kl_buf_deinit(&x.after);
+    kl_buf_deinit(&x.value);
+    return sweep_end(&x.sweep, rc, err);
+}
+
+/* The record stays, since AS OF needs its time. */
+static enum kl_rc erase_record(
+    struct sweep *s, struct kl_iter *it, int64_t id, struct kl_slice user, struct kl_err *err) {
+    struct kl__change_record c;
+    struct kl_buf value = {0};
+    kl_arena_reset(&s->arena);
+    KL_TRY(make_room(s, KL_SHARD_SHARED, err));
+    KL_TRY(kl__record_decode(kl_iter_value(it), id, &s->arena, &c, err));
+    if (kl_slice_eq(c.user, user) || kl_slice_eq(c.actor, user)) {
+        c.user = kl_slice_eq(c.user, user) ? KL_SLICE_NONE : c.user;
+        c.actor = kl_slice_eq(c.actor, user) ? KL_SLICE_NONE : c.actor;
+        c.token_id = c.token_name = c.reason = KL_SLICE_NONE;
+        kl__record_encode(&c, &value);
+        kl_batch_put(s->batch, KL_CF_DEAD, kl_iter_key(it), kl_buf_view(&value));
+        kl_buf_deinit(&value);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__history_erase_actor(
+    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl__history_reader h = {.engine = e, .scope = shared_scope};
+    struct sweep s;
+    int64_t id = 0;
+    enum kl_rc rc = KL_OK;
+    sweep_init(&s, e, stop);
+    while (rc == KL_OK && (rc = kl__record_from(&h, id + 1, &id, err)) == KL_OK) {
+        rc = erase_record(&s, h.records, id, user, err);
+    }
+    kl__history_reader_deinit(&h);
+    return sweep_end(&s, rc == KL_E_NOT_FOUND ? KL_OK : rc, err);
+}

@@ -1,0 +1,68 @@
+/* AS OF, at the end of a statement: PostgreSQL's parser never sees it. */
+#include "sql/command/moment.h"
+#include "sql/stmt.h"
+
+#define TAIL_BYTES 128 /* that the clause may have */
+
+static bool is_letter(char c) { return (c | 0x20) >= 'a' && (c | 0x20) <= 'z'; }
+
+/* Every statement is asked, so its tokens are read only if it ends like a moment and has the word OF shortly before. */
+static bool may_end_with_as_of(struct kl_slice stmt) {
+    struct kl_slice tail = kl_slice_from(stmt, stmt.len - KL_MIN(stmt.len, (size_t)TAIL_BYTES));
+    char last = tail.len > 0 ? tail.ptr[tail.len - 1] : 0;
+    bool ends_so = last == '\'' || last == '$' || (last >= '0' && last <= '9');
+    for (size_t i = 2; ends_so && i + 1 < tail.len; i++) {
+        if ((tail.ptr[i] | 0x20) == 'f' && (tail.ptr[i - 1] | 0x20) == 'o' && !is_letter(tail.ptr[i - 2]) &&
+            !is_letter(tail.ptr[i + 1])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Leaves the parser at the moment. Returns where the clause begins; NULL: there is none, or OF is a name. */
+static const char *find_as_of(struct kl_parser *p) {
+    while (p->tok.kind != KL_TOK_END) {
+        const char *at = p->tok.text.ptr;
+        if (!kl_sql__take(p, "as of")) {
+            kl_sql__advance(p);
+        } else if (p->tok.kind == KL_TOK_STRING || p->tok.kind == KL_TOK_PARAM || kl_sql__at_word(p, "timestamp") ||
+                   kl_sql__at_word(p, "timestamptz") || kl_sql__at_word(p, "system") || kl_sql__at_word(p, "now")) {
+            return at;
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
+    struct kl_arena *arena, int64_t *ret_us, struct kl_err *err) {
+    struct kl_parser p;
+    *ret_us = 0;
+    if (!may_end_with_as_of(*stmt)) {
+        return KL_OK;
+    }
+    kl_sql__parser_init(&p, ctx, *stmt, err);
+    p.arena = arena;
+    p.params = params;
+    const char *at = find_as_of(&p);
+    if (at != NULL && !kl_sql__at_word(&p, "system") && !kl_sql__at_word(&p, "now")) {
+        KL_TRY(kl_sql__take_moment(&p, ret_us));
+        KL_TRY(p.tok.kind == KL_TOK_END ? KL_OK : kl_sql__refuse_as_of(*stmt, false, KL_E_INVALID_SQL, err));
+        *stmt = kl_slice_trim(kl_slice(stmt->ptr, (size_t)(at - stmt->ptr)));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__refuse_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err) {
+    struct kl_parser p;
+    kl_sql__parser_init(&p, NULL, stmt, err);
+    const char *at = find_as_of(&p);
+    if (at == NULL) {
+        return rc;
+    }
+    kl_fail_at(err, KL_E_INVALID_SQL, (int)(at - stmt.ptr) + 1,
+        live ? "A subscription cannot have AS OF: the past does not change"
+             : "AS OF takes a text or a parameter, at the very end of a SELECT or an INSERT ... SELECT");
+    kl_err_hint(err, "SELECT * FROM notes WHERE id = 1 AS OF '10 minutes ago'");
+    return KL_E_INVALID_SQL;
+}
