@@ -45,6 +45,7 @@ const rules: Record<string, string[]> = {
   kind: ["TYPE = 'USER'", "TYPE = 'USER'", "TYPE = 'SHARED'", "TYPE = 'STREAM', TTL_SECONDS = 1",
     "TYPE = 'STREAM', TTL_SECONDS = 100, MAX_BUFFER = 3", "TYPE = 'USER', FLUSH_POLICY = 'rows:2,interval:1'",
     "TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC', DELETED_RETENTION_HOURS = 1",
+    "TYPE = 'USER', HISTORY = '1 day'", "TYPE = 'SHARED', HISTORY = '2 seconds'",
     "TYPE = 'USER', STORAGE_ID = '{place_id}'"],
   missing: ['', '', 'IF NOT EXISTS '],
   there: ['', '', 'IF EXISTS '],

@@ -1,0 +1,299 @@
+// HISTORY, system.changes and AS OF: every way to write leaves one change, whose moment reads back exactly; history
+// goes with its time, its table and its user.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { movedClock } from './lib/clock.js';
+import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { check, compact, ended, flush } from './lib/cold.js';
+import { download, filesBelow, reference, storedName, uploaded, type Reference } from './lib/files.js';
+import type { Client } from './lib/http.js';
+import { Open, post } from './lib/open.js';
+import { eventually } from './lib/random.js';
+import { Server } from './lib/server.js';
+import { unzip } from './lib/zip.js';
+
+const changeOf = (answer: object) => (answer as { change_id?: string }).change_id;
+const LAST = 'FROM system.changes ORDER BY change_id DESC LIMIT 1';
+const lastMoment = (who: Client) => who.value(`SELECT changed_at::TEXT ${LAST}`);
+const lastCounts = async (who: Client) =>
+  (await who.rows(`SELECT inserted::INT, updated::INT, deleted::INT ${LAST}`))[0];
+const countChanges = (who: Client) => who.value('SELECT count(*)::INT FROM system.changes');
+const fetchFile = async (who: Client, table: string, ref: Reference) =>
+  (await download(who, who.url, table, { sub: ref.sub, at: storedName(ref) })).status;
+
+async function runJob(root: Client, sql: string, who = root): Promise<void> {
+  const job = await ended(root, /Job ID: ([\w-]+)/.exec(await who.message(sql))![1]!);
+  assert.equal(job.status, 'completed', JSON.stringify(job));
+}
+
+async function assertTooOld(who: Client, sql: string, moment: unknown): Promise<void> {
+  assert.equal((await who.fail(`${sql} AS OF $1`, undefined, /snapshot too old/, [moment])).sqlstate, '72000');
+}
+
+/** The answers of some queries after each change, to be asked for again. */
+class Moments {
+  private readonly noted: { moment: unknown; answers: unknown[][][] }[] = [];
+  constructor(private readonly queries: string[]) {}
+  async note(who: Client): Promise<void> {
+    const answers = await Promise.all(this.queries.map((sql) => who.rows(sql)));
+    this.noted.push({ moment: await lastMoment(who), answers });
+  }
+  async compare(who: Client): Promise<void> {
+    for (const [n, { moment, answers }] of this.noted.entries()) {
+      for (const [i, sql] of this.queries.entries()) {
+        assert.deepEqual(await who.rows(`${sql} AS OF $1`, [moment]), answers[i], `moment ${n}: ${sql}`);
+      }
+    }
+  }
+}
+
+describe('history', { concurrency: false }, () => {
+  let server: Server;
+  let root: Client, ann: Client, bob: Client;
+  before(async () => {
+    server = await Server.start();
+    root = server.root();
+    [ann, bob] = await Promise.all([server.createUser('ann'), server.createUser('bob')]);
+    await root.ok('CREATE NAMESPACE h');
+  });
+  after(async () => {
+    await server.stop();
+    assert.match(check(server.dataDir), /all is well/);
+  });
+
+  test('every way to write is one change, whose moment reads back', async () => {
+    await root.all(`CREATE TABLE h.lists (id INT PRIMARY KEY) WITH (TYPE = 'USER');
+      CREATE TABLE h.items (id INT PRIMARY KEY, list INT REFERENCES h.lists ON DELETE CASCADE, text TEXT)
+        WITH (TYPE = 'USER', HISTORY = '1 day');
+      CREATE TABLE h.bare (id INT PRIMARY KEY, n INT) WITH (TYPE = 'USER', HISTORY = '1 day')`);
+    const moments = new Moments(['SELECT id, text, _seq FROM h.items ORDER BY id', 'SELECT n FROM h.bare WHERE id = 7',
+      'SELECT count(*), sum(n), max(b._seq), count(text) FROM h.bare b LEFT JOIN h.items i ON i.id = b.id']);
+    const did = async (answer: object, counts: number[]) => {
+      assert.deepEqual(await lastCounts(ann), counts, JSON.stringify(answer));
+      assert.equal(changeOf(answer), await ann.value(`SELECT change_id::TEXT ${LAST}`));
+      await moments.note(ann);
+    };
+    const writes = async (sql: string, counts: number[]) => await did(await post(ann, { sql }), counts);
+    const writesNone = async (sql: string) => {
+      const n = await countChanges(ann);
+      assert.equal(changeOf(await post(ann, { sql })), undefined, sql);
+      assert.equal(await countChanges(ann), n, sql);
+    };
+    await writesNone('INSERT INTO h.lists VALUES (1), (2)');
+    await writes("INSERT INTO h.items VALUES (1, 1, 'a'), (2, 1, 'b'), (3, 2, 'c')", [3, 0, 0]);
+    await writesNone("INSERT INTO h.items VALUES (4, 1, 'd'), (1, 1, 'taken')");
+    await writesNone("BEGIN; INSERT INTO h.items VALUES (4, 1, 'd'); DELETE FROM h.items WHERE id = 4; COMMIT");
+    await writes(`INSERT INTO h.items VALUES (1, 1, 'A'), (4, 2, 'd')
+      ON CONFLICT (id) DO UPDATE SET text = excluded.text`, [1, 1, 0]);
+    const twice = (id: number) => `UPDATE h.items SET text = text || '!' WHERE id = 2;
+      INSERT INTO h.items VALUES (${id}, 1, 'new'); UPDATE h.items SET text = '?' || text WHERE id IN (2, ${id})`;
+    await writes(`BEGIN; ${twice(5)}; COMMIT`, [1, 1, 0]);
+    await writes(`BEGIN; ${twice(6)}; SELECT * FROM h.items JOIN h.bare USING (id); COMMIT`, [1, 1, 0]);
+    const open = await Open.begin(ann);
+    await open.all(`${twice(7)}; SAVEPOINT s; DELETE FROM h.items WHERE TRUE`);
+    await bob.ok('INSERT INTO h.bare VALUES (7, -1)');
+    await writes('INSERT INTO h.bare VALUES (7, 0)', [1, 0, 0]);
+    await open.all("ROLLBACK TO s; UPDATE h.items SET text = 'x' WHERE id = 5; DELETE FROM h.items WHERE id = 5");
+    await did(await open.send('COMMIT'), [1, 1, 1]);
+    await writes('DELETE FROM h.lists WHERE id = 2', [0, 0, 2]);
+    await writes('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 8000) g', [7993, 0, 0]);
+    await writes('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 7994, 0]);
+    await flush(root, 'h.bare');
+    await writes('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, by its key alone
+    await writes('DELETE FROM h.bare WHERE id > 100', [0, 0, 7900]);
+    const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`,
+      { method: 'POST', headers: { authorization: `Bearer ${ann.token}` }, body: '1,1\n8,8\n7,70\n' });
+    assert.equal(copied.status, 200, await copied.text());
+    assert.deepEqual(await lastCounts(ann), [2, 0, 0]);
+    await moments.note(ann);
+    await writes('TRUNCATE h.items', [0, 0, 4]);
+    await moments.compare(ann);
+    await flush(root, 'h.bare');
+    await compact(root, 'h.bare');
+    await server.kill();
+    await server.start();
+    await moments.compare(ann);
+    assert.equal(await countChanges(bob), 1);
+    const asAnn = await root.rows("EXECUTE AS USER 'ann' (SELECT n FROM h.bare WHERE id = 7 AS OF $1)",
+      [await lastMoment(bob)]);
+    assert.deepEqual(asAnn, []);
+  });
+
+  test('a change has its reason, and keeps its number when the request is sent again', async () => {
+    const body = { sql: 'INSERT INTO h.bare VALUES (20000, 1)', reason: 'to count' };
+    const send = async () => await (await ann.post('/v1/api/sql', body, { 'idempotency-key': 'k' })).json() as object;
+    const id = changeOf(await send());
+    assert.equal(changeOf(await send()), id);
+    assert.deepEqual(
+      await ann.rows(`SELECT change_id::TEXT, actor, token_id, reason, tables, is_undo, undone_by ${LAST}`),
+      [[id, 'ann', null, 'to count', 'h.bare', false, null]]);
+    assert.match((await post(ann, { ...body, reason: 'x'.repeat(501) })).error!.message, /longer than 500 bytes/);
+    await runJob(root, 'EXPORT USER DATA', ann);
+    const url = String((await ann.objects('SHOW EXPORT'))[0]!.download_url);
+    const zip = await fetch(new URL(url, server.url), { headers: { authorization: `Bearer ${ann.token}` } });
+    const files = [...unzip(Buffer.from(await zip.arrayBuffer()))];
+    assert.ok(files.some(([name, text]) => name.includes('changes') && text.includes('to count')));
+  });
+
+  test("today's policies guard the past, and a transaction is seen whole in both scopes", async () => {
+    await root.all(`CREATE TABLE h.members (who TEXT PRIMARY KEY);
+      CREATE TABLE h.posts (id INT PRIMARY KEY, author TEXT, text TEXT, file FILE)
+        WITH (HISTORY = '1 day', OWNER_COLUMN = 'author');
+      CREATE POLICY reads ON h.posts FOR SELECT
+        USING (text <> 'draft' AND EXISTS (SELECT FROM h.members WHERE who = CURRENT_USER));
+      CREATE POLICY own ON h.posts USING (author = CURRENT_USER);
+      INSERT INTO h.members VALUES ('bob')`);
+    await uploaded(ann, "INSERT INTO h.posts VALUES (1, 'ann', 'draft', FILE('x')), (2, 'ann', 'hello', FILE('y'))",
+      { x: 'secret', y: 'open' });
+    const [secret, open] = await Promise.all([1, 2].map((id) =>
+      reference(ann, `SELECT file FROM h.posts WHERE id = ${id}`)));
+    const first = await lastMoment(ann);
+    await ann.all("BEGIN; UPDATE h.posts SET text = 'out', file = NULL WHERE TRUE; UPDATE h.bare SET n = 2 WHERE id = 1; COMMIT");
+    assert.deepEqual(await ann.rows(`SELECT tables, updated::INT ${LAST}`), [['h.bare, h.posts', 3]]);
+    const both = 'SELECT text, n FROM h.posts JOIN h.bare USING (id) AS OF $1';
+    const justBefore = await ann.value(`SELECT (changed_at - INTERVAL '1 microsecond')::TEXT ${LAST}`);
+    assert.deepEqual(await ann.rows(both, [justBefore]), [['draft', 1]]);
+    assert.deepEqual(await ann.rows(both, [await lastMoment(ann)]), [['out', 2]]);
+
+    assert.deepEqual(await bob.rows('SELECT text FROM h.posts AS OF $1', [first]), [['hello']]);
+    assert.deepEqual([await fetchFile(bob, 'h.posts', secret!), await fetchFile(bob, 'h.posts', open!)], [404, 200]);
+    await root.ok('DELETE FROM h.members WHERE TRUE');
+    assert.deepEqual(await bob.rows('SELECT text FROM h.posts AS OF $1', [first]), []);
+    assert.equal(await fetchFile(bob, 'h.posts', open!), 404);
+    const shared = "SELECT count(*)::INT FROM system.changes WHERE tables LIKE '%posts'";
+    assert.deepEqual([await ann.value(shared), await bob.value(shared), await root.value(shared)], [2, 0, 2]);
+  });
+
+  test('an erased user leaves no version and no name in SHARED tables', async () => {
+    const moments = new Moments(["SELECT id, text FROM h.posts WHERE author = 'bob' ORDER BY id"]);
+    await root.ok("INSERT INTO h.posts VALUES (3, NULL, 'hers later'), (4, 'bob', 'given'), (5, 'bob', 'his')");
+    const first = await lastMoment(root);
+    await moments.note(root);
+    await root.ok("UPDATE h.posts SET author = 'ann' WHERE id IN (3, 4)");
+    await post(ann, { sql: 'DELETE FROM h.posts WHERE id = 2', reason: 'regret' });
+    await moments.note(root);
+    await root.ok("DROP USER 'ann' IMMEDIATELY");
+    await eventually(async () => assert.equal(
+      await root.value("SELECT count(*)::INT FROM system.changes WHERE actor = 'ann' OR reason IS NOT NULL"), 0));
+    assert.deepEqual(await root.rows('SELECT id FROM h.posts ORDER BY id AS OF $1', [first]), [[4], [5]]);
+    await moments.compare(root);
+  });
+
+  test('the past has the columns of today, and begins anew where it cannot have them', async () => {
+    await root.all(`CREATE TABLE h.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (HISTORY = '36 hours');
+      INSERT INTO h.t VALUES (1, 1, NULL)`);
+    assert.match(String((await root.rows('SHOW CREATE TABLE h.t'))[0]!.at(-1)), /HISTORY = '36 hours'/);
+    const first = await lastMoment(root);
+    await root.all(`UPDATE h.t SET a = 2, b = '7' WHERE TRUE; ALTER TABLE h.t ADD COLUMN c INT NOT NULL DEFAULT 9;
+      ALTER TABLE h.t ALTER COLUMN a TYPE BIGINT; ALTER TABLE h.t SET (HISTORY = '2 days')`);
+    assert.deepEqual(await root.rows('SELECT a::TEXT, b, c FROM h.t AS OF $1', [first]), [['1', null, 9]]);
+    for (const sql of ['ALTER COLUMN b SET NOT NULL', "ALTER COLUMN b TYPE INT USING length(b || 'x')",
+      'ADD COLUMN d UUID DEFAULT gen_random_uuid()', "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')"]) {
+      await root.ok('UPDATE h.t SET a = a + 1 WHERE TRUE');
+      const [moment, changes] = [await lastMoment(root), await countChanges(root)];
+      await root.rows('SELECT * FROM h.t AS OF $1', [moment]);
+      await root.all(`ALTER TABLE h.t ${sql}`);
+      await assertTooOld(root, 'SELECT * FROM h.t', moment);
+      assert.equal(await countChanges(root), changes, sql);
+    }
+    await root.ok('DROP TABLE h.t');
+    assert.equal(await root.value("SELECT count(*)::INT FROM system.changes WHERE tables IN ('', 'h.t')"), 0);
+  });
+
+  test('a unique index says nothing of the time before it', async () => {
+    await root.all(`CREATE TABLE h.u (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day');
+      INSERT INTO h.u VALUES (1, 1), (2, 1)`);
+    const first = await lastMoment(root);
+    await root.all('UPDATE h.u SET n = id WHERE TRUE; CREATE UNIQUE INDEX ON h.u (n)');
+    for (const [sql, n] of [['a WHERE EXISTS (SELECT FROM h.u b WHERE b.n = a.id)', 1], ['WHERE n = 1', 2],
+      ['a LEFT JOIN h.u b ON b.n = a.id', 3]]) {
+      assert.equal(await root.value(`SELECT count(*)::INT FROM h.u ${sql} AS OF $1`, [first]), n, String(sql));
+    }
+  });
+
+  test('searches find the words and vectors of then', async () => {
+    await root.all(`CREATE TABLE h.s (id INT PRIMARY KEY, text TEXT, v EMBEDDING(2)) WITH (HISTORY = '1 day');
+      CREATE INDEX ON h.s USING text (text); CREATE INDEX ON h.s USING hnsw (v vector_l2_ops);
+      INSERT INTO h.s VALUES (1, 'red apples', '[0,1]'), (2, 'green pears', '[5,5]')`);
+    const moments = new Moments(["SELECT id FROM h.s WHERE text @@ 'apples'",
+      "SELECT id FROM h.s ORDER BY v <-> '[0,0]' LIMIT 1"]);
+    await moments.note(root);
+    await root.ok("UPDATE h.s SET text = 'plums', v = '[9,9]' WHERE id = 1");
+    await moments.note(root);
+    await moments.compare(root);
+  });
+
+  test('a restored table keeps the option, and its history begins with the restore', async () => {
+    const first = await lastMoment(bob);
+    await runJob(root, "BACKUP DATABASE TO 'b'");
+    await bob.ok('UPDATE h.bare SET n = -2 WHERE TRUE');
+    const second = await lastMoment(bob);
+    await runJob(root, "RESTORE TABLE h.bare FOR USER 'bob' FROM 'b'"); // in place: a change like any other
+    assert.deepEqual(await bob.rows('SELECT n FROM h.bare AS OF $1', [second]), [[-2]]);
+    await runJob(root, "RESTORE TABLE h.bare FROM 'b' INTO h.again");
+    await assertTooOld(bob, 'SELECT * FROM h.again', first);
+    const [, old] = await bob.all("DELETE FROM h.again WHERE TRUE; SELECT n FROM h.again AS OF '0 seconds ago'");
+    assert.deepEqual(old!.rows, [[-1]]);
+  });
+});
+
+test('time passes, and jumps back', async () => {
+  const clock = movedClock();
+  const server = await Server.start({ env: clock.env });
+  const root = server.root();
+  const restartAt = async (hours: number) => {
+    await server.stop();
+    assert.match(check(server.dataDir), /all is well/);
+    clock.set(hours);
+    await server.start(); // it sweeps
+  };
+  const stored = () => filesBelow(join(server.dataDir, 'storage')).filter((path) => /\/f\d/.test(path)).length;
+  await root.all(`CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT, file FILE)
+    WITH (TYPE = 'USER', HISTORY = '10 hours', DELETED_RETENTION_HOURS = 1);
+    CREATE TABLE h.plain (file FILE) WITH (TYPE = 'USER', DELETED_RETENTION_HOURS = 1);
+    INSERT INTO h.t SELECT g, 0 FROM generate_series(2, 200) g`);
+  await uploaded(root, "INSERT INTO h.plain VALUES (FILE('x'))", { x: 'goes' });
+  await uploaded(root, "INSERT INTO h.t VALUES (1, 0, FILE('x'))", { x: 'stays' });
+  const [first, ref] = [await lastMoment(root), await reference(root, 'SELECT file FROM h.t WHERE id = 1')];
+  await root.all('DELETE FROM h.t WHERE id = 1; DELETE FROM h.plain WHERE TRUE');
+  await restartAt(5);
+  await eventually(() => assert.equal(stored(), 1));
+  assert.equal(await root.value('SELECT count(*)::INT FROM h.t AS OF $1', [first]), 200);
+  assert.equal(await fetchFile(root, 'h.t', ref), 200);
+  const moments = new Moments(['SELECT count(*), sum(n) FROM h.t']);
+  const change = async () => {
+    await root.ok('UPDATE h.t SET n = n + 1 WHERE id < 5');
+    await moments.note(root);
+  };
+  await change();
+  await restartAt(12);
+  await eventually(() => assert.equal(stored(), 0));
+  assert.equal(await countChanges(root), 1);
+  await change();
+  await restartAt(0); // what was swept does not look like a time without changes
+  await assertTooOld(root, 'SELECT * FROM h.t', first);
+  await change();
+  await change();
+  await moments.compare(root);
+  await restartAt(0);
+  await server.stop();
+});
+
+test('every server of a cluster reads the same past, under every leader', async () => {
+  const nodes = await startCluster();
+  const leader = await findLeader(nodes);
+  const other = nodes.find((node) => node !== leader)!;
+  await leader.root().all("CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day')");
+  const moments = new Moments(['SELECT id, n FROM h.t ORDER BY id']);
+  for (const sql of ['INSERT INTO h.t VALUES (1, 0), (2, 0)', 'UPDATE h.t SET n = 1 WHERE TRUE', 'DELETE FROM h.t WHERE id = 1']) {
+    assert.equal(changeOf(await post(other.root(), { sql })), await other.root().value(`SELECT change_id::TEXT ${LAST}`));
+    await moments.note(other.root());
+    await makeLeader(sql.startsWith('UPDATE') ? other : leader, other);
+  }
+  for (const node of nodes) {
+    await moments.compare(node.root());
+  }
+  await assertSameData(nodes);
+  await Promise.all(nodes.map((node) => node.stop()));
+});
