@@ -200,7 +200,7 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
         kl__txn_add_record_shards(x);
     }
     if (r->x->rider != NULL) {
-        add_shard(x, kl__shard(r->e, kl_shard_of_user(r->x->session.user, r->e->user_shards)));
+        kl__txn_add_shard(x, kl__shard(r->e, kl_shard_of_user(r->x->session.user, r->e->user_shards)));
     }
     return rc;
 }
