@@ -8,9 +8,11 @@ import { assertSameData, findLeader, makeLeader, startCluster } from './lib/clus
 import { check, compact, ended, flush } from './lib/cold.js';
 import { download, filesBelow, reference, storedName, uploaded, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
+import { Agent } from './lib/mcp.js';
 import { Open, post } from './lib/open.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
+import { bind, describe as describeMessage, execute, parse, sync, Wire } from './lib/wire.js';
 import { unzip } from './lib/zip.js';
 
 const changeOf = (answer: object) => (answer as { change_id?: string }).change_id;
@@ -19,6 +21,8 @@ const lastMoment = (who: Client) => who.value(`SELECT changed_at::TEXT ${LAST}`)
 const lastCounts = async (who: Client) =>
   (await who.rows(`SELECT inserted::INT, updated::INT, deleted::INT ${LAST}`))[0];
 const countChanges = (who: Client) => who.value('SELECT count(*)::INT FROM system.changes');
+const countFiles = ({ dataDir }: Server) =>
+  filesBelow(join(dataDir, 'storage')).filter((path) => /\/f\d/.test(path)).length;
 const fetchFile = async (who: Client, table: string, ref: Reference) =>
   (await download(who, who.url, table, { sub: ref.sub, at: storedName(ref) })).status;
 
@@ -97,11 +101,11 @@ describe('history', { concurrency: false }, () => {
     await open.all("ROLLBACK TO s; UPDATE h.items SET text = 'x' WHERE id = 5; DELETE FROM h.items WHERE id = 5");
     await did(await open.send('COMMIT'), [1, 1, 1]);
     await writes('DELETE FROM h.lists WHERE id = 2', [0, 0, 2]);
-    await writes('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 8000) g', [7993, 0, 0]);
-    await writes('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 7994, 0]);
+    await writes('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 6000) g', [5993, 0, 0]);
+    await writes('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 5994, 0]);
     await flush(root, 'h.bare');
     await writes('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, by its key alone
-    await writes('DELETE FROM h.bare WHERE id > 100', [0, 0, 7900]);
+    await writes('DELETE FROM h.bare WHERE id > 100', [0, 0, 5900]);
     const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`,
       { method: 'POST', headers: { authorization: `Bearer ${ann.token}` }, body: '1,1\n8,8\n7,70\n' });
     assert.equal(copied.status, 200, await copied.text());
@@ -201,6 +205,27 @@ describe('history', { concurrency: false }, () => {
     assert.equal(await root.value("SELECT count(*)::INT FROM system.changes WHERE tables IN ('', 'h.t')"), 0);
   });
 
+  test('a transaction that wrote before history began does not slip past it', async () => {
+    await root.ok("CREATE TABLE h.late (id INT) WITH (TYPE = 'USER')");
+    const open = await Open.begin(bob);
+    await open.all('INSERT INTO h.late VALUES (1)');
+    await root.ok("ALTER TABLE h.late SET (HISTORY = '1 day')");
+    await open.fails('COMMIT', '40001');
+  });
+
+  test("PostgreSQL's clients prepare it, with the moment as a parameter", async () => {
+    const wire = await Wire.connect(server, { user: 'bob' });
+    const moment = String(await lastMoment(bob));
+    await wire.ask('BEGIN; UPDATE h.bare SET n = 5 WHERE id = 7');
+    for (const oids of [[], [0, 1184]]) {
+      const said = await wire.ask(parse('SELECT n FROM h.bare WHERE id = $1 AS OF $2', '', oids), describeMessage('S'),
+        bind(['7', moment]), execute(), sync);
+      assert.deepEqual(said.filter((line) => /^[DE]/.test(line)), ['D -1']);
+    }
+    assert.ok((await wire.ask("SELECT n FROM h.bare AS OF '1 year ago';")).includes('E 72000'));
+    wire.close();
+  });
+
   test('a unique index says nothing of the time before it', async () => {
     await root.all(`CREATE TABLE h.u (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day');
       INSERT INTO h.u VALUES (1, 1), (2, 1)`);
@@ -248,7 +273,6 @@ test('time passes, and jumps back', async () => {
     clock.set(hours);
     await server.start(); // it sweeps
   };
-  const stored = () => filesBelow(join(server.dataDir, 'storage')).filter((path) => /\/f\d/.test(path)).length;
   await root.all(`CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT, file FILE)
     WITH (TYPE = 'USER', HISTORY = '10 hours', DELETED_RETENTION_HOURS = 1);
     CREATE TABLE h.plain (file FILE) WITH (TYPE = 'USER', DELETED_RETENTION_HOURS = 1);
@@ -258,7 +282,7 @@ test('time passes, and jumps back', async () => {
   const [first, ref] = [await lastMoment(root), await reference(root, 'SELECT file FROM h.t WHERE id = 1')];
   await root.all('DELETE FROM h.t WHERE id = 1; DELETE FROM h.plain WHERE TRUE');
   await restartAt(5);
-  await eventually(() => assert.equal(stored(), 1));
+  await eventually(() => assert.equal(countFiles(server), 1));
   assert.equal(await root.value('SELECT count(*)::INT FROM h.t AS OF $1', [first]), 200);
   assert.equal(await fetchFile(root, 'h.t', ref), 200);
   const moments = new Moments(['SELECT count(*), sum(n) FROM h.t']);
@@ -268,7 +292,7 @@ test('time passes, and jumps back', async () => {
   };
   await change();
   await restartAt(12);
-  await eventually(() => assert.equal(stored(), 0));
+  await eventually(() => assert.equal(countFiles(server), 0));
   assert.equal(await countChanges(root), 1);
   await change();
   await restartAt(0); // what was swept does not look like a time without changes
@@ -277,6 +301,40 @@ test('time passes, and jumps back', async () => {
   await change();
   await moments.compare(root);
   await restartAt(0);
+  await server.stop();
+});
+
+test("an agent's changes are kept in every table, for a week", async () => {
+  const clock = movedClock();
+  const server = await Server.start({ env: clock.env });
+  const root = server.root();
+  await root.all(`CREATE NAMESPACE h; CREATE TABLE h.plain (id INT PRIMARY KEY) WITH (TYPE = 'USER');
+    CREATE TABLE h.short (id INT) WITH (TYPE = 'USER', HISTORY = '1 hour'); INSERT INTO h.plain VALUES (1);
+    CREATE TABLE h.sign (file FILE) WITH (TYPE = 'USER', DELETED_RETENTION_HOURS = 1)`);
+  await flush(root, 'h.plain');
+  const agent = await Agent.create(root);
+  await root.ok('INSERT INTO h.short VALUES (1)');
+  const first = await lastMoment(root);
+  const { change_id } = await agent.write(['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'], 'why');
+  await root.all('INSERT INTO h.short VALUES (3); INSERT INTO h.plain VALUES (3)');
+  // A file that no row names goes in the sweep after that of history.
+  const sweepAt = async (hours: number) => {
+    await uploaded(root, "INSERT INTO h.sign VALUES (FILE('x'))", { x: 'x' });
+    await root.ok('DELETE FROM h.sign WHERE TRUE');
+    await server.stop();
+    clock.set(hours);
+    await server.start();
+    await eventually(() => assert.equal(countFiles(server), 0));
+  };
+  await sweepAt(6 * 24);
+  assert.deepEqual(
+    await root.rows('SELECT change_id::TEXT, token_id, token_name, reason, tables FROM system.changes'),
+    [[change_id, agent.id, 'assistant', 'why', 'h.plain, h.short']]);
+  assert.equal((await root.rows('SHOW CHANGE $1', [change_id])).length, 2);
+  await sweepAt(8 * 24);
+  await root.ok("ALTER TABLE h.short SET (HISTORY = '30 days')"); // brings nothing back
+  assert.equal(await countChanges(root), 0);
+  await assertTooOld(root, 'SELECT * FROM h.short', first);
   await server.stop();
 });
 

@@ -66,6 +66,7 @@ static void run_cmd(struct kl_task *t) {
     w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
+    KL_ASSERT(c->rc != KL_OK || w->journal == NULL); /* rows without their history: kl__journal_end */
     w->journal = NULL;
     if (c->rc != KL_OK) {
         kl_batch_rollback(s->batch);

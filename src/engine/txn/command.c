@@ -56,6 +56,7 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     enum kl_rc rc = w->engine->follows ? kl__fail_not_leader(w->engine, &c->cmd.err)
                                        : (c->defines ? run_defining : c->run)(c, w, &c->cmd.err);
     end_shards(c, rc == KL_OK);
+    KL_ASSERT(rc != KL_OK || w->journal == NULL); /* rows without their history: kl__journal_end */
     w->journal = NULL;
     if (rc != KL_OK) {
         w->n_changes = changes;

@@ -33,7 +33,7 @@ enum kl_rc kl_sql__take_moment(struct kl_parser *p, int64_t *ret_us) {
     (void)(kl_sql__take(p, "timestamp") || kl_sql__take(p, "timestamptz"));
     int at = kl_sql__here(p);
     const struct kl_val *v = next_param(p);
-    if (v != NULL && (v->null ? p->ctx->inferred != NULL : v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME)) {
+    if (v != NULL && (v->null || v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME)) {
         us = v->null ? kl_clock_wall_us() : v->i;
         kl_sql__advance(p);
     } else {

@@ -4,8 +4,8 @@
 
 #include "sql/command/parse.h"
 
-/* '10 minutes ago' | [TIMESTAMP] '2026-01-01 12:00' | $n, which is such a text or a timestamp. *ret_us is above 0. A
- * parameter is KL_E_INVALID_PARAMETER when it is NULL, unless the statement is only described. */
+/* '10 minutes ago' | [TIMESTAMP] '2026-01-01 12:00' | $n, which is such a text or a timestamp. NULL is now: a
+ * statement is described with it. *ret_us is above 0. */
 enum kl_rc kl_sql__take_moment(struct kl_parser *p, int64_t *ret_us);
 /* The value of the table option HISTORY: '7 days'; 'off' and NULL are 0. */
 enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds);
