@@ -231,11 +231,6 @@ static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
 
 static void send_events(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
-    put_events(d);
-    if (r->out.failed) {
-        fail_reader(d, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"));
-        return;
-    }
     if (!d->has_begun) {
         begin_events(d);
     }
@@ -276,10 +271,17 @@ static void on_page(struct kl_net__request *r) {
     }
 }
 
-static void read_in_pool(struct kl_net__request *r) {
-    struct kl_net__stream_reader *d = r->stream->reader;
-    d->rc = kl_durable_read(engine_of(r), &d->read, true, &r->out, &r->exec.err);
+/* Events are written by the thread that has read their page: a long one may have millions of lines. */
+static void fill_page(struct kl_net__stream_reader *d, bool may_wait) {
+    struct kl_net__request *r = d->r;
+    d->rc = kl_durable_read(engine_of(r), &d->read, may_wait, &r->out, &r->exec.err);
+    if (d->rc == KL_OK && d->mode == EVENTS) {
+        put_events(d);
+        d->rc = r->out.failed ? kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory") : KL_OK;
+    }
 }
+
+static void read_in_pool(struct kl_net__request *r) { fill_page(r->stream->reader, true); }
 
 /* From where the last one has ended, in the same stream. */
 static void read_page(struct kl_net__stream_reader *d) {
@@ -296,7 +298,7 @@ static void read_page(struct kl_net__stream_reader *d) {
     }
     x->is_use = kl_net__wants_body(r) && !has_expired(r);
     kl_buf_clear(&r->out);
-    d->rc = kl_durable_read(engine_of(r), x, false, &r->out, &r->exec.err);
+    fill_page(d, false);
     if (d->rc == KL_E_COSTLY && r->loop->phase == KL_NET_SERVING) {
         kl_net__in_pool(r, read_in_pool, on_page);
         return;
@@ -309,8 +311,6 @@ static void read_page(struct kl_net__stream_reader *d) {
 
 static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice query, struct kl_err *err) {
     const struct kl_slice offset = kl_query_get(query, "offset"), live = kl_query_get(query, "live");
-    const struct kl_slice behind =
-        offset.ptr ? kl_slice_from(query, (size_t)(offset.ptr - query.ptr) + offset.len) : query;
     d->mode = kl_slice_eq_str(live, "sse") ? EVENTS : kl_slice_eq_str(live, "long-poll") ? LONG_POLL : AT_ONCE;
     d->read.from_tail = kl_slice_eq_str(offset, "now");
     if (live.ptr && d->mode == AT_ONCE) {
@@ -318,7 +318,9 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     }
     bool is_known =
         d->read.from_tail || kl_slice_eq_str(offset, "-1") || kl_durable_offset_parse(offset, &d->read.from);
-    if ((offset.ptr || live.ptr) && (!is_known || kl_query_get(behind, "offset").ptr)) {
+    bool is_alone =
+        is_known && !kl_query_get(kl_slice_from(query, (size_t)(offset.ptr - query.ptr) + offset.len), "offset").ptr;
+    if ((offset.ptr || live.ptr) && !is_alone) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Give one offset: -1, now, or one that the stream has answered");
     }
     uint64_t cursor;

@@ -30,10 +30,10 @@ static enum kl_rc read_text(
     const struct kl_slice given = kl_net__header(r, lower_name);
     bool is_plain = given.len <= max;
     for (size_t i = 0; is_plain && i < given.len; i++) {
-        is_plain = (unsigned char)given.ptr[i] >= ' ' || given.ptr[i] == '\t';
+        is_plain = (given.ptr[i] >= ' ' && given.ptr[i] <= '~') || given.ptr[i] == '\t';
     }
     if (!is_plain) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "The header %s may have %zu bytes of text", lower_name, max);
+        return kl_fail(err, KL_E_INVALID_INPUT, "The header %s may have %zu characters of ASCII", lower_name, max);
     }
     *ret = kl_arena_dup(&r->arena, given);
     return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");

@@ -1,46 +1,24 @@
 // Durable Streams' own conformance suite, client and transport for the AI SDK, unchanged, against /v1/streams/.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { promisify } from 'node:util';
 import { findLeader, startOneOrThree } from '../it/lib/cluster.js';
 import type { Client } from '../it/lib/http.js';
-import { makeTempDir, type Server } from '../it/lib/server.js';
+import type { Server } from '../it/lib/server.js';
+import { project, runConformance, SET } from './conformance.js';
 import { installed, missing, root } from './example.js';
 
-const SET = 'durable-streams';
 const run = promisify(execFile);
 const load = (name: string) => createRequire(installed(SET, 'package.json'))(`@durable-streams/${name}`);
-
-// The suite sends no credentials, so its fetch gets the header.
-const entry = `
-import { runConformanceTests } from '@durable-streams/server-conformance-tests';
-const plain = globalThis.fetch;
-globalThis.fetch = (url, init = {}) => {
-  const headers = new Headers(init.headers);
-  headers.set('authorization', 'Bearer ' + process.env.TOKEN);
-  return plain(url, { ...init, headers });
-};
-runConformanceTests({ baseUrl: process.env.STREAMS });
-`;
-
-interface Report {
-  testResults: { assertionResults: { fullName: string; status: string; failureMessages: string[] }[] }[];
-}
 
 describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
   let nodes: Server[];
   let alice: Client;
   let streams: string;
-
-  function project(): string {
-    const dir = makeTempDir();
-    symlinkSync(installed(SET, 'node_modules'), join(dir, 'node_modules'));
-    return dir;
-  }
 
   before(async () => {
     nodes = await startOneOrThree({ config: { 'durable_streams.long_poll_seconds': 1 } });
@@ -52,21 +30,9 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
   });
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
-  test('the conformance suite passes, but for its optional webhooks', async (t) => {
-    const dir = project();
-    writeFileSync(join(dir, 'conformance.test.mjs'), entry);
-    const args = [installed(SET, 'node_modules/vitest/vitest.mjs'), 'run', '--no-cache', '--maxConcurrency=16',
-      '--testTimeout=60000', '--reporter=json', '--outputFile=report.json'];
-    const env = { PATH: process.env.PATH, TOKEN: alice.token, STREAMS: streams };
-    const ended = await run(process.execPath, args, { cwd: dir, env }).then(() => '', String);
-    const report = JSON.parse(readFileSync(join(dir, 'report.json'), 'utf8')) as Report;
-    const results = report.testResults.flatMap((file) => file.assertionResults);
-    const those = (status: string) => results.filter((result) => result.status === status);
-    t.diagnostic(['passed', 'failed', 'skipped'].map((status) => `${those(status).length} ${status}`).join(', '));
-    assert.deepEqual(those('failed').map((r) => `${r.fullName}: ${r.failureMessages[0].slice(0, 300)}`), []);
-    assert.deepEqual(those('skipped').filter((r) => !r.fullName.startsWith('Reserved subscription APIs')), []);
-    assert.ok(those('passed').length >= 330);
-    assert.equal(ended, '');
+  test('the conformance suite, without what takes seconds: slow/ has all of it', async (t) => {
+    const slow = 'Property-Based|chunk-size pagination|TTL Expiration Behavior|Fork - TTL';
+    assert.ok((await runConformance(t, streams, alice.token, `^(?!.*(${slow}))`)).passed.length >= 290);
   });
 
   test('a producer writes words that a reader follows, spaces and lines included, and they become a row', async () => {
@@ -128,6 +94,8 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
     const page = readFileSync(join(root, 'docs/streams.md'), 'utf8');
     const [, program, printed] = /^```js\n([^]*?)^```\n[^]*?^```text\n([^]*?)^```/m.exec(page)!;
     writeFileSync(join(dir, 'answer.mjs'), program.replaceAll('http://127.0.0.1:8080/v1/streams', streams));
-    assert.equal((await run(process.execPath, ['answer.mjs'], { cwd: dir, env: { TOKEN: alice.token } })).stdout, printed);
+    const { stdout } = await run(process.execPath, ['answer.mjs'], { cwd: dir, env: { TOKEN: alice.token } });
+    assert.equal(stdout, printed);
+    assert.equal(await alice.value("SELECT body FROM chat.messages WHERE id = 'answer-1'"), printed.trim());
   });
 });

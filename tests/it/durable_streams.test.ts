@@ -92,6 +92,9 @@ describe('streams of people and agents', () => {
     for (const path of ['a%00b', 'a%0Ab', '%ff', '%2', 'x'.repeat(513)]) {
       assert.match((await ann.expect(400, 'PUT', path)).text, /1 to 512 bytes of UTF-8/);
     }
+    for (const query of ['offset', 'live', 'offset&live=sse', 'offset=-1&live=true', 'offset=-1&offset']) {
+      await ann.expect(400, 'GET', `any?${query}`);
+    }
     await ann.create('a+b%20c', 'one');
     await ann.append('a%2Bb%20c', 'two');
     for (const offset of ['0000000000000001_0000000000000002', '0000000000000009_0000000000000099']) {
@@ -117,6 +120,15 @@ describe('streams of people and agents', () => {
     const late = await ann.follow('long');
     await late.ended;
     assert.ok(late.text === pieces.join('') && (await ann.read('long')) === late.text);
+  });
+
+  test('a fork takes whole messages of an append, and not very many', async () => {
+    await ann.create('numbers', JSON.stringify(Array(60_000).fill(12345)), JSON_TYPE);
+    const fork = (messages: number) => ({ ...JSON_TYPE, 'stream-forked-from': 'numbers', 'stream-fork-offset': '-1',
+      'stream-fork-sub-offset': String(messages) });
+    await ann.create('most', undefined, fork(43_690));
+    assert.deepEqual(JSON.parse(await ann.read('most')), Array(43_690).fill(12345));
+    assert.match((await ann.expect(400, 'PUT', 'too-many', undefined, fork(43_691))).text, /first 262144 bytes/);
   });
 
   test('readers of a deleted stream end, and see nothing of the next one at its path', async () => {

@@ -9,10 +9,11 @@
 
 #include <stdio.h>
 
-#define APPEND_COST 32      /* bytes that an append counts for beside its own: key and position */
-#define STREAM_COST 256     /* the same for a stream's record */
-#define PRODUCERS_MAX 10000 /* of a stream */
-#define LINGER_S 3600       /* of a stream that has become a row, for late readers */
+#define APPEND_COST 32               /* bytes that an append counts for beside its own: key and position */
+#define STREAM_COST 256              /* the same for a stream's record */
+#define PRODUCERS_MAX 10000          /* of a stream */
+#define PART_MAX ((size_t)256 << 10) /* that a fork takes of an append: the writer looks for it, and copies it */
+#define LINGER_S 3600                /* of a stream that has become a row, for late readers */
 
 struct writing {
     struct kl_durable_write *x;
@@ -119,6 +120,7 @@ static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err
     const struct writing *w = f->writing;
     uint64_t n = w->x->sub_offset;
     bool is_json = kl_durable_is_json(w->s->content_type);
+    bytes = kl_slice_head(bytes, PART_MAX);
     size_t len = n <= bytes.len && !is_json ? (size_t)n : 0;
     struct kl_json_walk walk;
     struct kl_slice key, message;
@@ -127,11 +129,11 @@ static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err
             len = --n == 0 ? (size_t)(message.ptr + message.len - bytes.ptr) + 1 : 0;
         }
     }
-    f->part = kl_arena_dup(w->scratch, kl_slice_head(bytes, len));
+    f->part = kl_arena_dup(w->scratch, kl_slice_head(bytes, len <= bytes.len ? len : 0));
     if (f->part.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    if (is_json && len > 0) {
+    if (is_json && f->part.len > 0) {
         ((char *)f->part.ptr)[f->part.len - 1] = ']';
     }
     return KL_E_END;
@@ -165,7 +167,10 @@ static enum kl_rc begin_fork(struct writing *w) {
     x->refusal = KL_DURABLE_INVALID;
     KL_TRY(kl__durable_each_append(&w->in, &source, s->base, take_part, &first, w->err));
     if (x->sub_offset > 0 && first.part.len == 0) {
-        return REFUSE(w, INVALID, "Stream-Fork-Sub-Offset lies beyond the append that follows Stream-Fork-Offset");
+        return REFUSE(w, INVALID,
+            "Stream-Fork-Sub-Offset lies beyond the append that follows Stream-Fork-Offset, or beyond its first %zu "
+            "bytes",
+            PART_MAX);
     }
     source.forks++;
     kl__durable_put(&w->in, x->source, &source);
