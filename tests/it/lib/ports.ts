@@ -10,7 +10,7 @@ import { subscribe } from 'node:diagnostics_channel';
 import { readFileSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 
-const first = 10_000;
+const first = 10_081; // fetch refuses 10080
 const ofClients = Number(readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8').split(/\s+/)[0]);
 const count = (ofClients > first ? ofClients : 32_768) - first;
 
