@@ -60,9 +60,9 @@ struct kl_live__registry *kl_live__registry_of(struct kl_live *l, uint16_t shard
 
 static void free_partition(struct kl_live__partition *p) {
     for (size_t i = 0; i < p->n_range; i++) {
-        kl_live__intervals_deinit(&p->range[i].intervals);
+        kl_intervals_deinit(&p->range[i].intervals);
     }
-    kl_live__intervals_deinit(&p->rest);
+    kl_intervals_deinit(&p->rest);
     free(p->range);
     free(p->eq);
     free(p);
@@ -189,7 +189,7 @@ static struct kl_live__interval_col *interval_col(struct kl_live__partition *p, 
 static void remove_interval(
     struct kl_live__partition *p, const struct kl_live__predicate_range *range, struct kl_live__group *g) {
     struct kl_live__interval_col *c = interval_col(p, (uint16_t)range->col);
-    kl_live__intervals_remove(&c->intervals, range->lo, g);
+    kl_intervals_remove(&c->intervals, range->lo, g);
     if (c->intervals.n_blocks == 0) {
         *c = p->range[--p->n_range];
     }
@@ -254,9 +254,9 @@ static struct kl_live__group *file_group(struct kl_live__registry *r, struct kl_
     g->link.tag = 0;
     kl_live__map_add(&r->eq, &g->link);
     if (range.col < 0) {
-        kl_live__intervals_add(&p->rest, 0, UINT64_MAX, g);
+        kl_intervals_add(&p->rest, 0, UINT64_MAX, g);
     } else if (range.n_in == 0) {
-        kl_live__intervals_add(&interval_col(p, (uint16_t)range.col)->intervals, range.lo, range.hi, g);
+        kl_intervals_add(&interval_col(p, (uint16_t)range.col)->intervals, range.lo, range.hi, g);
     } else {
         count_eq(p, (uint16_t)range.col, 1);
         if (range.n_in > 1) {
@@ -273,7 +273,7 @@ static void unfile_group(struct kl_live__registry *r, struct kl_live__group *g) 
     range_of(r, g, &range);
     kl_live__map_remove(&r->eq, &g->link);
     if (range.col < 0) {
-        kl_live__intervals_remove(&p->rest, 0, g);
+        kl_intervals_remove(&p->rest, 0, g);
     } else if (range.n_in == 0) {
         remove_interval(p, &range, g);
     } else {
@@ -350,7 +350,7 @@ static void find_values(struct kl_live__registry *r, struct kl_live__partition *
     }
     for (size_t i = 0; i < p->n_range; i++) {
         if (!vals[p->range[i].col].null) {
-            kl_live__intervals_find(&p->range[i].intervals, kl_value_order(&vals[p->range[i].col]), add_match, r);
+            kl_intervals_find(&p->range[i].intervals, kl_value_order(&vals[p->range[i].col]), add_match, r);
         }
     }
 }
@@ -367,7 +367,7 @@ void kl_live__registry_find_versions(
             find_values(r, p, v->old.vals);
         }
     }
-    kl_live__intervals_find(&p->rest, 0, add_match, r);
+    kl_intervals_find(&p->rest, 0, add_match, r);
 }
 
 void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table) {

@@ -2,19 +2,8 @@
 #ifndef KL_LIVE_REGISTRY_H
 #define KL_LIVE_REGISTRY_H
 
+#include "base/intervals.h"
 #include "live/internal.h"
-
-/* Intervals over kl_value_order, each of a group or a watch (intervals.c). An owner's differ in `lo`. */
-struct kl_live__intervals {
-    struct kl_live__interval_block *blocks;
-    uint32_t n_blocks; /* 0: there is none */
-};
-void kl_live__intervals_deinit(struct kl_live__intervals *t);
-void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t hi, void *owner);
-void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, void *owner);
-/* Visits those that contain `at`. */
-void kl_live__intervals_find(
-    const struct kl_live__intervals *t, uint64_t at, void (*visit)(void *ctx, void *owner), void *ctx);
 
 struct kl_live__eq_col {
     uint16_t col;
@@ -22,7 +11,7 @@ struct kl_live__eq_col {
 };
 struct kl_live__interval_col {
     uint16_t col;
-    struct kl_live__intervals intervals;
+    struct kl_intervals intervals;
 };
 /* A partition that somebody listens to. */
 struct kl_live__partition {
@@ -30,7 +19,7 @@ struct kl_live__partition {
     uint32_t table_id;
     uint32_t n_listeners;           /* groups and watches */
     int64_t last_seq;               /* of its newest change */
-    struct kl_live__intervals rest; /* groups whose filters require nothing of a column: each contains every value */
+    struct kl_intervals rest;       /* groups whose filters require nothing of a column: each contains every value */
     struct kl_live__watch *watches; /* of re-run queries */
     struct kl_live__shape *shapes;  /* of their reads */
     uint32_t n_watches, n_told;     /* n_told: of the last commit */

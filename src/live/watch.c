@@ -22,7 +22,7 @@ struct bucket {
     struct kl_live__map_link link; /* in registry->buckets */
     struct kl_live__shape *shape;
     uint64_t key;
-    struct kl_live__intervals watches;
+    struct kl_intervals watches;
 };
 
 static struct bucket *bucket_of(struct kl_live__map_link *at) { return KL_CONTAINER_OF(at, struct bucket, link); }
@@ -65,14 +65,14 @@ static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, cons
         kl_live__map_add(&r->buckets, &b->link);
         (*s)->n_buckets++;
     }
-    kl_live__intervals_add(&b->watches, x->lo, x->hi, w);
+    kl_intervals_add(&b->watches, x->lo, x->hi, w);
 }
 
 static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
     struct kl_live__shape **at = find_shape(w->part, &x->shape), *s = *at;
     struct bucket *b = find_bucket(r, s, x->key);
     KL_ASSERT(b != NULL);
-    kl_live__intervals_remove(&b->watches, x->lo, w);
+    kl_intervals_remove(&b->watches, x->lo, w);
     if (b->watches.n_blocks > 0) {
         return;
     }
@@ -114,7 +114,7 @@ void kl_live__watches_deinit(struct kl_live__registry *r) {
         if (--b->shape->n_buckets == 0) {
             free(b->shape);
         }
-        kl_live__intervals_deinit(&b->watches);
+        kl_intervals_deinit(&b->watches);
         free(b);
     }
     kl_live__map_deinit(&r->buckets);
@@ -143,7 +143,7 @@ static void tell_bucket(struct kl_live__registry *r, const struct kl_live__shape
     kl_reads_locate(&s->shape, row->vals, row->seq, &key, &at);
     const struct bucket *b = find_bucket(r, s, key);
     if (b != NULL) {
-        kl_live__intervals_find(&b->watches, at, tell_watch, r);
+        kl_intervals_find(&b->watches, at, tell_watch, r);
     }
 }
 

@@ -29,11 +29,11 @@ static void found(void *ctx, void *f) {
     intervals[(char *)f - groups].found++;
 }
 
-static void check_point(const struct kl_live__intervals *t, uint64_t at) {
+static void check_point(const struct kl_intervals *t, uint64_t at) {
     for (int i = 0; i < N; i++) {
         intervals[i].found = 0;
     }
-    kl_live__intervals_find(t, at, found, NULL);
+    kl_intervals_find(t, at, found, NULL);
     for (int i = 0; i < N; i++) {
         bool want = intervals[i].in && intervals[i].lo <= at && at <= intervals[i].hi;
         assert_int_equal(intervals[i].found, want);
@@ -42,18 +42,18 @@ static void check_point(const struct kl_live__intervals *t, uint64_t at) {
 
 static void intervals_that_contain_a_point(void **state) {
     (void)state;
-    struct kl_live__intervals t = {0};
+    struct kl_intervals t = {0};
     size_t n = 0;
     for (int step = 0; step < 40000; step++) {
         struct interval *x = &intervals[step < N / 2 ? (uint32_t)step : below(N)];
         void *f = &groups[x - intervals];
         if (x->in) {
-            kl_live__intervals_remove(&t, x->lo, f);
+            kl_intervals_remove(&t, x->lo, f);
             n--;
         } else {
             x->lo = step < N / 2 ? (uint64_t)step / 3 : below(10) == 0 ? 0 : below(1000);
             x->hi = below(10) == 0 ? UINT64_MAX : x->lo + below(below(2) ? 5 : 1000);
-            kl_live__intervals_add(&t, x->lo, x->hi, f);
+            kl_intervals_add(&t, x->lo, x->hi, f);
             n++;
         }
         x->in = !x->in;
@@ -65,7 +65,7 @@ static void intervals_that_contain_a_point(void **state) {
     check_point(&t, UINT64_MAX);
     for (int i = 0; i < N; i++) {
         if (intervals[i].in) {
-            kl_live__intervals_remove(&t, intervals[i].lo, &groups[i]);
+            kl_intervals_remove(&t, intervals[i].lo, &groups[i]);
             intervals[i].in = false;
             n--;
         }
@@ -75,7 +75,7 @@ static void intervals_that_contain_a_point(void **state) {
     }
     assert_int_equal(n, 0);
     assert_int_equal(t.n_blocks, 0);
-    kl_live__intervals_deinit(&t);
+    kl_intervals_deinit(&t);
 }
 
 /* ---- links ---- */

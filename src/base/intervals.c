@@ -1,7 +1,9 @@
 /* Intervals, each of an owner, sorted by (lower end, owner) in blocks of at most 1024. A list holds the lowest lower
  * end and the highest upper end of each block, so a search reads only blocks that can have a match. Among a million
  * intervals that do not overlap it reads one block, and a list that fits into the processor's cache. */
-#include "live/registry.h"
+#include "base/intervals.h"
+
+#include <stdlib.h>
 
 #define BLOCK_MAX 1024
 
@@ -13,17 +15,17 @@ struct block {
     uint32_t n, cap;
     struct interval at[];
 };
-struct kl_live__interval_block {
+struct kl_interval_block {
     uint64_t lo, max; /* lo: of its first interval */
     struct block *block;
 };
 
-void kl_live__intervals_deinit(struct kl_live__intervals *t) {
+void kl_intervals_deinit(struct kl_intervals *t) {
     for (uint32_t i = 0; i < t->n_blocks; i++) {
         free(t->blocks[i].block);
     }
     free(t->blocks);
-    *t = (struct kl_live__intervals){0};
+    *t = (struct kl_intervals){0};
 }
 
 static bool is_before(uint64_t lo, const void *owner, const struct interval *r) {
@@ -31,7 +33,7 @@ static bool is_before(uint64_t lo, const void *owner, const struct interval *r) 
 }
 
 /* The last block that begins at or before (lo, owner); else the first. */
-static uint32_t find_block(const struct kl_live__intervals *t, uint64_t lo, const void *owner) {
+static uint32_t find_block(const struct kl_intervals *t, uint64_t lo, const void *owner) {
     uint32_t from = 0, to = t->n_blocks;
     while (to - from > 1) {
         uint32_t mid = from + (to - from) / 2;
@@ -55,7 +57,7 @@ static uint32_t find_place(const struct block *b, uint64_t lo, const void *owner
     return from;
 }
 
-static void update_bounds(struct kl_live__interval_block *head) {
+static void update_bounds(struct kl_interval_block *head) {
     head->lo = head->block->at[0].lo;
     head->max = 0;
     for (uint32_t i = 0; i < head->block->n; i++) {
@@ -70,7 +72,7 @@ static struct block *resize_block(struct block *b, uint32_t cap) {
 }
 
 /* Inserts an empty block at index i. The list grows by powers of two. */
-static void insert_block(struct kl_live__intervals *t, uint32_t i) {
+static void insert_block(struct kl_intervals *t, uint32_t i) {
     if ((t->n_blocks & (t->n_blocks - 1)) == 0) {
         t->blocks = kl_xrealloc(t->blocks, KL_MAX(1u, 2 * t->n_blocks) * sizeof(*t->blocks));
     }
@@ -82,7 +84,7 @@ static void insert_block(struct kl_live__intervals *t, uint32_t i) {
 
 /* Moves half of a full block into a new one behind it. Nothing is moved when the new interval comes last of all, since
  * they often arrive in order. */
-static void split_block(struct kl_live__intervals *t, uint32_t i, bool last) {
+static void split_block(struct kl_intervals *t, uint32_t i, bool last) {
     insert_block(t, i + 1);
     struct block *a = t->blocks[i].block, *b = t->blocks[i + 1].block;
     if (last) {
@@ -96,7 +98,7 @@ static void split_block(struct kl_live__intervals *t, uint32_t i, bool last) {
     update_bounds(&t->blocks[i + 1]);
 }
 
-void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t hi, void *owner) {
+void kl_intervals_add(struct kl_intervals *t, uint64_t lo, uint64_t hi, void *owner) {
     if (t->n_blocks == 0) {
         insert_block(t, 0);
     }
@@ -106,7 +108,7 @@ void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t 
         split_block(t, i, last);
         i += last || !is_before(lo, owner, &t->blocks[i + 1].block->at[0]);
     }
-    struct kl_live__interval_block *head = &t->blocks[i];
+    struct kl_interval_block *head = &t->blocks[i];
     if (head->block->n == head->block->cap) {
         head->block = resize_block(head->block, KL_MIN(2 * head->block->cap, BLOCK_MAX));
     }
@@ -118,7 +120,7 @@ void kl_live__intervals_add(struct kl_live__intervals *t, uint64_t lo, uint64_t 
     head->lo = b->at[0].lo;
 }
 
-void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, void *owner) {
+void kl_intervals_remove(struct kl_intervals *t, uint64_t lo, void *owner) {
     uint32_t i = find_block(t, lo, owner);
     struct block *b = t->blocks[i].block;
     uint32_t at = find_place(b, lo, owner);
@@ -134,12 +136,11 @@ void kl_live__intervals_remove(struct kl_live__intervals *t, uint64_t lo, void *
     t->n_blocks--;
     memmove(&t->blocks[i], &t->blocks[i + 1], (t->n_blocks - i) * sizeof(*t->blocks));
     if (t->n_blocks == 0) {
-        kl_live__intervals_deinit(t);
+        kl_intervals_deinit(t);
     }
 }
 
-void kl_live__intervals_find(
-    const struct kl_live__intervals *t, uint64_t at, void (*visit)(void *ctx, void *owner), void *ctx) {
+void kl_intervals_find(const struct kl_intervals *t, uint64_t at, void (*visit)(void *ctx, void *owner), void *ctx) {
     for (uint32_t i = 0; i < t->n_blocks && t->blocks[i].lo <= at; i++) {
         const struct block *b = t->blocks[i].block;
         for (uint32_t k = 0; t->blocks[i].max >= at && k < b->n && b->at[k].lo <= at; k++) {
