@@ -6,7 +6,7 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-streams bench-search bench-policies bench-history bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-standing bench-streams bench-search bench-policies bench-history bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -69,6 +69,10 @@ bench-streams: bench-build ## durable streams beside the protocol's reference se
 	@scripts/setup-clients.sh durable-streams
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/streams.ts
 
+bench-standing: build ## what 100,000 standing queries cost an INSERT
+	@scripts/setup.sh test
+	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/standing.ts
+
 bench-search: bench-build ## search by meaning beside a bare scan, by word beside PostgreSQL
 	@scripts/setup.sh test
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/search.ts
@@ -104,6 +108,7 @@ soak: build ## random statements for SOAK_SECONDS (3600), simulated clusters, a 
 	@KL_IT_SEED=random KL_WIRE_STATEMENTS=20000 node_modules/.bin/tsx --test tests/it/pg_random.test.ts
 	@KL_IT_SEED=random KL_WAYS_STATEMENTS=30000 node_modules/.bin/tsx --test tests/it/postgres_ways.test.ts
 	@KL_IT_SCALE=20 node_modules/.bin/tsx --test tests/it/policies_live.test.ts
+	@KL_IT_SCALE=30 node_modules/.bin/tsx --test tests/it/standing_model.test.ts
 	@KL_SOAK_SECONDS=$(SOAK_SECONDS) node_modules/.bin/tsx --test tests/it/soak.test.ts sdk/test/chat_restarts.test.ts
 
 soak-cluster: ## the tests of a cluster at full size: an hour or two, and 50 GB of disk; as root, for small disks

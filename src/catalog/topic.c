@@ -2,6 +2,7 @@
  * are topic/'s.
  *
  * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
+#include "base/format.h"
 #include "catalog/internal.h"
 
 #define FILTER_MAX (16u << 10) /* bytes of one condition */
@@ -73,6 +74,9 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
     if (o->visibility_seconds == 0 || o->visibility_seconds > KL_TOPIC_VISIBILITY_MAX) {
         return kl_fail(err, KL_E_INVALID_SQL, "visibility_timeout_seconds is 1 to %d, not %u", KL_TOPIC_VISIBILITY_MAX,
             o->visibility_seconds);
+    }
+    if (o->user_queries > 0 && kl_format() < KL_FORMAT_AGENTS) {
+        return kl_catalog__need_upgrade("The option user_queries", err);
     }
     if (o->dead_letter && o->max_deliveries == 0) {
         return kl_fail(

@@ -2,7 +2,8 @@
  *
  * Record: u8 format (1) | i64 created | i64 updated | s namespace | s name | varint partitions | varint retention
  * seconds | varint retention bytes | varint visibility seconds | varint deliveries | s dead-letter topic | varint
- * number of sources | each source: varint table id | u8 operation | u8 payload | s filter
+ * number of sources | each source: varint table id | u8 operation | u8 payload | s filter; then, unless it is 0,
+ * varint queries of each user
  */
 #include "catalog/internal.h"
 #include <stdlib.h>
@@ -52,6 +53,9 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
         kl_buf_u8(out, (uint8_t)s->op);
         kl_buf_u8(out, (uint8_t)s->payload);
         kl_buf_lstr(out, kl_slice_str(s->filter));
+    }
+    if (o->user_queries > 0) {
+        kl_buf_varint(out, o->user_queries);
     }
 }
 
@@ -105,6 +109,7 @@ enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_
     o->max_deliveries = (uint32_t)kl_read_varint(&r);
     o->dead_letter = read_text(&r, &t->arena);
     read_sources(&r, t);
+    o->user_queries = r.ptr < r.end ? (uint32_t)kl_read_varint(&r) : 0;
     if (r.failed || r.ptr != r.end || format != FORMAT || !t->ns || !t->name || o->partitions == 0 ||
         o->partitions > KL_TOPIC_PARTITIONS_MAX) {
         kl_topic_unref(t);

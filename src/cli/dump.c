@@ -1,7 +1,7 @@
 /* `kalam dump [NAMESPACE]`: SQL that makes the same users, tables, rows, views and topics on an empty server.
  *
  * Rows of a USER table are written as their owner. Policies and foreign keys follow all tables and rows.
- * Topics come last, so that the rows make no messages again. */
+ * Topics come last, so that the rows make no messages again; standing queries tell their answers anew. */
 #include "cli/dump.h"
 
 #include <errno.h>
@@ -241,6 +241,10 @@ static void put_topic(struct kl_dump *d, const json_t *row) {
             comma = ", ";
         }
     }
+    json_int_t user_queries = json_integer_value(kl_cli__cell_of(result, row, "user_queries"));
+    if (user_queries > 0) {
+        kl_buf_printf(&d->out, "%suser_queries = %lld", comma, (long long)user_queries);
+    }
     kl_buf_puts(&d->out, ");\n");
 }
 
@@ -278,6 +282,46 @@ static void put_topics(struct kl_dump *d) {
     }
 }
 
+/* A query reads its table in the namespace in which it was added. One that is broken could not be added again. */
+static void put_query(struct kl_dump *d, const struct kl_reply *reply, const json_t *row, const char **space) {
+    const char *topic = kl_dump__text(reply, row, "topic"), *user = kl_dump__text(reply, row, "user_id");
+    if (strcmp(kl_dump__text(reply, row, "state"), "broken") == 0) {
+        kl_buf_printf(&d->out, "-- a query of topic %s is broken, and left out\n", topic);
+        return;
+    }
+    if (strcmp(*space, kl_dump__text(reply, row, "namespace_id")) != 0) {
+        *space = kl_dump__text(reply, row, "namespace_id");
+        kl_buf_puts(&d->out, "USE NAMESPACE ");
+        kl_name_to_sql(kl_slice_str(*space), &d->out);
+        kl_buf_puts(&d->out, ";\n");
+    }
+    kl_buf_printf(&d->out, "ALTER TOPIC %s ADD QUERY ", topic);
+    kl_text_to_sql(kl_slice_str(kl_dump__text(reply, row, "name")), &d->out);
+    kl_buf_printf(&d->out, " (%s)%s", kl_dump__text(reply, row, "query"), user[0] != '\0' ? " FOR USER " : "");
+    if (user[0] != '\0') {
+        kl_text_to_sql(kl_slice_str(user), &d->out);
+    }
+    kl_buf_puts(&d->out, ";\n");
+}
+
+static enum kl_rc put_queries(struct kl_dump *d, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    const char *space = "";
+    size_t i;
+    json_t *row;
+    enum kl_rc rc = kl_dump__ask(d->cli,
+        "SELECT *, split_part(topic, '.', 1) AS space FROM system.topic_queries WHERE user_id IS NULL OR user_id IN "
+        "(SELECT user_id FROM system.users WHERE deleted_at IS NULL) ORDER BY created_at, name",
+        &reply, err);
+    KL_DUMP_EACH_ROW(&reply, i, row) {
+        if (kl_dump__wants(d, kl_dump__text(&reply, row, "space"))) {
+            put_query(d, &reply, row, &space);
+        }
+    }
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
 /* ---- all of it ---- */
 
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
@@ -300,6 +344,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     d->out.failed |= d->later.failed;
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
+    KL_TRY(put_queries(d, err));
     return kl_dump__flush(d, err);
 }
 

@@ -15,6 +15,7 @@
 #include "engine/shard/ask.h"
 #include "engine/shard/relay.h"
 #include "engine/shard/sequence.h"
+#include "engine/standing/standing.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
@@ -81,6 +82,7 @@ static enum kl_rc start_parts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(e->follows ? KL_OK : mend_counter(e, err));
     e->first_id = kl_snowflake_next(e->o.ids);
     KL_TRY(kl__retention_load(e, err));
+    KL_TRY(kl__standing_start(e, err));
     KL_TRY(kl__writers_start(e, err));
     if (!e->follows) {
         return kl__take_lead(e, err);
@@ -173,6 +175,7 @@ void kl_engine_free(struct kl_engine *e) {
         return;
     }
     kl__writers_free(e);
+    kl__standing_free(e);
     kl_cluster_free(e->cluster);
     kl__repair_free(e->repair);
     kl__asking_free(e->asking);

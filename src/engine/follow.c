@@ -10,6 +10,7 @@
  *   ranges           whatever is cached of a user who was erased goes
  *   files            those that segments and uploads name are fetched, in the background
  *   durable streams  their readers are woken
+ *   standing queries their definitions, and when timers are due
  *   messages         the ends of topics, and who waits for them
  *
  * An entry is read twice: first for the batch and all that is no row, then for the rows, which need the tables that the
@@ -23,6 +24,7 @@
 #include "engine/repair.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/relay.h"
+#include "engine/standing/standing.h"
 #include "engine/users/erasure.h"
 
 #include <stdlib.h>
@@ -46,6 +48,7 @@ struct follow {
     struct kl_map flushes; /* table u32 | user -> struct kl_flushed */
     struct kl_map topics;  /* topic u32 be | partition u16 be */
     struct kl_map streams; /* hashes of the durable ones that have changed */
+    struct kl_map queries; /* keys of the definitions of standing queries */
     struct kl_map files;   /* records that name one, for repair.c */
     struct kl_map rows;    /* _seq of a row of this entry -> 1 + place in writer->changes */
     struct kl_until until; /* for reading old versions from storages; begins with the first */
@@ -232,6 +235,9 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
     }
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
     kl__repair_note(&f->files, &f->entry, op);
+    if (op->cf == KL_CF_DEAD && f->entry.id == KL_QUERIES_ID) {
+        kl__standing_follow(f->engine, &f->entry.scope, op, &f->queries);
+    }
     switch (op->cf) {
     case KL_CF_META:
         return take_record(f, op, err);
@@ -396,6 +402,9 @@ static void wake_readers(struct follow *f) {
 
 static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
     const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&f->queries, &it)) != NULL;) {
+        kl__standing_reread(f->engine, kl_slice(en->key, en->key_len));
+    }
     for (size_t it = 0; (en = kl_map_next(&f->topics, &it)) != NULL;) {
         struct kl_reader r;
         kl_reader_init(&r, kl_slice(en->key, en->key_len));
@@ -473,7 +482,7 @@ static enum kl_rc apply_entry(
 enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
     struct kl_map *const maps[] = {
-        &f.catalog, &f.users, &f.erased, &f.flushes, &f.topics, &f.streams, &f.files, &f.rows};
+        &f.catalog, &f.users, &f.erased, &f.flushes, &f.topics, &f.streams, &f.queries, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {

@@ -12,6 +12,7 @@
 #include "engine/request/once.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/sequence.h"
+#include "engine/standing/standing.h"
 #include "engine/system/system.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
@@ -27,6 +28,7 @@
 #define TOPICS_MS (60 * 1000)   /* they grow fast */
 #define STORAGES_MS (60 * 1000) /* whose disk is mounted later */
 #define INDEXES_MS (30 * 1000)
+#define STANDING_MS 500
 #define GIVE_UP_MS (5 * 1000)
 #define SCHEDULES_MS 1000
 #define OPEN_TXNS_MS 1000
@@ -85,6 +87,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__retry_lead, TELL_MS, TELL_MS, true);
     kl__timer_add(e, kl__tell_cluster, 1, TELL_MS, true);
     kl__timer_add(e, kl__topics_give_up, GIVE_UP_MS, GIVE_UP_MS, false);
+    kl__timer_add(e, kl__standing_look, STANDING_MS, STANDING_MS, false);
     kl__timer_add(e, kl__index_look, INDEXES_MS, INDEXES_MS, false);
     kl__timer_add(e, kl__open_sweep, OPEN_TXNS_MS, OPEN_TXNS_MS, true);
     if (e->o.follows) {

@@ -20,6 +20,7 @@
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/relay.h"
+#include "engine/standing/standing.h"
 #include "engine/system/others.h"
 #include "engine/topics/remote.h"
 #include "engine/txn/open.h"
@@ -158,6 +159,7 @@ static void begin_to_lead(struct kl_engine *e) {
         e->shards[i].max_keys = NULL;
     }
     e->first_id = kl_snowflake_next(e->o.ids);
+    kl__standing_lead(e);
     e->follows = false;
     struct news *x = kl_xcalloc(1, sizeof(*x));
     x->engine = e;

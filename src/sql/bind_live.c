@@ -2,6 +2,7 @@
  * its first caller wrote it, with a hole for each literal; with the values of one of them it is whole again. Parameters
  * are filled in before: then they are literals like others. */
 #include "sql/func/func.h"
+#include "sql/standing.h"
 #include "sql/stmt.h"
 
 #define HOLE '\x01' /* never in the text of a shape */
@@ -74,8 +75,7 @@ static enum kl_rc param_of(struct kl_slice query, struct kl_slice name, const st
     return KL_OK;
 }
 
-/* *ret is the query with its parameters written as literals; untouched when it has none. */
-static enum kl_rc fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
+enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err) {
     struct kl_buf out;
     struct kl_lexer s;
@@ -100,7 +100,7 @@ static enum kl_rc fill_params(struct kl_slice query, const struct kl_params *par
     if (rc == KL_OK && done != query.ptr) {
         kl_buf_append(&out, done, (size_t)(query.ptr + query.len - done));
         char *text = out.failed ? NULL : kl_arena_alloc(arena, out.len);
-        rc = text ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the subscription with its parameters is longer than 1 MiB");
+        rc = text ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "the query with its parameters is longer than 1 MiB");
         *ret = text ? kl_slice(memcpy(text, out.data, out.len), out.len) : query;
     }
     kl_buf_deinit(&out);
@@ -141,7 +141,7 @@ static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query,
 enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query, const struct kl_params *params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct kl_slice whole = query;
-    KL_TRY(fill_params(query, params, arena, &whole, err));
+    KL_TRY(kl_sql_fill_params(query, params, arena, &whole, err));
     enum kl_rc rc = bind_text(ctx, whole, arena, ret, err);
     rc = rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(whole, true, rc, err) : rc;
     if (rc != KL_OK && err && whole.ptr != query.ptr) {

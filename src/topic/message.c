@@ -3,7 +3,7 @@
  * Record: u8 format (1) | u8 operation | u8 payload | varint bytes of the log before it | varint milliseconds since
  * 1970 | s user, then
  *   a row's payload full, diff   varint table id | varint schema version | u64 _seq le | s row | s row before
- *   payload key, published       u8 1: it has a key | s key | s value
+ *   payload key, published       u8 1: it has a key | s key | s value; of a standing query s types, unless empty
  *   erased                       nothing
  *
  * So a writer copies the bytes that it has at hand. Payloads of rows:
@@ -149,19 +149,23 @@ static bool needs_type(uint8_t id) {
     return kl_type_is_float(id) || kl_type_is_temporal(id) || id == KL_T_JSON || id == KL_T_FILE || id == KL_T_BYTES;
 }
 
-/* {"sent_at":"Timestamp"}: the columns that a reader has to know the type of. Nothing when there are none. */
-static void put_types(struct kl_buf *out, const struct kl_table *t) {
-    char separator = '{';
-    for (size_t i = 0; i < t->n_cols; i++) {
-        if (needs_type(t->cols[i].type.id)) {
-            kl_buf_putc(out, separator);
-            separator = ',';
-            kl_json_str(out, kl_slice_str(t->cols[i].name));
-            kl_buf_putc(out, ':');
-            kl_type_json_name(t->cols[i].type, out);
-        }
+/* {"sent_at":"Timestamp"}: the columns that a reader has to know the type of. Nothing when there are none. The object
+ * begins at `from`, and is whole after each call. */
+static void add_type(struct kl_buf *out, size_t from, struct kl_slice column, struct kl_type type) {
+    if (!needs_type(type.id) || out->failed) {
+        return;
     }
-    kl_buf_puts(out, separator == ',' ? "}" : "");
+    bool is_first = out->len == from;
+    out->len -= !is_first;
+    kl_buf_putc(out, is_first ? '{' : ',');
+    kl_json_str(out, column);
+    kl_buf_putc(out, ':');
+    kl_type_json_name(type, out);
+    kl_buf_putc(out, '}');
+}
+
+void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_type type) {
+    add_type(out, 0, column, type);
 }
 
 /* ---- writing ---- */
@@ -274,6 +278,7 @@ static enum kl_rc decode_text(struct kl_slice rest, struct kl_message *ret) {
     struct kl_slice key = kl_read_lstr(&r);
     ret->key = has_key ? key : KL_SLICE_NONE;
     ret->payload = kl_read_lstr(&r);
+    ret->types = r.ptr < r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     return r.failed ? KL_E_CORRUPT : KL_OK;
 }
 
@@ -291,7 +296,9 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
         size_t key_len = 0;
         rc = decode_row(head, rest, table, text, &key_len, arena);
         size_t end = text->len;
-        put_types(text, table);
+        for (size_t i = 0; i < table->n_cols; i++) {
+            add_type(text, end, kl_slice_str(table->cols[i].name), table->cols[i].type);
+        }
         rc = rc == KL_OK && text->failed ? KL_E_TOO_LARGE : rc;
         ret->key = table->n_pk > 0 ? kl_slice(text->data, key_len) : KL_SLICE_NONE;
         ret->payload = kl_slice(text->data + key_len, end - key_len);

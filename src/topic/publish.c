@@ -223,12 +223,20 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
 
 static void publish_text(
     struct kl_publisher *p, struct kl_topic__state *s, struct kl_topic_op *op, int64_t now_ms, struct kl_batch *batch) {
-    op->partition = op->key.ptr ? partition_of(op->topic, op->key) : p->spread++ % op->topic->options.partitions;
+    bool is_result = op->kind == KL_TOPIC_RESULT;
+    struct kl_slice by = is_result && op->user.len > 0 ? op->user : op->key;
+    op->partition = by.ptr ? partition_of(op->topic, by) : p->spread++ % op->topic->options.partitions;
     op->offset = s->logs[op->partition].next;
-    struct kl_topic__head head = {
-        .op = KL_TOPIC__PUBLISHED, .at = s->logs[op->partition].bytes, .timestamp_ms = now_ms, .user = op->user};
+    struct kl_topic__head head = {.op = is_result ? (uint8_t)op->change : KL_TOPIC__PUBLISHED,
+        .payload = is_result ? KL_PAYLOAD_KEY : KL_PAYLOAD_FULL,
+        .at = s->logs[op->partition].bytes,
+        .timestamp_ms = now_ms,
+        .user = op->user};
     kl_buf_clear(&p->record);
     kl_topic__encode_text(&p->record, &head, op->key, op->value);
+    if (op->types.len > 0) {
+        kl_buf_lstr(&p->record, op->types);
+    }
     append(p, s, op->partition, batch);
     if (op->told) {
         op->told->partition = op->partition;
@@ -259,6 +267,7 @@ static enum kl_rc apply_op(struct kl_publisher *p, struct kl_topic__state *s, si
     struct kl_topic__key key;
     switch (op->kind) {
     case KL_TOPIC_PUBLISH:
+    case KL_TOPIC_RESULT:
         publish_text(p, s, op, now_ms, batch);
         return KL_OK;
     case KL_TOPIC_TRIM:
@@ -346,7 +355,8 @@ enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *gi
     op.value = kl_arena_dup(&p->texts, given->value);
     op.group = kl_arena_dup(&p->texts, given->group);
     op.user = kl_arena_dup(&p->texts, given->user);
-    if (!op.value.ptr || !op.group.ptr || !op.user.ptr || (given->key.ptr && !op.key.ptr)) {
+    op.types = given->types.len > 0 ? kl_arena_dup(&p->texts, given->types) : KL_S("");
+    if (!op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr || (given->key.ptr && !op.key.ptr)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the messages are more than one commit can hold");
     }
     kl_topic_ref(op.topic);

@@ -3,6 +3,7 @@
  * While it runs, the snapshot keeps what it reads: rows that are replaced, and files of segments that are merged or
  * dropped (garbage.c). */
 #include "cluster/history.h"
+#include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
 
 #include <stdio.h>
@@ -146,6 +147,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_about *about
     KL_TRY(j->ids != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
     KL_TRY(write_tables(j, about, err));
     KL_TRY(write_topics(j, about, err));
+    KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
     if (j->subject.ns.len == 0) {
         KL_TRY(write_users(j, err));
         KL_TRY(kl_backup_schedules_each(j->run.engine->o.store, j->run.snap, &j->arena, write_schedule, j, err));

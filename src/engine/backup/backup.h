@@ -11,6 +11,7 @@
  *   'n'  s name | record of the namespace          'g'  s id | record of the storage (credentials are sealed)
  *   'u'  s id   | record of the user               't'  u32 file of its rows, 0: it has none | record of the table
  *   'o'  s namespace | record of the topic, which has no messages
+ *   'q'  s namespace | s name of the topic | s key | record of a standing query, which has told nothing yet
  *   'b'  s name | record of the backup schedule, which has made nothing yet
  * and each file of rows:
  *   'p'  user, empty: SHARED                       what follows is in this partition
@@ -37,6 +38,7 @@ enum kl__backup_kind {
     KL__BACKUP_TABLE = 't',
     KL__BACKUP_TOPIC = 'o',
     KL__BACKUP_SCHEDULE = 'b',
+    KL__BACKUP_QUERY = 'q',
     KL__BACKUP_PARTITION = 'p',
     KL__BACKUP_ROW = 'r',
     KL__BACKUP_KEY = 'k',

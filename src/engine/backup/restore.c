@@ -1,16 +1,19 @@
 /* RESTORE DATABASE, while the server serves: restore.h. Its last step takes away what is replaced, gives the new tables
- * their names, and puts users, topics and backup schedules. */
+ * their names, and puts users, topics with their queries, and backup schedules. */
 #include "engine/backup/restore.h"
+#include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
+#include "engine/standing/standing.h"
 
 #include <stdlib.h>
 
 struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* empty: the whole database */
-    struct kl__restore_list namespaces, topics, users, schedules;
-    struct kl__restore_list changed; /* users who have to log in again */
+    struct kl__restore_list namespaces, topics, queries, users, schedules;
+    struct kl__restore_list query_keys; /* of the queries that are put */
+    struct kl__restore_list changed;    /* users who have to log in again */
 };
 
 /* ---- definitions ---- */
@@ -29,6 +32,9 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
         break;
     case KL__BACKUP_TOPIC:
         list = &j->topics;
+        break;
+    case KL__BACKUP_QUERY:
+        list = &j->queries;
         break;
     case KL__BACKUP_USER:
         list = &j->users;
@@ -182,6 +188,9 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         enum kl_rc rc = kl_cat_copy_topic(catalog, j->topics.items[i].record, err);
         KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
     }
+    for (size_t i = 0; i < j->queries.n; i++) {
+        KL_TRY(kl__restore_query(&j->run, c->batch, &j->queries.items[i], &j->query_keys, err));
+    }
     KL_TRY(put_schedules(j, c->batch, err));
     for (size_t i = 0; i < j->users.n; i++) {
         int64_t erased_us = kl__restore_erased_us(&j->run, j->users.items[i].name);
@@ -209,6 +218,9 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(kl__restore_show(run, op_switch, true, err));
     const struct kl_engine_listener *l = &run->engine->o.listener;
+    for (size_t i = 0; i < j->query_keys.n; i++) {
+        kl__standing_reread(run->engine, j->query_keys.items[i].name);
+    }
     kl_tokens_touch(run->engine->o.tokens);
     for (size_t i = 0; l->user_changed != NULL && i < j->changed.n; i++) {
         l->user_changed(l->ctx, j->changed.items[i].name);
@@ -223,6 +235,8 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     enum kl_rc rc = kl__restore_job(e, job, &j.run, restore_database, err);
     free(j.namespaces.items);
     free(j.topics.items);
+    free(j.queries.items);
+    free(j.query_keys.items);
     free(j.users.items);
     free(j.schedules.items);
     free(j.changed.items);

@@ -1,6 +1,7 @@
 /* kalamdb-server --verify-backup: every file against its checksum, then every record as a restore would read it.
  * Nothing is written, and no server is needed. */
 #include "engine/backup/backup.h"
+#include "engine/backup/backup_queries.h"
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/log_folder.h"
 #include "engine/backup/verify.h"
@@ -201,6 +202,8 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     case KL__BACKUP_TOPIC:
         v->topics++;
         return KL_OK;
+    case KL__BACKUP_QUERY:
+        return kl__verify_query(d->record, err);
     case KL__BACKUP_STORAGE:
         return KL_OK;
     default:

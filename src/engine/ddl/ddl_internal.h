@@ -87,6 +87,10 @@ void kl__ddl_job_start(struct kl__ddl *d);
 kl__ddl_op kl__ddl_create_topic, kl__ddl_alter_topic, kl__ddl_drop_topic;
 void kl__ddl_clear_topic(struct kl__ddl *d);
 
+/* ---- ddl_standing.c ---- */
+void kl__ddl_standing_start(struct kl__ddl *d);
+enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err *err); /* of CREATE TOPIC */
+
 /* ---- ddl_storage.c ---- */
 void kl__ddl_storage_start(struct kl__ddl *d);
 

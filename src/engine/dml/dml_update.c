@@ -6,6 +6,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
 #include "engine/scan/tiers.h"
+#include "engine/shard/standing_ops.h"
 
 #include <stdlib.h>
 
@@ -83,6 +84,7 @@ static enum kl_rc chosen_seqs(struct kl__dml *d, struct kl_source *src, struct k
 static bool is_heard(const struct kl__dml *d) {
     const struct kl_engine_listener *l = &d->w->engine->o.listener;
     return kl_publisher_wants(d->w->publisher, d->t->id) ||
+           d->w->engine->standing_ops->wants(d->w->engine, d->t->id, d->scope.user) ||
            (l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, d->t->id, d->shard->id, d->scope.user)));
 }
 

@@ -14,6 +14,7 @@
  * change of the schema and the first row written under it are ordered for everybody, and a check such as "the table is
  * empty" holds while it is acted upon. */
 #include "engine/shard/writer.h"
+#include "engine/shard/standing_ops.h"
 
 #include <stdio.h>
 
@@ -77,6 +78,9 @@ static void run_cmd(struct kl_task *t) {
         c->durable = true;
         s->dirty = true;
         w->bytes += kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher) - bytes;
+    }
+    if (w->n_changes > changes) {
+        c->engine->standing_ops->end_command(w);
     }
     kl_arena_reset(&w->scratch);
     c->next = NULL;
@@ -156,7 +160,8 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
 
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
     if (w->kind == KL__ON_WRITER && w->engine->o.listener.committed == NULL && w->engine->o.resident_bytes == 0 &&
-        w->engine->n_watches == 0 && w->journal == NULL && !kl_publisher_wants(w->publisher, c->table->id)) {
+        w->engine->n_watches == 0 && w->journal == NULL && !kl_publisher_wants(w->publisher, c->table->id) &&
+        !w->engine->standing_ops->wants(w->engine, c->table->id, c->user)) {
         return KL_OK;
     }
     KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
@@ -293,6 +298,7 @@ static void count_commit(const struct kl__writer *w, int64_t ns) {
 /* The messages of what has changed go into the same commit, with the batch of the writer's first shard. */
 static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     struct kl__shard *s = &w->engine->shards[w->index];
+    KL_TRY(w->engine->standing_ops->match(w, err));
     size_t ops = kl_batch_count(s->batch);
     enum kl_rc rc = kl_publish(w->publisher, w->changes, w->no_messages ? 0 : w->n_changes, s->batch, err);
     s->dirty |= kl_batch_count(s->batch) != ops;
@@ -566,6 +572,7 @@ void kl__writer_refresh(struct kl__writer *w) {
         kl_cat_release(w->cat);
         w->cat = kl_catalog_acquire(w->engine->o.catalog);
         kl_publisher_refresh(w->publisher, w->cat);
+        w->engine->standing_ops->refresh(w->engine, NULL);
         pass_on_table_changes(w);
     }
 }
@@ -658,6 +665,8 @@ static int64_t run_timers(struct kl__writer *w) {
         next = KL_MIN(next, due);
     }
     kl__writer_flush(w);
+    int64_t alarm = e->standing_ops->tick(w, now);
+    next = KL_MIN(next, alarm);
     if (w->index == 0) {
         int64_t timer = kl__timers_tick(e, now);
         next = KL_MIN(next, timer);

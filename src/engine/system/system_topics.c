@@ -1,4 +1,5 @@
 /* Topics, and how far consumer groups have come. SHOW TOPICS is for those who may consume. */
+#include "engine/standing/standing.h"
 #include "engine/system/system_internal.h"
 #include "topic/topic.h"
 
@@ -170,12 +171,33 @@ static enum kl_rc put_offsets(struct kl__sys *r, struct kl_topic *t, struct kl_e
     return kl_topic_groups(r->engine->topics, t, offset_row, &(struct groups){r, t}, err);
 }
 
+/* ---- standing queries ---- */
+
+static void query_row(void *ctx, const struct kl__standing_info *q) {
+    struct kl__sys *r = ctx;
+    kl__sys_copy(r, KL_T_TEXT, q->topic);
+    kl__sys_copy(r, KL_T_TEXT, q->definition->name);
+    kl__sys_optional(r, KL_T_TEXT, q->definition->user);
+    kl__sys_copy(r, KL_T_TEXT, q->definition->text);
+    kl__sys_copy(r, KL_T_TEXT, q->definition->ns);
+    kl__sys_text(r, q->state);
+    kl__sys_time(r, q->definition->created_us);
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(q->error));
+}
+
 enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     static const struct {
         uint32_t relation;
         enum kl_rc (*put)(struct kl__sys *r, struct kl_topic *t, struct kl_err *err);
     } known[] = {{KL_SYS_TOPICS, put_topic}, {KL_SYS_TOPIC_PARTITIONS, put_partitions},
         {KL_SYS_TOPIC_GROUPS, put_groups}, {KL_SYS_TOPIC_OFFSETS, put_offsets}};
+    if (relation == KL_SYS_TOPIC_QUERIES) { /* who is no administrator sees their own */
+        bool sees_all = kl_role_is_admin(r->session->role);
+        if (sees_all || r->session->user.len > 0) {
+            kl__standing_each(r->engine, sees_all ? KL_SLICE_NONE : r->session->user, query_row, r);
+        }
+        return kl__sys_rc(r);
+    }
     for (size_t k = 0; k < KL_LEN(known); k++) {
         if (known[k].relation == relation) {
             for (size_t i = 0; i < kl_cat_n_topics(r->cat); i++) {

@@ -1,4 +1,5 @@
 /* A command over one shard or several, of one writer or several. */
+#include "engine/shard/standing_ops.h"
 #include "engine/txn/txn.h"
 
 static void begin_shards(const struct kl__txn_command *c) {
@@ -31,6 +32,7 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
     }
     kl_catalog_abort(w->engine->o.catalog);
     kl_publisher_refresh(w->publisher, w->cat);
+    w->engine->standing_ops->refresh(w->engine, NULL);
 }
 
 static enum kl_rc run_defining(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
@@ -44,6 +46,7 @@ static enum kl_rc run_defining(struct kl__txn_command *c, struct kl__writer *w, 
     }
     kl__catalog_record(w);
     kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog)); /* topics get the rows as the new tables have them */
+    w->engine->standing_ops->refresh(w->engine, kl_catalog_draft(catalog));
     c->cmd.committed = publish;
     return KL_OK;
 }

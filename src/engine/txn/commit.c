@@ -9,6 +9,7 @@
  * it have come there already, the operations are copied after all. */
 #include "engine/history/history.h"
 #include "engine/shard/sequence.h"
+#include "engine/shard/standing_ops.h"
 #include "engine/txn/internal.h"
 #include "engine/topics/topics.h"
 
@@ -156,7 +157,8 @@ static bool somebody_wants_rows(const struct kl__workspace *ws, const struct kl_
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
                                           : l->committed != NULL;
-        if (p->written && (each || kl_publisher_wants(w->publisher, p->table->id))) {
+        if (p->written && (each || kl_publisher_wants(w->publisher, p->table->id) ||
+                              ws->e->standing_ops->wants(ws->e, p->table->id, p->scope.user))) {
             return true;
         }
     }

@@ -16,6 +16,7 @@
 #include "engine/shard/ask.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
+#include "sql/plan/standing.h"
 
 #include <pthread.h>
 #include <stdio.h>
@@ -294,6 +295,7 @@ static const char *const actions[] = {
     [KL_PLAN_DROP_STORAGE] = "DROP_STORAGE",
     [KL_PLAN_CREATE_TOPIC] = "CREATE_TOPIC",
     [KL_PLAN_ALTER_TOPIC] = "ALTER_TOPIC",
+    [KL_PLAN_STANDING] = "ALTER_TOPIC",
     [KL_PLAN_DROP_TOPIC] = "DROP_TOPIC",
     [KL_PLAN_CLEAR_TOPIC] = "CLEAR_TOPIC",
     [KL_PLAN_CREATE_USER] = "CREATE_USER",
@@ -361,6 +363,8 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
     case KL_PLAN_DROP_TOPIC:
     case KL_PLAN_CLEAR_TOPIC:
         return print_qualified(arena, p->topic->ns, p->topic->name);
+    case KL_PLAN_STANDING:
+        return print_qualified(arena, p->standing->ns, p->standing->topic);
     case KL_PLAN_KILL_LIVE:
         return print_target(arena, "live:", p->name);
     case KL_PLAN_KILL_JOB:

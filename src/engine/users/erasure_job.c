@@ -23,6 +23,7 @@
 #include "engine/jobs/running.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/peers.h"
+#include "engine/standing/standing.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
@@ -309,6 +310,7 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user) {
     }
     kl_cat_release(cat);
     kl__vector_erase(e, user);
+    kl__standing_forget_user(e, user);
     kl__keys_forget(e->key_stamps);
 }
 

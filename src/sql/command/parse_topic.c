@@ -1,6 +1,8 @@
 /* Statements about topics:
  *
- *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)]
+ *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)] [FROM QUERY (SELECT ...)]
+ *   ALTER TOPIC ns.t ADD QUERY [IF NOT EXISTS] name (SELECT ...) [FOR USER 'u' | FOR CURRENT_USER]
+ *   ALTER TOPIC ns.t DROP QUERY [IF EXISTS] name [FOR USER 'u' | FOR CURRENT_USER]
  *   ALTER TOPIC ns.t ADD SOURCE table ON INSERT|UPDATE|DELETE [WHERE condition] [WITH (payload = 'key'|'full'|'diff')]
  *   ALTER TOPIC ns.t DROP SOURCE table [ON operation]
  *   ALTER TOPIC ns.t SET (retention_seconds = 3600, ...)
@@ -13,6 +15,7 @@
  *   NACK ns.t GROUP 'g' [CONSUMER 'c'] [PARTITION p] OFFSET n [DELAY seconds] [REASON 'text']
  *   PUBLISH TO ns.t [KEY 'k'] VALUE 'v' */
 #include "sql/command/parse.h"
+#include "sql/plan/standing.h"
 
 #define DEFAULT_RETENTION_S 604800
 #define DEFAULT_RETENTION_BYTES (1ll << 30)
@@ -96,13 +99,17 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
         KL_TRY(kl_sql__take_count(p, "max_deliveries", 0, 1000000, &n));
         o->max_deliveries = (uint32_t)n;
         *given |= KL_TOPIC_MAX_DELIVERIES;
+    } else if (kl_slice_eq(name, KL_S("user_queries"))) {
+        KL_TRY(kl_sql__take_count(p, "user_queries", 0, KL_TOPIC_USER_QUERIES_MAX, &n));
+        o->user_queries = (uint32_t)n;
+        *given |= KL_TOPIC_USER_QUERIES;
     } else if (kl_slice_eq(name, KL_S("dead_letter"))) {
         *given |= KL_TOPIC_DEAD_LETTER;
         return take_dead_letter(p, &o->dead_letter);
     } else {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
             "A topic has no option '%.*s'; there are retention_seconds, retention_bytes, visibility_timeout_seconds, "
-            "max_deliveries and dead_letter",
+            "max_deliveries, dead_letter and user_queries",
             KL_FMT(name));
     }
     return KL_OK;
@@ -114,6 +121,13 @@ static enum kl_rc take_options(struct kl_parser *p, struct kl_topic_options *o) 
         KL_TRY(take_option(p, o));
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
+}
+
+/* The engine binds it, as it does each time that its table changes. */
+static enum kl_rc take_standing_query(struct kl_parser *p, struct kl_slice *ret) {
+    struct kl_slice written;
+    KL_TRY(kl_sql__take_parens(p, &written));
+    return kl_sql__plan_dup(p->plan, written, ret, p->err);
 }
 
 enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
@@ -132,6 +146,7 @@ enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
     if (kl_sql__take(p, "with")) {
         KL_TRY(take_options(p, &t->options));
     }
+    KL_TRY(kl_sql__take(p, "from query") ? take_standing_query(p, &p->plan->text) : KL_OK);
     return kl_sql__need_end(p);
 }
 
@@ -272,8 +287,56 @@ static enum kl_rc set_group(struct kl_parser *p) {
     return KL_OK;
 }
 
+/* ---- standing queries ---- */
+
+/* Who is no administrator means a query of their own. The engine says whether they may have one. */
+static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
+    const struct kl_session *s = p->ctx->session;
+    if (kl_sql__take(p, "for user")) {
+        KL_TRY(kl_sql__take_text(p, ret));
+        return kl_user_id_check(*ret, p->err);
+    }
+    bool is_own = kl_sql__take(p, "for current_user") || !kl_role_is_admin(s->role);
+    return is_own ? kl_sql__plan_dup(p->plan, s->user, ret, p->err) : KL_OK;
+}
+
+static enum kl_rc alter_queries(struct kl_parser *p) {
+    struct kl_table_name topic;
+    struct kl_plan_standing *s = KL_ARENA_NEW(p->arena, struct kl_plan_standing);
+    KL_TRY(s != NULL ? kl_sql__take_table(p, &topic) : kl_sql__no_room(p->err));
+    kl_sql__start_plan(p, KL_PLAN_STANDING);
+    p->plan->standing = s;
+    s->ns = topic.ns;
+    s->topic = topic.name;
+    bool adds = kl_sql__take(p, "add query");
+    KL_TRY(adds ? KL_OK : kl_sql__need(p, "drop query"));
+    p->plan->if_not_exists = adds && kl_sql__take(p, "if not exists");
+    p->plan->if_exists = !adds && kl_sql__take(p, "if exists");
+    int at = kl_sql__here(p);
+    KL_TRY(p->tok.kind == KL_TOK_WORD ? kl_sql__take_name(p, &s->name) : kl_sql__take_text(p, &s->name));
+    if (s->name.len == 0 || s->name.len > KL_STANDING_NAME_MAX) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the name of a query has 1 to %d bytes", KL_STANDING_NAME_MAX);
+    }
+    KL_TRY(adds ? take_standing_query(p, &s->query) : KL_OK);
+    KL_TRY(take_query_user(p, &s->user));
+    return kl_sql__need_end(p);
+}
+
+/* Behind ns.topic. */
+static bool is_about_queries(struct kl_parser ahead) {
+    kl_sql__advance(&ahead);
+    bool is_qualified = kl_sql__take_punct(&ahead, '.');
+    kl_sql__advance(&ahead);
+    return is_qualified && (kl_sql__take(&ahead, "add query") || kl_sql__take(&ahead, "drop query"));
+}
+
+/* ---- ALTER, DROP and CLEAR ---- */
+
 enum kl_rc kl_sql__parse_alter_topic(struct kl_parser *p) {
     struct kl_topic *topic;
+    if (is_about_queries(*p)) {
+        return alter_queries(p);
+    }
     KL_TRY(start(p, KL_PLAN_ALTER_TOPIC, KL_MAY_TOPIC_DDL));
     KL_TRY(take_topic(p, &topic));
     if (kl_sql__take(p, "add source")) {

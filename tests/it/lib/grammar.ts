@@ -123,6 +123,10 @@ const rules: Record<string, string[]> = {
     "ALTER TOPIC {topic_name} ADD SOURCE {any} ON INSERT WITH (payload = 'diff')",
     'ALTER TOPIC {topic_name} ADD SOURCE {any} ON UPDATE WHERE {condition}', 'CLEAR TOPIC {topic_name}',
     'ALTER TOPIC {topic_name} DROP SOURCE {any}', 'DROP TOPIC {topic_name}',
+    'CREATE TOPIC {missing}{topic_name} WITH (user_queries = 3) FROM QUERY (SELECT * FROM {any} WHERE {condition})',
+    "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT * FROM {any} WHERE {condition})",
+    "ALTER TOPIC {topic_name} ADD QUERY '{name}' ({select}) FOR CURRENT_USER",
+    "ALTER TOPIC {topic_name} DROP QUERY '{name}'",
     "ALTER TOPIC {topic_name} DROP GROUP '{name}'",
     "ALTER TOPIC {topic_name} SET GROUP '{name}' EARLIEST"
   ],

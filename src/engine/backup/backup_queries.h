@@ -1,0 +1,15 @@
+/* Standing queries on their way through a backup. */
+#ifndef KL_ENGINE_BACKUP_BACKUP_QUERIES_H
+#define KL_ENGINE_BACKUP_BACKUP_QUERIES_H
+
+#include "engine/backup/restore.h"
+
+/* Those of the topics of a namespace, or (empty) of all. */
+enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_cat *cat, struct kl_slice ns,
+    struct kl_backup_out *out, struct kl_err *err);
+enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err);
+/* In the last step of a restore, after the topics. Adds its key to `keys`, for kl__standing_reread after the commit. */
+enum kl_rc kl__restore_query(struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x,
+    struct kl__restore_list *keys, struct kl_err *err);
+
+#endif

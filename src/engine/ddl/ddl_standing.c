@@ -1,0 +1,254 @@
+/* Statements about standing queries: ADD QUERY, DROP QUERY, and the query of CREATE TOPIC.
+ *
+ *   query pool: who may, and whether it binds -> the writer of its scope: the record -> query pool: the fill -> answer
+ *
+ * The record shares its commit with others, and no catalog is cloned: many clients can add queries side by side. */
+#include "base/format.h"
+#include "engine/ddl/ddl_internal.h"
+#include "engine/standing/standing.h"
+#include "engine/users/audit.h"
+#include "engine/users/users.h"
+#include "sql/plan/standing.h"
+
+#include <stdio.h>
+
+struct change {
+    struct kl__cmd cmd;
+    struct kl__ddl *ddl;
+    struct kl__standing_definition definition; /* text empty: it is dropped */
+    struct kl__standing_key key;
+    uint32_t most; /* queries of this user for this topic; 0: any number */
+    bool is_skipped;
+};
+
+static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
+    if (kl_format() < KL_FORMAT_AGENTS) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "Standing queries need the cluster's newest format: run CLUSTER UPGRADE");
+    }
+    d->ctx = *ret = KL_ARENA_NEW(d->run->x->arena, struct change);
+    if (*ret == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+    }
+    (*ret)->ddl = d;
+    return KL_OK;
+}
+
+struct naming {
+    const struct kl_cat *cat;
+    struct kl_slice ns;
+    const struct kl_table *view;
+};
+
+static void note_view(void *ctx, struct kl_slice ns, struct kl_slice name) {
+    struct naming *n = ctx;
+    const struct kl_table *t = kl_cat_table(n->cat, kl_cat_resolve_namespace(n->cat, ns.len > 0 ? ns : n->ns), name);
+    n->view = t != NULL && t->type == KL_TABLE_VIEW ? t : n->view;
+}
+
+/* A simple view leaves no trace in a plan, and the query would not follow its changes. */
+static enum kl_rc refuse_views(const struct kl__standing_definition *q, const struct kl_cat *cat, struct kl_err *err) {
+    struct naming n = {cat, q->ns, NULL};
+    kl_autofree char *text = kl_xprintf("%.*s", KL_FMT(q->text));
+    if (kl_sql_each_relation(text, note_view, &n, NULL) != KL_OK || n.view == NULL) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot read views, such as %s", n.view->qualified.ptr);
+    kl_err_hint(err, "Select from the view's table: SHOW CREATE TABLE %s has its query.", n.view->qualified.ptr);
+    return KL_E_UNSUPPORTED;
+}
+
+/* Completes a definition that has topic, user and name. */
+static enum kl_rc define_query(struct change *c, struct kl_slice written, struct kl_sql_ctx ctx, struct kl_err *err) {
+    struct kl__standing_definition *q = &c->definition;
+    const struct kl_exec_part *part = c->ddl->stmt->part;
+    struct kl_engine *e = c->ddl->run->e;
+    struct kl_arena *arena = c->ddl->run->x->arena;
+    struct kl_bound b;
+    if (kl__standing_count(e) >= KL__STANDING_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "There may be at most %d standing queries", KL__STANDING_MAX);
+    }
+    q->text = written;
+    q->ns = c->ddl->stmt->session.ns;
+    enum kl_rc rc =
+        kl_sql_fill_params(written, &(struct kl_params){part->params, part->n_params}, arena, &q->text, err);
+    rc = rc == KL_OK ? kl__standing_bind(q, ctx, arena, &b, err) : rc;
+    if (rc != KL_OK) {
+        const char *at = memmem(part->sql.ptr, part->sql.len, q->text.ptr, q->text.len);
+        err->position = at != NULL && err->position > 0 ? err->position + (int)(at - part->sql.ptr) : 0;
+        return rc;
+    }
+    q->table_ns = kl_arena_dup(arena, kl_slice_str(b.plan->table->ns));
+    q->table_name = kl_arena_dup(arena, kl_slice_str(b.plan->table->name));
+    q->table_id = b.plan->table->id;
+    q->id = kl_snowflake_next(e->o.ids);
+    q->created_us = kl_clock_wall_us();
+    kl_bound_release(&b);
+    KL_TRY(refuse_views(q, ctx.cat, err));
+    return q->table_ns.ptr != NULL && q->table_name.ptr != NULL
+               ? KL_OK
+               : kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
+}
+
+/* ---- the fill ---- */
+
+/* The query is there whatever happens to its fill. */
+static void fill_in_pool(struct kl__ddl *d) {
+    const struct change *c = d->ctx;
+    struct kl_err ignored = {0};
+    if (kl__standing_fill(d->run->e, kl__standing_key_view(&c->key), &d->run->ctx.until, &ignored) != KL_OK) {
+        size_t len = strlen(d->message);
+        snprintf(d->message + len, sizeof(d->message) - len, ". It catches up with its rows in the background");
+    }
+    kl__ddl_answer(d, KL_OK);
+}
+
+static enum kl_rc forgive_pool(struct kl__ddl *d, enum kl_rc rc) {
+    (void)d, (void)rc;
+    return KL_OK;
+}
+
+static void start_fill(struct kl__ddl *d) {
+    d->end = forgive_pool;
+    kl__ddl_to_pool(d, fill_in_pool);
+}
+
+enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct change *c;
+    KL_TRY(new_change(d, &c, err));
+    c->definition = (struct kl__standing_definition){.topic = topic, .name = p->topic->name};
+    KL_TRY(define_query(c, p->text, (struct kl_sql_ctx){.cat = kl_catalog_draft(d->catalog)}, err));
+    kl__standing_definition_key(d->run->e, &c->definition, &c->key);
+    kl__standing_definition_put(d->run->e, d->change.batch, &c->definition);
+    d->then = start_fill;
+    return KL_OK;
+}
+
+/* ---- ADD QUERY and DROP QUERY: on the writer ---- */
+
+static enum kl_rc check_number(const struct change *c, struct kl_batch *batch, struct kl_err *err) {
+    const struct kl_plan_standing *p = c->ddl->stmt->bound.plan->standing;
+    struct kl_slice prefix = kl_slice(c->key.data, c->key.len - c->definition.name.len);
+    struct kl_iter *it = kl_batch_iter(batch, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = prefix});
+    uint32_t n = 0;
+    for (kl_iter_seek_first(it); n < c->most && kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+    if (n < c->most) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_TOO_LARGE, "Topic '%.*s.%.*s' takes at most %u queries of one user", KL_FMT(p->ns),
+        KL_FMT(p->topic), c->most);
+    kl_err_hint(err, "system.topic_queries lists them; ALTER TOPIC .. DROP QUERY makes room.");
+    return KL_E_TOO_LARGE;
+}
+
+/* Queries of single users are their data, like rows, and are not in the audit log. */
+static void audit_change(const struct change *c, struct kl_batch *batch) {
+    const struct kl__ddl *d = c->ddl;
+    struct kl__audit_entry entry;
+    if (c->definition.user.len == 0 && kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &entry)) {
+        entry.details = kl_slice_str(d->message);
+        kl__audit(batch, &entry);
+    }
+}
+
+static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
+    struct change *c = KL_CONTAINER_OF(cmd, struct change, cmd);
+    const struct kl__standing_definition *q = &c->definition;
+    const struct kl_plan *plan = c->ddl->stmt->bound.plan;
+    const struct kl_plan_standing *p = plan->standing;
+    bool adds = q->text.len > 0;
+    if (q->user.len > 0 && kl__is_erased_since(w->engine, q->user, c->ddl->run->ctx.begun_ns)) {
+        return kl_fail(&cmd->err, KL_E_NOT_FOUND, "User '%.*s' was dropped", KL_FMT(q->user));
+    }
+    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key), &w->value, &cmd->err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (adds == (rc == KL_OK)) {
+        c->is_skipped = adds ? plan->if_not_exists : plan->if_exists;
+        kl__ddl_say(c->ddl, "Query '%.*s' of topic '%.*s.%.*s' %s%s", KL_FMT(q->name), KL_FMT(p->ns), KL_FMT(p->topic),
+            adds ? "already exists" : "does not exist", c->is_skipped ? " (skipped)" : "");
+        return c->is_skipped ? KL_OK : kl_fail(&cmd->err, adds ? KL_E_EXISTS : KL_E_NOT_FOUND, "%s", c->ddl->message);
+    }
+    if (adds) {
+        KL_TRY(kl__check_room(w->engine, &cmd->err));
+        KL_TRY(c->most > 0 ? check_number(c, s->batch, &cmd->err) : KL_OK);
+        kl__standing_definition_put(w->engine, s->batch, q);
+    } else {
+        kl_batch_del(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key));
+    }
+    kl__ddl_say(c->ddl, "%s query '%.*s' %s topic '%.*s.%.*s'", adds ? "Added" : "Removed", KL_FMT(q->name),
+        adds ? "to" : "from", KL_FMT(p->ns), KL_FMT(p->topic));
+    audit_change(c, s->batch);
+    return KL_OK;
+}
+
+/* Memory has it before the writer's next batch. */
+static void finish_change(struct kl_task *t) {
+    struct change *c = KL_CONTAINER_OF(t, struct change, cmd.task);
+    if (c->cmd.rc != KL_OK) {
+        *c->ddl->run->err = c->cmd.err;
+    } else if (!c->is_skipped) {
+        kl__standing_reread(c->cmd.engine, kl__standing_key_view(&c->key));
+    }
+    if (c->cmd.rc == KL_OK && !c->is_skipped && c->definition.text.len > 0) {
+        start_fill(c->ddl);
+    } else {
+        kl__ddl_answer(c->ddl, c->cmd.rc);
+    }
+}
+
+/* ---- the same: in the query pool ---- */
+
+/* Administrators may do anything. The others have queries for themselves and for the users that they act for, where
+ * the topic invites them. */
+static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, struct kl_err *err) {
+    struct kl__ddl *d = c->ddl;
+    struct kl_session as = d->stmt->session;
+    struct kl_slice user = c->definition.user;
+    c->definition.is_limited = user.len > 0 && topic->options.user_queries > 0;
+    c->most = kl_role_is_admin(as.role) ? 0 : topic->options.user_queries;
+    if (!kl_role_is_admin(as.role) && (!c->definition.is_limited || as.role < KL_ROLE_USER)) {
+        kl_fail(err, KL_E_PERMISSION_DENIED, "Topic '%s' takes no queries of users", topic->qualified.ptr);
+        kl_err_hint(err, "An administrator allows them: ALTER TOPIC %s SET (user_queries = 10).", topic->qualified.ptr);
+        return KL_E_PERMISSION_DENIED;
+    }
+    if (user.len == 0 || kl_slice_eq(user, as.user)) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_engine_act_as(d->run->e, &as, user, d->run->x->arena, err);
+    return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "User '%.*s' does not exist", KL_FMT(user)) : rc;
+}
+
+static enum kl_rc post_change(struct kl__ddl *d, struct kl_cat *cat, struct kl_err *err) {
+    const struct kl_plan_standing *p = d->stmt->bound.plan->standing;
+    const struct kl_topic *topic = kl_cat_topic(cat, p->ns, p->topic);
+    const struct kl__worker *worker = kl_pool_thread_state();
+    struct kl_engine *e = d->run->e;
+    struct change *c;
+    KL_TRY(e->follows ? kl__fail_not_leader(e, err) : new_change(d, &c, err));
+    if (topic == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(p->ns), KL_FMT(p->topic));
+    }
+    c->definition = (struct kl__standing_definition){.topic = topic->id, .user = p->user, .name = p->name};
+    KL_TRY(check_caller(c, topic, err));
+    const struct kl_sql_ctx ctx = {.cache = worker->cache, .cat = cat};
+    KL_TRY(p->query.len > 0 ? define_query(c, p->query, ctx, err) : KL_OK);
+    kl__standing_definition_key(e, &c->definition, &c->key);
+    c->cmd = (struct kl__cmd){.engine = e,
+        .shard = kl__standing_scope(e, p->user).shard,
+        .apply = apply_change,
+        .finish = finish_change,
+        .reads_batch = true};
+    return kl__cmd_post(&c->cmd);
+}
+
+void kl__ddl_standing_start(struct kl__ddl *d) {
+    struct kl_cat *cat = kl_catalog_acquire(d->catalog);
+    enum kl_rc rc = post_change(d, cat, d->run->err);
+    kl_cat_release(cat);
+    if (rc != KL_OK) {
+        kl__ddl_answer(d, rc);
+    }
+}

@@ -1,0 +1,221 @@
+/* Finds the queries that a row may concern, by its values:
+ *
+ *     table, user --> partition --> shapes        the columns that filters pin down, and one that they bound
+ *     shape, hash of the pinned values --> intervals over the bounded column, each of a query
+ *
+ * So a row costs one lookup for each shape, however many queries have it. One IN list counts as an equality, and the
+ * query is filed under each of its values. A filter that requires nothing has the empty shape, which every row finds. */
+#include "base/intervals.h"
+#include "engine/standing/internal.h"
+#include "sql/exec/reads.h"
+
+#include <stdlib.h>
+
+#define PINNED_MAX 4
+#define LIST_MAX 256
+
+struct columns {
+    int16_t pinned[PINNED_MAX], n_pinned;
+    int16_t bounded; /* -1: none */
+};
+struct shape {
+    struct shape *next;
+    struct columns columns;
+    size_t n_queries;
+};
+struct kl__standing_partition {
+    struct shape *shapes;
+    struct kl__standing_place *places; /* never empty */
+};
+struct kl__standing_place {
+    struct kl__standing_query *query;
+    struct kl__standing_place *next, **link;
+    struct shape *shape;
+    uint64_t lo;
+    size_t n_hashes;
+    uint64_t hashes[];
+};
+struct bucket_key {
+    const struct shape *shape;
+    uint64_t hash;
+};
+
+#define PARTITION_KEY_BYTES (sizeof(uint32_t) + 1 + KL_USER_ID_MAX)
+
+static struct kl_slice partition_key(
+    uint32_t table, struct kl_slice user, bool limited, char room[PARTITION_KEY_BYTES]) {
+    memcpy(room, &table, sizeof(table));
+    room[sizeof(table)] = limited;
+    if (user.len > 0) {
+        memcpy(room + sizeof(table) + 1, user.ptr, user.len);
+    }
+    return kl_slice(room, sizeof(table) + 1 + user.len);
+}
+
+struct kl__standing_partition *kl__standing_index_partition(
+    const struct kl__standing_index *x, uint32_t table, struct kl_slice user, bool limited) {
+    char room[PARTITION_KEY_BYTES];
+    return kl_map_get(&x->partitions, partition_key(table, user, limited, room));
+}
+
+struct kl_table *kl__standing_index_table(const struct kl__standing_partition *p) {
+    return p->places->query->bound.plan->table;
+}
+
+static uint64_t mix_value(uint64_t hash, const struct kl_val *v) {
+    hash = (hash ^ kl_val_hash(v)) * 0x9E3779B97F4A7C15u;
+    return hash ^ hash >> 32;
+}
+
+/* ---- filing ---- */
+
+/* What a query is filed by. */
+struct demand {
+    struct columns columns;
+    const struct kl_range_values *pinned[PINNED_MAX], *bounded;
+    size_t n_hashes; /* 0: no row can match */
+};
+
+static struct demand choose_columns(const struct kl_range_values *ranges) {
+    struct demand d = {.columns.bounded = -1, .n_hashes = 1};
+    for (const struct kl_range_values *r = ranges; r != NULL && d.n_hashes > 0; r = r->next) {
+        bool fits = r->n_in == 1 || (r->n_in > 1 && r->n_in <= LIST_MAX && d.n_hashes == 1);
+        if (r->none) {
+            d.n_hashes = 0;
+        } else if (fits && d.columns.n_pinned < PINNED_MAX) {
+            d.pinned[d.columns.n_pinned] = r;
+            d.columns.pinned[d.columns.n_pinned++] = r->col;
+            d.n_hashes *= r->n_in;
+        } else if (r->n_in == 0 && (d.bounded == NULL || (!r->lo.null && !r->hi.null))) {
+            d.bounded = r;
+            d.columns.bounded = r->col;
+        }
+    }
+    return d;
+}
+
+static struct shape *enter_shape(struct kl__standing_partition *p, const struct columns *columns) {
+    struct shape *s = p->shapes;
+    while (s != NULL && memcmp(&s->columns, columns, sizeof(*columns)) != 0) {
+        s = s->next;
+    }
+    if (s == NULL) {
+        s = kl_xcalloc(1, sizeof(*s));
+        *s = (struct shape){.next = p->shapes, .columns = *columns};
+        p->shapes = s;
+    }
+    s->n_queries++;
+    return s;
+}
+
+static void leave_shape(struct kl__standing_partition *p, struct shape *s) {
+    struct shape **at = &p->shapes;
+    if (--s->n_queries > 0) {
+        return;
+    }
+    while (*at != s) {
+        at = &(*at)->next;
+    }
+    *at = s->next;
+    free(s);
+}
+
+static void enter_buckets(struct kl__standing_index *x, struct kl__standing_place *place, const struct demand *d) {
+    const struct kl_range_values *b = d->bounded;
+    uint64_t hi = b != NULL && !b->hi.null ? kl_value_order(&b->hi) : UINT64_MAX;
+    place->lo = b != NULL && !b->lo.null ? kl_value_order(&b->lo) : 0;
+    for (size_t i = 0; i < d->n_hashes; i++) {
+        struct bucket_key key = {place->shape, 0};
+        for (int k = 0; k < d->columns.n_pinned; k++) {
+            key.hash = mix_value(key.hash, &d->pinned[k]->in[d->pinned[k]->n_in > 1 ? i : 0]);
+        }
+        struct kl_intervals *bucket = kl_map_get(&x->buckets, kl_slice(&key, sizeof(key)));
+        if (bucket == NULL) {
+            bucket = kl_xcalloc(1, sizeof(*bucket));
+            kl_map_put(&x->buckets, kl_slice(&key, sizeof(key)), bucket);
+        }
+        kl_intervals_add(bucket, place->lo, hi, place->query);
+        place->hashes[place->n_hashes++] = key.hash;
+    }
+}
+
+void kl__standing_index_add(struct kl__standing_index *x, struct kl__standing_query *q, struct kl_arena *scratch) {
+    const struct kl_plan *plan = q->bound.plan;
+    const struct kl_range_values *ranges;
+    struct kl_steps steps;
+    struct kl_eval ev = kl_standing_eval(&q->bound, scratch, &steps);
+    const struct demand d = choose_columns(kl_standing_ranges(plan, &ev, &ranges) == KL_OK ? ranges : NULL);
+    char room[PARTITION_KEY_BYTES];
+    struct kl_slice key = partition_key(plan->table->id, q->d.user, q->d.is_limited, room);
+    struct kl__standing_partition *p = kl_map_get(&x->partitions, key);
+    if (p == NULL) {
+        p = kl_xcalloc(1, sizeof(*p));
+        kl_map_put(&x->partitions, key, p);
+    }
+    struct kl__standing_place *place = kl_xmalloc(sizeof(*place) + d.n_hashes * sizeof(uint64_t));
+    *place = (struct kl__standing_place){
+        .query = q, .next = p->places, .link = &p->places, .shape = enter_shape(p, &d.columns)};
+    if (place->next != NULL) {
+        place->next->link = &place->next;
+    }
+    p->places = q->place = place;
+    enter_buckets(x, place, &d);
+}
+
+void kl__standing_index_remove(struct kl__standing_index *x, struct kl__standing_query *q) {
+    struct kl__standing_place *place = q->place;
+    char room[PARTITION_KEY_BYTES];
+    if (place == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < place->n_hashes; i++) {
+        const struct bucket_key key = {place->shape, place->hashes[i]};
+        struct kl_intervals *bucket = kl_map_get(&x->buckets, kl_slice(&key, sizeof(key)));
+        kl_intervals_remove(bucket, place->lo, q);
+        if (bucket->n_blocks == 0) {
+            free(kl_map_del(&x->buckets, kl_slice(&key, sizeof(key))));
+        }
+    }
+    struct kl_slice key = partition_key(q->bound.plan->table->id, q->d.user, q->d.is_limited, room);
+    struct kl__standing_partition *p = kl_map_get(&x->partitions, key);
+    leave_shape(p, place->shape);
+    *place->link = place->next;
+    if (place->next != NULL) {
+        place->next->link = place->link;
+    }
+    if (p->places == NULL) {
+        free(kl_map_del(&x->partitions, key));
+    }
+    free(place);
+    q->place = NULL;
+}
+
+/* ---- finding ---- */
+
+static void add_found(void *list, void *query) { kl__standing_list_add(list, query); }
+
+enum kl_rc kl__standing_index_find(const struct kl__standing_index *x, const struct kl__standing_partition *p,
+    const struct kl_row_view *row, struct kl_arena *arena, struct kl__standing_list *out) {
+    const struct kl_table *t = kl__standing_index_table(p);
+    for (const struct shape *s = p->shapes; s != NULL; s = s->next) {
+        const struct columns *c = &s->columns;
+        struct bucket_key key = {s, 0};
+        struct kl_val v = kl_val_bool(false);
+        for (int i = 0; !v.null && i < c->n_pinned; i++) {
+            KL_TRY(kl_table_get(t, row, (unsigned)c->pinned[i], arena, &v));
+            key.hash = v.null ? 0 : mix_value(key.hash, &v);
+        }
+        const struct kl_intervals *bucket = v.null ? NULL : kl_map_get(&x->buckets, kl_slice(&key, sizeof(key)));
+        KL_TRY(bucket != NULL && c->bounded >= 0 ? kl_table_get(t, row, (unsigned)c->bounded, arena, &v) : KL_OK);
+        if (bucket != NULL && !v.null) {
+            kl_intervals_find(bucket, c->bounded >= 0 ? kl_value_order(&v) : 0, add_found, out);
+        }
+    }
+    return KL_OK;
+}
+
+void kl__standing_index_list(const struct kl__standing_partition *p, struct kl__standing_list *out) {
+    for (const struct kl__standing_place *place = p->places; place != NULL; place = place->next) {
+        kl__standing_list_add(out, place->query);
+    }
+}

@@ -1,0 +1,463 @@
+/* Compares what a query says of a row with the row's entry, and writes the difference:
+ *
+ *     told     now                message
+ *     -        columns            insert
+ *     columns  other columns      update
+ *     columns  -                  delete, with the columns that were told
+ *
+ * A row for which an expression fails is told with `_error` in place of its columns: its write succeeds, and the
+ * consumer hears of it.
+ *
+ * Time. An entry has the next turn of its row, and the row's values. Before anything else happens to the row it goes
+ * through the turns that have come, each at its own microsecond. So neither a late timer nor a write that overtakes it
+ * loses a transition. The query's time in a scope never goes back behind its last transition there.
+ *
+ * Groups. A row that matches is counted in its group's entry, and keeps its values so that it can be taken out again.
+ * Each group is told once, at the end of the work. Everything here is in the writer's scratch arena. */
+#include "engine/standing/internal.h"
+
+#include <stdlib.h>
+
+#define COLUMNS_MAX (KL_MESSAGE_MAX - 4096) /* bytes of JSON; the name of the query follows */
+
+struct kl__standing_touch {
+    struct kl__standing_query *query; /* counted */
+    struct kl_slice key;              /* owned */
+};
+
+/* An entry while it is worked on. */
+struct item {
+    struct kl__standing_work *x;
+    struct kl__standing_query *q;
+    struct kl__standing_key key;
+    struct kl_slice stored; /* ptr NULL: it has no record */
+    struct kl__standing_entry entry;
+    int64_t stored_due_us;
+    bool has_turned; /* it has entered, changed or left */
+};
+
+static struct kl_batch *batch_of(const struct kl__standing_work *x) {
+    return kl__shard(x->w->engine, x->scope.shard)->batch;
+}
+
+static enum kl_rc no_room(struct kl_err *err) {
+    return kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query");
+}
+
+/* Moves x->text into the arena. */
+static enum kl_rc keep_text(struct kl__standing_work *x, struct kl_slice *ret) {
+    *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->w->scratch, kl_buf_view(&x->text));
+    kl_buf_clear(&x->text);
+    return ret->ptr != NULL ? KL_OK : no_room(x->err);
+}
+
+/* ---- names of rows and groups ---- */
+
+/* The text of one value; else a JSON object with the names, or (names NULL) an array. */
+static void put_key_text(const struct kl_val *vals, const char *const *names, size_t n, struct kl_buf *out) {
+    if (n == 1 && !vals[0].null) {
+        kl_val_to_text(&vals[0], out);
+        return;
+    }
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_putc(out, i > 0 ? ',' : names != NULL ? '{' : '[');
+        if (names != NULL) {
+            kl_json_str(out, kl_slice_str(names[i]));
+            kl_buf_putc(out, ':');
+        }
+        kl_val_to_json(&vals[i], out);
+    }
+    kl_buf_puts(out, n == 0 ? "" : names != NULL ? "}" : "]");
+}
+
+enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
+    struct kl__standing_row *ret, struct kl_err *err) {
+    const char *names[KL_PK_COLS_MAX];
+    struct kl_buf b = {0};
+    for (size_t i = 0; i < t->n_pk; i++) {
+        names[i] = t->cols[t->pk[i]].name;
+    }
+    enum kl_rc rc = kl_pk_encode(pk, t->n_pk, &b, err);
+    size_t len = b.len;
+    put_key_text(pk, names, t->n_pk, &b);
+    struct kl_slice both = b.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&b));
+    kl_buf_deinit(&b);
+    KL_TRY(rc == KL_OK && both.ptr == NULL ? no_room(err) : rc);
+    ret->pk = kl_slice(both.ptr, len);
+    ret->key = kl_slice_from(both, len);
+    return KL_OK;
+}
+
+/* ---- entries ---- */
+
+/* it->key is set. A damaged entry counts as none: the row is told once more, and its writes go on. */
+static enum kl_rc read_item(struct item *it) {
+    struct kl__standing_work *x = it->x;
+    enum kl_rc rc = kl_batch_get(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&it->key), &x->text, x->err);
+    if (rc != KL_OK) {
+        kl_buf_clear(&x->text);
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    KL_TRY(keep_text(x, &it->stored));
+    if (!kl__standing_entry_decode(it->stored, &it->entry)) {
+        kl_log_error(KL__STANDING_TARGET, "an entry of a query of topic %s is damaged", it->q->topic->qualified.ptr);
+    }
+    it->stored_due_us = it->entry.due_us;
+    return KL_OK;
+}
+
+/* Of an older stamp only what was told is of use. */
+static void adopt_item(struct item *it) {
+    const struct kl__standing_entry old = it->entry;
+    if (old.stamp != it->q->stamp) {
+        it->entry = (struct kl__standing_entry){.stamp = it->q->stamp, .key = old.key, .told = old.told};
+    }
+}
+
+static enum kl_rc write_item(struct item *it) {
+    struct kl__standing_work *x = it->x;
+    const struct kl__standing_entry *en = &it->entry;
+    struct kl_slice key = kl__standing_key_view(&it->key);
+    if (en->due_us == 0 && en->rows == 0 && en->told.len == 0 && en->current.len == 0) {
+        if (it->stored.ptr != NULL) {
+            kl_batch_del(batch_of(x), KL_CF_DEAD, key);
+        }
+        return KL_OK;
+    }
+    kl__standing_entry_encode(en, &x->text);
+    KL_TRY(x->text.failed ? no_room(x->err) : KL_OK);
+    if (!kl_slice_eq(kl_buf_view(&x->text), it->stored)) {
+        kl_batch_put(batch_of(x), KL_CF_DEAD, key, kl_buf_view(&x->text));
+    }
+    kl_buf_clear(&x->text);
+    return KL_OK;
+}
+
+/* ---- messages ---- */
+
+static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
+    struct kl__standing_work *x = it->x;
+    const struct kl_select *s = it->q->bound.plan != NULL ? it->q->bound.plan->select : NULL;
+    struct kl_buf types = {0};
+    for (size_t i = 0; s != NULL && i < s->n_output; i++) {
+        kl_message_add_type(&types, s->cols[i].name, s->cols[i].type);
+    }
+    kl_buf_slice(&x->text, it->entry.told);
+    kl_buf_puts(&x->text, "\"_query\":");
+    kl_json_str(&x->text, it->q->d.name);
+    kl_buf_putc(&x->text, '}');
+    const struct kl_topic_op op = {.kind = KL_TOPIC_RESULT,
+        .change = change,
+        .topic = it->q->topic,
+        .key = it->entry.key.len > 0 ? it->entry.key : KL_S(""),
+        .value = kl_buf_view(&x->text),
+        .types = kl_buf_view(&types),
+        .user = x->scope.user};
+    enum kl_rc rc = x->text.failed ? no_room(x->err) : kl_publisher_add(x->w->publisher, &op, x->err);
+    kl_buf_clear(&x->text);
+    kl_buf_deinit(&types);
+    it->has_turned = true;
+    return rc;
+}
+
+/* columns empty: it is not in the answer. The key of an entry changes only with the table's primary key. */
+static enum kl_rc tell_item(struct item *it, struct kl_slice key, struct kl_slice columns) {
+    struct kl__standing_entry *en = &it->entry;
+    if (en->told.len > 0 && (columns.len == 0 || !kl_slice_eq(key, en->key))) {
+        KL_TRY(publish_item(it, KL_CHANGE_DELETE));
+        en->told = KL_SLICE_NONE;
+    }
+    en->key = key;
+    if (columns.len == 0 || kl_slice_eq(columns, en->told)) {
+        return KL_OK;
+    }
+    enum kl_change_op change = en->told.len > 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
+    en->told = columns;
+    return publish_item(it, change);
+}
+
+/* The columns of a row or group, or with a failure its `_error`. */
+static enum kl_rc make_columns(
+    struct item *it, struct kl_eval *ev, enum kl_rc failure, struct kl_err *why, struct kl_slice *ret) {
+    struct kl__standing_work *x = it->x;
+    kl_buf_putc(&x->text, '{');
+    failure = failure == KL_OK ? kl_standing_project(it->q->bound.plan, ev, &x->text, why) : failure;
+    if (failure == KL_OK && x->text.len > COLUMNS_MAX) {
+        failure = kl_fail(why, KL_E_TOO_LARGE, "the selected columns are too large for a message");
+    }
+    if (failure != KL_OK) {
+        kl_buf_clear(&x->text);
+        kl_buf_puts(&x->text, "{\"_error\":");
+        kl_json_str(
+            &x->text, failure == KL_E_COSTLY ? KL_S("the query takes too long for this row") : kl_slice_str(why->msg));
+        kl_buf_putc(&x->text, ',');
+        if (!atomic_exchange(&it->q->has_failed, true)) {
+            x->w->engine->standing->has_work = true;
+        }
+    }
+    return keep_text(x, ret);
+}
+
+/* ---- groups ---- */
+
+static void touch_group(struct item *group) {
+    struct kl__standing_work *x = group->x;
+    struct kl_slice key = kl__standing_key_view(&group->key);
+    if (group->q->is_counted && kl_map_get(&x->touched, key) == NULL) {
+        char *copy = memcpy(kl_xmalloc(key.len), key.ptr, key.len);
+        kl_map_put(&x->touched, key, copy);
+        KL_GROW(x->groups, x->cap_groups, x->n_groups + 1);
+        x->groups[x->n_groups++] = (struct kl__standing_touch){kl__standing_ref(group->q), kl_slice(copy, key.len)};
+    }
+}
+
+/* Sets the key of the row's group, and its key for messages. KL_E_DECLINED: an expression has failed, see `why`. */
+static enum kl_rc name_group(struct item *group, struct kl_eval *ev, struct kl_slice *ret_key, struct kl_err *why) {
+    struct kl__standing_work *x = group->x;
+    const struct kl_plan *p = group->q->bound.plan;
+    struct kl_val keys[KL_PK_COLS_MAX];
+    size_t n = kl_standing_n_keys(p);
+    enum kl_rc rc = kl_standing_keys(p, ev, keys, why);
+    rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, &x->text, why) : rc;
+    if (rc == KL_OK) {
+        kl__standing_state_key(&group->key, &x->scope, group->q->d.id, KL__STANDING_GROUP, kl_buf_view(&x->text));
+    }
+    kl_buf_clear(&x->text);
+    KL_TRY(rc == KL_OK ? KL_OK : KL_E_DECLINED);
+    put_key_text(keys, NULL, n, &x->text);
+    return keep_text(x, ret_key);
+}
+
+/* Counts ev->row into its group or out of it; sign 0, without a row: makes sure of the only group of a query without
+ * GROUP BY. KL_E_DECLINED: an expression has failed for the row, see `why`, and nothing has changed. */
+static enum kl_rc count_row(
+    struct kl__standing_work *x, struct kl__standing_query *q, struct kl_eval *ev, int sign, struct kl_err *why) {
+    const struct kl_plan *p = q->bound.plan;
+    struct item group = {.x = x, .q = q};
+    struct kl__standing_entry *en = &group.entry;
+    struct kl_slice key;
+    struct kl_standing_sum *sums = KL_ARENA_ARRAY(ev->arena, struct kl_standing_sum, p->select->n_aggs + 1);
+    *ev->steps = kl_steps_brief();
+    KL_TRY(sums != NULL ? name_group(&group, ev, &key, why) : no_room(x->err));
+    KL_TRY(read_item(&group));
+    adopt_item(&group);
+    if (en->values.len > 0 && !kl__standing_sums_decode(en->values, sums, p->select->n_aggs)) {
+        kl_fail(why, KL_E_CORRUPT, "the sums of its group are damaged: drop the query, and add it again");
+        return KL_E_DECLINED;
+    }
+    KL_TRY(sign == 0 || kl_standing_count(p, ev, sign, sums, why) == KL_OK ? KL_OK : KL_E_DECLINED);
+    en->rows += (uint64_t)(int64_t)sign;
+    en->key = en->told.len > 0 ? en->key : key;
+    en->current = KL_SLICE_NONE;
+    kl__standing_sums_encode(sums, p->select->n_aggs, &x->text);
+    KL_TRY(keep_text(x, &en->values));
+    if (en->rows > 0 || kl_standing_n_keys(p) == 0) {
+        bool passes = false;
+        enum kl_rc failure = kl_standing_having(p, ev, sums, &passes, why);
+        KL_TRY(passes || failure != KL_OK ? make_columns(&group, ev, failure, why, &en->current) : KL_OK);
+    }
+    touch_group(&group);
+    return write_item(&group);
+}
+
+static enum kl_rc tell_group(struct item *group) {
+    KL_TRY(read_item(group));
+    adopt_item(group);
+    KL_TRY(tell_item(group, group->entry.key, group->entry.current));
+    return write_item(group);
+}
+
+enum kl_rc kl__standing_work_end(struct kl__standing_work *x, enum kl_rc rc) {
+    for (size_t i = 0; i < x->n_groups; i++) {
+        struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
+        struct item group = {.x = x, .q = x->groups[i].query};
+        struct kl_slice rest;
+        uint32_t id;
+        kl__standing_append(&group.key, x->groups[i].key);
+        rc = rc == KL_OK ? kl_key_parse(x->groups[i].key, &x->scope, &id, &rest) : rc;
+        rc = rc == KL_OK ? tell_group(&group) : rc;
+        kl_arena_rewind(&x->w->scratch, mark);
+        kl__standing_unref(group.q);
+        free((char *)x->groups[i].key.ptr);
+    }
+    free(x->groups);
+    kl_map_deinit(&x->touched);
+    kl_buf_deinit(&x->text);
+    return rc;
+}
+
+/* ---- rows ---- */
+
+bool kl__standing_is_outside(const struct kl__standing_query *q, const struct kl_val *slots, struct kl_arena *arena) {
+    struct kl_steps steps;
+    struct kl_eval ev = kl_standing_eval(&q->bound, arena, &steps);
+    bool matches;
+    int64_t due_us = 0;
+    ev.row = slots;
+    ev.now_us = q->is_timed ? kl_clock_wall_us() : 0;
+    return kl_standing_test(q->bound.plan, &ev, &matches, NULL) == KL_OK && !matches &&
+           (!q->is_timed || kl_standing_next_turn(q->bound.plan, &ev, &due_us, NULL) == KL_OK) && due_us == 0;
+}
+
+static enum kl_rc read_slots(struct item *it, const struct kl_val **ret) {
+    *ret = kl__standing_slots_decode(it->q->bound.plan, it->entry.values, &it->x->w->scratch);
+    return *ret != NULL ? KL_OK
+                        : kl_fail(it->x->err, KL_E_CORRUPT,
+                              "standing query '%.*s' of topic %s is damaged: drop it, and add it again",
+                              KL_FMT(it->q->d.name), it->q->topic->qualified.ptr);
+}
+
+/* The row has these values at that moment. slots NULL: it is deleted. */
+static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct kl_val *slots, int64_t at_us) {
+    struct kl__standing_work *x = it->x;
+    struct kl__standing_query *q = it->q;
+    struct kl__standing_entry *en = &it->entry;
+    struct kl_slice columns = KL_SLICE_NONE;
+    struct kl_steps steps;
+    struct kl_eval ev = kl_standing_eval(&q->bound, &x->w->scratch, &steps);
+    struct kl_err why = {0};
+    bool matches = false, was_counted = en->rows > 0;
+    if (was_counted) {
+        KL_TRY(read_slots(it, &ev.row));
+        enum kl_rc rc = count_row(x, q, &ev, -1, &why);
+        KL_TRY(rc == KL_E_DECLINED ? KL_OK : rc);
+        steps = kl_steps_brief();
+    }
+    ev.row = slots;
+    ev.now_us = at_us;
+    en->rows = 0;
+    en->due_us = 0;
+    enum kl_rc failure = slots != NULL ? kl_standing_test(q->bound.plan, &ev, &matches, &why) : KL_OK;
+    if (slots != NULL && q->is_timed && kl_standing_next_turn(q->bound.plan, &ev, &en->due_us, NULL) != KL_OK) {
+        failure = KL_E_COSTLY;
+    }
+    if (failure == KL_OK && matches && q->is_grouped) {
+        failure = count_row(x, q, &ev, 1, &why);
+        KL_TRY(failure == KL_E_DECLINED ? KL_OK : failure);
+        en->rows = failure == KL_OK;
+    }
+    KL_TRY(failure != KL_OK || (matches && !q->is_grouped) ? make_columns(it, &ev, failure, &why, &columns) : KL_OK);
+    it->has_turned |= was_counted != (en->rows > 0);
+    if (en->rows > 0 || en->due_us != 0) {
+        kl__standing_slots_encode(q->bound.plan, slots, &x->text);
+    }
+    KL_TRY(keep_text(x, &en->values));
+    return tell_item(it, key, columns);
+}
+
+static enum kl_rc read_clock(struct item *it, struct kl__standing_key *key, int64_t *ret_us) {
+    struct kl__standing_work *x = it->x;
+    struct kl_reader r;
+    kl__standing_state_key(key, &x->scope, it->q->d.id, KL__STANDING_CLOCK, KL_SLICE_NONE);
+    enum kl_rc rc = kl_batch_get(batch_of(x), KL_CF_DEAD, kl__standing_key_view(key), &x->text, x->err);
+    kl_reader_init(&r, kl_buf_view(&x->text));
+    int64_t last_us = rc == KL_OK ? (int64_t)kl_read_le64(&r) : 0, wall_us = kl_clock_wall_us();
+    *ret_us = KL_MAX(last_us, wall_us);
+    kl_buf_clear(&x->text);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+static void move_timer(struct item *it, struct kl_slice pk) {
+    struct kl__standing_work *x = it->x;
+    struct kl__standing_key key;
+    int64_t from_us = it->stored_due_us, to_us = it->entry.due_us;
+    if (from_us != 0 && from_us != to_us) {
+        kl__standing_timer_key(&key, &x->scope, from_us, it->q->d.id, pk);
+        kl_batch_del(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&key));
+    }
+    if (to_us != 0 && from_us != to_us) {
+        kl__standing_timer_key(&key, &x->scope, to_us, it->q->d.id, pk);
+        kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&key), KL_S(""));
+        kl__standing_alarm_set(x->w->engine->standing, &x->scope, to_us, to_us);
+    }
+}
+
+/* The entry is read. row NULL: only time has passed, until `until_us` at least. */
+static enum kl_rc update_row(
+    struct item *it, struct kl_slice pk, const struct kl__standing_row *row, int64_t until_us) {
+    struct kl__standing_work *x = it->x;
+    struct kl__standing_entry *en = &it->entry;
+    struct kl__standing_key clock;
+    int64_t now_us = 0;
+    KL_TRY(it->q->is_timed ? read_clock(it, &clock, &now_us) : KL_OK);
+    now_us = KL_MAX(now_us, until_us);
+    while (en->due_us != 0 && en->due_us <= now_us) {
+        const struct kl_val *slots;
+        KL_TRY(read_slots(it, &slots));
+        KL_TRY(advance_row(it, en->key, slots, en->due_us));
+    }
+    KL_TRY(row != NULL ? advance_row(it, row->key, row->slots, now_us) : KL_OK);
+    if (it->q->is_timed && it->has_turned) {
+        kl_buf_le64(&x->text, (uint64_t)now_us);
+        kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&clock), kl_buf_view(&x->text));
+        kl_buf_clear(&x->text);
+    }
+    move_timer(it, pk);
+    return write_item(it);
+}
+
+static enum kl_rc open_row(
+    struct item *it, struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk) {
+    *it = (struct item){.x = x, .q = q};
+    kl__standing_state_key(&it->key, &x->scope, q->d.id, KL__STANDING_ROW, pk);
+    return read_item(it);
+}
+
+enum kl_rc kl__standing_reconcile(
+    struct kl__standing_work *x, struct kl__standing_query *q, const struct kl__standing_row *row) {
+    struct item it;
+    KL_TRY(open_row(&it, x, q, row->pk));
+    adopt_item(&it);
+    return update_row(&it, row->pk, row, 0);
+}
+
+/* An entry of an older stamp cannot be read. It loses its timer, and the fill gives it another. */
+enum kl_rc kl__standing_ring(
+    struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk, int64_t due_us) {
+    struct item it;
+    KL_TRY(open_row(&it, x, q, pk));
+    if (it.entry.due_us != due_us) {
+        return KL_OK;
+    }
+    if (it.entry.stamp != q->stamp || q->bound.plan == NULL || q->is_behind) {
+        it.entry.due_us = 0;
+        KL_TRY(write_item(&it));
+        return q->is_behind ? kl__standing_fall_behind(x, q) : KL_OK;
+    }
+    return update_row(&it, pk, NULL, due_us);
+}
+
+enum kl_rc kl__standing_settle(
+    struct kl__standing_work *x, struct kl__standing_query *q, enum kl__standing_kind kind, struct kl_slice name) {
+    struct item it = {.x = x, .q = q};
+    if (kind == KL__STANDING_GROUP && name.len == 0 && q->is_grouped && kl_standing_n_keys(q->bound.plan) == 0) {
+        struct kl_steps steps;
+        struct kl_eval ev = kl_standing_eval(&q->bound, &x->w->scratch, &steps);
+        struct kl_err why;
+        enum kl_rc rc = count_row(x, q, &ev, 0, &why);
+        return rc == KL_E_DECLINED ? KL_OK : rc;
+    }
+    if (kind == KL__STANDING_GROUP) {
+        kl__standing_state_key(&it.key, &x->scope, q->d.id, kind, name);
+        return tell_group(&it);
+    }
+    KL_TRY(open_row(&it, x, q, name));
+    if (it.entry.stamp == q->stamp) {
+        return KL_OK;
+    }
+    adopt_item(&it);
+    return update_row(&it, name, &(struct kl__standing_row){.key = it.entry.key}, 0);
+}
+
+enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q) {
+    struct kl__standing_definition d;
+    enum kl_rc rc = kl__standing_definition_get(x->w, q, &d, x->err);
+    KL_ASSERT(q->d.is_limited); /* so its record is in the scope of its rows */
+    q->is_behind = true;
+    x->w->engine->standing->has_work = true;
+    if (rc == KL_OK && d.stamp != 0) {
+        d.stamp = 0;
+        kl__standing_definition_put(x->w->engine, batch_of(x), &d);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}

@@ -1,0 +1,247 @@
+/* Keys and records of standing queries. All lie in the dead family behind `scope | KL_QUERIES_ID`, so that erasure
+ * reaches them. Integers in keys are big-endian, the others little-endian; `s` is a LEB128 length and bytes.
+ *
+ *   'q' | topic id u32 | name               a definition, in its user's scope or the shared one:
+ *                                           u8 1 | u8 flags | id i64 | created i64 | stamp u64 | table id u32 |
+ *                                           table version u32 | s text | s namespace | s table's namespace | s table
+ *   's' | query id i64 | 'r' | primary key  an entry, in the scope of the row:
+ *   's' | query id i64 | 'g' | group keys   u8 1 | stamp u64 | due i64 | varint rows | s key | s told | s current |
+ *                                           s values
+ *   's' | query id i64 | 'c'                i64: the query's time in this scope is at least this
+ *   't' | due i64 | query id | primary key  empty: a timer
+ *
+ * Values of a row: for each slot u8 0 for NULL, or 1 and kl_val_encode. Of a group: for each aggregate count i64 |
+ * u8 scale | sum i128. */
+#include "engine/scan/scan.h"
+#include "engine/standing/internal.h"
+#include "sql/plan/standing.h"
+
+#define FORMAT 1
+enum { FLAG_LIMITED = 1, FLAG_FAILED = 2 };
+
+/* ---- keys ---- */
+
+struct kl_scope kl__standing_scope(const struct kl_engine *e, struct kl_slice user) {
+    return user.len > 0 ? (struct kl_scope){kl_shard_of_user(user, e->user_shards), KL_SCOPE_USER, user}
+                        : (struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_SHARED, KL_S("")};
+}
+
+void kl__standing_append(struct kl__standing_key *k, struct kl_slice bytes) {
+    KL_ASSERT(bytes.len <= sizeof(k->data) - k->len);
+    if (bytes.len > 0) {
+        memcpy(k->data + k->len, bytes.ptr, bytes.len);
+        k->len += bytes.len;
+    }
+}
+
+static void append_number(struct kl__standing_key *k, int64_t n) {
+    uint64_t be = __builtin_bswap64((uint64_t)n);
+    kl__standing_append(k, kl_slice(&be, sizeof(be)));
+}
+
+void kl__standing_prefix(struct kl__standing_key *k, const struct kl_scope *scope, enum kl__standing_kind kind) {
+    struct kl_key place;
+    kl_key_partition(&place, scope, KL_QUERIES_ID);
+    k->len = 0;
+    kl__standing_append(k, kl_key_view(&place));
+    k->data[k->len++] = (char)kind;
+}
+
+void kl__standing_definition_key(
+    const struct kl_engine *e, const struct kl__standing_definition *d, struct kl__standing_key *ret) {
+    const struct kl_scope scope = kl__standing_scope(e, d->user);
+    uint32_t be = __builtin_bswap32(d->topic);
+    kl__standing_prefix(ret, &scope, KL__STANDING_DEFINITION);
+    kl__standing_append(ret, kl_slice(&be, sizeof(be)));
+    kl__standing_append(ret, d->name);
+}
+
+void kl__standing_state_key(
+    struct kl__standing_key *k, const struct kl_scope *scope, int64_t id, int kind, struct kl_slice name) {
+    kl__standing_prefix(k, scope, KL__STANDING_STATE);
+    append_number(k, id);
+    if (kind != 0) {
+        k->data[k->len++] = (char)kind;
+        kl__standing_append(k, name);
+    }
+}
+
+void kl__standing_timer_key(
+    struct kl__standing_key *k, const struct kl_scope *scope, int64_t due_us, int64_t id, struct kl_slice pk) {
+    kl__standing_prefix(k, scope, KL__STANDING_TIMER);
+    append_number(k, due_us);
+    append_number(k, id);
+    kl__standing_append(k, pk);
+}
+
+/* ---- definitions ---- */
+
+void kl__standing_definition_put(
+    const struct kl_engine *e, struct kl_batch *batch, const struct kl__standing_definition *d) {
+    struct kl__standing_key key;
+    struct kl_buf b = {0};
+    kl_buf_u8(&b, FORMAT);
+    kl_buf_u8(&b, (d->is_limited ? FLAG_LIMITED : 0) | (d->has_failed ? FLAG_FAILED : 0));
+    kl_buf_le64(&b, (uint64_t)d->id);
+    kl_buf_le64(&b, (uint64_t)d->created_us);
+    kl_buf_le64(&b, d->stamp);
+    kl_buf_le32(&b, d->table_id);
+    kl_buf_le32(&b, d->table_version);
+    kl_buf_lstr(&b, d->text);
+    kl_buf_lstr(&b, d->ns);
+    kl_buf_lstr(&b, d->table_ns);
+    kl_buf_lstr(&b, d->table_name);
+    KL_ASSERT(!b.failed);
+    kl__standing_definition_key(e, d, &key);
+    kl_batch_put(batch, KL_CF_DEAD, kl__standing_key_view(&key), kl_buf_view(&b));
+    kl_buf_deinit(&b);
+}
+
+enum kl_rc kl__standing_definition_decode(
+    struct kl_slice key, struct kl_slice record, struct kl__standing_definition *ret, struct kl_err *err) {
+    struct kl__standing_definition d = {0};
+    struct kl_scope scope = {0};
+    struct kl_slice rest = KL_S("");
+    struct kl_reader k, r;
+    uint32_t id = 0;
+    bool is_whole = kl_key_parse(key, &scope, &id, &rest) == KL_OK && id == KL_QUERIES_ID;
+    kl_reader_init(&k, rest);
+    kl_reader_init(&r, record);
+    is_whole = is_whole && kl_read_u8(&k) == KL__STANDING_DEFINITION && kl_read_u8(&r) == FORMAT;
+    d.user = scope.user;
+    d.topic = kl_read_be32(&k);
+    d.name = kl_slice(k.ptr, (size_t)(k.end - k.ptr));
+    uint8_t flags = kl_read_u8(&r);
+    d.is_limited = flags & FLAG_LIMITED;
+    d.has_failed = flags & FLAG_FAILED;
+    d.id = (int64_t)kl_read_le64(&r);
+    d.created_us = (int64_t)kl_read_le64(&r);
+    d.stamp = kl_read_le64(&r);
+    d.table_id = kl_read_le32(&r);
+    d.table_version = kl_read_le32(&r);
+    d.text = kl_read_lstr(&r);
+    d.ns = kl_read_lstr(&r);
+    d.table_ns = kl_read_lstr(&r);
+    d.table_name = kl_read_lstr(&r);
+    if (!is_whole || k.failed || r.failed || r.ptr != r.end || d.name.len == 0 || d.name.len > KL_STANDING_NAME_MAX ||
+        d.text.len == 0 || (d.is_limited && d.user.len == 0)) {
+        return kl_fail(err, KL_E_CORRUPT, "the record of a standing query is damaged");
+    }
+    *ret = d;
+    return KL_OK;
+}
+
+enum kl_rc kl__standing_definition_get(
+    struct kl__writer *w, const struct kl__standing_query *q, struct kl__standing_definition *ret, struct kl_err *err) {
+    struct kl_batch *batch = kl__shard(w->engine, kl__standing_scope(w->engine, q->d.user).shard)->batch;
+    KL_TRY(kl_batch_get(batch, KL_CF_DEAD, q->key, &w->value, err));
+    KL_TRY(kl__standing_definition_decode(q->key, kl_buf_view(&w->value), ret, err));
+    return ret->id == q->d.id ? KL_OK : KL_E_NOT_FOUND;
+}
+
+struct walk {
+    struct kl_engine *engine;
+    struct kl_snapshot *snap;
+    kl__visit_standing *visit;
+    void *ctx;
+};
+
+static enum kl_rc walk_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    const struct walk *x = ctx;
+    struct kl__standing_key prefix;
+    enum kl_rc rc = KL_OK;
+    kl__standing_prefix(&prefix, scope, KL__STANDING_DEFINITION);
+    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix), .snap = x->snap};
+    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = x->visit(x->ctx, kl_iter_key(it), kl_iter_value(it), err);
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+enum kl_rc kl__standing_each_record(
+    struct kl_engine *e, struct kl_snapshot *snap, kl__visit_standing *visit, void *ctx, struct kl_err *err) {
+    const struct kl__keys_at at = {KL_CF_DEAD, KL_QUERIES_ID, snap};
+    return kl__each_at(e, &at, walk_scope, &(struct walk){e, snap, visit, ctx}, err);
+}
+
+/* ---- entries ---- */
+
+void kl__standing_entry_encode(const struct kl__standing_entry *x, struct kl_buf *out) {
+    kl_buf_u8(out, FORMAT);
+    kl_buf_le64(out, x->stamp);
+    kl_buf_le64(out, (uint64_t)x->due_us);
+    kl_buf_varint(out, x->rows);
+    kl_buf_lstr(out, x->key);
+    kl_buf_lstr(out, x->told);
+    kl_buf_lstr(out, x->current);
+    kl_buf_lstr(out, x->values);
+}
+
+bool kl__standing_entry_decode(struct kl_slice record, struct kl__standing_entry *ret) {
+    struct kl__standing_entry x;
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    uint8_t format = kl_read_u8(&r);
+    x.stamp = kl_read_le64(&r);
+    x.due_us = (int64_t)kl_read_le64(&r);
+    x.rows = kl_read_varint(&r);
+    x.key = kl_read_lstr(&r);
+    x.told = kl_read_lstr(&r);
+    x.current = kl_read_lstr(&r);
+    x.values = kl_read_lstr(&r);
+    if (r.failed || r.ptr != r.end || format != FORMAT || x.due_us < 0) {
+        return false;
+    }
+    *ret = x;
+    return true;
+}
+
+void kl__standing_slots_encode(const struct kl_plan *p, const struct kl_val *slots, struct kl_buf *out) {
+    for (size_t i = 0; i < p->select->n_slots; i++) {
+        kl_buf_u8(out, !slots[i].null);
+        if (!slots[i].null) {
+            kl_val_encode(&slots[i], out);
+        }
+    }
+}
+
+struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slice bytes, struct kl_arena *arena) {
+    struct kl_val *slots = KL_ARENA_ARRAY(arena, struct kl_val, p->select->n_slots + 1);
+    struct kl_reader r;
+    bool ok = slots != NULL;
+    kl_reader_init(&r, bytes);
+    for (size_t i = 0; ok && i < p->select->n_slots; i++) {
+        int col = p->select->slots[i];
+        struct kl_type type = col >= 0            ? p->table->cols[col].type
+                              : col == KL_COL_SEQ ? KL_TYPE(BIGINT)
+                                                  : KL_TYPE(BOOLEAN);
+        struct kl_val v = kl_val_null(type.id);
+        ok = kl_read_u8(&r) == 0 || kl_val_decode(&r, type, &v);
+        slots[i] = v;
+        ok = ok && (type.id != KL_T_EMBEDDING || kl_val_dup(arena, &v, &slots[i])); /* aligns its floats */
+    }
+    return ok && !r.failed && r.ptr == r.end ? slots : NULL;
+}
+
+void kl__standing_sums_encode(const struct kl_standing_sum *sums, size_t n, struct kl_buf *out) {
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_le64(out, (uint64_t)sums[i].count);
+        kl_buf_u8(out, sums[i].sum.scale);
+        kl_buf_le64(out, sums[i].sum.dec.lo);
+        kl_buf_le64(out, (uint64_t)sums[i].sum.dec.hi);
+    }
+}
+
+bool kl__standing_sums_decode(struct kl_slice bytes, struct kl_standing_sum *ret, size_t n) {
+    struct kl_reader r;
+    kl_reader_init(&r, bytes);
+    for (size_t i = 0; i < n; i++) {
+        ret[i].count = (int64_t)kl_read_le64(&r);
+        ret[i].sum = kl_val_decimal(0, kl_read_u8(&r));
+        ret[i].sum.dec.lo = kl_read_le64(&r);
+        ret[i].sum.dec.hi = (int64_t)kl_read_le64(&r);
+        r.failed |= ret[i].count < 0 || ret[i].sum.scale > 38;
+    }
+    return !r.failed && r.ptr == r.end;
+}

@@ -1,0 +1,469 @@
+/* All standing queries, in memory and bound. The store is the truth: whoever changes a record has it read again.
+ *
+ * A query follows the table of its name. When that changes, the query is bound anew; if the record's stamp is of another
+ * table or version, the query takes a new stamp and waits for a fill. A query that cannot be bound is broken until its
+ * table changes again. Its entries stay, so that the fill tells just what happened meanwhile. */
+#include "engine/standing/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define PLANS_MAX 1000
+#define BIND_BYTES ((size_t)4 << 20)
+#define NAME_BYTES 160
+
+/* A name that queries read. */
+struct source {
+    struct kl_table *table; /* counted; NULL: there is none of this name */
+    size_t ns_len, n_queries;
+    bool has_changed;
+};
+
+static struct kl_slice id_key(const int64_t *id) { return kl_slice(id, sizeof(*id)); }
+static struct kl_slice topic_key(const uint32_t *id) { return kl_slice(id, sizeof(*id)); }
+
+static struct kl_slice source_key(const struct kl__standing_definition *d, char room[NAME_BYTES]) {
+    int n = snprintf(room, NAME_BYTES, "%.*s.%.*s", KL_FMT(kl_slice_head(d->table_ns, 64)),
+        KL_FMT(kl_slice_head(d->table_name, 64)));
+    return kl_slice(room, (size_t)n);
+}
+
+/* ---- one query ---- */
+
+void kl__standing_unref(struct kl__standing_query *q) {
+    if (q != NULL && --q->refs == 0) {
+        kl_topic_unref(q->topic);
+        kl_plan_unref(q->bound.plan);
+        free((void *)q->bound.vals);
+        free(q->error);
+        free(q);
+    }
+}
+
+void kl__standing_list_clear(struct kl__standing_list *l) {
+    while (l->n > 0) {
+        kl__standing_unref(l->at[--l->n]);
+    }
+}
+
+/* A user's query over a SHARED table would run in everybody's commits, and policies could change its answer without a
+ * change of its rows. */
+enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_sql_ctx ctx, struct kl_arena *arena,
+    struct kl_bound *ret, struct kl_err *err) {
+    enum kl_role role = d->user.len > 0 ? KL_ROLE_USER : KL_ROLE_SYSTEM;
+    const struct kl_session session = {
+        .user = d->user, .role = role, .actor = d->user, .actor_role = role, .ns = d->ns};
+    ctx.session = &session;
+    KL_TRY(kl_sql_bind_standing(&ctx, d->text, arena, ret, err));
+    if (d->user.len == 0 || ret->plan->table->type == KL_TABLE_USER) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "a standing query of one user cannot read SHARED table %s",
+        ret->plan->table->qualified.ptr);
+    kl_err_hint(err, "It reads the user's own rows of a USER table. An administrator can add it without FOR USER.");
+    kl_bound_release(ret);
+    return KL_E_UNSUPPORTED;
+}
+
+/* In one allocation with what they borrow. */
+static struct kl_val *copy_values(const struct kl_val *vals, size_t n) {
+    size_t size = n * sizeof(*vals);
+    for (size_t i = 0; i < n; i++) {
+        size += (kl_val_borrowed(&vals[i]) + 7) & ~(size_t)7;
+    }
+    struct kl_val *copy = kl_xmalloc(size + 1);
+    char *at = (char *)(copy + n);
+    for (size_t i = 0; i < n; i++) {
+        size_t len = kl_val_borrowed(&vals[i]);
+        copy[i] = vals[i];
+        if (kl_type_is_varlen(vals[i].type) || len > 0) {
+            copy[i].s = len > 0 ? memcpy(at, vals[i].s, len) : at;
+            at += (len + 7) & ~(size_t)7;
+        }
+    }
+    return copy;
+}
+
+static void bind_query(struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat) {
+    const struct kl_table *t = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
+    struct kl_arena arena;
+    struct kl_bound b;
+    struct kl_err err = {0};
+    kl_arena_init(&arena, BIND_BYTES);
+    enum kl_rc rc = t != NULL
+                        ? kl__standing_bind(&q->d, (struct kl_sql_ctx){.cache = s->plans, .cat = cat}, &arena, &b, &err)
+                        : kl_fail(&err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns),
+                              KL_FMT(q->d.table_name));
+    if (rc == KL_OK && b.plan->table != t) {
+        kl_bound_release(&b);
+        rc = kl_fail(&err, KL_E_UNSUPPORTED, "%s is a view now", t->qualified.ptr);
+    }
+    if (rc == KL_OK) {
+        q->bound = (struct kl_bound){.plan = b.plan, .vals = copy_values(b.vals, b.n_vals), .n_vals = b.n_vals};
+        q->is_timed = kl_standing_is_timed(b.plan);
+        q->is_grouped = kl_standing_is_grouped(b.plan);
+        kl__standing_index_add(&s->index, q, &arena);
+    } else {
+        q->error = kl_xstrdup(err.msg);
+    }
+    kl_arena_deinit(&arena);
+}
+
+/* A broken query has a fill of its own once its table is gone: all of its rows have left then. */
+static bool is_filled(const struct kl__standing_query *q, const struct kl_cat *cat) {
+    const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
+    if (t == NULL) {
+        return q->d.table_id == 0 || kl_cat_table_by_id(cat, q->d.table_id) != NULL;
+    }
+    return q->d.stamp != 0 && q->d.table_id == t->id && q->d.table_version == t->version;
+}
+
+static bool is_only_writer(const struct kl_engine *e, const struct kl__standing_query *q) {
+    const struct kl__writer *w = kl__writer_current();
+    return w != NULL && (e->n_writers == 1 ||
+                            (q->d.user.len > 0 && kl__standing_scope(e, q->d.user).shard % e->n_writers == w->index));
+}
+
+/* NULL: the record is damaged. */
+static struct kl__standing_query *new_query(
+    struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat) {
+    struct kl__standing_query *q = kl_xcalloc(1, sizeof(*q) + key.len + record.len);
+    struct kl_err err;
+    q->refs = 1;
+    q->key = kl_slice(memcpy(q + 1, key.ptr, key.len), key.len);
+    q->record = kl_slice(memcpy((char *)(q + 1) + key.len, record.ptr, record.len), record.len);
+    if (kl__standing_definition_decode(q->key, q->record, &q->d, &err) != KL_OK) {
+        kl_log_error(KL__STANDING_TARGET, "%s, and it is left out", err.msg);
+        free(q);
+        return NULL;
+    }
+    q->topic = kl_map_get(&s->topics, topic_key(&q->d.topic));
+    if (q->topic != NULL) {
+        kl_topic_ref(q->topic);
+        bind_query(s, q, cat);
+    }
+    q->is_counted = q->is_current = q->topic != NULL && is_filled(q, cat);
+    q->stamp = q->is_current ? q->d.stamp : kl_random_u64() | 1;
+    q->has_failed = q->d.has_failed;
+    q->needs_barrier = !is_only_writer(s->engine, q);
+    s->has_work |= !q->is_current;
+    return q;
+}
+
+/* ---- entering and leaving; with the lock ---- */
+
+static void enter_query(struct kl__standing *s, struct kl__standing_query *q, const struct kl_cat *cat) {
+    char room[NAME_BYTES];
+    struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
+    struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
+    if (owner == NULL) {
+        owner = kl_xcalloc(1, sizeof(*owner));
+        kl_map_put(&s->owners, q->d.user, owner);
+    }
+    if (source == NULL) {
+        source = kl_xcalloc(1, sizeof(*source));
+        source->ns_len = KL_MIN(q->d.table_ns.len, (size_t)64);
+        source->table = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
+        if (source->table != NULL) {
+            kl_table_ref(source->table);
+        }
+        kl_map_put(&s->tables, source_key(&q->d, room), source);
+    }
+    source->n_queries++;
+    kl_map_put(owner, q->key, q);
+    kl_map_put(&s->by_id, id_key(&q->d.id), q);
+    s->n_queries++;
+}
+
+static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
+    char room[NAME_BYTES];
+    struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
+    struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
+    q->is_gone = true;
+    kl__standing_index_remove(&s->index, q);
+    kl_map_del(&s->by_id, id_key(&q->d.id));
+    kl_map_del(owner, q->key);
+    if (owner->count == 0) {
+        kl_map_deinit(owner);
+        free(kl_map_del(&s->owners, q->d.user));
+    }
+    if (--source->n_queries == 0) {
+        kl_table_unref(source->table);
+        free(kl_map_del(&s->tables, source_key(&q->d, room)));
+    }
+    s->n_queries--;
+    kl__standing_unref(q);
+}
+
+static struct kl__standing_query *find_query(const struct kl__standing *s, struct kl_slice key) {
+    struct kl_scope scope;
+    struct kl_slice rest;
+    uint32_t id;
+    const struct kl_map *owner =
+        kl_key_parse(key, &scope, &id, &rest) == KL_OK ? kl_map_get(&s->owners, scope.user) : NULL;
+    return owner != NULL ? kl_map_get(owner, key) : NULL;
+}
+
+/* record.ptr NULL: there is none. */
+static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat) {
+    struct kl__standing_query *old = find_query(s, key);
+    if (old != NULL && kl_slice_eq(old->record, record) && !old->is_behind) {
+        return;
+    }
+    struct kl__standing_query *q = record.ptr != NULL ? new_query(s, key, record, cat) : NULL;
+    if (old != NULL && q != NULL && q->d.id == old->d.id) {
+        q->has_failed |= old->has_failed;
+    } else if (old != NULL && !s->engine->follows) {
+        kl_map_put(&s->littered, old->d.user, s);
+        s->all_littered |= old->d.user.len == 0;
+        s->has_work = true;
+    }
+    if (old != NULL) {
+        remove_query(s, old);
+    }
+    if (q != NULL) {
+        enter_query(s, q, cat);
+    }
+}
+
+/* Each gets its record again, with what the catalog has now. */
+static void bind_again(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat) {
+    size_t n_broken = 0;
+    for (size_t i = 0; i < list->n; i++) {
+        struct kl__standing_query *old = list->at[i], *q = new_query(s, old->key, old->record, cat);
+        q->is_behind = old->is_behind;
+        q->has_failed = old->has_failed;
+        if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
+            kl_log_warn(KL__STANDING_TARGET, "queries of topic %s are broken, see system.topic_queries: %s",
+                q->topic->qualified.ptr, q->d.user.len == 0 ? q->error : "their table has changed");
+        }
+        remove_query(s, old);
+        enter_query(s, q, cat);
+    }
+    kl__standing_list_clear(list);
+    free(list->at);
+}
+
+/* ---- the catalog ---- */
+
+static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *cat) {
+    struct kl__standing_key prefix;
+    struct kl_err err;
+    kl__standing_definition_key(s->engine, &(struct kl__standing_definition){.topic = topic}, &prefix);
+    struct kl_iter *it = kl_iter_new(
+        s->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        take_record(s, kl_iter_key(it), kl_iter_value(it), cat);
+    }
+    if (kl_iter_end(it, KL_OK, &err) != KL_OK) {
+        kl_log_error(KL__STANDING_TARGET, "the queries of a new topic are left out until the next start: %s", err.msg);
+    }
+}
+
+/* CREATE TOPIC .. FROM QUERY commits the query with the topic. Returns whether a topic is gone. */
+static bool follow_topics(struct kl__standing *s, struct kl_cat *cat) {
+    const struct kl_map_entry *en;
+    for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
+        struct kl_topic *t = kl_cat_topic_at(cat, i);
+        if (kl_map_get(&s->topics, topic_key(&t->id)) == NULL) {
+            kl_topic_ref(t);
+            kl_map_put(&s->topics, topic_key(&t->id), t);
+            read_topic(s, t->id, cat);
+        }
+    }
+    bool is_gone = s->topics.count > kl_cat_n_topics(cat);
+    for (size_t it = 0; is_gone && (en = kl_map_next(&s->topics, &it)) != NULL;) {
+        struct kl_topic *t = en->value, *now = kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
+        if (now == NULL || now->id != t->id) {
+            kl_topic_unref(kl_map_del(&s->topics, topic_key(&t->id)));
+        }
+    }
+    return is_gone;
+}
+
+/* Returns whether one has changed. */
+static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
+    const struct kl_map_entry *en;
+    bool any = false;
+    for (size_t it = 0; (en = kl_map_next(&s->tables, &it)) != NULL;) {
+        struct source *source = en->value;
+        struct kl_slice name = kl_slice(en->key, en->key_len);
+        struct kl_table *t =
+            kl_cat_table(cat, kl_slice(name.ptr, source->ns_len), kl_slice_from(name, source->ns_len + 1));
+        source->has_changed = t != source->table;
+        any |= source->has_changed;
+        if (t != NULL) {
+            kl_table_ref(t);
+        }
+        kl_table_unref(source->table);
+        source->table = t;
+    }
+    return any;
+}
+
+/* A draft's version may be given to another catalog later, so no plan outlives a change. */
+static void forget_plans(struct kl__standing *s) {
+    kl_plan_cache_free(s->plans);
+    s->plans = kl_plan_cache_new(PLANS_MAX);
+}
+
+static bool follow_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_draft) {
+    struct kl__standing_list stale = {0};
+    const struct kl_map_entry *en;
+    char room[NAME_BYTES];
+    forget_plans(s);
+    bool any = follow_tables(s, cat);
+    any |= !is_draft && follow_topics(s, cat);
+    for (size_t it = 0; any && (en = kl_map_next(&s->by_id, &it)) != NULL;) {
+        struct kl__standing_query *q = en->value;
+        const struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
+        if (source->has_changed || (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->d.topic)) == NULL)) {
+            kl__standing_list_add(&stale, q);
+        }
+    }
+    any = stale.n > 0;
+    bind_again(s, &stale, cat);
+    if (is_draft) {
+        forget_plans(s);
+    }
+    return any;
+}
+
+bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
+    pthread_rwlock_wrlock(&s->lock);
+    struct kl_cat *newest = draft == NULL ? kl_catalog_acquire(s->engine->o.catalog) : NULL;
+    bool any = follow_catalog(s, draft != NULL ? draft : newest, draft != NULL);
+    s->version = newest != NULL ? kl_cat_version(newest) : s->version;
+    kl_cat_release(newest);
+    pthread_rwlock_unlock(&s->lock);
+    return any;
+}
+
+/* ---- the store ---- */
+
+void kl__standing_reread(struct kl_engine *e, struct kl_slice key) {
+    struct kl__standing *s = e->standing;
+    struct kl_pinned p;
+    struct kl_err err;
+    pthread_rwlock_wrlock(&s->lock);
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    if (kl_cat_version(cat) != s->version) { /* it is published, and the writer that tells of it is on its way */
+        follow_catalog(s, cat, false);
+        s->version = kl_cat_version(cat);
+    }
+    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_DEAD, key, &p, &err);
+    if (rc == KL_OK) {
+        take_record(s, key, p.value, cat);
+        kl_pinned_release(&p);
+    } else if (rc == KL_E_NOT_FOUND) {
+        take_record(s, key, KL_SLICE_NONE, cat);
+    } else {
+        kl_log_error(KL__STANDING_TARGET, "a query is as it was until the next start: %s", err.msg);
+    }
+    kl_cat_release(cat);
+    pthread_rwlock_unlock(&s->lock);
+}
+
+static enum kl_rc load_record(void *ctx, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
+    (void)err;
+    struct kl__standing *s = ctx;
+    struct kl_cat *cat = kl_catalog_acquire(s->engine->o.catalog);
+    take_record(s, key, record, cat);
+    kl_cat_release(cat);
+    return KL_OK;
+}
+
+enum kl_rc kl__standing_load(struct kl_engine *e, struct kl_err *err) {
+    kl__standing_refresh(e->standing, NULL);
+    return kl__standing_each_record(e, NULL, load_record, e->standing, err);
+}
+
+void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user) {
+    struct kl__standing *s = e->standing;
+    struct kl__standing_list all = {0};
+    const struct kl_map_entry *en;
+    pthread_rwlock_wrlock(&s->lock);
+    const struct kl_map *owner = kl_map_get(&s->owners, user);
+    for (size_t it = 0; owner != NULL && (en = kl_map_next(owner, &it)) != NULL;) {
+        kl__standing_list_add(&all, en->value);
+    }
+    for (size_t i = 0; i < all.n; i++) {
+        remove_query(s, all.at[i]);
+    }
+    pthread_rwlock_unlock(&s->lock);
+    kl__standing_list_clear(&all);
+    free(all.at);
+}
+
+/* A stamp that this server began to fill in an earlier lead may have been overwritten in part since. */
+void kl__standing_lead(struct kl_engine *e) {
+    struct kl__standing *s = e->standing;
+    struct kl__standing_list unfilled = {0};
+    const struct kl_map_entry *en;
+    pthread_rwlock_wrlock(&s->lock);
+    for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
+        struct kl__standing_query *q = en->value;
+        if (q->stamp != q->d.stamp) {
+            kl__standing_list_add(&unfilled, q);
+        }
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    bind_again(s, &unfilled, cat);
+    kl_cat_release(cat);
+    s->has_work = s->all_littered = true;
+    pthread_rwlock_unlock(&s->lock);
+}
+
+void kl__standing_registry_deinit(struct kl__standing *s) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
+        remove_query(s, en->value);
+    }
+    for (size_t it = 0; (en = kl_map_next(&s->topics, &it)) != NULL;) {
+        kl_topic_unref(en->value);
+    }
+    struct kl_map *const maps[] = {
+        &s->by_id, &s->owners, &s->topics, &s->tables, &s->littered, &s->index.partitions, &s->index.buckets};
+    for (size_t i = 0; i < KL_LEN(maps); i++) {
+        kl_map_deinit(maps[i]);
+    }
+    kl_plan_cache_free(s->plans);
+}
+
+/* ---- looking ---- */
+
+size_t kl__standing_count(const struct kl_engine *e) { return e->standing->n_queries; }
+
+struct kl__standing_query *kl__standing_by_id(struct kl__standing *s, int64_t id) {
+    pthread_rwlock_rdlock(&s->lock);
+    struct kl__standing_query *q = kl_map_get(&s->by_id, id_key(&id));
+    q = q != NULL ? kl__standing_ref(q) : NULL;
+    pthread_rwlock_unlock(&s->lock);
+    return q;
+}
+
+struct kl__standing_query *kl__standing_by_key(struct kl__standing *s, struct kl_slice key) {
+    pthread_rwlock_rdlock(&s->lock);
+    struct kl__standing_query *q = find_query(s, key);
+    q = q != NULL ? kl__standing_ref(q) : NULL;
+    pthread_rwlock_unlock(&s->lock);
+    return q;
+}
+
+void kl__standing_each(struct kl_engine *e, struct kl_slice user,
+    void (*visit)(void *ctx, const struct kl__standing_info *info), void *ctx) {
+    static const char failed[] = "it has failed for some row: the message of that row says why, in _error";
+    struct kl__standing *s = e->standing;
+    const struct kl_map_entry *en;
+    pthread_rwlock_rdlock(&s->lock);
+    const struct kl_map *queries = user.len > 0 ? kl_map_get(&s->owners, user) : &s->by_id;
+    for (size_t it = 0; queries != NULL && (en = kl_map_next(queries, &it)) != NULL;) {
+        const struct kl__standing_query *q = en->value;
+        const char *state = q->error != NULL ? "broken" : q->is_current && !q->is_behind ? "current" : "catching up";
+        const char *error = q->error != NULL ? q->error : q->has_failed ? failed : NULL;
+        if (q->topic != NULL) {
+            visit(ctx, &(struct kl__standing_info){&q->d, q->topic->qualified, state, error});
+        }
+    }
+    pthread_rwlock_unlock(&s->lock);
+}

@@ -1,0 +1,148 @@
+/* Start and end, and the work in the background: fills that no statement waits for, records that have to follow memory,
+ * and the entries of dropped queries. It runs on the thread that builds indexes, one query after the other. */
+#include "engine/scan/scan.h"
+#include "engine/shard/standing_ops.h"
+#include "engine/standing/internal.h"
+
+#include <stdlib.h>
+
+/* ---- in the background ---- */
+
+static bool needs_storing(const struct kl__standing_query *q) {
+    return q->topic == NULL || q->is_behind ||
+           (q->is_current && (q->stamp != q->d.stamp || q->has_failed != q->d.has_failed));
+}
+
+static void tend_queries(struct kl__standing *s) {
+    const struct kl_until until = {.cancelled = &s->engine->stopping};
+    struct kl__standing_list list = {0};
+    const struct kl_map_entry *en;
+    pthread_rwlock_rdlock(&s->lock);
+    for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
+        struct kl__standing_query *q = en->value;
+        if (!q->is_current || needs_storing(q)) {
+            kl__standing_list_add(&list, q);
+        }
+    }
+    pthread_rwlock_unlock(&s->lock);
+    for (size_t i = 0; i < list.n && !s->engine->stopping && !s->engine->follows; i++) {
+        struct kl__standing_query *q = list.at[i];
+        struct kl_err err = {0};
+        if (q->is_gone || q->n_fills > 0) {
+            s->has_work = true;
+        } else if (needs_storing(q)) {
+            kl__standing_store(s->engine, q);
+        } else if (!q->is_current && kl__standing_fill_query(s->engine, q, &until, &err) != KL_OK &&
+                   err.rc != KL_E_CANCELLED && !atomic_exchange(&q->has_waited, true)) {
+            kl_log_warn(KL__STANDING_TARGET, "a query of topic %s has not caught up, and tries again: %s",
+                q->topic->qualified.ptr, err.msg);
+        }
+    }
+    kl__standing_list_clear(&list);
+    free(list.at);
+}
+
+static enum kl_rc clean_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    return kl__standing_clean(ctx, scope, err);
+}
+
+static void clean_scopes(struct kl__standing *s) {
+    struct kl_engine *e = s->engine;
+    const struct kl_map_entry *en;
+    struct kl_err err;
+    pthread_rwlock_wrlock(&s->lock);
+    struct kl_map users = s->littered;
+    bool all = s->all_littered;
+    s->littered = (struct kl_map){0};
+    s->all_littered = false;
+    pthread_rwlock_unlock(&s->lock);
+    enum kl_rc rc = all ? kl__each_in(e, KL_CF_DEAD, KL_QUERIES_ID, clean_scope, e, &err) : KL_OK;
+    for (size_t it = 0; !all && rc == KL_OK && (en = kl_map_next(&users, &it)) != NULL;) {
+        const struct kl_scope scope = kl__standing_scope(e, kl_slice(en->key, en->key_len));
+        rc = kl__standing_clean(e, &scope, &err);
+    }
+    kl_map_deinit(&users);
+    if (rc != KL_OK) {
+        pthread_rwlock_wrlock(&s->lock);
+        s->has_work = s->all_littered = true;
+        pthread_rwlock_unlock(&s->lock);
+    }
+}
+
+static void run_tending(struct kl_task *t) {
+    struct kl__standing *s = KL_CONTAINER_OF(t, struct kl__standing, tending);
+    s->has_work = false;
+    tend_queries(s);
+    clean_scopes(s);
+    s->tends = false;
+}
+
+void kl__standing_look(struct kl_engine *e) {
+    struct kl__standing *s = e->standing;
+    if (s->has_work && !atomic_exchange(&s->tends, true) && kl_pool_post(e->building, &s->tending) != KL_OK) {
+        s->tends = false;
+    }
+}
+
+/* ---- a server that follows another one ---- */
+
+void kl__standing_follow(
+    struct kl_engine *e, const struct kl_scope *scope, const struct kl_op *op, struct kl_map *keys) {
+    struct kl_reader r;
+    kl_reader_init(&r, op->key);
+    uint8_t kind = kl_read_u8(&r);
+    if (kind == KL__STANDING_DEFINITION && op->kind != KL_OP_RANGE && op->key.len <= KL_PK_MAX) {
+        struct kl_key key;
+        kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
+        kl_map_put(keys, kl_key_view(&key), e);
+    } else if (kind == KL__STANDING_TIMER && op->kind == KL_OP_PUT) {
+        const struct kl_scope own = kl__standing_scope(e, scope->user);
+        int64_t due_us = (int64_t)kl_read_be64(&r);
+        kl__standing_alarm_set(e->standing, &own, due_us, due_us);
+    }
+}
+
+/* ---- start and end ---- */
+
+static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
+    if (kl__standing_refresh(e->standing, draft) && draft == NULL) {
+        kl__timer_hurry(e, kl__standing_look);
+    }
+}
+
+enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
+    static const struct kl__standing_ops ops = {
+        kl__standing_wants, kl__standing_end_command, kl__standing_match, refresh_queries, kl__standing_tick};
+    struct kl__standing *s = kl_xcalloc(1, sizeof(*s));
+    s->engine = e;
+    s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));
+    s->ends = kl_xcalloc(e->n_shards, sizeof(*s->ends)); /* there are no more writers than shards */
+    s->tending.run = run_tending;
+    s->plans = kl_plan_cache_new(0);
+    s->has_work = s->all_littered = true;
+    pthread_rwlock_init(&s->lock, NULL);
+    e->standing = s;
+    e->standing_ops = &ops;
+    KL_TRY(kl__standing_load(e, err));
+    return kl__standing_timers_load(e, err);
+}
+
+void kl__standing_free(struct kl_engine *e) {
+    struct kl__standing *s = e->standing;
+    if (s == NULL) {
+        return;
+    }
+    for (unsigned i = 0; i < e->n_shards; i++) {
+        for (size_t k = 0; k < s->alarms[i].n; k++) {
+            free(s->alarms[i].heap[k]);
+        }
+        free(s->alarms[i].heap);
+        free(s->ends[i].at);
+        kl_map_deinit(&s->alarms[i].by_user);
+    }
+    kl__standing_registry_deinit(s);
+    pthread_rwlock_destroy(&s->lock);
+    free(s->ends);
+    free(s->alarms);
+    free(s);
+}

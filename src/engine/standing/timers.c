@@ -1,0 +1,175 @@
+/* Rings the timers that are due. Each writer looks at the alarms of its shards between two batches, and posts itself one
+ * short command a shard. A scope with many timers goes to the end of the line after each few. */
+#include "engine/scan/scan.h"
+#include "engine/standing/internal.h"
+
+#include <stdlib.h>
+
+#define SCOPES_MAX 256      /* of one command */
+#define TIMERS_MAX 64       /* of one scope in it */
+#define LOOK_US 500000      /* at the wall clock, which may jump */
+#define AGAIN_US 1000000    /* after a failure */
+#define DROPPED_US 10000000 /* for a user who is dropped, and may be restored */
+
+struct ringing {
+    struct kl__cmd cmd;
+    size_t n;
+    struct {
+        struct kl__standing_alarm *alarm;
+        int64_t next_us; /* no timer that is left is earlier; 0: none is left */
+        int64_t ring_us;
+    } scopes[SCOPES_MAX];
+};
+
+static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__standing_alarm *a) {
+    return kl__standing_scope(e, kl_slice(a->user, a->user_len));
+}
+
+/* The rest of the first timer's key from that time on, in w->idx. KL_E_END; KL_E_COSTLY: many deleted ones are in the
+ * way of one that is not due yet. */
+static enum kl_rc find_timer(struct kl__standing_work *x, int64_t from_us, int64_t now_us) {
+    struct kl__standing_key prefix, from, to;
+    struct kl_batch *batch = kl__shard(x->w->engine, x->scope.shard)->batch;
+    enum kl_rc rc = KL_E_END;
+    kl__standing_prefix(&prefix, &x->scope, KL__STANDING_TIMER);
+    kl__standing_timer_key(&from, &x->scope, from_us, 0, KL_SLICE_NONE);
+    for (int later = 0; later < 2 && rc == KL_E_END; later++, from = to) {
+        const struct kl_iter_options o = {
+            .cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix), .max_deleted = later ? KL__DELETED_MAX : 0};
+        struct kl_iter *it = kl_batch_iter(batch, &o);
+        kl__standing_timer_key(&to, &x->scope, later ? INT64_MAX : KL_MAX(from_us, now_us) + 1, 0, KL_SLICE_NONE);
+        kl_iter_narrow(it, kl__standing_key_view(&from), kl__standing_key_view(&to));
+        kl_iter_seek(it, kl__standing_key_view(&from));
+        bool found = kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl__standing_key_view(&to)) < 0;
+        kl_buf_clear(&x->w->idx);
+        kl_buf_slice(&x->w->idx, found ? kl_slice_from(kl_iter_key(it), prefix.len) : KL_S(""));
+        rc = kl_iter_end(it, KL_OK, x->err);
+        rc = rc == KL_OK && !found ? KL_E_END : rc;
+    }
+    return rc;
+}
+
+static enum kl_rc ring_timer(struct kl__standing_work *x, int64_t due_us, int64_t id, struct kl_slice pk) {
+    struct kl__standing_query *q = kl__standing_by_id(x->w->engine->standing, id);
+    struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
+    struct kl__standing_key key;
+    kl__standing_timer_key(&key, &x->scope, due_us, id, pk);
+    kl_batch_del(kl__shard(x->w->engine, x->scope.shard)->batch, KL_CF_DEAD, kl__standing_key_view(&key));
+    enum kl_rc rc = q != NULL && q->topic != NULL ? kl__standing_ring(x, q, pk, due_us) : KL_OK;
+    kl_arena_rewind(&x->w->scratch, mark);
+    kl__standing_unref(q);
+    return rc;
+}
+
+/* *next_us: where to begin, and then where to go on; 0: no timer is left. */
+static enum kl_rc ring_scope(struct kl__standing_work *x, int64_t now_us, int64_t end_ns, int64_t *next_us) {
+    for (size_t i = 0; i == 0 || (i < TIMERS_MAX && kl_clock_mono_ns() < end_ns); i++) {
+        struct kl_reader r;
+        enum kl_rc rc = find_timer(x, *next_us, now_us);
+        if (rc == KL_E_END || rc == KL_E_COSTLY) {
+            *next_us = rc == KL_E_END ? 0 : now_us + 1;
+            return rc == KL_E_END ? KL_OK : rc;
+        }
+        KL_TRY(rc);
+        kl_reader_init(&r, kl_buf_view(&x->w->idx));
+        *next_us = (int64_t)kl_read_be64(&r);
+        int64_t id = (int64_t)kl_read_be64(&r);
+        struct kl_slice pk = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
+        if (r.failed || pk.len > KL_PK_MAX) {
+            return kl_fail(x->err, KL_E_CORRUPT, "a timer of a standing query is damaged");
+        }
+        if (*next_us > now_us) {
+            break;
+        }
+        KL_TRY(ring_timer(x, *next_us, id, pk));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc apply_ringing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    struct ringing *r = KL_CONTAINER_OF(c, struct ringing, cmd);
+    struct kl__standing_work x = {.w = w, .err = &c->err};
+    struct kl__standing_alarm *a;
+    int64_t now_us = kl_clock_wall_us(), end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && r->n < SCOPES_MAX && (r->n == 0 || kl_clock_mono_ns() < end_ns) &&
+           (a = kl__standing_alarm_take(w->engine->standing, shard->id, now_us)) != NULL) {
+        int64_t next_us = a->from_us;
+        x.scope = scope_of(w->engine, a);
+        bool is_dropped = kl__is_erased(w->engine, x.scope.user);
+        rc = kl__check_room(w->engine, &c->err);
+        rc = rc == KL_OK && !is_dropped ? ring_scope(&x, now_us, end_ns, &next_us) : rc;
+        int64_t wait_us = is_dropped ? DROPPED_US : rc == KL_E_COSTLY ? LOOK_US : 1;
+        r->scopes[r->n].alarm = a;
+        r->scopes[r->n].next_us = next_us;
+        r->scopes[r->n++].ring_us = KL_MAX(next_us, now_us + wait_us);
+        rc = rc == KL_E_COSTLY ? KL_OK : rc;
+    }
+    return kl__standing_work_end(&x, rc);
+}
+
+/* After a failure every timer is still there. */
+static void finish_ringing(struct kl_task *t) {
+    struct ringing *r = KL_CONTAINER_OF(t, struct ringing, cmd.task);
+    struct kl_engine *e = r->cmd.engine;
+    for (size_t i = 0; i < r->n; i++) {
+        struct kl__standing_alarm *a = r->scopes[i].alarm;
+        const struct kl_scope scope = scope_of(e, a);
+        if (r->cmd.rc != KL_OK) {
+            kl__standing_alarm_set(
+                e->standing, &scope, a->from_us, kl_clock_wall_us() + AGAIN_US + (int64_t)kl_random_below(AGAIN_US));
+        } else if (r->scopes[i].next_us != 0) {
+            kl__standing_alarm_set(e->standing, &scope, r->scopes[i].next_us, r->scopes[i].ring_us);
+        }
+        free(a);
+    }
+    if (r->cmd.rc == KL_E_CORRUPT || r->cmd.rc == KL_E_TOO_LARGE) {
+        kl_log_error(KL__STANDING_TARGET, "timers wait: %s", r->cmd.err.msg);
+    }
+    e->standing->alarms[r->cmd.shard].is_ringing = false;
+    free(r);
+}
+
+int64_t kl__standing_tick(struct kl__writer *w, int64_t now_ns) {
+    struct kl_engine *e = w->engine;
+    if (e->standing->n_alarms == 0 || e->follows || e->stopping) {
+        return INT64_MAX;
+    }
+    int64_t now_us = kl_clock_wall_us(), wait_us = LOOK_US;
+    for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
+        struct kl__standing_alarms *a = &e->standing->alarms[i];
+        if (a->n == 0 || a->is_ringing) {
+            continue;
+        }
+        if (a->heap[0]->ring_us > now_us) {
+            wait_us = KL_MIN(wait_us, a->heap[0]->ring_us - now_us);
+            continue;
+        }
+        struct ringing *r = kl_xcalloc(1, sizeof(*r));
+        r->cmd = (struct kl__cmd){
+            .engine = e, .shard = (uint16_t)i, .apply = apply_ringing, .finish = finish_ringing, .reads_batch = true};
+        a->is_ringing = true;
+        kl__cmd_post_always(&r->cmd);
+    }
+    return now_ns + wait_us * 1000;
+}
+
+static enum kl_rc load_alarm(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl__standing_key prefix;
+    kl__standing_prefix(&prefix, scope, KL__STANDING_TIMER);
+    struct kl_iter *it =
+        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
+    kl_iter_seek_first(it);
+    if (kl_iter_valid(it)) {
+        struct kl_reader r;
+        kl_reader_init(&r, kl_slice_from(kl_iter_key(it), prefix.len));
+        int64_t due_us = (int64_t)kl_read_be64(&r);
+        kl__standing_alarm_set(e->standing, scope, due_us, due_us);
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+enum kl_rc kl__standing_timers_load(struct kl_engine *e, struct kl_err *err) {
+    return kl__each_in(e, KL_CF_DEAD, KL_QUERIES_ID, load_alarm, e, err);
+}

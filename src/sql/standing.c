@@ -1,0 +1,281 @@
+/* Binds the SELECT of a standing query, and evaluates it for one row or group. See standing.h.
+ *
+ * Aggregates are those from which a row can be taken out exactly: counts, and sums and averages of exact numbers. */
+#include "sql/standing.h"
+#include "sql/exec/agg.h"
+#include "sql/exec/reads.h"
+#include "sql/exec/stages.h"
+
+static enum kl_rc refuse_part(struct kl_err *err, const char *what, const char *hint) {
+    kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot %s", what);
+    kl_err_hint(err, "%s", hint);
+    return KL_E_UNSUPPORTED;
+}
+
+bool kl_standing_is_grouped(const struct kl_plan *p) { return p->select->n_aggs > 0 || p->select->stages != NULL; }
+
+size_t kl_standing_n_keys(const struct kl_plan *p) { return p->select->stages ? p->select->stages->groups.n_keys : 0; }
+
+struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena, struct kl_steps *steps) {
+    static const struct kl_session nobody = {0};
+    *steps = kl_steps_brief();
+    return (struct kl_eval){
+        .params = b->vals, .n_params = b->n_vals, .session = &nobody, .arena = arena, .steps = steps};
+}
+
+/* ---- binding ---- */
+
+#define ONE_TABLE "Select from one table, and let the consumer look up the rest when it gets the message."
+
+static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_table *t = p->table;
+    if (kl_plan_has_steps(p) || p->uses & KL_USES_SETS) {
+        return refuse_part(err, "have joins, subqueries, WITH or views", ONE_TABLE);
+    }
+    if (t == NULL || !kl_table_is_stored(t) || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
+        return refuse_part(err, "read anything but a USER or SHARED table",
+            "Rows of a STREAM table reach a topic by ALTER TOPIC .. ADD SOURCE.");
+    }
+    if (t->n_pk == 0) {
+        return refuse_part(err, "read a table without a primary key",
+            "Messages name rows by their keys: ALTER TABLE .. ADD PRIMARY KEY.");
+    }
+    return p->select->tombstones
+               ? refuse_part(err, "read deleted rows", "A row that is deleted leaves the answer, with a message.")
+               : KL_OK;
+}
+
+#define CLOCK_IN_WHERE "Select the row's own time: every message has the time at which it was written."
+
+static enum kl_rc check_timeless(const struct kl_expr *e, struct kl_err *err) {
+    return e != NULL && kl_sql__reads_clock(e) ? refuse_part(err, "read the clock outside of WHERE", CLOCK_IN_WHERE)
+                                               : KL_OK;
+}
+
+static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
+    for (size_t i = 0; i < s->n_output; i++) {
+        struct kl_slice name = s->cols[i].name;
+        bool is_taken = kl_slice_eq_str(name, "_query") || kl_slice_eq_str(name, "_error");
+        for (size_t k = 0; k < i; k++) {
+            is_taken |= kl_slice_eq(s->cols[k].name, name);
+        }
+        if (is_taken) {
+            kl_fail(err, KL_E_INVALID_SQL, "a message would have two columns named \"%.*s\"", KL_FMT(name));
+            kl_err_hint(err, "Give one of them another name with AS.");
+            return KL_E_INVALID_SQL;
+        }
+        KL_TRY(check_timeless(s->output[i], err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc check_aggregates(const struct kl_select *s, struct kl_err *err) {
+    for (const struct kl_agg *a = s->aggs; a < s->aggs + s->n_aggs; a++) {
+        bool sums = a->kind == KL_AGG_SUM || a->kind == KL_AGG_AVG;
+        if (a->distinct || (!sums && a->kind != KL_AGG_COUNT && a->kind != KL_AGG_COUNT_STAR)) {
+            return refuse_part(err, "have other aggregates than count, sum and avg, or DISTINCT in them",
+                "For max(x) > 5, ask for count(*) FILTER (WHERE x > 5) > 0.");
+        }
+        if (sums && a->type.id != KL_T_BIGINT && a->type.id != KL_T_DECIMAL) {
+            return refuse_part(err, "add up floating-point numbers or intervals",
+                "Rounding errors would pile up as rows come and go: use sum(CAST(x AS DECIMAL(20, 6))).");
+        }
+        KL_TRY(check_timeless(a->arg, err));
+        KL_TRY(check_timeless(a->filter, err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc check_stages(const struct kl_stages *s, struct kl_err *err) {
+    if (s->n_windows > 0 || s->distinct.n_keys > 0) {
+        return refuse_part(err, "have DISTINCT or window functions", "GROUP BY gives each value once.");
+    }
+    for (size_t i = 0; i < s->groups.n_keys; i++) {
+        uint8_t type = s->groups.keys[i]->type.id;
+        if (i >= KL_PK_COLS_MAX || type == KL_T_NULL || type == KL_T_INTERVAL || !kl_type_ops(type)->is_key) {
+            return refuse_part(err, "group by what could not be a primary key",
+                "A group is named by up to 8 values, none of them JSON, FILE, EMBEDDING or INTERVAL.");
+        }
+        KL_TRY(check_timeless(s->groups.keys[i], err));
+    }
+    return check_timeless(s->having, err);
+}
+
+static enum kl_rc check_query(const struct kl_bound *b, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_plan *p = b->plan;
+    const struct kl_select *s = p->select;
+    KL_TRY(check_table(p, err));
+    if (s->limit != NULL || s->offset != NULL) {
+        return refuse_part(err, "have LIMIT or OFFSET", "Say in WHERE which rows count.");
+    }
+    if (p->uses & KL_USES_CHANCE) {
+        return refuse_part(
+            err, "use functions that give another value each time", "Store the value in a column, and select that.");
+    }
+    if (p->uses & KL_USES_SESSION) {
+        return refuse_part(err, "use CURRENT_USER and the like",
+            "It runs with nobody connected. Each user's rows are looked at alone, and each message names its user.");
+    }
+    KL_TRY(check_outputs(s, err));
+    KL_TRY(check_aggregates(s, err));
+    KL_TRY(s->stages != NULL ? check_stages(s->stages, err) : KL_OK);
+    struct kl_steps steps;
+    struct kl_eval ev = kl_standing_eval(b, arena, &steps);
+    return s->filter != NULL ? kl_standing_check_time(s->filter, &ev, err) : KL_OK;
+}
+
+enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,
+    struct kl_bound *ret, struct kl_err *err) {
+    struct kl_sql_ctx native = *ctx;
+    struct kl_lexer scan;
+    struct kl_tok first;
+    struct kl_bound b;
+    if (query.len > KL_STANDING_TEXT_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a standing query has at most %d bytes, with the values of its parameters",
+            KL_STANDING_TEXT_MAX);
+    }
+    kl_sql__scan_init(&scan, query);
+    kl_sql__scan(&scan, &first);
+    if (first.kind != KL_TOK_WORD || !kl_slice_ieq_str(first.text, "select")) {
+        return refuse_part(err, "begin with anything but SELECT", ONE_TABLE);
+    }
+    native.executor = KL_EXECUTOR_NATIVE;
+    enum kl_rc rc = kl_sql_bind(&native, query, NULL, 0, arena, &b, err);
+    if (rc == KL_E_UNSUPPORTED) {
+        kl_err_prefix(err, "a standing query is evaluated row by row");
+        kl_err_hint(err, ONE_TABLE);
+    }
+    KL_TRY(rc);
+    rc = b.plan->kind != KL_PLAN_SELECT || b.as_of_us != 0
+             ? refuse_part(err, "be anything but a plain SELECT of the present", ONE_TABLE)
+             : check_query(&b, arena, err);
+    if (rc != KL_OK) {
+        kl_bound_release(&b);
+        return rc;
+    }
+    *ret = b;
+    return KL_OK;
+}
+
+/* ---- rows ---- */
+
+static bool is_steady(const struct kl_expr *e) { return e == NULL || !kl_sql__reads_clock(e); }
+
+enum kl_rc kl_standing_ranges(const struct kl_plan *p, struct kl_eval *ev, const struct kl_range_values **ret) {
+    const struct kl_range_values *list = NULL;
+    for (size_t i = 0; i < p->access.n_filter_ranges; i++) {
+        struct kl_predicate_range d = p->access.filter_ranges[i];
+        d.lo = is_steady(d.lo) ? d.lo : NULL;
+        d.hi = is_steady(d.hi) ? d.hi : NULL;
+        bool helps = d.null == KL_RANGE_VALUE && (d.n_in > 0 || d.lo != NULL || d.hi != NULL);
+        for (size_t k = 0; k < d.n_in; k++) {
+            helps &= is_steady(d.in[k]);
+        }
+        if (!helps) {
+            continue;
+        }
+        struct kl_range_values *v = KL_ARENA_NEW(ev->arena, struct kl_range_values);
+        KL_TRY(v != NULL ? kl_sql_eval_range(&d, p->table, ev, v, NULL) : KL_E_TOO_LARGE);
+        if (v->col >= 0) {
+            v->next = list;
+            list = v;
+        }
+    }
+    *ret = list;
+    return KL_OK;
+}
+
+static bool is_in_range(const struct kl_range_values *r, const struct kl_val *v) {
+    if (r->none || v->null) {
+        return false;
+    }
+    for (size_t i = 0; i < r->n_in; i++) {
+        if (kl_val_cmp(v, &r->in[i]) == 0) {
+            return true;
+        }
+    }
+    return r->n_in == 0 && (r->lo.null || kl_val_cmp(v, &r->lo) >= 0) && (r->hi.null || kl_val_cmp(v, &r->hi) <= 0);
+}
+
+/* A row outside of the ranges is mostly not tested at all, so its answer must not depend on being tested. */
+enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    const struct kl_select *s = p->select;
+    const struct kl_range_values *r;
+    enum kl_rc rc = kl_expr_test_row(s->filter, ev, ret, err);
+    if (rc == KL_OK) {
+        return KL_OK;
+    }
+    *ev->steps = kl_steps_brief();
+    *ret = false;
+    for (r = kl_standing_ranges(p, ev, &r) == KL_OK ? r : NULL; r != NULL; r = r->next) {
+        for (size_t i = 0; i < s->n_slots; i++) {
+            if (s->slots[i] == r->col && !is_in_range(r, &ev->row[i])) {
+                return KL_OK;
+            }
+        }
+    }
+    return rc;
+}
+
+enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_select *s = p->select;
+    for (size_t i = 0; i < s->n_output; i++) {
+        struct kl_val v;
+        if (kl_slice_eq_str(s->cols[i].name, "_deleted")) { /* of `*`: the message says what happened */
+            continue;
+        }
+        KL_TRY(kl_expr_eval(s->output[i], ev, &v, err));
+        kl_json_str(out, s->cols[i].name);
+        kl_buf_putc(out, ':');
+        kl_val_to_json(&v, out);
+        kl_buf_putc(out, ',');
+    }
+    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the selected columns are too large for a message") : KL_OK;
+}
+
+/* ---- groups ---- */
+
+enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    for (size_t i = 0; i < kl_standing_n_keys(p); i++) {
+        KL_TRY(kl_expr_eval(p->select->stages->groups.keys[i], ev, &ret[i], err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_standing_count(
+    const struct kl_plan *p, struct kl_eval *ev, int sign, struct kl_standing_sum *sums, struct kl_err *err) {
+    for (size_t i = 0; i < p->select->n_aggs; i++) {
+        const struct kl_agg *a = &p->select->aggs[i];
+        struct kl_val v = kl_val_bool(true);
+        bool counts;
+        KL_TRY(kl_expr_test_row(a->filter, ev, &counts, err));
+        KL_TRY(counts && a->arg != NULL ? kl_expr_eval(a->arg, ev, &v, err) : KL_OK);
+        if (!counts || v.null) {
+            continue;
+        }
+        sums[i].count += sign;
+        if (a->kind == KL_AGG_SUM || a->kind == KL_AGG_AVG) {
+            struct kl_dec term = kl_expr__to_dec(&v), sum = {kl_val_dec(&sums[i].sum), sums[i].sum.scale};
+            term.v *= sign;
+            KL_TRY(kl_expr__dec_add(sum, term, &sums[i].sum, err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_standing_having(
+    const struct kl_plan *p, struct kl_eval *ev, const struct kl_standing_sum *sums, bool *ret, struct kl_err *err) {
+    const struct kl_select *s = p->select;
+    struct kl_aggregator all = {.aggs = s->aggs, .n = s->n_aggs, .ev = ev};
+    struct kl_agg_state *states = KL_ARENA_ARRAY(ev->arena, struct kl_agg_state, s->n_aggs + 1);
+    struct kl_val *results = KL_ARENA_ARRAY(ev->arena, struct kl_val, s->n_aggs + 1);
+    if (states == NULL || results == NULL) {
+        return kl_sql__no_room(err);
+    }
+    for (size_t i = 0; i < s->n_aggs; i++) {
+        states[i] = (struct kl_agg_state){.count = (uint64_t)sums[i].count, .value = sums[i].sum};
+    }
+    KL_TRY(kl_agg__finish(&all, states, results, err));
+    ev->results = results;
+    return kl_expr_test_row(s->stages != NULL ? s->stages->having : NULL, ev, ret, err);
+}

@@ -1,0 +1,159 @@
+/* The moments at which time alone changes what a filter says of a row.
+ *
+ * The clock may stand on one side of a comparison, in an expression that only rises or only falls with it. Then the
+ * order of the two sides changes at most twice, from less over equal to greater, and bisection finds the microsecond.
+ * The rest of the filter does not change between two such turns. */
+#include "sql/exec/reads.h"
+#include "sql/expr/node.h"
+#include "sql/standing.h"
+
+#define END_US (INT64_C(32503680000) * 1000000) /* the year 3000: later turns are none */
+enum { ORDER_NULL = 2, ORDER_FAILS };           /* beside -1, 0 and 1 */
+
+bool kl_standing_is_timed(const struct kl_plan *p) {
+    return p->select->filter != NULL && kl_sql__reads_clock(p->select->filter);
+}
+
+/* False: it is another one for each row or moment. */
+static bool read_constant(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret) {
+    return !(e->flags & KL_EXPR_ROW) && !kl_sql__reads_clock(e) && kl_expr_eval(e, ev, ret, NULL) == KL_OK &&
+           !ret->null;
+}
+
+static bool is_monotone(const struct kl_expr *e, struct kl_eval *ev);
+
+static bool is_monotone_call(const struct kl_expr *e, struct kl_eval *ev) {
+    struct kl_val field;
+    if (e->n_args == 0) {
+        return kl_type_is_point(e->type.id);
+    }
+    if (e->n_args != 2 || !kl_type_is_point(e->args[1]->type.id) || !is_monotone(e->args[1], ev)) {
+        return false;
+    }
+    bool extracts = strcmp(e->func->name, "extract") == 0 || strcmp(e->func->name, "date_part") == 0;
+    return (extracts || strcmp(e->func->name, "date_trunc") == 0) && read_constant(e->args[0], ev, &field) &&
+           (!extracts || kl_slice_ieq_str(kl_val_slice(&field), "epoch"));
+}
+
+/* Months are not: a month before 30 March, 23:00, is later than a month before 31 March, 01:00. */
+static bool is_monotone_operator(const struct kl_expr *e, struct kl_eval *ev) {
+    bool is_right = kl_sql__reads_clock(e->args[1]);
+    const struct kl_expr *moving = e->args[is_right], *fixed = e->args[!is_right];
+    struct kl_val shift;
+    if (kl_sql__reads_clock(fixed) || !is_monotone(moving, ev)) {
+        return false;
+    }
+    if (e->op != KL_OP_ADD && e->op != KL_OP_SUB) {
+        return kl_type_is_number(e->type.id) && (e->op == KL_OP_MUL || (e->op == KL_OP_DIV && !is_right));
+    }
+    bool shifts_point = kl_type_is_point(e->type.id) && fixed->type.id == KL_T_INTERVAL;
+    return e->type.id != KL_T_TIME && (!shifts_point || (read_constant(fixed, ev, &shift) && shift.iv.months == 0));
+}
+
+/* Of an expression that reads the clock. */
+static bool is_monotone(const struct kl_expr *e, struct kl_eval *ev) {
+    if (e->kind == KL_EXPR_KIND_CAST) {
+        uint8_t from = e->args[0]->type.id, to = e->type.id;
+        bool keeps_order =
+            (kl_type_is_point(from) && kl_type_is_point(to)) || (kl_type_is_number(from) && kl_type_is_number(to));
+        return keeps_order && is_monotone(e->args[0], ev);
+    }
+    return e->kind == KL_EXPR_KIND_CALL ? is_monotone_call(e, ev)
+                                        : e->kind == KL_EXPR_KIND_OP && e->n_args == 2 && is_monotone_operator(e, ev);
+}
+
+/* Whether e compares args[0] with the other arguments, and the clock moves at most one side of each pair. */
+static bool is_timed_comparison(const struct kl_expr *e, struct kl_eval *ev) {
+    bool is = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_BETWEEN;
+    for (uint32_t i = 0; is && i < e->n_args; i++) {
+        is = !kl_sql__reads_clock(e->args[i]) ||
+             (is_monotone(e->args[i], ev) && (i == 0 || !kl_sql__reads_clock(e->args[0])));
+    }
+    return is;
+}
+
+enum kl_rc kl_standing_check_time(const struct kl_expr *e, struct kl_eval *ev, struct kl_err *err) {
+    if (!kl_sql__reads_clock(e) || is_timed_comparison(e, ev)) {
+        return KL_OK;
+    }
+    if (e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_STABLE) {
+        kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot tell when this condition on %s() changes its answer",
+            e->func->name);
+        kl_err_hint(err, "Compare the clock with a time of the row: due < now(). Add months, and intervals that depend "
+                         "on the row, to the row's time: now() > paid_at + interval '1 month'.");
+        return KL_E_UNSUPPORTED;
+    }
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        KL_TRY(kl_standing_check_time(e->args[i], ev, err));
+    }
+    return KL_OK;
+}
+
+/* ---- turns ---- */
+
+struct comparison {
+    const struct kl_expr *moving;
+    kl_expr_cmp_fn *cmp;
+    bool is_left;               /* the moving side */
+    struct kl_val fixed, moved; /* the latter as it was evaluated last */
+    struct kl_eval ev;
+};
+
+static int order_at(struct comparison *c, int64_t us) {
+    c->ev.now_us = us;
+    if (kl_expr_eval(c->moving, &c->ev, &c->moved, NULL) != KL_OK) {
+        return ORDER_FAILS;
+    }
+    if (c->moved.null) {
+        return ORDER_NULL;
+    }
+    int order = c->is_left ? c->cmp(&c->moved, &c->fixed) : c->cmp(&c->fixed, &c->moved);
+    return (order > 0) - (order < 0);
+}
+
+static bool is_moment(const struct kl_val *v) { return v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME; }
+
+/* Lowers *turn_us to the turn of this comparison, if that is earlier. */
+static void find_turn(struct comparison *c, int64_t *turn_us) {
+    int64_t same = c->ev.now_us, other = *turn_us, guess = 0;
+    int order = order_at(c, same);
+    if (order < ORDER_NULL && is_moment(&c->moved) && is_moment(&c->fixed)) { /* mostly it moves as the clock does */
+        guess = same + (KL_MAX(KL_MIN(c->fixed.i, 2 * END_US), -END_US) - c->moved.i);
+    }
+    if (other <= same || order_at(c, other) == order) {
+        return;
+    }
+    for (int64_t probe = guess - 1; other - same > 1; probe++) {
+        int64_t at = probe <= guess + 1 && probe > same && probe < other ? probe : same + (other - same) / 2;
+        *(order_at(c, at) == order ? &same : &other) = at;
+    }
+    *turn_us = other;
+}
+
+static void find_turns(const struct kl_expr *e, struct kl_eval *ev, int64_t *turn_us) {
+    if (!kl_sql__reads_clock(e)) {
+        return;
+    }
+    bool compares = is_timed_comparison(e, ev), is_left = compares && kl_sql__reads_clock(e->args[0]);
+    for (uint32_t i = 0; !compares && i < e->n_args; i++) {
+        find_turns(e->args[i], ev, turn_us);
+    }
+    for (uint32_t i = 1; compares && i < e->n_args; i++) {
+        struct comparison c = {.moving = e->args[is_left ? 0 : i],
+            .cmp = e->kind == KL_EXPR_KIND_CMP ? e->cmp : e->cmps[i - 1],
+            .is_left = is_left,
+            .ev = *ev};
+        if (kl_sql__reads_clock(c.moving) && kl_expr_eval(e->args[is_left ? i : 0], ev, &c.fixed, NULL) == KL_OK &&
+            !c.fixed.null) {
+            find_turn(&c, turn_us);
+        }
+    }
+}
+
+enum kl_rc kl_standing_next_turn(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
+    int64_t turn_us = END_US;
+    find_turns(p->select->filter, ev, &turn_us);
+    KL_TRY(kl_eval_charge(ev, 0, err)); /* a search that ran out of steps has found nothing true */
+    *ret = turn_us < END_US ? turn_us : 0;
+    return KL_OK;
+}

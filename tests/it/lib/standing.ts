@@ -1,0 +1,83 @@
+// What a consumer knows of standing queries from their messages alone.
+import assert from 'node:assert/strict';
+import type { Client, Row } from './http.js';
+import { eventually } from './random.js';
+
+export interface Told {
+  op: string;
+  user: string;
+  query: string;
+  key: string;
+  row: Row;
+}
+
+/** Reads a topic with one partition from its start, and keeps each answer. A message that could not follow the ones
+ *  before it fails the test: that is one lost, or one too many. */
+export class Listener {
+  private offset = 0;
+  private readonly answers = new Map<string, Map<string, Row>>();
+  constructor(
+    public client: Client,
+    private readonly topic: string,
+  ) {}
+
+  /** The messages since the last call. */
+  async news(): Promise<Told[]> {
+    const all: Told[] = [];
+    for (let more = true; more;) {
+      const messages = await this.client.objects(`CONSUME FROM ${this.topic} FROM ${this.offset} LIMIT 1000`);
+      more = messages.length === 1000;
+      for (const m of messages) {
+        const { _query, ...row } = JSON.parse(m.payload as string) as Row;
+        this.offset = Number(m.offset) + 1;
+        all.push(this.take({ op: m.op, user: m.user_id ?? '', query: _query, key: m.key, row } as Told));
+      }
+    }
+    return all;
+  }
+
+  private take(m: Told): Told {
+    const answer = this.answer(m.query, m.user);
+    const before = answer.get(m.key);
+    const where = `${JSON.stringify(m)} after ${JSON.stringify(before)}`;
+    assert.equal(before === undefined, m.op === 'insert', where);
+    assert.equal(JSON.stringify(before) === JSON.stringify(m.row), m.op === 'delete', where);
+    if (m.op === 'delete') {
+      answer.delete(m.key);
+    } else {
+      answer.set(m.key, m.row);
+    }
+    return m;
+  }
+
+  answer(query: string, user = ''): Map<string, Row> {
+    const name = `${query}/${user}`;
+    return this.answers.get(name) ?? this.answers.set(name, new Map()).get(name)!;
+  }
+
+  /** The same as "op key". */
+  async brief(): Promise<string[]> {
+    return (await this.news()).map((m) => `${m.op} ${m.key}`);
+  }
+
+  /** Waits for as many messages as are expected, and compares them. */
+  async expect(...wanted: string[]): Promise<void> {
+    const got: string[] = [];
+    for (const end = Date.now() + 20_000; got.length < wanted.length && Date.now() < end;) {
+      got.push(...(await this.brief()));
+    }
+    assert.deepEqual([...got, ...(await this.brief())], wanted);
+  }
+}
+
+export async function untilCurrent(root: Client): Promise<void> {
+  const sql = "SELECT name FROM system.topic_queries WHERE state = 'catching up' LIMIT 5";
+  await eventually(async () => assert.deepEqual(await root.rows(sql), []), 60_000);
+}
+
+/** Runs a statement that starts a job, and waits until none is under way. */
+export async function runJob(root: Client, sql: string): Promise<void> {
+  await root.ok(sql);
+  const open = "SELECT job_type, status, message FROM system.jobs WHERE lower(status) NOT IN ('completed', 'skipped')";
+  await eventually(async () => assert.deepEqual(await root.rows(open), []), 60_000);
+}

@@ -1,0 +1,252 @@
+// Standing queries: messages, time, who may add them, and what happens to their tables. standing_model.test.ts has
+// random statements, crashes and a cluster.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { movedClock } from './lib/clock.js';
+import type { Client } from './lib/http.js';
+import { eventually } from './lib/random.js';
+import { cleanEnv, cliBinary, Server } from './lib/server.js';
+import { Listener, runJob, untilCurrent } from './lib/standing.js';
+
+const clock = movedClock();
+let hours = 0;
+const pass = (more: number) => clock.set((hours += more));
+let server: Server;
+let root: Client, ann: Client, bob: Client;
+before(async () => {
+  server = await Server.start({ env: clock.env, config: { 'execution.writers': 2, 'auth.jwt_expiry_hours': 720 } });
+  root = server.root();
+  [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
+});
+after(async () => {
+  await server.stop();
+});
+
+// A namespace with a table of tasks, and its topic `t` with this query.
+async function make(ns: string, query: string, options = ''): Promise<Listener> {
+  await root.all(`CREATE NAMESPACE ${ns}; CREATE TABLE ${ns}.tasks (id INT PRIMARY KEY, title TEXT, n INT,
+    done BOOLEAN DEFAULT false, due TIMESTAMP) WITH (TYPE = 'USER')`);
+  await root.ok(`CREATE TOPIC ${ns}.t ${options} ${query && `FROM QUERY (${query})`}`, undefined, ns);
+  return new Listener(root, `${ns}.t`);
+}
+
+test('a row enters, changes and leaves', async () => {
+  const heard = await make('a', 'SELECT id, upper(title) AS title FROM tasks WHERE n > 1');
+  await ann.ok("INSERT INTO a.tasks (id, title, n) VALUES (1, 'tea', 2), (2, 'cake', 0)");
+  await bob.ok("INSERT INTO a.tasks (id, title, n) VALUES (1, 'buns', 5)");
+  await ann.all("UPDATE a.tasks SET title = 'TEA', n = 3 WHERE id = 1; UPDATE a.tasks SET title = 'milk' WHERE id = 1");
+  await ann.ok("UPDATE a.tasks SET title = 'gone', n = 0 WHERE TRUE");
+  await bob.ok('TRUNCATE a.tasks');
+  assert.deepEqual((await heard.news()).map(Object.values), [
+    ['insert', 'ann', 't', '1', { id: 1, title: 'TEA' }], ['insert', 'bob', 't', '1', { id: 1, title: 'BUNS' }],
+    ['update', 'ann', 't', '1', { id: 1, title: 'MILK' }], ['delete', 'ann', 't', '1', { id: 1, title: 'MILK' }],
+    ['delete', 'bob', 't', '1', { id: 1, title: 'BUNS' }]]);
+});
+
+test('every way of writing is heard', async () => {
+  const heard = await make('w', 'SELECT id FROM tasks WHERE n = 7');
+  await root.all(`CREATE TABLE w.notes (id INT PRIMARY KEY, task INT REFERENCES w.tasks ON DELETE CASCADE)
+    WITH (TYPE = 'USER', HISTORY = '1 day'); ALTER TOPIC w.t ADD QUERY notes (SELECT * FROM w.notes)`);
+  await ann.ok('INSERT INTO w.tasks (id, n) SELECT i, i FROM generate_series(1, 12000) AS g(i)'); // goes in as files
+  await heard.expect('insert 7');
+  await ann.all('BEGIN; INSERT INTO w.notes VALUES (100, 7); UPDATE w.tasks SET n = 7 WHERE id = 8; COMMIT');
+  await heard.expect('insert 100', 'insert 8');
+  await ann.ok('INSERT INTO w.tasks (id, n) VALUES (8, 0) ON CONFLICT (id) DO UPDATE SET n = 0');
+  await ann.ok('DELETE FROM w.tasks WHERE id = 7');
+  assert.deepEqual((await heard.brief()).sort(), ['delete 100', 'delete 7', 'delete 8']);
+  const statement = encodeURIComponent('COPY w.tasks (id, n) FROM STDIN WITH (FORMAT csv)');
+  const copied = await ann.post(`/v1/api/copy?sql=${statement}`, '7,7\n20000,1\n', { 'content-type': 'text/csv' });
+  assert.equal(copied.status, 200, await copied.text());
+  await heard.expect('insert 7');
+  await ann.all(`BEGIN; UPDATE w.tasks SET n = 7 WHERE id = 9; UPDATE w.tasks SET n = 9 WHERE id = 9;
+    DELETE FROM w.tasks WHERE id = 7; INSERT INTO w.tasks (id, n) VALUES (7, 7); COMMIT`);
+  await heard.expect(); // nobody could have seen another answer
+  await root.ok('DROP NAMESPACE w CASCADE');
+});
+
+test('rows that are there, archived ones too, are told when a query is made', async () => {
+  const heard = await make('b', '');
+  await ann.ok('INSERT INTO b.tasks (id, n) VALUES (1, 1), (2, 0), (3, 1)');
+  await runJob(root, 'STORAGE FLUSH TABLE b.tasks');
+  await root.ok('ALTER TOPIC b.t ADD QUERY $1 (SELECT id FROM b.tasks WHERE n = $2)', ['ones', 1]);
+  assert.deepEqual(await heard.brief(), ['insert 1', 'insert 3']);
+  await ann.ok('DELETE FROM b.tasks WHERE id = 3');
+  assert.deepEqual(await heard.brief(), ['delete 3']);
+  await root.all(`BEGIN; CREATE TOPIC b.u FROM QUERY (SELECT id FROM b.tasks);
+    INSERT INTO b.tasks (id) VALUES (9); COMMIT`);
+  await untilCurrent(root);
+  assert.deepEqual((await new Listener(root, 'b.u').brief()).sort(), ['insert 1', 'insert 2', 'insert 9']);
+});
+
+test('a row falls due on time, with nobody writing', async () => {
+  const heard = await make('c', 'SELECT id, due FROM tasks WHERE due < now() AND NOT done');
+  await ann.ok("INSERT INTO c.tasks (id, due) VALUES (1, now() + interval '300 milliseconds')");
+  await heard.expect('insert 1');
+  const reply = await root.post('/v1/api/topics/consume', { topic_id: 'c.t', group_id: 'g', start: 'Earliest' });
+  const [m] = ((await reply.json()) as { messages: { timestamp_ms: number; types: object }[] }).messages;
+  const late = m!.timestamp_ms - Math.floor(Number(heard.answer('t', 'ann').get('1')!.due) / 1000);
+  assert.ok(late >= 0 && late < 2000, `${late} ms late`);
+  assert.deepEqual(m!.types, { due: 'Timestamp' });
+});
+
+test('time: archived rows, a restart, a clock that jumps back, a write that overtakes the timer', async () => {
+  const heard = await make('d', "SELECT id FROM tasks WHERE now() > due + interval '1 hour' AND NOT done");
+  await ann.ok("INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)");
+  await runJob(root, 'STORAGE FLUSH TABLE d.tasks');
+  await heard.expect();
+  pass(2);
+  await heard.expect('insert 0');
+  pass(-2);
+  await ann.ok("UPDATE d.tasks SET title = 'still overdue' WHERE id = 0");
+  await server.kill();
+  pass(4);
+  await server.start();
+  await heard.expect('insert 1');
+  pass(2);
+  await ann.ok('UPDATE d.tasks SET done = true WHERE id >= 2');
+  await heard.expect('insert 2', 'delete 2');
+});
+
+test('time: each form of a condition, and a window that passes unseen', async () => {
+  const heard = await make('e', '');
+  const conditions = ["now() BETWEEN due AND due + interval '1 minute'", "now() - due > interval '1 minute'",
+    "due > now() - interval '1 minute'", 'CAST(due AS DATE) < current_date', "due < date_trunc('hour', now())",
+    'extract(epoch FROM now()) * 1000 > extract(epoch FROM due) * 1000', 'NOT (due > current_timestamp) OR done'];
+  await ann.ok("INSERT INTO e.tasks (id, due) VALUES (1, now() + interval '1 hour')");
+  for (const [i, condition] of conditions.entries()) {
+    await root.ok(`ALTER TOPIC e.t ADD QUERY q${i} (SELECT id AS c${i} FROM e.tasks WHERE ${condition})`);
+  }
+  assert.deepEqual((await heard.news()).map((m) => m.query), ['q2']);
+  pass(26);
+  const told: string[] = [];
+  await eventually(async () => {
+    told.push(...(await heard.news()).map((m) => `${m.query} ${m.op}`));
+    assert.deepEqual([...told].sort(),
+      ['q0 delete', 'q0 insert', 'q1 insert', 'q2 delete', 'q3 insert', 'q4 insert', 'q5 insert', 'q6 insert']);
+  });
+});
+
+test('groups are told once a transaction, and only when they are whole', async () => {
+  const heard = await make('g', '');
+  await ann.ok("INSERT INTO g.tasks (id, title, n) SELECT i, 'tea', 1 FROM generate_series(1, 2000) AS s(i)");
+  await root.all(`ALTER TOPIC g.t ADD QUERY few (SELECT title, sum(n) FROM g.tasks GROUP BY title HAVING sum(n) < 5);
+    ALTER TOPIC g.t ADD QUERY late (SELECT count(*) FROM g.tasks WHERE due < now()) FOR USER 'ann'`);
+  const news = async () => (await heard.news()).map((m) => [m.op, m.key, m.row]);
+  assert.deepEqual(await news(), [['insert', '', { count: '0' }]]);
+  await ann.ok('DELETE FROM g.tasks WHERE id > 3');
+  assert.deepEqual(await news(), [['insert', 'tea', { title: 'tea', sum: '3' }]]);
+  await ann.ok("UPDATE g.tasks SET n = 2, due = now() + interval '1 hour' WHERE TRUE");
+  assert.deepEqual(await news(), [['delete', 'tea', { title: 'tea', sum: '3' }]]);
+  pass(2);
+  await eventually(async () => {
+    await heard.news();
+    assert.deepEqual(heard.answer('late', 'ann').get(''), { count: '3' });
+  });
+});
+
+test('an expression that fails is told, and the write succeeds', async () => {
+  const heard = await make('f', 'SELECT id FROM tasks WHERE 10 / n > 1');
+  await ann.ok('INSERT INTO f.tasks (id, n) VALUES (1, 0)');
+  assert.deepEqual((await heard.news()).map((m) => [m.op, m.key, m.row]),
+    [['insert', '1', { _error: 'division by zero' }]]);
+  assert.match(String(await root.value("SELECT error FROM system.topic_queries WHERE topic = 'f.t'")), /_error/);
+  await ann.ok('UPDATE f.tasks SET n = 1 WHERE TRUE');
+  assert.deepEqual((await heard.news()).map((m) => [m.op, m.row]), [['update', { id: 1 }]]);
+});
+
+test('a query follows its table, and misses nothing while it is broken', async () => {
+  const heard = await make('h', 'SELECT id, title FROM tasks WHERE n > 0');
+  const state = async () => await root.value("SELECT state FROM system.topic_queries WHERE topic = 'h.t'");
+  await ann.ok('INSERT INTO h.tasks (id, n) VALUES (1, 1), (2, 1), (3, 1)');
+  await root.ok('ALTER TABLE h.tasks ADD COLUMN more INT');
+  await untilCurrent(root);
+  await heard.expect('insert 1', 'insert 2', 'insert 3');
+  await root.ok('ALTER TABLE h.tasks RENAME COLUMN n TO m');
+  assert.equal(await state(), 'broken');
+  await ann.all('DELETE FROM h.tasks WHERE id = 1; INSERT INTO h.tasks (id, m) VALUES (4, 1)');
+  await root.ok('ALTER TABLE h.tasks RENAME COLUMN m TO n');
+  await heard.expect('insert 4', 'delete 1');
+  await root.ok('ALTER TABLE h.tasks ALTER COLUMN n TYPE BIGINT USING CASE WHEN id = 2 THEN 0 ELSE n END');
+  await heard.expect('delete 2');
+  await untilCurrent(root);
+  await root.ok('DROP TABLE h.tasks');
+  await heard.expect('delete 3', 'delete 4');
+  assert.equal(await state(), 'broken');
+  await root.ok("CREATE TABLE h.tasks (id INT PRIMARY KEY, title TEXT, n INT) WITH (TYPE = 'USER')");
+  await ann.ok("INSERT INTO h.tasks VALUES (5, 'new', 1)");
+  await heard.expect('insert 5');
+});
+
+test('users ask for their own rows, where a topic invites them', async () => {
+  const heard = await make('u', '');
+  const add = (name: string, more = '') => `ALTER TOPIC u.t ADD QUERY ${name} (SELECT id FROM u.tasks) ${more}`;
+  await ann.fail(add('one'), 'PERMISSION_DENIED', /takes no queries of users/);
+  await root.ok('ALTER TOPIC u.t SET (user_queries = 2)');
+  await ann.all(`${add('one')}; ${add('two', 'FOR CURRENT_USER')}`);
+  await ann.fail(add('three'), undefined, /at most 2 queries of one user/);
+  await bob.fail(add('spy', "FOR USER 'ann'"), 'PERMISSION_DENIED');
+  await bob.fail('ALTER TOPIC u.t DROP QUERY one', undefined, /does not exist/);
+  await bob.fail("ALTER TOPIC u.t DROP QUERY one FOR USER 'ann'", 'PERMISSION_DENIED');
+  await bob.fail('ALTER TOPIC u.t ADD QUERY s (SELECT user_id FROM system.users)', 'PERMISSION_DENIED');
+  await bob.fail('CONSUME FROM u.t', 'PERMISSION_DENIED');
+  assert.deepEqual(await bob.rows('SELECT name FROM system.topic_queries'), []);
+  await ann.ok('ALTER TOPIC u.t DROP QUERY two');
+  assert.deepEqual(await ann.rows("SELECT name FROM system.topic_queries WHERE topic = 'u.t'"), [['one']]);
+  await (await server.createUser('worker', 'service')).ok(add('one', "FOR USER 'bob'"));
+  await root.ok('INSERT INTO u.tasks (id) VALUES (1)');
+  await ann.ok('INSERT INTO u.tasks (id) VALUES (2)');
+  await bob.ok('INSERT INTO u.tasks (id) VALUES (3)');
+  assert.deepEqual((await heard.news()).map((m) => [m.user, m.key]), [['ann', '2'], ['bob', '3']]);
+});
+
+test("a user's costly queries fall behind and catch up, and the writer is not held", async () => {
+  const heard = await make('k', '', 'WITH (user_queries = 1)');
+  await ann.ok(`ALTER TOPIC k.t ADD QUERY slow
+    (SELECT id FROM k.tasks WHERE length(md5(repeat(title, 20000))) = 32 AND id % 100 = 0)`);
+  await ann.ok("INSERT INTO k.tasks (id, title) SELECT i, 'x' || i % 10 FROM generate_series(1, 1500) AS g(i)");
+  assert.ok((await heard.news()).length < 15, 'not all in the commit');
+  await untilCurrent(root);
+  await heard.news();
+  assert.equal(heard.answer('slow', 'ann').size, 15);
+});
+
+test('a backup and a dump have the queries', async () => {
+  const heard = await make('r', 'SELECT id FROM tasks WHERE n = 1', 'WITH (user_queries = 5)');
+  await ann.all(`INSERT INTO r.tasks (id, n) VALUES (1, 1), (2, 1);
+    ALTER TOPIC r.t ADD QUERY 'it''s mine' (SELECT n FROM r.tasks WHERE id = 2)`);
+  await runJob(root, "BACKUP DATABASE r TO 'backups/r'");
+  await ann.all('DELETE FROM r.tasks WHERE id = 1; INSERT INTO r.tasks (id, n) VALUES (3, 1)');
+  await heard.news();
+  await runJob(root, "RESTORE DATABASE r FROM 'backups/r'");
+  await heard.expect('insert 1', 'delete 3');
+  const list = "SELECT name, user_id, query, namespace_id FROM system.topic_queries WHERE topic = 'r.t' ORDER BY 1";
+  const queries = await root.rows(list);
+  const kalam = (args: string[], input?: string) =>
+    execFileSync(cliBinary, ['--url', server.url, ...args], { env: cleanEnv(server.dir), input }).toString();
+  const dump = kalam(['dump', 'r']);
+  for (const bring of [() => runJob(root, "RESTORE DATABASE r FROM 'backups/r'"), () => kalam(['-f', '-'], dump)]) {
+    await root.ok('DROP NAMESPACE r CASCADE');
+    await bring();
+    await untilCurrent(root);
+    assert.deepEqual(await root.rows(list), queries);
+    assert.deepEqual((await new Listener(root, 'r.t').brief()).sort(), ['insert 1', 'insert 2', 'insert 2']);
+  }
+});
+
+test('nothing of an erased user is left', async () => {
+  await make('x', 'SELECT title FROM tasks WHERE due < now() OR done', 'WITH (user_queries = 1)');
+  const eve = await server.createUser('eve');
+  await eve.all(`ALTER TOPIC x.t ADD QUERY mine (SELECT id FROM x.tasks WHERE title = 'Zq8Lw3-secret');
+    INSERT INTO x.tasks (id, title, done, due) VALUES (1, 'Zq8Lw3-secret', true, now() + interval '1 hour')`);
+  await runJob(root, "DROP USER 'eve' IMMEDIATELY");
+  assert.deepEqual(await root.rows("SELECT name FROM system.topic_queries WHERE user_id = 'eve'"), []);
+  await server.stop();
+  const store = join(server.dataDir, 'rocksdb');
+  const files = readdirSync(store, { withFileTypes: true }).filter((f) => f.isFile());
+  assert.deepEqual(files.filter((f) => readFileSync(join(store, f.name)).includes('Zq8Lw3')), []);
+  execFileSync(server.binary, ['--check', '--data', server.dataDir], { env: cleanEnv(server.dir) });
+  await server.start();
+});

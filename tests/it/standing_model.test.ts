@@ -1,0 +1,150 @@
+// Random writes under standing queries of every kind, while queries come and go, rows are archived, the table is
+// altered, time passes, and servers are killed. The messages, replayed, are what a fresh SELECT returns, and each one
+// follows from those before it. KL_IT_SCALE multiplies the rounds.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { movedClock } from './lib/clock.js';
+import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
+import type { Client } from './lib/http.js';
+import { eventually, type Random, scaled, seeded } from './lib/random.js';
+import { Server } from './lib/server.js';
+import { Listener, untilCurrent } from './lib/standing.js';
+
+const USERS = ['ann', 'bob', 'cy'];
+const COLUMNS = '(id INT PRIMARY KEY, tag TEXT, n INT, price DECIMAL(10, 2), due TIMESTAMP)';
+
+interface Query {
+  name: string;
+  sql: string;
+  users: string[]; // whose partitions it reads; '' is the shared one
+  ending: string;
+}
+
+function randomQuery(r: Random, name: string): Query {
+  const condition = () => r.pick([`n = ${r.int(6)}`, `n IN (${r.int(6)}, ${r.int(6)}, NULL)`, `n > ${r.int(5)}`,
+    `price BETWEEN ${r.int(3)} AND ${r.int(9)}.5`, `tag = '${r.pick([...'abc'])}'`, "tag >= 'b'", 'tag IS NULL',
+    `id = ${r.int(12)}`, '(n < 2 OR price > 5)', 'n = 1.5', 'true', 'due < now()', 'due < now()',
+    "now() BETWEEN due AND due + interval '2 hours'", "due > now() - interval '1 hour'"]);
+  const table = r.chance(0.25) ? 'm.shared' : 'm.own';
+  const from = `FROM ${table} WHERE ${Array.from({ length: r.range(1, 2) }, condition).join(' AND ')}`;
+  const sql = r.pick([`SELECT id, n ${from}`, `SELECT tag, price * 2 AS twice ${from}`, `SELECT id, due ${from}`,
+    `SELECT tag, count(*), sum(price), avg(n) ${from} GROUP BY tag`, `SELECT count(n) ${from} HAVING count(*) > 1`,
+    `SELECT n % 2 AS odd, tag, sum(n) FILTER (WHERE price > 2) ${from} GROUP BY 1, 2 HAVING count(*) < 3`]);
+  const user = table === 'm.own' && r.chance(0.5) ? r.pick(USERS) : undefined;
+  const users = table === 'm.shared' ? [''] : user ? [user] : USERS;
+  return { name, sql, users, ending: user ? `FOR USER '${user}'` : '' };
+}
+
+function randomWrite(r: Random): string {
+  const table = r.chance(0.25) ? 'm.shared' : 'm.own';
+  const maybe = (value: string) => (r.chance(0.1) ? 'NULL' : value);
+  const values = () => ({ tag: maybe(`'${r.pick([...'abc'])}'`), n: maybe(`${r.int(6)}`),
+    price: maybe(`${r.int(9)}.25`), due: maybe(`now() + interval '${r.range(-2, 4) * 60 + 30} minutes'`) });
+  const set = () => r.pick(Object.entries(values())).join(' = ');
+  const insert = () => `INSERT INTO ${table} (id, tag, n, price, due) VALUES (${r.int(12)},
+    ${Object.values(values()).join(', ')}) ON CONFLICT (id) DO UPDATE SET ${set()}`;
+  const where = () => r.pick([`id = ${r.int(12)}`, `id = ${r.int(12)}`, `n = ${r.int(6)}`]);
+  const one = () => r.pick([insert, insert, insert, () => `UPDATE ${table} SET ${set()} WHERE ${where()}`,
+    () => `DELETE FROM ${table} WHERE ${where()}`])();
+  const user = r.pick(USERS);
+  const as = (sql: string) => (table === 'm.own' ? `EXECUTE AS USER '${user}' (${sql})` : sql);
+  return r.chance(0.2) ? `BEGIN; ${as(one())}; ${as(one())}; ${r.pick(['COMMIT', 'ROLLBACK'])}` : as(one());
+}
+
+async function compare(root: Client, heard: Listener, queries: Query[]): Promise<void> {
+  const sorted = (rows: Iterable<object>) => [...rows].map((row) => JSON.stringify(row)).sort();
+  await untilCurrent(root);
+  for (const q of queries) {
+    for (const user of q.users) {
+      const fresh = sorted(await root.objects(user ? `EXECUTE AS USER '${user}' (${q.sql})` : q.sql));
+      const same = () => JSON.stringify(sorted(heard.answer(q.name, user).values())) === JSON.stringify(fresh);
+      for (const end = Date.now() + 20_000; !same() && Date.now() < end;) {
+        await heard.news(); // timers may still be on their way
+      }
+      assert.deepEqual(sorted(heard.answer(q.name, user).values()), fresh, `${q.name} of '${user}': ${q.sql}`);
+    }
+  }
+}
+
+// `upset` runs beside the writes, and returns the server to go on with.
+async function play(
+  r: Random, first: Server, rounds: number, upset: (round: number, at: Server) => Promise<Server>): Promise<void> {
+  let server = first;
+  await server.root().all(`CREATE NAMESPACE m; CREATE TABLE m.own ${COLUMNS} WITH (TYPE = 'USER');
+    CREATE TABLE m.shared ${COLUMNS} WITH (TYPE = 'SHARED'); CREATE INDEX ON m.own (n);
+    CREATE TOPIC m.t WITH (retention_seconds = 0, user_queries = 50);
+    ${USERS.map((u) => `CREATE USER '${u}' WITH PASSWORD 'Long-Enough-7!'`).join(';')}`);
+  const heard = new Listener(server.root(), 'm.t');
+  let queries: Query[] = [];
+  for (let round = 0; round < rounds; round++) {
+    const root = server.root();
+    const fresh = Array.from({ length: round === 0 ? 12 : 4 }, (_, i) => randomQuery(r, `q${round}_${i}`));
+    const gone = queries.slice(0, queries.length > 16 ? 4 : 0);
+    const changes = [...fresh.map((q) => `ALTER TOPIC m.t ADD QUERY IF NOT EXISTS ${q.name} (${q.sql}) ${q.ending}`),
+      ...gone.map((q) => `ALTER TOPIC m.t DROP QUERY IF EXISTS ${q.name} ${q.ending}`)];
+    const others = [r.pick(['STORAGE FLUSH TABLE m.own', 'STORAGE FLUSH TABLE m.shared',
+      `ALTER TABLE m.own ADD COLUMN c${round} INT`, `ALTER TABLE m.shared ADD COLUMN c${round} INT`])];
+    const lists = [changes, others, ...[0, 1, 2].map(() => Array.from({ length: 20 }, () => randomWrite(r)))];
+    const breakAt = r.int(50);
+    let sent = 0, written = 0, next: Promise<Server> | undefined;
+    await Promise.all(lists.map(async (list) => {
+      for (const sql of list) {
+        next = sent++ === breakAt ? upset(round, server) : next;
+        const reply = await root.sql(sql).catch(() => undefined); // the server may be gone
+        written += Number(reply?.status === 'success');
+      }
+    }));
+    assert.ok(written >= breakAt / 2, `${written} of the ${breakAt} statements before the upset have succeeded`);
+    server = await next!;
+    heard.client = server.root();
+    await eventually(async () => await server.root().all(changes.join(';')), 30_000);
+    queries = [...queries.slice(gone.length), ...fresh];
+    await heard.news();
+    await compare(server.root(), heard, queries);
+  }
+}
+
+test('one server with three writers, killed now and then, while hours pass', async () => {
+  const clock = movedClock();
+  const server = await Server.start({ env: clock.env, config: { 'execution.writers': 3 } });
+  try {
+    await play(seeded('one'), server, scaled(6), async (round) => {
+      if (round % 3 === 1) {
+        await server.kill();
+        await server.start();
+      }
+      clock.set(round + 1);
+      return server;
+    });
+  } finally {
+    await server.stop();
+  }
+});
+
+test('three servers, whose leader is killed', async () => {
+  const nodes = await startCluster();
+  try {
+    await play(seeded('three'), await findLeader(nodes), scaled(2), async (round, leader) => {
+      if (round === 0) {
+        return leader;
+      }
+      const name = `timer${round}`;
+      await leader.root().all(`CREATE TABLE m.${name} ${COLUMNS} WITH (TYPE = 'USER');
+        CREATE TOPIC m.${name} FROM QUERY (SELECT id FROM m.${name} WHERE due < now());
+        INSERT INTO m.${name} (id, due) VALUES (1, now()), (2, now() + interval '500 milliseconds')`);
+      await leader.kill();
+      const next = await findLeader(nodes);
+      await leader.start();
+      await new Listener(next.root(), `m.${name}`).expect('insert 1', 'insert 2');
+      return next;
+    });
+    await assertSameData(nodes);
+    const list = 'SELECT topic, name, user_id, state FROM system.topic_queries ORDER BY 1, 2';
+    await eventually(async () => {
+      const [a, ...rest] = await Promise.all(nodes.map((node) => node.root().rows(list)));
+      assert.deepEqual(rest, [a, a]);
+    });
+  } finally {
+    await Promise.all(nodes.map((node) => node.stop()));
+  }
+});
