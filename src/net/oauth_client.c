@@ -167,6 +167,17 @@ static void respond_token(struct kl_exec *exec) {
     }
 }
 
+static enum kl_rc find_user(const struct exchange *x, struct kl_user *u, struct kl_err *err) {
+    enum kl_rc rc = kl_user_get(x->r->loop->net->o.store, x->code.user, &x->r->arena, u, err);
+    bool is_same = rc == KL_OK && u->deleted_us == 0 && u->created_us == x->code.user_created_us &&
+                   u->token_epoch == x->code.epoch;
+    return !is_same && (rc == KL_OK || rc == KL_E_NOT_FOUND)
+               ? kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account has changed since: sign in again")
+               : rc;
+}
+
+static enum kl_rc check_account(struct kl_exec *exec) { return find_user(exec->ctx, &(struct kl_user){0}, &exec->err); }
+
 /* A code that comes again was copied with its verifier, and the thief may have been first: its token ends. The name
  * finds that, and tells two sign-ins of one program apart. */
 static void run_statement(struct kl_redeem *redeem) {
@@ -199,6 +210,7 @@ static void run_statement(struct kl_redeem *redeem) {
     r->exec.n_parts = 1;
     r->exec.sink = &x->sink;
     r->exec.arena = &r->arena;
+    r->exec.check_caller = check_account;
     r->exec.done = respond_token;
     r->exec.ctx = x;
     kl_net__request_hold(r);
@@ -244,17 +256,13 @@ static const char *check_exchange(struct exchange *x, struct kl_slice form, stru
     return ours ? NULL : "invalid_target";
 }
 
-static enum kl_rc act_as_user(struct kl_net__request *r, const struct kl_oauth_code *code, struct kl_err *err) {
+static enum kl_rc act_as_user(struct exchange *x, struct kl_err *err) {
+    struct kl_net__request *r = x->r;
     struct kl_user u;
-    enum kl_rc rc = kl_user_get(r->loop->net->o.store, code->user, &r->arena, &u, err);
-    if (rc == KL_E_NOT_FOUND ||
-        (rc == KL_OK && (u.deleted_us != 0 || u.created_us != code->user_created_us || u.token_epoch != code->epoch))) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account has changed since: sign in again");
-    }
-    KL_TRY(rc);
-    r->session = (struct kl_session){.user = code->user,
+    KL_TRY(find_user(x, &u, err));
+    r->session = (struct kl_session){.user = x->code.user,
         .role = u.role,
-        .actor = code->user,
+        .actor = x->code.user,
         .actor_role = u.role,
         .ns = KL_S("default"),
         .request_id = kl_slice_str(r->id),
@@ -278,7 +286,7 @@ void kl_net__oauth_token(struct kl_net__request *r) {
     const char *refusal = check_exchange(x, form, &err);
     if (refusal != NULL) {
         respond_refusal(r, 400, refusal, err.msg);
-    } else if ((rc = act_as_user(r, &x->code, &err)) != KL_OK) {
+    } else if ((rc = act_as_user(x, &err)) != KL_OK) {
         respond_trouble(r, rc, &err);
     } else {
         x->redeem = (struct kl_redeem){

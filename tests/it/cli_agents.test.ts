@@ -1,0 +1,125 @@
+// kalam token, and kalam mcp between a pipe and the server.
+import assert from 'node:assert/strict';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { createInterface } from 'node:readline';
+import { after, before, test } from 'node:test';
+import './lib/assert.js';
+import type { Client, Row } from './lib/http.js';
+import { Agent, REVISION } from './lib/mcp.js';
+import { eventually } from './lib/random.js';
+import { Server, cleanEnv, cliBinary } from './lib/server.js';
+
+let server: Server;
+let alice: Client;
+before(async () => {
+  server = await Server.start();
+  await server.root().all("CREATE NAMESPACE app; CREATE TABLE app.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+  alice = await server.createUser('alice');
+});
+after(() => server.stop());
+
+const kalam = (args: string[], input = '', env: Record<string, string> = {}) => spawnSync(cliBinary,
+  ['-p', String(server.port), ...args], { env: cleanEnv(server.dir, env), input, encoding: 'utf8', timeout: 15_000 });
+
+test('token create, list and drop', async () => {
+  const made = kalam(['token', 'create', "it's", '--for', 'alice', '--scope', 'read', '--expires', '2d',
+    '--namespace', 'app', '--max-reads', '7']);
+  assert.match(made.stdout, /^kalam_\w+\n$/, made.stderr);
+  const agent = new Agent(() => server.url, made.stdout.trim());
+  assert.deepEqual(await agent.rows('SELECT * FROM notes'), []);
+  const [listed] = JSON.parse(kalam(['token', 'list', '--for', 'alice', '--json']).stdout) as Row[];
+  assert.deepEqual([listed!.name, listed!.scope, Number(listed!.max_reads)], ["it's", 'read', 7]);
+  assert.equal(await alice.value("SELECT expires_at - created_at BETWEEN '47 hours' AND '49 hours' FROM system.tokens"),
+    true);
+  assert.equal(kalam(['token', 'drop', "it's", '--for', 'alice']).status, 0);
+  assert.equal((await agent.call('schema')).http, 401);
+  assert.equal(kalam(['token', 'drop', "it's", '--for', 'alice']).status, 1);
+  for (const wrong of ['token', 'token drop', 'token list x', 'token list --scope read', '--for a', 'mcp --user a']) {
+    assert.equal(kalam(wrong.split(' ')).status, 2, wrong);
+  }
+});
+
+test('the line for curl that a terminal shows works as it is', () => {
+  const shown = spawnSync('script', ['-qec', `${cliBinary} -p ${server.port} token create --for alice`, '/dev/null'],
+    { env: cleanEnv(server.dir, { NO_COLOR: '1' }), encoding: 'utf8' }).stdout.replaceAll('\r', '');
+  assert.match(shown, /^The token 'assistant' acts for alice, with the scope read, write, until 20[-\d]+ [:\d]+ UTC\./);
+  const configurations = [...shown.matchAll(/^ {2}(\{"mcpServers.*\n.*)/gm)].map(([, text]) => JSON.parse(text!));
+  assert.deepEqual(configurations.map((c) => c.mcpServers.kalam.url ?? c.mcpServers.kalam.command),
+    [`http://localhost:${server.port}/mcp`, 'kalam']);
+  assert.match(spawnSync('sh', ['-c', shown.slice(shown.indexOf('curl '))], { encoding: 'utf8' }).stdout, /app\.notes/);
+});
+
+interface Message {
+  id?: unknown;
+  method?: string;
+  result?: { protocolVersion?: string; resultType?: string; structuredContent: Row };
+  error?: { code: number; message: string };
+}
+
+function startBridge(secret: string) {
+  const child = spawn(cliBinary, ['mcp', '-p', String(server.port)],
+    { env: cleanEnv(server.dir, { KALAMDB_TOKEN: secret }), stdio: ['pipe', 'pipe', 'inherit'] });
+  const heard: Message[] = [];
+  createInterface(child.stdout).on('line', (line) => heard.push(JSON.parse(line)));
+  const send = (message: Row) => child.stdin.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`);
+  const hear = (is: (m: Message) => boolean) => eventually(() => heard.find(is) ?? assert.fail(JSON.stringify(heard.at(-1))));
+  const ask = (id: unknown, method: string, params: Row) => (send({ id, method, params }), hear((m) => m.id === id));
+  return { child, heard, send, hear, ask };
+}
+const _meta = { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
+
+test('mcp: both eras, a watch beside other calls, its cancellation, a restart', async (t) => {
+  const agent = await Agent.create(alice, 'pipe', "NAMESPACE = 'app'");
+  const { child, heard, send, ask } = startBridge(agent.secret);
+  t.after(() => child.kill());
+  const hello = { protocolVersion: '2025-06-18', capabilities: {}, clientInfo: { name: 'test', version: '1' } };
+  assert.equal((await ask(1, 'initialize', hello)).result!.protocolVersion, '2025-06-18');
+  send({ method: 'notifications/initialized' });
+  const sql = 'SELECT * FROM notes';
+  const first = await ask(2, 'tools/call', { name: 'watch', arguments: { sql, seconds: 0 } });
+  const { cursor } = first.result!.structuredContent;
+  const watch = { name: 'watch', arguments: { sql, since: cursor, seconds: 50 } };
+  const waiting = (n: number) => eventually(async () =>
+    assert.equal(await alice.value("SELECT count(*) FROM system.calls WHERE error = 'Not finished'"), String(n)));
+  send({ id: 'gone', method: 'tools/call', params: watch });
+  const stays = ask('stays', 'tools/call', watch);
+  await waiting(2);
+  send({ method: 'notifications/cancelled', params: { requestId: 'gone' } });
+  await waiting(1);
+  const write = { name: 'write', arguments: { statements: [{ sql: 'INSERT INTO notes VALUES (41)' }], reason: 'why' } };
+  assert.equal((await ask(3, 'tools/call', { ...write, _meta })).result!.resultType, 'complete');
+  assert.match(JSON.stringify((await stays).result!.structuredContent), /41/);
+  assert.ok((await ask(4, 'tools/call', { name: 'ü\r\nx: y', _meta })).error);
+  await server.stop();
+  assert.match((await ask(5, 'tools/list', {})).error!.message, /cannot connect/);
+  await server.start();
+  assert.ok((await ask(6, 'tools/list', {})).result);
+  await alice.ok("DROP TOKEN 'pipe'");
+  assert.match((await ask(7, 'tools/list', {})).error!.message, /status 401: \w/);
+  child.stdin.end();
+  assert.deepEqual(await once(child, 'close'), [0, null]);
+  assert.deepEqual(heard.map((m) => m.id).sort(), [1, 2, 3, 4, 5, 6, 7, 'stays']);
+});
+
+test('mcp: events of a subscription come as they happen', async (t) => {
+  const agent = await Agent.create(alice, 'listens', "NAMESPACE = 'app'");
+  const { child, send, hear } = startBridge(agent.secret);
+  t.after(() => child.kill());
+  const notifications = { resourceSubscriptions: ['kalam://live/app.notes'] };
+  send({ id: 1, method: 'subscriptions/listen', params: { notifications, _meta } });
+  await hear((m) => m.method === 'notifications/subscriptions/acknowledged');
+  await alice.ok('INSERT INTO app.notes VALUES (42)');
+  await hear((m) => m.method === 'notifications/resources/updated');
+});
+
+test('mcp: never as root; lines that are no messages', async () => {
+  const without = kalam(['mcp']);
+  assert.deepEqual([without.status, without.stdout], [1, '']);
+  assert.match(without.stderr, /needs the token of an agent in KALAMDB_TOKEN/);
+  const { secret } = await Agent.create(alice, 'lines');
+  const input = `nonsense\n\n[]\n${'x'.repeat(17 << 20)}\n{"jsonrpc":"2.0","id":9,"method":"tools/list"}`;
+  const answers = kalam(['mcp'], input, { KALAMDB_TOKEN: secret }).stdout.trim().split('\n');
+  assert.deepEqual(answers.map((line) => JSON.parse(line) as Message).map((m) => m.error?.code ?? m.id),
+    [-32700, -32600, -32600, 9]);
+});
