@@ -6,7 +6,9 @@
 #include <unistd.h>
 
 #define USUAL_NAME "assistant"
-#define LIST "SELECT name, user_id, scope, expires_at, used_at, max_reads, max_writes, token_id FROM system.tokens"
+#define LIST                                                                                                           \
+    "SELECT name, user_id, scope, expires_at::DATE AS expires, date_trunc('second', used_at) AS used_at, max_reads, "  \
+    "max_writes FROM system.tokens"
 
 static void put_literal(struct kl_buf *sql, const char *before, const char *text) {
     if (text != NULL) {

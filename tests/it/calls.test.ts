@@ -90,11 +90,20 @@ describe('one server', () => {
     assert.equal(await write(server, token, insert(1, 4), insert(5, 2)), undefined);
     await server.restart();
     assert.match((await write(server, token, 'INSERT INTO notes SELECT id + 200, body FROM notes'))!, /4 are left/);
+    assert.ok(await write(server, token, `${insert(10, 3)}; ${insert(20, 2)}`), 'two statements in one text');
     const refusal = (await write(server, token, insert(10, 3), insert(20, 2)))!;
     assert.match(refusal, /may write 10 rows an hour: 4 are left.*Nothing was written.*free again in (59|60) min/);
     assert.deepEqual([await count(dan, 'notes'), await count(dan, 'tags')], [7, 10]);
     await dan.ok(/ALTER TOKEN .*\)/.exec(refusal)![0]);
     assert.equal(await write(server, token, insert(10, 3), insert(20, 2)), undefined);
+    const change_id = await dan.value('SELECT max(change_id) FROM system.calls');
+    assert.equal(await call(server, token, 'undo', { change_id }), undefined);
+    const redo = { change_id: await dan.value('SELECT max(change_id) FROM system.calls') };
+    assert.match((await call(server, token, 'undo', redo))!, /may write 20 rows an hour: 4 are left/);
+    assert.equal(await count(dan, 'notes'), 7);
+    await root.ok("CREATE TABLE typing (id INT, body TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
+    assert.match((await write(server, token, insert(1, 5).replace('notes', 'typing')))!, /4 are left/);
+    assert.equal(await count(dan, 'typing'), 0);
   });
 
   test('parallel calls use the budgets to the last row, and no further', async () => {

@@ -1,0 +1,81 @@
+// The official TypeScript clients of MCP, of both eras: they sign in by OAuth from the address alone, and come through
+// `kalam mcp`.
+import assert from 'node:assert/strict';
+import { createRequire } from 'node:module';
+import { test } from 'node:test';
+import '../it/lib/assert.js';
+import { Agent } from '../it/lib/mcp.js';
+import { BACK, allow } from '../it/lib/oauth.js';
+import { Server, cliBinary } from '../it/lib/server.js';
+import { installed, missing } from './example.js';
+
+const load = createRequire(installed('mcp', 'package.json'));
+const eras = [
+  { name: 'new', modules: ['client', 'client/stdio'], options: { versionNegotiation: { mode: 'auto' } } },
+  { name: 'old', modules: ['index', 'streamableHttp', 'stdio'].map((m) => `sdk/client/${m}.js`), options: {} },
+];
+
+/** An OAuthClientProvider that remembers, and opens no browser. */
+function newProvider() {
+  const kept: Record<string, unknown> = {};
+  const keep = (name: string) => (value: unknown) => void (kept[name] = value);
+  return {
+    kept,
+    redirectUrl: BACK,
+    clientMetadata: { client_name: 'Official', redirect_uris: [BACK], token_endpoint_auth_method: 'client_secret_post',
+      grant_types: ['authorization_code', 'refresh_token'] },
+    clientInformation: () => kept.client,
+    saveClientInformation: keep('client'),
+    tokens: () => kept.tokens,
+    saveTokens: keep('tokens'),
+    codeVerifier: () => kept.verifier,
+    saveCodeVerifier: keep('verifier'),
+    discoveryState: () => kept.discovery,
+    saveDiscoveryState: keep('discovery'),
+    redirectToAuthorization: keep('page'),
+  };
+}
+
+for (const { name, modules, options } of eras) {
+  test(`the ${name} client`, { skip: missing('mcp') }, async (t) => {
+    const sdk = Object.assign({}, ...modules.map((m) => load(`@modelcontextprotocol/${m}`)));
+    const server = await Server.start();
+    const clients: { close(): Promise<void> }[] = [];
+    t.after(async () => {
+      await Promise.all(clients.map((c) => c.close()));
+      await server.stop();
+    });
+    await server.root().ok("CREATE TABLE notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+    const alice = await server.createUser('alice');
+    const authProvider = newProvider();
+    const overHttp = () => new sdk.StreamableHTTPClientTransport(new URL(`${server.url}/mcp`), { authProvider });
+    const connect = async (transport: unknown) => {
+      const client = new sdk.Client({ name: 'test', version: '1' }, options);
+      clients.push(client);
+      await client.connect(transport);
+      return client;
+    };
+    const signIn = async (boxes: string[]) => {
+      const { searchParams } = await allow(authProvider.kept.page as URL, 'alice', boxes);
+      await overHttp().finishAuth(name === 'new' ? searchParams : searchParams.get('code'));
+      authProvider.kept.page = undefined;
+      return await connect(overHttp());
+    };
+    const query = { name: 'query', arguments: { sql: 'SELECT id FROM notes' } };
+    const write = { name: 'write', arguments: { statements: [{ sql: 'INSERT INTO notes VALUES (7)' }], reason: 'why' } };
+
+    await assert.rejects(connect(overHttp()));
+    const reader = await signIn([]);
+    assert.deepEqual((await reader.callTool(query)).structuredContent.rows, []);
+    await assert.rejects(reader.callTool(write), 'a 403 sends her to the page again');
+    const writer = await signIn(['write']);
+    assert.equal((await writer.callTool(write)).structuredContent.rows, 1);
+    assert.deepEqual(await alice.rows('SELECT scope FROM system.tokens ORDER BY created_at'),
+      [['read'], ['read, write']]);
+
+    const env = { KALAMDB_TOKEN: (await Agent.create(alice)).secret, KALAMDB_URL: server.url };
+    const piped = await connect(new sdk.StdioClientTransport({ command: cliBinary, args: ['mcp'], env }));
+    assert.deepEqual((await piped.callTool(query)).structuredContent.rows, [[7]]);
+    assert.equal(piped.getProtocolEra?.(), name === 'new' ? 'modern' : undefined);
+  });
+}
