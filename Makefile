@@ -108,6 +108,7 @@ soak: build ## random statements for SOAK_SECONDS (3600), simulated clusters, a 
 	@KL_IT_SEED=random KL_WIRE_STATEMENTS=20000 node_modules/.bin/tsx --test tests/it/pg_random.test.ts
 	@KL_IT_SEED=random KL_WAYS_STATEMENTS=30000 node_modules/.bin/tsx --test tests/it/postgres_ways.test.ts
 	@KL_IT_SCALE=20 node_modules/.bin/tsx --test tests/it/policies_live.test.ts
+	@KL_IT_SCALE=20 node_modules/.bin/tsx --test tests/it/durable_streams.test.ts
 	@KL_IT_SCALE=30 node_modules/.bin/tsx --test tests/it/standing_model.test.ts
 	@KL_SOAK_SECONDS=$(SOAK_SECONDS) node_modules/.bin/tsx --test tests/it/soak.test.ts sdk/test/chat_restarts.test.ts
 

@@ -8,6 +8,7 @@
  * An agent's log has a call for creating, closing and deleting. An append has none: the stream itself shows it, and two
  * more commits for every few words would triple its cost. */
 #include "engine/agents/calls.h"
+#include "engine/request/stream_row.h"
 #include "net/stream.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* the protocol's */

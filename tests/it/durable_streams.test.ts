@@ -1,14 +1,15 @@
 // /v1/streams/: what is KalamDB's own. The protocol is judged by its conformance suite, in tests/clients.
 import assert from 'node:assert/strict';
-import { connect, type Socket } from 'node:net';
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
 import { check } from './lib/cold.js';
-import { CLOSE, JSON_TYPE, producer, Streams } from './lib/durable.js';
+import { CLOSE, JSON_TYPE, producer, Streams, type Follower } from './lib/durable.js';
 import type { Client } from './lib/http.js';
-import { eventually, scaled } from './lib/random.js';
+import { eventually, scaled, seeded } from './lib/random.js';
 import { Server, type StartOptions } from './lib/server.js';
-import { Socket as LiveSocket } from './lib/ws.js';
+import { Socket } from './lib/ws.js';
 import { unzip } from './lib/zip.js';
 
 const TABLES = `CREATE NAMESPACE chat;
@@ -36,12 +37,13 @@ async function agent(owner: Client, name: string, options = "SCOPE = 'read, writ
 }
 
 describe('streams of people and agents', () => {
+  const READERS = 8;
   let server: Server;
   let ann: Streams, bob: Streams;
   let annSql: Client, bobSql: Client;
   const body = (id: string) => annSql.rows('SELECT body FROM chat.messages WHERE id = $1', [id]);
   before(async () => {
-    server = await start();
+    server = await start({ config: { 'durable_streams.max_user_readers': READERS } });
     [ann, annSql] = await person(server, 'ann');
     [bob, bobSql] = await person(server, 'bob');
   });
@@ -142,7 +144,7 @@ describe('streams of people and agents', () => {
   });
 
   test('closing writes the row once, and live queries hear of it', async () => {
-    const live = await LiveSocket.open(annSql);
+    const live = await Socket.open(annSql);
     live.subscribe('m', "SELECT id, body FROM chat.messages WHERE id = 'm/1'");
     await live.find((m) => m.type === 'subscription_ack');
     const path = 'into/chat.messages/body/m/1';
@@ -294,6 +296,31 @@ describe('streams of people and agents', () => {
     assert.deepEqual(await nextSql.rows('SELECT path FROM system.streams'), []);
   });
 
+  test('clients that hang up at any moment leave nothing half done, and no reader counted', async () => {
+    const [zoe, sql] = await person(server, 'zoe');
+    const random = seeded('hanging up');
+    await zoe.create('long', 'line\n'.repeat(100_000));
+    const send = (target: string, more = '\r\n') => new Promise((closed) => {
+      const socket = connect(server.port, '127.0.0.1').on('error', () => undefined).on('close', closed).resume();
+      const hangUp = () => (random.chance(0.5) ? socket.destroy() : socket.resetAndDestroy());
+      socket.write(`${target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${zoe.token}\r\n${more}`,
+        () => setTimeout(hangUp, random.int(8))); // the moment is the test
+    });
+    for (let i = 0; i < scaled(30); i++) {
+      const closing = 'content-type: text/plain\r\nstream-closed: true\r\ntransfer-encoding: chunked\r\n\r\n';
+      await Promise.all([
+        send(`PUT /v1/streams/into/chat.messages/body/${i}`, `${closing}2\r\nok\r\n${i % 5 ? '0\r\n\r\n' : ''}`),
+        send(`GET /v1/streams/long?offset=${random.pick(['-1', 'now'])}&live=${random.pick(['sse', 'long-poll'])}`)]);
+    }
+    await eventually(async () => assert.deepEqual(await sql.rows('SELECT id, body FROM chat.messages ORDER BY 1'),
+      await sql.rows("SELECT substr(path, 25), 'ok' FROM system.streams WHERE path <> 'long' ORDER BY 1")));
+    const readers: Follower[] = [];
+    while (readers.length < READERS) {
+      readers.push(await eventually(() => zoe.follow('long', 'now')));
+    }
+    await Promise.all(readers.map((reader) => reader.leave()));
+  });
+
   test('a server that stops ends its readers, and does not wait for them', async () => {
     await ann.create('open', 'a');
     const reader = await ann.follow('open');
@@ -310,7 +337,7 @@ test('limits bind one user, and a reader that takes nothing is cut off', async (
   const server = await start({ config: {
     'durable_streams.max_user_streams': 3, 'durable_streams.max_user_readers': 4,
     'durable_streams.max_stream_bytes': 24_000_000, 'durable_streams.max_user_bytes': 25_000_000,
-    'execution.max_parameter_size_bytes': 100, 'performance.write_timeout': 1 } });
+    'execution.max_parameter_size_bytes': 100, 'performance.write_timeout': 2 } });
   const [[mallory], [ann]] = [await person(server, 'mallory'), await person(server, 'ann')];
   const large = 'x'.repeat(4_000_000);
   const refused = async (status: number, limit: RegExp, ...request: Parameters<Streams['fetch']>) =>
@@ -327,14 +354,11 @@ test('limits bind one user, and a reader that takes nothing is cut off', async (
   await mallory.create('three');
   await refused(413, /max_user_streams/, 'PUT', 'four');
 
-  const stalled: Socket[] = [];
   const waiting = [await mallory.follow('two'), await mallory.follow('two'), await mallory.follow('two')];
-  await new Promise((answered) => {
-    const socket = connect(server.port, '127.0.0.1').on('error', () => undefined).once('readable', answered as never);
-    socket.write(`GET /v1/streams/large?offset=-1&live=sse HTTP/1.1\r\nhost: x\r\n`
-      + `authorization: Bearer ${mallory.token}\r\n\r\n`);
-    stalled.push(socket);
-  });
+  const stalled = connect(server.port, '127.0.0.1').on('error', () => undefined);
+  stalled.write('GET /v1/streams/large?offset=-1&live=sse HTTP/1.1\r\nhost: x\r\n'
+    + `authorization: Bearer ${mallory.token}\r\n\r\n`);
+  await once(stalled, 'readable');
   await refused(429, /max_user_readers/, 'GET', 'two?offset=now&live=long-poll');
   await ann.create('answer', large);
   const reader = await ann.follow('answer', 'now');
@@ -347,7 +371,7 @@ test('limits bind one user, and a reader that takes nothing is cut off', async (
   await eventually(() => mallory.follow('two'));
   await mallory.expect(204, 'DELETE', 'large');
   await mallory.create('four', large);
-  stalled.forEach((socket) => socket.destroy());
+  stalled.destroy();
   await server.stop();
   assert.match(check(server.dataDir), /all is well/);
 });
@@ -368,6 +392,8 @@ test('streams end a week after their last use, an hour after their row, and the 
   await ann.create('fork', undefined, { 'stream-forked-from': 'source' });
   await ann.create('kept', undefined, { 'stream-forked-from': 'read', 'stream-ttl': String(30 * 86_400) });
   await ann.expect(204, 'DELETE', 'source');
+  await ann.expect(410, 'HEAD', 'source');
+  await ann.expect(413, 'PUT', 'seventh');
   const reader = await ann.follow('idle', 'now');
 
   await move(0.9);
@@ -376,11 +402,10 @@ test('streams end a week after their last use, an hour after their row, and the 
   await reader.ended; // its token has expired
   await ann.expect(404, 'HEAD', 'into/chat.messages/body/1');
   await ann.read('read');
-  await ann.expect(413, 'PUT', 'seventh'); // and the read's commit is before it
+  await ann.append('kept', 'x'); // the read's commit is before it
   await move(200);
   await ann.expect(200, 'HEAD', 'read');
   await ann.expect(404, 'HEAD', 'idle');
-  await ann.expect(410, 'HEAD', 'source');
   await server.restart();
   await eventually(() => ann.expect(404, 'HEAD', 'source'));
   for (const path of ['a', 'b', 'c', 'd']) {
@@ -391,7 +416,7 @@ test('streams end a week after their last use, an hour after their row, and the 
   assert.match(check(server.dataDir), /all is well/);
 });
 
-test('kill -9: acknowledged appends stay, none doubles, and a stream is closed just when its row is there', async () => {
+test('kill -9: acknowledged appends stay, none doubles, and a stream is closed just when it is a row', async () => {
   const server = await start();
   const [ann, sql] = await person(server, 'ann');
   const WORDS = 6;

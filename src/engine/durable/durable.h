@@ -6,7 +6,7 @@
 #ifndef KL_ENGINE_DURABLE_DURABLE_H
 #define KL_ENGINE_DURABLE_DURABLE_H
 
-#include "engine/request/request.h"
+#include "engine/shard/shard.h"
 
 #define KL_DURABLE_PATH_MAX 512 /* bytes, like the next two */
 #define KL_DURABLE_TYPE_MAX 128
@@ -62,7 +62,7 @@ enum kl_durable_refusal {
     KL_DURABLE_SEQ_GAP,
     KL_DURABLE_TOO_LARGE,
     KL_DURABLE_QUOTA,
-    KL_DURABLE_NEEDS_ROW, /* it would close a stream below into/: see kl_durable_row */
+    KL_DURABLE_NEEDS_ROW, /* it would close a stream below into/: see request/stream_row.h */
 };
 
 const struct kl_durable_options *kl_durable_options(const struct kl_engine *e);
@@ -101,28 +101,6 @@ struct kl_durable_write {
 /* Sets x->messages from x->body. Takes as long as the body is; any thread. False: the arena is full. */
 bool kl_durable_find_messages(struct kl_durable_write *x, struct kl_arena *arena);
 void kl_durable_write(struct kl_engine_loop *l, struct kl_durable_write *x, struct kl_arena *arena);
-
-/* ---- a stream that becomes a row (row.c) ---- */
-/* The caller runs `update` as a transaction with `rider`, which carries out the write. The rider fails it with
- * KL_E_UNCHANGED when there is no such row, for which `insert` is next, or when the stream has changed meanwhile. */
-struct kl_durable_row {
-    struct kl_exec_part update, insert;
-    struct kl_exec_rider rider;
-    bool is_missing, is_stale; /* out: why the rider has failed */
-    /* its own */
-    struct kl_durable_write *write;
-    struct kl_val params[2]; /* content, key */
-    struct kl_type type;
-    uint64_t id; /* of the stream whose content was read, and its tail then */
-    struct kl_durable_offset tail;
-};
-/* Finds the table, column and key that the path names. KL_E_DECLINED: x->refusal. */
-enum kl_rc kl_durable_row_find(
-    struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
-/* Reads the content, with that of the write behind it. In the query pool. Errors as above. */
-enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
-/* Its transaction has committed: readers hear of it. */
-void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row);
 
 /* ---- reading (read.c) ---- */
 struct kl_durable_read {

@@ -77,9 +77,10 @@ enum kl_rc kl__durable_content(const struct kl__durable_scope *in, const struct 
     kl__visit_append *take, void *ctx, struct kl_err *err);
 
 /* ---- write.c ---- */
-/* Carries x out in the batch of its user's shard. row: the one that commits with it, or NULL. */
+/* Carries x out in the batch of its user's shard. in_row: the stream as it was read for the row that commits with x, or
+ * NULL. */
 enum kl_rc kl__durable_apply(
-    struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_row *row, struct kl_err *err);
+    struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_stream *in_row, struct kl_err *err);
 
 /* ---- check.c ---- */
 /* Says what does not fit together, for `--check`. */

@@ -20,7 +20,7 @@ struct writing {
     struct kl_durable_stream *s; /* x->stream */
     struct kl__durable_scope in;
     const struct kl_durable_options *limits;
-    const struct kl_durable_row *row;
+    const struct kl_durable_stream *in_row;
     struct kl_arena *scratch;
     int64_t now_us;
     struct kl_err *err;
@@ -92,7 +92,7 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
             (unsigned long long)w->limits->max_user_bytes);
     }
     if (w->x->close && kl_durable_is_into(w->x->path)) {
-        if (w->row == NULL) {
+        if (w->in_row == NULL) {
             return REFUSE(w, NEEDS_ROW, "The stream closes with the commit of its row");
         }
         if (!s->ttl_given && s->expires_us == 0 && (s->ttl_s < 0 || s->ttl_s > LINGER_S)) {
@@ -273,7 +273,7 @@ static enum kl_rc append_to_stream(struct writing *w) {
     bool has_producer = x->producer.id.len > 0, is_new = false;
     KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
     uint64_t paid = s->cost;
-    if (w->row != NULL && (w->row->id != s->id || !kl_durable_offset_eq(w->row->tail, s->tail))) {
+    if (w->in_row != NULL && (w->in_row->id != s->id || !kl_durable_offset_eq(w->in_row->tail, s->tail))) {
         return REFUSE(w, NEEDS_ROW, "The stream has changed since its content was read");
     }
     KL_TRY(has_producer ? check_producer(w, &is_new) : KL_OK);
@@ -317,13 +317,13 @@ static enum kl_rc delete_stream(struct writing *w) {
 /* ---- the command ---- */
 
 enum kl_rc kl__durable_apply(
-    struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_row *row, struct kl_err *err) {
+    struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_stream *in_row, struct kl_err *err) {
     struct kl_engine *e = w->engine;
     struct writing writing = {.x = x,
         .s = &x->stream,
         .in = kl__durable_scope(e, x->session->user),
         .limits = &e->o.durable,
-        .row = row,
+        .in_row = in_row,
         .scratch = &w->scratch,
         .now_us = kl_clock_wall_us(),
         .err = err};

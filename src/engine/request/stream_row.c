@@ -6,6 +6,8 @@
  *
  * UPDATE and INSERT are two attempts: INSERT .. ON CONFLICT would need values for the other NOT NULL columns of a row
  * that is there. */
+#include "engine/request/stream_row.h"
+
 #include "auth/agent.h"
 #include "engine/durable/internal.h"
 
@@ -17,7 +19,7 @@ static enum kl_rc close_stream(
     struct kl_durable_row *row = KL_CONTAINER_OF(rider, struct kl_durable_row, rider);
     row->is_missing = matched == 0;
     row->is_stale = false;
-    enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, row, err);
+    enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
     row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
     return row->is_missing || row->is_stale ? kl_fail(err, KL_E_UNCHANGED, "the stream stays open") : rc;
 }
@@ -121,8 +123,7 @@ static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_dur
     } else {
         KL_TRY(kl__durable_find(in, x->path, &s, &x->refusal, &x->err));
     }
-    row->id = s.id;
-    row->tail = s.tail;
+    row->read = s;
     KL_TRY(kl__durable_content(in, &s, take_bytes, out, &x->err));
     if (!kl_durable_is_json(s.content_type)) {
         kl_buf_slice(out, x->body);

@@ -1,0 +1,77 @@
+/* `--check` finds what is wrong with the records of durable streams. */
+#include <stdarg.h>
+#include <stddef.h>
+#include <setjmp.h>
+#include <stdint.h>
+#include <cmocka.h>
+
+#include "engine/durable/internal.h"
+
+#define DIR_PATH KL_TEST_TMP "/test_durable_check"
+
+static struct kl_engine engine = {.user_shards = 1, .n_shards = KL_SHARD_USER0 + 1};
+static struct kl__durable_scope in;
+static struct kl_durable_stream source, fork_;
+static struct kl_err err;
+
+/* A stream of two appends, and a fork of its first. */
+static int setup(void **state) {
+    kl_dir_remove(DIR_PATH);
+    assert_int_equal(kl_store_open(&(struct kl_store_options){.path = DIR_PATH}, &engine.o.store, &err), KL_OK);
+    in = kl__durable_scope(&engine, KL_S("ann"));
+    in.batch = kl_batch_new(engine.o.store);
+    source = (struct kl_durable_stream){.id = 1, .ttl_s = -1, .forks = 1, .cost = 10};
+    assert_int_equal(kl__durable_put_append(&in, &source, KL_S("one"), &err), KL_OK);
+    fork_ = (struct kl_durable_stream){
+        .id = 3, .ttl_s = -1, .base = source.tail, .tail = source.tail, .depth = 1, .source = "source", .cost = 5};
+    assert_int_equal(kl__durable_put_append(&in, &source, KL_S("two"), &err), KL_OK);
+    kl__durable_put_usage(&in, (struct kl__durable_usage){2, 15});
+    return 0;
+}
+
+static int teardown(void **state) {
+    kl_batch_free(in.batch);
+    kl_store_close(engine.o.store);
+    return kl_dir_remove(DIR_PATH);
+}
+
+static void note_problem(void *ctx, const char *problem) {
+    kl_buf_printf(ctx, "%s;", problem + strlen("durable streams of user 'ann': "));
+}
+
+static void assert_found(const char *problems) {
+    char said[512] = "";
+    struct kl_buf out = kl_buf_on(said, sizeof(said));
+    kl__durable_put(&in, "source", &source);
+    kl__durable_put(&in, "fork", &fork_);
+    assert_int_equal(kl_store_commit(engine.o.store, &in.batch, 1, false, &err), KL_OK);
+    kl_batch_clear(in.batch);
+    assert_int_equal(kl__durable_check(&engine, note_problem, &out, &err), KL_OK);
+    said[out.len] = '\0';
+    assert_string_equal(said, problems);
+}
+
+static void test_each_fault_is_named(void **state) {
+    assert_found("");
+    source.tail.appends++;
+    assert_found("source: an append is damaged or missing;");
+    source.tail.appends--;
+    source.tail.bytes++;
+    assert_found("source: an append is damaged or missing;");
+    source.tail.bytes--;
+    source.cost++;
+    assert_found("the usage: it is not that of the records;");
+    source.cost--;
+    source.forks++;
+    assert_found("the forks: their sources have another number of them;");
+    source.forks--;
+    fork_.source[0] = 'x';
+    assert_found("fork: its source is missing, or too short;");
+    fork_.depth = KL__DURABLE_DEPTH_MAX + 1;
+    assert_found("the list: a record of a durable stream is damaged or missing;");
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(test_each_fault_is_named, setup, teardown)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
