@@ -10,9 +10,9 @@ export interface Example {
   stop(): void;
 }
 
-export async function startExample(name: string, server: Server): Promise<Example> {
+export async function startExample(name: string, server: Server, settings: NodeJS.ProcessEnv = {}): Promise<Example> {
   const env = { ...process.env, HOME: server.dir, XDG_RUNTIME_DIR: join(server.dir, 'run'), KALAMDB_URL: server.url,
-    PORT: '0' };
+    PORT: '0', ...settings };
   const script = resolve(import.meta.dirname, '../../../examples', name, 'start.sh');
   const child = spawn(script, { env, detached: true, stdio: ['ignore', 'pipe', 2] });
   const isRunning = () => child.exitCode === null && !child.signalCode;
