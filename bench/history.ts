@@ -1,5 +1,5 @@
-// What HISTORY costs: the same statements on two tables of 100,000 rows of about 120 bytes, of which one has the option.
-// Medians of rounds that take turns.
+// What HISTORY costs: the same statements on two tables of 100,000 rows of about 120 bytes, of which one has the
+// option. Medians of rounds that take turns.
 //
 //   make bench-history    KL_BENCH_SECONDS=2 is how long each load lasts, KL_BENCH_ROUNDS=5, KL_BENCH_ROWS=100000
 import { execFile } from 'node:child_process';
@@ -19,7 +19,7 @@ const tokens = join(makeTempDir(), 'tokens');
 writeFileSync(tokens, `${root.token}\n`);
 
 /** Microseconds a statement. */
-async function load(connections: number, sql: string, expect: string, firstId = 0): Promise<number> {
+async function load(connections: number, sql: string, expect: string, firstId = 1): Promise<number> {
   const { stdout } = await promisify(execFile)(join(build, 'bench', 'kl_load'), ['--port', String(server.port),
     '--mode', 'sql', '--tokens', tokens, '--connections', String(connections), '--duration-ms', String(seconds * 1000),
     '--sql', sql, '--expect', expect, '--first-id', String(firstId), '--stride', '1000000']);

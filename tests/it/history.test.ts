@@ -10,7 +10,7 @@ import { download, filesBelow, reference, storedName, uploaded, type Reference }
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { Open, post } from './lib/open.js';
-import { eventually } from './lib/random.js';
+import { eventually, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { bind, describe as describeMessage, execute, parse, sync, Wire } from './lib/wire.js';
 import { unzip } from './lib/zip.js';
@@ -56,7 +56,7 @@ describe('history', { concurrency: false }, () => {
   let server: Server;
   let root: Client, ann: Client, bob: Client;
   before(async () => {
-    server = await Server.start();
+    server = await Server.start({ config: { 'execution.random_ways': seeded('ways to the past').range(1, 1e9) } });
     root = server.root();
     [ann, bob] = await Promise.all([server.createUser('ann'), server.createUser('bob')]);
     await root.ok('CREATE NAMESPACE h');
@@ -153,7 +153,8 @@ describe('history', { concurrency: false }, () => {
     const [secret, open] = await Promise.all([1, 2].map((id) =>
       reference(ann, `SELECT file FROM h.posts WHERE id = ${id}`)));
     const first = await lastMoment(ann);
-    await ann.all("BEGIN; UPDATE h.posts SET text = 'out', file = NULL WHERE TRUE; UPDATE h.bare SET n = 2 WHERE id = 1; COMMIT");
+    await ann.all(`BEGIN; UPDATE h.posts SET text = 'out', file = NULL WHERE TRUE;
+      UPDATE h.bare SET n = 2 WHERE id = 1; COMMIT`);
     assert.deepEqual(await ann.rows(`SELECT tables, updated::INT ${LAST}`), [['h.bare, h.posts', 3]]);
     const both = 'SELECT text, n FROM h.posts JOIN h.bare USING (id) AS OF $1';
     const justBefore = await ann.value(`SELECT (changed_at - INTERVAL '1 microsecond')::TEXT ${LAST}`);
@@ -193,7 +194,8 @@ describe('history', { concurrency: false }, () => {
       ALTER TABLE h.t ALTER COLUMN a TYPE BIGINT; ALTER TABLE h.t SET (HISTORY = '2 days')`);
     assert.deepEqual(await root.rows('SELECT a::TEXT, b, c FROM h.t AS OF $1', [first]), [['1', null, 9]]);
     for (const sql of ['ALTER COLUMN b SET NOT NULL', "ALTER COLUMN b TYPE INT USING length(b || 'x')",
-      'ADD COLUMN d UUID DEFAULT gen_random_uuid()', "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')"]) {
+      'ADD COLUMN d UUID DEFAULT gen_random_uuid()',
+      "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')"]) {
       await root.ok('UPDATE h.t SET a = a + 1 WHERE TRUE');
       const [moment, changes] = [await lastMoment(root), await countChanges(root)];
       await root.rows('SELECT * FROM h.t AS OF $1', [moment]);
@@ -315,7 +317,8 @@ test("an agent's changes are kept in every table, for a week", async () => {
   const agent = await Agent.create(root);
   await root.ok('INSERT INTO h.short VALUES (1)');
   const first = await lastMoment(root);
-  const { change_id } = await agent.write(['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'], 'why');
+  const { change_id } =
+    await agent.write(['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'], 'why');
   await root.all('INSERT INTO h.short VALUES (3); INSERT INTO h.plain VALUES (3)');
   // A file that no row names goes in the sweep after that of history.
   const sweepAt = async (hours: number) => {
@@ -344,8 +347,10 @@ test('every server of a cluster reads the same past, under every leader', async 
   const other = nodes.find((node) => node !== leader)!;
   await leader.root().all("CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day')");
   const moments = new Moments(['SELECT id, n FROM h.t ORDER BY id']);
-  for (const sql of ['INSERT INTO h.t VALUES (1, 0), (2, 0)', 'UPDATE h.t SET n = 1 WHERE TRUE', 'DELETE FROM h.t WHERE id = 1']) {
-    assert.equal(changeOf(await post(other.root(), { sql })), await other.root().value(`SELECT change_id::TEXT ${LAST}`));
+  for (const sql of ['INSERT INTO h.t VALUES (1, 0), (2, 0)', 'UPDATE h.t SET n = 1 WHERE TRUE',
+    'DELETE FROM h.t WHERE id = 1']) {
+    const answer = await post(other.root(), { sql });
+    assert.equal(changeOf(answer), await other.root().value(`SELECT change_id::TEXT ${LAST}`));
     await moments.note(other.root());
     await makeLeader(sql.startsWith('UPDATE') ? other : leader, other);
   }

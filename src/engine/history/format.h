@@ -33,7 +33,7 @@ struct kl__history_entry {
 /* Rows were made by store/; either may be empty. after_seq: the number that the head of `after` was written for. */
 void kl__entry_encode(
     struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out);
-/* Ends the entry of an INSERT with origin_seq of the inserted row, by which UNDO knows a row that has no primary key. */
+/* Ends the entry of an INSERT with origin_seq of the new row, by which UNDO knows a row without a primary key. */
 void kl__entry_add_origin(struct kl_slice inserted, int64_t seq, struct kl_buf *entry);
 /* An entry that an erasure has left with the row before, which may be empty. */
 void kl__entry_encode_erased(struct kl_slice before, int64_t before_seq, struct kl_buf *out);
