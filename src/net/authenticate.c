@@ -5,8 +5,8 @@
  * cost a password hash and are checked in the pool; a success is remembered for five minutes
  * under a keyed digest. Both need loopback: neither may cross a network in clear.
  *
- * The token of an agent opens only the doors that ask for one. It is checked in the store for each request, in a cluster
- * after this server has caught up, so DROP TOKEN counts everywhere at once. */
+ * The token of an agent opens only the doors that ask for one. It is checked in the store for each request, in a
+ * cluster after this server has caught up, so DROP TOKEN counts everywhere at once. */
 #include "net/oauth.h"
 #include "net/page.h"
 
