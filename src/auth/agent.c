@@ -202,7 +202,6 @@ enum kl_rc kl_agent_verify(
     struct kl_agent_token *token = KL_ARENA_NEW(arena, struct kl_agent_token);
     unsigned char hash[SHA256_DIGEST_LENGTH];
     struct kl_user user;
-    struct kl_grant used = {0};
     KL_TRY(token != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
     enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_agent_id_of(secret), arena, token, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc);
@@ -215,9 +214,9 @@ enum kl_rc kl_agent_verify(
     ret->role = ret->actor_role = KL_ROLE_USER;
     ret->ns = token->ns;
     ret->agent = &token->agent;
-    _Static_assert(sizeof(used.session) == KL_AGENT_ID_BYTES, "an id stands in the place of a session");
-    memcpy(used.session, token->agent.id, KL_AGENT_ID_BYTES);
-    kl_login_used(t, &used);
+    pthread_mutex_lock(&t->lock);
+    kl_map_put(&t->in_use, kl_slice_str(token->agent.id), (void *)(intptr_t)(kl_clock_wall_us() / KL_US_PER_SEC));
+    pthread_mutex_unlock(&t->lock);
     return KL_OK;
 }
 

@@ -23,7 +23,7 @@ struct kl_tokens {
     pthread_mutex_t lock;     /* leaf */
     struct kl_map revoked;    /* guarded by lock: id of an ended session -> expiry in seconds */
     struct kl_map used;       /* guarded by lock: id of a used refresh token -> expiry in seconds */
-    struct kl_map in_use;     /* guarded by lock: session -> second of its last use, since the last sweep */
+    struct kl_map in_use;     /* guarded by lock: session or agent -> second of its last use, since the sweep */
     int64_t told_used_s;      /* see kl_logins_put_used; guarded by lock */
     int64_t next_purge_s;     /* guarded by lock */
 };

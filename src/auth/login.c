@@ -17,6 +17,8 @@
 #define KEEP_USED_S 3600 /* by then the sweep of another server has written it down */
 #define AT_ONCE 1000     /* changes in a batch: others wait for the writer */
 
+_Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "in_use has the ids of tokens of agents beside those of sessions");
+
 struct key {
     char data[1 + KL_USER_ID_MAX + 1 + SESSION_BYTES];
     size_t len;
