@@ -239,6 +239,12 @@ test('topic reaches as far as the account does, and never to the mails of sign-u
     /not allowed to the token of an agent/);
 });
 
+test('a standing query needs the scope topic', async () => {
+  await root.ok('CREATE TOPIC app.wake WITH (user_queries = 5)');
+  const sql = 'ALTER TOPIC app.wake ADD QUERY mine (SELECT * FROM app.notes)';
+  assert.match(await refusal(await Agent.create(ann, 'asleep'), sql), /needs the scope 'topic'/);
+});
+
 test('a token expires; a user has at most 100, and those that have ended make room', async () => {
   const many = await server.createUser('many');
   const agent = await Agent.create(many, 'short', "EXPIRES = '1 hour'");
