@@ -123,10 +123,11 @@ void kl_mcp_unread(struct kl_mcp_request *r) { kl_engine_exec_unread(r->engine, 
 
 /* ---- the log of calls ---- */
 
-/* Rows that the log does not show, or that are over the budget, are not handed out. */
+/* Rows that the log does not show, or that are over the budget, are not handed out. A success without rows is reported
+ * in any case: a definition would be made again. */
 static void on_call_ended(struct kl_agent_call *logged) {
     struct kl_mcp__call *c = logged->ctx;
-    if (logged->rc != KL_OK && c->rc == KL_OK) {
+    if (logged->rc != KL_OK && c->rc == KL_OK && (!logged->writes || logged->rows_read > 0)) {
         c->rc = logged->rc;
         c->err = logged->err;
     }

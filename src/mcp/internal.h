@@ -37,7 +37,7 @@ struct kl_mcp {
 
 /* The arguments of all tools. Texts are from the arena, and empty when absent; numbers are -1 then. */
 struct kl_mcp__arguments {
-    struct kl_slice table, text, vector, reason, change_id, since, action, topic, group, key, value;
+    struct kl_slice table, text, vector, reason, change_id, since, action, topic, group, key, value, name;
     int64_t limit, seconds, partition, offset;
     struct kl_exec_part statement; /* sql and params */
     struct kl_exec_part *statements;

@@ -145,14 +145,15 @@ static void send_events(struct listener *l) {
 
 /* The id of a live query is the number of its resource. */
 static enum kl_rc take_message(struct listener *l, struct kl_slice message) {
-    struct kl_slice id = kl_mcp__member(message, "subscription_id");
-    uint64_t i = 0;
-    KL_ASSERT(id.len > 2 && kl_parse_u64(kl_slice(id.ptr + 1, id.len - 2), &i) && i < l->n);
-    struct resource *resource = &l->resources[i];
     if (kl_mcp__is(kl_mcp__member(message, "type"), "error")) {
         struct kl_slice text = kl_json_text(message, "message", l->c->r->arena);
-        return kl_fail(&l->c->err, KL_E_EXEC, "%.*s: %.*s", KL_FMT(resource->uri), KL_FMT(text));
+        return kl_fail(&l->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));
     }
+    struct kl_slice id = kl_mcp__member(message, "subscription_id");
+    uint64_t i = 0;
+    bool is_number = id.len > 2 && kl_parse_u64(kl_slice(id.ptr + 1, id.len - 2), &i);
+    KL_ASSERT(is_number && i < l->n);
+    struct resource *resource = &l->resources[i];
     resource->has_changed = resource->is_live;
     l->n_live += !resource->is_live;
     resource->is_live = true;

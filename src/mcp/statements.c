@@ -151,9 +151,80 @@ void kl_mcp__define(struct kl_mcp__call *c) { kl_mcp__execute(c, &c->args.statem
 
 /* ---- topic ---- */
 
-static void on_sent(struct kl_mcp__call *c) {
+enum action { SEND, RECEIVE, ACK, ADD_QUERY, DROP_QUERY };
+enum argument { VALUE = 1, KEY = 2, GROUP = 4, OFFSET = 8, PARTITION = 16, NAME = 32, SQL = 64 };
+static const struct {
+    const char *name, *statement, *usage;
+    unsigned needs, may_have;
+} actions[] = {
+    [SEND] = {"send", "PUBLISH TO ", "value, and perhaps key", VALUE, KEY},
+    [RECEIVE] = {"receive", "CONSUME FROM ", "perhaps group", 0, GROUP},
+    [ACK] = {"ack", "ACK ", "offset, and perhaps partition and group", OFFSET, PARTITION | GROUP},
+    [ADD_QUERY] = {"add_query", "ALTER TOPIC ", "name and sql", NAME | SQL, 0},
+    [DROP_QUERY] = {"drop_query", "ALTER TOPIC ", "name", NAME, 0},
+};
+
+static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
+    const struct kl_mcp__arguments *args = &c->args;
+    unsigned given = (args->value.len > 0 ? VALUE : 0) | (args->key.len > 0 ? KEY : 0) |
+                     (args->group.len > 0 ? GROUP : 0) | (args->offset >= 0 ? OFFSET : 0) |
+                     (args->partition >= 0 ? PARTITION : 0) | (args->name.len > 0 ? NAME : 0) |
+                     (args->statement.sql.len > 0 ? SQL : 0);
+    for (size_t i = 0; i < KL_LEN(actions); i++) {
+        if (kl_slice_eq_str(args->action, actions[i].name)) {
+            *ret = (enum action)i;
+            return (given & ~actions[i].may_have) == actions[i].needs
+                       ? KL_OK
+                       : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s takes %s", actions[i].name, actions[i].usage);
+        }
+    }
+    return kl_fail(&c->err, KL_E_INVALID_INPUT, "action must be send, receive, ack, add_query or drop_query");
+}
+
+static void put_clause(struct kl_buf *sql, const char *words, struct kl_slice text) {
+    if (text.len > 0) {
+        kl_buf_printf(sql, " %s ", words);
+        kl_text_to_sql(text, sql);
+    }
+}
+
+/* One message is received at a time: a message that was leased and then did not fit would count as delivered. */
+static void put_topic_statement(const struct kl_mcp__call *c, enum action action, struct kl_buf *sql) {
+    const struct kl_mcp__arguments *args = &c->args;
+    struct kl_slice group = args->group.len > 0 ? args->group : kl_slice_str(c->agent.name);
+    kl_buf_puts(sql, actions[action].statement);
+    if (memchr(args->topic.ptr, '.', args->topic.len) == NULL) {
+        kl_name_to_sql(c->session.ns, sql);
+        kl_buf_putc(sql, '.');
+    }
+    kl_mcp__put_table_name(args->topic, sql);
+    switch (action) {
+    case SEND:
+        put_clause(sql, "KEY", args->key);
+        put_clause(sql, "VALUE", args->value);
+        break;
+    case RECEIVE:
+        put_clause(sql, "GROUP", group);
+        kl_buf_puts(sql, " FROM EARLIEST LIMIT 1");
+        break;
+    case ACK:
+        put_clause(sql, "GROUP", group);
+        kl_buf_printf(sql, " PARTITION %lld OFFSET %lld", (long long)KL_MAX(args->partition, (int64_t)0),
+            (long long)args->offset);
+        break;
+    case ADD_QUERY:
+        put_clause(sql, "ADD QUERY", args->name);
+        kl_buf_printf(sql, " (%.*s\n)", KL_FMT(args->statement.sql));
+        break;
+    case DROP_QUERY:
+        put_clause(sql, "DROP QUERY", args->name);
+        break;
+    }
+}
+
+static void on_topic_changed(struct kl_mcp__call *c) {
     kl_mcp__answer_clear(&c->answer);
-    kl_mcp__note(&c->answer, kl_slice_eq_str(c->args.action, "send") ? "Sent." : "Acknowledged.");
+    kl_mcp__note(&c->answer, "Done.");
     kl_mcp__finish(c, KL_OK);
 }
 
@@ -167,52 +238,16 @@ static void on_received(struct kl_mcp__call *c) {
     kl_mcp__finish(c, KL_OK);
 }
 
-/* One message is received at a time: a message that was leased and then did not fit would count as delivered. */
-static enum kl_rc put_topic_statement(struct kl_mcp__call *c, struct kl_buf *sql) {
-    const struct kl_mcp__arguments *args = &c->args;
-    bool sends = kl_slice_eq_str(args->action, "send"), acks = kl_slice_eq_str(args->action, "ack");
-    if (!sends && !acks && !kl_slice_eq_str(args->action, "receive")) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "action must be send, receive or ack");
-    }
-    if (sends != (args->value.len > 0) || acks != (args->offset >= 0) || (!sends && args->key.len > 0) ||
-        (!acks && args->partition >= 0) || (sends && args->group.len > 0)) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT,
-            "send takes value and perhaps key; receive perhaps group; ack takes offset, perhaps partition and group");
-    }
-    kl_buf_puts(sql, sends ? "PUBLISH TO " : acks ? "ACK " : "CONSUME FROM ");
-    if (memchr(args->topic.ptr, '.', args->topic.len) == NULL) {
-        kl_name_to_sql(c->session.ns, sql);
-        kl_buf_putc(sql, '.');
-    }
-    kl_mcp__put_table_name(args->topic, sql);
-    if (sends) {
-        if (args->key.len > 0) {
-            kl_buf_puts(sql, " KEY ");
-            kl_text_to_sql(args->key, sql);
-        }
-        kl_buf_puts(sql, " VALUE ");
-        kl_text_to_sql(args->value, sql);
-        return kl_engine_call_count(&c->logged, 1, &c->err);
-    }
-    kl_buf_puts(sql, " GROUP ");
-    kl_text_to_sql(args->group.len > 0 ? args->group : kl_slice_str(c->agent.name), sql);
-    if (acks) {
-        kl_buf_printf(sql, " PARTITION %lld OFFSET %lld", (long long)KL_MAX(args->partition, (int64_t)0),
-            (long long)args->offset);
-    } else {
-        kl_buf_puts(sql, " FROM EARLIEST LIMIT 1");
-    }
-    return KL_OK;
-}
-
 void kl_mcp__topic(struct kl_mcp__call *c) {
     struct kl_buf sql = {0};
-    enum kl_rc rc = put_topic_statement(c, &sql);
+    enum action action = SEND;
+    enum kl_rc rc = read_action(c, &action);
+    rc = rc == KL_OK && action == SEND ? kl_engine_call_count(&c->logged, 1, &c->err) : rc;
     if (rc != KL_OK) {
-        kl_buf_deinit(&sql);
         kl_mcp__finish(c, rc);
         return;
     }
+    put_topic_statement(c, action, &sql);
     c->answer.bytes_as_text = true;
-    kl_mcp__execute_text(c, &sql, NULL, 0, kl_slice_eq_str(c->args.action, "receive") ? on_received : on_sent);
+    kl_mcp__execute_text(c, &sql, NULL, 0, action == RECEIVE ? on_received : on_topic_changed);
 }

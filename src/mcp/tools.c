@@ -71,12 +71,16 @@ static const struct kl_mcp__tool tools[] = {
         "gives each user private rows. Cannot be undone.",
         CHANGES, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
     {"topic", KL_AGENT_TOPIC, KL_MCP_WRITES, kl_mcp__topic,
-        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset.", CHANGES,
-        PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive or ack"},
+        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset. "
+        "add_query makes a SELECT send one whenever its result changes, also while you are away.",
+        CHANGES,
+        PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive, ack, add_query or drop_query"},
             {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", TEXT, AT(value), false, 0, NULL},
             {"key", TEXT, AT(key), false, 0, NULL},
             {"group", TEXT, AT(group), false, NAME_MAX_BYTES, "Receivers that share the work. Default: your name"},
-            {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL})},
+            {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL},
+            {"name", TEXT, AT(name), false, NAME_MAX_BYTES, "Of the query"},
+            {"sql", STATEMENT, AT(statement.sql), false, 0, NULL})},
 };
 
 const struct kl_mcp__tool *kl_mcp__find_tool(struct kl_slice name) {
@@ -233,7 +237,7 @@ static enum kl_rc read_value(
         return read_text(c, p, json, ret);
     case STATEMENT:
         KL_TRY(read_text(c, p, json, ret));
-        return check_statement(c, ret);
+        return ((struct kl_slice *)ret)->len > 0 ? check_statement(c, ret) : KL_OK;
     case PARAMS:
         return read_params(c, json, ret);
     case STATEMENTS:

@@ -330,7 +330,8 @@ static void put_outcome(struct watch *w) {
 /* The token is checked once more: no row leaves after it was revoked. */
 static void end_watch(struct watch *w, enum kl_rc rc) {
     struct kl_mcp__call *c = w->c;
-    rc = rc == KL_E_END ? kl_mcp__check_waiting(c) : rc;
+    enum kl_rc waiting = kl_mcp__check_waiting(c);
+    rc = waiting != KL_OK || rc == KL_E_END ? waiting : rc;
     kl_mcp__close_client(c);
     if (rc == KL_OK) {
         put_outcome(w);
