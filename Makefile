@@ -35,7 +35,7 @@ check: ## format, rules, types, folders' order and faults in what changed, witho
 
 test: ## install what tests need and is missing, build, then check and all tests; ends with "N passed, N failed"
 	@scripts/setup.sh test check
-	@scripts/setup-clients.sh node python durable-streams
+	@scripts/setup-clients.sh node python mcp mcp-python mcp-python1 durable-streams
 	@scripts/build.sh release
 	@scripts/test.sh
 

@@ -52,11 +52,11 @@ install_set() {
     echo "$hash" >"$1/stamp"
 }
 
-[ $# -gt 0 ] || set -- node python durable-streams prisma prisma6 dbt pgx sqlx jdbc psql17
+[ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc psql17
 for name in "$@"; do
     case "$name" in
-    node | durable-streams | prisma | prisma6) install_set "$name" npm from_npm ;;
-    python | dbt) install_set "$name" python3 from_pypi ;;
+    node | mcp | durable-streams | prisma | prisma6) install_set "$name" npm from_npm ;;
+    python | dbt | mcp-python | mcp-python1) install_set "$name" python3 from_pypi ;;
     pgx) install_set pgx go from_go ;;
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;

@@ -1,4 +1,4 @@
-// Runs a section of docs/drivers.md or postgres.md in a folder of its own, against a server of its own.
+// Runs a section of docs/drivers.md, postgres.md or mcp.md in a folder of its own, against a server of its own.
 //
 // A block whose first line is a comment with a file's name is that file. A `sh` block must succeed. In a `console`
 // block each line that begins with `$ ` is a command, and the lines after it are what it must print.
@@ -22,7 +22,7 @@ export function missing(set: string): string | undefined {
 }
 
 function blocksOf(section: string): { kind: string; text: string }[] {
-  const text = ['docs/drivers.md', 'docs/postgres.md']
+  const text = ['docs/drivers.md', 'docs/postgres.md', 'docs/mcp.md']
     .flatMap((page) => readFileSync(join(root, page), 'utf8').split(/^## /m))
     .find((s) => s.startsWith(`${section}\n`));
   assert.ok(text, `there is no section ${section}`);
