@@ -1,8 +1,8 @@
 /* kalam mcp: MCP's transport by pipes, passed on to the server's /mcp.
  *
- * A line of standard input is a POST, and its answer, or each event of it, a line of standard output. Each call under way has a thread and a
- * connection, so that a `watch` holds up no other. To cancel a call is to close its connection. Messages pass as they
- * are; the headers that HTTP needs are made from them. */
+ * A line of standard input is a POST, and its answer, or each event of it, a line of standard output. Each call under
+ * way has a thread and a connection, so that a `watch` holds up no other. To cancel a call is to close its connection.
+ * Messages pass as they are; the headers that HTTP needs are made from them. */
 #include "base/json.h"
 #include "cli/internal.h"
 

@@ -1,5 +1,5 @@
-/* The requests of an OAuth client: the two documents (RFC 9728, RFC 8414), its registration (RFC 7591), and its code for
- * a token. Bodies and errors have the forms of these standards, so api/messages.def does not have them. */
+/* The requests of an OAuth client: the two documents (RFC 9728, RFC 8414), its registration (RFC 7591), and its code
+ * for a token. Bodies and errors have the forms of these standards, so api/messages.def lacks them. */
 #include "auth/agent.h"
 #include "base/json.h"
 #include "engine/users/redeem.h"

@@ -62,7 +62,8 @@ for (const { name, modules, options } of eras) {
       return await connect(overHttp());
     };
     const query = { name: 'query', arguments: { sql: 'SELECT id FROM notes' } };
-    const write = { name: 'write', arguments: { statements: [{ sql: 'INSERT INTO notes VALUES (7)' }], reason: 'why' } };
+    const statements = [{ sql: 'INSERT INTO notes VALUES (7)' }];
+    const write = { name: 'write', arguments: { statements, reason: 'why' } };
 
     await assert.rejects(connect(overHttp()));
     const reader = await signIn([]);

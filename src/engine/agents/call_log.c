@@ -2,8 +2,8 @@
  *
  * Keys, in the dead family: scope | KL_CALLS_ID u32 | then
  *
- *   'c' | id i64 be   version u8 (1) | state u8 | s token id | s token name | s tool | s reason | s arguments | s error |
- *                     rows read, rows written, change, dropped: varints                    s: varint length, bytes
+ *   'c' | id i64 be   version u8 (1) | state u8 | s token id | s token name | s tool | s reason | s arguments |
+ *                     s error | rows read, rows written, change, dropped: varints          s: varint length, bytes
  *   's'               version u8 (1) | bytes of all calls, id below which none is left: varints
  *   't' | token id    version u8 (1) | start of its hour, rows read, rows written: varints
  *

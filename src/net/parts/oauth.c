@@ -1,8 +1,8 @@
-/* See oauth.h. A signed text is base64url of: kind u8 | fields | HMAC-SHA-256 of all that. With s: varint length, bytes.
+/* See oauth.h. A signed text is base64url of: kind u8 | fields | HMAC-SHA-256 of all that. s: varint length, bytes.
  *
  *   client   'C' | s name | digests of its redirect_uris
- *   code     'G' | id, 32 hex digits | expires, user created, epoch, scopes: varints | s user | s issuer | s challenge |
- *            digest of client_id | digest of redirect_uri */
+ *   code     'G' | id, 32 hex digits | expires, user created, epoch, scopes: varints | s user | s issuer |
+ *            s challenge | digest of client_id | digest of redirect_uri */
 #include "net/parts/oauth.h"
 
 #include "base/json.h"
