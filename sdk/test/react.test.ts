@@ -4,6 +4,7 @@ import { after, before, test } from 'node:test';
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
 import type { Browser, Page } from 'playwright-core';
 import { renderToString } from 'react-dom/server';
+import { Agent } from '../../tests/it/lib/mcp.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { App, sceneOf, type Scene } from './lib/react_app.js';
@@ -62,6 +63,18 @@ test('rows live, in strict mode, with one subscription; a write is seen at once'
   assert.deepEqual(await texts(), ['one', 'two', 'written here']);
   const [{ n }] = await client.sql<{ n: string }>('SELECT count(*) AS n FROM system.live');
   assert.equal(n, '1');
+  assert.deepEqual(site.complaints, []);
+});
+
+test("an agent's changes come with its rows, and go with their undo", async () => {
+  await client.query("CREATE TABLE app.own (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
+  const [{ secret }] = await client.sql<{ secret: string }>`CREATE TOKEN 'helper' WITH (SCOPE = 'read, write')`;
+  await begin('review');
+  await status('ready: 0 rows, 0 agents');
+  await new Agent(() => server.url, secret).write("INSERT INTO app.own VALUES (1, 'one'), (2, 'two')", 'why');
+  await status('ready: 2 rows, 1 agents');
+  await page.getByText('Undo 1 by helper').click();
+  await status('ready: 0 rows, 0 agents');
   assert.deepEqual(site.complaints, []);
 });
 

@@ -12,19 +12,20 @@ export type { Pending, PendingOptions, PendingSnapshot, PendingWatch } from './p
 
 /**
  * `read`: what the user may read. `write`: the user's own rows. `write:shared`: rows that others can read too.
- * `define`: tables, indexes and views. `topic`: publishing and consuming. None goes beyond the rights of the user.
+ * `define`: new tables, columns and indexes. `topic`: standing queries and messages. docs/agents.md has their limits.
  */
 export type Scope = 'read' | 'write' | 'write:shared' | 'define' | 'topic';
 
-/** Rows an hour. */
+/** Rows an hour; null: no limit. A new token has 100,000 and 10,000. */
 export interface Budget {
-  maxReads?: number;
-  maxWrites?: number;
+  maxReads?: number | null;
+  maxWrites?: number | null;
 }
 
 export interface TokenOptions extends Budget {
+  /** `read` has to be among them. Without this: `read` and `write`. */
   scope?: readonly Scope[];
-  /** How long it lasts, such as `'30 days'`. */
+  /** How long it lasts, such as `'30 days'`; without this, 90 days. */
   expires?: string;
   /** Of names without one. */
   namespace?: string;
@@ -73,6 +74,7 @@ export interface Call {
 export interface Change {
   changeId: string;
   changedAt: Date;
+  /** The user who asked for it; empty once that user is erased. */
   actor: string;
   /** Null: no agent made it. */
   tokenId: string | null;
@@ -89,23 +91,25 @@ export interface Change {
   undoneBy: string | null;
 }
 
+/** By column, as `to_json()` writes them; BIGINT and DECIMAL are text. */
 type Values = Record<string, JsonValue>;
 
 export interface ChangedRow {
-  tableName: string;
-  /** The primary key. */
-  key: JsonValue;
+  /** `namespace.table`; null in the outcome of an undo, if the table was dropped. */
+  tableName: string | null;
+  /** Null for a table without a primary key. */
+  key: Values | null;
   operation: 'insert' | 'update' | 'delete';
-  /** Null for an insert. */
+  /** Null for an insert, and when a policy hides it. */
   before: Values | null;
-  /** Null for a delete. */
+  /** Null for a delete, and when a policy hides it. */
   after: Values | null;
 }
 
 export interface UndoneRow extends Pick<ChangedRow, 'tableName' | 'key'> {
   /** `restored`: the old values are back. `removed`: it was an insert. `returned`: it was a delete. */
   outcome: 'restored' | 'removed' | 'returned' | 'skipped';
-  /** Why it was skipped. */
+  /** Why it was skipped, or what else there is to know. */
   detail: string | null;
 }
 
@@ -124,6 +128,11 @@ export interface ListOptions extends RequestOptions {
   limit?: number;
 }
 
+export interface ChangesOptions extends ListOptions {
+  /** Leaves out the changes that the user made in person, undos excepted. */
+  byAgents?: boolean;
+}
+
 /** A `token` is a name or an id. Calls are rejected with a `KalamError`. */
 export interface Agents {
   /** By name. */
@@ -135,8 +144,8 @@ export interface Agents {
 
   /** The newest first. */
   calls(options?: ListOptions): Promise<Call[]>;
-  /** The newest first; without `token` also those that the user made in person. */
-  changes(options?: ListOptions): Promise<Change[]>;
+  /** The newest first. */
+  changes(options?: ChangesOptions): Promise<Change[]>;
   /** The rows of a change, before and after. */
   rowsOf(changeId: string, options?: RequestOptions): Promise<ChangedRow[]>;
 
@@ -144,7 +153,7 @@ export interface Agents {
   undo(changeId: string, options?: RequestOptions): Promise<Undone>;
   /**
    * The same for all that a token did since a moment: a Date, or a text such as `'10 minutes ago'`. Without `since`:
-   * since its changes were last kept.
+   * since its changes were last kept. A change of which no row went back goes on waiting.
    */
   undoAll(which: { token: string; since?: Date | string }, options?: RequestOptions): Promise<Undone>;
   /** The token's changes so far wait no longer. They can still be undone. */
@@ -183,14 +192,15 @@ function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOpt
   const all = { SCOPE: scope?.join(', '), EXPIRES: expires, NAMESPACE: namespace, MAX_READS: maxReads,
     MAX_WRITES: maxWrites };
   const list = Object.entries(all).flatMap(([name, value]) =>
-    (value === undefined ? [] : `${name} = ${typeof value === 'number' ? value : quote(value)}`));
+    (value === undefined ? [] : `${name} = ${typeof value === 'string' ? quote(value) : value}`));
   return list.length ? `(${list.join(', ')})` : '';
 }
 
 const PENDING = `SELECT c.token_id, c.token_name, count(*) AS changes,
   CAST(sum(c.inserted + c.updated + c.deleted) AS BIGINT) AS rows, max(c.changed_at) AS last_at
   FROM system.changes c JOIN system.tokens t ON t.token_id = c.token_id
-  WHERE (t.kept_at IS NULL OR c.changed_at > t.kept_at) AND c.undone_by IS NULL AND NOT c.is_undo
+  WHERE t.user_id = current_user() AND (t.kept_at IS NULL OR c.changed_at > t.kept_at)
+    AND c.undone_by IS NULL AND NOT c.is_undo
   GROUP BY c.token_id, c.token_name ORDER BY c.token_name`;
 
 /**
@@ -214,13 +224,14 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     const answer = await act(ask(...call));
     return { changeId: answer.change_id, rows: rowsIn(answer) };
   };
-  const list = <T>(relation: string, id: string) => ({ token, before, limit = 100, ...options }: ListOptions = {}) => {
+  function list<T>(relation: string, id: string, condition: string, given: ListOptions = {}): Promise<T[]> {
+    const { token, before, limit = 100, ...options } = given;
     const params: unknown[] = [limit];
     const ofToken = token === undefined ? '' : ` AND $${params.push(token)} IN (token_id, token_name)`;
     const earlier = before === undefined ? '' : ` AND ${id} < $${params.push(before)}`;
-    const sql = `SELECT * FROM system.${relation} WHERE TRUE${ofToken}${earlier} ORDER BY ${id} DESC LIMIT $1`;
+    const sql = `SELECT * FROM system.${relation} WHERE ${condition}${ofToken}${earlier} ORDER BY ${id} DESC LIMIT $1`;
     return read<T>(sql, params, options);
-  };
+  }
   const pending = (options?: RequestOptions) => read<Pending>(PENDING, [], options);
 
   /** As text, since a Date would lose the microseconds. */
@@ -242,8 +253,9 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     setBudget: (token, { maxReads, maxWrites }) =>
       alter(`ALTER TOKEN ${named(token)} SET ${optionList({ maxReads, maxWrites })}`),
     dropToken: (token) => alter(`DROP TOKEN ${named(token)}`),
-    calls: list<Call>('calls', 'call_id'),
-    changes: list<Change>('changes', 'change_id'),
+    calls: (options) => list('calls', 'call_id', 'TRUE', options),
+    changes: (options) =>
+      list('changes', 'change_id', options?.byAgents ? '(token_id IS NOT NULL OR is_undo)' : 'TRUE', options),
     rowsOf: (changeId, options) => read('SHOW CHANGE $1', [changeId], options),
     undo: (changeId, options) => undo('UNDO $1', [changeId], options),
     undoAll: async ({ token, since }, options) => undo(`UNDO ALL BY TOKEN ${quote(token)} SINCE $1`,

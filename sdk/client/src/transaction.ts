@@ -37,6 +37,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
       return server.request<SqlResponse>('/v1/api/sql', {
         namespace_id: server.namespace,
         ...(await withParams(statements)),
+        reason: rest.reason,
         keep_transaction: true,
         transaction_id: id,
       }, rest);
@@ -47,7 +48,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
     return answer;
   };
   const end = (sql: string, more?: PostOptions) => {
-    const answer = run({ sql, reason: options?.reason }, more);
+    const answer = run({ sql }, more);
     ended = true;
     return answer;
   };

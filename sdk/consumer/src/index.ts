@@ -4,7 +4,7 @@ export { createConsumerClient, KalamConsumerClient, KalamConsumerClient as defau
 export type { ConsumeContext, ConsumerHandle, ConsumerHandler, ConsumerRequest } from './consumer.js';
 export { createLangChainAdapter, type LangChainModel, type LLM, type LLMAdapter, type LLMInput, type LLMMessage }
   from './llm.js';
-export type { ConsumeMessage, ConsumeRequest, ConsumeResponse, ConsumeStart } from './messages.js';
+export type { ConsumeMessage, ConsumeRequest, ConsumeResponse, ConsumeStart, QueryRow } from './messages.js';
 export type { RetryPolicy } from './retry.js';
 export { runAgent, runConsumer, type Change, type ConsumerClientLike, type OlderContext, type RunConsumerOptions,
   type RunContext } from './run.js';

@@ -38,6 +38,14 @@ export interface ConsumeMessage<T = Record<string, unknown>> {
   delivery_count: number;
 }
 
+/**
+ * The payload of a message from a standing query: the columns that it selects, and its name. `op` is `Insert` when the
+ * row has entered the answer, `Update` when it has changed there, and `Delete` when it has left.
+ *
+ *     runConsumer<QueryRow<{ id: string; title: string }>>({ topic: 'app.due', … });
+ */
+export type QueryRow<T = Record<string, unknown>> = T & { _query: string };
+
 export interface ConsumeResponse<T = Record<string, unknown>> {
   messages: ConsumeMessage<T>[];
   next_offset: number;

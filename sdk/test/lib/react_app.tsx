@@ -2,6 +2,7 @@
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
 import { kTable } from '@kalamdb/orm';
 import { KalamProvider, LiveQueries, LiveQuery, useLiveQuery, useMutationActions } from '@kalamdb/react';
+import { usePendingChanges } from '@kalamdb/react/agents';
 import { desc, gt } from 'drizzle-orm';
 import { customType, integer } from 'drizzle-orm/pg-core';
 import { memo, StrictMode, Suspense, useState, type ReactNode } from 'react';
@@ -72,6 +73,20 @@ const Typed = () => (
   </LiveQueries>
 );
 
+/** It never asks by itself: the rows tell it when. */
+function Review() {
+  const { rows } = useLiveQuery<Note>('SELECT id, body FROM app.own');
+  const { pending, status, agents } = usePendingChanges({ refreshOn: rows, everyMs: 3_600_000 });
+  return (
+    <>
+      <p>{status}: {rows.length} rows, {pending.length} agents</p>
+      {pending.map(({ tokenId: token, tokenName, changes }) => (
+        <button key={token} onClick={() => void agents.undoAll({ token })}>Undo {changes} by {tokenName}</button>
+      ))}
+    </>
+  );
+}
+
 function Toggle({ children }: { children: ReactNode }) {
   const [isOn, turn] = useState(true);
   return <><button id="toggle" onClick={() => turn(!isOn)}>Toggle</button>{isOn && children}</>;
@@ -90,6 +105,7 @@ const scenes = {
   suspense: () => <Suspense fallback={<i>wait</i>}><List suspense /></Suspense>,
   older: () => <Older />,
   drizzle: () => <Typed />,
+  review: () => <Review />,
   hydrated: (initial?: Preloaded) => <List initial={initial} />,
 };
 export type Scene = keyof typeof scenes;
