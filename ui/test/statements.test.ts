@@ -78,3 +78,10 @@ test('every function that is proposed is documented', () => {
   const docs = readFileSync('docs/sql.md', 'utf8');
   assert.deepEqual(functions.filter((name) => !new RegExp(`\\b${name}\\b`).test(docs)), []);
 });
+
+test('a LIMIT belongs before AS OF', () => {
+  const rest = (script: string) => script.slice(sql.placeOfLimit(only(script)));
+  assert.equal(rest("SELECT a AS of FROM t as of '1 hour ago'"), "as of '1 hour ago'");
+  assert.equal(rest('SELECT * FROM t AS OF $1'), 'AS OF $1');
+  assert.equal(rest("SELECT 'AS OF $1' AS of FROM t"), '');
+});

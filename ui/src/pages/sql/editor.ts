@@ -4,7 +4,7 @@ import {
   acceptCompletion, autocompletion, closeBrackets, closeCompletion, completionKeymap, selectedCompletion,
 } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap, indentWithTab, isolateHistory } from '@codemirror/commands';
-import { PostgreSQL, SQLDialect, sql, type SQLNamespace } from '@codemirror/lang-sql';
+import { SQLDialect, sql, type SQLNamespace } from '@codemirror/lang-sql';
 import { bracketMatching, HighlightStyle, indentOnInput, syntaxHighlighting } from '@codemirror/language';
 import { lintKeymap, setDiagnostics } from '@codemirror/lint';
 import { Compartment, EditorState, Prec, RangeSetBuilder, StateField, type Text } from '@codemirror/state';
@@ -20,18 +20,23 @@ import { proposals } from './complete.js';
 import { split, statementAt, type Statement } from './statements.js';
 
 // Those that begin or divide a statement. PostgreSQL has many more, which are names of columns more often than not.
-const keywords = 'add all alter analyze and any as asc backup begin between by case check column comment commit ' +
-  'conflict constraint consume copy create cross current_date current_timestamp current_user default delete desc ' +
-  'describe distinct do drop else end erase except execute exists explain export false fetch filter first flush for ' +
-  'from full group having if ilike in index inner insert intersect into is join key kill last left like limit ' +
-  'namespace natural not nothing null nulls offset on or order outer over partition primary publish references ' +
-  'rename restore returning right rollback row rows select set show similar storage subscribe table then to topic ' +
-  'transaction true truncate union unique update user using values view when where window with';
+const keywords = 'add all alter analyze and any as asc backup begin between by case change changes check column ' +
+  'comment commit conflict constraint consume copy create cross current_date current_timestamp current_user default ' +
+  'delete desc describe distinct do drop else end erase except execute exists explain export false fetch ' +
+  'filter first flush for from full group having history if ilike in index inner insert intersect into is join keep ' +
+  'key kill last left like limit namespace natural not nothing null nulls of offset on or order outer over partition ' +
+  'primary publish query references rename restore returning right rollback row rows select set show similar ' +
+  'since storage subscribe table then to token topic transaction true truncate undo union unique update user using ' +
+  'values view when where window with';
 
 const otherTypes = 'bytea char integer interval jsonb numeric real timestamptz varchar vector';
 const types = `${columnTypes.join(' ').toLowerCase().replace(/\(.*?\)/g, '')} ${otherTypes}`;
 
-const dialect = SQLDialect.define({ ...PostgreSQL.spec, keywords, types });
+// The library's own PostgreSQL would bring its list of keywords into the bundle.
+const dialect = SQLDialect.define({
+  charSetCasts: true, doubleDollarQuotedStrings: true, operatorChars: '+-*/<>=~!@#%^&|`?', specialVar: '',
+  keywords, types,
+});
 
 const colours = HighlightStyle.define([
   { tag: tags.keyword, color: 'var(--ink)' },

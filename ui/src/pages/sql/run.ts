@@ -3,7 +3,7 @@
 import type { Column, KalamError, QueryResult } from '@kalamdb/client';
 import { client } from '../../app/server.js';
 import { placeOfByte } from './place.js';
-import { group, isLimited, isQuery, type Statement } from './statements.js';
+import { group, isLimited, isQuery, placeOfLimit, type Statement } from './statements.js';
 
 /** Rows of a SELECT that has no LIMIT of its own. */
 export const ROWS_MAX = 10_000;
@@ -65,7 +65,10 @@ export async function run(statements: Statement[], options: RunOptions): Promise
   for (const together of group(statements)) {
     const [first] = together;
     const limited = options.limited && together.length === 1 && isQuery(first!) && !isLimited(first!);
-    const sql = together.map((one) => one.sql).join(';\n') + (limited ? `\nLIMIT ${ROWS_MAX + 1}` : '');
+    const written = together.map((one) => one.sql).join(';\n');
+    const cut = limited ? placeOfLimit(first!) : written.length;
+    const limit = limited ? `\nLIMIT ${ROWS_MAX + 1}${cut < written.length ? ' ' : ''}` : '';
+    const sql = written.slice(0, cut) + limit + written.slice(cut);
     const here = at;
     at += together.length;
     const set = (make: (statement: Statement, i: number) => Outcome) => {
@@ -81,8 +84,10 @@ export async function run(statements: Statement[], options: RunOptions): Promise
     } catch (reason) {
       const error = reason as KalamError;
       let place = error.position && offset + first!.from + placeOfByte(sql, error.position);
-      const end = offset + first!.from + first!.sql.length;
-      if (limited && place && place > end) { // nobody has written that LIMIT
+      const end = offset + first!.from + cut;
+      if (cut < written.length && place && place >= end + limit.length) { // in its AS OF
+        place -= limit.length;
+      } else if (limited && place && place > end) { // nobody has written that LIMIT
         error.message = 'syntax error at the end of the statement';
         place = end;
       }

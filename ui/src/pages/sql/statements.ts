@@ -115,6 +115,11 @@ export const isWrite = (statement: Statement) =>
 /** Whether it says how many rows it wants. */
 export const isLimited = (statement: Statement) => has(statement, /^(LIMIT|FETCH|OPTIONS)$/);
 
+/** The place in a query for a LIMIT: before its AS OF, else its end. */
+export const placeOfLimit = ({ sql, words }: Statement) =>
+  words.findLast(({ text, at }) => text === 'AS' && /^AS\s+OF\s*('|\$|TIMESTAMP\b)/i.test(sql.slice(at)))?.at ??
+    sql.length;
+
 export const changesCatalog = (statement: Statement) => /^(CREATE|ALTER|DROP)$/.test(verb(statement));
 
 export const changesRows = (statement: Statement) => /^(UPDATE|DELETE)$/.test(verb(statement));
