@@ -115,3 +115,21 @@ test('a group that is stuck: from the overview to the message, which is delivere
   assert.deepEqual((await get()).map(({ offset }) => offset), ['1']);
   check();
 });
+
+test('a standing query is added to a topic, feeds it, and is dropped', async () => {
+  const root = server.root();
+  await root.ok('CREATE TOPIC shop.large');
+  const { page, check } = await enter(server, 'topics/shop.large/sources');
+  const dialog = page.getByRole('dialog');
+  await page.getByRole('button', { name: 'Add query' }).click();
+  await dialog.getByLabel('Name').fill('large');
+  await dialog.getByLabel('SELECT', { exact: true }).fill('SELECT id, total FROM shop.orders WHERE total > 5000');
+  await dialog.getByRole('button', { name: 'Add query' }).click();
+  await page.getByRole('table', { name: 'Standing queries' }).getByText('current').waitFor();
+  await root.ok('UPDATE shop.orders SET total = 6000 WHERE id = 1');
+  assert.equal(await root.value("SELECT messages FROM system.topics WHERE topic_id = 'shop.large'"), '1');
+  await page.getByRole('button', { name: 'Drop query' }).click();
+  await dialog.getByRole('button', { name: 'Drop query' }).click();
+  await page.getByText('None. A query sends').waitFor();
+  check();
+});

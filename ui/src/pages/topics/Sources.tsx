@@ -7,6 +7,7 @@ import { Act } from '../../parts/Act.js';
 import { Do, type Step } from '../../parts/Ask.js';
 import { Button, Field, named, Select } from '../../parts/controls.js';
 import { Facts, Table } from '../../parts/Table.js';
+import { Queries } from './Queries.js';
 import type { Source, Topic } from './topics.js';
 
 export const payloads: Record<string, string> = { full: 'the whole row', diff: 'what changed', key: 'the key' };
@@ -89,7 +90,7 @@ export function Sources({ topic, topics, again }: {
     <div class="sections">
       <section>
         {topic.routes.length === 0 ? (
-          <p class="quiet">No table feeds it: messages come by PUBLISH.</p>
+          <p class="quiet">No table feeds it: messages come by PUBLISH, or from a query.</p>
         ) : (
           <Table
             label="Sources" rows={topic.routes} keyOf={({ table, op }) => `${table} ${op}`}
@@ -107,6 +108,7 @@ export function Sources({ topic, topics, again }: {
         )}
         <p><Button icon="plus" onClick={() => setAct('add')}>Add source</Button></p>
       </section>
+      <Queries topic={topic.topic_id} />
       <section>
         <h2>Options</h2>
         <Facts

@@ -1,0 +1,74 @@
+// The standing queries that feed a topic.
+import { useState } from 'preact/hooks';
+import { quoteName, quotePath, quoteText } from '../../data/catalog.js';
+import { useSql } from '../../data/load.js';
+import { count, unturned } from '../../data/words.js';
+import { Do, type Step } from '../../parts/Ask.js';
+import { Button } from '../../parts/controls.js';
+import { States } from '../../parts/States.js';
+import { Table } from '../../parts/Table.js';
+
+interface Query {
+  name: string;
+  /** Null: it stands for all users. */
+  user_id: string | null;
+  query: string;
+  state: string;
+  error: string | null;
+}
+
+/** Each user may have queries of their own. */
+const SHOWN = 200;
+
+export function Queries({ topic }: { topic: string }) {
+  const found = useSql<Query>(`SELECT * FROM system.topic_queries WHERE topic = $1
+    ORDER BY error IS NULL, user_id NULLS FIRST, name LIMIT ${SHOWN}`, [topic], { live: true });
+  const [step, setStep] = useState<Step>();
+  const alter = `ALTER TOPIC ${quotePath(topic)}`;
+  const forUser = (user?: string | null) => (user ? ` FOR USER ${quoteText(user)}` : '');
+  const add: Step = {
+    title: 'Add query',
+    questions: [
+      { name: 'name', label: 'Name' },
+      { name: 'query', label: 'SELECT', hint: 'Such as SELECT id, title FROM app.tasks WHERE due < now()' },
+      { name: 'user', label: 'For user', optional: true, hint: 'Empty: for all of them' },
+    ],
+    sql: ({ name, query, user }) => `${alter} ADD QUERY ${quoteName(name!)} (${query})${forUser(user)}`,
+  };
+  const drop = ({ name, user_id: user }: Query): Step => ({
+    title: 'Drop query', danger: true, about: 'Messages that are there stay.',
+    sql: () => `${alter} DROP QUERY ${quoteText(name)}${forUser(user)}`,
+  });
+  return (
+    <section>
+      <h2>Standing queries</h2>
+      <States
+        of={found} empty={<p class="quiet">None. A query sends a message whenever its answer changes.</p>}
+      >
+        {(all) => (
+          <>
+            <Table
+              label="Standing queries" rows={all} keyOf={({ name, user_id: user }) => JSON.stringify([name, user])}
+              columns={[
+                { title: 'Name', show: ({ name }) => unturned(name) },
+                { title: 'For', spare: true, show: (one) => one.user_id ?? <span class="quiet">all users</span> },
+                { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{unturned(query)}</code> },
+                {
+                  title: 'State',
+                  show: ({ state, error }) => (error ? <span class="bad" title={error}>{state}: {error}</span> : state),
+                },
+                {
+                  title: '',
+                  show: (one) => <Button bare icon="close" onClick={() => setStep(drop(one))}>Drop query</Button>,
+                },
+              ]}
+            />
+            {all.length === SHOWN && <p class="quiet">The first {count(SHOWN)}; system.topic_queries has all.</p>}
+          </>
+        )}
+      </States>
+      <p><Button icon="plus" onClick={() => setStep(add)}>Add query</Button></p>
+      {step && <Do step={step} close={() => setStep(undefined)} />}
+    </section>
+  );
+}
