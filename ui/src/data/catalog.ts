@@ -21,6 +21,8 @@ export interface Table {
   kind: string;
   /** True: policies open rows to users. False: it is disabled, which closes the table. */
   rowSecurity?: boolean;
+  /** Earlier versions of its rows are kept this long. */
+  historySeconds?: number;
   columns: TableColumn[];
 }
 
@@ -30,7 +32,7 @@ interface Listed {
   namespace_id: string;
   table_name: string;
   table_type: string;
-  options: { row_security?: boolean } | null;
+  options: { row_security?: boolean; history_seconds?: number } | null;
   columns: {
     column_name: string;
     data_type: DataType;
@@ -55,6 +57,7 @@ export async function readCatalog(): Promise<void> {
     name: table_name,
     kind: table_type,
     rowSecurity: options?.row_security,
+    historySeconds: options?.history_seconds || undefined,
     columns: columns.map((column) => ({
       name: column.column_name,
       type: column.data_type,

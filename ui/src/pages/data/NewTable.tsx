@@ -4,7 +4,7 @@ import { go, href } from '../../app/route.js';
 import { isSystem, quoteName, readCatalog, tables, type Table } from '../../data/catalog.js';
 import { types } from '../../data/functions.js';
 import { Act } from '../../parts/Act.js';
-import { Button, Field, Input, Select } from '../../parts/controls.js';
+import { Button, Field, Input, named, Select } from '../../parts/controls.js';
 
 interface NewColumn {
   name: string;
@@ -28,12 +28,15 @@ export const options: Record<Kind, string> = {
   stream: "TYPE = 'STREAM', TTL_SECONDS = 60",
 };
 
+/** How long earlier versions of rows may be kept. */
+export const histories = ['1 hour', '1 day', '7 days', '30 days'];
+
 const words = { key: 'Primary key', needed: 'Not null' };
 
 const column = (given: Partial<NewColumn> = {}): NewColumn =>
   ({ name: '', type: 'TEXT', key: false, needed: false, value: '', ...given });
 
-function toSql(space: string, name: string, kind: Kind, columns: NewColumn[]): string {
+function toSql(space: string, name: string, kind: Kind, history: string, columns: NewColumn[]): string {
   const keys = columns.filter(({ key }) => key).map((one) => quoteName(one.name));
   const lines = columns.map(({ name: one, type, key, needed, value }) => [
     `  ${quoteName(one)} ${type}`, key && keys.length === 1 && 'PRIMARY KEY', needed && !key && 'NOT NULL',
@@ -45,7 +48,7 @@ function toSql(space: string, name: string, kind: Kind, columns: NewColumn[]): s
   const isNew = !tables.value?.some(({ namespace }) => namespace === space);
   return `${isNew ? `CREATE NAMESPACE IF NOT EXISTS ${quoteName(space)};\n` : ''}` +
     `CREATE TABLE ${quoteName(space)}.${quoteName(name)} (\n${lines.join(',\n')}\n) WITH (` +
-    `${options[kind]})`;
+    `${options[kind]}${history && kind !== 'stream' ? `, HISTORY = '${history}'` : ''})`;
 }
 
 /** `beside`: a table whose namespace is proposed. */
@@ -54,6 +57,7 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
   const [space, setSpace] = useState((beside && !isSystem(beside) ? beside.namespace : spaces[0]) ?? 'app');
   const [name, setName] = useState('');
   const [kind, setKind] = useState<Kind>('user');
+  const [history, setHistory] = useState('');
   const [columns, setColumns] = useState([
     column({ name: 'id', type: 'BIGINT', key: true, value: 'SNOWFLAKE_ID()' }), column(),
   ]);
@@ -69,13 +73,16 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
   return (
     <Act
       title="Create table" wide close={close}
-      sql={name && space && used.length ? toSql(space, name, kind, used) : undefined}
+      sql={name && space && used.length ? toSql(space, name, kind, history, used) : undefined}
       done={() => void readCatalog().then(() => go(href('data', `${space}.${name}`)))}
     >
       <div class="new-table">
         <Field label="Namespace" value={space} set={setSpace} proposals={spaces} />
         <Field label="Name" autofocus value={name} set={setName} />
         <Select label="Rows" value={kind} set={setKind} of={kinds} />
+        {kind !== 'stream' && (
+          <Select label="History" value={history} set={setHistory} of={{ '': 'None', ...named(histories) }} />
+        )}
       </div>
       <table ref={list} class="new-columns" aria-label="Columns">
         <thead>

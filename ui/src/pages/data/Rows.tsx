@@ -35,7 +35,7 @@ function useRows(view: View): { now?: Shown; open?: OpenRows } {
 
   useEffect(() => {
     const opened = openRows(view, {
-      follow: live.value,
+      follow: live.value && !view.asOf,
       renew: () => setTimes((n) => n + 1),
       told: (next) => {
         if (next.rows.length > 0 || !next.loading) { // what was there stays until the new is
@@ -72,7 +72,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   /** A filter that is being made. */
   const [filter, setFilter] = useState<Filter>();
   const staged = edits.staged.value;
-  const canWrite = hasVersions(table) && !(table.kind === 'shared' && isUser() && !table.rowSecurity);
+  const canWrite = hasVersions(table) && !view.asOf && !(table.kind === 'shared' && isUser() && !table.rowSecurity);
   const clashes = [...staged.edits.values()].filter(({ theirs }) => theirs !== undefined);
   const waiting = edits.countOf(staged) - clashes.length;
 
@@ -196,7 +196,8 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
       </header>
       {now?.error && <Trouble error={now.error} again={() => open?.again()} />}
       {!now && <Bars />}
-      {isEmpty && (
+      {isEmpty && view.asOf && <Empty title="There were no such rows then" />}
+      {isEmpty && !view.asOf && (
         <Empty title={filters.length > 0 ? 'No row is like that' : isMine ? 'You have no rows here' : 'No rows yet'}>
           <p class="quiet">
             {filters.length > 0 ? 'Change the filter, or remove it.'

@@ -4,7 +4,7 @@ import { go, href } from '../../app/route.js';
 import { fullName, quoteName, quoteText, tables, type Table as DataTable } from '../../data/catalog.js';
 import { types } from '../../data/functions.js';
 import { useSql } from '../../data/load.js';
-import { counted } from '../../data/words.js';
+import { counted, duration } from '../../data/words.js';
 import { Copied } from '../../parts/Act.js';
 import { Do, type Answers, type Step } from '../../parts/Ask.js';
 import { Button } from '../../parts/controls.js';
@@ -12,6 +12,7 @@ import { Menu, type MenuItem } from '../../parts/Dialog.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 import { Moment } from '../../parts/Time.js';
+import { histories } from './NewTable.js';
 import { nameOf } from './place.js';
 import { hasVersions } from './select.js';
 
@@ -159,9 +160,33 @@ export function Structure({ table }: { table: DataTable }) {
           )}
         </States>
       </section>
+      {/user|shared/.test(table.kind) && <History table={table} ask={setStep} />}
       {isOurs && <Rules table={table} ask={setStep} />}
       {step && <Do step={step} close={() => setStep(undefined)} />}
     </div>
+  );
+}
+
+function History({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
+  const kept = table.historySeconds && duration(table.historySeconds * 1000);
+  const change: Step = {
+    title: 'Change history',
+    questions: [{
+      name: 'time', label: 'Earlier versions are kept for', value: '7 days', proposals: histories, optional: true,
+      hint: 'Empty: only those that agents replace.',
+    }],
+    sql: ({ time }) => `ALTER TABLE ${fullName(table)} SET (HISTORY = ${quoteText(time || 'off')})`,
+  };
+  return (
+    <section>
+      <header>
+        <h2>History</h2><span class="grow" /><Button icon="history" onClick={() => ask(change)}>Change</Button>
+      </header>
+      <p class="quiet">
+        {kept ? `Earlier versions of rows are kept for ${kept}: they can be looked at, and changes undone.`
+          : 'None: only changes by agents can be undone.'}
+      </p>
+    </section>
   );
 }
 

@@ -9,6 +9,7 @@ import { Page } from '../../frame/Page.js';
 import { Archive } from '../../parts/Archive.js';
 import { Button } from '../../parts/controls.js';
 import { Empty } from '../../parts/States.js';
+import { AsOf } from './AsOf.js';
 import { AsUser } from './AsUser.js';
 import './data.css';
 import { Everybody } from './Everybody.js';
@@ -49,6 +50,9 @@ function Head({ view, part = 'rows' }: { view: View; part?: string }) {
         ))}
       </nav>
       <span class="grow" />
+      {part === 'rows' && (table.historySeconds || view.asOf) && !route.value.query.has('everybody') && (
+        <AsOf view={view} />
+      )}
       {part === 'rows' && !isUser() && /user|stream/.test(table.kind) && (
         <AsUser table={table} user={asUser} set={(next) => show({ ...view, asUser: next })} />
       )}
@@ -84,7 +88,7 @@ export default function Data() {
 
   return (
     <Page
-      title="Data" follows={part === 'rows'} fill
+      title="Data" follows={part === 'rows' && !view?.asOf} fill
       actions={canCreate && (
         <>
           <Button icon="into" onClick={() => setImports(true)}>Import</Button>
@@ -94,7 +98,7 @@ export default function Data() {
     >
       <div class="data split" data-open={Boolean(name)}>
         <Tables open={table} />
-        <div class="data-work" data-as={view?.asUser}>
+        <div class="data-work" data-as={view?.asUser ?? view?.asOf}>
           {view && everybody && <Everybody view={view} head={<Head view={view} />} />}
           {view && part === 'rows' && !everybody && (
             <Rows key={whoseRows(view)} view={view} head={<Head view={view} />} />

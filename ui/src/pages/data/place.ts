@@ -6,7 +6,7 @@ import { operators, type Filter, type Operator, type View } from './select.js';
 export const nameOf = ({ namespace, name }: Pick<Table, 'namespace' | 'name'>) => `${namespace}.${name}`;
 
 /** Which rows: a user may be named `undefined`. */
-export const whoseRows = ({ table, asUser }: View) => JSON.stringify([nameOf(table), asUser]);
+export const whoseRows = ({ table, asUser, asOf }: View) => JSON.stringify([nameOf(table), asUser, asOf]);
 
 export function readView(table: Table): View {
   const { query } = route.value;
@@ -16,12 +16,13 @@ export function readView(table: Table): View {
       ? [{ column: column!, is: is as Operator, value: value! }] : [];
   });
   const get = (name: string) => query.get(name) ?? undefined;
-  return { table, filters, by: get('by'), down: query.has('down'), asUser: get('as') };
+  const asOf = new Date(get('at') ?? NaN).toJSON() ?? undefined; // null for text that is no moment
+  return { table, filters, by: get('by'), down: query.has('down'), asUser: get('as'), asOf };
 }
 
-export function show({ table, filters, by, down, asUser }: View): void {
+export function show({ table, filters, by, down, asUser, asOf }: View): void {
   const query = new URLSearchParams(filters.map(({ column, is, value }) => ['f', `${column}:${is}:${value}`]));
-  Object.entries({ by, down: down ? '' : undefined, as: asUser })
+  Object.entries({ by, down: down ? '' : undefined, as: asUser, at: asOf })
     .forEach(([name, value]) => value !== undefined && query.set(name, value));
   go(`${href('data', nameOf(table))}${query.size > 0 ? `?${query}` : ''}`, { replace: true });
 }

@@ -24,6 +24,8 @@ export interface View {
   down: boolean;
   /** Whose rows, when not our own. */
   asUser?: string;
+  /** The rows as they were at this moment, in ISO 8601: they are neither followed nor written. */
+  asOf?: string;
 }
 
 /**
@@ -71,9 +73,13 @@ const where = (parts: string[]) => (parts.length > 0 ? ` WHERE ${parts.join(' AN
 export const as = (user: string | undefined, sql: string) =>
   user === undefined ? sql : `EXECUTE AS USER ${literal(user)} (${sql})`;
 
+/** A SELECT for the user and the moment of a view. */
+const inView = ({ asUser, asOf }: View, sql: string) =>
+  as(asUser, asOf ? `${sql} AS OF TIMESTAMP ${quoteText(asOf)}` : sql);
+
 /** Everything that is looked at: to be followed, or counted. */
-export const allSql = ({ table, filters, asUser }: View, what = '*') =>
-  as(asUser, `SELECT ${what} FROM ${fullName(table)}${where(filters.map((filter) => condition(table, filter)))}`);
+export const allSql = (view: View, what = '*') => inView(view,
+  `SELECT ${what} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`);
 
 /** How the rows are sorted: what is missing comes last, whichever way the others go. */
 export function orderOf({ table, by, down }: View): OrderKey[] {
@@ -92,7 +98,7 @@ export const canBeNull = ({ table, by }: View) => hasVersions(table) &&
   table.columns.some(({ name, key, nullable }) => name === by && nullable && !key);
 
 export function pageSql(view: View, { nulls, last }: Cursor, limit: number): string {
-  const { table, filters, by, down, asUser } = view;
+  const { table, filters, by, down } = view;
   const names = orderOf(view).map(({ column }) => column).filter((name) => !nulls || name !== by);
   const parts = filters.map((filter) => condition(table, filter));
   if (canBeNull(view)) {
@@ -109,7 +115,7 @@ export function pageSql(view: View, { nulls, last }: Cursor, limit: number): str
   }
   const order = names.map((name) => `${quoteName(name)}${down ? ' DESC' : ''}`).join(', ');
   const sorted = order && ` ORDER BY ${order}`;
-  return as(asUser, `SELECT * FROM ${fullName(table)}${where(parts)}${sorted} LIMIT ${limit}`);
+  return inView(view, `SELECT * FROM ${fullName(table)}${where(parts)}${sorted} LIMIT ${limit}`);
 }
 
 const valueOf = (table: Table, row: Row, name: string) => {

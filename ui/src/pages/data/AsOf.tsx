@@ -1,0 +1,40 @@
+// The moment at which the rows of a table with history are shown.
+import { useState } from 'preact/hooks';
+import { duration } from '../../data/words.js';
+import { Button, Field } from '../../parts/controls.js';
+import { Menu } from '../../parts/Dialog.js';
+import { Form } from '../../parts/Form.js';
+import { Moment } from '../../parts/Time.js';
+import { show } from './place.js';
+import type { View } from './select.js';
+
+const AGO_SECONDS = [60, 600, 3600, 86_400];
+
+export function AsOf({ view }: { view: View }) {
+  const { table: { historySeconds = 0 }, asOf } = view;
+  const [typed, setTyped] = useState<string>();
+  const set = (at?: Date) => show({ ...view, asOf: at?.toISOString() });
+  const items = [
+    ...AGO_SECONDS.filter((seconds) => seconds < historySeconds).map((seconds) =>
+      ({ title: `${duration(seconds * 1000)} ago`, run: () => set(new Date(Date.now() - seconds * 1000)) })),
+    { title: 'Another moment…', run: () => setTyped((asOf ?? new Date().toISOString()).slice(0, 19)) },
+  ];
+  return (
+    <>
+      {asOf && <strong>As of <Moment at={new Date(asOf)} /></strong>}
+      <Menu title="As of…" icon="history" bare={Boolean(asOf)} items={items} />
+      {asOf && <Button onClick={() => set()}>Back to now</Button>}
+      {typed !== undefined && (
+        <Form
+          title="Rows as they were" action="Show" ready={typed !== ''} send={() => set(new Date(`${typed}Z`))}
+          close={() => setTyped(undefined)}
+        >
+          <Field
+            label="At, UTC" type="datetime-local" step={1} value={typed} set={setTyped}
+            hint={`The table keeps its history for ${duration(historySeconds * 1000)}.`}
+          />
+        </Form>
+      )}
+    </>
+  );
+}
