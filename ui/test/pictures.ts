@@ -19,6 +19,7 @@ const pictures: Record<string, Scene & { colours: 'light' | 'dark'; busy?: boole
     },
   },
   data: { ...scenes['data-edited']!, colours: 'dark' },
+  agents: { ...scenes['agents-busy']!, colours: 'light' },
   overview: {
     address: 'overview', colours: 'light', busy: true,
     // Long enough that there is a curve.
@@ -43,7 +44,7 @@ for (const [name, scene] of Object.entries(pictures)) {
   await page.emulateMedia({ colorScheme: scene.colours });
   await page.goto(`${server.url}/ui/#/${scene.address}`);
   await page.getByRole('heading', { level: 1 }).waitFor();
-  await scene.prepare?.(page);
+  await scene.prepare?.(page, server);
   await scene.each?.(page, server);
   const png = shrink(await page.screenshot());
   writeFileSync(`${out}/${name}.png`, png);

@@ -43,7 +43,7 @@ async function visit([name, { address, prepare, each }]: [string, Scene]): Promi
   await page.goto(`${server.url}/ui/#/${address}`);
   await page.getByRole('heading', { level: 1 }).waitFor();
   await page.waitForLoadState('networkidle');
-  await prepare?.(page);
+  await prepare?.(page, server);
   await shoot(page, name, each);
   await page.close();
 }

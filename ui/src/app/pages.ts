@@ -23,6 +23,7 @@ export const pages: PageInfo[] = [
   },
   { path: 'sql', title: 'SQL', icon: 'sql', key: 's', load: () => import('../pages/sql/index.js') },
   { path: 'data', title: 'Data', icon: 'data', key: 'd', load: () => import('../pages/data/index.js') },
+  { path: 'agents', title: 'Agents', icon: 'agents', key: 'n', load: () => import('../pages/agents/index.js') },
   {
     path: 'live', title: 'Live queries', icon: 'live', key: 'l', admin: true,
     load: () => import('../pages/live/index.js'),

@@ -1,11 +1,12 @@
 // What somebody does on a page before its picture is taken.
 import type { Page } from 'playwright-core';
 import type { Server } from '../../../tests/it/lib/server.js';
+import { tidyUp } from './agent.js';
 
 export interface Scene {
   /** Behind `#/`. */
   address: string;
-  prepare?: (page: Page) => Promise<void>;
+  prepare?: (page: Page, server: Server) => Promise<void>;
   /** Again before each picture: what is wet dries. */
   each?: (page: Page, server: Server) => Promise<void>;
 }
@@ -100,6 +101,22 @@ export const scenes: Record<string, Scene> = {
   },
   'data-empty': { address: 'data/chat.unread', prepare: (page) => page.getByText('You have no rows here').waitFor() },
   'data-missing': { address: 'data/no.where', prepare: (page) => page.getByText('There is no table').waitFor() },
+  'agents-new': {
+    address: 'agents',
+    async prepare(page) {
+      await page.getByRole('button', { name: 'New token' }).click();
+      await page.getByLabel('Name', { exact: true }).fill('assistant');
+    },
+  },
+  'agents-busy': {
+    address: 'agents',
+    async prepare(page, server) {
+      await tidyUp(server, 'alice');
+      await page.reload();
+      await page.getByText('dentist', { exact: true }).waitFor();
+      await page.getByText('asdf').waitFor();
+    },
+  },
   palette: { address: 'sql', prepare: press('Control+K', 'Go to, or do') },
   keys: { address: 'data/shop.orders', prepare: press('?', 'Keys') },
 };

@@ -1,0 +1,109 @@
+// The rows of a change, before and after.
+import type { Agents, ChangedRow } from '@kalamdb/client/agents';
+import { useState } from 'preact/hooks';
+import { useLoad } from '../../data/load.js';
+import { count, unturned } from '../../data/words.js';
+import { States } from '../../parts/States.js';
+import { difference } from './difference.js';
+
+const ROWS = 10;
+const CHARS = 300;
+/** Of the text that has stayed, on each side of a difference. */
+const CONTEXT_CHARS = 60;
+
+/** An agent's text. It cannot turn the words around it, and a long one is cut until somebody asks for the rest. */
+export function Said({ text }: { text: string }) {
+  const [isWhole, setWhole] = useState(false);
+  const isCut = !isWhole && text.length > CHARS;
+  return (
+    <>
+      <bdi>{unturned(isCut ? text.slice(0, CHARS) : text)}</bdi>
+      {isCut && (
+        <button type="button" class="agent-link" onClick={() => setWhole(true)}>
+          … {count(text.length - CHARS)} more characters
+        </button>
+      )}
+    </>
+  );
+}
+
+export function RowName({ row: { tableName, key } }: { row: Pick<ChangedRow, 'tableName' | 'key'> }) {
+  return (
+    <span class="agent-row">
+      <span class="quiet">{tableName ?? 'a dropped table'}</span> <Said text={Object.values(key ?? {}).join(', ')} />
+    </span>
+  );
+}
+
+const textOf = (value: unknown = null) =>
+  (value === null ? null : value === '' ? "''" : typeof value === 'string' ? value : JSON.stringify(value));
+
+/** Numbers and times are compared as a whole. */
+const hasWords = (text: string | null): text is string => /\p{L}{2}/u.test(text ?? '');
+
+function Changed({ before, after }: { before: string | null; after: string | null }) {
+  const { head, removed, added, tail } = hasWords(before) && hasWords(after) ? difference(before, after)
+    : { head: '', removed: before, added: after ?? 'NULL', tail: '' };
+  return (
+    <>
+      <Said text={head.length > CONTEXT_CHARS ? `…${head.slice(-CONTEXT_CHARS)}` : head} />
+      {removed && <del><Said text={removed} /></del>}
+      {added && <ins><Said text={added} /></ins>}
+      <Said text={tail.length > CONTEXT_CHARS ? `${tail.slice(0, CONTEXT_CHARS)}…` : tail} />
+    </>
+  );
+}
+
+const signs = { insert: ['+', 'added'], update: ['~', 'changed'], delete: ['−', 'deleted'] };
+
+function Row({ row }: { row: ChangedRow }) {
+  const { operation, before, after } = row;
+  const cells = Object.keys({ ...before, ...after }).map((name) => {
+    const [old, now] = [textOf(before?.[name]), textOf(after?.[name])];
+    return { name, key: Object.hasOwn(row.key ?? {}, name), old, now };
+  });
+  const changed = cells.filter(({ old, now, key }) => old !== now && !(key && operation !== 'update'));
+  /** A key says little to people: the row's first text tells which one it is. */
+  const title = operation === 'update' && cells.find(({ key, now }) => !key && hasWords(now));
+  const [sign, words] = signs[operation];
+  return (
+    <li data-operation={operation}>
+      <b title={words} aria-hidden="true">{sign}</b>
+      <p><span class="said">{words} </span><RowName row={row} /></p>
+      <dl>
+        {(title && !changed.includes(title) ? [title, ...changed] : changed).map(({ name, old, now }) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>
+              {operation === 'insert' ? <ins><Said text={now!} /></ins>
+                : operation === 'delete' ? <del><Said text={old!} /></del>
+                : old === now ? <span class="quiet"><Said text={now!} /></span>
+                : <Changed before={old} after={now} />}
+            </dd>
+          </div>
+        ))}
+      </dl>
+    </li>
+  );
+}
+
+export function Diff({ agents, changeId }: { agents: Agents; changeId: string }) {
+  const found = useLoad((signal) => agents.rowsOf(changeId, { signal }), [changeId]);
+  const [most, setMost] = useState(ROWS);
+  return (
+    <States of={found} empty={<p class="quiet">Its rows are no longer kept.</p>}>
+      {(rows) => (
+        <>
+          <ul class="agent-diff" aria-label="Rows, before and after">
+            {rows.slice(0, most).map((row, i) => <Row key={i} row={row} />)}
+          </ul>
+          {rows.length > most && (
+            <button type="button" class="agent-link" onClick={() => setMost(most + 10 * ROWS)}>
+              {count(rows.length - most)} more
+            </button>
+          )}
+        </>
+      )}
+    </States>
+  );
+}

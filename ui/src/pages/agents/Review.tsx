@@ -1,0 +1,69 @@
+// The question that the page opens with, keep or undo, and the outcome of an undo.
+import type { Pending, Undone } from '@kalamdb/client/agents';
+import { useEffect, useRef } from 'preact/hooks';
+import { count, counted } from '../../data/words.js';
+import { Button } from '../../parts/controls.js';
+import { Ago } from '../../parts/Time.js';
+import { RowName, Said } from './Diff.js';
+
+const SKIPPED_MAX = 20;
+
+export function Waiting({ pending, busy, keep, undoAll }: {
+  pending: readonly Pending[];
+  busy?: boolean;
+  keep: (token: string) => void;
+  undoAll: (token: string) => void;
+}) {
+  return (
+    <>
+      {pending.length === 0 && <section class="agent-waiting"><h2>No changes to review</h2></section>}
+      {pending.map(({ tokenId, tokenName, changes, rows, lastAt }) => (
+        <section key={tokenId} class="agent-waiting" aria-label={`Changes by ${tokenName}`}>
+          <div>
+            <h2>{counted(changes, 'change')} by <Said text={tokenName} /></h2>
+            <p class="quiet num">{counted(rows, 'row')} · the last one <Ago at={lastAt} /></p>
+          </div>
+          <div class="acts">
+            <Button icon="undo" disabled={busy} onClick={() => undoAll(tokenId)}>Undo all</Button>
+            <Button icon="check" main disabled={busy} onClick={() => keep(tokenId)}>Keep</Button>
+          </div>
+        </section>
+      ))}
+    </>
+  );
+}
+
+export function Outcome({ undone: { changeId, rows }, busy, undo, dismiss }: {
+  undone: Undone;
+  busy?: boolean;
+  undo: (changeId: string) => void;
+  dismiss: () => void;
+}) {
+  const heading = useRef<HTMLHeadingElement>(null);
+  useEffect(() => heading.current!.focus(), [rows]); // the button that was pressed is gone, or far below
+  const skipped = rows.filter(({ outcome }) => outcome === 'skipped');
+  const back = rows.length - skipped.length;
+  return (
+    <section class="agent-outcome" aria-label="Outcome">
+      <header>
+        <h2 tabIndex={-1} ref={heading}>
+          {back === 0 ? 'Nothing was undone' : back === 1 ? '1 row is as it was before'
+            : `${count(back)} rows are as they were before`}
+        </h2>
+        {changeId && <Button disabled={busy} onClick={() => undo(changeId)}>Take that back</Button>}
+        <Button icon="close" bare onClick={dismiss}>Close</Button>
+      </header>
+      {skipped.length > 0 && (
+        <>
+          <p>{counted(skipped.length, 'row')} {skipped.length === 1 ? 'was' : 'were'} left alone:</p>
+          <ul class="plain">
+            {skipped.slice(0, SKIPPED_MAX).map((row, i) => (
+              <li key={i}><RowName row={row} /> <Said text={row.detail ?? ''} /></li>
+            ))}
+            {skipped.length > SKIPPED_MAX && <li class="quiet">and {count(skipped.length - SKIPPED_MAX)} more</li>}
+          </ul>
+        </>
+      )}
+    </section>
+  );
+}

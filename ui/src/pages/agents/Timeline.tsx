@@ -1,0 +1,152 @@
+// Calls and changes in one list, the newest first. A call that changed rows is one entry with its change.
+import type { Agents, Call, Change, ListOptions, Token } from '@kalamdb/client/agents';
+import { Fragment } from 'preact';
+import { useMemo, useState } from 'preact/hooks';
+import { count, counted, day, moment } from '../../data/words.js';
+import { Button } from '../../parts/controls.js';
+import { Icon, type IconName } from '../../parts/Icon.js';
+import { Diff, Said } from './Diff.js';
+
+export interface Entry {
+  id: string;
+  at: Date;
+  call?: Call;
+  change?: Change;
+}
+
+/** So many of the changes that wait show their rows unasked, unless they have more than OPEN_ROWS. */
+const OPEN_CHANGES = 5;
+const OPEN_ROWS = 100;
+
+export async function readEntries(agents: Agents, options: ListOptions, withCalls: boolean) {
+  const [calls, changes] = await Promise.all([agents.calls(options), agents.changes({ ...options, byAgents: true })]);
+  const all = new Map(changes.map((change): [string, Entry] =>
+    [change.changeId, { id: change.changeId, at: change.changedAt, change }]));
+  for (const call of calls) {
+    const entry = all.get(call.changeId ?? '');
+    if (entry) {
+      entry.call = call;
+    } else if (withCalls) {
+      all.set(`call ${call.callId}`, { id: `call ${call.callId}`, at: call.calledAt, call });
+    }
+  }
+  // Before the end of a list that was cut, the other one alone would look like all that happened.
+  const last = options.limit! - 1;
+  const since = Math.max(+(changes[last]?.changedAt ?? 0), withCalls ? +(calls[last]?.calledAt ?? 0) : 0);
+  return { entries: [...all.values()].filter(({ at }) => +at >= since).sort((a, b) => +b.at - +a.at), more: since > 0 };
+}
+
+/** The statements of a call, each with its values; else its arguments as they came. */
+function statementsOf({ arguments: text }: Call): string[] {
+  try {
+    const given = JSON.parse(text) as { sql?: unknown; params?: unknown; statements?: (typeof given)[] };
+    const all = given.statements ?? [given];
+    if (all.every(({ sql }) => typeof sql === 'string')) {
+      return all.map(({ sql, params }) =>
+        (Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`));
+    }
+  } catch {
+    // it was cut short, or has another shape
+  }
+  return text === '{}' || text === '' ? [] : [text];
+}
+
+/** For each tool: its icon, and the words for a call that has succeeded and for one that has failed. */
+const tools = new Map<string, [IconName, string, string]>([
+  ['schema', ['table', 'looked at the tables', 'look at a table']],
+  ['query', ['view', 'read', 'read']],
+  ['search', ['find', 'searched', 'search']],
+  ['watch', ['live', 'waited for a change', 'watch']],
+  ['write', ['edit', 'wrote', 'write']],
+  ['undo', ['undo', 'asked for an undo', 'undo']],
+  ['define', ['plan', 'changed a definition', 'change a definition']],
+  ['topic', ['topics', 'used a topic', 'use a topic']],
+]);
+
+interface Acts {
+  agents: Agents;
+  busy?: boolean;
+  undo: (changeId: string) => void;
+}
+
+function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }: Acts & {
+  entry: Entry;
+  /** Its rows are shown until somebody closes them. */
+  opens: boolean;
+  isNew: boolean;
+}) {
+  const [asked, setAsked] = useState<boolean>();
+  const isOpen = asked ?? opens;
+  const [hasSql, setSql] = useState(false);
+  const tool = change?.isUndo ? 'undo' : change ? 'write' : call!.tool;
+  const [icon, did, tried] = tools.get(tool) ?? ['sql', `called ${tool}`, `call ${tool}`];
+  const who = (change ?? call)!.tokenName ?? (change!.actor || 'somebody');
+  const reason = change?.reason ?? call?.reason;
+  const untitled = change?.isUndo ? 'Changes were taken back' : 'No reason given';
+  const { text: time, other } = moment(at);
+  const { inserted = 0, updated = 0, deleted = 0 } = change ?? {};
+  const rows = Object.entries({ added: inserted, changed: updated, deleted }).filter(([, n]) => n > 0);
+  const touched = call ? call.rowsWritten || call.rowsRead : 0;
+  const statements = call && (hasSql || !change) ? statementsOf(call) : [];
+  return (
+    <li data-kind={call?.error ? 'refused' : !change ? 'call' : change.undoneBy ? 'undone' : 'change'}>
+      <time class="quiet num" dateTime={at.toISOString()} title={other}>{time.slice(11)}</time>
+      <i><Icon name={call?.error ? 'warning' : icon} /></i>
+      <div>
+        <header>
+          <p class={isNew ? 'wet' : undefined}>
+            {change && <strong>{reason ? <Said text={reason} /> : untitled}</strong>}
+            <span class="quiet">
+              <Said text={who} />
+              {change ? ` · ${rows.map(([words, n], i) => `${i ? count(n) : counted(n, 'row')} ${words}`).join(', ')}`
+                : <> <Said text={call!.error ? `tried to ${tried}` : did} /></>}
+              {!change && touched > 0 && ` · ${counted(touched, 'row')}`}
+              {!change && reason && <> · <Said text={reason} /></>}
+              {change && call && (
+                <>
+                  {' · '}
+                  <button type="button" class="agent-link" aria-expanded={hasSql} onClick={() => setSql(!hasSql)}>
+                    SQL
+                  </button>
+                </>
+              )}
+            </span>
+          </p>
+          {change && (
+            <>
+              {change.undoneBy ? <span class="quiet">undone</span> : (
+                <Button icon={change.isUndo ? 'again' : 'undo'} disabled={busy} onClick={() => undo(change.changeId)}>
+                  {change.isUndo ? 'Revert' : 'Undo'}
+                </Button>
+              )}
+              <Button bare icon={isOpen ? 'down' : 'right'} aria-expanded={isOpen} onClick={() => setAsked(!isOpen)}>
+                Rows
+              </Button>
+            </>
+          )}
+        </header>
+        {statements.map((sql, i) => <code key={i}><Said text={sql} /></code>)}
+        {change && isOpen && <Diff agents={agents} changeId={change.changeId} />}
+        {call?.error && <p class="bad"><Said text={call.error} /></p>}
+      </div>
+    </li>
+  );
+}
+
+export function Timeline({ entries, tokens, ...acts }: Acts & { entries: Entry[]; tokens: Token[] }) {
+  /** Entries that come later than the page are wet. */
+  const newest = useMemo(() => +(entries[0]?.at ?? 0), []);
+  const waiting = entries.filter(({ at, change }) => change && !change.undoneBy && !change.isUndo &&
+    change.inserted + change.updated + change.deleted <= OPEN_ROWS &&
+    tokens.some(({ tokenId, keptAt }) => tokenId === change.tokenId && +at > +(keptAt ?? 0))).slice(0, OPEN_CHANGES);
+  return entries.length === 0 ? <p class="quiet">Nothing yet. Calls and changes appear here as they happen.</p> : (
+    <ol class="agent-timeline" aria-label="Activity">
+      {entries.map((entry, i) => (
+        <Fragment key={entry.id}>
+          {day(entry.at) !== day(entries[i - 1]?.at ?? new Date()) && <li class="agent-day">{day(entry.at)}</li>}
+          <Item entry={entry} opens={waiting.includes(entry)} isNew={+entry.at > newest} {...acts} />
+        </Fragment>
+      ))}
+    </ol>
+  );
+}

@@ -1,0 +1,30 @@
+// The difference between two texts, in whole words.
+
+export interface Difference {
+  /** The beginning and the end that both have. */
+  head: string;
+  tail: string;
+  /** Between them, in the first text and in the second. */
+  removed: string;
+  added: string;
+}
+
+const wordsOf = (text: string): string[] => text.match(/[\p{L}\p{M}\p{N}]+|[^]/gu) ?? [];
+
+export function difference(before: string, after: string): Difference {
+  const [old, now] = [wordsOf(before), wordsOf(after)];
+  const most = Math.min(old.length, now.length);
+  let [head, tail] = [0, 0];
+  while (head < most && old[head] === now[head]) {
+    head++;
+  }
+  while (head + tail < most && old.at(-1 - tail) === now.at(-1 - tail)) {
+    tail++;
+  }
+  return {
+    head: old.slice(0, head).join(''),
+    removed: old.slice(head, old.length - tail).join(''),
+    added: now.slice(head, now.length - tail).join(''),
+    tail: old.slice(old.length - tail).join(''),
+  };
+}

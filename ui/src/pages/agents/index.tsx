@@ -1,0 +1,136 @@
+// Agents: the changes that wait for a look, all that agents have asked for and changed, and their tokens.
+// Names, reasons, statements and rows on this page are an agent's text: they are only ever set as text nodes.
+import { createAgents, type Agents, type Undone } from '@kalamdb/client/agents';
+import { useMemo, useState } from 'preact/hooks';
+import { useCommands } from '../../app/commands.js';
+import { useKeys } from '../../app/keys.js';
+import { go, href, route } from '../../app/route.js';
+import { client, heard, returns } from '../../app/server.js';
+import { isAdmin } from '../../app/session.js';
+import { useCatalog } from '../../data/catalog.js';
+import { useLoad } from '../../data/load.js';
+import { useUsers } from '../../data/users.js';
+import { Page } from '../../frame/Page.js';
+import { Button, Choice, Field } from '../../parts/controls.js';
+import { Form } from '../../parts/Form.js';
+import { Empty, States, Trouble } from '../../parts/States.js';
+import './agents.css';
+import { NewToken } from './NewToken.js';
+import { Outcome, Waiting } from './Review.js';
+import { readEntries, Timeline } from './Timeline.js';
+import { Detail, Tokens } from './Tokens.js';
+
+const PAGE = 50;
+
+function ChooseUser({ close }: { close: () => void }) {
+  const [typed, setTyped] = useState('');
+  return (
+    <Form
+      title="Agents of another user" action="Show their agents" ready={typed !== ''} close={close}
+      send={() => go(`${href('agents')}?as=${encodeURIComponent(typed)}`)}
+    >
+      <p>You see and undo what their agents did, in their name. The audit log says that it was you.</p>
+      <Field label="User" value={typed} set={setTyped} autofocus proposals={useUsers()} />
+    </Form>
+  );
+}
+
+/** Keep and undo take one click, since neither loses anything. One runs at a time. */
+function useActs(agents: Agents) {
+  const [state, setState] = useState<{ busy?: boolean; undone?: Undone; error?: Error }>({});
+  async function act(answer: Promise<Undone | void>): Promise<void> {
+    setState((old) => ({ ...old, busy: true }));
+    setState(await heard(answer).then((undone) => ({ undone: undone ?? undefined }), (error: Error) => ({ error })));
+    returns.value++;
+  }
+  return {
+    ...state,
+    keep: (token: string) => void act(agents.keep(token)),
+    undoAll: (token: string) => void act(agents.undoAll({ token })),
+    undo: (changeId: string) => void act(agents.undo(changeId)),
+    dismiss: () => setState({}),
+  };
+}
+
+function AgentsOf({ user }: { user?: string }) {
+  const [open] = route.value.rest;
+  const agents = useMemo(() => createAgents(client, { user }), []);
+  const [form, setForm] = useState<'token' | 'user'>();
+  const [shown, setShown] = useState<'all' | 'changes'>('all');
+  const [limit, setLimit] = useState(PAGE);
+  const acts = useActs(agents);
+  const live = user === undefined; // each look at another user's agents is a line of the audit log
+  const found = useLoad(async (signal) => {
+    const [tokens, pending, timeline] = await heard(Promise.all([
+      agents.tokens({ signal }), agents.pending({ signal }),
+      readEntries(agents, { token: open, limit, signal }, shown === 'all'),
+    ]));
+    return { tokens, pending, ...timeline };
+  }, [open, shown, limit], { live });
+  const hrefOf = (...token: string[]) => href('agents', ...token) + (live ? '' : `?as=${encodeURIComponent(user)}`);
+  const create = () => setForm('token');
+
+  useCatalog();
+  useKeys('Agents', [{ keys: 'n', does: 'New token', run: create }]);
+  useCommands(() => [{ title: 'New token', note: 'for an agent', icon: 'plus', run: create }]);
+
+  return (
+    <Page
+      title={live ? 'Agents' : `Agents of ${user}`} follows={live}
+      actions={(
+        <>
+          {!live ? <Button icon="leave" onClick={() => go(href('agents'))}>Back to mine</Button>
+            : isAdmin() && <Button icon="users" onClick={() => setForm('user')}>As user…</Button>}
+          <Button icon="plus" onClick={create}>New token</Button>
+        </>
+      )}
+    >
+      <States of={found}>
+        {({ tokens, pending, entries, more }) => {
+          const token = tokens.find(({ tokenId }) => tokenId === open);
+          return tokens.length + entries.length === 0 ? <Welcome user={user} create={create} /> : (
+            <div class="agents" data-as={user}>
+              <div>
+                <Waiting pending={pending} {...acts} />
+                <div class="agent-answer" role="status">
+                  {acts.undone && <Outcome {...acts} undone={acts.undone} />}
+                  {acts.error && <Trouble error={acts.error} />}
+                </div>
+                <header>
+                  <h2>{token ? <>Activity of <bdi>{token.name}</bdi></> : 'Activity'}</h2>
+                  <Choice label="Shown" of={{ all: 'All', changes: 'Changes' }} value={shown} set={setShown} />
+                </header>
+                <Timeline entries={entries} agents={agents} tokens={tokens} {...acts} />
+                {more && <Button onClick={() => setLimit(limit + PAGE)}>Show earlier ones</Button>}
+              </div>
+              <Tokens tokens={tokens} hrefOf={hrefOf} />
+              {token && <Detail token={token} user={user} back={hrefOf()} />}
+            </div>
+          );
+        }}
+      </States>
+      {form === 'token' && <NewToken user={user} close={() => setForm(undefined)} />}
+      {form === 'user' && <ChooseUser close={() => setForm(undefined)} />}
+    </Page>
+  );
+}
+
+function Welcome({ user, create }: { user?: string; create: () => void }) {
+  return (
+    <div class="agent-welcome">
+      <Empty title={user === undefined ? 'Let an agent work with your data' : `${user} has no agents`}>
+        <ol>
+          <li><b>Give it a token.</b> It reaches the rows of one user, and nobody else’s.</li>
+          <li><b>Watch it work.</b> Every call appears here, with its reason and the rows that it changed.</li>
+          <li><b>Keep it, or take it back.</b> Each change can be undone for seven days.</li>
+        </ol>
+        <Button main icon="plus" onClick={create}>Create the first token</Button>
+      </Empty>
+    </div>
+  );
+}
+
+export default function AgentsPage() {
+  const user = route.value.query.get('as') ?? undefined;
+  return <AgentsOf key={JSON.stringify([user])} user={user} />;
+}

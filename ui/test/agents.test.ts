@@ -1,0 +1,110 @@
+// Agents: a user makes a token, sees what the agent does, and keeps or undoes it. And rows as they were.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Agent } from '../../tests/it/lib/mcp.js';
+import { eventually } from '../../tests/it/lib/random.js';
+import { difference } from '../src/pages/agents/difference.js';
+import { tidyUp } from './lib/agent.js';
+import { assertAccessible, enter, startServer } from './lib/ui.js';
+
+const server = await startServer();
+const root = server.root();
+await server.createUser('admin', 'dba'); // else the page asks for the first one
+const titles = async (user: string) =>
+  (await root.rows(`EXECUTE AS USER '${user}' (SELECT title FROM app.notes ORDER BY id)`)).flat();
+
+test('a difference has whole words, and no part twice', () => {
+  const parts = (before: string, after: string) => Object.values(difference(before, after));
+  assert.deepEqual(parts('Call the dentsit now', 'Call the dentist now'), ['Call the ', 'dentsit', 'dentist', ' now']);
+  assert.deepEqual(parts('a a', 'a a a'), ['a a', '', ' a', '']);
+  assert.deepEqual(parts('😀', '😁'), ['', '😀', '😁', '']);
+});
+
+test('a user makes a token, watches the agent, and ends it', async () => {
+  await root.all(`CREATE NAMESPACE app;
+    CREATE TABLE app.notes (id INT PRIMARY KEY, title TEXT NOT NULL, tag TEXT) WITH (TYPE = 'USER')`);
+  const { page, check } = await enter(server, 'agents', { user: 'bob', role: 'user' });
+  const dialog = page.getByRole('dialog');
+  await page.getByRole('button', { name: 'Create the first token' }).click();
+  await dialog.getByLabel('Name', { exact: true }).fill("Bob's helper");
+  await page.keyboard.press('Enter');
+  const secret = (await dialog.getByLabel('Secret').textContent())!;
+  assert.ok((await dialog.getByLabel('For Claude Code').textContent())!.includes(`${server.url}/mcp`));
+  await dialog.getByRole('button', { name: 'Done' }).click();
+
+  const agent = new Agent(() => server.url, secret);
+  const hostile = '<img src=x onerror=alert(1)>\u202e';
+  await agent.call('query', { sql: `SELECT "${hostile}"` });
+  await agent.call('write', { statements: [null, 7], reason: hostile });
+  await agent.write(`INSERT INTO app.notes VALUES (1, '${hostile}', NULL)`, hostile);
+  await page.getByRole('heading', { name: "1 change by Bob's helper" }).waitFor();
+  await page.locator('ins', { hasText: '<img src=x onerror=alert(1)>‹U+202E›' }).waitFor();
+  assert.equal(await page.locator('main img').count(), 0);
+  assert.ok(!(await page.content()).includes(secret));
+  await page.getByRole('button', { name: 'Keep' }).click();
+  await page.getByRole('heading', { name: 'No changes to review' }).waitFor();
+  assert.deepEqual(await titles('bob'), [hostile]);
+
+  await page.getByRole('navigation', { name: 'Tokens' }).getByRole('link').click();
+  await page.getByRole('button', { name: 'Change budget' }).click();
+  await dialog.getByLabel('Rows changed an hour').fill('5');
+  await page.keyboard.press('Enter');
+  await page.getByText('5 rows an hour').waitFor();
+  await page.getByRole('button', { name: 'End token' }).click();
+  await dialog.getByRole('button', { name: 'End token' }).click();
+  await page.getByText('None: no agent has access.').waitFor();
+  assert.equal((await agent.call('schema')).http, 401);
+  await page.getByRole('button', { name: 'Undo', exact: true }).click();
+  await page.getByRole('heading', { name: '1 row is as it was before' }).waitFor();
+  assert.deepEqual(await titles('bob'), []);
+  check();
+});
+
+test("an administrator undoes what another user's agent did, but for a row that was changed since", async () => {
+  await server.createUser('carol');
+  await tidyUp(server, 'carol');
+  await root.ok("EXECUTE AS USER 'carol' (UPDATE app.notes SET title = 'Lisbon is booked' WHERE id = 2)");
+  const tidy = await titles('carol');
+  const { page, check } = await enter(server, 'agents?as=carol', { colorScheme: 'dark' });
+  await page.getByRole('heading', { name: '3 changes by assistant' }).waitFor();
+  await page.locator('del', { hasText: /^dentsit$/ }).waitFor();
+  await page.getByText('INSERT INTO board SELECT id, title FROM notes').waitFor();
+  await assertAccessible(page, 'changes that wait');
+
+  await page.getByRole('button', { name: 'Undo all' }).click();
+  const outcome = page.getByRole('region', { name: 'Outcome' });
+  await outcome.getByRole('heading', { name: '5 rows are as they were before' }).waitFor();
+  assert.match((await outcome.getByRole('listitem').textContent())!, /^app\.notes 2 \w/);
+  assert.deepEqual(await titles('carol'),
+    ['Call the dentsit about Friday', 'Lisbon is booked', 'Oat milk', 'Lemons', 'Birthday present for Noor', 'asdf']);
+  await outcome.getByRole('button', { name: 'Take that back' }).click();
+  await eventually(async () => assert.deepEqual(await titles('carol'), tidy));
+  check();
+});
+
+test('a table gets a history, and shows its rows as they were', async () => {
+  await root.all('CREATE NAMESPACE shop; CREATE TABLE shop.prices (id INT PRIMARY KEY, price TEXT)');
+  const { page, check } = await enter(server, 'data/shop.prices/structure');
+  await page.getByRole('button', { name: 'Change', exact: true }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Change history' }).click();
+  await page.getByText('Earlier versions of rows are kept for 7 days').waitFor();
+
+  await root.ok("INSERT INTO shop.prices VALUES (1, 'cheap')");
+  const then = Date.now() + 1;
+  await eventually(() => assert.ok(Date.now() > then));
+  await root.ok("UPDATE shop.prices SET price = 'dear' WHERE id = 1");
+  const moment = new Date(then).toISOString();
+  await page.goto(`${server.url}/ui/#/data/shop.prices?at=${moment}`);
+  await page.getByRole('gridcell', { name: 'cheap' }).waitFor();
+  assert.equal(await page.getByRole('button', { name: 'New row' }).count(), 0);
+  await page.getByRole('button', { name: 'Back to now' }).click();
+  await page.getByRole('gridcell', { name: 'dear' }).waitFor();
+
+  await page.goto(`${server.url}/ui/#/sql`);
+  await page.getByRole('textbox', { name: 'SQL' }).click();
+  await page.keyboard.press('Control+A');
+  await page.keyboard.insertText(`SELECT price FROM shop.prices AS OF TIMESTAMP '${moment}'`);
+  await page.keyboard.press('Control+Enter'); // the page adds a LIMIT
+  await page.getByRole('gridcell', { name: 'cheap' }).waitFor();
+  check();
+});
