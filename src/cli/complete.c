@@ -21,8 +21,8 @@ static const char *const keywords[] = {"ACK", "ADD", "ALL", "ALTER", "AND", "AS"
     "NAMESPACE", "NOT", "NOW", "NULL", "OFFSET", "ON", "OPTIONS", "OR", "ORDER", "PARTITIONS", "PRIMARY KEY",
     "PUBLISH TO", "RENAME", "RESTORE DATABASE", "RESTORE TABLE", "RESTORE USER", "RETURNING", "ROLE", "ROLLBACK",
     "SELECT", "SET", "SHARED", "SHOW", "SMALLINT", "SNOWFLAKE_ID", "STORAGE", "STREAM", "SUBSCRIBE TO", "TABLE",
-    "TABLES", "TEXT", "THEN", "TIME", "TIMESTAMP", "TOPIC", "TOPICS", "TRUE", "TRUNCATE", "TYPE", "UNION", "UPDATE",
-    "USE", "USER", "UUID", "VALUES", "VIEW", "WHEN", "WHERE", "WITH"};
+    "TABLES", "TEXT", "THEN", "TIME", "TIMESTAMP", "TOPIC", "TOPICS", "TRUE", "TRUNCATE", "TYPE", "UNDO", "UNION",
+    "UPDATE", "USE", "USER", "UUID", "VALUES", "VIEW", "WHEN", "WHERE", "WITH"};
 
 void kl_words_free(struct kl_words *words) {
     if (words != NULL) {

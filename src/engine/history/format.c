@@ -61,6 +61,11 @@ void kl__start_key(struct kl_key *k, uint32_t table) {
     kl_key_row(k, &(struct kl_scope){.shard = KL_SHARD_META, .kind = KL_SCOPE_SHARED}, KL_PAST_ID, table);
 }
 
+void kl__rewrite_key(struct kl_key *k, uint32_t table) {
+    kl__start_key(k, table);
+    append_number(k, 'r', 1);
+}
+
 /* ---- records ---- */
 
 void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {

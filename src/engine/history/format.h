@@ -13,6 +13,7 @@ void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table
 /* Of a key under KL_PAST_ID. KL_E_CORRUPT. */
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err);
 void kl__start_key(struct kl_key *k, uint32_t table);
+void kl__rewrite_key(struct kl_key *k, uint32_t table);
 
 void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out);
 /* Texts borrow `value`. Without an arena the tables are left out. KL_E_CORRUPT, KL_E_TOO_LARGE. */

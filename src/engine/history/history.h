@@ -16,6 +16,7 @@
  *               | [origin_seq i64 be: of a row that was inserted into a table without a primary key]
  *   hold     of a file that a row before names: files.h
  *   start    shard 0, shared | KL_PAST_ID u32 | table i64        -> i64 le time from which the table's history is whole
+ *   rewrite  the same | 'r'                                      -> i64 le time at which all rows were written anew
  *
  * An entry is the net effect of one commit on one row: versions that came and went inside the commit are in none. It
  * holds both versions, so it needs no other key. Flush, compaction and the collection of tombstones do not concern it.
@@ -123,6 +124,9 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
 enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err *err);
 
 /* ---- where the history of a table starts (start.c) ---- */
+/* When ALTER TABLE has last written all rows anew; 0: never. Earlier versions lack what it has made of the rows. */
+enum kl_rc kl__history_rewritten_at(
+    struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
 /* On writer 0, in the commit of a change of the catalog. */
 void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
 

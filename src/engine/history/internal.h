@@ -12,6 +12,7 @@ enum kl_rc kl__record_before(struct kl__history_reader *h, int64_t id, int64_t *
 /* The time of a commit that changes the shard, on its writer: the clock's, but above all earlier ones. */
 int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s);
 void kl__history_start_now(struct kl_engine *e, uint32_t table); /* on writer 0 */
+void kl__history_rewritten_now(struct kl_engine *e, uint32_t table);
 void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us);
 enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, struct kl_err *err);
 /* KL_E_NOT_FOUND: the table keeps no history. snap NULL: latest. */

@@ -3,6 +3,7 @@
  * The list is the one that live queries and topics get (w->changes). Failed statements and savepoints have already cut
  * it, and cascades are in it, so no statement has to think of history. A workspace makes its entries in the query pool,
  * under its own numbers; only the records, which have the time of the commit, are left to the writer. */
+#include "base/format.h"
 #include "engine/history/internal.h"
 
 #include <stdlib.h>
@@ -232,6 +233,9 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
         const struct kl_table *t = kl_cat_table_by_id(w->cat, x->id);
         if (t != NULL && t->options.history_seconds > 0) {
             kl__history_start_now(w->engine, t->id);
+        }
+        if (t != NULL && kl_format() >= KL_FORMAT_AGENTS) {
+            kl__history_rewritten_now(w->engine, t->id);
         }
     }
     if (j->scopes == NULL) {

@@ -16,13 +16,24 @@ int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
     return now;
 }
 
-void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us) {
-    char room[sizeof(start_us) + 1];
+static void put_time(struct kl_batch *b, const struct kl_key *key, int64_t us) {
+    char room[sizeof(us) + 1];
     struct kl_buf value = kl_buf_on(room, sizeof(room));
+    kl_buf_le64(&value, (uint64_t)us);
+    kl_batch_put(b, KL_CF_DEAD, kl_key_view(key), kl_buf_view(&value));
+}
+
+void kl__history_put_start(struct kl_batch *b, uint32_t table, int64_t start_us) {
     struct kl_key key;
     kl__start_key(&key, table);
-    kl_buf_le64(&value, (uint64_t)start_us);
-    kl_batch_put(b, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&value));
+    put_time(b, &key, start_us);
+}
+
+void kl__history_rewritten_now(struct kl_engine *e, uint32_t table) {
+    struct kl__shard *s = kl__shard(e, KL_SHARD_META);
+    struct kl_key key;
+    kl__rewrite_key(&key, table);
+    put_time(s->batch, &key, kl__history_time(e, s));
 }
 
 void kl__history_start_now(struct kl_engine *e, uint32_t table) {
@@ -37,15 +48,29 @@ enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, stru
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "the start of a table's history is damaged") : KL_OK;
 }
 
+static enum kl_rc read_time(
+    struct kl_engine *e, struct kl_snapshot *snap, const struct kl_key *key, int64_t *ret_us, struct kl_err *err) {
+    struct kl_pinned time;
+    KL_TRY(kl_store_get(e->o.store, snap, KL_CF_DEAD, kl_key_view(key), &time, err));
+    enum kl_rc rc = kl__history_start_decode(time.value, ret_us, err);
+    kl_pinned_release(&time);
+    return rc;
+}
+
 enum kl_rc kl__history_start(
     struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err) {
     struct kl_key key;
-    struct kl_pinned start;
     kl__start_key(&key, table);
-    KL_TRY(kl_store_get(e->o.store, snap, KL_CF_DEAD, kl_key_view(&key), &start, err));
-    enum kl_rc rc = kl__history_start_decode(start.value, ret_us, err);
-    kl_pinned_release(&start);
-    return rc;
+    return read_time(e, snap, &key, ret_us, err);
+}
+
+enum kl_rc kl__history_rewritten_at(
+    struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err) {
+    struct kl_key key;
+    kl__rewrite_key(&key, table);
+    *ret_us = 0;
+    enum kl_rc rc = read_time(e, snap, &key, ret_us, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Queries rely on NOT NULL and on the primary key, which were checked for the present rows alone. */
@@ -75,6 +100,11 @@ void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before
         } else if (had && !has) {
             struct kl_key key;
             kl__start_key(&key, d.was->id);
+            kl_batch_del(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
+        }
+        if (d.was != NULL && d.is == NULL) {
+            struct kl_key key;
+            kl__rewrite_key(&key, d.was->id);
             kl_batch_del(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
         }
     }

@@ -45,7 +45,7 @@ static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, 
     return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_shown(s, scope, c);
 }
 
-/* A change that was undone is left out, unless the token itself has undone it: that undo is taken back with the rest. */
+/* A change that was undone is left out, unless the token itself undid it: that undo goes back with the rest. */
 static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit) {
     int64_t after = 0, since_us = u->call->plan->since_us;
     KL_TRY(since_us > 0 ? kl__changes_until(h, since_us - 1, &after, u->err) : KL_OK);
@@ -155,6 +155,7 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
     t->a = KL_ARENA_ARRAY(&u->arena, struct kl_val, 2 * (t->table->n_cols + 1));
     KL_TRY(t->a != NULL ? KL_OK : kl__undo_no_room(u));
     t->b = t->a + t->table->n_cols + 1;
+    KL_TRY(kl__history_rewritten_at(u->call->engine, u->call->snap, id, &t->rewritten_us, u->err));
     enum kl_rc rc = bind_rules(u, t);
     if (!kl__undo_is_refusal(rc)) {
         return rc;

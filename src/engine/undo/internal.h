@@ -11,8 +11,9 @@ struct kl__undo_table {
     uint32_t id;
     struct kl_table *table;     /* NULL: dropped */
     const char *refusal;        /* why the caller may not have its rows; NULL: he may */
-    uint64_t n_refused;         /* rows of a table that is dropped or refused */
-    struct kl_undo_rules rules; /* zero for those */
+    struct kl_undo_rules rules; /* zero with a refusal */
+    int64_t rewritten_us;       /* earlier changes cannot be undone here */
+    uint64_t n_refused;         /* rows that are left out for one of these two reasons */
     struct kl_guarding guarding;
     struct kl__dml dml; /* SHOW CHANGE uses its `ev` alone */
     struct kl__write write;
@@ -68,7 +69,7 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit);
 enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret);
 /* Whether an error is the fault of one row, which is left out then. */
 bool kl__undo_is_refusal(enum kl_rc rc);
-/* Every column as the table has it today, then _seq. KL_E_TYPE: a value does not fit the type that its column has got. */
+/* Every column as the table has it today, then _seq. KL_E_TYPE: a value does not fit its column's new type. */
 enum kl_rc kl__undo_open(
     struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version v, struct kl_val *ret);
 enum kl_rc kl__undo_passes(

@@ -6,7 +6,7 @@
  *   write    write_rows.c
  *
  * Rows are compared by their values, not by _seq: an undo writes new versions, and older changes must still be undone
- * after it. A row is known by its primary key. Without one it is known by origin_seq, which it keeps when it returns. */
+ * after it. A row is known by its primary key, else by origin_seq, which it keeps when it returns. */
 #include "engine/dml/allowance.h"
 #include "engine/undo/internal.h"
 
@@ -14,7 +14,7 @@
 
 struct kl__undo_change {
     struct kl_scope scope;
-    int64_t id;
+    int64_t id, at_us;
     bool is_marked;
 };
 struct kl__undo_step {
@@ -47,6 +47,10 @@ static enum kl_rc keep_version(struct kl__undo *u, struct kl__undo_version v, st
 }
 
 /* ---- gather ---- */
+
+static bool is_left_out(const struct kl__undo_table *t, const struct kl__undo_change *c) {
+    return t->refusal != NULL || c->at_us < t->rewritten_us;
+}
 
 /* The primary key as the store has it, and its columns in t->a. KL_E_TYPE: the version has no key that the table could
  * have today. */
@@ -103,7 +107,7 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     (void)err;
     KL_TRY(kl__undo_check_stop(u));
     KL_TRY(kl__undo_table(u, row->table->id, &t));
-    if (t->refusal != NULL) {
+    if (is_left_out(t, u->change)) {
         return KL_OK;
     }
     t->first_seq = t->first_seq != 0 ? t->first_seq : row->seq;
@@ -125,11 +129,12 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
 static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
     u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
     KL_TRY(u->change != NULL ? KL_OK : kl__undo_no_room(u));
-    *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id};
+    *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id, .at_us = c->at_us};
     for (size_t i = 0; i < c->n_tables; i++) {
         struct kl__undo_table *t;
         KL_TRY(kl__undo_table(u, c->tables[i].id, &t));
-        t->n_refused += t->refusal != NULL ? c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted : 0;
+        t->n_refused +=
+            is_left_out(t, u->change) ? c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted : 0;
     }
     return kl__change_rows(h, c, gather_row, u, u->err);
 }
@@ -276,9 +281,9 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
         }
     }
     for (const struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
-        if (t->refusal != NULL) {
-            const char *detail =
-                kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_refused, t->refusal);
+        if (t->n_refused > 0) {
+            const char *why = t->refusal != NULL ? t->refusal : "ALTER TABLE has written all rows anew since";
+            const char *detail = kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_refused, why);
             KL_TRY(detail != NULL ? send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail) : kl__undo_no_room(u));
             n++;
         }
