@@ -6,7 +6,7 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-standing bench-streams bench-search bench-policies bench-history bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-standing bench-streams bench-search bench-policies bench-history bench-history bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -85,6 +85,10 @@ bench-policies: bench-build ## what row-level security costs, beside PostgreSQL 
 	@scripts/setup.sh test
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/policies.ts
 
+bench-history: bench-build ## what HISTORY costs, beside PostgreSQL with a trigger, and how long UNDO takes
+	@scripts/setup.sh test
+	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/history.ts
+
 bench-pgwire: bench-build ## pgbench -S and -N with 64 clients, beside PostgreSQL
 	@scripts/setup.sh test
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/pgwire.ts
@@ -107,6 +111,9 @@ soak: build ## random statements for SOAK_SECONDS (3600), simulated clusters, a 
 	    tests/it/policies_postgres.test.ts tests/it/policies_canary.test.ts
 	@KL_IT_SEED=random KL_WIRE_STATEMENTS=20000 node_modules/.bin/tsx --test tests/it/pg_random.test.ts
 	@KL_IT_SEED=random KL_WAYS_STATEMENTS=30000 node_modules/.bin/tsx --test tests/it/postgres_ways.test.ts
+	@KL_IT_SEED=random KL_HISTORIES=100000 node_modules/.bin/tsx --test tests/it/history_model.test.ts
+	@KL_IT_SEED=random KL_IT_NODES=3 KL_HISTORIES=20000 node_modules/.bin/tsx --test \
+	    tests/it/history_model.test.ts tests/it/undo.test.ts
 	@KL_IT_SCALE=20 node_modules/.bin/tsx --test tests/it/policies_live.test.ts
 	@KL_IT_SCALE=20 node_modules/.bin/tsx --test tests/it/durable_streams.test.ts
 	@KL_IT_SCALE=30 node_modules/.bin/tsx --test tests/it/standing_model.test.ts

@@ -140,6 +140,7 @@ const rules: Record<string, string[]> = {
   show: [
     'SHOW TABLES IN {namespace}', 'SHOW NAMESPACES', 'SHOW INDEXES FROM {any}', 'SHOW COLUMNS FROM {any}', 'SHOW ALL',
     'SHOW CREATE TABLE {any}', 'SHOW STATS FOR TABLE {any}', 'SHOW MANIFEST', 'SHOW STORAGES', 'SHOW TOPICS',
+    'SHOW CHANGE 1', 'UNDO 9223372036854775807', "UNDO ALL BY TOKEN '{name}' SINCE '1 hour ago'",
     'SHOW EXPORT', 'SHOW BACKUP SCHEDULES', 'DESCRIBE TABLE {any} HISTORY', 'DESCRIBE TOPIC {topic_name}',
     ...['tables', 'columns', 'schemas', 'jobs', 'live', 'queries', 'requests', 'problems', 'table_stats', 'user_stats',
       'topic_groups', 'manifest', 'audit_log', 'indexes', 'sessions', 'storages', 'stats_history', 'server_logs'
