@@ -6,7 +6,7 @@ FUZZ_SECONDS ?= 60
 SOAK_SECONDS ?= 3600
 export FUZZ_SECONDS
 
-.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-standing bench-streams bench-search bench-policies bench-history bench-history bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-clients sdk bench-build bench bench-live bench-cold bench-topics bench-standing bench-streams bench-search bench-policies bench-history bench-pgwire bench-queries fuzz soak soak-cluster asan tsan fmt package test-packages install clean
 
 help: ## print the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -77,9 +77,6 @@ bench-search: bench-build ## search by meaning beside a bare scan, by word besid
 	@scripts/setup.sh test
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/search.ts
 	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/search_text.ts
-
-bench-history: bench-build ## what HISTORY costs writes, and AS OF reads
-	@KALAMDB_BUILD=build/release node_modules/.bin/tsx bench/history.ts
 
 bench-policies: bench-build ## what row-level security costs, beside PostgreSQL with the same policies
 	@scripts/setup.sh test

@@ -1,69 +1,148 @@
-// What HISTORY costs: the same statements on two tables of 100,000 rows of about 120 bytes, of which one has the
-// option. Medians of rounds that take turns.
+// What HISTORY costs a write, beside PostgreSQL with a trigger that keeps the same, and how long UNDO and AS OF take.
+// All parts take turns; medians of several rounds.
 //
-//   make bench-history    KL_BENCH_SECONDS=2 is how long each load lasts, KL_BENCH_ROUNDS=5, KL_BENCH_ROWS=100000
+//   make bench-history    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5,
+//                         KL_BENCH_ROWS=100000 of the large tables
+import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
+import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { Agent } from '../tests/it/lib/mcp.js';
+import { Postgres } from '../tests/it/lib/pg.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 2);
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
-const rows = Number(process.env.KL_BENCH_ROWS ?? 100_000);
+const large = Number(process.env.KL_BENCH_ROWS ?? 100_000);
+const [USERS, ROWS] = [64, 1000]; // rows of each user
+const TEXT = 'The quick brown fox jumps over the lazy dog while the database keeps every word it was told.';
+const dir = makeTempDir();
+const run = async (program: string, ...args: string[]) => (await promisify(execFile)(program, args)).stdout;
 const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
-const server = await Server.start();
-const root = server.root();
-const tokens = join(makeTempDir(), 'tokens');
-writeFileSync(tokens, `${root.token}\n`);
-
-/** Microseconds a statement. */
-async function load(connections: number, sql: string, expect: string, firstId = 1): Promise<number> {
-  const { stdout } = await promisify(execFile)(join(build, 'bench', 'kl_load'), ['--port', String(server.port),
-    '--mode', 'sql', '--tokens', tokens, '--connections', String(connections), '--duration-ms', String(seconds * 1000),
-    '--sql', sql, '--expect', expect, '--first-id', String(firstId), '--stride', '1000000']);
-  return 1e6 / Number(/throughput=([\d.]+)/.exec(stdout)![1]);
+function file(name: string, lines: string[]): string {
+  writeFileSync(join(dir, name), lines.join('\n') + '\n');
+  return join(dir, name);
 }
 
-async function time(sql: string): Promise<number> {
-  const begun = performance.now();
-  await root.ok(sql);
-  return (performance.now() - begun) * 1000;
-}
-
-async function compare(what: string, measure: (second: boolean, round: number) => Promise<number>): Promise<void> {
-  const [first, second]: number[][] = [[], []];
-  for (let round = 1; round <= rounds; round++) {
-    first!.push(await measure(false, round));
-    second!.push(await measure(true, round));
+/** Each part gives microseconds. The first is what the others are compared with. */
+async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {
+  const times = Object.values(parts).map((): number[] => []);
+  for (let round = 0; round < rounds; round++) {
+    for (const [i, part] of Object.values(parts).entries()) {
+      times[i]!.push(await part());
+    }
   }
-  const [a, b] = [median(first!), median(second!)];
-  console.log(`${what.padEnd(40)} ${a.toFixed(1).padStart(10)} ${b.toFixed(1).padStart(10)}  ${(b / a).toFixed(2)}`);
+  console.log(title);
+  Object.keys(parts).forEach((name, i) => console.log(`  ${name.padEnd(56)} ` +
+    `${median(times[i]!).toFixed(1).padStart(9)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`));
 }
 
-const table = (kept: boolean) => (kept ? 'h.kept' : 'h.plain');
-const anyId = `{r:7:1:${rows}}`;
-await root.ok('CREATE NAMESPACE h');
-for (const kept of [false, true]) {
-  await root.all(`CREATE TABLE ${table(kept)} (id BIGINT PRIMARY KEY, n BIGINT, body TEXT)
-      WITH (TYPE = 'USER'${kept ? ", HISTORY = '7 days'" : ''});
-    INSERT INTO ${table(kept)} SELECT i, 0, repeat('some words ', 9) || i FROM generate_series(1, ${rows}) AS g(i)`);
+console.log(`load of the machine before: ${loadavg()[0]!.toFixed(1)}`);
+const [server, pg] = await Promise.all([Server.start(), Postgres.start(['fsync=on'])]);
+const [root, peer] = [server.root(), await pg.connect()];
+
+const fill = (t: string, n = ROWS) =>
+  `INSERT INTO ${t} SELECT i, 0, '${TEXT}' FROM generate_series(0, ${n - 1}) AS g(i)`;
+await root.all(`CREATE NAMESPACE t;
+  CREATE TABLE t.plain (id BIGINT PRIMARY KEY, n BIGINT, body TEXT) WITH (TYPE = 'USER');
+  CREATE TABLE t.kept (id BIGINT PRIMARY KEY, n BIGINT, body TEXT) WITH (TYPE = 'USER', HISTORY = '7 days')`);
+await peer.ok(`CREATE SCHEMA t;
+  CREATE TABLE t.plain (owner INT, id BIGINT, n BIGINT, body TEXT, PRIMARY KEY (owner, id));
+  INSERT INTO t.plain SELECT i / ${ROWS}, i % ${ROWS}, 0, '${TEXT}' FROM generate_series(0, ${USERS * ROWS - 1}) AS i;
+  CREATE TABLE t.kept (LIKE t.plain INCLUDING ALL);
+  INSERT INTO t.kept SELECT * FROM t.plain;
+  CREATE TABLE t.past (owner INT, seq BIGSERIAL, at TIMESTAMPTZ DEFAULT now(), before t.kept, after t.kept,
+    PRIMARY KEY (owner, seq));
+  CREATE FUNCTION t.keep() RETURNS trigger LANGUAGE plpgsql AS
+    'BEGIN INSERT INTO t.past (owner, before, after) VALUES (NEW.owner, OLD, NEW); RETURN NULL; END';
+  CREATE TRIGGER keep AFTER INSERT OR UPDATE ON t.kept FOR EACH ROW EXECUTE FUNCTION t.keep();
+  CREATE SEQUENCE t.ids START ${ROWS} CACHE 1000`);
+const people = [];
+for (let i = 0; i < USERS; i++) {
+  people.push(await server.createUser(`u${i}`));
+  await people[i]!.all(`${fill('t.plain')}; ${fill('t.kept')}`);
 }
 
-console.log(`${'microseconds'.padEnd(40)}        now      AS OF  (1,000 rows were changed since)`);
-const moment = await root.value('SELECT max(changed_at)::TEXT FROM system.changes');
-const asOf = (past: boolean) => (past ? ` AS OF '${moment}'` : '');
-await root.ok('UPDATE h.kept SET n = 1 WHERE id <= 1000');
-await compare('a row by its key', (past) => load(1, `SELECT n FROM h.kept WHERE id = ${anyId}${asOf(past)}`, 'rows'));
-await compare('a sum over all rows', (past) => time(`SELECT sum(n) FROM h.kept${asOf(past)}`));
+// ---- UNDO ----
 
-console.log(`${'microseconds'.padEnd(40)}    without    HISTORY`);
-for (const connections of [1, 64]) {
-  await compare(`UPDATE of a row, ${connections} connection(s)`,
-    (kept) => load(connections, `UPDATE ${table(kept)} SET n = n + 1 WHERE id = ${anyId}`, 'Updated 1'));
+const person = await server.createUser('person');
+const agent = await Agent.create(person, 'assistant', 'MAX_WRITES = NULL');
+await person.ok(fill('t.plain'));
+
+/** Until the last byte of the answer. */
+async function timed(sql: string, rows = ROWS, who = person): Promise<number> {
+  const begun = performance.now();
+  const text = await (await who.post('/v1/api/sql', { sql })).text();
+  const us = (performance.now() - begun) * 1000;
+  assert.equal(JSON.parse(text).results[0]?.row_count, rows, text.slice(0, 500));
+  assert.ok(!text.includes('skipped'));
+  return us;
 }
-await compare('UPDATE of all rows', (kept) => time(`UPDATE ${table(kept)} SET n = n + 1 WHERE TRUE`));
-await compare('INSERT of a row, 64 connections', (kept, round) =>
-  load(64, `INSERT INTO ${table(kept)} VALUES ({n:12}, 0, '${'some words '.repeat(9)}')`, 'Inserted 1', round * 1e8));
-await server.stop();
+await compare(`UNDO of ${ROWS} changed rows (wanted: at most 50,000 us)`, {
+  'one commit': async () => timed(`UNDO ${(await agent.write('UPDATE t.plain SET n = n + 1 WHERE TRUE')).change_id}`),
+  [`${ROWS} commits, ALL BY TOKEN`]: async () => {
+    const since = await person.value('SELECT CAST(now() AS TEXT)');
+    for (let id = 0; id < ROWS; id++) {
+      await agent.write(`UPDATE t.plain SET n = n + 1 WHERE id = ${id}`);
+    }
+    return await timed(`UNDO ALL BY TOKEN 'assistant' SINCE TIMESTAMP '${since}'`);
+  },
+});
+
+// ---- writing ----
+
+const everybody = file('tokens', people.map((user) => user.token));
+let firstId = 0;
+async function load(clients: number, sql: string, tokens = everybody): Promise<number> {
+  const text = await run(join(build, 'bench', 'kl_load'), '--port', String(server.port), '--mode', 'sql',
+    '--tokens', tokens, '--connections', String(clients), '--duration-ms', String(seconds * 1000),
+    '--first-id', String(firstId += 1e8), '--stride', '1000000', '--sql', sql, '--expect', '"row_count":1');
+  return 1e6 / Number(/throughput=([\d.]+)/.exec(text)![1]);
+}
+async function pgbench(clients: number, sql: string): Promise<number> {
+  const text = await run('/usr/lib/postgresql/15/bin/pgbench', '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'postgres',
+    '-c', String(clients), '-T', String(seconds), '-f', file('pg.sql', [`\\set id random(0, ${ROWS - 1})`, sql]),
+    'postgres');
+  return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);
+}
+
+const writes = [
+  ['UPDATE of one row (wanted: at most 1.3)', `UPDATE @ SET n = n + 1 WHERE id = {r:3:0:${ROWS - 1}}`,
+    'UPDATE @ SET n = n + 1 WHERE owner = :client_id AND id = :id'],
+  ['INSERT of one row', `INSERT INTO @ VALUES ({n:12}, 0, '${TEXT}')`,
+    `INSERT INTO @ VALUES (:client_id, nextval('t.ids'), 0, '${TEXT}')`],
+] as const;
+for (const [title, here, there] of writes) {
+  for (const clients of [1, USERS]) {
+    await compare(`${title}, ${clients} client(s): time for each`, {
+      'without HISTORY': () => load(clients, here.replace('@', 't.plain')),
+      'with HISTORY': () => load(clients, here.replace('@', 't.kept')),
+      'PostgreSQL, prepared': () => pgbench(clients, there.replace('@', 't.plain')),
+      'PostgreSQL with a trigger that keeps both versions': () => pgbench(clients, there.replace('@', 't.kept')),
+    });
+  }
+}
+
+// ---- large tables ----
+
+await root.all(`${fill('t.plain', large)}; ${fill('t.kept', large)}`);
+const asOf = ` AS OF '${await root.value('SELECT CAST(now() AS TEXT)')}'`;
+await root.ok('UPDATE t.kept SET n = 1 WHERE id < 1000');
+const [byKey, one] = [`SELECT n FROM t.kept WHERE id = {r:7:0:${large - 1}}`, file('root', [root.token])];
+await compare(`a row by its key, of ${large}; 1,000 were changed since`, {
+  'now': () => load(1, byKey, one),
+  'AS OF': () => load(1, byKey + asOf, one),
+});
+await compare('a sum over all of them', {
+  'now': () => timed('SELECT sum(n) FROM t.kept', 1, root),
+  'AS OF': () => timed(`SELECT sum(n) FROM t.kept${asOf}`, 1, root),
+});
+await compare('UPDATE of all of them', {
+  'without HISTORY': () => timed('UPDATE t.plain SET n = n + 1 WHERE TRUE', large, root),
+  'with HISTORY': () => timed('UPDATE t.kept SET n = n + 1 WHERE TRUE', large, root),
+});
+
+await Promise.all([server.stop(), pg.stop()]);

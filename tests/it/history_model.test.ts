@@ -20,6 +20,7 @@ const HISTORIES = Number(process.env.KL_HISTORIES ?? scaled(300));
 const USERS = HISTORIES > 2000 ? 32 : 8;
 const ROUNDS = HISTORIES > 2000 ? 20 : 4;
 const STEPS = 12; // of one history
+const JOB_MS = 240_000; // jobs get the processor time that the users leave
 const TOKENS = ['first', 'second'];
 
 const counts: Record<string, number> = {};
@@ -248,8 +249,8 @@ test(`${HISTORIES} random histories`, async () => {
     const steps = Math.ceil(HISTORIES * STEPS / USERS / ROUNDS / 2) | 1;
     await Promise.all(users.map((user) => user.run(steps)));
     const archive = async () => {
-      await flushAll(root, names);
-      await (round % 2 === 1 ? compactAll(root, names) : undefined);
+      await flushAll(root, names, JOB_MS);
+      await (round % 2 === 1 ? compactAll(root, names, JOB_MS) : undefined);
     };
     await Promise.all([archive(), ...users.map((user) => user.run(steps))]);
     await assertCopies(present);

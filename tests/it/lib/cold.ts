@@ -46,9 +46,10 @@ async function run(root: Client, statements: string[], ms?: number): Promise<(st
     }),
   );
 }
-export const flushAll = (root: Client, tables: string[]) => run(root, tables.map((t) => `STORAGE FLUSH TABLE ${t}`));
-export const compactAll = (root: Client, tables: string[]) =>
-  run(root, tables.map((t) => `STORAGE COMPACT TABLE ${t}`));
+export const flushAll = (root: Client, tables: string[], ms?: number) =>
+  run(root, tables.map((t) => `STORAGE FLUSH TABLE ${t}`), ms);
+export const compactAll = (root: Client, tables: string[], ms?: number) =>
+  run(root, tables.map((t) => `STORAGE COMPACT TABLE ${t}`), ms);
 export const flush = async (root: Client, table: string, ms?: number) =>
   (await run(root, [`STORAGE FLUSH TABLE ${table}`], ms))[0];
 export const compact = async (root: Client, table: string) => (await compactAll(root, [table]))[0];
