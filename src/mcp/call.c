@@ -47,12 +47,16 @@ static void name_right_tool(struct kl_mcp__call *c) {
     }
 }
 
+/* An error may quote a stored value. It is kept to one line, so that the value cannot pass for a message of ours. */
 static void describe_failure(struct kl_mcp__call *c) {
     struct kl_slice message = kl_slice_str(c->err.msg);
     const char *hint = c->err.hint[0] != '\0' ? c->err.hint : next_step(c);
     kl_mcp__answer_clear(&c->answer);
     bool has_stop = message.len == 0 || message.ptr[message.len - 1] == '.';
     kl_mcp__note(&c->answer, "%.*s%s%s%s", KL_FMT(message), has_stop ? "" : ".", hint[0] != '\0' ? " " : "", hint);
+    for (size_t i = 0; i < c->answer.note.len; i++) {
+        c->answer.note.data[i] = (unsigned char)c->answer.note.data[i] < ' ' ? ' ' : c->answer.note.data[i];
+    }
     kl_buf_printf(&c->answer.members, ",\"error\":\"%s\"", kl_rc_wire(c->rc));
 }
 

@@ -137,6 +137,7 @@ test('query: values as a model reads them, and apart from our words', async () =
   assert.deepEqual([lines.length, lines[0], lines[1], lines[4]], [5, structured.note, '<data>', '</data>']);
   assert.equal(text.split('</data>').length, 2);
   assert.deepEqual(JSON.parse(lines[3]), [poison]);
+  assert.match(await agent.fails('query', { sql: 'SELECT $1::TEXT::INT', params: [poison] }), /^[^\n]*System[^\n]*$/);
 });
 
 test('query changes nothing, whatever its text', async () => {
