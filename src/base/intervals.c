@@ -1,6 +1,6 @@
 /* Intervals, each of an owner, sorted by (lower end, owner) in blocks of at most 1024. A list holds the lowest lower
  * end and the highest upper end of each block, so a search reads only blocks that can have a match. Among a million
- * intervals that do not overlap it reads one block, and a list that fits into the processor's cache. */
+ * intervals that do not overlap it bisects one block, and a list that fits into the processor's cache. */
 #include "base/intervals.h"
 
 #include <stdlib.h>
@@ -17,6 +17,7 @@ struct block {
 };
 struct kl_interval_block {
     uint64_t lo, max; /* lo: of its first interval */
+    uint64_t widest;  /* no interval that begins further below a number contains it */
     struct block *block;
 };
 
@@ -59,9 +60,10 @@ static uint32_t find_place(const struct block *b, uint64_t lo, const void *owner
 
 static void update_bounds(struct kl_interval_block *head) {
     head->lo = head->block->at[0].lo;
-    head->max = 0;
+    head->max = head->widest = 0;
     for (uint32_t i = 0; i < head->block->n; i++) {
         head->max = KL_MAX(head->max, head->block->at[i].hi);
+        head->widest = KL_MAX(head->widest, head->block->at[i].hi - head->block->at[i].lo);
     }
 }
 
@@ -116,6 +118,7 @@ void kl_intervals_add(struct kl_intervals *t, uint64_t lo, uint64_t hi, void *ow
     uint32_t at = find_place(b, lo, owner);
     memmove(&b->at[at + 1], &b->at[at], (b->n - at) * sizeof(b->at[0]));
     b->at[at] = (struct interval){lo, hi, owner};
+    head->widest = b->n > 0 ? KL_MAX(head->widest, hi - lo) : hi - lo;
     head->max = b->n++ > 0 ? KL_MAX(head->max, hi) : hi;
     head->lo = b->at[0].lo;
 }
@@ -142,8 +145,12 @@ void kl_intervals_remove(struct kl_intervals *t, uint64_t lo, void *owner) {
 
 void kl_intervals_find(const struct kl_intervals *t, uint64_t at, void (*visit)(void *ctx, void *owner), void *ctx) {
     for (uint32_t i = 0; i < t->n_blocks && t->blocks[i].lo <= at; i++) {
+        if (t->blocks[i].max < at) {
+            continue;
+        }
         const struct block *b = t->blocks[i].block;
-        for (uint32_t k = 0; t->blocks[i].max >= at && k < b->n && b->at[k].lo <= at; k++) {
+        for (uint32_t k = find_place(b, at - KL_MIN(at, t->blocks[i].widest), NULL); k < b->n && b->at[k].lo <= at;
+             k++) {
             if (b->at[k].hi >= at) {
                 visit(ctx, b->at[k].owner);
             }

@@ -8,7 +8,8 @@
 #include "sql/standing.h"
 
 #define END_US (INT64_C(32503680000) * 1000000) /* the year 3000: later turns are none */
-enum { ORDER_NULL = 2, ORDER_FAILS };           /* beside -1, 0 and 1 */
+#define CLOCKS_MAX 8                  /* in one filter: a row goes through all of its turns in one step of a writer */
+enum { ORDER_NULL = 2, ORDER_FAILS }; /* beside -1, 0 and 1 */
 
 bool kl_standing_is_timed(const struct kl_plan *p) {
     return p->select->filter != NULL && kl_sql__reads_clock(p->select->filter);
@@ -72,7 +73,7 @@ static bool is_timed_comparison(const struct kl_expr *e, struct kl_eval *ev) {
     return is;
 }
 
-enum kl_rc kl_standing_check_time(const struct kl_expr *e, struct kl_eval *ev, struct kl_err *err) {
+static enum kl_rc check_comparisons(const struct kl_expr *e, struct kl_eval *ev, struct kl_err *err) {
     if (!kl_sql__reads_clock(e) || is_timed_comparison(e, ev)) {
         return KL_OK;
     }
@@ -84,9 +85,23 @@ enum kl_rc kl_standing_check_time(const struct kl_expr *e, struct kl_eval *ev, s
         return KL_E_UNSUPPORTED;
     }
     for (uint32_t i = 0; i < e->n_args; i++) {
-        KL_TRY(kl_standing_check_time(e->args[i], ev, err));
+        KL_TRY(check_comparisons(e->args[i], ev, err));
     }
     return KL_OK;
+}
+
+static size_t count_clocks(const struct kl_expr *e) {
+    size_t n = e->n_args == 0 && kl_sql__reads_clock(e);
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        n += count_clocks(e->args[i]);
+    }
+    return n;
+}
+
+enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *ev, struct kl_err *err) {
+    return count_clocks(filter) <= CLOCKS_MAX
+               ? check_comparisons(filter, ev, err)
+               : kl_fail(err, KL_E_UNSUPPORTED, "a standing query reads the clock at most %d times", CLOCKS_MAX);
 }
 
 /* ---- turns ---- */

@@ -10,6 +10,7 @@ import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';
 import { Listener, runJob, untilCurrent } from './lib/standing.js';
+import { unzip } from './lib/zip.js';
 
 const clock = movedClock();
 let hours = 0;
@@ -166,6 +167,7 @@ test('a query follows its table, and misses nothing while it is broken', async (
   await heard.expect('insert 1', 'insert 2', 'insert 3');
   await root.ok('ALTER TABLE h.tasks RENAME COLUMN n TO m');
   assert.equal(await state(), 'broken');
+  assert.match(String(await root.value("SELECT string_agg(message, ' ') FROM system.problems")), /1 standing query no/);
   await ann.all('DELETE FROM h.tasks WHERE id = 1; INSERT INTO h.tasks (id, m) VALUES (4, 1)');
   await root.ok('ALTER TABLE h.tasks RENAME COLUMN m TO n');
   await heard.expect('insert 4', 'delete 1');
@@ -200,6 +202,18 @@ test('users ask for their own rows, where a topic invites them', async () => {
   await ann.ok('INSERT INTO u.tasks (id) VALUES (2)');
   await bob.ok('INSERT INTO u.tasks (id) VALUES (3)');
   assert.deepEqual((await heard.news()).map((m) => [m.user, m.key]), [['ann', '2'], ['bob', '3']]);
+  await runJob(root, "EXECUTE AS USER 'bob' (EXPORT USER DATA)");
+  const [{ download_url }] = await bob.objects('SHOW EXPORT') as [{ download_url: string }];
+  const zip = await fetch(new URL(download_url, server.url), { headers: { authorization: `Bearer ${bob.token}` } });
+  const exported = unzip(Buffer.from(await zip.arrayBuffer())).get('system.topic_queries.jsonl')!.toString();
+  assert.equal(JSON.parse(exported).query, 'SELECT id FROM u.tasks');
+});
+
+test('a service account that is bound to names gets no rows past policies', async () => {
+  await root.all(`CREATE NAMESPACE p; CREATE TABLE p.rooms (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
+    CREATE POLICY few ON p.rooms USING (id < 0); CREATE TOPIC p.t FROM QUERY (SELECT id FROM p.rooms);
+    CREATE USER 'acme' WITH PASSWORD 'Long-Enough-7!' ROLE 'service' FOR 'acme-%'`);
+  await (await server.login('acme')).fail("CONSUME FROM p.t GROUP 'acme'", 'PERMISSION_DENIED', /has policies/);
 });
 
 test("a user's costly queries fall behind and catch up, and the writer is not held", async () => {
@@ -211,6 +225,10 @@ test("a user's costly queries fall behind and catch up, and the writer is not he
   await untilCurrent(root);
   await heard.news();
   assert.equal(heard.answer('slow', 'ann').size, 15);
+  await bob.all(`ALTER TOPIC k.t ADD QUERY large (SELECT repeat(title, 70000) FROM k.tasks);
+    INSERT INTO k.tasks (id, title) VALUES (1, 'x')`);
+  await untilCurrent(root);
+  assert.match(String((await heard.news())[0]!.row._error), /more than 65536 bytes/);
 });
 
 test('a backup and a dump have the queries', async () => {

@@ -71,3 +71,26 @@ enum kl_rc kl__restore_query(struct kl__restore_run *run, struct kl_batch *batch
     kl__standing_definition_key(run->engine, &d, &key);
     return kl__restore_keep(run, keys, kl__standing_key_view(&key), KL_S(""), err);
 }
+
+struct reading {
+    struct kl_shard_call call;
+    struct kl_engine *engine;
+    const struct kl__restore_list *keys;
+    struct kl__wait wait;
+};
+
+static void read_queries(struct kl_shard_call *call) {
+    struct reading *r = KL_CONTAINER_OF(call, struct reading, call);
+    for (size_t i = 0; i < r->keys->n; i++) {
+        kl__standing_reread(r->engine, r->keys->items[i].name);
+    }
+    kl__wait_done(&r->wait);
+}
+
+void kl__restored_queries(struct kl_engine *e, const struct kl__restore_list *keys) {
+    struct reading r = {.call = {.shard = KL_SHARD_META, .run = read_queries}, .engine = e, .keys = keys};
+    kl__wait_init(&r.wait);
+    kl_engine_call_always(e, &r.call);
+    kl__wait_for(&r.wait);
+    kl__wait_deinit(&r.wait);
+}

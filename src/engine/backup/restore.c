@@ -4,7 +4,6 @@
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
-#include "engine/standing/standing.h"
 
 #include <stdlib.h>
 
@@ -218,9 +217,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(kl__restore_show(run, op_switch, true, err));
     const struct kl_engine_listener *l = &run->engine->o.listener;
-    for (size_t i = 0; i < j->query_keys.n; i++) {
-        kl__standing_reread(run->engine, j->query_keys.items[i].name);
-    }
+    kl__restored_queries(run->engine, &j->query_keys);
     kl_tokens_touch(run->engine->o.tokens);
     for (size_t i = 0; l->user_changed != NULL && i < j->changed.n; i++) {
         l->user_changed(l->ctx, j->changed.items[i].name);

@@ -1,4 +1,4 @@
-/* What writers ask of the standing queries (engine/standing/), which lie above them. Each runs on a writer. */
+/* What writers ask of the standing queries (engine/standing/), which lie above them. On a writer, unless it says otherwise. */
 #ifndef KL_ENGINE_SHARD_STANDING_OPS_H
 #define KL_ENGINE_SHARD_STANDING_OPS_H
 
@@ -7,6 +7,8 @@
 struct kl__standing_ops {
     /* Whether a query reads the partition: then each change has to come, with its old row. */
     bool (*wants)(struct kl_engine *e, uint32_t table, struct kl_slice user);
+    /* Whether a query of the topic reads the table. Any thread. */
+    bool (*feeds)(struct kl_engine *e, const struct kl_table *t, uint32_t topic);
     /* A command of a shared batch has made changes: a transaction ends at w->n_changes. */
     void (*end_command)(struct kl__writer *w);
     /* Before a commit: adds what w->changes mean for the queries, to the batches and to the publisher. */

@@ -59,9 +59,9 @@ struct kl__standing {
     struct kl_map littered; /* users, or empty, whose scope may have entries of dropped queries */
     bool all_littered;
     /* any thread */
-    _Atomic size_t n_queries;
-    _Atomic bool has_work; /* for the background */
-    _Atomic bool tends;    /* the task is posted, or runs */
+    _Atomic size_t n_queries, n_broken; /* the latter of those for all rows */
+    _Atomic bool has_work;              /* for the background */
+    _Atomic bool tends;                 /* the task is posted, or runs */
     struct kl_task tending;
     _Atomic int64_t paid_until_ns[KL__STANDING_LANES]; /* see match.c */
     struct kl__standing_alarms *alarms;                /* one a shard, of its writer */
@@ -130,6 +130,7 @@ struct kl__standing_query *kl__standing_by_key(struct kl__standing *s, struct kl
 /* Returns whether a query was bound anew. */
 bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft);
 enum kl_rc kl__standing_load(struct kl_engine *e, struct kl_err *err); /* before any other thread looks */
+bool kl__standing_feeds(struct kl_engine *e, const struct kl_table *t, uint32_t topic);
 void kl__standing_registry_deinit(struct kl__standing *s);
 
 /* ---- alarms.c: for each scope with timers, when to look at them; on the writer of its shard ---- */

@@ -13,7 +13,7 @@
 
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
-#define QUERY_NS_MAX 2000000 /* charged for one query and row: more is a thread that did not run */
+#define QUERY_NS_MAX 5000000 /* charged for one query and row: more is a thread that did not run */
 
 struct matching {
     struct kl__standing_work work;
@@ -127,8 +127,18 @@ static enum kl_rc match_query(
     return kl__standing_reconcile(&m->work, q, &row);
 }
 
-/* In the order in which they were added. */
-static enum kl_rc match_found(struct matching *m, const struct kl_change *c) {
+/* Charges the user with the time since *since_ns, which moves on. Returns whether the share is used up. */
+static bool charge_user(struct kl__standing *s, struct kl_slice user, int64_t *since_ns) {
+    _Atomic int64_t *paid_until_ns = &s->paid_until_ns[kl_slice_hash(user) % KL__STANDING_LANES];
+    int64_t now_ns = kl_clock_mono_ns(), paid_ns = *paid_until_ns;
+    paid_ns = KL_MAX(paid_ns, *since_ns) + TIME_SHARE * KL_MIN(now_ns - *since_ns, (int64_t)QUERY_NS_MAX);
+    *paid_until_ns = paid_ns;
+    *since_ns = now_ns;
+    return paid_ns - now_ns > TIME_SHARE * BURST_NS;
+}
+
+/* In the order in which they were added. since_ns: for charge_user; NULL: they are not limited. */
+static enum kl_rc match_found(struct matching *m, const struct kl_change *c, int64_t *since_ns) {
     struct kl_arena *arena = &m->work.w->scratch;
     struct kl__standing_query **found = m->found.at;
     struct kl_row_view view;
@@ -142,6 +152,9 @@ static enum kl_rc match_found(struct matching *m, const struct kl_change *c) {
     kl_err_clear(m->work.err);
     for (size_t i = 0; rc == KL_OK && i < m->found.n; i++) {
         struct kl_arena_mark mark = kl_arena_mark(arena);
+        if (since_ns != NULL && charge_user(m->s, c->user, since_ns)) {
+            found[i]->is_behind = true;
+        }
         rc = i == 0 || found[i] != found[i - 1] ? match_query(m, found[i], &view, c->op == KL_CHANGE_INSERT) : KL_OK;
         rc = rc == KL_E_TYPE && c->table->version != t->version ? KL_OK : rc;
         kl_arena_rewind(arena, mark);
@@ -150,29 +163,35 @@ static enum kl_rc match_found(struct matching *m, const struct kl_change *c) {
     return rc != KL_OK && m->work.err->msg[0] == '\0' ? fail_row(c, rc, m->work.err) : rc;
 }
 
+/* Once the share is used up, all of them fall behind, and the rest of the commit costs them nothing. */
 static enum kl_rc match_limited(struct matching *m, const struct kl_change *c) {
-    _Atomic int64_t *paid_until_ns = &m->s->paid_until_ns[kl_slice_hash(c->user) % KL__STANDING_LANES];
-    int64_t began_ns = kl_clock_mono_ns(), paid_ns = *paid_until_ns;
     struct kl_key name;
     kl_key_partition(&name, &m->work.scope, c->table->id);
     if (kl_map_get(&m->passed_over, kl_key_view(&name)) != NULL) {
         return KL_OK;
     }
-    bool is_over = paid_ns - began_ns > TIME_SHARE * BURST_NS;
+    int64_t since_ns = kl_clock_mono_ns();
     pthread_rwlock_rdlock(&m->s->lock);
     const struct kl__standing_partition *p = kl__standing_index_partition(&m->s->index, c->table->id, c->user, true);
     if (p != NULL) {
-        is_over ? kl__standing_index_list(p, &m->found) : find_queries(m, p, c);
+        find_queries(m, p, c);
     }
     pthread_rwlock_unlock(&m->s->lock);
-    int64_t most_ns = (int64_t)(m->found.n + 1) * QUERY_NS_MAX;
-    for (size_t i = 0; is_over && i < m->found.n; i++) {
-        m->found.at[i]->is_behind = true;
-        kl_map_put(&m->passed_over, kl_key_view(&name), m);
+    enum kl_rc rc = match_found(m, c, &since_ns);
+    if (!charge_user(m->s, c->user, &since_ns) || rc != KL_OK) {
+        return rc;
     }
-    enum kl_rc rc = match_found(m, c);
-    int64_t took_ns = kl_clock_mono_ns() - began_ns;
-    *paid_until_ns = KL_MAX(paid_ns, began_ns) + (is_over ? 0 : TIME_SHARE * KL_MIN(took_ns, most_ns));
+    kl_map_put(&m->passed_over, kl_key_view(&name), m);
+    pthread_rwlock_rdlock(&m->s->lock);
+    p = kl__standing_index_partition(&m->s->index, c->table->id, c->user, true);
+    if (p != NULL) {
+        kl__standing_index_list(p, &m->found);
+    }
+    pthread_rwlock_unlock(&m->s->lock);
+    for (size_t i = 0; rc == KL_OK && i < m->found.n; i++) {
+        rc = kl__standing_fall_behind(&m->work, m->found.at[i]);
+    }
+    kl__standing_list_clear(&m->found);
     return rc;
 }
 
@@ -192,7 +211,7 @@ static enum kl_rc match_change(struct matching *m, const struct kl_change *c) {
     }
     pthread_rwlock_unlock(&m->s->lock);
     m->work.scope = (struct kl_scope){c->shard, has_user ? KL_SCOPE_USER : KL_SCOPE_SHARED, c->user};
-    KL_TRY(match_found(m, c));
+    KL_TRY(match_found(m, c, NULL));
     return has_limited ? match_limited(m, c) : KL_OK;
 }
 

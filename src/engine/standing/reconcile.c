@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 #define COLUMNS_MAX (KL_MESSAGE_MAX - 4096) /* bytes of JSON; the name of the query follows */
+#define LIMITED_COLUMNS_MAX (64u << 10)     /* the same of a limited query: a commit has room for those of all users */
 
 struct kl__standing_touch {
     struct kl__standing_query *query; /* counted */
@@ -182,8 +183,9 @@ static enum kl_rc make_columns(
     struct kl__standing_work *x = it->x;
     kl_buf_putc(&x->text, '{');
     failure = failure == KL_OK ? kl_standing_project(it->q->bound.plan, ev, &x->text, why) : failure;
-    if (failure == KL_OK && x->text.len > COLUMNS_MAX) {
-        failure = kl_fail(why, KL_E_TOO_LARGE, "the selected columns are too large for a message");
+    size_t most = it->q->d.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
+    if (failure == KL_OK && x->text.len > most) {
+        failure = kl_fail(why, KL_E_TOO_LARGE, "the selected columns have more than %zu bytes", most);
     }
     if (failure != KL_OK) {
         kl_buf_clear(&x->text);

@@ -15,7 +15,8 @@
 /* A name that queries read. */
 struct source {
     struct kl_table *table; /* counted; NULL: there is none of this name */
-    size_t ns_len, n_queries;
+    size_t ns_len;
+    struct kl_map topics; /* id -> number of its queries; never empty */
     bool has_changed;
 };
 
@@ -152,6 +153,17 @@ static struct kl__standing_query *new_query(
 
 /* ---- entering and leaving; with the lock ---- */
 
+static void count_query(struct kl__standing *s, struct source *source, const struct kl__standing_query *q, int by) {
+    uintptr_t n = (uintptr_t)kl_map_get(&source->topics, topic_key(&q->d.topic)) + (uintptr_t)by;
+    if (n > 0) {
+        kl_map_put(&source->topics, topic_key(&q->d.topic), (void *)n);
+    } else {
+        kl_map_del(&source->topics, topic_key(&q->d.topic));
+    }
+    s->n_queries += (size_t)by;
+    s->n_broken += q->error != NULL && q->d.user.len == 0 ? (size_t)by : 0;
+}
+
 static void enter_query(struct kl__standing *s, struct kl__standing_query *q, const struct kl_cat *cat) {
     char room[NAME_BYTES];
     struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
@@ -169,10 +181,9 @@ static void enter_query(struct kl__standing *s, struct kl__standing_query *q, co
         }
         kl_map_put(&s->tables, source_key(&q->d, room), source);
     }
-    source->n_queries++;
+    count_query(s, source, q, 1);
     kl_map_put(owner, q->key, q);
     kl_map_put(&s->by_id, id_key(&q->d.id), q);
-    s->n_queries++;
 }
 
 static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
@@ -187,11 +198,12 @@ static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
         kl_map_deinit(owner);
         free(kl_map_del(&s->owners, q->d.user));
     }
-    if (--source->n_queries == 0) {
+    count_query(s, source, q, -1);
+    if (source->topics.count == 0) {
+        kl_map_deinit(&source->topics);
         kl_table_unref(source->table);
         free(kl_map_del(&s->tables, source_key(&q->d, room)));
     }
-    s->n_queries--;
     kl__standing_unref(q);
 }
 
@@ -434,6 +446,8 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
 
 size_t kl__standing_count(const struct kl_engine *e) { return e->standing->n_queries; }
 
+size_t kl__standing_count_broken(const struct kl_engine *e) { return e->standing->n_broken; }
+
 struct kl__standing_query *kl__standing_by_id(struct kl__standing *s, int64_t id) {
     pthread_rwlock_rdlock(&s->lock);
     struct kl__standing_query *q = kl_map_get(&s->by_id, id_key(&id));
@@ -450,20 +464,42 @@ struct kl__standing_query *kl__standing_by_key(struct kl__standing *s, struct kl
     return q;
 }
 
-void kl__standing_each(struct kl_engine *e, struct kl_slice user,
-    void (*visit)(void *ctx, const struct kl__standing_info *info), void *ctx) {
+bool kl__standing_feeds(struct kl_engine *e, const struct kl_table *t, uint32_t topic) {
+    pthread_rwlock_rdlock(&e->standing->lock);
+    const struct source *source = kl_map_get(&e->standing->tables, t->qualified);
+    bool feeds = source != NULL && kl_map_get(&source->topics, topic_key(&topic)) != NULL;
+    pthread_rwlock_unlock(&e->standing->lock);
+    return feeds;
+}
+
+static struct kl_val optional_text(struct kl_slice s) { return s.len > 0 ? kl_val_text(s) : kl_val_null(KL_T_TEXT); }
+
+enum kl_rc kl__standing_each(
+    struct kl_engine *e, struct kl_slice user, kl__visit_standing_row *visit, void *ctx, struct kl_err *err) {
     static const char failed[] = "it has failed for some row: the message of that row says why, in _error";
     struct kl__standing *s = e->standing;
+    struct kl__standing_list list = {0};
     const struct kl_map_entry *en;
+    enum kl_rc rc = KL_OK;
     pthread_rwlock_rdlock(&s->lock);
     const struct kl_map *queries = user.len > 0 ? kl_map_get(&s->owners, user) : &s->by_id;
     for (size_t it = 0; queries != NULL && (en = kl_map_next(queries, &it)) != NULL;) {
-        const struct kl__standing_query *q = en->value;
-        const char *state = q->error != NULL ? "broken" : q->is_current && !q->is_behind ? "current" : "catching up";
-        const char *error = q->error != NULL ? q->error : q->has_failed ? failed : NULL;
-        if (q->topic != NULL) {
-            visit(ctx, &(struct kl__standing_info){&q->d, q->topic->qualified, state, error});
-        }
+        kl__standing_list_add(&list, en->value);
     }
     pthread_rwlock_unlock(&s->lock);
+    for (size_t i = 0; rc == KL_OK && i < list.n; i++) {
+        const struct kl__standing_query *q = list.at[i];
+        const char *state = q->error != NULL ? "broken" : q->is_current && !q->is_behind ? "current" : "catching up";
+        const char *error = q->error != NULL ? q->error : q->has_failed ? failed : "";
+        if (q->topic != NULL) {
+            const struct kl_val row[KL__STANDING_COLUMNS] = {kl_val_text(q->topic->qualified), kl_val_text(q->d.name),
+                optional_text(q->d.user), kl_val_text(q->d.text), kl_val_text(q->d.ns),
+                kl_val_text(kl_slice_str(state)), kl_val_int(KL_T_TIMESTAMP, q->d.created_us),
+                optional_text(kl_slice_str(error))};
+            rc = visit(ctx, row, err);
+        }
+    }
+    kl__standing_list_clear(&list);
+    free(list.at);
+    return rc;
 }

@@ -111,8 +111,8 @@ static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
 }
 
 enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
-    static const struct kl__standing_ops ops = {
-        kl__standing_wants, kl__standing_end_command, kl__standing_match, refresh_queries, kl__standing_tick};
+    static const struct kl__standing_ops ops = {kl__standing_wants, kl__standing_feeds, kl__standing_end_command,
+        kl__standing_match, refresh_queries, kl__standing_tick};
     struct kl__standing *s = kl_xcalloc(1, sizeof(*s));
     s->engine = e;
     s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));

@@ -58,21 +58,19 @@ enum kl_rc kl__standing_each_record(
 /* Binds d->text as it will run: with the rights of a user, if it has one. ctx has the catalog, and perhaps a cache. */
 enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_sql_ctx ctx, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* After a commit has put or deleted the definition with this key. Any thread. */
+/* After a commit has put or deleted the definition with this key. On a writer. */
 void kl__standing_reread(struct kl_engine *e, struct kl_slice key);
 void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user); /* whose scope was erased */
 /* Before the first commit of a lead, on the writer. */
 void kl__standing_lead(struct kl_engine *e);
 size_t kl__standing_count(const struct kl_engine *e);
-struct kl__standing_info {
-    const struct kl__standing_definition *definition;
-    struct kl_slice topic;
-    const char *state; /* "current", "catching up", "broken" */
-    const char *error; /* or NULL */
-};
-/* The queries of a user, or (empty) all. Under a lock: the visitor only copies. */
-void kl__standing_each(struct kl_engine *e, struct kl_slice user,
-    void (*visit)(void *ctx, const struct kl__standing_info *info), void *ctx);
+size_t kl__standing_count_broken(const struct kl_engine *e); /* of those for all rows */
+/* The queries of a user, or (empty) all, as rows of system.topic_queries; borrowed for the call. Stops at the first code
+ * that is not KL_OK. */
+#define KL__STANDING_COLUMNS 8
+typedef enum kl_rc kl__visit_standing_row(void *ctx, const struct kl_val *row, struct kl_err *err);
+enum kl_rc kl__standing_each(
+    struct kl_engine *e, struct kl_slice user, kl__visit_standing_row *visit, void *ctx, struct kl_err *err);
 
 /* ---- fill.c ---- */
 /* Tells the topic of the rows that the query with this key has now. After an error the background goes on with it.

@@ -7,6 +7,7 @@
 #include "cluster/members.h"
 #include "engine/jobs/jobs.h"
 #include "engine/scan/storages.h"
+#include "engine/standing/standing.h"
 #include "engine/system/system_internal.h"
 #include "topic/topic.h"
 
@@ -54,6 +55,8 @@ static const struct {
         "Give all servers the same values, and restart one after the other: system.settings shows them at each."},
     [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
         "Their connection is slow, or they ask for more than they can use."},
+    [KL_PROBLEM_QUERY_BROKEN] = {"query_broken", true,
+        "Give the table back what the query reads, and it catches up. Or drop the query, and add one that fits."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -179,6 +182,16 @@ static void look_at_topics(struct look *l) {
             free(g->value);
         }
         kl_map_deinit(&groups);
+    }
+    size_t n = kl__standing_count_broken(l->engine);
+    if (n > 0) {
+        kl_buf_puts(&l->page, "topics");
+        kl_buf_printf(&l->message,
+            n == 1 ? "%zu standing query no longer fits its table, and tells nothing"
+                   : "%zu standing queries no longer fit their tables, and tell nothing",
+            n);
+        kl_buf_puts(&l->sql, "SELECT topic, name, error FROM system.topic_queries WHERE state = 'broken'");
+        report(l, KL_PROBLEM_QUERY_BROKEN, KL_SLICE_NONE, 0);
     }
 }
 

@@ -62,6 +62,7 @@ enum kl_problem_kind {
     KL_PROBLEM_CLOCK_WRONG,
     KL_PROBLEM_SETTINGS_DIFFER,
     KL_PROBLEM_CLIENTS_BEHIND,
+    KL_PROBLEM_QUERY_BROKEN,
     KL_PROBLEM_KINDS
 };
 const char *kl_problem_name(enum kl_problem_kind k); /* "disk_full" */

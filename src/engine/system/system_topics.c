@@ -173,16 +173,15 @@ static enum kl_rc put_offsets(struct kl__sys *r, struct kl_topic *t, struct kl_e
 
 /* ---- standing queries ---- */
 
-static void query_row(void *ctx, const struct kl__standing_info *q) {
+static enum kl_rc query_row(void *ctx, const struct kl_val *row, struct kl_err *err) {
     struct kl__sys *r = ctx;
-    kl__sys_copy(r, KL_T_TEXT, q->topic);
-    kl__sys_copy(r, KL_T_TEXT, q->definition->name);
-    kl__sys_optional(r, KL_T_TEXT, q->definition->user);
-    kl__sys_copy(r, KL_T_TEXT, q->definition->text);
-    kl__sys_copy(r, KL_T_TEXT, q->definition->ns);
-    kl__sys_text(r, q->state);
-    kl__sys_time(r, q->definition->created_us);
-    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(q->error));
+    (void)err;
+    for (size_t i = 0; i < KL__STANDING_COLUMNS; i++) {
+        struct kl_val copy = row[i];
+        r->failed |= !kl_val_dup(r->arena, &row[i], &copy);
+        kl__sys_put(r, copy);
+    }
+    return kl__sys_rc(r);
 }
 
 enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
@@ -193,10 +192,8 @@ enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *e
         {KL_SYS_TOPIC_GROUPS, put_groups}, {KL_SYS_TOPIC_OFFSETS, put_offsets}};
     if (relation == KL_SYS_TOPIC_QUERIES) { /* who is no administrator sees their own */
         bool sees_all = kl_role_is_admin(r->session->role);
-        if (sees_all || r->session->user.len > 0) {
-            kl__standing_each(r->engine, sees_all ? KL_SLICE_NONE : r->session->user, query_row, r);
-        }
-        return kl__sys_rc(r);
+        struct kl_slice user = sees_all ? KL_SLICE_NONE : r->session->user;
+        return sees_all || user.len > 0 ? kl__standing_each(r->engine, user, query_row, r, err) : KL_OK;
     }
     for (size_t k = 0; k < KL_LEN(known); k++) {
         if (known[k].relation == relation) {

@@ -1,6 +1,7 @@
 /* See topics.h. */
 #include "auth/agent.h"
 #include "engine/shard/relay.h"
+#include "engine/shard/standing_ops.h"
 #include "engine/topics/topics.h"
 
 #include <stdlib.h>
@@ -305,14 +306,24 @@ static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, cons
 }
 
 /* A table with policies whose rows the topic gets, also as dead letters of other topics. NULL. */
-static const struct kl_table *guarded_source(const struct kl_cat *cat, const struct kl_topic *topic) {
+static const struct kl_table *guarded_source(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_topic *topic) {
     const struct kl_session bound = {.role = KL_ROLE_SERVICE};
     size_t n = kl_cat_n_topics(cat);
     for (size_t i = 0; i < n; i++) {
         const struct kl_topic *from = kl_cat_topic_at(cat, i);
+        if (!leads_to(cat, from, topic)) {
+            continue;
+        }
+        for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
+            const struct kl_table *t = kl_cat_table_at(cat, k);
+            if (kl_auth_role_at(&bound, t) != bound.role && e->standing_ops->feeds(e, t, from->id)) {
+                return t;
+            }
+        }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && kl_auth_role_at(&bound, t) != bound.role && leads_to(cat, from, topic)) {
+            if (t != NULL && kl_auth_role_at(&bound, t) != bound.role) {
                 return t;
             }
         }
@@ -327,7 +338,7 @@ static enum kl_rc check_sources(
         return KL_OK;
     }
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_table *t = guarded_source(cat, topic);
+    const struct kl_table *t = guarded_source(e, cat, topic);
     enum kl_rc rc = t == NULL ? KL_OK
                               : kl_fail(err, KL_E_PERMISSION_DENIED,
                                     "Topic %s gets rows of %s, which has policies: a service account that is bound to "

@@ -5,6 +5,7 @@
  *   <namespace>.<table>.parquet   the same rows with their types
  *   files/<namespace>.<table>/..  the files that its rows name: <id>-<name>
  *   system.calls.jsonl            the calls of the user's agents, if there are any
+ *   system.topic_queries.jsonl    the user's standing queries, if there are any
  *   streams/<number>.<kind>       the content of a durable stream: json, txt or bin
  *   manifest.json                 tables, columns, numbers of rows, paths of the streams, the moment
  *
@@ -16,6 +17,7 @@
 #include "engine/durable/internal.h"
 #include "engine/history/list.h"
 #include "engine/scan/replicas.h"
+#include "engine/standing/standing.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
 
@@ -346,6 +348,23 @@ static enum kl_rc export_calls(struct export *x, const struct kl_cat *cat, struc
     return kl_zip_end(x->zip, err);
 }
 
+/* ---- standing queries ---- */
+
+static enum kl_rc write_query(void *ctx, const struct kl_val *row, struct kl_err *err) {
+    return write_line(ctx, row, err);
+}
+
+static enum kl_rc export_queries(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
+    x->table = kl_cat_table_by_id(cat, KL_SYS_TOPIC_QUERIES);
+    x->n = 0;
+    KL_TRY(kl__standing_each(x->engine, x->user, write_query, x, err));
+    if (x->n == 0) {
+        return KL_OK;
+    }
+    describe_export(x);
+    return kl_zip_end(x->zip, err);
+}
+
 /* ---- durable streams ---- */
 
 static enum kl_rc write_piece(void *ctx, struct kl_slice bytes, struct kl_err *err) {
@@ -420,6 +439,7 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
         kl__job_progress(x->job, (double)i / (double)n);
     }
     rc = rc == KL_OK ? export_calls(x, cat, err) : rc;
+    rc = rc == KL_OK ? export_queries(x, cat, err) : rc;
     rc = rc == KL_OK ? export_changes(x, cat, err) : rc;
     kl_map_deinit(&x->files);
     kl_arena_deinit(&owners);

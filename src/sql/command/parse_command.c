@@ -204,6 +204,7 @@ static void hint_form(const struct kl_parser *p) {
             "CREATE BACKUP SCHEDULE nightly TO '/srv/backups' EVERY '1 day' [AT '03:00'] [KEEP 7] [WITH LOG]"},
         {KL_PLAN_UNDO, "UNDO change_id, or UNDO ALL BY TOKEN 'assistant' [SINCE '10 minutes ago']"},
         {KL_PLAN_SHOW_CHANGE, "SHOW CHANGE change_id; system.changes lists them"},
+        {KL_PLAN_STANDING, "ALTER TOPIC app.wake ADD QUERY name (SELECT ..) [FOR USER 'alice'], or DROP QUERY name"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
         {KL_PLAN_CREATE_TOKEN,
             "CREATE TOKEN 'assistant' [FOR USER 'alice'] [WITH (SCOPE = 'read', EXPIRES = '1 day')]"},
