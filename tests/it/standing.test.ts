@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
 import type { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, scaled } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';
 import { Listener, runJob, untilCurrent } from './lib/standing.js';
 import { unzip } from './lib/zip.js';
@@ -65,6 +65,9 @@ test('every way of writing is heard', async () => {
   await ann.all(`BEGIN; UPDATE w.tasks SET n = 7 WHERE id = 9; UPDATE w.tasks SET n = 9 WHERE id = 9;
     DELETE FROM w.tasks WHERE id = 7; INSERT INTO w.tasks (id, n) VALUES (7, 7); COMMIT`);
   await heard.expect(); // nobody could have seen another answer
+  const { change_id } = await ann.sql('INSERT INTO w.notes VALUES (101, 7)') as { change_id?: string };
+  await ann.ok('UNDO $1', [change_id]);
+  await heard.expect('insert 101', 'delete 101');
   await root.ok('DROP NAMESPACE w CASCADE');
 });
 
@@ -128,6 +131,15 @@ test('time: each form of a condition, and a window that passes unseen', async ()
     assert.deepEqual([...told].sort(),
       ['q0 delete', 'q0 insert', 'q1 insert', 'q2 delete', 'q3 insert', 'q4 insert', 'q5 insert', 'q6 insert']);
   });
+});
+
+test('many rows fall due in the same microsecond', async () => {
+  const n = scaled(3000);
+  await make('m', 'SELECT id FROM tasks WHERE due < now()');
+  await bob.ok(`INSERT INTO m.tasks (id, due) SELECT i, now() + interval '1 hour' FROM generate_series(1, ${n}) g(i)`);
+  pass(2);
+  const told = "SELECT messages FROM system.topics WHERE topic_id = 'm.t'";
+  await eventually(async () => assert.equal(Number(await root.value(told)), n), 120_000);
 });
 
 test('groups are told once a transaction, and only when they are whole', async () => {

@@ -2,17 +2,20 @@
  * each shard says which scope is next. An alarm may ring too early, as nothing is done when a timer is deleted. */
 #include "engine/standing/internal.h"
 
+#include <stdlib.h>
+
 static void place_alarm(struct kl__standing_alarms *a, struct kl__standing_alarm *x, size_t place) {
     a->heap[place] = x;
     x->place = place;
 }
 
-void kl__standing_alarm_set(struct kl__standing *s, const struct kl_scope *scope, int64_t from_us, int64_t ring_us) {
+void kl__standing_alarm_set(
+    struct kl__standing *s, const struct kl_scope *scope, struct kl_slice from, int64_t ring_us) {
     struct kl__standing_alarms *a = &s->alarms[scope->shard];
     struct kl__standing_alarm *x = kl_map_get(&a->by_user, scope->user);
     if (x == NULL) {
         x = kl_xmalloc(sizeof(*x) + scope->user.len);
-        *x = (struct kl__standing_alarm){INT64_MAX, INT64_MAX, a->n, (uint8_t)scope->user.len};
+        *x = (struct kl__standing_alarm){.ring_us = INT64_MAX, .place = a->n, .user_len = (uint8_t)scope->user.len};
         if (scope->user.len > 0) {
             memcpy(x->user, scope->user.ptr, scope->user.len);
         }
@@ -21,13 +24,25 @@ void kl__standing_alarm_set(struct kl__standing *s, const struct kl_scope *scope
         a->n++;
         s->n_alarms++;
     }
-    x->from_us = KL_MIN(x->from_us, from_us);
+    if (x->from.ptr == NULL || kl_slice_cmp(from, x->from) < 0) {
+        x->from = kl_slice(memcpy(kl_xrealloc((char *)x->from.ptr, from.len), from.ptr, from.len), from.len);
+    }
     x->ring_us = KL_MIN(x->ring_us, ring_us);
     size_t at = x->place;
     for (; at > 0 && a->heap[(at - 1) / 2]->ring_us > x->ring_us; at = (at - 1) / 2) {
         place_alarm(a, a->heap[(at - 1) / 2], at);
     }
     place_alarm(a, x, at);
+}
+
+void kl__standing_alarm_note(struct kl__standing *s, const struct kl_scope *scope, int64_t due_us) {
+    uint64_t be = __builtin_bswap64((uint64_t)due_us);
+    kl__standing_alarm_set(s, scope, kl_slice(&be, sizeof(be)), due_us);
+}
+
+void kl__standing_alarm_free(struct kl__standing_alarm *a) {
+    free((char *)a->from.ptr);
+    free(a);
 }
 
 struct kl__standing_alarm *kl__standing_alarm_take(struct kl__standing *s, uint16_t shard, int64_t now_us) {

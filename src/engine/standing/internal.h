@@ -136,8 +136,8 @@ void kl__standing_registry_deinit(struct kl__standing *s);
 /* ---- alarms.c: for each scope with timers, when to look at them; on the writer of its shard ---- */
 struct kl__standing_alarm {
     int64_t ring_us;
-    int64_t from_us; /* no timer of the scope is earlier */
-    size_t place;    /* in the heap */
+    struct kl_slice from; /* no timer's key of the scope goes on with less behind its prefix; owned */
+    size_t place;         /* in the heap */
     uint8_t user_len;
     char user[];
 };
@@ -148,9 +148,12 @@ struct kl__standing_alarms {
     bool is_ringing; /* a command is under way */
 };
 /* Sets the scope's alarm, or makes it earlier. */
-void kl__standing_alarm_set(struct kl__standing *s, const struct kl_scope *scope, int64_t from_us, int64_t ring_us);
-/* Takes the earliest if it rings by then; the caller frees it. NULL. */
+void kl__standing_alarm_set(
+    struct kl__standing *s, const struct kl_scope *scope, struct kl_slice from, int64_t ring_us);
+void kl__standing_alarm_note(struct kl__standing *s, const struct kl_scope *scope, int64_t due_us); /* of a new timer */
+/* Takes the earliest if it rings by then. NULL. */
 struct kl__standing_alarm *kl__standing_alarm_take(struct kl__standing *s, uint16_t shard, int64_t now_us);
+void kl__standing_alarm_free(struct kl__standing_alarm *a);
 
 /* ---- reconcile.c: on the writer of the scope, into its batch and publisher ---- */
 /* One commit's, or one command's. Zero it but for the first two. */

@@ -370,7 +370,7 @@ static void move_timer(struct item *it, struct kl_slice pk) {
     if (to_us != 0 && from_us != to_us) {
         kl__standing_timer_key(&key, &x->scope, to_us, it->q->d.id, pk);
         kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&key), KL_S(""));
-        kl__standing_alarm_set(x->w->engine->standing, &x->scope, to_us, to_us);
+        kl__standing_alarm_note(x->w->engine->standing, &x->scope, to_us);
     }
 }
 

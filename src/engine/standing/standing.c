@@ -98,7 +98,7 @@ void kl__standing_follow(
     } else if (kind == KL__STANDING_TIMER && op->kind == KL_OP_PUT) {
         const struct kl_scope own = kl__standing_scope(e, scope->user);
         int64_t due_us = (int64_t)kl_read_be64(&r);
-        kl__standing_alarm_set(e->standing, &own, due_us, due_us);
+        kl__standing_alarm_note(e->standing, &own, due_us);
     }
 }
 
@@ -134,7 +134,7 @@ void kl__standing_free(struct kl_engine *e) {
     }
     for (unsigned i = 0; i < e->n_shards; i++) {
         for (size_t k = 0; k < s->alarms[i].n; k++) {
-            free(s->alarms[i].heap[k]);
+            kl__standing_alarm_free(s->alarms[i].heap[k]);
         }
         free(s->alarms[i].heap);
         free(s->ends[i].at);

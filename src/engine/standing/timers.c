@@ -1,5 +1,6 @@
 /* Rings the timers that are due. Each writer looks at the alarms of its shards between two batches, and posts itself one
- * short command a shard. A scope with many timers goes to the end of the line after each few. */
+ * short command a shard. A scope with many timers goes to the end of the line after each few. Its alarm keeps
+ * the key to go on at: timers that have rung lie before it as deleted keys, perhaps a million of the same midnight. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 
@@ -11,40 +12,47 @@
 #define AGAIN_US 1000000    /* after a failure */
 #define DROPPED_US 10000000 /* for a user who is dropped, and may be restored */
 
+struct rung {
+    struct kl__standing_alarm *alarm;
+    struct kl_buf next; /* its `from` after the commit; empty: no timer is left */
+    int64_t ring_us;
+};
 struct ringing {
     struct kl__cmd cmd;
     size_t n;
-    struct {
-        struct kl__standing_alarm *alarm;
-        int64_t next_us; /* no timer that is left is earlier; 0: none is left */
-        int64_t ring_us;
-    } scopes[SCOPES_MAX];
+    struct rung scopes[SCOPES_MAX];
 };
 
 static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__standing_alarm *a) {
     return kl__standing_scope(e, kl_slice(a->user, a->user_len));
 }
 
-/* The rest of the first timer's key from that time on, in w->idx. KL_E_END; KL_E_COSTLY: many deleted ones are in the
- * way of one that is not due yet. */
-static enum kl_rc find_timer(struct kl__standing_work *x, int64_t from_us, int64_t now_us) {
+/* Moves `at` to the first timer at or behind it. KL_E_END; KL_E_COSTLY: none is due, and many deleted ones lie before
+ * the next. */
+static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int64_t now_us) {
     struct kl__standing_key prefix, from, to;
     struct kl_batch *batch = kl__shard(x->w->engine, x->scope.shard)->batch;
     enum kl_rc rc = KL_E_END;
     kl__standing_prefix(&prefix, &x->scope, KL__STANDING_TIMER);
-    kl__standing_timer_key(&from, &x->scope, from_us, 0, KL_SLICE_NONE);
-    for (int later = 0; later < 2 && rc == KL_E_END; later++, from = to) {
+    kl__standing_prefix(&from, &x->scope, KL__STANDING_TIMER);
+    kl__standing_append(&from, kl_buf_view(at));
+    for (int later = 0; later < 2 && rc == KL_E_END; later++) {
+        kl__standing_timer_key(&to, &x->scope, later ? INT64_MAX : now_us + 1, 0, KL_SLICE_NONE);
+        if (kl_slice_cmp(kl__standing_key_view(&from), kl__standing_key_view(&to)) >= 0) {
+            continue;
+        }
         const struct kl_iter_options o = {
             .cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix), .max_deleted = later ? KL__DELETED_MAX : 0};
         struct kl_iter *it = kl_batch_iter(batch, &o);
-        kl__standing_timer_key(&to, &x->scope, later ? INT64_MAX : KL_MAX(from_us, now_us) + 1, 0, KL_SLICE_NONE);
         kl_iter_narrow(it, kl__standing_key_view(&from), kl__standing_key_view(&to));
         kl_iter_seek(it, kl__standing_key_view(&from));
         bool found = kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl__standing_key_view(&to)) < 0;
-        kl_buf_clear(&x->w->idx);
-        kl_buf_slice(&x->w->idx, found ? kl_slice_from(kl_iter_key(it), prefix.len) : KL_S(""));
+        kl_buf_clear(at);
+        kl_buf_slice(
+            at, kl_slice_from(found ? kl_iter_key(it) : kl__standing_key_view(later ? &from : &to), prefix.len));
         rc = kl_iter_end(it, KL_OK, x->err);
         rc = rc == KL_OK && !found ? KL_E_END : rc;
+        from = to;
     }
     return rc;
 }
@@ -61,27 +69,27 @@ static enum kl_rc ring_timer(struct kl__standing_work *x, int64_t due_us, int64_
     return rc;
 }
 
-/* *next_us: where to begin, and then where to go on; 0: no timer is left. */
-static enum kl_rc ring_scope(struct kl__standing_work *x, int64_t now_us, int64_t end_ns, int64_t *next_us) {
+static enum kl_rc ring_scope(struct kl__standing_work *x, struct rung *scope, int64_t now_us, int64_t end_ns) {
     for (size_t i = 0; i == 0 || (i < TIMERS_MAX && kl_clock_mono_ns() < end_ns); i++) {
         struct kl_reader r;
-        enum kl_rc rc = find_timer(x, *next_us, now_us);
+        enum kl_rc rc = find_timer(x, &scope->next, now_us);
         if (rc == KL_E_END || rc == KL_E_COSTLY) {
-            *next_us = rc == KL_E_END ? 0 : now_us + 1;
-            return rc == KL_E_END ? KL_OK : rc;
+            scope->next.len = rc == KL_E_END ? 0 : scope->next.len;
+            scope->ring_us = now_us + LOOK_US;
+            return KL_OK;
         }
         KL_TRY(rc);
-        kl_reader_init(&r, kl_buf_view(&x->w->idx));
-        *next_us = (int64_t)kl_read_be64(&r);
-        int64_t id = (int64_t)kl_read_be64(&r);
+        kl_reader_init(&r, kl_buf_view(&scope->next));
+        int64_t due_us = (int64_t)kl_read_be64(&r), id = (int64_t)kl_read_be64(&r);
         struct kl_slice pk = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
         if (r.failed || pk.len > KL_PK_MAX) {
             return kl_fail(x->err, KL_E_CORRUPT, "a timer of a standing query is damaged");
         }
-        if (*next_us > now_us) {
+        scope->ring_us = KL_MAX(due_us, now_us + 1);
+        if (due_us > now_us) {
             break;
         }
-        KL_TRY(ring_timer(x, *next_us, id, pk));
+        KL_TRY(ring_timer(x, due_us, id, pk));
     }
     return KL_OK;
 }
@@ -94,16 +102,12 @@ static enum kl_rc apply_ringing(struct kl__cmd *c, struct kl__writer *w, struct 
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && r->n < SCOPES_MAX && (r->n == 0 || kl_clock_mono_ns() < end_ns) &&
            (a = kl__standing_alarm_take(w->engine->standing, shard->id, now_us)) != NULL) {
-        int64_t next_us = a->from_us;
+        struct rung *scope = &r->scopes[r->n++];
+        *scope = (struct rung){.alarm = a, .ring_us = now_us + DROPPED_US};
+        kl_buf_slice(&scope->next, a->from);
         x.scope = scope_of(w->engine, a);
-        bool is_dropped = kl__is_erased(w->engine, x.scope.user);
         rc = kl__check_room(w->engine, &c->err);
-        rc = rc == KL_OK && !is_dropped ? ring_scope(&x, now_us, end_ns, &next_us) : rc;
-        int64_t wait_us = is_dropped ? DROPPED_US : rc == KL_E_COSTLY ? LOOK_US : 1;
-        r->scopes[r->n].alarm = a;
-        r->scopes[r->n].next_us = next_us;
-        r->scopes[r->n++].ring_us = KL_MAX(next_us, now_us + wait_us);
-        rc = rc == KL_E_COSTLY ? KL_OK : rc;
+        rc = rc == KL_OK && !kl__is_erased(w->engine, x.scope.user) ? ring_scope(&x, scope, now_us, end_ns) : rc;
     }
     return kl__standing_work_end(&x, rc);
 }
@@ -115,13 +119,14 @@ static void finish_ringing(struct kl_task *t) {
     for (size_t i = 0; i < r->n; i++) {
         struct kl__standing_alarm *a = r->scopes[i].alarm;
         const struct kl_scope scope = scope_of(e, a);
-        if (r->cmd.rc != KL_OK) {
-            kl__standing_alarm_set(
-                e->standing, &scope, a->from_us, kl_clock_wall_us() + AGAIN_US + (int64_t)kl_random_below(AGAIN_US));
-        } else if (r->scopes[i].next_us != 0) {
-            kl__standing_alarm_set(e->standing, &scope, r->scopes[i].next_us, r->scopes[i].ring_us);
+        if (r->cmd.rc != KL_OK) { /* at different times, so that a scope which fails again fails alone */
+            int64_t again_us = kl_clock_wall_us() + AGAIN_US + (int64_t)kl_random_below(AGAIN_US);
+            kl__standing_alarm_set(e->standing, &scope, a->from, again_us);
+        } else if (r->scopes[i].next.len > 0) {
+            kl__standing_alarm_set(e->standing, &scope, kl_buf_view(&r->scopes[i].next), r->scopes[i].ring_us);
         }
-        free(a);
+        kl_buf_deinit(&r->scopes[i].next);
+        kl__standing_alarm_free(a);
     }
     if (r->cmd.rc == KL_E_CORRUPT || r->cmd.rc == KL_E_TOO_LARGE) {
         kl_log_error(KL__STANDING_TARGET, "timers wait: %s", r->cmd.err.msg);
@@ -165,7 +170,7 @@ static enum kl_rc load_alarm(void *ctx, const struct kl_scope *scope, struct kl_
         struct kl_reader r;
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), prefix.len));
         int64_t due_us = (int64_t)kl_read_be64(&r);
-        kl__standing_alarm_set(e->standing, scope, due_us, due_us);
+        kl__standing_alarm_note(e->standing, scope, due_us);
     }
     return kl_iter_end(it, KL_OK, err);
 }
