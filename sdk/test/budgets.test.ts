@@ -21,8 +21,8 @@ const budgets: Record<string, number> = {
   '* from @kalamdb/client/offline': 6_750,
   '* from @kalamdb/client/tabs': 2_000,
   '* from @kalamdb/client/wasm': 500,
-  // 1,500 of it convert values; a page that has the client has those already.
-  '* from @kalamdb/client/agents': 3_700,
+  // Measured alone: a page that has the client has the conversion of values already.
+  '* from @kalamdb/client/agents': 3_750,
   '* from @kalamdb/client/streams': 500,
   '* from @kalamdb/react': 3_000,
   '* from @kalamdb/react/agents': 600,

@@ -196,13 +196,6 @@ function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOpt
   return list.length ? `(${list.join(', ')})` : '';
 }
 
-const PENDING = `SELECT c.token_id, c.token_name, count(*) AS changes,
-  CAST(sum(c.inserted + c.updated + c.deleted) AS BIGINT) AS rows, max(c.changed_at) AS last_at
-  FROM system.changes c JOIN system.tokens t ON t.token_id = c.token_id
-  WHERE t.user_id = current_user() AND (t.kept_at IS NULL OR c.changed_at > t.kept_at)
-    AND c.undone_by IS NULL AND NOT c.is_undo
-  GROUP BY c.token_id, c.token_name ORDER BY c.token_name`;
-
 /**
  *     const agents = createAgents(client);
  *     const { secret } = await agents.createToken('assistant', { scope: ['read', 'write'], expires: '30 days' });
@@ -232,12 +225,24 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     const sql = `SELECT * FROM system.${relation} WHERE ${condition}${ofToken}${earlier} ORDER BY ${id} DESC LIMIT $1`;
     return read<T>(sql, params, options);
   }
-  const pending = (options?: RequestOptions) => read<Pending>(PENDING, [], options);
 
-  /** As text, since a Date would lose the microseconds. */
+  /** For each token, the moment after which its changes wait. As text, since a Date would lose the microseconds. */
+  const keptUntil = (options?: RequestOptions) => read<{ tokenId: string; name: string; since: string }>(
+    `SELECT token_id, name, CAST(coalesce(kept_at, TIMESTAMP '1970-01-01') AS TEXT) AS since
+      FROM system.tokens WHERE user_id = current_user()`, [], options);
+
+  /** Two statements in place of a join, which would take the analytical executor for each poll of each user. */
+  async function pending(options?: RequestOptions): Promise<Pending[]> {
+    const all = await keptUntil(options);
+    const waits = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');
+    return all.length === 0 ? [] : read(`SELECT token_id, token_name, count(*) AS changes,
+      CAST(sum(inserted + updated + deleted) AS BIGINT) AS rows, max(changed_at) AS last_at
+      FROM system.changes WHERE undone_by IS NULL AND NOT is_undo AND (${waits})
+      GROUP BY token_id, token_name ORDER BY token_name`, all.flatMap((one) => [one.tokenId, one.since]), options);
+  }
+
   async function lastKept(token: string, options?: RequestOptions): Promise<string> {
-    const [found] = await read<{ since: string }>(`SELECT CAST(coalesce(kept_at, created_at) AS TEXT) AS since
-      FROM system.tokens WHERE user_id = current_user() AND $1 IN (token_id, name)`, [token], options);
+    const found = (await keptUntil(options)).find(({ tokenId, name }) => token === tokenId || token === name);
     if (!found) {
       throw new KalamError('NOT_FOUND', `There is no token ${quote(token)}. For one that was dropped, give \`since\``);
     }
