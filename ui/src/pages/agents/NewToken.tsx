@@ -34,7 +34,9 @@ function Secret({ secret, close }: { secret: string; close: () => void }) {
       <div class="act">
         <p><strong>Copy the secret now.</strong> It is shown this once: the server keeps only its hash.</p>
         <Copied text={secret} label="Secret" />
-        <div><Choice label="Client" of={named(Object.keys(lines))} value={program} set={setProgram} /></div>
+        <div class="agent-clients">
+          <Choice label="Client" of={named(Object.keys(lines))} value={program} set={setProgram} />
+        </div>
         <p class="quiet">{where}</p>
         <Copied text={text} label={`For ${program}`} />
         <div class="buttons"><Button main onClick={close}>Done</Button></div>
