@@ -98,7 +98,8 @@ test('a row falls due on time, with nobody writing', async () => {
 
 test('time: archived rows, a restart, a clock that jumps back, a write that overtakes the timer', async () => {
   const heard = await make('d', "SELECT id FROM tasks WHERE now() > due + interval '1 hour' AND NOT done");
-  await ann.ok("INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)");
+  await ann.ok(
+    "INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)");
   await runJob(root, 'STORAGE FLUSH TABLE d.tasks');
   await heard.expect();
   pass(2);

@@ -1,4 +1,5 @@
-/* What writers ask of the standing queries (engine/standing/), which lie above them. On a writer, unless it says otherwise. */
+/* What writers ask of the standing queries (engine/standing/), which lie above them. On a writer, unless it says
+ * otherwise. */
 #ifndef KL_ENGINE_SHARD_STANDING_OPS_H
 #define KL_ENGINE_SHARD_STANDING_OPS_H
 

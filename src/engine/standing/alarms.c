@@ -1,5 +1,5 @@
-/* When to look at the timers of a scope. Timers lie in the scopes of their rows, so that erasure reaches them; a heap for
- * each shard says which scope is next. An alarm may ring too early, as nothing is done when a timer is deleted. */
+/* When to look at the timers of a scope. Timers lie in the scopes of their rows, so that erasure reaches them; a heap
+ * for each shard says which scope is next. An alarm may ring too early, as nothing is done when a timer is deleted. */
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>

@@ -4,7 +4,8 @@
  *     shape, hash of the pinned values --> intervals over the bounded column, each of a query
  *
  * So a row costs one lookup for each shape, however many queries have it. One IN list counts as an equality, and the
- * query is filed under each of its values. A filter that requires nothing has the empty shape, which every row finds. */
+ * query is filed under each of its values. A filter that requires nothing has the empty shape, which every row
+ * finds. */
 #include "base/intervals.h"
 #include "engine/standing/internal.h"
 #include "sql/exec/reads.h"

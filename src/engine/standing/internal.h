@@ -55,6 +55,7 @@ struct kl__standing {
     struct kl_map tables; /* "ns.name" that queries read -> see registry.c */
     struct kl__standing_index index;
     struct kl_plan_cache *plans;
+    struct kl_map failures; /* shapes of texts that name a missing column -> the message, owned; as long as plans */
     uint64_t version;       /* of the catalog that the queries are bound to */
     struct kl_map littered; /* users, or empty, whose scope may have entries of dropped queries */
     bool all_littered;

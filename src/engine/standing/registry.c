@@ -1,8 +1,8 @@
 /* All standing queries, in memory and bound. The store is the truth: whoever changes a record has it read again.
  *
- * A query follows the table of its name. When that changes, the query is bound anew; if the record's stamp is of another
- * table or version, the query takes a new stamp and waits for a fill. A query that cannot be bound is broken until its
- * table changes again. Its entries stay, so that the fill tells just what happened meanwhile. */
+ * A query follows the table of its name. When that changes, the query is bound anew; if the record's stamp is of
+ * another table or version, the query takes a new stamp and waits for a fill. A query that cannot be bound is broken
+ * until its table changes again. Its entries stay, so that the fill tells just what happened meanwhile. */
 #include "engine/standing/internal.h"
 
 #include <stdio.h>
@@ -11,6 +11,7 @@
 #define PLANS_MAX 1000
 #define BIND_BYTES ((size_t)4 << 20)
 #define NAME_BYTES 160
+#define UNDEFINED_COLUMN "42703"
 
 /* A name that queries read. */
 struct source {
@@ -85,16 +86,44 @@ static struct kl_val *copy_values(const struct kl_val *vals, size_t n) {
     return copy;
 }
 
+/* The text without its literals, and what else a name depends on. */
+static struct kl_slice put_shape(const struct kl__standing_definition *d, struct kl_buf *out) {
+    struct kl_lexer scan;
+    struct kl_tok t;
+    kl_buf_lstr(out, d->ns);
+    kl_sql__scan_init(&scan, d->text);
+    for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&scan, &t)) {
+        bool is_literal = t.kind == KL_TOK_STRING || t.kind == KL_TOK_INT || t.kind == KL_TOK_NUMBER;
+        kl_buf_lstr(out, is_literal ? KL_S("") : t.text);
+    }
+    return kl_buf_view(out);
+}
+
+/* The plan cache keeps no failures. Without these, a dropped column would cost a parse for each query that names it,
+ * while all writers wait. */
+static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__standing_definition *d,
+    struct kl_cat *cat, struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
+    struct kl_buf shape = {0};
+    const char *known = s->failures.count > 0 ? kl_map_get(&s->failures, put_shape(d, &shape)) : NULL;
+    enum kl_rc rc = known != NULL
+                        ? kl_fail(err, KL_E_EXEC, "%s", known)
+                        : kl__standing_bind(d, (struct kl_sql_ctx){.cache = s->plans, .cat = cat}, arena, ret, err);
+    if (rc != KL_OK && known == NULL && strcmp(kl_err_sqlstate(err, rc), UNDEFINED_COLUMN) == 0) {
+        kl_map_put(&s->failures, shape.len > 0 ? kl_buf_view(&shape) : put_shape(d, &shape), kl_xstrdup(err->msg));
+    }
+    kl_buf_deinit(&shape);
+    return rc;
+}
+
 static void bind_query(struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat) {
     const struct kl_table *t = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
     struct kl_arena arena;
-    struct kl_bound b;
+    struct kl_bound b = {0};
     struct kl_err err = {0};
     kl_arena_init(&arena, BIND_BYTES);
-    enum kl_rc rc = t != NULL
-                        ? kl__standing_bind(&q->d, (struct kl_sql_ctx){.cache = s->plans, .cat = cat}, &arena, &b, &err)
-                        : kl_fail(&err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns),
-                              KL_FMT(q->d.table_name));
+    enum kl_rc rc = t != NULL ? bind_unless_failed(s, &q->d, cat, &arena, &b, &err)
+                              : kl_fail(&err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns),
+                                    KL_FMT(q->d.table_name));
     if (rc == KL_OK && b.plan->table != t) {
         kl_bound_release(&b);
         rc = kl_fail(&err, KL_E_UNSUPPORTED, "%s is a view now", t->qualified.ptr);
@@ -315,6 +344,11 @@ static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
 
 /* A draft's version may be given to another catalog later, so no plan outlives a change. */
 static void forget_plans(struct kl__standing *s) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&s->failures, &it)) != NULL;) {
+        free(en->value);
+    }
+    kl_map_clear(&s->failures);
     kl_plan_cache_free(s->plans);
     s->plans = kl_plan_cache_new(PLANS_MAX);
 }
@@ -434,8 +468,9 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
     for (size_t it = 0; (en = kl_map_next(&s->topics, &it)) != NULL;) {
         kl_topic_unref(en->value);
     }
-    struct kl_map *const maps[] = {
-        &s->by_id, &s->owners, &s->topics, &s->tables, &s->littered, &s->index.partitions, &s->index.buckets};
+    forget_plans(s);
+    struct kl_map *const maps[] = {&s->failures, &s->by_id, &s->owners, &s->topics, &s->tables, &s->littered,
+        &s->index.partitions, &s->index.buckets};
     for (size_t i = 0; i < KL_LEN(maps); i++) {
         kl_map_deinit(maps[i]);
     }

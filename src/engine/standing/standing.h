@@ -65,8 +65,8 @@ void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user); /* who
 void kl__standing_lead(struct kl_engine *e);
 size_t kl__standing_count(const struct kl_engine *e);
 size_t kl__standing_count_broken(const struct kl_engine *e); /* of those for all rows */
-/* The queries of a user, or (empty) all, as rows of system.topic_queries; borrowed for the call. Stops at the first code
- * that is not KL_OK. */
+/* The queries of a user, or (empty) all, as rows of system.topic_queries; borrowed for the call. Stops at the first
+ * code that is not KL_OK. */
 #define KL__STANDING_COLUMNS 8
 typedef enum kl_rc kl__visit_standing_row(void *ctx, const struct kl_val *row, struct kl_err *err);
 enum kl_rc kl__standing_each(

@@ -1,5 +1,5 @@
-/* Rings the timers that are due. Each writer looks at the alarms of its shards between two batches, and posts itself one
- * short command a shard. A scope with many timers goes to the end of the line after each few. Its alarm keeps
+/* Rings the timers that are due. Each writer looks at the alarms of its shards between two batches, and posts itself
+ * one short command a shard. A scope with many timers goes to the end of the line after each few. Its alarm keeps
  * the key to go on at: timers that have rung lie before it as deleted keys, perhaps a million of the same midnight. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
