@@ -293,8 +293,8 @@ describe('who sees what', () => {
     assert.deepEqual([(await of(ann, 's.st')).logical_rows, (await of(ann, 's.st')).memory_bytes], ['0', '0']);
   });
   test('system relations and the tables of dba are refused, by any way', async () => {
-    const open =
-      ['system.namespaces', 'system.queries', 'system.requests', 'system.sessions', 'system.user_stats'];
+    const open = ['system.namespaces', 'system.queries', 'system.requests', 'system.sessions', 'system.topic_queries',
+      'system.user_stats'];
     for (const relation of Object.keys(expected).filter(
       (r) => !r.startsWith('information_schema') && !open.includes(r))) {
       const error = await ann.fail(`SELECT * FROM ${relation}`, 'PERMISSION_DENIED');
