@@ -240,7 +240,7 @@ enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, 
 /* The same for what a refresh token that was used at `used_s` is exchanged for: done again, it is the same token. */
 enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims *used, int64_t used_s,
     struct kl_token_claims *claims, struct kl_buf *out);
-/* Uses a refresh token. It works once, and again for ten seconds, with the time of the first use; after that its
+/* Uses a refresh token. It works once, and again for a minute, with the time of the first use; after that its
  * session ends with KL_E_INVALID_CREDENTIALS, which is in the batch too. */
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,
     int64_t *ret_used_s, struct kl_err *err);

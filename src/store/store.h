@@ -1,7 +1,6 @@
 /* The hot store: keys, the row format, batches, snapshots. The only folder that knows RocksDB.
  *
- * Column families and keys (all integers big-endian so that byte order is number order):
- *
+ * Column families and keys. Integers are big-endian and values encoded (kl_pk_encode), so memcmp gives their order:
  *   scope      shard u16 | kind u8 (1 user, 2 shared) | user id length u8 | user id bytes   one range a user
  *   row        scope | table id u32 | _seq i64                     -> row bytes (below)
  *   pk         scope | table id u32 | encoded primary key          -> place of the live version: tag u8 1 | _seq i64 be
@@ -12,11 +11,12 @@
  *   seg        scope | table id u32 | last _seq i64               -> a segment of archived rows (cold/segment.c)
  *   dead       scope | table id u32 | _seq i64                    -> empty: an archived version replaced or deleted
  *   dead       scope | KL_ANSWERS_ID u32 | name                   -> an answer that is kept (engine/request/once.c)
- *   dead       scope | KL_PAST_ID or KL_CHANGES_ID u32 | ...      -> earlier versions of rows (engine/history/history.h)
+ *   dead       scope | KL_PAST_ID or KL_CHANGES_ID u32 | ...      -> history of rows (engine/history/history.h)
+ *   dead       scope | KL_CALLS_ID u32 | ...                      -> calls of agents (engine/agents/call_log.c)
+ *   dead       scope | KL_STREAMS_ID u32 | ...                    -> durable streams (engine/durable/record.c)
+ *   dead       scope | KL_QUERIES_ID u32 | ...                    -> standing queries (engine/standing/record.c)
  *   log        topic id u32 | partition u16 | offset u64          -> a message of a topic (topic/message.c)
  *   meta       object kind u8 | id bytes                           -> record of that kind (catalog/, auth/, engine/)
- *
- * An encoded primary key compares by memcmp as its values do (kl_pk_encode).
  *
  * Row bytes, version 1:
  *   u8  format (1)
