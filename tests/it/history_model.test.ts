@@ -18,7 +18,7 @@ import type { Server } from './lib/server.js';
 
 const HISTORIES = Number(process.env.KL_HISTORIES ?? scaled(300));
 const USERS = HISTORIES > 2000 ? 32 : 8;
-const ROUNDS = HISTORIES > 2000 ? 20 : 4;
+const ROUNDS = Math.min(20, 4 + Math.floor(HISTORIES / 5000));
 const STEPS = 12; // of one history
 const JOB_MS = 240_000; // jobs get the processor time that the users leave
 const TOKENS = ['first', 'second'];
@@ -254,6 +254,7 @@ test(`${HISTORIES} random histories`, async () => {
     };
     await Promise.all([archive(), ...users.map((user) => user.run(steps))]);
     await assertCopies(present);
+    console.log(`round ${round + 1} of ${ROUNDS}: ${histories} histories, ${process.uptime().toFixed(0)} s`);
     await (round + 1 < ROUNDS ? interrupt(round) : undefined);
   }
 

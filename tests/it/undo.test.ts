@@ -4,10 +4,12 @@ import { after, before, describe, test } from 'node:test';
 import { movedClock } from './lib/clock.js';
 import { startOneOrThree } from './lib/cluster.js';
 import { flush } from './lib/cold.js';
+import { Copy, canonical } from './lib/copy.js';
 import { uploaded } from './lib/files.js';
 import type { Client, Reply } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { ask } from './lib/pgbeside.js';
+import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { PASSWORD, Wire } from './lib/wire.js';
 import { Socket, type Change } from './lib/ws.js';
@@ -100,6 +102,22 @@ describe('one change', () => {
     const outcomes = await Promise.all(Array.from({ length: 8 }, () => undo(ann, id)));
     assert.equal(outcomes.flat().filter((o) => o === '- returned').length, 2);
     assert.equal(await rows(ann, t), '1 a, 1 a');
+  });
+
+  test('returns a row without a key as a new one to a subscriber who was away', async () => {
+    const t = await table('id INT, v TEXT');
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b')`);
+    const id = await change(ann, `DELETE FROM ${t} WHERE id = 1`);
+    const copy = new Copy(ann, 'c', `SELECT * FROM ${t}`, '_seq');
+    await copy.connect();
+    copy.disconnect();
+    await undo(ann, id);
+    copy.keepHistory = true;
+    await copy.connect();
+    const expected = canonical(await ann.objects(copy.sql));
+    await eventually(() => assert.deepEqual(copy.snapshot(), expected));
+    assert.deepEqual([copy.resyncs, copy.history.filter((m) => (m as Change).change_type === 'update')], [0, []]);
+    copy.disconnect();
   });
 
   test('of more rows than a writer takes at once', async () => {
