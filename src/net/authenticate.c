@@ -283,6 +283,22 @@ void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes) {
     kl_buf_deinit(&text);
 }
 
+static void refuse_agent(struct kl_net__request *r, enum kl_rc rc) {
+    if (kl_rc_http_status(rc) == 401) {
+        kl_net__add_challenge(r, 0);
+    }
+    kl_net__respond_failure(r, rc, &r->exec.err);
+}
+
+bool kl_net__agent_holds(struct kl_net__request *r) {
+    bool has_waited = r->session.agent && r->whole.data;
+    enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err) : KL_OK;
+    if (rc != KL_OK) {
+        refuse_agent(r, rc);
+    }
+    return rc == KL_OK;
+}
+
 static void take_agent(struct kl_net__request *r) {
     struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
     struct kl_err *err = &r->exec.err;
@@ -293,10 +309,7 @@ static void take_agent(struct kl_net__request *r) {
     }
     enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
     if (rc != KL_OK) {
-        if (kl_rc_http_status(rc) == 401) {
-            kl_net__add_challenge(r, 0);
-        }
-        kl_net__respond_failure(r, rc, err);
+        refuse_agent(r, rc);
         return;
     }
     r->session = s;

@@ -142,7 +142,7 @@ static void take_body(struct kl_net__request *r) {
     static const struct kl_mcp_ops ops = {check_caller, send_events, on_done};
     struct kl_err *err = &r->exec.err;
     struct kl_slice body;
-    if (!kl_net__serving(r) || !kl_net__allowed_rate(r)) {
+    if (!kl_net__serving(r) || !kl_net__agent_holds(r) || !kl_net__allowed_rate(r)) {
         return;
     }
     enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")

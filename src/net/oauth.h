@@ -14,6 +14,8 @@
 /* ==== authenticate.c ==== */
 /* WWW-Authenticate, for the answer that follows. scopes 0: of a 401; else of a 403, with all that the call needs. */
 void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes);
+/* Once the body is there: a client can hold it back until its token was dropped. False: it has answered. */
+bool kl_net__agent_holds(struct kl_net__request *r);
 
 /* ==== oauth_client.c: the requests of a client ==== */
 struct kl_oauth_keys kl_net__oauth_keys(const struct kl_net__request *r);

@@ -2,11 +2,12 @@
  * scope and nowhere else, so no path names another user's stream.
  *
  * In a cluster routes.c has passed a write on to the leader, and has made a read wait until this server is fresh. */
+#include "net/oauth.h"
 #include "net/stream.h"
 
 static void run_method(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
-    if (!kl_net__serving(r) || !kl_net__allowed_rate(r)) {
+    if (!kl_net__serving(r) || !kl_net__agent_holds(r) || !kl_net__allowed_rate(r)) {
         return;
     }
     kl_net__charge(r);

@@ -162,6 +162,22 @@ test('a request that was begun before a new password makes no token after it', a
   assert.deepEqual(await names(root, "user_id = 'robbed'"), []);
 });
 
+test('a request whose body is held back until its token has ended does nothing', async () => {
+  const agent = await Agent.create(bob, 'patient');
+  const params = { name: 'query', arguments: { sql: 'SELECT 1' } };
+  const held = [['POST', '/mcp'], ['PUT', '/v1/streams/late']].map(([method, path]) => request(server.url + path, {
+    method, headers: { authorization: `Bearer ${agent.secret}`, 'content-type': 'application/json',
+      'transfer-encoding': 'chunked', expect: '100-continue' } }));
+  await Promise.all(held.map((one) => once(one, 'continue'))); // the token was accepted
+  await bob.ok("DROP TOKEN 'patient'");
+  for (const one of held) {
+    one.end(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/call', params }));
+    const [reply] = await once(one, 'response');
+    assert.equal(reply.resume().statusCode, 401);
+    assert.match(reply.headers['www-authenticate'], /invalid_token/);
+  }
+});
+
 test('a restore brings back no token that was dropped', async () => {
   const [kept, dropped] = [await Agent.create(bob, 'kept'), await Agent.create(bob, 'dropped')];
   const path = join(makeTempDir(), 'backup');
