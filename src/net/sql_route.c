@@ -75,8 +75,16 @@ static void refuse_rate(struct kl_net__request *r) {
     kl_net__respond_failure(r, KL_E_RATE_LIMIT, &err);
 }
 
+/* The agents of a user count together, and apart from the user, who must get through with DROP TOKEN. */
 bool kl_net__allowed_rate(struct kl_net__request *r) {
-    if (kl_limiter_take(r->loop->net->queries, r->session.actor, r->start_ns)) {
+    char agents[KL_USER_ID_MAX + 1];
+    struct kl_slice who = r->session.actor;
+    if (r->session.agent) {
+        memcpy(agents, who.ptr, who.len);
+        agents[who.len] = '\0'; /* no user's id has one */
+        who = kl_slice(agents, who.len + 1);
+    }
+    if (kl_limiter_take(r->loop->net->queries, who, r->start_ns)) {
         return true;
     }
     refuse_rate(r);

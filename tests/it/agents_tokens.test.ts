@@ -178,6 +178,19 @@ test('a request whose body is held back until its token has ended does nothing',
   }
 });
 
+test('an agent that uses up its rate does not keep its user from ending it', async () => {
+  const limited = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 1 } });
+  try {
+    const owner = await limited.createUser('owner');
+    const [made] = await eventually(() => limited.root().objects("CREATE TOKEN 'wild' FOR USER 'owner'"));
+    const agent = new Agent(() => limited.url, made.secret as string);
+    await eventually(async () => assert.equal(await status(agent), 429));
+    await owner.ok("DROP TOKEN 'wild'");
+  } finally {
+    await limited.stop();
+  }
+});
+
 test('a restore brings back no token that was dropped', async () => {
   const [kept, dropped] = [await Agent.create(bob, 'kept'), await Agent.create(bob, 'dropped')];
   const path = join(makeTempDir(), 'backup');
