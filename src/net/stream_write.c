@@ -1,7 +1,7 @@
 /* PUT, POST and DELETE of a durable stream. The request is held from begin_write to answer_write, also when its client
  * has gone.
  *
- *   headers ─> [an agent's call begins] ─> [PUT below into/: UPDATE is described] ─> write ─> [call ends] ─> answer
+ *   headers ─> [an agent's call begins] ─> [below into/: the UPDATE is described] ─> write ─> [call ends] ─> answer
  *                                                                                     │ ^
  *                           it would close a stream below into/: content ─> UPDATE ─> INSERT, with the close as rider
  *
@@ -304,10 +304,12 @@ static void on_described(struct kl_exec *x) {
 
 /* ---- the beginning ---- */
 
-/* Binding the UPDATE finds out whether the caller may write there: better now than after a long answer. */
+/* Binding the UPDATE finds out whether the caller may write there: better now than after a long answer. An agent is
+ * asked at each append, since its text would reach the row with a close by its user. */
 static void check_target(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
-    if (w->x.kind != KL_DURABLE_CREATE || !kl_durable_is_into(w->x.path)) {
+    bool agent_appends = r->session.agent && w->x.kind == KL_DURABLE_APPEND && !w->x.close;
+    if (!(w->x.kind == KL_DURABLE_CREATE || agent_appends) || !kl_durable_is_into(w->x.path)) {
         submit_write(w);
         return;
     }

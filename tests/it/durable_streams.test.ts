@@ -240,6 +240,8 @@ describe('streams of people and agents', () => {
     assert.match((await writer.expect(403, 'PUT', 'into/chat.wall/body/leak')).text, /write:shared/);
     await ann.create('into/chat.wall/body/leak');
     await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret', CLOSE);
+    await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret'); // which Ann's close would publish
+    await (await agent(annSql, 'speaker', "SCOPE = 'read, write:shared'")).append('into/chat.wall/body/leak', 'hello');
 
     await writer.append('notes', '!');
     await writer.expect(403, 'DELETE', 'notes');
