@@ -104,6 +104,11 @@ describe('one server', () => {
     await root.ok("CREATE TABLE typing (id INT, body TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
     assert.match((await write(server, token, insert(1, 5).replace('notes', 'typing')))!, /4 are left/);
     assert.equal(await count(dan, 'typing'), 0);
+    await dan.ok(insert(1, 5).replace('notes', 'typing'));
+    assert.match((await write(server, token, 'DELETE FROM typing WHERE TRUE')) ?? '', /4 are left/);
+    assert.equal(await write(server, token, 'DELETE FROM typing WHERE id > 2'), undefined);
+    assert.match((await write(server, token, 'TRUNCATE typing')) ?? '', /1 are left/);
+    assert.equal(await count(dan, 'typing'), 2);
   });
 
   test('parallel calls use the budgets to the last row, and no further', async () => {

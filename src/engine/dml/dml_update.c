@@ -3,6 +3,7 @@
  * What is chosen: rows that the native filter passes, reached by key, by index or by a scan; or rows whose _seq a query
  * delivered (UPDATE .. FROM, DELETE .. USING, conditions that only DuckDB evaluates). Such a query ran a moment ago at
  * a snapshot: a row that has a newer version by now ends the command with KL_E_CONFLICT, and the query runs again. */
+#include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
 #include "engine/scan/tiers.h"
@@ -330,6 +331,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     }
     size_t i = 0;
     bool in_stream = d->t->type == KL_TABLE_STREAM, unheard = in_stream && !is_heard(d);
+    KL_TRY(in_stream ? kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err) : KL_OK);
     KL_TRY(plan->kind == KL_PLAN_DELETE ? return_deleted(d, &m, row) : KL_OK);
     d->cmd->affected += unheard ? m.n : 0;
     for (const struct match *x = unheard ? NULL : m.first; x != NULL; x = x->next) {
