@@ -162,6 +162,8 @@ void kl_mcp__close_client(struct kl_mcp__call *c); /* and takes back c->tick */
 enum kl_rc kl_mcp__check_live(
     struct kl_mcp__call *c, const struct kl_exec_part *query, struct kl_plan **ret, struct kl_err *err);
 enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c); /* the client and its token are still there */
+/* A member that stands before the rows of a message, which may be megabytes and are not read. */
+struct kl_slice kl_mcp__leading_member(struct kl_slice message, const char *name);
 void kl_mcp__watch(struct kl_mcp__call *c);
 
 /* ==== resources.c: tables and views as resources ==== */

@@ -145,11 +145,11 @@ static void send_events(struct listener *l) {
 
 /* The id of a live query is the number of its resource. */
 static enum kl_rc take_message(struct listener *l, struct kl_slice message) {
-    if (kl_mcp__is(kl_mcp__member(message, "type"), "error")) {
+    if (kl_mcp__is(kl_mcp__leading_member(message, "type"), "error")) {
         struct kl_slice text = kl_json_text(message, "message", l->c->r->arena);
         return kl_fail(&l->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));
     }
-    struct kl_slice id = kl_mcp__member(message, "subscription_id");
+    struct kl_slice id = kl_mcp__leading_member(message, "subscription_id");
     uint64_t i = 0;
     bool is_number = id.len > 2 && kl_parse_u64(kl_slice(id.ptr + 1, id.len - 2), &i);
     KL_ASSERT(is_number && i < l->n);

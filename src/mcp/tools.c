@@ -7,7 +7,6 @@
 #include "messages/messages.h"
 
 #define NAME_MAX_BYTES 200
-#define WATCHED_SQL_BYTES 32768 /* is bound on the loop */
 #define STATEMENTS_MAX 100
 
 enum kind {
@@ -61,7 +60,7 @@ static const struct kl_mcp__tool tools[] = {
         PARAMETERS({"change_id", TEXT, AT(change_id), true, NAME_MAX_BYTES, NULL})},
     {"watch", KL_AGENT_READ, KL_MCP_WAITS, kl_mcp__watch,
         "Wait until the result of a SELECT changes. Answers the changed rows and a cursor.", ONLY_READS,
-        PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, WATCHED_SQL_BYTES, NULL},
+        PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
             {"params", PARAMS, AT(statement), false, 0, NULL},
             {"since", TEXT, AT(since), false, NAME_MAX_BYTES,
                 "The last cursor, to miss nothing; 0 for all rows. Default: from now"},

@@ -20,6 +20,8 @@
 #define WAITING_MAX 16    /* requests of one user at one server */
 #define DEFAULT_WAIT_S 25 /* below the 30 s at which proxies tend to give up */
 #define LOAD_MAX_MS 55000
+#define QUERY_MAX 32768               /* bytes with its parameters: the loop binds it */
+#define MESSAGE_MAX ((size_t)4 << 20) /* of a query that is followed row by row: the loop reads it */
 
 struct watch {
     struct kl_mcp__call *c;
@@ -76,6 +78,14 @@ void kl_mcp__close_client(struct kl_mcp__call *c) {
 /* A client of live queries has a role and no token, so the token's rights are checked here. */
 enum kl_rc kl_mcp__check_live(
     struct kl_mcp__call *c, const struct kl_exec_part *query, struct kl_plan **ret, struct kl_err *err) {
+    size_t bytes = query->sql.len;
+    for (size_t i = 0; i < query->n_params; i++) {
+        const struct kl_val *v = &query->params[i];
+        bytes += !v->null && kl_type_is_varlen(v->type) ? v->len : sizeof *v;
+    }
+    if (bytes > QUERY_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "sql and params of watch have at most %d bytes", QUERY_MAX);
+    }
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session};
     const struct kl_params params = {query->params, query->n_params};
     struct kl_bound bound = {0};
@@ -118,6 +128,17 @@ static void subscribe(struct watch *w, bool with_rows, int64_t from) {
 
 /* ---- rows of messages (api/messages.def) ---- */
 
+struct kl_slice kl_mcp__leading_member(struct kl_slice message, const char *name) {
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    for (bool any = kl_json_walk(&walk, message, true); any && kl_json_next(&walk, &key, &value);) {
+        if (kl_mcp__is(key, name)) {
+            return value;
+        }
+    }
+    return KL_SLICE_NONE;
+}
+
 static int64_t seq_of(struct kl_slice json) {
     int64_t seq;
     return json.len > 2 && json.ptr[0] == '"' && kl_parse_i64(kl_slice(json.ptr + 1, json.len - 2), &seq) ? seq : 0;
@@ -150,16 +171,26 @@ static struct kl_val value_of(struct kl_slice json, struct kl_type type, struct 
     }
 }
 
+/* The row is read once, however many columns it has. Those that it lacks are NULL. */
 static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
     struct kl_arena *arena = w->c->r->arena;
     struct kl_val vals[KL_MCP__COLUMNS_MAX];
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
     if (w->c->answer.more) {
         return false;
     }
     struct kl_arena_mark mark = kl_arena_mark(arena);
     vals[0] = kl_val_text(kl_slice_str(change));
     for (size_t i = 1; i < w->n_cols; i++) {
-        vals[i] = value_of(kl_json_member(row, w->cols[i].name), w->cols[i].type, arena);
+        vals[i] = kl_val_null(w->cols[i].type.id);
+    }
+    for (bool any = kl_json_walk(&walk, row, true); any && kl_json_next(&walk, &key, &value);) {
+        for (size_t i = 1; i < w->n_cols; i++) {
+            if (kl_json_string_is(key, w->cols[i].name)) {
+                vals[i] = value_of(value, w->cols[i].type, arena);
+            }
+        }
     }
     bool fits = kl_mcp__add_row(&w->c->answer, vals);
     kl_arena_rewind(arena, mark);
@@ -262,7 +293,7 @@ static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
 
 /* An update of a row without a key is told as the old row that goes and the new one that comes. */
 static void take_change(struct watch *w, struct kl_slice message) {
-    bool deletes = kl_mcp__is(kl_mcp__member(message, "change_type"), "delete");
+    bool deletes = kl_mcp__is(kl_mcp__leading_member(message, "change_type"), "delete");
     take_rows(w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
     take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
     w->has_digest = !w->by_row; /* old_values of a single row are not whole */
@@ -272,7 +303,11 @@ static bool has_news(const struct watch *w) { return w->is_reset || w->c->answer
 
 /* KL_E_END: the answer is complete. */
 static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
-    struct kl_slice type = kl_mcp__member(message, "type");
+    struct kl_slice type = kl_mcp__leading_member(message, "type");
+    if (w->by_row && message.len > MESSAGE_MAX) {
+        return kl_fail(
+            &w->c->err, KL_E_TOO_LARGE, "A row is too long to be watched: select fewer columns, or left(column, 1000)");
+    }
     if (kl_mcp__is(type, "error")) {
         struct kl_slice text = kl_json_text(message, "message", w->c->r->arena);
         return kl_fail(&w->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));

@@ -77,6 +77,17 @@ test('watch writes values as query does', async () => {
   }
 });
 
+test('watch takes nothing that would hold up its loop', async () => {
+  const [user, agent] = await newUser();
+  await user.ok("INSERT INTO app.tasks (id, title) VALUES (1, repeat('x', 40000))");
+  const wide = (n: number) =>
+    ({ sql: `SELECT id, ${Array.from({ length: n }, (_, i) => `title AS c${i}`)} FROM tasks`, since: '0' });
+  assert.match(String(rowsOf(await agent.ok('watch', wide(50)))[0][51]), /^x+…\[\d+ more characters]$/);
+  assert.match(await agent.fails('watch', wide(150)), /too long to be watched/);
+  const params = [`{${'1,'.repeat(20_000)}1}`];
+  assert.match(await agent.fails('watch', { sql: 'SELECT nothing WHERE 1 = ANY($1)', params }), /at most 32768 bytes/);
+});
+
 test('a result without history comes whole only when it has changed', async () => {
   const [user, agent] = await newUser();
   await user.ok("INSERT INTO app.tasks VALUES (1, 'a', FALSE)");
