@@ -222,7 +222,9 @@ struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *r
     r->start_ns = kl_clock_mono_ns();
     r->end_ns = 0;
     r->retry_s = 0;
-    r->session.actor = r->auth.user = KL_SLICE_NONE; /* of an earlier request */
+    /* An error shows these, also one before authentication: none may be an earlier request's. */
+    r->session.actor = r->auth.user = r->exec.transaction_id = KL_SLICE_NONE;
+    r->session.actor_role = KL_ROLE_ANONYMOUS;
     r->exec.parts = NULL;
     kl_buf_clear(&r->out);
     size_t path_len = req->query_at != SIZE_MAX ? req->query_at : req->path.len;

@@ -1,5 +1,8 @@
 // What each server of a cluster has of its own: what runs there, what it has to note, how fresh it is, its indexes.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { Agent, request } from 'node:http';
+import { json } from 'node:stream/consumers';
 import { after, before, describe, test } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
 import { findLeader, startCluster } from './lib/cluster.js';
@@ -110,6 +113,19 @@ describe('each server of a cluster', { concurrency: false }, () => {
       assert.equal(reply.status, 400);
       assert.match(reply.message, message);
     }
+  });
+
+  test('tells a stranger whom it cannot pass on nothing of the request before', async () => {
+    const agent = new Agent({ keepAlive: true, maxSockets: 1 }); // so that the same loop takes both
+    const details = async (headers: Record<string, string>) => {
+      const sent = request(`${nodes[0].url}/v1/api/sql`,
+        { method: 'POST', agent, headers: { 'content-type': 'application/json', ...headers } });
+      const [reply] = await once(sent.end('{"sql": "SELECT confidential"}'), 'response');
+      return (await json(reply) as { error: { details?: string } }).error.details;
+    };
+    assert.equal(await details({ authorization: `Bearer ${nodes[0].rootToken()}` }), 'SELECT confidential');
+    assert.equal(await details({ 'x-kalam-node': 'two' }), undefined);
+    agent.destroy();
   });
 
   test('answers while it is cut off only those who take old data, and is left out of lists', async () => {
