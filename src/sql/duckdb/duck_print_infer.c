@@ -203,7 +203,38 @@ static struct kl_type other_hook(const void *ctx, const PgQuery__Node *n) {
     return subscript ? kl_dp__infer_element(p, a->arg) : KL_TYPE(NULL);
 }
 
-/* KL_T_NULL without `pg` where n is not known to be a list. */
+static bool is_concat(const PgQuery__Node *n) {
+    const PgQuery__AExpr *e = n->node_case == PG_QUERY__NODE__NODE_A_EXPR ? n->a_expr : NULL;
+    return e && e->lexpr && e->rexpr && e->n_name == 1 && strcmp(kl_pg__string(e->name[0]), "||") == 0;
+}
+
+bool kl_dp__is_array(const PgQuery__Node *n) {
+    static const char *const makers[] = {"array_agg", "string_to_array", "regexp_split_to_array", "array_append",
+        "array_prepend", "array_cat", "array_remove"};
+    const PgQuery__Node *last;
+    switch (n->node_case) {
+    case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
+        return true;
+    case PG_QUERY__NODE__NODE_TYPE_CAST:
+        return n->type_cast->type_name->n_array_bounds > 0;
+    case PG_QUERY__NODE__NODE_SUB_LINK:
+        return n->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK;
+    case PG_QUERY__NODE__NODE_A_EXPR:
+        return is_concat(n) && (kl_dp__is_array(n->a_expr->lexpr) || kl_dp__is_array(n->a_expr->rexpr));
+    case PG_QUERY__NODE__NODE_FUNC_CALL:
+        last = n->func_call->funcname[n->func_call->n_funcname - 1];
+        for (size_t i = 0; i < KL_LEN(makers); i++) {
+            if (strcmp(kl_pg__string(last), makers[i]) == 0) {
+                return true;
+            }
+        }
+        return false;
+    default:
+        return false;
+    }
+}
+
+/* Plain KL_T_NULL where n is not known to be a list. */
 static struct kl_type list_type(const struct kl_dp *p, const PgQuery__Node *n) {
     struct kl_type t = KL_TYPE(NULL);
     if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
@@ -218,8 +249,12 @@ static struct kl_type list_type(const struct kl_dp *p, const PgQuery__Node *n) {
         t = type_of_array(p, n->a_array_expr);
     } else if (n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR) {
         t = list_type(p, n->case_expr->args[0]->case_when->result);
+    } else if (is_concat(n)) {
+        bool has_list =
+            kl_dp__is_any_list(list_type(p, n->a_expr->rexpr)) || kl_dp__is_any_list(list_type(p, n->a_expr->lexpr));
+        return has_list ? KL_DP_SOME_LIST : t;
     }
-    return t.id == KL_T_NULL ? t : KL_TYPE(NULL);
+    return kl_dp__is_any_list(t) ? t : kl_dp__is_array(n) ? KL_DP_SOME_LIST : t.id == KL_T_NULL ? t : KL_TYPE(NULL);
 }
 
 /* ---- expressions ---- */

@@ -163,7 +163,8 @@ struct kl_dp {
 
 /* Whatever they are shown as. */
 static inline bool kl_dp__same_type(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && (a.dim == b.dim || a.id == KL_T_TEXT);
+    return a.id == b.id && a.precision == b.precision && a.scale == b.scale &&
+           (a.dim == b.dim || a.id == KL_T_TEXT || a.id == KL_T_NULL);
 }
 static inline void kl_dp__puts(struct kl_dp *p, const char *s) { kl_buf_puts(p->out, s); }
 static inline int kl_dp__pos(int32_t location) { return location >= 0 ? location + 1 : 0; }
@@ -247,9 +248,15 @@ struct kl_type kl_dp__link_type(const struct kl_dp *p, const PgQuery__SubLink *s
 static inline bool kl_dp__is_list(struct kl_type t) {
     return kl_pg_is_array(t) || t.pg == KL_PG_INT2VECTOR || t.pg == KL_PG_OIDVECTOR;
 }
+/* A list whose elements only DuckDB knows. Its operators are those of arrays; for all else it is of unknown type. */
+#define KL_DP_SOME_LIST ((struct kl_type){.id = KL_T_NULL, .dim = 1})
+static inline bool kl_dp__is_any_list(struct kl_type t) {
+    return t.id == KL_T_NULL && (kl_dp__is_list(t) || t.dim == KL_DP_SOME_LIST.dim);
+}
 static inline struct kl_type kl_dp__element_of(struct kl_type t) {
     return kl_pg_is_array(t) ? kl_pg_element_of(t) : kl_pg_type(t.pg == KL_PG_INT2VECTOR ? KL_PG_INT2 : KL_PG_OID);
 }
+bool kl_dp__is_array(const PgQuery__Node *n); /* as far as its form tells */
 struct kl_type kl_dp__table_column(const struct kl_table *t, size_t i);
 struct kl_type kl_dp__infer_element(const struct kl_dp *p, const PgQuery__Node *list);
 int kl_dp__first_subscript(const struct kl_dp *p, const PgQuery__Node *list); /* 0 or 1 */
@@ -426,7 +433,6 @@ enum kl_rc kl_dp__sub_link(struct kl_dp *p, PgQuery__SubLink *s);
 enum kl_rc kl_dp__row_beside(struct kl_dp *p, PgQuery__RowExpr *row, const char *op, PgQuery__SubLink *s);
 
 /* ---- duck_print_op.c, duck_print_expr.c ---- */
-bool kl_dp__is_array(const PgQuery__Node *n); /* as far as its form tells */
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e);
 enum kl_rc kl_dp__column_ref(struct kl_dp *p, PgQuery__ColumnRef *c); /* or the * of a select list */
 enum kl_rc kl_dp__node(struct kl_dp *p, PgQuery__Node *n);            /* the dispatcher: call kl_dp__expr */

@@ -157,37 +157,8 @@ static struct kl_type joined_with(struct kl_dp *p, PgQuery__Node *n) {
     return t.id == KL_T_TEXT || t.id == KL_T_BYTES ? t : KL_TYPE(NULL);
 }
 
-bool kl_dp__is_array(const PgQuery__Node *n) {
-    static const char *const makers[] = {"array_agg", "string_to_array", "regexp_split_to_array", "array_append",
-        "array_prepend", "array_cat", "array_remove"};
-    const PgQuery__Node *last;
-    switch (n->node_case) {
-    case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
-        return true;
-    case PG_QUERY__NODE__NODE_TYPE_CAST:
-        return n->type_cast->type_name->n_array_bounds > 0;
-    case PG_QUERY__NODE__NODE_SUB_LINK:
-        return n->sub_link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK;
-    case PG_QUERY__NODE__NODE_A_EXPR: /* || of one */
-        return n->a_expr->lexpr && n->a_expr->rexpr && n->a_expr->n_name == 1 &&
-               strcmp(kl_pg__string(n->a_expr->name[0]), "||") == 0 &&
-               (kl_dp__is_array(n->a_expr->lexpr) || kl_dp__is_array(n->a_expr->rexpr));
-    case PG_QUERY__NODE__NODE_FUNC_CALL:
-        last = n->func_call->funcname[n->func_call->n_funcname - 1];
-        for (size_t i = 0; i < KL_LEN(makers); i++) {
-            if (strcmp(kl_pg__string(last), makers[i]) == 0) {
-                return true;
-            }
-        }
-        return false;
-    default:
-        return false;
-    }
-}
-
 static bool is_list(const struct kl_dp *p, const PgQuery__Node *n) {
-    struct kl_type t = kl_dp__infer(p, n);
-    return kl_dp__is_array(n) || (t.id == KL_T_NULL && kl_dp__is_list(t));
+    return kl_dp__is_array(n) || kl_dp__is_any_list(kl_dp__infer(p, n));
 }
 
 /* An array and another one, or an element. Beside an array a text of open type is one. */
@@ -218,7 +189,8 @@ static PgQuery__AExpr *join_in(const PgQuery__Node *n) {
 /* Whether x makes a text of `text || x`. */
 static bool joins_text(const struct kl_dp *p, const PgQuery__Node *x) {
     struct kl_type t = kl_dp__infer(p, x);
-    return !kl_dp__is_array(x) && !kl_expr__is_tsvector(t) && t.id != KL_T_JSON && t.id != KL_T_BYTES;
+    return !kl_dp__is_array(x) && !kl_dp__is_any_list(t) && !kl_expr__is_tsvector(t) && t.id != KL_T_JSON &&
+           t.id != KL_T_BYTES;
 }
 
 static enum kl_rc join_texts(struct kl_dp *p, PgQuery__Node **texts, size_t n, PgQuery__Node *text) {
