@@ -89,6 +89,20 @@ test('a sample finds the start that leaves few rows', () => eventually(async () 
   assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= 900, plan);
 }));
 
+test('the rows that a list leads to are counted, and decide between it and the order', () => eventually(async () => {
+  const read = async (list: string, column: string) => {
+    const plan = (await db.rows(`EXPLAIN ANALYZE SELECT c.id FROM ${list} AS v(x) JOIN app.c ON c.${column} = v.x
+      ORDER BY c.id DESC LIMIT 5`)).flat().join('\n');
+    assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= 300, plan);
+    assert.doesNotMatch(plan, /Given up/);
+  };
+  for (const list of ["unnest('{1,2,3}'::INT[])", '(VALUES (1), (2), (3))', 'generate_series(1, 4)']) {
+    await read(list, 'tag');
+    await read(list, 'p');
+  }
+  await read(`unnest('{${Array.from({ length: 250 }, (_, i) => 2 * i)}}'::INT[])`, 'p'); // half of all rows
+}));
+
 test('binding does not take twice as long with each level', async () => {
   const levels = Array.from({ length: 28 }, (_, i) =>
     `w${i + 1} AS (SELECT DISTINCT x.id FROM w${i} x JOIN app.p y ON y.code = x.id JOIN app.p z ON z.code = y.id)`);

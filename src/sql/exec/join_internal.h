@@ -35,6 +35,8 @@ typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_que
 kl_joins__run_fn kl_joins__run_inner;
 
 /* ---- step_queries.c ---- */
+/* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */
+struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step);
 /* A sink that only looks at rows. */
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
 /* Memory for kept rows is used up: the budget is too, if there is another way. */
@@ -50,8 +52,6 @@ struct kl_step_queries {
 enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err);
 
 /* ---- price.c ---- */
-/* The state of a step, made at the first call, with the prices of its table. NULL: no memory. */
-struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step);
 /* How many leading keys of ORDER BY are columns that are known with a row of the step, before `on` is asked. */
 static inline size_t kl_joins__known_keys(const struct kl_select *sel, const struct kl_step *step) {
     size_t n = 0;

@@ -2,7 +2,8 @@
  *
  * Rows that a step finds by the statement's own values are counted in its index. What depends on outer rows is guessed:
  * one row by a unique key, and by any other equality as many as there are for each row of the tables before it, as if
- * it were a foreign key. Where much is at stake, conditions that no index decides are tried on a sample of the rows.
+ * it were a foreign key. Where much is at stake, conditions that no index decides are tried on a sample of the rows,
+ * and the rows that the first values of a list lead to are counted.
  * A guess may be far off; the budget limits what that costs. */
 #include "sql/exec/join_internal.h"
 #include "sql/exec/stages.h"
@@ -23,6 +24,8 @@
 #define SAMPLE_ROWS 100  /* from each end of a path, at most */
 #define SAMPLE_HITS 5    /* that pass, after which their share is known well enough */
 #define SAMPLES 4
+#define LIST_SAMPLE 8  /* values whose rows are counted */
+#define LIST_MOST 1000 /* values, after which a list is not followed to its end */
 
 struct pricing {
     struct kl_eval *ev;
@@ -35,6 +38,12 @@ struct pricing {
         double rows;
     } samples[SAMPLES];
     size_t n_samples;
+    struct list_size { /* likewise, of a list */
+        const struct kl_select *query;
+        const struct kl_step *step;
+        double rows, among; /* its values are some among so many, each with as many rows of the next table */
+    } lists[SAMPLES];
+    size_t n_lists;
 };
 
 /* How a query is run. */
@@ -44,20 +53,6 @@ struct runs {
     bool has_values;   /* ev->given are its own */
     bool first_only;   /* EXISTS */
 };
-
-struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step) {
-    struct kl_step_run **run = &j->steps[step->number];
-    if (*run == NULL && (*run = KL_ARENA_NEW(&j->arena, struct kl_step_run)) != NULL) {
-        kl_arena_init(&(*run)->arena, KL_STEP_ARENA_BYTES);
-        (*run)->arena.charge = j->arena.charge;
-        kl_kept_init(&(*run)->kept, j->arena.charge);
-        if (step->table != NULL) {
-            j->opener->prices(j->opener, step, &(*run)->prices);
-            (*run)->stats.in_memory = (*run)->prices.in_memory;
-        }
-    }
-    return *run;
-}
 
 /* ---- one table ---- */
 
@@ -160,6 +155,88 @@ static double sample_step(struct pricing *p, const struct kl_step *step, const s
     return found;
 }
 
+/* ---- lists ---- */
+
+struct list_count {
+    struct kl_sink sink;
+    const struct kl_step *list; /* a first step, with a table after it */
+    struct kl_eval ev;          /* has the list's row */
+    struct kl_val *row;
+    double uncounted; /* rows of a value that has too many for counting */
+    double n, found;
+};
+
+/* The query of a list has no steps, and one row. */
+static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_order *order,
+    const struct kl_val *given, const struct kl_eval *outer, struct kl_sink *sink, struct kl_err *err) {
+    struct kl_eval ev = *outer;
+    struct kl_val *vals = KL_ARENA_ARRAY(ev.arena, struct kl_val, query->n_output);
+    KL_TRY(vals != NULL ? KL_OK : KL_E_TOO_LARGE);
+    for (size_t i = 0; i < query->n_output; i++) {
+        const struct kl_expr *e = query->output[i];
+        KL_TRY(e->flags & KL_EXPR_QUERY ? KL_E_DECLINED : kl_expr_eval(e, &ev, &vals[i], err));
+    }
+    return sink->row(sink, vals, err);
+}
+
+static enum kl_rc count_list_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct list_count *c = KL_CONTAINER_OF(sink, struct list_count, sink);
+    const struct kl_step *table = c->list + 1;
+    struct kl_opener *opener = c->ev.joins->opener;
+    uint64_t rows;
+    if (++c->n <= LIST_SAMPLE) {
+        for (size_t i = 0; i < c->list->n_slots; i++) {
+            c->row[i] = vals[c->list->slots[i]];
+        }
+        c->found += table->path->pk != NULL                                    ? 1
+                    : opener->count(opener, table, table->path, &c->ev, &rows) ? (double)rows
+                                                                               : c->uncounted;
+    }
+    return c->n < LIST_MOST ? KL_OK : KL_E_END;
+}
+
+static const struct list_size *find_list(const struct pricing *p, const struct kl_step *step) {
+    for (const struct list_size *l = p->lists; l < p->lists + p->n_lists; l++) {
+        if (l->query == p->query && kl_slice_eq(l->step->name, step->name)) {
+            return l;
+        }
+    }
+    return NULL;
+}
+
+/* For an order that begins with a list, by whose values an index finds the rows of a table. All orders of the query are
+ * priced by the result: a walk over that table meets the list as seldom as the list has few of its rows. */
+static void count_list(struct pricing *p, const struct kl_select *sel) {
+    const struct kl_step *list = sel->steps;
+    if (sel->n_steps < 2 || list->list == NULL || list->n_given > 0 || p->n_lists == SAMPLES || find_list(p, list)) {
+        return;
+    }
+    const struct kl_step *table = list + 1;
+    if (table->table == NULL || table->n_keys == 0 || table->path->score < KL_SCORE_EQUAL ||
+        table->on->flags & (KL_EXPR_GIVEN | KL_EXPR_QUERY | KL_EXPR_VOLATILE)) {
+        return;
+    }
+    struct kl_arena_mark mark = kl_arena_mark(p->ev->arena);
+    double size = (double)p->ev->joins->opener->size(p->ev->joins->opener, table);
+    struct list_count c = {.sink = kl_joins__sink(count_list_row),
+        .list = list,
+        .ev = *p->ev,
+        .row = KL_ARENA_ARRAY(p->ev->arena, struct kl_val, table->first + table->n_slots + 1),
+        .uncounted = KL_MAX(size / LIST_AMONG, UNCOUNTED)};
+    const struct kl_step_queries in = {
+        .step = list, .run = kl_joins__step(c.ev.joins, list), .ev = &c.ev, .run_inner = run_list_query};
+    struct kl_err ignored = {0};
+    c.ev.row = c.row;
+    c.ev.sets = &c.ev.joins->sets;
+    c.ev.budget = NULL;
+    enum kl_rc rc = c.row != NULL && in.run != NULL ? kl_joins__run_queries(&in, &c.sink, &ignored) : KL_E_TOO_LARGE;
+    kl_arena_rewind(p->ev->arena, mark);
+    if (rc == KL_OK || rc == KL_E_END) {
+        double each = KL_MAX(c.found / KL_MAX(KL_MIN(c.n, LIST_SAMPLE), 1), 1);
+        p->lists[p->n_lists++] = (struct list_size){p->query, list, c.n, KL_MAX(size / each, 1)};
+    }
+}
+
 /* ---- one step ---- */
 
 struct step_price {
@@ -233,12 +310,17 @@ static struct step_price price_query_step(struct pricing *p, const struct kl_ste
         q.hoped += step->operation != KL_SET_UNION ? inner.times * (q.rows + more.rows) : 0;
         q.rows += step->operation == KL_SET_UNION ? more.rows : 0;
     }
+    double among = q.rows;
     if (step->list != NULL) {
-        q.rows = step->list->kind == KL_LIST_CELLS ? (double)step->query->n_output / step->list->width : ARRAY_ROWS;
+        const struct list_size *counted = find_list(p, step);
+        q.rows = step->list->kind == KL_LIST_CELLS ? (double)step->query->n_output / step->list->width
+                 : counted != NULL                 ? counted->rows
+                                                   : ARRAY_ROWS;
+        among = counted != NULL ? counted->among : KL_MAX(q.rows, LIST_AMONG);
     }
     double rows = q.rows * (step->fixed != NULL ? SHARE : 1);
-    struct step_price s = {.size = q.rows, .rows = once ? matches(step, rows, q.rows, runs.outer_rows) : rows};
-    s.size = KL_MAX(s.size, step->list != NULL ? LIST_AMONG : q.size); /* its rows are some of these */
+    struct step_price s = {.rows = once ? matches(step, rows, among, runs.outer_rows) : rows};
+    s.size = step->list != NULL ? among : KL_MAX(q.rows, q.size); /* its rows are some of these */
     s.read = once && step->n_keys > 0 ? s.rows : q.rows;
     s.price = q.hoped + (once ? q.rows * KEEP_PRICE : 0) + runs.times * (1 + s.read);
     return s;
@@ -337,14 +419,17 @@ static struct kl_query_price price_order(struct pricing *p, const struct kl_sele
 static void price_all(struct pricing *p, const struct kl_select *sel, struct runs runs, struct kl_query_price *ret_best,
     struct kl_query_price *ret_safe) {
     *ret_best = *ret_safe = (struct kl_query_price){sel, runs.times, runs.times, 1, 1};
+    const struct kl_select *outer = p->query;
+    p->query = sel;
+    for (const struct kl_select *s = sel; s != NULL && p->may_sample && p->visits < VISITS; s = s->other) {
+        count_list(p, s);
+    }
     for (const struct kl_select *s = sel; s != NULL && p->visits++ < VISITS; s = s->other) {
-        const struct kl_select *outer = p->query;
-        p->query = sel;
         struct kl_query_price price = price_order(p, s, runs);
-        p->query = outer;
         *ret_best = s == sel || price.hoped < ret_best->hoped ? price : *ret_best;
         *ret_safe = s == sel || price.full < ret_safe->full ? price : *ret_safe;
     }
+    p->query = outer;
 }
 
 static struct kl_query_price price_best(struct pricing *p, const struct kl_select *sel, struct runs runs) {

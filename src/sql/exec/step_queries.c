@@ -22,6 +22,20 @@ struct queries {
     struct kl_key_table seen; /* rows, each with a count; in the arena of the queue */
 };
 
+struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step) {
+    struct kl_step_run **run = &j->steps[step->number];
+    if (*run == NULL && (*run = KL_ARENA_NEW(&j->arena, struct kl_step_run)) != NULL) {
+        kl_arena_init(&(*run)->arena, KL_STEP_ARENA_BYTES);
+        (*run)->arena.charge = j->arena.charge;
+        kl_kept_init(&(*run)->kept, j->arena.charge);
+        if (step->table != NULL) {
+            j->opener->prices(j->opener, step, &(*run)->prices);
+            (*run)->stats.in_memory = (*run)->prices.in_memory;
+        }
+    }
+    return *run;
+}
+
 enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err) {
     if (ev->budget->most == UINT64_MAX) {
         return kl_sql__no_room(err);
