@@ -34,6 +34,10 @@ async function rowsRead(sql: string): Promise<number> {
 const kinds: [string, number][] = [
   ['id FROM w.t ORDER BY at DESC, id LIMIT 10', 20],
   ['id FROM w.t ORDER BY room, at DESC, id LIMIT 10', 50],
+  ['id, rank() OVER (ORDER BY at DESC, id) FROM w.t ORDER BY at DESC, id LIMIT 10', 40],
+  ['id, lead(id, 9) OVER o, sum(v) OVER o FROM w.t WINDOW o AS (ORDER BY room, v, id) ORDER BY room, v, id LIMIT 75',
+    260],
+  ['id, count(*) OVER (PARTITION BY room, pinned) FROM w.t ORDER BY room, pinned, id LIMIT 50', 260],
   ['id FROM w.t ORDER BY due DESC NULLS LAST, id LIMIT 10', 20],
   ['id FROM w.t ORDER BY due NULLS FIRST, id LIMIT 15', 25],
   ['id FROM w.t WHERE (at, id) < (500, 2000) ORDER BY at DESC, id DESC LIMIT 10', 25],

@@ -5,7 +5,8 @@
  *
  * Under a LIMIT, and if rows come in the order of every window, only some rows are read at first. A row goes out once
  * none of its results has looked past the last row that was read. When more are wanted, their number is doubled and the
- * results are worked out again, which costs twice the work at most. */
+ * results are worked out again, which costs twice the work at most. The order of a window's first keys is enough: the
+ * last rows that are equal in these wait for the next round, since a later row may stand before them. */
 #include "sql/exec/agg.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
@@ -21,8 +22,10 @@ struct stage {
     struct kl_aggregator kept; /* its arena has the rows and their results */
     struct kl_val **rows;
     size_t n, cap;
+    size_t n_settled; /* the first rows, before which no other can come: the windows run over these */
     size_t n_ready, n_sent;
-    struct kl_val *last; /* the row that was read last, with what it borrows from its source */
+    const struct kl_order_key *tie_keys; /* of a window that has more keys than the rows are ordered by; or NULL */
+    struct kl_val *last;                 /* the row that was read last, with what it borrows from its source */
     bool stops_early, ended;
 };
 
@@ -205,10 +208,10 @@ static enum kl_rc run_window(
     struct pass p = {.s = s, .w = w};
     enum kl_rc rc = KL_OK;
     kl_agg__init(&p.aggs, &w->call, 1, s->in.ev, s->in.max_bytes);
-    for (size_t from = 0; rc == KL_OK && from < s->n; from += p.n) {
+    for (size_t from = 0; rc == KL_OK && from < s->n_settled; from += p.n) {
         p.rows = sorted + from;
-        p.n = end_of_equal(sorted, s->n, from, w->n_partition) - from;
-        p.is_open = !s->ended && from + p.n == s->n;
+        p.n = end_of_equal(sorted, s->n_settled, from, w->n_partition) - from;
+        p.is_open = !s->ended && from + p.n == s->n_settled;
         rc = run_partition(&p, err);
     }
     kl_agg__deinit(&p.aggs);
@@ -218,10 +221,10 @@ static enum kl_rc run_window(
 static enum kl_rc sort_rows(
     struct stage *s, const struct kl_window *w, struct kl_order_item *sorted, struct kl_err *err) {
     struct kl_eval *ev = s->in.ev;
-    struct kl_val *keys = KL_ARENA_ARRAY(&s->kept.arena, struct kl_val, s->n * w->n_keys);
+    struct kl_val *keys = KL_ARENA_ARRAY(&s->kept.arena, struct kl_val, s->n_settled * w->n_keys);
     bool in_order = true;
     KL_TRY(keys != NULL ? KL_OK : kl_agg__full(&s->kept, err));
-    for (size_t i = 0; i < s->n; i++, keys += w->n_keys) {
+    for (size_t i = 0; i < s->n_settled; i++, keys += w->n_keys) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
         look_at(s, i);
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
@@ -236,8 +239,8 @@ static enum kl_rc sort_rows(
     }
     if (!in_order) {
         const struct kl_val *first = sorted[0].keys;
-        kl_order_sort(w->keys, w->n_keys, sorted, s->n);
-        for (size_t i = 0; i < s->n; i++) {
+        kl_order_sort(w->keys, w->n_keys, sorted, s->n_settled);
+        for (size_t i = 0; i < s->n_settled; i++) {
             sorted[i].number = (size_t)(sorted[i].keys - first) / w->n_keys;
         }
     }
@@ -246,9 +249,9 @@ static enum kl_rc sort_rows(
 
 static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
     const struct kl_stages *stages = s->in.sel->stages;
-    struct kl_order_item *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct kl_order_item, s->n);
+    struct kl_order_item *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct kl_order_item, s->n_settled);
     KL_TRY(sorted != NULL ? KL_OK : kl_agg__full(&s->kept, err));
-    s->n_ready = s->n;
+    s->n_ready = s->n_settled;
     for (size_t i = 0; i < stages->n_windows; i++) {
         KL_TRY(stages->windows[i].same_keys ? KL_OK : sort_rows(s, &stages->windows[i], sorted, err));
         KL_TRY(run_window(s, &stages->windows[i], sorted, err));
@@ -276,11 +279,40 @@ static enum kl_rc read_rows(struct stage *s, struct kl_val *row, struct kl_err *
     return KL_OK;
 }
 
+static enum kl_rc eval_tie_keys(struct stage *s, size_t number, struct kl_val *ret, struct kl_err *err) {
+    look_at(s, number);
+    for (size_t k = 0; k < s->in.n_ordered; k++) {
+        KL_TRY(kl_expr_eval(s->tie_keys[k].expr, s->in.ev, &ret[k], err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
+    struct kl_arena *arena = s->in.ev->arena;
+    size_t n_keys = s->in.n_ordered, before = s->n_settled;
+    s->n_settled = s->n;
+    if (s->ended || s->tie_keys == NULL) {
+        return KL_OK;
+    }
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    struct kl_val *last = KL_ARENA_ARRAY(arena, struct kl_val, 2 * n_keys), *other = last + n_keys;
+    KL_TRY(last != NULL ? eval_tie_keys(s, s->n - 1, last, err) : kl_sql__no_room(err));
+    for (; s->n_settled > before; s->n_settled--) {
+        KL_TRY(eval_tie_keys(s, s->n_settled - 1, other, err));
+        if (kl_order_compare(s->tie_keys, n_keys, other, last) != 0) {
+            break;
+        }
+    }
+    kl_arena_rewind(arena, mark);
+    return KL_OK;
+}
+
 static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
     while (s->n_sent >= s->n_ready && !s->ended) {
         KL_TRY(read_rows(s, row, err));
-        enum kl_rc rc = run_windows(s, err);
+        enum kl_rc rc = settle_rows(s, err);
+        rc = rc == KL_OK ? run_windows(s, err) : rc;
         s->in.ev->row = row;
         s->in.ev->results = row + s->in.sel->n_slots;
         KL_TRY(rc);
@@ -310,7 +342,8 @@ enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err) {
     for (size_t i = 0; i < in->sel->stages->n_windows; i++) {
         const struct kl_window *w = &in->sel->stages->windows[i];
         bool needs_all = w->kind == KL_WINDOW_AGGREGATE && w->n_keys == 0 && w->end.kind != KL_FRAME_ROWS;
-        s->stops_early &= w->leads_order && w->n_keys <= in->n_ordered && !needs_all;
+        s->stops_early &= w->leads_order && (w->n_keys == 0 || in->n_ordered > 0) && !needs_all;
+        s->tie_keys = w->n_keys > in->n_ordered ? w->keys : s->tie_keys;
     }
     kl_agg__init(&s->kept, NULL, 0, in->ev, in->max_bytes);
     in->from = &s->source;
