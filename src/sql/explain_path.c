@@ -2,6 +2,7 @@
 #include "sql/explain_path.h"
 #include "sql/expr/node.h"
 #include "sql/plan/guard.h"
+#include "sql/plan/skip.h"
 
 static void line(const struct kl_path_print *p, const char *label) {
     kl_buf_printf(p->out, "\n%*s%s", 2 * p->indent, "", label);
@@ -46,7 +47,11 @@ static void bounds(
     bool listed = a->n_in > 0 || a->in_set;
     size_t n = a->n_eq + listed + a->n_eq_after;
     for (size_t col = 0, i = 0; col < n; col++, comma = ", ") {
-        kl_buf_printf(p->out, "%s%s", comma, p->table->cols[cols[col]].name);
+        bool is_skipped = col == 0 && kl_access_skips(a);
+        kl_buf_printf(p->out, "%s%s%s", comma, is_skipped ? "any " : "", p->table->cols[cols[col]].name);
+        if (is_skipped) {
+            continue;
+        }
         if (listed && col == a->n_eq) {
             text(p, " IN (");
             list(p, a);
@@ -196,6 +201,10 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
         }
         return;
     }
+    if (!a->nearest && a->n_others > 0 && way_of(p->ways, a->others, a->others).times > 0) {
+        ways(p, a->others, "Access: "); /* a skip scan */
+        return;
+    }
     line(p, "Access: ");
     if (a->pk) {
         point(p, a);
@@ -218,4 +227,8 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
         return;
     }
     rows(p, a);
+    if (a->n_others > 0) {
+        line(p, p->ways ? "Not taken: " : "Or, if that is less to read: ");
+        ranges(p, a->others);
+    }
 }

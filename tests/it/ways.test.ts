@@ -104,6 +104,34 @@ test('EXPLAIN ANALYZE names the way that was taken, and those that were not', as
   assert.ok(Number(all) > ROWS && ofStep === all, `${ofStep} of ${all}`);
 });
 
+test('a second column is reached over the values of the first, if these are few', async () => {
+  const firsts = {
+    kind: "CASE WHEN i % 7 > 0 THEN repeat('k', i % 5) END", // NULL, the empty text, and texts that begin alike
+    flag: 'i % 2 = 0', small: 'i % 3 - 1', price: 'i % 4 * 1.5', many: 'i',
+  };
+  await db.message(`CREATE TABLE w.s (kind TEXT, flag BOOLEAN, small SMALLINT, price NUMERIC(5, 1), many INT, id INT,
+    a INT, b INT, c INT, d INT, PRIMARY KEY (small, id))`);
+  await db.rows(`INSERT INTO w.s SELECT ${Object.values(firsts)}, i, i, i, i, i
+    FROM generate_series(1, ${ROWS}) AS g(i) RETURNING id`);
+  for (const columns of ['kind, a', 'flag, b', 'price, c', 'many, d']) {
+    await db.message(`CREATE INDEX ON w.s (${columns})`);
+  }
+  const plan = async (where: string) => (await db.rows(`EXPLAIN ANALYZE SELECT id FROM w.s WHERE ${where}`)).join('\n');
+  for (let round = 0; round < 3; round++) { // from the store, then in memory
+    for (const column of ['a', 'b', 'c', 'id']) {
+      assert.deepEqual(await db.rows(`SELECT id FROM w.s WHERE ${column} = 70`), [[70]]);
+      assert.deepEqual(await db.rows(`SELECT sum(id)::INT FROM w.s WHERE ${column} BETWEEN 1 AND 100`), [[5050]]);
+      assert.match(await plan(`${column} = 70`), /Access: .*: any \w+, \w+ = 70\n[^]*Rows read: 1\n/);
+      assert.match(await plan(`${column} > ${ROWS - 35}`), /Rows read: 35\n/);
+    }
+    assert.match(await plan('d = 70'), /Access: rows by _seq\n +Not taken: index .*: any many, d = 70\n/);
+    assert.match(await plan('a > 70'), /Access: rows by _seq\n/);
+  }
+  assert.ok(await rowsRead('SELECT id FROM w.s WHERE a = 70 ORDER BY many DESC LIMIT 5') < ROWS / 10);
+  assert.deepEqual(await db.rows('UPDATE w.s SET kind = NULL WHERE a = 71 RETURNING id'), [[71]]);
+  assert.deepEqual(await db.rows('DELETE FROM w.s WHERE a = 71 RETURNING id'), [[71]]);
+});
+
 test('UPDATE and DELETE find the same rows by these ways', async () => {
   for (const table of ['t', 'bare']) {
     await db.rows(`UPDATE w.${table} SET v = -1 WHERE at = 7 OR due IS NULL OR name LIKE 'n77%' RETURNING id`);

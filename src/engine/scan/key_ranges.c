@@ -7,6 +7,7 @@
 #include "engine/scan/scan_internal.h"
 #include "sql/exec/join.h"
 #include "sql/func/in_array.h"
+#include "sql/plan/skip.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -14,6 +15,11 @@
 #define NULL_TAG 2          /* of kl_index_encode: above every value */
 #define TEXT_END_BYTES 2    /* that close an encoded text */
 #define EXACT_DOUBLE 0x1p53 /* from here on several integers equal one double */
+
+#define SKIP_FROM 256 /* entries: fewer rows are scanned */
+#define SKIP_FREE 16  /* values of a first column that are looked for in any case; in the store, no others */
+#define SKIP_MOST 256 /* in memory, as long as those that were passed have SKIP_ROWS entries each */
+#define SKIP_ROWS 32
 
 struct builder {
     struct kl__path_entries *x;
@@ -183,13 +189,19 @@ static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds)
 
 /* ---- lists ---- */
 
+/* The range of one value of the list, which is in b->key. */
+static enum kl_rc add_value(struct builder *b) {
+    const struct kl_access_path *p = b->arm;
+    KL_TRY(encode_equalities(b, p->n_eq, p->n_eq + p->n_eq_after, 1));
+    return add_bounded(b, p->n_eq + 1 + p->n_eq_after, p->n_bounds);
+}
+
 /* keys: of a set; NULL: the arm's own list. */
 static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *keys) {
     const struct kl_access_path *p = b->arm;
     for (size_t i = 0; i < (keys ? keys->n_in : p->n_in); i++) {
         enum kl_rc rc = keys ? encode_value(b, p->n_eq, &keys->in[i]) : encode_equal(b, p->n_eq, p->in[i]);
-        rc = rc == KL_OK ? encode_equalities(b, p->n_eq, p->n_eq + p->n_eq_after, 1) : rc;
-        rc = rc == KL_OK ? add_bounded(b, p->n_eq + 1 + p->n_eq_after, p->n_bounds) : rc;
+        rc = rc == KL_OK ? add_value(b) : rc;
         KL_TRY(rc == KL_E_END || rc == KL_E_NOT_FOUND ? KL_OK : rc);
     }
     return KL_OK;
@@ -233,7 +245,74 @@ static enum kl_rc add_set(struct builder *b) {
     return add_listed(b, &keys);
 }
 
-/* KL_E_END: it has no entry. */
+/* ---- skip scans ---- */
+
+/* Bytes of the first column of a key (store/pk.c); more than it has if it is damaged. */
+static size_t first_column_len(const struct builder *b, struct kl_slice key) {
+    static const uint8_t fixed[KL_REPR_FLOATS + 1] = {[KL_REPR_BOOL] = 1,
+        [KL_REPR_INT16] = 2,
+        [KL_REPR_INT32] = 4,
+        [KL_REPR_INT64] = 8,
+        [KL_REPR_FLOAT32] = 4,
+        [KL_REPR_FLOAT64] = 8,
+        [KL_REPR_DECIMAL] = 16,
+        [KL_REPR_UUID] = 16};
+    size_t at = b->index != NULL, size = fixed[kl_type_repr(col_type(b, 0).id)];
+    if (b->index && key.len > 0 && key.ptr[0] == NULL_TAG) {
+        return at;
+    }
+    while (size == 0 && at + 1 < key.len && (key.ptr[at] != 0 || key.ptr[at + 1] != 0)) {
+        at++;
+    }
+    return at + (size > 0 ? size : TEXT_END_BYTES);
+}
+
+/* KL_E_DECLINED: n values were found below `upto`, and to look for more is likely to cost more than it spares. */
+static enum kl_rc check_skips(struct builder *b, struct kl__entries *entries, size_t n, struct kl_slice upto) {
+    uint64_t wanted = n == 0 ? SKIP_FROM : n * SKIP_ROWS, found;
+    if (n % SKIP_FREE != 0) {
+        return KL_OK;
+    }
+    KL_TRY(n == 0 || (n < SKIP_MOST && kl__entries_in_memory(entries)) ? KL_OK : KL_E_DECLINED);
+    KL_TRY(kl__entries_count(entries, (struct kl__key_range){.to = upto}, wanted, &found, b->err));
+    return kl_eval_pick(b->ev, 8, found == wanted) != 0 ? KL_OK : KL_E_DECLINED;
+}
+
+/* A range for each value that the first column has, which is found by a look-up above the one before it.
+ * KL_E_DECLINED: they are too many. */
+static enum kl_rc add_each_value(struct builder *b) {
+    struct kl__entries *entries = b->x->open[0].entries;
+    struct kl__cursor *cursor = &b->x->cursor;
+    struct kl__key_range rest = {0};
+    for (size_t n = 0; n == 0 || rest.from.ptr != NULL; n++) {
+        const struct kl__entry *first;
+        KL_TRY(check_skips(b, entries, n, rest.from));
+        kl__cursor_seek(cursor, entries, rest, false);
+        KL_TRY(kl__cursor_next(cursor, &first, b->err));
+        b->ends[1] = first_column_len(b, first->key);
+        KL_TRY(b->ends[1] <= KL_MIN(first->key.len, (size_t)KL_PK_MAX) ? KL_OK : KL_E_DECLINED);
+        kl_buf_clear(&b->key);
+        kl_buf_append(&b->key, first->key.ptr, b->ends[1]);
+        KL_TRY(copy_key(b, true, &rest.from));
+        enum kl_rc rc = add_value(b);
+        KL_TRY(rc == KL_E_END ? KL_OK : rc);
+    }
+    return KL_OK;
+}
+
+/* Where it gives up, its range is the whole index, which nobody takes for a short way. */
+static enum kl_rc add_skipping(struct builder *b) {
+    enum kl_rc rc = add_each_value(b);
+    if (rc != KL_E_DECLINED) {
+        return rc;
+    }
+    b->x->n_ranges = 0;
+    return add_bounded(b, 0, 0);
+}
+
+/* ---- all ranges ---- */
+
+/* KL_E_END: it has no further entry. */
 static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     bool counts;
     b->arm = arm;
@@ -241,10 +320,11 @@ static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     KL_TRY(arm->index_id && !b->index ? KL_E_STALE_PLAN : KL_OK);
     KL_TRY(kl_expr_test_row(arm->when, b->ev, &counts, b->err));
     KL_TRY(counts ? encode_equalities(b, 0, arm->n_eq, 0) : KL_E_END);
-    return arm->n_in > 0 ? add_listed(b, NULL) : arm->in_set ? add_set(b) : add_bounded(b, arm->n_eq, arm->n_bounds);
+    return arm->n_in > 0          ? add_listed(b, NULL)
+           : kl_access_skips(arm) ? add_skipping(b)
+           : arm->in_set          ? add_set(b)
+                                  : add_bounded(b, arm->n_eq, arm->n_bounds);
 }
-
-/* ---- all ranges ---- */
 
 static int compare_ranges(const void *a, const void *b) {
     const struct kl__path_range *x = a, *y = b;

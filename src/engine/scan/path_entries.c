@@ -5,6 +5,7 @@
 #include "engine/scan/path_entries.h"
 #include "base/budget.h"
 #include "engine/scan/scan_internal.h"
+#include "sql/plan/skip.h"
 
 #include <stdlib.h>
 
@@ -63,23 +64,28 @@ static struct kl__entries *entries_of(const struct kl__path_entries *x, uint32_t
     return NULL;
 }
 
+static enum kl_rc open_index(struct kl__path_entries *x, uint32_t id) {
+    if (entries_of(x, id) != NULL) {
+        return KL_OK;
+    }
+    struct kl__entries *entries = kl__entries_open(x->engine, x->scan, id);
+    if (id != 0 && !x->is_asked && kl__index_still_ready(x->engine, x->scan->table->id, id) != KL_OK) {
+        kl__entries_close(entries);
+        return KL_E_STALE_PLAN;
+    }
+    KL_GROW(x->open, x->open_cap, x->n_open + 1);
+    x->open[x->n_open++] = (struct kl__open_index){id, entries};
+    return KL_OK;
+}
+
 enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
     x->backward = x->path->backward;
     x->started = false;
     x->at = 0;
+    KL_TRY(kl_access_skips(x->path) ? open_index(x, x->path->index_id) : KL_OK);
     KL_TRY(kl__key_ranges(x, ev, err));
     for (size_t i = 0; i < x->n_ranges; i++) {
-        uint32_t id = x->ranges[i].index;
-        if (entries_of(x, id) != NULL) {
-            continue;
-        }
-        struct kl__entries *entries = kl__entries_open(x->engine, x->scan, id);
-        if (id != 0 && !x->is_asked && kl__index_still_ready(x->engine, x->scan->table->id, id) != KL_OK) {
-            kl__entries_close(entries);
-            return KL_E_STALE_PLAN;
-        }
-        KL_GROW(x->open, x->open_cap, x->n_open + 1);
-        x->open[x->n_open++] = (struct kl__open_index){id, entries};
+        KL_TRY(open_index(x, x->ranges[i].index));
     }
     return KL_OK;
 }

@@ -65,7 +65,8 @@ struct kl__path_entries {
     struct kl__entry last; /* that the walk gave, as in struct kl__ranked */
 };
 
-/* key_ranges.c. The keys are in ev->arena. KL_E_STALE_PLAN: an index is gone. */
+/* key_ranges.c. The keys are in ev->arena. The index of a skip scan has to be open. KL_E_STALE_PLAN: an index is
+ * gone. */
 enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err);
 
 /* Works the ranges out, opens their indexes, and stands before the first entry. Any number of times. */

@@ -173,6 +173,11 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
     if (stored && kl_access_reads_entries(path)) {
         return (path->n_ends > 0 ? open_ends : kl__scan_ranges)(e, scan, path, ev, ret, err);
     }
+    struct kl_source *skipping = stored && path->n_others > 0 ? kl__scan_skipping(e, scan, path->others, ev) : NULL;
+    if (skipping != NULL) {
+        *ret = skipping;
+        return KL_OK;
+    }
     struct kl_scan bounded = *scan;
     bounded.filter_ranges = kl__path_ranges(e, scan->table, path, ev, scan->filter_ranges);
     enum kl_rc rc = bound_scan(path, ev, &bounded, err);

@@ -13,6 +13,7 @@
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 #include "sql/expr/node.h"
+#include "sql/plan/skip.h"
 
 #include <stdlib.h>
 
@@ -126,10 +127,11 @@ static struct kl__path_entries *begin_other(struct range_scan *s, size_t i) {
     return s->others_failed >> i & 1 ? NULL : &s->others[i];
 }
 
-/* Replaces *best by another path that costs less. */
+/* Replaces *best by another path that costs less. A skip scan is dear to count: a walk in order has its try first. */
 static void count_others(struct range_scan *s, uint64_t store_most, struct way *best) {
     for (size_t i = 0; i < s->own.path->n_others && (best->price == NEVER || best->rows > FEW); i++) {
-        struct kl__path_entries *x = begin_other(s, i);
+        bool waits = s->walked == 0 && has_order(s->own.path) && kl_access_skips(&s->own.path->others[i]);
+        struct kl__path_entries *x = waits ? NULL : begin_other(s, i);
         uint64_t most = best->price == NEVER ? NEVER : best->price / entry_price(s);
         struct way w = x != NULL ? count_way(s, x, most, store_most) : *best;
         *best = w.price < best->price ? w : *best;
@@ -578,6 +580,24 @@ enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, cons
     KL_TRY(open_ranges(e, scan, path, ev, &s, err));
     *ret = &s->base.source;
     return KL_OK;
+}
+
+struct kl_source *kl__scan_skipping(
+    struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_eval *ev) {
+    struct kl_err ignored = {0};
+    struct range_scan *s;
+    if (open_ranges(e, scan, path, ev, &s, &ignored) != KL_OK) {
+        return NULL;
+    }
+    struct way w = count_way(s, &s->own, NEVER, STORE_COUNT / 8);
+    if (w.price != NEVER) {
+        count_scan(s, BATCH_SHARE, &w);
+    }
+    if (kl_eval_pick(ev, 4, w.price != NEVER && w.path != NULL) == 0) {
+        range_close(&s->base.source);
+        return NULL;
+    }
+    return &s->base.source;
 }
 
 bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,

@@ -92,6 +92,9 @@ enum kl_rc kl__fetch_live_row(struct kl__fetch *f, int64_t seq, struct kl_slice 
 /* ---- scan_index.c: ranges of the primary key or of an index ---- */
 enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+/* The same of a skip scan (sql/plan/skip.h). NULL: it is no cheaper than the scan of the partition, or has failed. */
+struct kl_source *kl__scan_skipping(
+    struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_eval *ev);
 /* A source has read its nth row in vain, and pays for it as its reader would have. */
 enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 

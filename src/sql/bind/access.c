@@ -11,7 +11,8 @@
  *     the partition
  *
  * Scores know nothing of the rows, so they do not have the last word. The path is the best candidate or, under a LIMIT,
- * the best that gives the order; those that use other conditions go along, and the engine counts when it runs.
+ * the best that gives the order; those that use other conditions go along, and the engine counts when it runs. A skip
+ * scan (plan/skip.h) goes along too, for a condition that only a second column can use.
  *
  * The conditions of a guard count as the filter's do. The filter stays whole and is evaluated on what comes out, so a
  * path may let in too much but must never leave anything out. */
@@ -133,18 +134,23 @@ static bool take_column(struct box *b, const struct kl_key_cols *key, int col) {
     return x != NULL;
 }
 
-/* arm: NULL for none. */
-static void fill_box(
-    const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm, struct box *b) {
+/* arm: NULL for none. any: what stands for the values of the first column, in a skip scan; else NULL. */
+static void take_columns(const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm,
+    const struct kl_expr *any, struct box *b) {
     static struct kl_cond nothing;
     static const struct kl_conds none = {.list = &nothing, .whole = true};
-    struct kl_access_path *p = &b->path;
-    *b = (struct box){.conds = {arm ? arm : &none, &c->top}};
-    *p = (struct kl_access_path){
-        .index_id = key->index_id, .by_key = key->index_id == 0, .eq = b->eq, .bounds = b->bounds};
+    *b = (struct box){.conds = {arm ? arm : &none, &c->top}, .n_fixed = any != NULL};
+    b->path = (struct kl_access_path){
+        .index_id = key->index_id, .by_key = key->index_id == 0, .eq = b->eq, .in_set = any, .bounds = b->bounds};
     while (b->n_fixed < key->n && take_column(b, key, key->cols[b->n_fixed])) {
         b->n_fixed++;
     }
+}
+
+static void fill_box(
+    const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm, struct box *b) {
+    struct kl_access_path *p = &b->path;
+    take_columns(c, key, arm, NULL, b);
     if (key->unique && key->index_id && p->n_eq == key->n && p->null_eqs == 0) {
         p->score = SCORE_UNIQUE;
     } else if (b->points > 0) {
@@ -344,6 +350,37 @@ static enum kl_rc keep_others(
     return KL_OK;
 }
 
+/* Adds the skip scan that narrows most, by conditions that no candidate uses. Rows of an equality are few enough. */
+static enum kl_rc keep_skip_scan(const struct kl_chooser *c, const struct candidates *all, struct kl_access_path *p) {
+    static const struct kl_expr any = {.kind = KL_EXPR_KIND_CONST};
+    const struct kl_key_cols *best = NULL;
+    uint64_t used = 0;
+    int most = SCORE_HALF - 1;
+    struct box b;
+    for (size_t i = 0; i < all->n; i++) {
+        used |= all->list[i].used;
+    }
+    for (size_t k = 0; k < all->n_keys && p->score < SCORE_PREFIX; k++) {
+        take_columns(c, &all->keys[k], NULL, &any, &b);
+        int points = b.points + (b.path.n_eq_after > 0 ? SCORE_EQ : 0);
+        if (b.is_strong && (b.used[1] & ~used) != 0 && points > most) {
+            best = &all->keys[k];
+            most = points;
+        }
+    }
+    if (!best) {
+        return KL_OK;
+    }
+    struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_others + 1);
+    KL_TRY(others ? KL_OK : kl_sql__no_room(c->err));
+    for (size_t i = 0; i < p->n_others; i++) {
+        others[i] = p->others[i];
+    }
+    p->others = others;
+    take_columns(c, best, NULL, &any, &b);
+    return keep_box(c, &b, &others[p->n_others++]);
+}
+
 /* ---- the sieve ---- */
 
 struct tests {
@@ -484,7 +521,7 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     KL_TRY(find_candidates(c, &all));
     const struct candidate *x = take_candidate(c, &all, p), *best = find_best(c, &all, false);
     if (!x) {
-        return KL_OK;
+        return kl_access_reads_all(p) && !p->ordered ? keep_skip_scan(c, &all, p) : KL_OK;
     }
     KL_TRY(keep_candidate(c, &all, x, p));
     p->exact = x->exact;
@@ -499,7 +536,8 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     p->limit = c->in->limit;
     p->offset = c->in->offset;
     KL_TRY(has_order(p) && !p->exact ? keep_sieve(c, p) : KL_OK);
-    return keep_others(c, &all, x, p);
+    KL_TRY(keep_others(c, &all, x, p));
+    return keep_skip_scan(c, &all, p);
 }
 
 /* MIN(x) needs no row but the first of ORDER BY x NULLS LAST. Leaves *p alone unless that goes for every aggregate. */
