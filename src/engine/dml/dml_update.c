@@ -89,7 +89,7 @@ static bool is_heard(const struct kl__dml *d) {
            (l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, d->t->id, d->shard->id, d->scope.user)));
 }
 
-/* Whether a DELETE can do without the values of its rows: no RETURNING, no index, no listener and no history needs them. */
+/* Whether a DELETE can do without the values of its rows: no RETURNING, index, listener or history needs them. */
 static bool deletes_unseen(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_alone &&

@@ -6,7 +6,8 @@
  * nothing.
  *
  * KalamDB's own statements read their parameters while they are parsed, so they get a text that passes for a name, a
- * number and JSON; failing that, one that passes for a name and a moment. As in PostgreSQL, what is wrong with such a statement is said when it runs, unless it is syntax. */
+ * number and JSON; failing that, one that passes for a name and a moment. As in PostgreSQL, what is wrong with such a
+ * statement is said when it runs, unless it is syntax. */
 #include "engine/request/describe.h"
 #include "types/pg_type.h"
 

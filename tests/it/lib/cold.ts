@@ -18,13 +18,13 @@ export const objectsIn = (folder: string): string[] =>
 
 export async function ended(root: Client, id: string, ms = 30_000): Promise<Row> {
   const end = Date.now() + ms;
-  for (;;) { // a server that is gone is an error at once
+  for (let pause = 1; ; pause = Math.min(pause + 1, 50)) { // a server that is gone is an error at once
     const [job = {}] = await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`);
     if (job.finished_at) {
       return job;
     }
     assert.ok(Date.now() < end, `the job does not end: ${JSON.stringify(job)}`);
-    await sleep(1); // between two looks
+    await sleep(pause); // between two looks: jobs get only the processor time that is left
   }
 }
 // The job that a statement has started; undefined when there was nothing to do.
