@@ -12,9 +12,9 @@ struct route {
     unsigned flags;
 };
 /* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
- * in a cluster, the leader's to answer, but for GET. At a server that is being filled, STORE: the same; STORE_HERE: refused, since
- * the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was committed.
- * OF_NODE: X-Kalam-Node may say whose it is. */
+ * in a cluster, the leader's to answer, but for GET. At a server that is being filled, STORE: the same; STORE_HERE:
+ * refused, since the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was
+ * committed. OF_NODE: X-Kalam-Node may say whose it is. */
 enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32 };
 
 static const struct route routes[] = {
