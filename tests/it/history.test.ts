@@ -207,6 +207,15 @@ describe('history', { concurrency: false }, () => {
     assert.equal(await root.value("SELECT count(*)::INT FROM system.changes WHERE tables IN ('', 'h.t')"), 0);
   });
 
+  test('a rewrite that is rolled back to a savepoint leaves the history whole', async () => {
+    await root.all("CREATE TABLE h.kept (id INT) WITH (HISTORY = '1 day'); INSERT INTO h.kept VALUES (1)");
+    const first = await lastMoment(root);
+    await root.all(`BEGIN; INSERT INTO h.kept VALUES (2); SAVEPOINT s;
+      ALTER TABLE h.kept ALTER COLUMN id TYPE INT USING id + 10; ROLLBACK TO s; INSERT INTO h.kept VALUES (3); COMMIT`);
+    assert.deepEqual(await root.rows('SELECT id FROM h.kept AS OF $1', [first]), [[1]]);
+    assert.deepEqual(await lastCounts(root), [2, 0, 0]);
+  });
+
   test('a transaction that wrote before history began does not slip past it', async () => {
     await root.ok("CREATE TABLE h.late (id INT) WITH (TYPE = 'USER')");
     const open = await Open.begin(bob);

@@ -109,8 +109,7 @@ static inline bool kl__keeps_history(const struct kl_table *t, const struct kl_s
 /* The commit is a change of this session. Before kl__writer_change hears of a row that it has to keep. */
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err);
 /* The workspace's commit is an undo by this session, and takes back the change `id` of the scope. Once for each such
- * change, before or after its rows; a rollback to a savepoint does not forget it. The change gets its mark if the
- * commit writes rows in that scope. */
+ * change, when no savepoint is left. The change gets its mark if the commit writes rows in that scope. */
 enum kl_rc kl__journal_undoes(
     struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err);
 /* The workspace writes all rows of the table anew: none of them is kept, and the table's history begins again. */

@@ -57,14 +57,26 @@ static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, 
     return KL_OK;
 }
 
+/* Before the journal changes: a savepoint may hold it as it is. */
+static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
+    struct kl__journal *copy = KL_ARENA_NEW(&w->drain, struct kl__journal);
+    KL_TRY(copy != NULL ? KL_OK : fail_no_room(err));
+    *copy = *w->journal;
+    w->journal = copy;
+    return KL_OK;
+}
+
 /* Of the requests of one transaction, the last that writes with a reason gives it. */
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
     KL_TRY(w->journal == NULL ? new_journal(w, s, err) : KL_OK);
-    struct kl__change_record *c = &w->journal->record;
-    if (!kl_slice_eq(c->user, s->user)) {
-        c->user = KL_S("");
+    const struct kl__change_record *c = &w->journal->record;
+    bool has_other_user = c->user.len > 0 && !kl_slice_eq(c->user, s->user);
+    bool has_other_reason = s->reason.len > 0 && !kl_slice_eq(s->reason, c->reason);
+    KL_TRY(has_other_user || has_other_reason ? copy_journal(w, err) : KL_OK);
+    if (has_other_user) {
+        w->journal->record.user = KL_S("");
     }
-    return s->reason.len == 0 || kl_slice_eq(s->reason, c->reason) ? KL_OK : keep_text(w, s->reason, &c->reason, err);
+    return has_other_reason ? keep_text(w, s->reason, &w->journal->record.reason, err) : KL_OK;
 }
 
 enum kl_rc kl__journal_undoes(
@@ -84,6 +96,7 @@ enum kl_rc kl__journal_undoes(
 enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__PRIVATE);
     KL_TRY(kl__journal_begin(w, s, err));
+    KL_TRY(copy_journal(w, err));
     struct rewritten_table *t = KL_ARENA_NEW(&w->drain, struct rewritten_table);
     KL_TRY(t != NULL ? KL_OK : fail_no_room(err));
     *t = (struct rewritten_table){w->journal->rewritten, table};

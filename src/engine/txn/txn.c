@@ -171,7 +171,7 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
     for (size_t i = 0; i < w->n_own; i++) {
         kl_batch_save_point(ws->shards[i].batch);
     }
-    return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred,
+    return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
         ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}};
 }
 
@@ -201,6 +201,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     }
     w->n_changes = s->n_changes;
     w->deferred = s->deferred;
+    w->journal = s->journal;
     ws->n_noted = 0; /* what was taken back is no conflict any more */
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_cut(w->publisher, s->n_topic_ops);

@@ -55,6 +55,7 @@ bool kl__workspace_is_large(const struct kl__workspace *ws); /* others should no
 struct kl__savepoint {
     size_t n_changes, n_topic_ops, n_shards;
     struct kl__deferred deferred;
+    struct kl__journal *journal;
     struct kl_catalog_state definitions; /* zero: it had no own ones */
 };
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
