@@ -242,6 +242,8 @@ enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct 
     return KL_OK;
 }
 
+static struct kl_dec dec_of(const struct kl_val *sum) { return (struct kl_dec){kl_val_dec(sum), sum->scale}; }
+
 enum kl_rc kl_standing_count(
     const struct kl_plan *p, struct kl_eval *ev, int sign, struct kl_standing_sum *sums, struct kl_err *err) {
     for (size_t i = 0; i < p->select->n_aggs; i++) {
@@ -255,9 +257,10 @@ enum kl_rc kl_standing_count(
         }
         sums[i].count += sign;
         if (a->kind == KL_AGG_SUM || a->kind == KL_AGG_AVG) {
-            struct kl_dec term = kl_expr__to_dec(&v), sum = {kl_val_dec(&sums[i].sum), sums[i].sum.scale};
+            struct kl_dec term = kl_expr__to_dec(&v);
+            struct kl_val *sum = &sums[i].by_sign[term.v < 0];
             term.v *= sign;
-            KL_TRY(kl_expr__dec_add(sum, term, &sums[i].sum, err));
+            KL_TRY(kl_expr__dec_add(dec_of(sum), term, sum, err));
         }
     }
     return KL_OK;
@@ -273,7 +276,8 @@ enum kl_rc kl_standing_having(
         return kl_sql__no_room(err);
     }
     for (size_t i = 0; i < s->n_aggs; i++) {
-        states[i] = (struct kl_agg_state){.count = (uint64_t)sums[i].count, .value = sums[i].sum};
+        states[i] = (struct kl_agg_state){.count = (uint64_t)sums[i].count};
+        KL_TRY(kl_expr__dec_add(dec_of(&sums[i].by_sign[0]), dec_of(&sums[i].by_sign[1]), &states[i].value, err));
     }
     KL_TRY(kl_agg__finish(&all, states, results, err));
     ev->results = results;

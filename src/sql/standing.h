@@ -39,10 +39,11 @@ enum kl_rc kl_standing_next_turn(const struct kl_plan *p, struct kl_eval *ev, in
 bool kl_standing_is_grouped(const struct kl_plan *p);
 size_t kl_standing_n_keys(const struct kl_plan *p); /* of GROUP BY; at most KL_PK_COLS_MAX */
 enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
-/* One aggregate of one group. It begins as zeros. */
+/* One aggregate of one group. It begins as zeros. Terms are added up by their sign, so that taking one out never
+ * overflows. */
 struct kl_standing_sum {
     int64_t count;
-    struct kl_val sum; /* a DECIMAL */
+    struct kl_val by_sign[2]; /* DECIMALs: of the terms from 0 up, and of those below */
 };
 /* Adds the row to the sums of its group (sign 1), or takes it out again (-1). */
 enum kl_rc kl_standing_count(

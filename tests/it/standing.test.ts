@@ -161,6 +161,14 @@ test('groups are told once a transaction, and only when they are whole', async (
   });
 });
 
+test('a row can always be taken out of a sum', async () => {
+  const heard = await make('s', `SELECT sum(n * ${'9'.repeat(38)}) FROM tasks`);
+  await ann.ok('INSERT INTO s.tasks (id, n) VALUES (1, -1), (2, 1), (3, 1)');
+  await ann.ok('DELETE FROM s.tasks WHERE TRUE');
+  await heard.news();
+  assert.deepEqual([...heard.answer('t', 'ann').values()], [{ sum: null }]);
+});
+
 test('an expression that fails is told, and the write succeeds', async () => {
   const heard = await make('f', 'SELECT id FROM tasks WHERE 10 / n > 1');
   await ann.ok('INSERT INTO f.tasks (id, n) VALUES (1, 0)');

@@ -11,7 +11,7 @@
  *   't' | due i64 | query id | primary key  empty: a timer
  *
  * Values of a row: for each slot u8 0 for NULL, or 1 and kl_val_encode. Of a group: for each aggregate count i64 |
- * u8 scale | sum i128. */
+ * twice u8 scale | sum i128. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 #include "sql/plan/standing.h"
@@ -227,9 +227,11 @@ struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slic
 void kl__standing_sums_encode(const struct kl_standing_sum *sums, size_t n, struct kl_buf *out) {
     for (size_t i = 0; i < n; i++) {
         kl_buf_le64(out, (uint64_t)sums[i].count);
-        kl_buf_u8(out, sums[i].sum.scale);
-        kl_buf_le64(out, sums[i].sum.dec.lo);
-        kl_buf_le64(out, (uint64_t)sums[i].sum.dec.hi);
+        for (const struct kl_val *sum = sums[i].by_sign; sum < sums[i].by_sign + 2; sum++) {
+            kl_buf_u8(out, sum->scale);
+            kl_buf_le64(out, sum->dec.lo);
+            kl_buf_le64(out, (uint64_t)sum->dec.hi);
+        }
     }
 }
 
@@ -238,10 +240,13 @@ bool kl__standing_sums_decode(struct kl_slice bytes, struct kl_standing_sum *ret
     kl_reader_init(&r, bytes);
     for (size_t i = 0; i < n; i++) {
         ret[i].count = (int64_t)kl_read_le64(&r);
-        ret[i].sum = kl_val_decimal(0, kl_read_u8(&r));
-        ret[i].sum.dec.lo = kl_read_le64(&r);
-        ret[i].sum.dec.hi = (int64_t)kl_read_le64(&r);
-        r.failed |= ret[i].count < 0 || ret[i].sum.scale > 38;
+        for (struct kl_val *sum = ret[i].by_sign; sum < ret[i].by_sign + 2; sum++) {
+            *sum = kl_val_decimal(0, kl_read_u8(&r));
+            sum->dec.lo = kl_read_le64(&r);
+            sum->dec.hi = (int64_t)kl_read_le64(&r);
+            r.failed |= sum->scale > 38;
+        }
+        r.failed |= ret[i].count < 0;
     }
     return !r.failed && r.ptr == r.end;
 }
