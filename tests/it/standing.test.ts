@@ -201,6 +201,9 @@ test('a query follows its table, and misses nothing while it is broken', async (
   await root.ok("CREATE TABLE h.tasks (id INT PRIMARY KEY, title TEXT, n INT) WITH (TYPE = 'USER')");
   await ann.ok("INSERT INTO h.tasks VALUES (5, 'new', 1)");
   await heard.expect('insert 5');
+  await untilCurrent(root);
+  await root.all('ALTER TABLE h.tasks RENAME TO old; DROP TABLE h.old');
+  await heard.expect('delete 5');
 });
 
 test('users ask for their own rows, where a topic invites them', async () => {

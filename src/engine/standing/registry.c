@@ -322,7 +322,7 @@ static bool follow_topics(struct kl__standing *s, struct kl_cat *cat) {
     return is_gone;
 }
 
-/* Returns whether one has changed. */
+/* Returns whether one has changed, or has no table: that one may have been dropped under another name. */
 static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
     const struct kl_map_entry *en;
     bool any = false;
@@ -332,7 +332,7 @@ static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
         struct kl_table *t =
             kl_cat_table(cat, kl_slice(name.ptr, source->ns_len), kl_slice_from(name, source->ns_len + 1));
         source->has_changed = t != source->table;
-        any |= source->has_changed;
+        any |= source->has_changed || t == NULL;
         if (t != NULL) {
             kl_table_ref(t);
         }
@@ -363,7 +363,9 @@ static bool follow_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_d
     for (size_t it = 0; any && (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
         const struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
-        if (source->has_changed || (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->d.topic)) == NULL)) {
+        bool has_lost_rows = q->error != NULL && q->stamp == q->d.stamp && !is_filled(q, cat);
+        if (source->has_changed || has_lost_rows ||
+            (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->d.topic)) == NULL)) {
             kl__standing_list_add(&stale, q);
         }
     }
