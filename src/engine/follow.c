@@ -403,7 +403,7 @@ static void wake_readers(struct follow *f) {
 static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->queries, &it)) != NULL;) {
-        kl__standing_reread(f->engine, kl_slice(en->key, en->key_len));
+        kl__standing_reread(f->engine, kl_slice(en->key, en->key_len), NULL);
     }
     for (size_t it = 0; (en = kl_map_next(&f->topics, &it)) != NULL;) {
         struct kl_reader r;

@@ -255,6 +255,23 @@ test("a user's costly queries fall behind and catch up, and the writer is not he
   assert.match(String((await heard.news())[0]!.row._error), /more than 65536 bytes/);
 });
 
+test("a writer does not bind a user's queries: not when they come, fail or fall behind", async () => {
+  await make('bind', '', 'WITH (user_queries = 5)');
+  const tasks = `/proc/${server.pid}/task`;
+  const spent = () => readdirSync(tasks).map((id) => ({ name: readFileSync(`${tasks}/${id}/comm`, 'utf8'),
+    ns: parseInt(readFileSync(`${tasks}/${id}/schedstat`, 'utf8')) }))
+    .reduce(([writers, all], { name, ns }) => [writers + (/writ/.test(name) ? ns : 0), all + ns], [0, 0]);
+  const before = spent();
+  for (let i = 0; i < 5; i++) {
+    const costly = Array(200 - i).fill("title = md5(repeat('a', 900000))").join(' OR ');
+    await ann.ok(`ALTER TOPIC bind.t ADD QUERY q${i} (SELECT id FROM bind.tasks WHERE 1 / n = 1 OR ${costly})`);
+  }
+  await ann.ok('INSERT INTO bind.tasks (id, n) VALUES (1, 0)');
+  await untilCurrent(root);
+  const [writers, all] = spent().map((ns, i) => ns - before[i]);
+  assert.ok(writers < all / 8, `${writers} of ${all} ns`);
+});
+
 test('a backup and a dump have the queries', async () => {
   const heard = await make('r', 'SELECT id FROM tasks WHERE n = 1', 'WITH (user_queries = 5)');
   await ann.all(`INSERT INTO r.tasks (id, n) VALUES (1, 1), (2, 1);

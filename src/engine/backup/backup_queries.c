@@ -82,7 +82,7 @@ struct reading {
 static void read_queries(struct kl_shard_call *call) {
     struct reading *r = KL_CONTAINER_OF(call, struct reading, call);
     for (size_t i = 0; i < r->keys->n; i++) {
-        kl__standing_reread(r->engine, r->keys->items[i].name);
+        kl__standing_reread(r->engine, r->keys->items[i].name, NULL);
     }
     kl__wait_done(&r->wait);
 }

@@ -17,7 +17,8 @@ struct change {
     struct kl__ddl *ddl;
     struct kl__standing_definition definition; /* text empty: it is dropped */
     struct kl__standing_key key;
-    uint32_t most; /* queries of this user for this topic; 0: any number */
+    struct kl_bound bound; /* of the text; owned */
+    uint32_t most;         /* queries of this user for this topic; 0: any number */
     bool is_skipped;
 };
 
@@ -63,7 +64,6 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     const struct kl_exec_part *part = c->ddl->stmt->part;
     struct kl_engine *e = c->ddl->run->e;
     struct kl_arena *arena = c->ddl->run->x->arena;
-    struct kl_bound b;
     if (kl__standing_count(e) >= KL__STANDING_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "There may be at most %d standing queries", KL__STANDING_MAX);
     }
@@ -71,18 +71,18 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     q->ns = c->ddl->stmt->session.ns;
     enum kl_rc rc =
         kl_sql_fill_params(written, &(struct kl_params){part->params, part->n_params}, arena, &q->text, err);
-    rc = rc == KL_OK ? kl__standing_bind(q, ctx, arena, &b, err) : rc;
+    rc = rc == KL_OK ? kl__standing_bind(q, ctx, arena, &c->bound, err) : rc;
     if (rc != KL_OK) {
         const char *at = memmem(part->sql.ptr, part->sql.len, q->text.ptr, q->text.len);
         err->position = at != NULL && err->position > 0 ? err->position + (int)(at - part->sql.ptr) : 0;
         return rc;
     }
-    q->table_ns = kl_arena_dup(arena, kl_slice_str(b.plan->table->ns));
-    q->table_name = kl_arena_dup(arena, kl_slice_str(b.plan->table->name));
-    q->table_id = b.plan->table->id;
+    const struct kl_table *t = c->bound.plan->table;
+    q->table_ns = kl_arena_dup(arena, kl_slice_str(t->ns));
+    q->table_name = kl_arena_dup(arena, kl_slice_str(t->name));
+    q->table_id = t->id;
     q->id = kl_snowflake_next(e->o.ids);
     q->created_us = kl_clock_wall_us();
-    kl_bound_release(&b);
     KL_TRY(refuse_views(q, ctx.cat, err));
     return q->table_ns.ptr != NULL && q->table_name.ptr != NULL
                ? KL_OK
@@ -117,7 +117,9 @@ enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err 
     struct change *c;
     KL_TRY(new_change(d, &c, err));
     c->definition = (struct kl__standing_definition){.topic = topic, .name = p->topic->name};
-    KL_TRY(define_query(c, p->text, (struct kl_sql_ctx){.cat = kl_catalog_draft(d->catalog)}, err));
+    enum kl_rc rc = define_query(c, p->text, (struct kl_sql_ctx){.cat = kl_catalog_draft(d->catalog)}, err);
+    kl_bound_release(&c->bound);
+    KL_TRY(rc);
     kl__standing_definition_key(d->run->e, &c->definition, &c->key);
     kl__standing_definition_put(d->run->e, d->change.batch, &c->definition);
     d->then = start_fill;
@@ -190,8 +192,10 @@ static void finish_change(struct kl_task *t) {
     if (c->cmd.rc != KL_OK) {
         *c->ddl->run->err = c->cmd.err;
     } else if (!c->is_skipped) {
-        kl__standing_reread(c->cmd.engine, kl__standing_key_view(&c->key));
+        const struct kl__standing_known known = {c->definition.id, c->bound};
+        kl__standing_reread(c->cmd.engine, kl__standing_key_view(&c->key), &known);
     }
+    kl_bound_release(&c->bound);
     if (c->cmd.rc == KL_OK && !c->is_skipped && c->definition.text.len > 0) {
         start_fill(c->ddl);
     } else {
@@ -234,14 +238,18 @@ static enum kl_rc post_change(struct kl__ddl *d, struct kl_cat *cat, struct kl_e
     c->definition = (struct kl__standing_definition){.topic = topic->id, .user = p->user, .name = p->name};
     KL_TRY(check_caller(c, topic, err));
     const struct kl_sql_ctx ctx = {.cache = worker->cache, .cat = cat};
-    KL_TRY(p->query.len > 0 ? define_query(c, p->query, ctx, err) : KL_OK);
+    enum kl_rc rc = p->query.len > 0 ? define_query(c, p->query, ctx, err) : KL_OK;
     kl__standing_definition_key(e, &c->definition, &c->key);
     c->cmd = (struct kl__cmd){.engine = e,
         .shard = kl__standing_scope(e, p->user).shard,
         .apply = apply_change,
         .finish = finish_change,
         .reads_batch = true};
-    return kl__cmd_post(&c->cmd);
+    rc = rc == KL_OK ? kl__cmd_post(&c->cmd) : rc;
+    if (rc != KL_OK) {
+        kl_bound_release(&c->bound);
+    }
+    return rc;
 }
 
 void kl__ddl_standing_start(struct kl__ddl *d) {

@@ -307,7 +307,7 @@ static enum kl_rc apply_storing(struct kl__cmd *c, struct kl__writer *w, struct 
 static void finish_storing(struct kl_task *t) {
     struct storing *x = KL_CONTAINER_OF(t, struct storing, cmd.task);
     if (x->cmd.rc == KL_OK) {
-        kl__standing_reread(x->cmd.engine, x->query->key);
+        kl__standing_reread(x->cmd.engine, x->query->key, NULL);
     }
     x->query->n_fills--;
     x->cmd.engine->standing->has_work |= x->cmd.rc != KL_OK;

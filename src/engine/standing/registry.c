@@ -115,15 +115,25 @@ static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__st
     return rc;
 }
 
-static void bind_query(struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat) {
+/* A text that a user has written may take milliseconds to bind, while all writers wait. So `known` is used where it
+ * is of this query and table. */
+static void bind_query(
+    struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat, const struct kl__standing_known *known) {
     const struct kl_table *t = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
     struct kl_arena arena;
     struct kl_bound b = {0};
     struct kl_err err = {0};
     kl_arena_init(&arena, BIND_BYTES);
-    enum kl_rc rc = t != NULL ? bind_unless_failed(s, &q->d, cat, &arena, &b, &err)
-                              : kl_fail(&err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns),
-                                    KL_FMT(q->d.table_name));
+    enum kl_rc rc = KL_OK;
+    if (t == NULL) {
+        rc = kl_fail(
+            &err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns), KL_FMT(q->d.table_name));
+    } else if (known != NULL && known->id == q->d.id && known->bound.plan != NULL && known->bound.plan->table == t) {
+        b = known->bound;
+        kl_plan_ref(b.plan);
+    } else {
+        rc = bind_unless_failed(s, &q->d, cat, &arena, &b, &err);
+    }
     if (rc == KL_OK && b.plan->table != t) {
         kl_bound_release(&b);
         rc = kl_fail(&err, KL_E_UNSUPPORTED, "%s is a view now", t->qualified.ptr);
@@ -155,8 +165,8 @@ static bool is_only_writer(const struct kl_engine *e, const struct kl__standing_
 }
 
 /* NULL: the record is damaged. */
-static struct kl__standing_query *new_query(
-    struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat) {
+static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_slice key, struct kl_slice record,
+    struct kl_cat *cat, const struct kl__standing_known *known) {
     struct kl__standing_query *q = kl_xcalloc(1, sizeof(*q) + key.len + record.len);
     struct kl_err err;
     q->refs = 1;
@@ -170,7 +180,7 @@ static struct kl__standing_query *new_query(
     q->topic = kl_map_get(&s->topics, topic_key(&q->d.topic));
     if (q->topic != NULL) {
         kl_topic_ref(q->topic);
-        bind_query(s, q, cat);
+        bind_query(s, q, cat, known);
     }
     q->is_counted = q->is_current = q->topic != NULL && is_filled(q, cat);
     q->stamp = q->is_current ? q->d.stamp : kl_random_u64() | 1;
@@ -245,13 +255,20 @@ static struct kl__standing_query *find_query(const struct kl__standing *s, struc
     return owner != NULL ? kl_map_get(owner, key) : NULL;
 }
 
+static struct kl__standing_known known_of(const struct kl__standing_query *q) {
+    return (struct kl__standing_known){q->d.id, q->bound};
+}
+
 /* record.ptr NULL: there is none. */
-static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat) {
+static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat,
+    const struct kl__standing_known *known) {
     struct kl__standing_query *old = find_query(s, key);
     if (old != NULL && kl_slice_eq(old->record, record) && !old->is_behind) {
         return;
     }
-    struct kl__standing_query *q = record.ptr != NULL ? new_query(s, key, record, cat) : NULL;
+    const struct kl__standing_known of_old = old != NULL ? known_of(old) : (struct kl__standing_known){0};
+    struct kl__standing_query *q =
+        record.ptr != NULL ? new_query(s, key, record, cat, known != NULL ? known : &of_old) : NULL;
     if (old != NULL && q != NULL && q->d.id == old->d.id) {
         q->has_failed |= old->has_failed;
     } else if (old != NULL && !s->engine->follows) {
@@ -271,7 +288,9 @@ static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_s
 static void bind_again(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat) {
     size_t n_broken = 0;
     for (size_t i = 0; i < list->n; i++) {
-        struct kl__standing_query *old = list->at[i], *q = new_query(s, old->key, old->record, cat);
+        struct kl__standing_query *old = list->at[i];
+        const struct kl__standing_known known = known_of(old);
+        struct kl__standing_query *q = new_query(s, old->key, old->record, cat, &known);
         q->is_behind = old->is_behind;
         q->has_failed = old->has_failed;
         if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
@@ -294,7 +313,7 @@ static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *ca
     struct kl_iter *it = kl_iter_new(
         s->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        take_record(s, kl_iter_key(it), kl_iter_value(it), cat);
+        take_record(s, kl_iter_key(it), kl_iter_value(it), cat, NULL);
     }
     if (kl_iter_end(it, KL_OK, &err) != KL_OK) {
         kl_log_error(KL__STANDING_TARGET, "the queries of a new topic are left out until the next start: %s", err.msg);
@@ -389,7 +408,7 @@ bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
 
 /* ---- the store ---- */
 
-void kl__standing_reread(struct kl_engine *e, struct kl_slice key) {
+void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_known *known) {
     struct kl__standing *s = e->standing;
     struct kl_pinned p;
     struct kl_err err;
@@ -401,10 +420,10 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key) {
     }
     enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_DEAD, key, &p, &err);
     if (rc == KL_OK) {
-        take_record(s, key, p.value, cat);
+        take_record(s, key, p.value, cat, known);
         kl_pinned_release(&p);
     } else if (rc == KL_E_NOT_FOUND) {
-        take_record(s, key, KL_SLICE_NONE, cat);
+        take_record(s, key, KL_SLICE_NONE, cat, NULL);
     } else {
         kl_log_error(KL__STANDING_TARGET, "a query is as it was until the next start: %s", err.msg);
     }
@@ -416,7 +435,7 @@ static enum kl_rc load_record(void *ctx, struct kl_slice key, struct kl_slice re
     (void)err;
     struct kl__standing *s = ctx;
     struct kl_cat *cat = kl_catalog_acquire(s->engine->o.catalog);
-    take_record(s, key, record, cat);
+    take_record(s, key, record, cat, NULL);
     kl_cat_release(cat);
     return KL_OK;
 }

@@ -58,8 +58,13 @@ enum kl_rc kl__standing_each_record(
 /* Binds d->text as it will run: with the rights of a user, if it has one. ctx has the catalog, and perhaps a cache. */
 enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_sql_ctx ctx, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* After a commit has put or deleted the definition with this key. On a writer. */
-void kl__standing_reread(struct kl_engine *e, struct kl_slice key);
+/* The query with this id, as somebody has bound it already. */
+struct kl__standing_known {
+    int64_t id;
+    struct kl_bound bound;
+};
+/* After a commit has put or deleted the definition with this key. On a writer. known: borrowed; may be NULL. */
+void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_known *known);
 void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user); /* whose scope was erased */
 /* Before the first commit of a lead, on the writer. */
 void kl__standing_lead(struct kl_engine *e);
