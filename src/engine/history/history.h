@@ -71,18 +71,12 @@ struct kl__history_reader {
 };
 void kl__history_reader_deinit(struct kl__history_reader *h);
 
-/* Records lie in the arena. These four pass over changes that are too old, or whose tables are all gone.
+/* Records lie in the arena. These two pass over changes that are too old, or whose tables are all gone.
  * KL_E_NOT_FOUND, without a message. */
 enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err);
 /* The first one with an id above `after`: 0, kl__changes_until(..), or the id of the one before. */
 enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct kl_arena *arena,
-    struct kl__change_record *ret, struct kl_err *err);
-/* The last one with an id below `before`: INT64_MAX, or the id of the one after. */
-enum kl_rc kl__change_prev(struct kl__history_reader *h, int64_t before, struct kl_arena *arena,
-    struct kl__change_record *ret, struct kl_err *err);
-/* The one that left this version or tombstone. */
-enum kl_rc kl__change_of_version(struct kl__history_reader *h, uint32_t table, int64_t seq, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err);
 /* The _seq that parts the scope's changes: those up to the moment lie at or below it, later ones above. INT64_MAX:
  * there is no later one. */

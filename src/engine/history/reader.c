@@ -123,28 +123,6 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
     return rc;
 }
 
-enum kl_rc kl__change_prev(struct kl__history_reader *h, int64_t before, struct kl_arena *arena,
-    struct kl__change_record *ret, struct kl_err *err) {
-    enum kl_rc rc = KL_E_NOT_FOUND;
-    while (rc == KL_E_NOT_FOUND) {
-        KL_TRY(kl__record_before(h, before, &before, err));
-        rc = take_record(h, before, arena, ret, err);
-    }
-    return rc;
-}
-
-enum kl_rc kl__change_of_version(struct kl__history_reader *h, uint32_t table, int64_t seq, struct kl_arena *arena,
-    struct kl__change_record *ret, struct kl_err *err) {
-    struct kl_key key;
-    struct kl_pinned entry;
-    kl__entry_key(&key, &h->scope, table, seq);
-    KL_TRY(kl_store_get(h->engine->o.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &entry, err));
-    kl_pinned_release(&entry);
-    int64_t id;
-    KL_TRY(kl__record_before(h, seq + 1, &id, err));
-    return take_record(h, id, arena, ret, err);
-}
-
 /* A bisection of the ids, as times rise with them. Records below `low` are not later than the moment; the first one
  * at or above `high` is, and *ret_seq lies just below it. */
 enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, int64_t *ret_seq, struct kl_err *err) {
