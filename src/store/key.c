@@ -17,7 +17,7 @@
  *
  * Pure functions, any thread. A scope that breaks its limits is a programmer error; key bytes that
  * come back from the store are checked. */
-#include "store/store.h"
+#include "store/key.h"
 #include <endian.h>
 
 static void put(struct kl_key *k, const void *p, size_t n) {
@@ -27,6 +27,12 @@ static void put(struct kl_key *k, const void *p, size_t n) {
     }
     k->len = (uint16_t)(k->len + n);
 }
+
+void kl_key_append(struct kl_key *k, struct kl_slice bytes) { put(k, bytes.ptr, bytes.len); }
+
+void kl_key_append_be32(struct kl_key *k, uint32_t n) { put(k, &(uint32_t){htobe32(n)}, sizeof(n)); }
+
+void kl_key_append_be64(struct kl_key *k, uint64_t n) { put(k, &(uint64_t){htobe64(n)}, sizeof(n)); }
 
 void kl_key_scope(struct kl_key *k, const struct kl_scope *scope) {
     KL_ASSERT(scope->user.len <= KL_USER_ID_MAX);
@@ -41,15 +47,13 @@ void kl_key_scope(struct kl_key *k, const struct kl_scope *scope) {
 
 void kl_key_partition(struct kl_key *k, const struct kl_scope *scope, uint32_t table) {
     kl_key_scope(k, scope);
-    table = htobe32(table);
-    put(k, &table, sizeof(table));
+    kl_key_append_be32(k, table);
 }
 
 void kl_key_row(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq) {
     KL_ASSERT(seq >= 0);
     kl_key_partition(k, scope, table);
-    uint64_t be = htobe64((uint64_t)seq);
-    put(k, &be, sizeof(be));
+    kl_key_append_be64(k, (uint64_t)seq);
 }
 
 void kl_key_pk(struct kl_key *k, const struct kl_scope *scope, uint32_t table, struct kl_slice pk) {
@@ -63,8 +67,7 @@ void kl_key_index(
     kl_key_partition(k, scope, index);
     put(k, encoded.ptr, encoded.len);
     if (seq > 0) {
-        uint64_t be = htobe64((uint64_t)seq);
-        put(k, &be, sizeof(be));
+        kl_key_append_be64(k, (uint64_t)seq);
     }
 }
 

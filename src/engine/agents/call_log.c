@@ -13,6 +13,7 @@
 #include "engine/agents/call_log.h"
 
 #include "engine/scan/scan.h"
+#include "store/key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -77,10 +78,7 @@ enum kl_rc kl__call_decode(struct kl_slice record, int64_t id, struct kl__logged
 
 static struct kl_slice make_key(struct kl_key *k, const struct kl_scope *scope, char kind, struct kl_slice rest) {
     kl_key_pk(k, scope, KL_CALLS_ID, kl_slice(&kind, 1));
-    if (rest.len > 0) {
-        memcpy(k->data + k->len, rest.ptr, rest.len);
-    }
-    k->len = (uint16_t)(k->len + rest.len);
+    kl_key_append(k, rest);
     return kl_key_view(k);
 }
 

@@ -14,6 +14,7 @@
  * A fork has no copy of what it inherits. Its own appends go on with the source's numbers, so an offset means the same
  * in both. The source keeps its path until the last fork has gone. */
 #include "engine/durable/internal.h"
+#include "store/key.h"
 
 #include <stdio.h>
 
@@ -63,30 +64,17 @@ struct kl__durable_scope kl__durable_scope(struct kl_engine *e, struct kl_slice 
     return (struct kl__durable_scope){.engine = e, .scope = scope};
 }
 
-static void add_to_key(struct kl_key *key, struct kl_slice bytes) {
-    KL_ASSERT(key->len + bytes.len <= sizeof(key->data));
-    memcpy(key->data + key->len, bytes.len > 0 ? bytes.ptr : "", bytes.len);
-    key->len = (uint16_t)(key->len + bytes.len);
-}
-
-static void add_number(struct kl_key *key, uint64_t n) {
-    char room[sizeof(n) + 1];
-    struct kl_buf b = kl_buf_on(room, sizeof(room));
-    kl_buf_be64(&b, n);
-    add_to_key(key, kl_buf_view(&b));
-}
-
 void kl__durable_stream_key(const struct kl_scope *scope, struct kl_slice path, struct kl_key *ret) {
     kl_key_pk(ret, scope, KL_STREAMS_ID, KL_S("h"));
-    add_to_key(ret, path);
+    kl_key_append(ret, path);
 }
 
 bool kl__durable_is_stream_key(struct kl_slice rest) { return rest.len > 1 && rest.ptr[0] == 'h'; }
 
 static void data_key(const struct kl_scope *scope, uint64_t stream, const char *kind, struct kl_key *ret) {
     kl_key_pk(ret, scope, KL_STREAMS_ID, KL_S("d"));
-    add_number(ret, stream);
-    add_to_key(ret, kl_slice_str(kind));
+    kl_key_append_be64(ret, stream);
+    kl_key_append(ret, kl_slice_str(kind));
 }
 
 /* ---- a stream ---- */
@@ -206,7 +194,7 @@ enum kl_rc kl__durable_get_producer(
     const struct kl__durable_scope *in, uint64_t stream, struct kl_durable_producer *p, struct kl_err *err) {
     struct kl_key key;
     data_key(&in->scope, stream, "p", &key);
-    add_to_key(&key, p->id);
+    kl_key_append(&key, p->id);
     return get_pair(in, &key, &p->epoch, &p->seq, err);
 }
 
@@ -214,7 +202,7 @@ void kl__durable_put_producer(
     const struct kl__durable_scope *in, uint64_t stream, const struct kl_durable_producer *p) {
     struct kl_key key;
     data_key(&in->scope, stream, "p", &key);
-    add_to_key(&key, p->id);
+    kl_key_append(&key, p->id);
     put_pair(in, &key, p->epoch, p->seq);
 }
 
@@ -242,7 +230,7 @@ enum kl_rc kl__durable_put_append(
     struct kl_buf record = {0};
     struct kl_key key;
     data_key(&in->scope, s->id, "a", &key);
-    add_number(&key, s->tail.appends);
+    kl_key_append_be64(&key, s->tail.appends);
     kl_buf_varint(&record, s->tail.bytes);
     kl_buf_slice(&record, bytes);
     bool failed = record.failed;
@@ -337,7 +325,7 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
         KL_TRY(find_owner(in, s, at.appends, &id, &end, err));
         data_key(&in->scope, id, "a", &key);
         struct kl_iter *it = iterate(in, &key);
-        add_number(&key, at.appends);
+        kl_key_append_be64(&key, at.appends);
         for (kl_iter_seek(it, kl_key_view(&key)); rc == KL_OK && at.appends < end; kl_iter_next(it)) {
             struct kl_reader r;
             if (!kl_iter_valid(it) || (uint64_t)kl_key_row_seq(kl_iter_key(it)) != at.appends) {

@@ -1,5 +1,6 @@
 /* Keys and values of history; history.h has the formats. Bytes that are read are not trusted. */
 #include "engine/history/format.h"
+#include "store/key.h"
 
 #define RECORD_FORMAT 1
 #define RECORD_OF_ALL_TABLES 1u
@@ -12,19 +13,13 @@
 
 /* ---- keys ---- */
 
-static void append_number(struct kl_key *k, uint64_t v, unsigned bytes) {
-    while (bytes-- > 0) {
-        k->data[k->len++] = (char)(v >> (8 * bytes));
-    }
-}
-
 void kl__record_key(struct kl_key *k, const struct kl_scope *scope, int64_t id) {
     kl_key_row(k, scope, KL_CHANGES_ID, id);
 }
 
 void kl__mark_key(struct kl_key *k, const struct kl_scope *scope, int64_t id) {
     kl__record_key(k, scope, id);
-    append_number(k, 'u', 1);
+    kl_key_append(k, KL_S("u"));
 }
 
 bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope) {
@@ -35,17 +30,17 @@ bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope) {
 
 void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table) {
     kl_key_partition(k, scope, KL_PAST_ID);
-    append_number(k, table, 4);
+    kl_key_append_be32(k, table);
 }
 
 void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq) {
     kl__entries_key(k, scope, table);
-    append_number(k, (uint64_t)seq, 8);
+    kl_key_append_be64(k, (uint64_t)seq);
 }
 
 void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t file) {
     kl__entry_key(k, scope, table, 0);
-    append_number(k, (uint64_t)file, 8);
+    kl_key_append_be64(k, (uint64_t)file);
 }
 
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err) {
@@ -63,7 +58,7 @@ void kl__start_key(struct kl_key *k, uint32_t table) {
 
 void kl__rewrite_key(struct kl_key *k, uint32_t table) {
     kl__start_key(k, table);
-    append_number(k, 'r', 1);
+    kl_key_append(k, KL_S("r"));
 }
 
 /* ---- records ---- */
