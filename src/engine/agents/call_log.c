@@ -12,13 +12,12 @@
  * behind many others. */
 #include "engine/agents/call_log.h"
 
-#include "engine/scan/scan.h"
+#include "engine/scan/user_records.h"
 #include "store/key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define TARGET "calls"
 #define FORMAT 1
 #define KEEP_MS (30 * KL_US_PER_DAY / 1000)
 #define SAFE_MS (KL_US_PER_DAY / 1000)
@@ -87,10 +86,6 @@ static struct kl_slice call_key(struct kl_key *k, const struct kl_scope *scope, 
     return make_key(k, scope, 'c', kl_slice(&be, sizeof(be)));
 }
 
-static struct kl_scope scope_of(const struct kl_engine *e, struct kl_slice user) {
-    return (struct kl_scope){.shard = kl_shard_of_user(user, e->user_shards), .kind = KL_SCOPE_USER, .user = user};
-}
-
 /* ---- a user's log, on the writer ---- */
 
 struct log {
@@ -128,7 +123,7 @@ static enum kl_rc open_log(
     struct log *l, struct kl_slice user, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct kl_key k;
     uint64_t size[2] = {0};
-    *l = (struct log){.scope = scope_of(w->engine, user), .batch = s->batch, .tmp = &w->value};
+    *l = (struct log){.scope = kl__user_scope(w->engine, user), .batch = s->batch, .tmp = &w->value};
     KL_TRY(get_numbers(l, make_key(&k, &l->scope, 's', KL_SLICE_NONE), size, KL_LEN(size), err));
     l->bytes = size[0];
     l->first_id = size[1];
@@ -273,7 +268,7 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
 
 enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__call_visit *visit,
     void *ctx, struct kl_err *err) {
-    const struct kl_scope scope = scope_of(e, user);
+    const struct kl_scope scope = kl__user_scope(e, user);
     struct kl_key prefix, first;
     struct kl__logged_call c;
     enum kl_rc rc = KL_OK;
@@ -363,10 +358,5 @@ static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_
 }
 
 void kl__calls_sweep(struct kl_engine *e) {
-    struct sweep sweep = {.engine = e};
-    struct kl_err err;
-    kl_err_clear(&err);
-    if (kl__each_in(e, KL_CF_DEAD, KL_CALLS_ID, sweep_user, &sweep, &err) != KL_OK) {
-        kl_log_warn(TARGET, "old calls stay for now: %s", err.msg);
-    }
+    kl__sweep_records(e, KL_CALLS_ID, "old calls", sweep_user, &(struct sweep){.engine = e});
 }

@@ -7,11 +7,11 @@
  * An expired stream is missing for clients at once. Its records go when its path is used again, or with the sweep. */
 #include "engine/durable/internal.h"
 #include "engine/scan/tiers.h"
+#include "engine/scan/user_records.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define TARGET "streams"
 #define SLACK_MAX_US (3600 * KL_US_PER_SEC)
 #define SWEEP_AT_ONCE 16 /* streams in one command: others wait for the writer */
 
@@ -98,7 +98,7 @@ static void post_use(struct kl_engine *e, struct kl_slice user, struct kl_slice 
     struct use *u = kl_xcalloc(1, sizeof(*u));
     snprintf(u->user, sizeof(u->user), "%.*s", KL_FMT(user));
     snprintf(u->path, sizeof(u->path), "%.*s", KL_FMT(path));
-    uint16_t shard = kl__durable_scope(e, kl_slice_str(u->user)).scope.shard;
+    uint16_t shard = kl__user_scope(e, kl_slice_str(u->user)).shard;
     u->cmd = (struct kl__cmd){.engine = e, .shard = shard, .apply = apply_use, .finish = free_use};
     if (kl__cmd_post(&u->cmd) != KL_OK) {
         free(u);
@@ -180,15 +180,11 @@ static enum kl_rc note_expired(void *ctx, const char *path, const struct kl_dura
 static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct sweep *x = ctx;
     x->in.scope = *scope;
-    KL_TRY(x->in.engine->stopping ? KL_E_END : kl__durable_each(&x->in, note_expired, x, err));
+    x->n = 0; /* a damaged scope may have left some */
+    KL_TRY(kl__durable_each(&x->in, note_expired, x, err));
     return x->n > 0 ? commit_expired(x, err) : KL_OK;
 }
 
 void kl__durable_sweep(struct kl_engine *e) {
-    struct sweep x = {.in.engine = e};
-    struct kl_err err = {0};
-    enum kl_rc rc = kl__each_in(e, KL_CF_DEAD, KL_STREAMS_ID, sweep_user, &x, &err);
-    if (rc != KL_OK && rc != KL_E_END) {
-        kl_log_warn(TARGET, "expired streams stay for now: %s", err.msg);
-    }
+    kl__sweep_records(e, KL_STREAMS_ID, "expired streams", sweep_user, &(struct sweep){.in.engine = e});
 }

@@ -15,6 +15,7 @@
  * in both. The source keeps its path until the last fork has gone. */
 #include "engine/durable/internal.h"
 #include "store/key.h"
+#include "engine/scan/user_records.h"
 
 #include <stdio.h>
 
@@ -60,8 +61,7 @@ bool kl_durable_is_text(const char *content_type) {
 /* ---- keys ---- */
 
 struct kl__durable_scope kl__durable_scope(struct kl_engine *e, struct kl_slice user) {
-    const struct kl_scope scope = {kl_shard_of_user(user, e->user_shards), KL_SCOPE_USER, user};
-    return (struct kl__durable_scope){.engine = e, .scope = scope};
+    return (struct kl__durable_scope){.engine = e, .scope = kl__user_scope(e, user)};
 }
 
 void kl__durable_stream_key(const struct kl_scope *scope, struct kl_slice path, struct kl_key *ret) {

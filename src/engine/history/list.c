@@ -2,6 +2,7 @@
 #include "engine/history/list.h"
 
 #include "engine/history/internal.h"
+#include "engine/scan/user_records.h"
 
 #define ARENA_BYTES ((size_t)64 << 20) /* of one record */
 
@@ -75,9 +76,7 @@ static enum kl_rc merge_sides(
 }
 
 enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err) {
-    struct kl_slice user = l->session->user;
-    const struct kl_scope scopes[] = {{kl_shard_of_user(user, l->engine->user_shards), KL_SCOPE_USER, user},
-        {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}};
+    const struct kl_scope scopes[] = {kl__user_scope(l->engine, l->session->user), KL__SHARED_SCOPE};
     struct side sides[2];
     struct kl_buf names = {0};
     for (size_t i = 0; i < 2; i++) {

@@ -4,6 +4,7 @@
  * Entries of a table, and records, go from the oldest on and up to the first that has to stay. So an agent's change in
  * a table with a shorter HISTORY keeps the entries behind it, for its 7 days at most. */
 #include "engine/history/internal.h"
+#include "engine/scan/user_records.h"
 
 #define TARGET "history"
 #define SINGLE_KEYS 64 /* fewer go one by one: every range that is deleted slows reads until it is compacted away */
@@ -246,15 +247,13 @@ void kl__history_sweep(struct kl_engine *e) {
     struct kl_err err = {0};
     struct sweep s;
     sweep_init(&s, e, &e->stopping);
-    enum kl_rc rc = sweep_end(&s, kl__each_in(e, KL_CF_DEAD, KL_CHANGES_ID, sweep_scope, &s, &err), &err);
-    if (rc != KL_OK && !e->stopping) {
-        kl_log_warn(TARGET, "old history stays for now: %s", err.msg);
+    kl__sweep_records(e, KL_CHANGES_ID, "old changes", sweep_scope, &s);
+    if (sweep_end(&s, KL_OK, &err) != KL_OK && !e->stopping) {
+        kl_log_warn(TARGET, "old changes stay for now: %s", err.msg);
     }
 }
 
 /* ---- an erased user's part in the shared scope ---- */
-
-static const struct kl_scope shared_scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
 
 struct erasing {
     struct sweep sweep;
@@ -307,8 +306,8 @@ enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struc
     enum kl_rc rc = KL_OK;
     sweep_init(&x.sweep, e, stop);
     kl_map_init(&x.unowned);
-    kl__entries_key(&prefix, &shared_scope, t->id);
-    kl__entry_key(&first, &shared_scope, t->id, 1);
+    kl__entries_key(&prefix, &KL__SHARED_SCOPE, t->id);
+    kl__entry_key(&first, &KL__SHARED_SCOPE, t->id, 1);
     struct kl_iter *it = entries_iter(e, &prefix, snap);
     for (kl_iter_seek_last(it); rc == KL_OK && kl_iter_valid(it) && !is_below(it, &first); kl_iter_prev(it)) {
         rc = make_room(&x.sweep, KL_SHARD_SHARED, err);
@@ -342,7 +341,7 @@ static enum kl_rc erase_record(
 
 enum kl_rc kl__history_erase_actor(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl__history_reader h = {.engine = e, .scope = shared_scope};
+    struct kl__history_reader h = {.engine = e, .scope = KL__SHARED_SCOPE};
     struct sweep s;
     int64_t id = 0;
     enum kl_rc rc = KL_OK;

@@ -22,10 +22,10 @@
 #include "engine/request/once.h"
 
 #include "engine/shard/writer.h"
+#include "engine/scan/user_records.h"
 
 #include <openssl/evp.h>
 
-#define TARGET "once"
 #define FORMAT 1
 #define FORMAT_CHANGE 2
 #define KEEP_US KL_US_PER_DAY
@@ -208,8 +208,8 @@ static enum kl_rc check_statements(const struct kl__run *r) {
 
 static void place_record(
     const struct kl__run *r, struct kl_slice user, const uint8_t name[KL__DIGEST_BYTES], struct record *ret) {
-    ret->shard = kl_shard_of_user(user, r->e->user_shards);
-    const struct kl_scope scope = {.shard = ret->shard, .kind = KL_SCOPE_USER, .user = user};
+    const struct kl_scope scope = kl__user_scope(r->e, user);
+    ret->shard = scope.shard;
     kl_key_pk(&ret->key, &scope, KL_ANSWERS_ID, kl_slice((const char *)name, KL__NAME_BYTES));
 }
 
@@ -368,6 +368,7 @@ static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_
     struct kl_key prefix;
     struct kl_slice asked, answer;
     enum kl_rc rc = KL_OK;
+    o->n = 0; /* a damaged scope may have left some */
     kl_key_partition(&prefix, scope, KL_ANSWERS_ID);
     struct kl_iter *it =
         kl_iter_new(o->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix)});
@@ -386,11 +387,7 @@ static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_
 
 void kl__once_sweep(struct kl_engine *e) {
     struct old_keys *o = kl_xcalloc(1, sizeof(*o));
-    struct kl_err err;
-    kl_err_clear(&err);
     o->engine = e;
-    if (kl__each_in(e, KL_CF_DEAD, KL_ANSWERS_ID, sweep_user, o, &err) != KL_OK) {
-        kl_log_warn(TARGET, "old answers stay for now: %s", err.msg);
-    }
+    kl__sweep_records(e, KL_ANSWERS_ID, "old answers", sweep_user, o);
     free(o);
 }

@@ -12,7 +12,7 @@
  *
  * Values of a row: for each slot u8 0 for NULL, or 1 and kl_val_encode. Of a group: for each aggregate count i64 |
  * twice u8 scale | sum i128. */
-#include "engine/scan/scan.h"
+#include "engine/scan/user_records.h"
 #include "engine/standing/internal.h"
 #include "sql/plan/standing.h"
 
@@ -22,8 +22,7 @@ enum { FLAG_LIMITED = 1, FLAG_FAILED = 2 };
 /* ---- keys ---- */
 
 struct kl_scope kl__standing_scope(const struct kl_engine *e, struct kl_slice user) {
-    return user.len > 0 ? (struct kl_scope){kl_shard_of_user(user, e->user_shards), KL_SCOPE_USER, user}
-                        : (struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_SHARED, KL_S("")};
+    return user.len > 0 ? kl__user_scope(e, user) : KL__SHARED_SCOPE;
 }
 
 void kl__standing_append(struct kl__standing_key *k, struct kl_slice bytes) {

@@ -1,6 +1,7 @@
 /* The changes that an UNDO or SHOW CHANGE names, and their rows as the caller may see them today. */
 #include "engine/undo/internal.h"
 #include "sql/func/func.h"
+#include "engine/scan/user_records.h"
 
 #define STOP_EVERY 256
 
@@ -87,10 +88,7 @@ static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, 
 
 enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
     const struct kl__undo_call *call = u->call;
-    struct kl_slice user = call->ctx->session->user;
-    const struct kl_scope scopes[] = {
-        {.shard = kl_shard_of_user(user, call->engine->user_shards), .kind = KL_SCOPE_USER, .user = user},
-        {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}};
+    const struct kl_scope scopes[] = {kl__user_scope(call->engine, call->ctx->session->user), KL__SHARED_SCOPE};
     bool found = call->plan->change == 0;
     for (size_t i = 0; i < KL_LEN(scopes); i++) {
         struct kl__history_reader h = {.engine = call->engine, .cat = u->cat, .scope = scopes[i], .snap = call->snap};

@@ -1,4 +1,4 @@
-/* `--check` finds what is wrong with the records of durable streams. */
+/* Damaged records of durable streams: `--check` finds them, and a sweep goes on behind them. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "engine/durable/internal.h"
+#include "engine/scan/user_records.h"
 
 #define DIR_PATH KL_TEST_TMP "/test_durable_check"
 
@@ -71,7 +72,24 @@ static void test_each_fault_is_named(void **state) {
     assert_found("the list: a record of a durable stream is damaged or missing;");
 }
 
+static enum kl_rc fail_scope(void *ctx, const struct kl_scope *scope, struct kl_err *why) {
+    ++*(int *)ctx;
+    return kl_fail(why, kl_slice_eq_str(scope->user, "ann") ? KL_E_CORRUPT : KL_E_IO, "planted");
+}
+
+static void test_a_sweep_passes_over_damage_alone(void **state) {
+    int visited = 0;
+    in.scope.user = KL_S("bob");
+    kl__durable_put(&in, "source", &source);
+    in.scope.user = KL_S("eve");
+    kl__durable_put(&in, "source", &source);
+    assert_int_equal(kl_store_commit(engine.o.store, &in.batch, 1, false, &err), KL_OK);
+    kl__sweep_records(&engine, KL_STREAMS_ID, "streams", fail_scope, &visited);
+    assert_int_equal(visited, 2);
+}
+
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(test_each_fault_is_named, setup, teardown)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(test_each_fault_is_named, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_a_sweep_passes_over_damage_alone, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,27 @@
+/* See user_records.h. On the background thread. */
+#include "engine/scan/user_records.h"
+
+struct sweep {
+    struct kl_engine *engine;
+    kl__visit_partition *visit;
+    void *ctx;
+    struct kl_err damage; /* of the last scope that had some */
+};
+
+static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct sweep *s = ctx;
+    enum kl_rc rc = s->engine->stopping ? KL_E_END : s->visit(s->ctx, scope, err);
+    if (rc == KL_E_CORRUPT) {
+        s->damage = *err;
+    }
+    return rc == KL_E_CORRUPT ? KL_OK : rc;
+}
+
+void kl__sweep_records(struct kl_engine *e, uint32_t id, const char *subject, kl__visit_partition *visit, void *ctx) {
+    struct sweep s = {.engine = e, .visit = visit, .ctx = ctx};
+    struct kl_err err = {0};
+    enum kl_rc rc = kl__each_in(e, KL_CF_DEAD, id, sweep_scope, &s, &err);
+    if ((rc != KL_OK || s.damage.rc != KL_OK) && !e->stopping) {
+        kl_log_warn("sweep", "%s stay for now: %s", subject, rc != KL_OK ? err.msg : s.damage.msg);
+    }
+}
