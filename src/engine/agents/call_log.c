@@ -12,7 +12,6 @@
  * behind many others. */
 #include "engine/agents/call_log.h"
 
-#include "engine/scan/user_records.h"
 #include "store/key.h"
 
 #include <stdio.h>
@@ -266,7 +265,16 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
 
 /* ---- reading ---- */
 
-enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__call_visit *visit,
+static enum kl_rc visit_call(const struct kl__logged_call *c, kl__visit_values *visit, void *ctx, struct kl_err *err) {
+    const struct kl_val row[] = {kl_val_i64(c->id), kl_val_int(KL_T_TIMESTAMP, kl_snowflake_ms(c->id) * 1000),
+        kl_val_text(c->token_id), kl_val_text(c->token_name), kl_val_text(c->tool), kl__text_or_null(c->reason),
+        kl_val_text(c->arguments), kl_val_i64((int64_t)c->rows_read), kl_val_i64((int64_t)c->rows_written),
+        c->change != 0 ? kl_val_i64(c->change) : kl_val_null(KL_T_BIGINT),
+        kl__text_or_null(c->state == KL__CALL_BEGUN ? KL_S("Not finished") : c->error)};
+    return visit(ctx, row, err);
+}
+
+enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__visit_values *visit,
     void *ctx, struct kl_err *err) {
     const struct kl_scope scope = kl__user_scope(e, user);
     struct kl_key prefix, first;
@@ -278,20 +286,9 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_s
     kl_iter_seek(it, call_key(&first, &scope, kl_snowflake_floor(kl_clock_wall_ms() - KEEP_MS)));
     for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = kl__call_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &c, err);
-        rc = rc == KL_OK ? visit(ctx, &c, err) : rc;
+        rc = rc == KL_OK ? visit_call(&c, visit, ctx, err) : rc;
     }
     return kl_iter_end(it, rc, err);
-}
-
-static struct kl_val optional_text(struct kl_slice s) { return s.len > 0 ? kl_val_text(s) : kl_val_null(KL_T_TEXT); }
-
-void kl__call_row(const struct kl__logged_call *c, struct kl_val ret[KL__CALL_COLUMNS]) {
-    const struct kl_val row[KL__CALL_COLUMNS] = {kl_val_i64(c->id),
-        kl_val_int(KL_T_TIMESTAMP, kl_snowflake_ms(c->id) * 1000), kl_val_text(c->token_id), kl_val_text(c->token_name),
-        kl_val_text(c->tool), optional_text(c->reason), kl_val_text(c->arguments), kl_val_i64((int64_t)c->rows_read),
-        kl_val_i64((int64_t)c->rows_written), c->change != 0 ? kl_val_i64(c->change) : kl_val_null(KL_T_BIGINT),
-        optional_text(c->state == KL__CALL_BEGUN ? KL_S("Not finished") : c->error)};
-    memcpy(ret, row, sizeof(row));
 }
 
 /* ---- 30 days later ---- */

@@ -4,6 +4,7 @@
 
 #include "engine/dml/allowance.h"
 #include "engine/shard/ask.h"
+#include "engine/scan/user_records.h"
 
 enum kl__call_state { KL__CALL_BEGUN = 1, KL__CALL_ENDED = 2, KL__CALL_REFUSED = 3 }; /* on disk */
 struct kl__logged_call {
@@ -31,14 +32,9 @@ struct kl__call_note {
 enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 extern const struct kl_peer_source kl__call_notes; /* calls.c */
 
-/* Oldest first, as system.calls shows them. Texts are borrowed for the visit. */
-typedef enum kl_rc kl__call_visit(void *ctx, const struct kl__logged_call *c, struct kl_err *err);
-enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__call_visit *visit,
+/* The rows of system.calls, oldest first. */
+enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__visit_values *visit,
     void *ctx, struct kl_err *err);
-/* The values of its row, in the order of system.calls. They borrow from it. */
-#define KL__CALL_COLUMNS 11
-void kl__call_row(const struct kl__logged_call *c, struct kl_val ret[KL__CALL_COLUMNS]);
-
 /* Removes calls that are older than 30 days. On the background thread. */
 void kl__calls_sweep(struct kl_engine *e);
 

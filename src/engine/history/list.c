@@ -2,7 +2,6 @@
 #include "engine/history/list.h"
 
 #include "engine/history/internal.h"
-#include "engine/scan/user_records.h"
 
 #define ARENA_BYTES ((size_t)64 << 20) /* of one record */
 
@@ -26,8 +25,6 @@ static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, 
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-static struct kl_val optional_text(struct kl_slice s) { return s.len > 0 ? kl_val_text(s) : kl_val_null(KL_T_TEXT); }
-
 /* parts: the records of one commit. */
 static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl__change_record *const *parts, size_t n,
     struct kl_buf *names, struct kl_err *err) {
@@ -48,7 +45,7 @@ static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl_
         undone_by = KL_MAX(undone_by, parts[i]->undone_by);
     }
     const struct kl_val row[] = {kl_val_i64(c->id), {.type = KL_T_TIMESTAMP, .i = c->at_us}, kl_val_text(c->actor),
-        optional_text(c->token_id), optional_text(c->token_name), optional_text(c->reason),
+        kl__text_or_null(c->token_id), kl__text_or_null(c->token_name), kl__text_or_null(c->reason),
         kl_val_text(kl_buf_view(names)), kl_val_i64((int64_t)sum.inserted), kl_val_i64((int64_t)sum.updated),
         kl_val_i64((int64_t)sum.deleted), kl_val_bool(c->is_undo),
         undone_by != 0 ? kl_val_i64(undone_by) : kl_val_null(KL_T_BIGINT)};

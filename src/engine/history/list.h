@@ -3,16 +3,17 @@
 #define KL_ENGINE_HISTORY_LIST_H
 
 #include "engine/history/history.h"
+#include "engine/scan/user_records.h"
 
 /* The rows of system.changes, oldest first: the changes of the session's own scope and those of the shared one that are
- * shown to it. A commit that wrote both is one row. Values are borrowed for the call. */
+ * shown to it. A commit that wrote both is one row. */
 struct kl__change_list {
     struct kl_engine *engine;
     const struct kl_cat *cat;
     struct kl_snapshot *snap;
     const struct kl_session *session;
     const struct kl_until *until; /* may be NULL */
-    enum kl_rc (*visit)(void *ctx, const struct kl_val *row, struct kl_err *err);
+    kl__visit_values *visit;
     void *ctx;
 };
 enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err);

@@ -528,10 +528,8 @@ bool kl__standing_feeds(struct kl_engine *e, const struct kl_table *t, uint32_t 
     return feeds;
 }
 
-static struct kl_val optional_text(struct kl_slice s) { return s.len > 0 ? kl_val_text(s) : kl_val_null(KL_T_TEXT); }
-
 enum kl_rc kl__standing_each(
-    struct kl_engine *e, struct kl_slice user, kl__visit_standing_row *visit, void *ctx, struct kl_err *err) {
+    struct kl_engine *e, struct kl_slice user, kl__visit_values *visit, void *ctx, struct kl_err *err) {
     static const char failed[] = "it has failed for some row: the message of that row says why, in _error";
     struct kl__standing *s = e->standing;
     struct kl__standing_list list = {0};
@@ -548,10 +546,10 @@ enum kl_rc kl__standing_each(
         const char *state = q->error != NULL ? "broken" : q->is_current && !q->is_behind ? "current" : "catching up";
         const char *error = q->error != NULL ? q->error : q->has_failed ? failed : "";
         if (q->topic != NULL) {
-            const struct kl_val row[KL__STANDING_COLUMNS] = {kl_val_text(q->topic->qualified), kl_val_text(q->d.name),
-                optional_text(q->d.user), kl_val_text(q->d.text), kl_val_text(q->d.ns),
+            const struct kl_val row[] = {kl_val_text(q->topic->qualified), kl_val_text(q->d.name),
+                kl__text_or_null(q->d.user), kl_val_text(q->d.text), kl_val_text(q->d.ns),
                 kl_val_text(kl_slice_str(state)), kl_val_int(KL_T_TIMESTAMP, q->d.created_us),
-                optional_text(kl_slice_str(error))};
+                kl__text_or_null(kl_slice_str(error))};
             rc = visit(ctx, row, err);
         }
     }

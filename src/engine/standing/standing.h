@@ -15,6 +15,7 @@
 
 #include "engine/shard/writer.h"
 #include "sql/standing.h"
+#include "engine/scan/user_records.h"
 
 #define KL__STANDING_MAX 1000000 /* queries of one server */
 
@@ -70,12 +71,9 @@ void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user); /* who
 void kl__standing_lead(struct kl_engine *e);
 size_t kl__standing_count(const struct kl_engine *e);
 size_t kl__standing_count_broken(const struct kl_engine *e); /* of those for all rows */
-/* The queries of a user, or (empty) all, as rows of system.topic_queries; borrowed for the call. Stops at the first
- * code that is not KL_OK. */
-#define KL__STANDING_COLUMNS 8
-typedef enum kl_rc kl__visit_standing_row(void *ctx, const struct kl_val *row, struct kl_err *err);
+/* The rows of system.topic_queries: of a user, or (empty) all. Stops at the first code that is not KL_OK. */
 enum kl_rc kl__standing_each(
-    struct kl_engine *e, struct kl_slice user, kl__visit_standing_row *visit, void *ctx, struct kl_err *err);
+    struct kl_engine *e, struct kl_slice user, kl__visit_values *visit, void *ctx, struct kl_err *err);
 
 /* ---- fill.c ---- */
 /* Tells the topic of the rows that the query with this key has now. After an error the background goes on with it.

@@ -33,6 +33,8 @@ void kl__sys_time(struct kl__sys *r, int64_t us); /* 0: NULL */
 void kl__sys_buf(struct kl__sys *r, uint8_t type, struct kl_buf *b);
 void kl__sys_type(struct kl__sys *r, struct kl_type t);              /* its name in SQL */
 void kl__sys_default(struct kl__sys *r, const struct kl_default *d); /* NULL: none */
+/* A whole row, whose texts it copies: a kl__visit_values, with the struct kl__sys as ctx. */
+enum kl_rc kl__sys_copy_row(void *ctx, const struct kl_val *row, struct kl_err *err);
 static inline enum kl_rc kl__sys_rc(const struct kl__sys *r) { return r->failed ? KL_E_TOO_LARGE : KL_OK; }
 
 /* A column as the catalog has it, and the two that every table ends with. */

@@ -207,20 +207,6 @@ static enum kl_rc log_row(void *ctx, const struct kl_log_line *l) {
     return kl__sys_rc(r);
 }
 
-static enum kl_rc call_row(void *ctx, const struct kl__logged_call *c, struct kl_err *err) {
-    struct kl__sys *r = ctx;
-    struct kl_val row[KL__CALL_COLUMNS];
-    kl__call_row(c, row);
-    for (size_t i = 0; i < KL_LEN(row); i++) {
-        if (row[i].type == KL_T_TEXT && !row[i].null) {
-            kl__sys_copy(r, KL_T_TEXT, kl_val_slice(&row[i]));
-        } else {
-            kl__sys_put(r, row[i]);
-        }
-    }
-    return kl__sys_rc(r);
-}
-
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     switch (relation) {
@@ -231,7 +217,7 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
     case KL_SYS_AUDIT_LOG:
         return kl__audit_each(e, audit_row, r, err);
     case KL_SYS_CALLS:
-        return kl__calls_each(e, r->session->user, NULL, call_row, r, err);
+        return kl__calls_each(e, r->session->user, NULL, kl__sys_copy_row, r, err);
     case KL_SYS_JOBS:
         return kl__jobs_each(e->jobs, job_row, r);
     case KL_SYS_CHANGES:

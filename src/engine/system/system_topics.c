@@ -171,29 +171,16 @@ static enum kl_rc put_offsets(struct kl__sys *r, struct kl_topic *t, struct kl_e
     return kl_topic_groups(r->engine->topics, t, offset_row, &(struct groups){r, t}, err);
 }
 
-/* ---- standing queries ---- */
-
-static enum kl_rc query_row(void *ctx, const struct kl_val *row, struct kl_err *err) {
-    struct kl__sys *r = ctx;
-    (void)err;
-    for (size_t i = 0; i < KL__STANDING_COLUMNS; i++) {
-        struct kl_val copy = row[i];
-        r->failed |= !kl_val_dup(r->arena, &row[i], &copy);
-        kl__sys_put(r, copy);
-    }
-    return kl__sys_rc(r);
-}
-
 enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     static const struct {
         uint32_t relation;
         enum kl_rc (*put)(struct kl__sys *r, struct kl_topic *t, struct kl_err *err);
     } known[] = {{KL_SYS_TOPICS, put_topic}, {KL_SYS_TOPIC_PARTITIONS, put_partitions},
         {KL_SYS_TOPIC_GROUPS, put_groups}, {KL_SYS_TOPIC_OFFSETS, put_offsets}};
-    if (relation == KL_SYS_TOPIC_QUERIES) { /* who is no administrator sees their own */
+    if (relation == KL_SYS_TOPIC_QUERIES) { /* users see their own */
         bool sees_all = kl_role_is_admin(r->session->role);
         struct kl_slice user = sees_all ? KL_SLICE_NONE : r->session->user;
-        return sees_all || user.len > 0 ? kl__standing_each(r->engine, user, query_row, r, err) : KL_OK;
+        return sees_all || user.len > 0 ? kl__standing_each(r->engine, user, kl__sys_copy_row, r, err) : KL_OK;
     }
     for (size_t k = 0; k < KL_LEN(known); k++) {
         if (known[k].relation == relation) {

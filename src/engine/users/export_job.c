@@ -5,6 +5,7 @@
  *   <namespace>.<table>.parquet   the same rows with their types
  *   files/<namespace>.<table>/..  the files that its rows name: <id>-<name>
  *   system.calls.jsonl            the calls of the user's agents, if there are any
+ *   system.changes.jsonl          the user's changes that the history has, without their rows
  *   system.topic_queries.jsonl    the user's standing queries, if there are any
  *   streams/<number>.<kind>       the content of a durable stream: json, txt or bin
  *   manifest.json                 tables, columns, numbers of rows, paths of the streams, the moment
@@ -96,7 +97,8 @@ static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_e
     return KL_OK;
 }
 
-static enum kl_rc write_line(struct export *x, const struct kl_val *row, struct kl_err *err) {
+static enum kl_rc write_line(void *ctx, const struct kl_val *row, struct kl_err *err) {
+    struct export *x = ctx;
     if (x->n++ == 0) {
         char *name = entry_name(x, "jsonl");
         enum kl_rc rc = kl_zip_begin(x->zip, name, true, err);
@@ -329,35 +331,16 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- calls of agents ---- */
+/* ---- system relations ---- */
 
-static enum kl_rc write_call(void *ctx, const struct kl__logged_call *c, struct kl_err *err) {
-    struct kl_val row[KL__CALL_COLUMNS];
-    kl__call_row(c, row);
-    return write_line(ctx, row, err);
-}
-
-static enum kl_rc export_calls(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
-    x->table = kl_cat_table_by_id(cat, KL_SYS_CALLS);
+static enum kl_rc export_relation(struct export *x, const struct kl_cat *cat, uint32_t relation, struct kl_err *err) {
+    const struct kl_session session = {.user = x->user, .role = KL_ROLE_USER};
+    const struct kl__change_list changes = {x->engine, cat, x->snap, &session, NULL, write_line, x};
+    x->table = kl_cat_table_by_id(cat, relation);
     x->n = 0;
-    KL_TRY(kl__calls_each(x->engine, x->user, x->snap, write_call, x, err));
-    if (x->n == 0) {
-        return KL_OK;
-    }
-    describe_export(x);
-    return kl_zip_end(x->zip, err);
-}
-
-/* ---- standing queries ---- */
-
-static enum kl_rc write_query(void *ctx, const struct kl_val *row, struct kl_err *err) {
-    return write_line(ctx, row, err);
-}
-
-static enum kl_rc export_queries(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
-    x->table = kl_cat_table_by_id(cat, KL_SYS_TOPIC_QUERIES);
-    x->n = 0;
-    KL_TRY(kl__standing_each(x->engine, x->user, write_query, x, err));
+    KL_TRY(relation == KL_SYS_CALLS     ? kl__calls_each(x->engine, x->user, x->snap, write_line, x, err)
+           : relation == KL_SYS_CHANGES ? kl__changes_list(&changes, err)
+                                        : kl__standing_each(x->engine, x->user, write_line, x, err));
     if (x->n == 0) {
         return KL_OK;
     }
@@ -400,24 +383,6 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     return kl_zip_end(x->zip, err);
 }
 
-/* ---- changes ---- */
-
-static enum kl_rc write_change(void *ctx, const struct kl_val *row, struct kl_err *err) {
-    return write_line(ctx, row, err);
-}
-
-static enum kl_rc export_changes(struct export *x, const struct kl_cat *cat, struct kl_err *err) {
-    const struct kl_session session = {.user = x->user, .role = KL_ROLE_USER};
-    x->table = kl_cat_table_by_id(cat, KL_SYS_CHANGES);
-    x->n = 0;
-    KL_TRY(kl__changes_list(&(struct kl__change_list){x->engine, cat, x->snap, &session, NULL, write_change, x}, err));
-    if (x->n == 0) {
-        return KL_OK;
-    }
-    describe_export(x);
-    return kl_zip_end(x->zip, err);
-}
-
 /* ---- the whole ---- */
 
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
@@ -438,9 +403,9 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
         }
         kl__job_progress(x->job, (double)i / (double)n);
     }
-    rc = rc == KL_OK ? export_calls(x, cat, err) : rc;
-    rc = rc == KL_OK ? export_queries(x, cat, err) : rc;
-    rc = rc == KL_OK ? export_changes(x, cat, err) : rc;
+    rc = rc == KL_OK ? export_relation(x, cat, KL_SYS_CALLS, err) : rc;
+    rc = rc == KL_OK ? export_relation(x, cat, KL_SYS_TOPIC_QUERIES, err) : rc;
+    rc = rc == KL_OK ? export_relation(x, cat, KL_SYS_CHANGES, err) : rc;
     kl_map_deinit(&x->files);
     kl_arena_deinit(&owners);
     kl_cat_release(cat);
