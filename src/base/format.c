@@ -16,3 +16,13 @@ unsigned kl_format_newest(void) { return NEWEST; }
 unsigned kl_format(void) { return atomic_load_explicit(&in_use, memory_order_relaxed); }
 
 void kl_format_use(unsigned format) { atomic_store(&in_use, format); }
+
+enum kl_rc kl_format_need(unsigned format, const char *feature, struct kl_err *err) {
+    if (kl_format() >= format) {
+        return KL_OK;
+    }
+    kl_fail(
+        err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still writes what older programs read", feature);
+    kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
+    return KL_E_UNSUPPORTED;
+}

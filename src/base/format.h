@@ -7,6 +7,8 @@
 #ifndef KL_BASE_FORMAT_H
 #define KL_BASE_FORMAT_H
 
+#include "base/err.h"
+
 #define KL_FORMAT_FIRST 1
 #define KL_FORMAT_POSTGRES 2
 #define KL_FORMAT_AGENTS 3
@@ -14,5 +16,7 @@
 unsigned kl_format_newest(void); /* that this program knows */
 unsigned kl_format(void);        /* in use in this process; it rises while the server runs */
 void kl_format_use(unsigned format);
+/* KL_E_UNSUPPORTED while an older format is in use. feature: "A token". */
+enum kl_rc kl_format_need(unsigned format, const char *feature, struct kl_err *err);
 
 #endif

@@ -185,7 +185,8 @@ static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *er
                                                       : NULL;
         }
     }
-    return what != NULL ? kl_catalog__need_upgrade(what, err) : kl_catalog__check_spelling(kl_slice_str(t->name), err);
+    return what != NULL ? kl_format_need(KL_FORMAT_POSTGRES, what, err)
+                        : kl_catalog__check_spelling(kl_slice_str(t->name), err);
 }
 
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
@@ -196,9 +197,7 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
     }
-    if (spec->options.history_seconds > 0 && kl_format() < KL_FORMAT_AGENTS) {
-        return kl_catalog__need_upgrade("HISTORY", err);
-    }
+    KL_TRY(spec->options.history_seconds > 0 ? kl_format_need(KL_FORMAT_AGENTS, "HISTORY", err) : KL_OK);
     KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
     enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
     if (rc == KL_OK) {

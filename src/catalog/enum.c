@@ -34,7 +34,7 @@ static enum kl_rc store_list(
     struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_enum *all, size_t n, struct kl_err *err) {
     struct kl_enums *list = NULL;
     struct kl_buf record;
-    KL_TRY(n > 0 && kl_format() < KL_FORMAT_POSTGRES ? kl_catalog__need_upgrade("An enum", err) : KL_OK);
+    KL_TRY(n > 0 ? kl_format_need(KL_FORMAT_POSTGRES, "An enum", err) : KL_OK);
     kl_buf_init(&record, KL_CATALOG_RECORD_MAX / 4);
     kl_catalog__enums_encode(&record, all, n);
     bool fits = !record.failed && (n == 0 || kl_catalog__enums_decode(kl_buf_view(&record), &list) == KL_OK);

@@ -169,8 +169,6 @@ void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns
 /* Casts a literal default to its column's type. */
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
-/* The error for a definition that the cluster's format cannot hold (base/format.h). */
-enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err);
 /* Programs of the first format look for names in lower case only, so that format takes no others. */
 enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err);
 

@@ -98,16 +98,10 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     return KL_OK;
 }
 
-enum kl_rc kl_catalog__need_upgrade(const char *what, struct kl_err *err) {
-    kl_fail(err, KL_E_UNSUPPORTED, "%s needs CLUSTER UPGRADE: the cluster still writes what older programs read", what);
-    kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
-    return KL_E_UNSUPPORTED;
-}
-
 enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < name.len && kl_format() < KL_FORMAT_POSTGRES; i++) {
         if (name.ptr[i] >= 'A' && name.ptr[i] <= 'Z') {
-            return kl_catalog__need_upgrade("A quoted name with capital letters", err);
+            return kl_format_need(KL_FORMAT_POSTGRES, "A quoted name with capital letters", err);
         }
     }
     return KL_OK;

@@ -75,9 +75,7 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
         return kl_fail(err, KL_E_INVALID_SQL, "visibility_timeout_seconds is 1 to %d, not %u", KL_TOPIC_VISIBILITY_MAX,
             o->visibility_seconds);
     }
-    if (o->user_queries > 0 && kl_format() < KL_FORMAT_AGENTS) {
-        return kl_catalog__need_upgrade("The option user_queries", err);
-    }
+    KL_TRY(o->user_queries > 0 ? kl_format_need(KL_FORMAT_AGENTS, "The option user_queries", err) : KL_OK);
     if (o->dead_letter && o->max_deliveries == 0) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "dead_letter needs max_deliveries: after how many does a message go there?");

@@ -23,9 +23,7 @@ struct change {
 };
 
 static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
-    if (kl_format() < KL_FORMAT_AGENTS) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "Standing queries need the cluster's newest format: run CLUSTER UPGRADE");
-    }
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A standing query", err));
     d->ctx = *ret = KL_ARENA_NEW(d->run->x->arena, struct change);
     if (*ret == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");

@@ -83,12 +83,7 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
     struct kl_user u;
-    if (kl_format() < KL_FORMAT_AGENTS) {
-        kl_fail(
-            err, KL_E_UNSUPPORTED, "A token needs CLUSTER UPGRADE: the cluster still writes what older programs read");
-        kl_err_hint(err, "Start every server with this program, then run CLUSTER UPGRADE.");
-        return KL_E_UNSUPPORTED;
-    }
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A token", err));
     KL_TRY(kl_user_get_in_batch(b, x->stmt->session.actor, arena, &u, err));
     if (u.token_epoch != x->actor_epoch) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");

@@ -368,9 +368,7 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
     struct command *c = KL_ARENA_NEW(arena, struct command);
     KL_TRY(c != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory"));
     KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
-    if (kl_format() < KL_FORMAT_AGENTS) {
-        return kl_fail(&x->err, KL_E_UNSUPPORTED, "Durable streams need the newest format: run CLUSTER UPGRADE");
-    }
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A durable stream", &x->err));
     *c = (struct command){.write = x,
         .hash = kl__durable_hash(&scope, kl_slice_str(x->path)),
         .cmd = {.engine = e,
