@@ -12,9 +12,8 @@
 
 static void put_literal(struct kl_buf *sql, const char *before, const char *text) {
     if (text != NULL) {
-        const struct kl_val v = kl_val_text(kl_slice_str(text));
         kl_buf_puts(sql, before);
-        kl_val_to_sql(&v, sql);
+        kl_text_to_sql(kl_slice_str(text), sql);
     }
 }
 

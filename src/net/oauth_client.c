@@ -193,9 +193,8 @@ static void run_statement(struct kl_redeem *redeem) {
         return;
     }
     snprintf(name, sizeof(name), "%s (%.6s)", x->client.name, x->code.id);
-    const struct kl_val literal = kl_val_text(kl_slice_str(name));
     kl_buf_puts(&sql, redeem->rc == KL_OK ? "CREATE TOKEN " : "DROP TOKEN IF EXISTS ");
-    kl_val_to_sql(&literal, &sql);
+    kl_text_to_sql(kl_slice_str(name), &sql);
     if (redeem->rc == KL_OK) {
         kl_buf_printf(&sql, " WITH (EXPIRES = '%d days', SCOPE = '", KL_NET__OAUTH_DAYS);
         kl_agent_scopes_text(x->code.scopes, ", ", &sql);

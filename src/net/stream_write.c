@@ -10,6 +10,7 @@
 #include "engine/agents/calls.h"
 #include "engine/request/stream_row.h"
 #include "net/stream.h"
+#include "net/page.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* the protocol's */
 #define CLOSE_ATTEMPTS 8                              /* while others append */
@@ -138,11 +139,8 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
 /* ---- the answer ---- */
 
 static void add_location(struct kl_net__request *r) {
-    const char *origin = r->loop->net->o.public_origin;
-    const char *url = origin && *origin ? kl_arena_printf(&r->arena, "%s%.*s", origin,
-                                              KL_FMT(kl_slice_from(r->path, origin[strlen(origin) - 1] == '/')))
-                                        : kl_arena_printf(&r->arena, "http%s://%.*s%.*s", r->https ? "s" : "",
-                                              KL_FMT(kl_net__slice(r->req->authority)), KL_FMT(r->path));
+    const struct kl_slice origin = kl_net__own_address(r);
+    const char *url = kl_arena_printf(&r->arena, "%.*s%.*s", KL_FMT(origin), KL_FMT(r->path));
     kl_net__add_header(r, "location", kl_slice_str(url));
 }
 

@@ -36,11 +36,7 @@ static struct kl_slice next_part(struct kl_slice *rest, char end) {
 
 static const char *quote_name(const char *name, struct kl_arena *arena) {
     struct kl_buf text = {0};
-    kl_buf_putc(&text, '"');
-    for (const char *c = name; *c != '\0'; c++) {
-        kl_buf_append(&text, *c == '"' ? "\"\"" : c, *c == '"' ? 2 : 1);
-    }
-    kl_buf_putc(&text, '"');
+    kl_name_to_sql(kl_slice_str(name), &text);
     const char *quoted = text.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&text)).ptr;
     kl_buf_deinit(&text);
     return quoted;
