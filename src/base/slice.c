@@ -56,7 +56,7 @@ uint64_t kl_slice_hash(struct kl_slice s) {
     return XXH3_64bits_withSecret(s.len ? s.ptr : "", s.len, hash_secret, sizeof(hash_secret));
 }
 
-/* Two neighbours that have changed places count as one mistake, as they do for whoever typed "titel". */
+/* Swapped neighbours count as one edit: "titel" is one slip of the fingers. */
 size_t kl_slice_distance(struct kl_slice a, struct kl_slice b) {
     size_t rows[3][KL_SLICE_FAR];
     if (a.len >= KL_SLICE_FAR || b.len >= KL_SLICE_FAR) {

@@ -187,7 +187,7 @@ static void answer_write(struct kl_net__stream_write *w) {
     kl_net__respond(r, status, creates ? x->stream.content_type : NULL);
 }
 
-/* What was written stays so, whatever becomes of the log's record. */
+/* The write is answered as it went, even if its end could not be logged. */
 static void on_call_ended(struct kl_agent_call *c) { answer_write(c->ctx); }
 
 static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {

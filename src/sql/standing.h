@@ -21,7 +21,7 @@ enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice qu
 struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena, struct kl_steps *steps);
 
 /* ---- rows ---- */
-/* What the filter requires of single columns at any time, linked by `next`. *ret NULL: nothing. */
+/* The ranges that the filter requires of single columns at any time, linked by `next`. *ret NULL: nothing. */
 enum kl_rc kl_standing_ranges(const struct kl_plan *p, struct kl_eval *ev, const struct kl_range_values **ret);
 /* The filter. It never fails for a row outside of those ranges. */
 enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *ret, struct kl_err *err);

@@ -1,5 +1,5 @@
-/* A user's records that are no rows: kept answers, history, calls of agents, durable streams, standing queries. They lie
- * in the dead family, behind the user's scope and a reserved id (store/store.h). */
+/* A user's records that are no rows: kept answers, history, calls of agents, durable streams, standing queries. They
+ * lie in the dead family, behind the user's scope and a reserved id (store/store.h). */
 #ifndef KL_ENGINE_SCAN_USER_RECORDS_H
 #define KL_ENGINE_SCAN_USER_RECORDS_H
 

@@ -1,4 +1,4 @@
-/* What writers ask of the standing queries (engine/standing/), which lie above them. On a writer, unless it says
+/* Calls from writers up to the standing queries (engine/standing/), which lie above them. On a writer, unless it says
  * otherwise. */
 #ifndef KL_ENGINE_SHARD_STANDING_OPS_H
 #define KL_ENGINE_SHARD_STANDING_OPS_H

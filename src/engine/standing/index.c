@@ -70,7 +70,7 @@ static uint64_t mix_value(uint64_t hash, const struct kl_val *v) {
 
 /* ---- filing ---- */
 
-/* What a query is filed by. */
+/* The columns and values that a query is filed by. */
 struct demand {
     struct columns columns;
     const struct kl_range_values *pinned[PINNED_MAX], *bounded;

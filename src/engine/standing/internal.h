@@ -1,4 +1,4 @@
-/* What the files of this folder share. */
+/* Shared by the files of this folder. */
 #ifndef KL_ENGINE_STANDING_INTERNAL_H
 #define KL_ENGINE_STANDING_INTERNAL_H
 
@@ -89,7 +89,7 @@ void kl__standing_state_key(
     struct kl__standing_key *k, const struct kl_scope *scope, int64_t id, int kind, struct kl_slice name);
 void kl__standing_timer_key(
     struct kl__standing_key *k, const struct kl_scope *scope, int64_t due_us, int64_t id, struct kl_slice pk);
-/* What is kept of a row or group. Empty slices: there is none. */
+/* The stored state of a row or group. Empty slices: there is none. */
 struct kl__standing_entry {
     uint64_t stamp;
     int64_t due_us;          /* of its timer; 0: it has none */

@@ -1,4 +1,4 @@
-/* What the changes of a commit mean for the queries. On the writer, before the commit.
+/* Matches the changes of a commit with the queries. On the writer, before the commit.
  *
  * The old and the new version of a row each find their queries in the index. A query that neither finds has no entry
  * for the row, and needs none. A query is shown the row as its transaction leaves it: versions in between were never in

@@ -1,4 +1,4 @@
-/* All standing queries, in memory and bound. The store is the truth: whoever changes a record has it read again.
+/* All standing queries, in memory and bound. The store is the truth: a record is read again after each change.
  *
  * A query follows the table of its name. When that changes, the query is bound anew; if the record's stamp is of
  * another table or version, the query takes a new stamp and waits for a fill. A query that cannot be bound is broken

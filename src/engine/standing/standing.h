@@ -1,6 +1,6 @@
 /* Standing queries: SELECTs whose answers feed topics (docs/standing-queries.md, docs/adr/077).
  *
- * For each row and group of an answer the store has an entry: what the topic was told last. Whoever has a row at hand
+ * For each row and group of an answer the store has an entry: what the topic was told last. Work on a row
  * compares its entry with what the query says now, and commits the difference as a message, with the new entry
  * (reconcile.c). Doing that twice tells nothing twice. Three kinds of work do it:
  *

@@ -1,4 +1,4 @@
-/* What the files of this folder share. */
+/* Shared by the files of this folder. */
 #ifndef KL_ENGINE_UNDO_INTERNAL_H
 #define KL_ENGINE_UNDO_INTERNAL_H
 

@@ -289,7 +289,7 @@ static enum kl_rc set_group(struct kl_parser *p) {
 
 /* ---- standing queries ---- */
 
-/* Who is no administrator means a query of their own. The engine says whether they may have one. */
+/* Without FOR USER an administrator's query is for all rows, any other the caller's own. The engine checks rights. */
 static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
     const struct kl_session *s = p->ctx->session;
     if (kl_sql__take(p, "for user")) {
