@@ -290,7 +290,18 @@ static void refuse_agent(struct kl_net__request *r, enum kl_rc rc) {
     kl_net__respond_failure(r, rc, &r->exec.err);
 }
 
+/* A body that is awaited counts as memory of the user, who must get it back by DROP TOKEN. */
+static void watch_body(struct kl_net__request *r, int64_t now_ns) {
+    if (r->req && kl_net__conn_of(r)->body.reader == r &&
+        kl_rc_http_status(kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err)) == 401) {
+        r->on_watch = NULL;
+        kl_net__add_challenge(r, 0);
+        kl_net__body_cancel(r);
+    }
+}
+
 bool kl_net__agent_holds(struct kl_net__request *r) {
+    r->on_watch = NULL;
     bool has_waited = r->session.agent && r->whole.data;
     enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err) : KL_OK;
     if (rc != KL_OK) {
@@ -314,6 +325,7 @@ static void take_agent(struct kl_net__request *r) {
     }
     r->session = s;
     r->session_expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
+    r->on_watch = watch_body;
     kl_net__body_begin(r);
 }
 

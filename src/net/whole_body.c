@@ -64,7 +64,9 @@ static void begin(struct kl_net__request *r) {
 
 static void refuse_body(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_err err = {0};
-    if (r->whole.failed && r->charge.refused == 0) {
+    if (r->session.agent && r->exec.err.rc != KL_OK) { /* its token has ended meanwhile: authenticate.c */
+        kl_net__respond_failure(r, r->exec.err.rc, &r->exec.err);
+    } else if (r->whole.failed && r->charge.refused == 0) {
         kl_msg_put_error_response(
             &r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
                          .message = KL_S("The request's body is too large."),

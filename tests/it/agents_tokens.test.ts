@@ -162,17 +162,18 @@ test('a request that was begun before a new password makes no token after it', a
   assert.deepEqual(await names(root, "user_id = 'robbed'"), []);
 });
 
-test('a request whose body is held back until its token has ended does nothing', async () => {
+test('a request whose body is held back until its token has ended does nothing, and is not waited for', async () => {
   const agent = await Agent.create(bob, 'patient');
   const params = { name: 'query', arguments: { sql: 'SELECT 1' } };
-  const held = [['POST', '/mcp'], ['PUT', '/v1/streams/late']].map(([method, path]) => request(server.url + path, {
+  const doors = [['POST', '/mcp'], ['PUT', '/v1/streams/late'], ['POST', '/mcp']];
+  const held = doors.map(([method, path]) => request(server.url + path, {
     method, headers: { authorization: `Bearer ${agent.secret}`, 'content-type': 'application/json',
       'transfer-encoding': 'chunked', expect: '100-continue' } }));
   await Promise.all(held.map((one) => once(one, 'continue'))); // the token was accepted
+  const replies = Promise.all(held.map((one) => once(one, 'response')));
   await bob.ok("DROP TOKEN 'patient'");
-  for (const one of held) {
-    one.end(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/call', params }));
-    const [reply] = await once(one, 'response');
+  held.slice(0, 2).forEach((one) => one.end(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/call', params })));
+  for (const [reply] of await replies) {
     assert.equal(reply.resume().statusCode, 401);
     assert.match(reply.headers['www-authenticate'], /invalid_token/);
   }
