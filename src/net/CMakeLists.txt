@@ -20,6 +20,8 @@ add_custom_command(OUTPUT ${ui_dir}/ui_built.c
     COMMENT "The Admin UI" VERBATIM)
 
 add_library(kl_net STATIC ${sources} ${ui_dir}/ui_built.c)
+set_source_files_properties(page.c PROPERTIES COMPILE_DEFINITIONS KL_PAGE_HEAD="${CMAKE_CURRENT_SOURCE_DIR}/page.html"
+    OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/page.html)
 set_source_files_properties(welcome.c PROPERTIES COMPILE_DEFINITIONS KL_WELCOME_PAGE="${CMAKE_CURRENT_SOURCE_DIR}/welcome.html"
     OBJECT_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/welcome.html)
 set_source_files_properties(oauth_consent.c PROPERTIES COMPILE_DEFINITIONS KL_CONSENT_PAGE="${CMAKE_CURRENT_SOURCE_DIR}/consent.html"

@@ -3,6 +3,8 @@
 
 #include <stdio.h>
 
+KL_NET__BUILT_IN(kl_net__page_head, KL_PAGE_HEAD);
+
 static void put_html(struct kl_buf *out, struct kl_slice text) {
     for (size_t i = 0; i < text.len; i++) {
         if (strchr("<>&\"'", text.ptr[i])) {
@@ -22,8 +24,8 @@ static struct kl_slice value_of(const struct kl_net__page *page, struct kl_slice
     return KL_SLICE_NONE;
 }
 
-static void fill_in(struct kl_buf *out, const struct kl_net__page *page, const char *nonce) {
-    const char *html = page->html, *open;
+static void fill_in(struct kl_buf *out, const char *html, const struct kl_net__page *page, const char *nonce) {
+    const char *open;
     while ((open = strstr(html, "{{")) != NULL) {
         const char *close = strstr(open, "}}");
         KL_ASSERT(close);
@@ -48,7 +50,8 @@ void kl_net__respond_page(struct kl_net__request *r, int status, const struct kl
     snprintf(policy, sizeof policy,
         "default-src 'none'; style-src 'nonce-%s'; img-src data:; base-uri 'none'; %sframe-ancestors 'none'", nonce,
         page->has_form ? "" : "form-action 'none'; ");
-    fill_in(&r->out, page, nonce);
+    fill_in(&r->out, kl_net__page_head, page, nonce);
+    fill_in(&r->out, page->html, page, nonce);
     kl_net__add_header(r, "content-security-policy", kl_slice_str(policy));
     kl_net__add_header(r, "x-frame-options", KL_S("DENY"));
     kl_net__add_header(r, "x-content-type-options", KL_S("nosniff"));

@@ -16,7 +16,7 @@ struct kl_net__page_part {
     struct kl_slice value;
 };
 struct kl_net__page {
-    const char *html; /* has {{nonce}} too */
+    const char *html; /* follows page.html, and begins with its title. Has {{nonce}} too */
     const struct kl_net__page_part *parts;
     size_t n_parts;
     bool has_form;
