@@ -223,7 +223,7 @@ static void note_key(struct follow *f, const struct kl_op *op) {
 
 static void note_stream(struct follow *f, const struct kl_op *op) {
     if (f->entry.id == KL_STREAMS_ID && kl__durable_is_stream_key(op->key)) {
-        uint64_t hash = kl__durable_hash(&f->entry.scope, kl_slice_from(op->key, 1));
+        uint64_t hash = kl__durable_hash(f->entry.scope.user, kl_slice_from(op->key, 1));
         kl_map_put(&f->streams, kl_slice(&hash, sizeof(hash)), (void *)(uintptr_t)hash);
     }
 }

@@ -65,7 +65,7 @@ void kl__durable_sweep(struct kl_engine *e);          /* removes the expired one
 /* ---- readers.c ---- */
 struct kl__durable *kl__durable_new(void);
 void kl__durable_free(struct kl__durable *d); /* accepts NULL */
-uint64_t kl__durable_hash(const struct kl_scope *scope, struct kl_slice path);
+uint64_t kl__durable_hash(struct kl_slice user, struct kl_slice path);
 uint64_t kl__durable_stamp(struct kl_engine *e, uint64_t hash); /* before the stream is read */
 void kl__durable_wake(struct kl_engine *e, uint64_t hash);      /* after the commit that has changed it */
 

@@ -83,7 +83,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
 enum kl_rc kl_durable_read(
     struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err) {
     struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
-    x->stamp = kl__durable_stamp(e, kl__durable_hash(&in.scope, kl_slice_str(x->path)));
+    x->stamp = kl__durable_stamp(e, kl__durable_hash(in.scope.user, kl_slice_str(x->path)));
     in.snap = kl_snapshot_take(e->o.store);
     enum kl_rc rc = read_page(&in, x, may_wait, out, err);
     kl_snapshot_release(e->o.store, in.snap);

@@ -58,8 +58,8 @@ void kl_durable_leave(struct kl_engine *e, struct kl_slice user) {
 
 /* ---- waiting ---- */
 
-uint64_t kl__durable_hash(const struct kl_scope *scope, struct kl_slice path) {
-    return kl_slice_hash(scope->user) * 31 + kl_slice_hash(path);
+uint64_t kl__durable_hash(struct kl_slice user, struct kl_slice path) {
+    return kl_slice_hash(user) * 31 + kl_slice_hash(path);
 }
 
 uint64_t kl__durable_stamp(struct kl_engine *e, uint64_t hash) { return e->durable->stamps[hash % STAMPS]; }
@@ -68,8 +68,7 @@ static struct kl_slice key_of(const uint64_t *hash) { return kl_slice(hash, size
 
 void kl_durable_wait(struct kl_engine *e, struct kl_durable_waiter *w, const struct kl_durable_read *read) {
     struct kl__durable *d = e->durable;
-    const struct kl_scope scope = kl__durable_scope(e, read->session->user).scope;
-    uint64_t hash = kl__durable_hash(&scope, kl_slice_str(read->path));
+    uint64_t hash = kl__durable_hash(read->session->user, kl_slice_str(read->path));
     pthread_mutex_lock(&d->lock);
     KL_ASSERT(!w->waits);
     if (kl__durable_stamp(e, hash) != read->stamp) {

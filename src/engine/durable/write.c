@@ -370,7 +370,7 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
     KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A durable stream", &x->err));
     *c = (struct command){.write = x,
-        .hash = kl__durable_hash(&scope, kl_slice_str(x->path)),
+        .hash = kl__durable_hash(scope.user, kl_slice_str(x->path)),
         .cmd = {.engine = e,
             .loop = l->loop,
             .shard = scope.shard,

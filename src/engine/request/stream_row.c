@@ -159,6 +159,5 @@ enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, 
 }
 
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row) {
-    const struct kl_scope scope = kl__durable_scope(e, row->write->session->user).scope;
-    kl__durable_wake(e, kl__durable_hash(&scope, kl_slice_str(row->write->path)));
+    kl__durable_wake(e, kl__durable_hash(row->write->session->user, kl_slice_str(row->write->path)));
 }
