@@ -46,6 +46,7 @@ function reason(server: Server): { line: string; text: string } {
 // A server on which statements are sent by an administrator and by a user.
 class Target {
   private readonly followed: Socket[] = [];
+  private readonly changes = { dba: ['1'], user: ['1'] }; // the last few of each
   private constructor(
     readonly server: Server,
     private readonly clients: Record<Statement['as'], Client>,
@@ -96,10 +97,13 @@ class Target {
 
   /** Whether it succeeded, or what must not happen. */
   async send({ sql, params, as, live }: Statement): Promise<boolean | Fault> {
-    const own = sql.replaceAll("'/tmp/", `'${this.server.dir}/`);
+    const own = sql.replaceAll("'/tmp/", `'${this.server.dir}/`)
+      .replace('SOME_CHANGE', () => this.changes[as].shift() ?? '1');
     const client = this.clients[as];
     try {
       const { text, ok, broken } = await (live ? this.follow(client, own) : this.ask(client, { sql: own, params }));
+      const change = /"change_id":"(\d+)"/.exec(text);
+      this.changes[as] = change ? [...this.changes[as].slice(-4), change[1]] : this.changes[as];
       return broken ? this.logged(text) : ok;
     } catch (e) {
       if ((e as Error).name === 'TimeoutError') {

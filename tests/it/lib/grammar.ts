@@ -14,7 +14,7 @@ const rules: Record<string, string[]> = {
     ...Array<string>(8).fill('{select}'), ...Array<string>(6).fill('{write}'), ...Array<string>(6).fill('{change}'),
     '{define}', '{define}', '{define}', '{alter}', '{alter}', '{alter}', '{drop}', '{index}', '{index}', '{rows}',
     '{rows}', '{rows}', '{move}', '{backup}', '{storage}', '{files}', '{topic}', '{topic}', '{messages}', '{messages}',
-    '{show}', '{user}', '{several}', '{several}', 'EXPLAIN {analyze}{select}'
+    '{show}', '{user}', '{several}', '{several}', 'EXPLAIN {analyze}{select}', '{past}', '{past}', '{past}'
   ],
 
   // names
@@ -69,7 +69,8 @@ const rules: Record<string, string[]> = {
     'ADD COLUMN {column} {type}{attributes}', 'DROP COLUMN {column}', 'RENAME COLUMN {column} TO {name}',
     'MODIFY COLUMN {column} {type}', 'ALTER COLUMN {column} SET DEFAULT {value}', 'ALTER COLUMN {column} SET NOT NULL',
     'ADD CONSTRAINT {name} CHECK ({condition})', 'ADD CONSTRAINT {name} UNIQUE ({column}, x)',
-    'DROP CONSTRAINT {name}', 'RENAME TO {name}', 'SET ACCESS LEVEL PUBLIC', "SET (FLUSH_POLICY = 'rows:1')"
+    'DROP CONSTRAINT {name}', 'RENAME TO {name}', 'SET ACCESS LEVEL PUBLIC', "SET (FLUSH_POLICY = 'rows:1')",
+    "SET (HISTORY = '1 day')", "SET (HISTORY = 'off')", 'ALTER COLUMN {column} TYPE {type} USING {value}'
   ].map((form) => `ALTER TABLE {table} ${form}`),
   drop: ['DROP TABLE {there}{table}', 'DROP VIEW {table}', 'DROP NAMESPACE {there}{name} CASCADE', 'TRUNCATE {table}'],
   rows: [
@@ -79,6 +80,14 @@ const rules: Record<string, string[]> = {
     'UPDATE {table} SET x = {value}, y = {value} WHERE {condition} RETURNING *',
     'SELECT * FROM {any} ORDER BY {column}',
     'SELECT {column}, count(*) FROM {any} WHERE {condition} GROUP BY 1', 'SELECT * FROM {any} WHERE {condition}'
+  ],
+
+  // history. Whoever sends a statement puts the number of a recent change in place of SOME_CHANGE.
+  moment: ["'0 seconds ago'", "'0.3 seconds ago'", "'2 seconds ago'", "'{long} ago'", 'TIMESTAMP {value}'],
+  past: [
+    '{select} AS OF {moment}', 'SELECT * FROM {any} WHERE {condition} AS OF {moment}', 'SHOW CHANGE SOME_CHANGE',
+    'INSERT INTO {table} SELECT id, x, y FROM {table} ON CONFLICT DO NOTHING AS OF {moment}', 'UNDO SOME_CHANGE',
+    'UNDO SOME_CHANGE', "UNDO ALL BY TOKEN '{name}' SINCE {moment}", 'SELECT * FROM system.changes'
   ],
 
   // what runs beside: storages, jobs, backups, topics. Where they may write is below /tmp, or refused.
@@ -126,6 +135,8 @@ const rules: Record<string, string[]> = {
     'CREATE TOPIC {missing}{topic_name} WITH (user_queries = 3) FROM QUERY (SELECT * FROM {any} WHERE {condition})',
     "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT * FROM {any} WHERE {condition})",
     "ALTER TOPIC {topic_name} ADD QUERY '{name}' ({select}) FOR CURRENT_USER",
+    "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT x, count(*), sum(y) FROM {table} GROUP BY x) FOR CURRENT_USER",
+    "ALTER TOPIC {topic_name} ADD QUERY '{name}' (SELECT id, y FROM {table} WHERE {column} < now() OR {condition})",
     "ALTER TOPIC {topic_name} DROP QUERY '{name}'",
     "ALTER TOPIC {topic_name} DROP GROUP '{name}'",
     "ALTER TOPIC {topic_name} SET GROUP '{name}' EARLIEST"
@@ -140,7 +151,6 @@ const rules: Record<string, string[]> = {
   show: [
     'SHOW TABLES IN {namespace}', 'SHOW NAMESPACES', 'SHOW INDEXES FROM {any}', 'SHOW COLUMNS FROM {any}', 'SHOW ALL',
     'SHOW CREATE TABLE {any}', 'SHOW STATS FOR TABLE {any}', 'SHOW MANIFEST', 'SHOW STORAGES', 'SHOW TOPICS',
-    'SHOW CHANGE 1', 'UNDO 9223372036854775807', "UNDO ALL BY TOKEN '{name}' SINCE '1 hour ago'",
     'SHOW EXPORT', 'SHOW BACKUP SCHEDULES', 'DESCRIBE TABLE {any} HISTORY', 'DESCRIBE TOPIC {topic_name}',
     ...['tables', 'columns', 'schemas', 'jobs', 'live', 'queries', 'requests', 'problems', 'table_stats', 'user_stats',
       'topic_groups', 'manifest', 'audit_log', 'indexes', 'sessions', 'storages', 'stats_history', 'server_logs'
@@ -157,7 +167,8 @@ const rules: Record<string, string[]> = {
   ],
   several: [
     'BEGIN; {rows}; {change}; {rows}; COMMIT', 'BEGIN; {write}; {select}; {write}; ROLLBACK', '{rows}; {alter}; {rows}',
-    "BEGIN; {change}; ACK {topic_name} GROUP '{name}' OFFSET 0; COMMIT", 'SET statement_timeout = 100; {select}'
+    "BEGIN; {change}; ACK {topic_name} GROUP '{name}' OFFSET 0; COMMIT", 'SET statement_timeout = 100; {select}',
+    'BEGIN; {rows}; SAVEPOINT s; {alter}; {rows}; ROLLBACK TO s; {rows}; COMMIT', 'BEGIN; {rows}; {alter}; COMMIT'
   ],
   analyze: ['', 'ANALYZE ']
 };
@@ -175,12 +186,14 @@ export class Grammar {
     this.live = new LiveGenerator(random, 'live');
     this.tables = Array.from({ length: 6 }, (_, i) => this.generator.table(`grown.t${i}`));
     const kind = (i: number) => ["TYPE = 'USER'", "TYPE = 'SHARED'", "TYPE = 'STREAM', TTL_SECONDS = 600"][i % 3];
+    const history = (i: number) => (i < 2 ? ", HISTORY = '1 day'" : '');
     this.setUp = [
       'CREATE NAMESPACE made', 'CREATE NAMESPACE grown', 'CREATE NAMESPACE live', ...this.live.schema(),
-      ...this.tables.map((t, i) => `${this.generator.create(t)} WITH (${kind(i)})`),
-      ...['p', 'q'].map((name) => `CREATE TOPIC made.${name}`),
+      ...this.tables.map((t, i) => `${this.generator.create(t)} WITH (${kind(i)}${history(i)})`),
       ...[...'abc'].map(
-        (name, i) => `CREATE TABLE made.${name} (id BIGINT PRIMARY KEY, x TEXT, y INT) WITH (${kind(i)})`)
+        (name, i) => `CREATE TABLE made.${name} (id BIGINT PRIMARY KEY, x TEXT, y INT) WITH (${kind(i)}${history(i)})`),
+      'CREATE TOPIC made.p WITH (user_queries = 5) FROM QUERY (SELECT x, count(*), sum(y) FROM made.a GROUP BY x)',
+      'CREATE TOPIC made.q FROM QUERY (SELECT * FROM made.b WHERE id < 50)'
     ];
     this.rows = this.tables.map((t) => forKalam(this.generator.rows(t, 0, 20)));
   }
