@@ -12,6 +12,7 @@
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_topic *made;
+    KL_TRY(spec->options.user_queries > 0 ? kl_format_need(KL_FORMAT_AGENTS, "The option user_queries", err) : KL_OK);
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__topic_encode(&rec, spec);
     enum kl_rc rc =
@@ -75,7 +76,6 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
         return kl_fail(err, KL_E_INVALID_SQL, "visibility_timeout_seconds is 1 to %d, not %u", KL_TOPIC_VISIBILITY_MAX,
             o->visibility_seconds);
     }
-    KL_TRY(o->user_queries > 0 ? kl_format_need(KL_FORMAT_AGENTS, "The option user_queries", err) : KL_OK);
     if (o->dead_letter && o->max_deliveries == 0) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "dead_letter needs max_deliveries: after how many does a message go there?");

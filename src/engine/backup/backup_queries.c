@@ -1,6 +1,7 @@
 /* Standing queries in a backup: their definitions alone. A restore brings back those of the topics that it makes, and a
  * fill tells their answers anew. A topic that is there keeps the queries that it has. */
 #include "engine/backup/backup_queries.h"
+#include "base/format.h"
 #include "engine/standing/standing.h"
 
 struct writing {
@@ -63,6 +64,7 @@ enum kl_rc kl__restore_query(struct kl__restore_run *run, struct kl_batch *batch
     if (t == NULL || (before != NULL && before->id == t->id) || is_erased) {
         return KL_OK;
     }
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A standing query", err));
     d.topic = t->id;
     d.id = kl_snowflake_next(run->engine->o.ids);
     d.stamp = d.table_id = d.table_version = 0;

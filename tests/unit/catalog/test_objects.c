@@ -487,11 +487,26 @@ static void new_definitions_wait_for_the_upgrade(void **state) {
     OK(CHANGE(kl_cat_change_enum(world.catalog, &mood, 1, &world.err)));
 }
 
+/* A backup may come from a server that is further. */
+static void a_restored_topic_waits_for_the_upgrade(void **state) {
+    const struct kl_topic topic = {
+        .ns = "app", .name = "wake", .options = {.partitions = 1, .visibility_seconds = 60, .user_queries = 3}};
+    struct kl_buf record = {0};
+    make_items();
+    kl_topic_encode(NULL, &topic, &record);
+    kl_format_use(KL_FORMAT_POSTGRES);
+    assert_int_equal(CHANGE(kl_cat_copy_topic(world.catalog, kl_buf_view(&record), &world.err)), KL_E_UNSUPPORTED);
+    kl_format_use(kl_format_newest());
+    OK(CHANGE(kl_cat_copy_topic(world.catalog, kl_buf_view(&record), &world.err)));
+    kl_buf_deinit(&record);
+}
+
 #define CASE(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(indexes_come_and_go), CASE(indexes_that_are_refused),
         CASE(long_names_are_cut), CASE(constraints_of_a_new_table), CASE(every_alter),
         CASE(a_value_keeps_what_each_type_made_of_it), CASE(words_of_conditions), CASE(views), CASE(storages),
-        CASE(records_of_the_first_format), CASE(new_definitions_wait_for_the_upgrade)};
+        CASE(records_of_the_first_format), CASE(new_definitions_wait_for_the_upgrade),
+        CASE(a_restored_topic_waits_for_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
