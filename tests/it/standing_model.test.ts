@@ -8,7 +8,7 @@ import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import type { Client } from './lib/http.js';
 import { eventually, type Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { Listener, untilCurrent } from './lib/standing.js';
+import { Listener, runJob, untilCurrent } from './lib/standing.js';
 
 const USERS = ['ann', 'bob', 'cy'];
 const COLUMNS = '(id INT PRIMARY KEY, tag TEXT, n INT, price DECIMAL(10, 2), due TIMESTAMP)';
@@ -138,6 +138,16 @@ test('three servers, whose leader is killed', async () => {
       await new Listener(next.root(), `m.${name}`).expect('insert 1', 'insert 2');
       return next;
     });
+    const root = (await findLeader(nodes)).root();
+    await root.all(`CREATE NAMESPACE b; CREATE TABLE b.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')`);
+    await root.ok('CREATE TOPIC b.alone WITH (user_queries = 1) FROM QUERY (SELECT id FROM b.t)');
+    await root.all('BEGIN; CREATE TOPIC b.inside FROM QUERY (SELECT id FROM b.t); COMMIT');
+    await root.ok('ALTER TOPIC b.alone ADD QUERY mine (SELECT id FROM b.t) FOR CURRENT_USER');
+    for (const sql of ["BACKUP DATABASE b TO 'b'", 'DROP NAMESPACE b CASCADE', "RESTORE DATABASE b FROM 'b'"]) {
+      await runJob(root, sql);
+    }
+    await untilCurrent(root);
+    assert.equal((await root.rows("SELECT name FROM system.topic_queries WHERE topic LIKE 'b.%'")).length, 3);
     await assertSameData(nodes);
     const list = 'SELECT topic, name, user_id, state FROM system.topic_queries ORDER BY 1, 2';
     await eventually(async () => {

@@ -52,8 +52,8 @@ enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err) {
     return read_query(record, &topic, &d, err);
 }
 
-enum kl_rc kl__restore_query(struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x,
-    struct kl__restore_list *keys, struct kl_err *err) {
+enum kl_rc kl__restore_query(
+    struct kl__restore_run *run, const struct kl__restore_item *x, struct kl__restore_list *keys, struct kl_err *err) {
     struct kl__standing_definition d;
     struct kl__standing_key key;
     struct kl_slice name;
@@ -69,7 +69,8 @@ enum kl_rc kl__restore_query(struct kl__restore_run *run, struct kl_batch *batch
     d.id = kl_snowflake_next(run->engine->o.ids);
     d.stamp = d.table_id = d.table_version = 0;
     d.has_failed = false;
-    kl__standing_definition_put(run->engine, batch, &d);
+    kl__standing_definition_put(
+        run->engine, kl__shard(run->engine, kl__standing_scope(run->engine, d.user).shard)->batch, &d);
     kl__standing_definition_key(run->engine, &d, &key);
     return kl__restore_keep(run, keys, kl__standing_key_view(&key), KL_S(""), err);
 }

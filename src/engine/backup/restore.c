@@ -188,7 +188,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(rc == KL_E_EXISTS ? KL_OK : rc);
     }
     for (size_t i = 0; i < j->queries.n; i++) {
-        KL_TRY(kl__restore_query(&j->run, c->batch, &j->queries.items[i], &j->query_keys, err));
+        KL_TRY(kl__restore_query(&j->run, &j->queries.items[i], &j->query_keys, err));
     }
     KL_TRY(put_schedules(j, c->batch, err));
     for (size_t i = 0; i < j->users.n; i++) {

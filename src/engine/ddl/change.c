@@ -9,7 +9,8 @@
 
 #include <stdio.h>
 
-/* One batch: the operation's records, what is to be cleaned up, the shard's state. */
+/* One commit: the operation's records, what is to be cleaned up, the shard's state. While the other writers stand
+ * still, the operation may use the batches of their shards too. */
 static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, struct kl_err *err) {
     struct kl_engine *e = c->engine;
     struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
@@ -17,12 +18,19 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
     KL_TRY(kl_catalog_begin(e->o.catalog, meta->batch, err));
     enum kl_rc rc = c->op(c, err);
     if (rc == KL_OK) {
-        struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
         kl__catalog_record(w);
-        rc = kl__replicate(e, &commit, 1, err);
-        rc = rc == KL_OK ? kl__commit(e, &commit, 1, err) : rc;
     }
-    kl_batch_clear(meta->batch);
+    size_t n = 0;
+    for (const struct kl__shard *s = meta; s < meta + (c->pause ? e->n_shards : 1); s++) {
+        if (s == meta || kl_batch_count(s->batch) > 0) {
+            w->commits[n++] = (struct kl_commit){s->id, s->batch, s->last_seq};
+        }
+    }
+    rc = rc == KL_OK ? kl__replicate(e, w->commits, n, err) : rc;
+    rc = rc == KL_OK ? kl__commit(e, w->commits, n, err) : rc;
+    for (size_t i = 0; i < n; i++) {
+        kl_batch_clear(w->commits[i].batch);
+    }
     if (rc != KL_OK) {
         kl_catalog_abort(e->o.catalog);
         return rc == KL_E_UNCHANGED ? KL_OK : rc;
@@ -55,8 +63,11 @@ static bool changes_a_table(enum kl_plan_kind k) {
            k == KL_PLAN_ALTER_TOPIC || k == KL_PLAN_CREATE_INDEX || k == KL_PLAN_DROP_INDEX;
 }
 
-/* Nor may a file be committed while it is looked for what lies in a storage. */
-static bool needs_pause(enum kl_plan_kind k) { return changes_a_table(k) || k == KL_PLAN_DROP_STORAGE; }
+/* Nor may a file be committed while it is looked for what lies in a storage. The query of a topic lies in the
+ * shared shard. */
+static bool needs_pause(enum kl_plan_kind k) {
+    return changes_a_table(k) || k == KL_PLAN_DROP_STORAGE || k == KL_PLAN_CREATE_TOPIC;
+}
 
 int64_t kl__ddl_now_us(struct kl_engine *e) {
     return KL_MAX(kl_clock_wall_us(), kl_snowflake_ms(kl_snowflake_next(e->o.ids)) * 1000);

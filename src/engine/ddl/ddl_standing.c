@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/standing/standing.h"
+#include "engine/txn/internal.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 #include "sql/plan/standing.h"
@@ -119,7 +120,9 @@ enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err 
     kl_bound_release(&c->bound);
     KL_TRY(rc);
     kl__standing_definition_key(d->run->e, &c->definition, &c->key);
-    kl__standing_definition_put(d->run->e, d->change.batch, &c->definition);
+    struct kl__shard *s =
+        d->ws != NULL ? kl__txn_open_shard(d->ws, KL_SHARD_SHARED) : kl__shard(d->run->e, KL_SHARD_SHARED);
+    kl__standing_definition_put(d->run->e, s->batch, &c->definition);
     d->then = start_fill;
     return KL_OK;
 }
