@@ -102,6 +102,10 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
         for (size_t k = 0; k < kl_batch_count(commits[i].batch); k++) {
             kl_batch_op(commits[i].batch, k, &op);
             KL_TRY(kl_entry_add(&w, &op, err));
+            if (w.place_len > 0 && ((uint8_t)w.place[0] << 8 | (uint8_t)w.place[1]) != commits[i].shard) {
+                /* A place is written without its shard: the other servers would store another key. */
+                return kl_fail(err, KL_E_INTERNAL, "a commit of shard %u has a key of another one", commits[i].shard);
+            }
         }
         const struct kl__state state = {commits[i].shard, commits[i].last_seq, 0, now_us};
         KL_TRY(kl__entry_end_section(&w, &state, err));
