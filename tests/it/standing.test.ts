@@ -231,6 +231,9 @@ test('users ask for their own rows, where a topic invites them', async () => {
   const zip = await fetch(new URL(download_url, server.url), { headers: { authorization: `Bearer ${bob.token}` } });
   const exported = unzip(Buffer.from(await zip.arrayBuffer())).get('system.topic_queries.jsonl')!.toString();
   assert.equal(JSON.parse(exported).query, 'SELECT id FROM u.tasks');
+  await root.ok('ALTER TOPIC u.t SET (user_queries = 0)');
+  await ann.ok('ALTER TOPIC u.t DROP QUERY one');
+  await ann.fail(add('one'), 'PERMISSION_DENIED', /takes no queries of users/);
 });
 
 test('a service account that is bound to names gets no rows past policies', async () => {

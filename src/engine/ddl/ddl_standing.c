@@ -207,14 +207,16 @@ static void finish_change(struct kl_task *t) {
 /* ---- the same: in the query pool ---- */
 
 /* Administrators may do anything. The others have queries for themselves and for the users that they act for, where
- * the topic invites them. */
+ * the topic invites them. They may drop these also after the invitation has ended. */
 static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, struct kl_err *err) {
     struct kl__ddl *d = c->ddl;
     struct kl_session as = d->stmt->session;
     struct kl_slice user = c->definition.user;
     c->definition.is_limited = user.len > 0 && topic->options.user_queries > 0;
     c->most = kl_role_is_admin(as.role) ? 0 : topic->options.user_queries;
-    if (!kl_role_is_admin(as.role) && (!c->definition.is_limited || as.role < KL_ROLE_USER)) {
+    bool drops = d->stmt->bound.plan->standing->query.len == 0;
+    bool is_invited = as.role >= KL_ROLE_USER && (drops ? user.len > 0 : c->definition.is_limited);
+    if (!kl_role_is_admin(as.role) && !is_invited) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "Topic '%s' takes no queries of users", topic->qualified.ptr);
         kl_err_hint(err, "An administrator allows them: ALTER TOPIC %s SET (user_queries = 10).", topic->qualified.ptr);
         return KL_E_PERMISSION_DENIED;
