@@ -145,6 +145,37 @@ for (const [name, options] of Object.entries(plays)) {
   });
 }
 
+test('the answers of writes to one row overtake the live query, and the row does not come back or go', async () => {
+  const table = new Table();
+  const watch = createWatches(table).watch<Message>('t');
+  let shown: string[] = [];
+  watch.subscribe(({ rows }) => shown.push(rows.map(({ body }) => body).join()));
+  await table.settle();
+  async function answered<T>(write: Promise<T>): Promise<T> {
+    await table.step(); // the commit
+    await table.step(); // its answer; events wait
+    return write;
+  }
+  async function told(): Promise<string[]> {
+    shown = [watch.getSnapshot().rows.map(({ body }) => body).join()];
+    await table.settle();
+    return [...new Set(shown)];
+  }
+
+  await answered(watch.remove(await answered(watch.insert({ body: 'ours' }))));
+  assert.deepEqual(await told(), ['']);
+
+  table.commit('INSERT', { id: '1', body: 'of another' }, {});
+  await answered(watch.remove('1'));
+  assert.deepEqual(await told(), ['']);
+
+  table.commit('INSERT', { id: '2', body: 'first' }, {});
+  await table.settle();
+  await answered(watch.remove('2'));
+  await answered(watch.insert({ id: '2', body: 'second' }));
+  assert.deepEqual(await told(), ['second']);
+});
+
 test('equal watches are one, with one subscription that outlives its listeners for a while', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const table = new Table();

@@ -91,7 +91,7 @@ export function createOverlay<T>(
   /** Keys of rows that are known to be ours. */
   const ours = new Set<string>();
   let last: readonly T[] = [];
-  let count = 0;
+  let lastRank = WRITTEN;
 
   const typeOf = (name: string) => rows.schema.find((column) => column.name === name)?.data_type;
   const toCells = (values: object, jsonStrings?: boolean) => Object.fromEntries(
@@ -114,7 +114,7 @@ export function createOverlay<T>(
   function defaultOf({ name, data_type }: Column, { at }: RowWrite): Cell {
     const value = rows.defaults?.[name] ?? null;
     const { function: call } = Object(value) as { function?: string };
-    return call === undefined ? value : call === 'NOW()' ? toCell(new Date(at), data_type) : (user() ?? null);
+    return !call ? value : call === 'NOW()' ? toCell(new Date(at), data_type) : (user() ?? null);
   }
 
   function make(layer: Layer<T>, old?: Entry<T>): Entry<T> {
@@ -124,8 +124,7 @@ export function createOverlay<T>(
         const { [column.name]: given = old ? old.row[column.name] : defaultOf(column, layer.write) } = layer.row;
         row[column.name] = given;
       }
-      const { key, rank, isAnswered } = layer;
-      layer.entry = rows.make(row, old?.rank ?? rank, key, !isAnswered);
+      layer.entry = rows.make(row, (old ?? layer).rank, layer.key, !layer.isAnswered);
       layer.from = old;
     }
     return layer.entry;
@@ -149,28 +148,33 @@ export function createOverlay<T>(
 
   const entries = () => [...layers.values()].reduce(lay, [...rows.entries]);
 
+  /**
+   * A remove lasts until `end`: a row that the live query lacks may be one whose insert is still on the way. So do
+   * later writes with its primary key, which it would hide.
+   */
   function settle(): void {
-    for (const layer of layers.values()) {
-      const { write: { id, kind }, key, isAnswered, row } = layer;
+    const removed = new Set<string | undefined>();
+    for (const [id, layer] of layers) {
+      const { write: { kind }, key, isAnswered, row } = layer;
       const there = rows.entries.find(isOf(layer));
       const isTold = kind === 'insert' ? there?.key === key // while rows are loaded again, old ones keep their old key
-        : kind === 'remove' ? !there
         : there && row._seq && compareDigits(String(there.row._seq), String(row._seq)) > 0; // that one, or a later one
-      if (isAnswered && isTold) {
+      if (kind === 'remove') {
+        removed.add(layer.id ?? key);
+      } else if (isAnswered && isTold && !removed.has(layer.id)) {
         layers.delete(id);
       }
     }
   }
 
   function list(): readonly T[] {
-    if (layers.size === 0 || rows.keys.length === 0) {
+    if (!layers.size || !rows.keys.length) {
       return rows.list();
     }
     const laid = entries();
     const written = new Set([...layers.values()].map(({ entry }) => entry));
-    const all = laid.filter((entry) => !written.has(entry) || meets(entry)).map((entry) => entry.shown);
-    const from = reverse ? Math.max(0, all.length - limit) : 0;
-    const list = all.slice(from, from + limit);
+    const list = laid.filter((entry) => !written.has(entry) || meets(entry)).map((entry) => entry.shown)
+      .splice(reverse ? -limit : 0, limit);
     return list.length === last.length && list.every((row, i) => row === last[i]) ? last : list;
   }
 
@@ -181,27 +185,25 @@ export function createOverlay<T>(
 
     begin(write, asOf = 0) {
       const { id: key, kind, values, keys, json_strings, after, at } = write;
-      if (layers.has(key) || rows.keys.length === 0) {
+      if (layers.has(key) || !rows.keys.length) {
         return; // there is nothing to lay it over
       }
       const row = toCells(values, json_strings);
       const known = kind === 'insert' ? row : toCells(keys);
       const id = rows.keys.every((name) => known[name] != null) ? idOf(known, rows.keys) : undefined;
       const there = entries().find((entry) => entry.key === after || idOf(entry.row, rows.keys) === id);
-      const isUnknown = kind === 'insert' && id === undefined;
       layers.set(key, {
-        write, row, isAnswered: false, rank: WRITTEN + ++count,
+        write, row, id, isAnswered: false, rank: ++lastRank,
         key: there?.key ?? after ?? id ?? key,
-        id: isUnknown ? undefined : id,
-        since: !isUnknown ? Infinity
+        since: kind !== 'insert' || id !== undefined ? Infinity
           : at < asOf ? 0
           : rows.entries.reduce((most, entry) => Math.max(most, entry.rank + 1), 0),
       });
     },
-    answer(write, row) {
-      const layer = layers.get(write.id);
+    answer({ id }, row) {
+      const layer = layers.get(id);
       if (!layer || row === null) {
-        layers.delete(write.id);
+        layers.delete(id);
         return false;
       }
       layer.isAnswered = true;
@@ -214,9 +216,9 @@ export function createOverlay<T>(
         rows.rename(layer.id, layer.key);
       }
       settle();
-      return layers.has(write.id);
+      return layers.has(id);
     },
-    end: ({ id }) => void layers.delete(id),
+    end: ({ id }) => layers.delete(id),
     settle,
   };
 }
