@@ -40,7 +40,7 @@ function Review({ notes }: { notes: unknown }) {
 
   return waiting ? <div role="status">
     <span><b>{count(waiting.rows, 'change')}</b> by your assistant</span>
-    <button onClick={() => agents.keep(token)}>Keep</button>
+    <button onClick={() => agents.keep(waiting)}>Keep</button>
     <button onClick={undo}>Undo</button>
   </div> : skipped > 0 && <div role="status">
     <span>Undone, but for {count(skipped, 'note')} that you have edited since</span>

@@ -65,6 +65,10 @@ test('changes of an agent wait until they are kept or undone', async () => {
 
   await agent.write("INSERT INTO notes VALUES (1, 'kept')", 'first');
   assert.deepEqual(await waiting(), [[tokenId, 1, 1]]);
+  const [seen] = await agents.pending();
+  await agent.write('INSERT INTO plain VALUES (1), (2)', 'while Ben reaches for the button');
+  await agents.keep(seen!);
+  assert.deepEqual(await waiting(), [[tokenId, 1, 2]]);
   await agents.keep(name);
   assert.deepEqual(await waiting(), []);
 
@@ -115,7 +119,8 @@ test('the store asks once at a time, and never shows the changes of the user bef
   const watch = watchPending({ pending, tokens, afterAct: new Set() }, { everyMs: 3_600_000 });
   const told: PendingSnapshot[] = [];
   const stop = watch.subscribe((snapshot) => told.push(snapshot));
-  const of = (tokenName: string) => [{ tokenId: '1', tokenName, changes: 1, rows: 1, lastAt: new Date(0) }];
+  const of = (tokenName: string) =>
+    [{ tokenId: '1', tokenName, changes: 1, rows: 1, lastAt: new Date(0), until: '' }];
   const next = (n: number) => eventually(() => asked[n] ?? assert.fail('it has not asked'));
 
   watch.refresh();

@@ -55,6 +55,10 @@ test('a token is its user, in its namespace; the list shows it to that user and 
   const now = await listed();
   assert.deepEqual([now.max_reads, now.max_writes], [null, '5']);
   assert.ok((now.used_at as number) >= (created_at as number) && (now.kept_at as number) > (created_at as number));
+  await ann.all("ALTER TOKEN first KEEP CHANGES UNTIL '1 hour ago'");
+  assert.equal((await listed()).kept_at, now.kept_at, 'what was kept stays so');
+  await ann.all("ALTER TOKEN first KEEP CHANGES UNTIL TIMESTAMP '2999-01-01'");
+  assert.ok(((await listed()).kept_at as number) < (now.kept_at as number) + 3600e6, 'nothing is kept in advance');
 
   await server.restart();
   assert.equal(await status(agent), 200);
@@ -66,7 +70,7 @@ test('a token is its user, in its namespace; the list shows it to that user and 
   assert.equal(await status(agent), 401);
   assert.deepEqual(filesWith(server.dir, (bytes) => bytes.includes(agent.secret.slice(22))), []);
   const audited = await root.rows('SELECT action FROM system.audit_log WHERE target = $1', [`token:${made.token_id}`]);
-  assert.deepEqual(audited.flat(), ['CREATE_TOKEN', 'ALTER_TOKEN', 'ALTER_TOKEN', 'DROP_TOKEN']);
+  assert.deepEqual(audited.flat(), ['CREATE_TOKEN', ...Array<string>(4).fill('ALTER_TOKEN'), 'DROP_TOKEN']);
 });
 
 test('mistakes are named', async () => {

@@ -156,8 +156,11 @@ export interface Agents {
    * since its changes were last kept. A change of which no row went back goes on waiting.
    */
   undoAll(which: { token: string; since?: Date | string }, options?: RequestOptions): Promise<Undone>;
-  /** The token's changes so far wait no longer. They can still be undone. */
-  keep(token: string): Promise<void>;
+  /**
+   * The changes that an entry of `pending()` counts wait no longer; later ones do. With a token in its place: all so
+   * far, seen or not. They can still be undone.
+   */
+  keep(seen: Pick<Pending, 'tokenId' | 'until'> | string): Promise<void>;
   /** Changes that were neither kept nor undone: an entry for each token that has some, by name. */
   pending(options?: RequestOptions): Promise<Pending[]>;
   /** The same as a store. It asks while it has listeners, and at once after each act of this object. */
@@ -236,7 +239,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     const all = await keptUntil(options);
     const waits = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');
     return all.length === 0 ? [] : read(`SELECT token_id, token_name, count(*) AS changes,
-      CAST(sum(inserted + updated + deleted) AS BIGINT) AS rows, max(changed_at) AS last_at
+      CAST(sum(inserted + updated + deleted) AS BIGINT) AS rows, max(changed_at) AS last_at,
+      CAST(max(changed_at) AS TEXT) AS until
       FROM system.changes WHERE undone_by IS NULL AND NOT is_undo AND (${waits})
       GROUP BY token_id, token_name ORDER BY token_name`, all.flatMap((one) => [one.tokenId, one.since]), options);
   }
@@ -265,7 +269,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     undo: (changeId, options) => undo('UNDO $1', [changeId], options),
     undoAll: async ({ token, since }, options) => undo(`UNDO ALL BY TOKEN ${quote(token)} SINCE $1`,
       [since ?? await lastKept(token, { signal: options?.signal })], options),
-    keep: (token) => alter(`ALTER TOKEN ${named(token)} KEEP CHANGES`),
+    keep: (seen) => alter(typeof seen === 'string' ? `ALTER TOKEN ${named(seen)} KEEP CHANGES`
+      : `ALTER TOKEN ${named(seen.tokenId)} KEEP CHANGES UNTIL ${quote(seen.until)}`),
     pending,
     watchPending: (options) => watchPending({ pending, tokens, afterAct }, options),
   };

@@ -13,6 +13,8 @@ export interface Pending {
   rows: number;
   /** The time of the newest. */
   lastAt: Date;
+  /** The same to the microsecond, for `keep`. */
+  until: string;
 }
 
 export interface PendingSnapshot {

@@ -18,11 +18,11 @@ export interface PendingChanges extends PendingSnapshot {
 
 /**
  *     const { pending, agents } = usePendingChanges({ refreshOn: notes.rows });
- *     return pending.map(({ tokenId, tokenName, changes }) => (
- *       <p key={tokenId}>
- *         {changes} changes by {tokenName}
- *         <button onClick={() => agents.keep(tokenId)}>Keep</button>
- *         <button onClick={() => agents.undoAll({ token: tokenId })}>Undo</button>
+ *     return pending.map((seen) => (
+ *       <p key={seen.tokenId}>
+ *         {seen.changes} changes by {seen.tokenName}
+ *         <button onClick={() => agents.keep(seen)}>Keep</button>
+ *         <button onClick={() => agents.undoAll({ token: seen.tokenId })}>Undo</button>
  *       </p>
  *     ));
  */

@@ -124,7 +124,8 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
     t->agent.max_writes = p->set_max_writes ? p->max_writes : t->agent.max_writes;
-    t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, x->now_us) : t->kept_us;
+    int64_t until_us = KL_MIN(p->until_us, x->now_us); /* changes still to come were not looked at */
+    t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, until_us) : t->kept_us;
     (plan->kind == KL_PLAN_DROP_TOKEN ? kl_agent_token_remove : kl_agent_token_put)(b, t);
     return KL_OK;
 }

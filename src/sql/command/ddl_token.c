@@ -2,10 +2,10 @@
  *
  *   CREATE TOKEN 'name' [FOR USER 'alice'] [WITH (SCOPE = 'read, write', EXPIRES = '30 days' | 'never',
  *     NAMESPACE = 'app', MAX_READS = 100000 | NULL, MAX_WRITES = 10000 | NULL)]
- *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES | SET (MAX_READS = .., MAX_WRITES = ..)
+ *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES [UNTIL moment] | SET (MAX_READS = .., MAX_WRITES = ..)
  *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice']
  */
-#include "sql/command/parse.h"
+#include "sql/command/moment.h"
 #include "sql/plan/token.h"
 
 #define DEFAULT_DAYS 90
@@ -137,8 +137,12 @@ enum kl_rc kl_sql__parse_create_token(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_alter_token(struct kl_parser *p) {
     KL_TRY(take_token(p, KL_PLAN_ALTER_TOKEN));
-    p->plan->token->keep_changes = kl_sql__take(p, "keep changes");
-    if (!p->plan->token->keep_changes) {
+    struct kl_plan_token *t = p->plan->token;
+    t->keep_changes = kl_sql__take(p, "keep changes");
+    if (t->keep_changes) {
+        t->until_us = INT64_MAX;
+        KL_TRY(kl_sql__take(p, "until") ? kl_sql__take_moment(p, &t->until_us) : KL_OK);
+    } else {
         KL_TRY(kl_sql__need(p, "set"));
         KL_TRY(take_options(p, MAX_WRITES));
     }

@@ -208,7 +208,8 @@ static void hint_form(const struct kl_parser *p) {
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
         {KL_PLAN_CREATE_TOKEN,
             "CREATE TOKEN 'assistant' [FOR USER 'alice'] [WITH (SCOPE = 'read', EXPIRES = '1 day')]"},
-        {KL_PLAN_ALTER_TOKEN, "ALTER TOKEN 'assistant' [FOR USER 'alice'] KEEP CHANGES, or SET (MAX_WRITES = 1000)"},
+        {KL_PLAN_ALTER_TOKEN,
+            "ALTER TOKEN 'assistant' [FOR USER 'alice'] KEEP CHANGES [UNTIL '1 hour ago'], or SET (MAX_WRITES = 500)"},
         {KL_PLAN_CREATE_USER, "CREATE USER 'alice' WITH PASSWORD 'at least 8 characters' [ROLE 'user']"}};
     for (size_t i = 0; p->err != NULL && p->err->hint[0] == '\0' && i < KL_LEN(forms); i++) {
         if (p->plan->kind == forms[i].kind) {

@@ -11,6 +11,7 @@ struct kl_plan_token {
     unsigned scopes;                                  /* enum kl_agent_scope */
     int64_t expires_us;                               /* 0: never */
     uint64_t max_reads, max_writes;                   /* 0: no limit */
+    int64_t until_us;                                 /* KEEP CHANGES UNTIL; INT64_MAX: all so far */
     bool set_max_reads, set_max_writes, keep_changes; /* ALTER */
 };
 

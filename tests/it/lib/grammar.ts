@@ -159,7 +159,8 @@ const rules: Record<string, string[]> = {
   ],
   user: [
     "CREATE TOKEN '{name}' WITH (SCOPE = 'read, write:shared', EXPIRES = '1 second')", "DROP TOKEN '{name}'",
-    "ALTER TOKEN '{name}' KEEP CHANGES", "ALTER TOKEN '{name}' FOR USER '{name}' SET (MAX_READS = NULL)",
+    "ALTER TOKEN '{name}' KEEP CHANGES", "ALTER TOKEN '{name}' KEEP CHANGES UNTIL '1 minute ago'",
+    "ALTER TOKEN '{name}' FOR USER '{name}' SET (MAX_READS = NULL)",
     "CREATE USER '{name}' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'", "ALTER USER '{name}' SET STORAGE '{place_id}'",
     "DROP USER '{name}'", "DROP USER '{name}' IMMEDIATELY", "RESTORE USER '{name}'",
     "ALTER USER '{name}' SET ROLE 'dba'",

@@ -11,13 +11,13 @@ const SKIPPED_MAX = 20;
 export function Waiting({ pending, busy, keep, undoAll }: {
   pending: readonly Pending[];
   busy?: boolean;
-  keep: (token: string) => void;
+  keep: (seen: Pending) => void;
   undoAll: (token: string) => void;
 }) {
   return (
     <>
       {pending.length === 0 && <section class="agent-waiting"><h2>No changes to review</h2></section>}
-      {pending.map(({ tokenId, tokenName, changes, rows, lastAt }) => (
+      {pending.map(({ tokenId, tokenName, changes, rows, lastAt }, i) => (
         <section key={tokenId} class="agent-waiting" aria-label={`Changes by ${tokenName}`}>
           <div>
             <h2>{counted(changes, 'change')} by <Said text={tokenName} /></h2>
@@ -25,7 +25,7 @@ export function Waiting({ pending, busy, keep, undoAll }: {
           </div>
           <div class="acts">
             <Button icon="undo" disabled={busy} onClick={() => undoAll(tokenId)}>Undo all</Button>
-            <Button icon="check" main disabled={busy} onClick={() => keep(tokenId)}>Keep</Button>
+            <Button icon="check" main disabled={busy} onClick={() => keep(pending[i]!)}>Keep</Button>
           </div>
         </section>
       ))}

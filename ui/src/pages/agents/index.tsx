@@ -1,6 +1,6 @@
 // Agents: the changes that wait for a look, all that agents have asked for and changed, and their tokens.
 // Names, reasons, statements and rows on this page are an agent's text: they are only ever set as text nodes.
-import { createAgents, type Agents, type Undone } from '@kalamdb/client/agents';
+import { createAgents, type Agents, type Pending, type Undone } from '@kalamdb/client/agents';
 import { useMemo, useState } from 'preact/hooks';
 import { useCommands } from '../../app/commands.js';
 import { useKeys } from '../../app/keys.js';
@@ -45,7 +45,7 @@ function useActs(agents: Agents) {
   }
   return {
     ...state,
-    keep: (token: string) => void act(agents.keep(token)),
+    keep: (seen: Pending) => void act(agents.keep(seen)),
     undoAll: (token: string) => void act(agents.undoAll({ token })),
     undo: (changeId: string) => void act(agents.undo(changeId)),
     dismiss: () => setState({}),
