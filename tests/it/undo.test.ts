@@ -273,7 +273,7 @@ describe('all by a token', () => {
     await ann.ok(`UPDATE ${t} SET v = 'between' WHERE id = 2`);
     await write(agent, `UPDATE ${t} SET v = 'c' WHERE TRUE`, `DELETE FROM ${t} WHERE id = 4`);
     await ann.all(`UPDATE ${t} SET v = 'later' WHERE id = 3; DROP TOKEN 'tidy'`);
-    assert.deepEqual(await undo(bob, `ALL BY TOKEN '${agent.id}'`), []);
+    await bob.fail(`UNDO ALL BY TOKEN '${agent.id}'`, undefined, /User 'bob' has no token/);
     assert.deepEqual(await undo(ann, "ALL BY TOKEN 'tidy'"), ['1 restored',
       '2 restored: back to an edit by somebody else; earlier changes stay', '3 skipped: it was changed since']);
     assert.equal(await rows(ann, t), '1 a, 2 between, 3 later');
@@ -297,6 +297,10 @@ describe('the statement', () => {
   test('says what is wrong with it', async () => {
     assert.match((await ann.fail('UNDO', 'INVALID_SQL')).hint!, /UNDO change_id, or UNDO ALL BY TOKEN/);
     await ann.fail('UNDO 0', 'INVALID_SQL', /change_id must be a number/);
+    await ann.ok("CREATE TOKEN 'idle'");
+    assert.deepEqual(await undo(ann, "ALL BY TOKEN 'idle'"), []);
+    await ann.fail("UNDO ALL BY TOKEN 'idel'", undefined, /has no token 'idel'/);
+    assert.match((await root.fail("UNDO ALL BY TOKEN 'idle'", undefined, /has no token/)).hint!, /EXECUTE AS USER/);
     await ann.fail("UNDO ALL BY TOKEN ''", 'INVALID_INPUT', /cannot be empty/);
     assert.match((await ann.fail('UNDO 5', ...notFound)).hint!, /system\.changes/);
   });

@@ -1,4 +1,5 @@
 /* The changes that an UNDO or SHOW CHANGE names, and their rows as the caller may see them today. */
+#include "auth/agent.h"
 #include "engine/undo/internal.h"
 #include "sql/func/func.h"
 #include "engine/scan/user_records.h"
@@ -47,7 +48,7 @@ static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, 
 }
 
 /* A change that was undone is left out, unless the token itself undid it: that undo goes back with the rest. */
-static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit) {
+static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit, bool *found) {
     int64_t after = 0, since_us = u->call->plan->since_us;
     KL_TRY(since_us > 0 ? kl__changes_until(h, since_us - 1, &after, u->err) : KL_OK);
     while (after < INT64_MAX) {
@@ -59,6 +60,7 @@ static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h
             return rc == KL_E_NOT_FOUND ? KL_OK : rc;
         }
         bool counts = is_by_token(u, &h->scope, &c);
+        *found |= counts;
         if (counts && c.undone_by != 0) {
             rc = kl__change_find(h, c.undone_by, u->scratch, &undo, u->err);
             KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
@@ -86,15 +88,37 @@ static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, 
     return visit(u, h, &c);
 }
 
+static enum kl_rc stop_at_token(void *ctx, const struct kl_agent_token *t) {
+    struct kl_slice named = ((const struct kl__undo *)ctx)->call->plan->token;
+    return kl_slice_eq_str(named, t->agent.name) || kl_slice_eq_str(named, t->agent.id) ? KL_E_EXISTS : KL_OK;
+}
+
+/* For a token without changes. A misspelt name, or the token of another user, must not pass for "nothing to undo". */
+static enum kl_rc check_token_exists(struct kl__undo *u) {
+    const struct kl_session *s = u->call->ctx->session;
+    enum kl_rc rc = kl_agent_token_each(u->call->engine->o.tokens, NULL, s->user, stop_at_token, u, u->err);
+    if (rc != KL_OK) {
+        return rc == KL_E_EXISTS ? KL_OK : rc;
+    }
+    kl_fail(u->err, KL_E_NOT_FOUND, "User '%.*s' has no token '%.*s', and no changes of a dropped one to undo",
+        KL_FMT(s->user), KL_FMT(kl_utf8_cut(u->call->plan->token, KL_AGENT_NAME_MAX)));
+    kl_err_hint(u->err, "system.tokens lists them.%s",
+        s->role >= KL_ROLE_SERVICE ? " For that of another user: EXECUTE AS USER 'alice' (UNDO ...)." : "");
+    return KL_E_NOT_FOUND;
+}
+
 enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
     const struct kl__undo_call *call = u->call;
     const struct kl_scope scopes[] = {kl__user_scope(call->engine, call->ctx->session->user), KL__SHARED_SCOPE};
-    bool found = call->plan->change == 0;
+    bool found = false;
     for (size_t i = 0; i < KL_LEN(scopes); i++) {
         struct kl__history_reader h = {.engine = call->engine, .cat = u->cat, .scope = scopes[i], .snap = call->snap};
-        enum kl_rc rc = call->plan->change == 0 ? each_by_token(u, &h, visit) : visit_by_id(u, &h, visit, &found);
+        enum kl_rc rc = (call->plan->change == 0 ? each_by_token : visit_by_id)(u, &h, visit, &found);
         kl__history_reader_deinit(&h);
         KL_TRY(rc);
+    }
+    if (!found && call->plan->change == 0) {
+        return check_token_exists(u);
     }
     if (!found) {
         kl_fail(u->err, KL_E_NOT_FOUND, "Change %lld not found", (long long)call->plan->change);

@@ -63,7 +63,7 @@ void kl__undo_deinit(struct kl__undo *u);
 enum kl_rc kl__undo_no_room(struct kl__undo *u);
 enum kl_rc kl__undo_check_stop(struct kl__undo *u); /* once a row: deadline and cancellation */
 /* Visits the changes that the statement names and the caller may have: those of his own scope, then the shared ones,
- * oldest first in each. KL_E_NOT_FOUND: the one that it names by its id is not among them. */
+ * oldest first in each. KL_E_NOT_FOUND: the change or the token that it names is unknown. */
 typedef enum kl_rc kl__undo_visit(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c);
 enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit);
 enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret);

@@ -202,7 +202,8 @@ static void hint_form(const struct kl_parser *p) {
                                 "12:00'] [INTO chat.found]"},
         {KL_PLAN_CREATE_BACKUP_SCHEDULE,
             "CREATE BACKUP SCHEDULE nightly TO '/srv/backups' EVERY '1 day' [AT '03:00'] [KEEP 7] [WITH LOG]"},
-        {KL_PLAN_UNDO, "UNDO change_id, or UNDO ALL BY TOKEN 'assistant' [SINCE '10 minutes ago']"},
+        {KL_PLAN_UNDO, "UNDO change_id, or UNDO ALL BY TOKEN 'assistant' [SINCE '10 minutes ago']; for another user "
+                       "inside EXECUTE AS USER 'alice' (...)"},
         {KL_PLAN_SHOW_CHANGE, "SHOW CHANGE change_id; system.changes lists them"},
         {KL_PLAN_STANDING, "ALTER TOPIC app.wake ADD QUERY name (SELECT ..) [FOR USER 'alice'], or DROP QUERY name"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
