@@ -86,6 +86,7 @@ test('mistakes are named', async () => {
     ["CREATE TOKEN 'a' WITH (READ_ONLY = TRUE)", /Options of a token/],
     ["CREATE TOKEN 'a' WITH (MAX_WRITES = 0)", /from 1 to/],
     ["CREATE TOKEN 'a' WITH (EXPIRES = '-1 day')", /how long the token lasts/],
+    ["CREATE TOKEN 'a' WITH (EXPIRES = '30')", /how long the token lasts/],
     ["CREATE TOKEN 'a' WITH (EXPIRES = 'never')", /at most 366 days/],
     ["CREATE TOKEN 'a' WITH (NAMESPACE = 'nowhere')", /does not exist/],
     ["ALTER TOKEN 'twice' SET (SCOPE = 'read, write:shared')", /make a new token/],

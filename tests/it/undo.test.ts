@@ -294,6 +294,13 @@ describe('all by a token', () => {
 });
 
 describe('the statement', () => {
+  test('HISTORY takes no number without a unit', async () => {
+    const t = await table();
+    for (const length of ["'7'", '7', 'true']) {
+      assert.match((await root.fail(`ALTER TABLE ${t} SET (HISTORY = ${length})`, 'INVALID_SQL')).hint!, /\d days'/);
+    }
+  });
+
   test('says what is wrong with it', async () => {
     assert.match((await ann.fail('UNDO', 'INVALID_SQL')).hint!, /UNDO change_id, or UNDO ALL BY TOKEN/);
     await ann.fail('UNDO 0', 'INVALID_SQL', /change_id must be a number/);

@@ -63,8 +63,8 @@ static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
         *ret_us = 0;
         return KL_OK;
     }
-    bool is_later = kl_interval_parse(text, &lifetime, NULL) == KL_OK &&
-                    kl_timestamp_add(now_us, lifetime, ret_us) == KL_OK && *ret_us > now_us;
+    bool is_later = kl_sql__parse_length(text, &lifetime) && kl_timestamp_add(now_us, lifetime, ret_us) == KL_OK &&
+                    *ret_us > now_us;
     return is_later ? KL_OK
                     : kl_fail_at(p->err, KL_E_INVALID_INPUT, at,
                           "EXPIRES takes how long the token lasts, such as '12 hours' or '30 days', or 'never'");

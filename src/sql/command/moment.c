@@ -8,6 +8,11 @@ static bool ends_with_ago(struct kl_slice text) {
     return text.len > 3 && kl_slice_ieq_str(kl_slice_from(text, text.len - 3), "ago");
 }
 
+bool kl_sql__parse_length(struct kl_slice text, struct kl_interval *ret) {
+    int64_t number;
+    return !kl_parse_i64(kl_slice_trim(text), &number) && kl_interval_parse(text, ret, NULL) == KL_OK;
+}
+
 static bool parse_moment(struct kl_parser *p, struct kl_slice text, int64_t *ret_us) {
     struct kl_interval ago;
     struct kl_val v;
@@ -52,17 +57,20 @@ enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds) {
     struct kl_slice text = KL_S("off");
     struct kl_interval iv = {0};
     int at = kl_sql__here(p);
-    KL_TRY(kl_sql__take(p, "null") || kl_sql__take(p, "off") ? KL_OK : kl_sql__take_string(p, &text));
+    if (!kl_sql__take(p, "null") && !kl_sql__take(p, "off") && kl_sql__take_string(p, &text) != KL_OK) {
+        kl_err_hint(p->err, "Write how long it is kept: HISTORY = '7 days', or 'off'.");
+        return KL_E_INVALID_SQL;
+    }
     if (kl_slice_ieq_str(text, "off")) {
         *ret_seconds = 0;
         return KL_OK;
     }
-    bool is_length = kl_interval_parse(text, &iv, NULL) == KL_OK && iv.months == 0 && iv.us % KL_US_PER_SEC == 0;
+    bool is_length = kl_sql__parse_length(text, &iv) && iv.months == 0 && iv.us % KL_US_PER_SEC == 0;
     int64_t seconds = is_length ? (int64_t)iv.days * 86400 + iv.us / KL_US_PER_SEC : 0;
     if (seconds < 1 || seconds > (int64_t)HISTORY_MAX_DAYS * 86400) {
         kl_fail_at(
             p->err, KL_E_INVALID_SQL, at, "HISTORY must be from '1 second' to '%d days', or 'off'", HISTORY_MAX_DAYS);
-        kl_err_hint(p->err, "Months and years differ in length: write HISTORY = '30 days'.");
+        kl_err_hint(p->err, "Write HISTORY = '30 days': with a unit, but not months or years, which differ in length.");
         return KL_E_INVALID_SQL;
     }
     *ret_seconds = (uint32_t)seconds;
