@@ -22,6 +22,9 @@ static const char *next_step(const struct kl_mcp__call *c) {
     if (strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0) {
         return "The tool schema lists tables and columns.";
     }
+    if (c->rc == KL_E_PERMISSION_DENIED) {
+        return "Do without it, or tell the user.";
+    }
     if (c->rc == KL_E_TIMEOUT) {
         return "Ask for less, by the indexed columns that schema shows.";
     }

@@ -168,6 +168,10 @@ test('errors say what to do next', async () => {
   assert.match(await agent.fails('query', { sql: 'SELECT titel FROM notes' }), /"titel".*Perhaps.*notes\.title/);
   assert.match(await agent.fails('query', { sql: 'SELECT * FROM nots' }), /Perhaps you meant app\.notes/);
   assert.match(await agent.fails('query', { sql: 'SELECT colour FROM notes' }), /The tool schema lists/);
+  assert.match(await agent.fails('query', { sql: 'SELECT * FROM public.notes' }), /app\.notes: write it so\.$/);
+  const write = (...all: string[]) => agent.fails('write', { statements: all.map((sql) => ({ sql })), reason: 'x' });
+  assert.match(await write('TRUNCATE notes', 'UPDATE notes SET colour = 1 WHERE TRUE'), /^Statement 2 failed: column/);
+  assert.match(await write('ALTER TABLE notes ADD COLUMN colour TEXT'), /Do without it/);
   assert.match(await agent.fails('query', { sql: 'SELECT 1', user: 'bob' }), /argument "user". Give {sql, params\?}/);
   assert.match(await agent.fails('write', { statements: ['TRUNCATE notes'], reason: 'x' }), /Statement 1.*Give {sql/);
   assert.match(await agent.fails('write', { statements: [{ sql: 'TRUNCATE notes' }] }), /reason is missing/);

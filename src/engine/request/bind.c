@@ -307,6 +307,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
             continue;
         }
         if (rc != KL_OK) {
+            if (r->x->session.agent != NULL && r->x->n_parts > 1) { /* the answer of a tool has no position */
+                kl_err_prefix(r->err, "Statement %zu failed", s->number);
+            }
             kl__run_keep_failed(r, s);
             break;
         }

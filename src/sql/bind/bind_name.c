@@ -91,7 +91,9 @@ static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, s
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
         if (kl_slice_ieq_str(name, t->name) && kl_temporary_number(kl_slice_str(t->ns)) == 0 &&
             kl_auth_may_query(ctx->session, t)) {
-            kl_err_hint(err, "There is %.*s: write it so, or USE %s", KL_FMT(t->qualified), t->ns);
+            bool may_use = ctx->session->agent == NULL;
+            kl_err_hint(err, "There is %.*s: write it so%s%s", KL_FMT(t->qualified), may_use ? ", or USE " : ".",
+                may_use ? t->ns : "");
             return;
         }
     }
