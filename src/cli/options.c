@@ -651,6 +651,9 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
         }
         KL_TRY(take_option(&o, which, err));
     }
+    if (optind < argc && o.agent.wanted && o.agent.verb == KL_TOKEN_NO_VERB) {
+        return check_agent(&o, err);
+    }
     if (optind < argc) {
         return kl_fail(err, KL_E_INVALID_INPUT, "unexpected argument \"%s\"", argv[optind]);
     }

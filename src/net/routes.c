@@ -92,8 +92,8 @@ static const struct route *find_route(struct kl_slice path) {
 }
 
 static void unknown(struct kl_net__request *r) {
-    char text[160];
-    snprintf(text, sizeof(text), "There is nothing at %.*s. SQL goes to POST /v1/api/sql",
+    char text[180];
+    snprintf(text, sizeof(text), "There is nothing at %.*s. SQL goes to POST /v1/api/sql, MCP to POST /mcp",
         (int)KL_MIN(r->path.len, (size_t)100), r->path.ptr);
     kl_net__respond_error(r, 404, "not_found", text);
 }

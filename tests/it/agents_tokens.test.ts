@@ -101,6 +101,22 @@ test('mistakes are named', async () => {
   assert.deepEqual(await names(ann), ['twice']);
 });
 
+test('the first guesses at the statements are told the right form', async () => {
+  await root.ok("CREATE TOKEN 'guess' FOR USER 'bob'");
+  for (const [sql, help] of [
+    ['SHOW TOKENS', /FROM system\.tokens/],
+    ['show changes', /FROM system\.changes/],
+    ["DROP TOKEN 'guess'", /needs FOR USER/],
+    ["CREATE TOKEN 'a' FOR USER 'nobody'", /^User 'nobody' not found/],
+    ["ALTER TABLE app.notes SET HISTORY = '7 days'", /SET \(HISTORY = /],
+    ['CREATE TOPIC app.due AS SELECT id FROM app.notes', /FROM QUERY \(SELECT/],
+  ] as const) {
+    const { message, hint } = await root.fail(sql);
+    assert.match(`${message} ${hint}`, help);
+  }
+  await root.ok("DROP TOKEN 'guess' FOR USER 'bob'");
+});
+
 test('tokens of another user are for those who may act as that user', async () => {
   const [{ token_id }] = await acme.objects("CREATE TOKEN 'given' FOR USER 'ann' WITH (EXPIRES = 'never')");
   assert.deepEqual(await ann.rows("SELECT created_by, expires_at FROM system.tokens WHERE name = 'given'"),

@@ -35,6 +35,7 @@ test('token create, list and drop', async () => {
   assert.equal(kalam(['token', 'drop', "it's", '--for', 'alice']).status, 0);
   assert.equal((await agent.call('schema')).http, 401);
   assert.equal(kalam(['token', 'drop', "it's", '--for', 'alice']).status, 1);
+  assert.match(kalam(['token', 'revoke', 'a']).stderr, /create, list or drop/);
   for (const wrong of ['token', 'token drop', 'token list x', 'token list --scope read', '--for a', 'mcp --user a']) {
     assert.equal(kalam(wrong.split(' ')).status, 2, wrong);
   }

@@ -117,9 +117,12 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     struct kl_slice id = x->named[0] == '\0' && of_any ? plan->name : kl_slice_str(x->named);
     enum kl_rc rc = kl_agent_token_get(NULL, b, id, arena, t, err);
     if (rc == KL_E_NOT_FOUND) {
-        return plan->if_exists ? KL_E_UNCHANGED
-                               : kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' has no token '%.*s': see system.tokens",
-                                     KL_FMT(x->user), KL_FMT(plan->name));
+        bool may_be_for = p->user.len == 0 && x->stmt->session.role >= KL_ROLE_SERVICE;
+        return plan->if_exists
+                   ? KL_E_UNCHANGED
+                   : kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' has no token '%.*s': see system.tokens%s",
+                         KL_FMT(x->user), KL_FMT(plan->name),
+                         may_be_for ? ". That of another user needs FOR USER, or --for in kalam token" : "");
     }
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
@@ -221,7 +224,12 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
         return kl_fail(r->err, KL_E_PERMISSION_DENIED, "Tokens belong to users: log in first");
     }
     KL_TRY(kl_engine_may_record(r->e, r->err));
-    KL_TRY(target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK);
+    enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK;
+    if (rc == KL_E_NOT_FOUND) { /* its text speaks of EXECUTE AS USER */
+        kl_fail(r->err, rc, "User '%.*s' not found", KL_FMT(target));
+        kl_err_hint(r->err, "system.users has the ids; CREATE USER makes one.");
+    }
+    KL_TRY(rc);
     x->run = r;
     x->stmt = s;
     x->user = owner.user;

@@ -280,8 +280,8 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
         KL_TRY(kl_sql__need_op(p, "="));
     } else if (!kl_sql__take(p, "access level")) {
         return kl_sql__refuse_here(p, "this form of ALTER TABLE ... SET",
-            "SET ACCESS LEVEL changes who reads a SHARED table; other options are those of "
-            "CREATE TABLE.");
+            "SET ACCESS LEVEL changes who reads a SHARED table. HISTORY, OWNER_COLUMN and ON_ERASE stand in "
+            "brackets: SET (HISTORY = '7 days'). Other options are those of CREATE TABLE.");
     }
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &level));

@@ -239,12 +239,18 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
         return kl_sql__syntax_error(p);
     }
     enum kl_rc rc = show_setting(p);
-    return rc != KL_E_DECLINED
-               ? rc
-               : kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
-                     "SHOW is available for NAMESPACES, TABLES [IN namespace], INDEXES [FROM table], COLUMNS "
-                     "FROM table, POLICIES [ON table], CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, STATS FOR "
-                     "TABLE, CHANGE and ALL");
+    if (rc != KL_E_DECLINED) {
+        return rc;
+    }
+    rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
+        "SHOW is available for NAMESPACES, TABLES [IN namespace], INDEXES [FROM table], COLUMNS "
+        "FROM table, POLICIES [ON table], CREATE TABLE, STORAGES, TOPICS, BACKUP SCHEDULES, STATS FOR "
+        "TABLE, CHANGE and ALL");
+    const struct kl_table *relation = kl_cat_table(p->ctx->cat, KL_S("system"), p->tok.text);
+    if (relation != NULL) {
+        kl_err_hint(p->err, "SELECT * FROM %s lists them.", relation->qualified.ptr);
+    }
+    return rc;
 }
 
 /* TABLE, VIEW or TOPIC may stand before the name; a table may be called that too. */
