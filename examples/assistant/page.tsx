@@ -39,7 +39,7 @@ function Review({ notes }: { notes: unknown }) {
     setSkipped((await agents.undoAll({ token })).rows.filter(({ outcome }) => outcome === 'skipped').length);
 
   return waiting ? <div role="status">
-    <span><b>{count(waiting.rows, 'change')}</b> by your assistant</span>
+    <span>Your assistant changed <b>{count(waiting.rows, 'note')}</b></span>
     <button onClick={() => agents.keep(waiting)}>Keep</button>
     <button onClick={undo}>Undo</button>
   </div> : skipped > 0 && <div role="status">

@@ -110,14 +110,14 @@ test('both browsers follow the assistant, and an undo in one brings both back', 
   await bothShow('[aria-busy]', said(3));
   await phone.reload();
   await bothShow('[aria-busy]', said(3));
-  await bothShow('[role=status] b', '5 changes');
+  await bothShow('[role=status] b', '5 notes');
   await film('working');
   assert.match(heard[1]!.content, /the one in Alfama/);
 
   goOn();
   await bothShow('h3', ...tidy);
   await bothShow('.answer:not([aria-busy])', said(4));
-  await bothShow('[role=status] b', '10 changes');
+  await bothShow('[role=status] b', '10 notes');
   await film('tidy');
 
   await phone.getByRole('button', { name: 'Undo' }).click();
