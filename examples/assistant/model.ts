@@ -11,7 +11,7 @@ const { MODEL_URL, MODEL, MODEL_KEY } = process.env;
 
 /** The model's next message. `say` gets its text piece by piece. */
 export async function think(messages: Message[], tools: Tool[], say: (text: string) => void) {
-  const response = await fetch(`${MODEL_URL}/chat/completions`, {
+  const response = await fetch(`${MODEL_URL!.replace(/\/$/, '')}/chat/completions`, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...(MODEL_KEY && { authorization: `Bearer ${MODEL_KEY}` }) },
     body: JSON.stringify({
@@ -19,6 +19,8 @@ export async function think(messages: Message[], tools: Tool[], say: (text: stri
       tools: tools.map(({ name, description, inputSchema: parameters }) =>
         ({ type: 'function', function: { name, description, parameters } })),
     }),
+  }).catch((error) => {
+    throw new Error(`No model answers at MODEL_URL, ${MODEL_URL}: ${error.cause?.code ?? error.message}`);
   });
   if (!response.ok) {
     throw new Error(`The model answered ${response.status}: ${await response.text()}`);

@@ -142,3 +142,9 @@ test('an undo leaves a note alone that its owner has edited since', async () => 
   await bothShow('h3', 'Dentist', ...untidy.filter((title) => title !== 'dentist'));
   await phone.getByText('Undone, but for 1 note that you have edited since').waitFor();
 });
+
+test('a model that is away is named in the chat', async () => {
+  model.close().closeAllConnections();
+  await ask();
+  await phone.getByText('No model answers at MODEL_URL').waitFor();
+});
