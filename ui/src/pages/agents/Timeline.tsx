@@ -61,6 +61,7 @@ const tools = new Map<string, [IconName, string, string]>([
   ['undo', ['undo', 'asked for an undo', 'undo']],
   ['define', ['plan', 'changed a definition', 'change a definition']],
   ['topic', ['topics', 'used a topic', 'use a topic']],
+  ['stream', ['live', 'used a stream', 'use a stream']],
 ]);
 
 interface Acts {
@@ -116,7 +117,7 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
             <>
               {change.undoneBy ? <span class="quiet">undone</span> : (
                 <Button icon={change.isUndo ? 'again' : 'undo'} disabled={busy} onClick={() => undo(change.changeId)}>
-                  {change.isUndo ? 'Revert' : 'Undo'}
+                  {change.isUndo ? 'Take that back' : 'Undo'}
                 </Button>
               )}
               <Button bare icon={isOpen ? 'down' : 'right'} aria-expanded={isOpen} onClick={() => setAsked(!isOpen)}>

@@ -26,8 +26,8 @@ const keywords = 'add all alter analyze and any as asc backup begin between by c
   'filter first flush for from full group having history if ilike in index inner insert intersect into is join keep ' +
   'key kill last left like limit namespace natural not nothing null nulls of offset on or order outer over partition ' +
   'primary publish query references rename restore returning right rollback row rows select set show similar ' +
-  'since storage subscribe table then to token topic transaction true truncate undo union unique update user using ' +
-  'values view when where window with';
+  'since storage subscribe table then to token topic transaction true truncate undo union unique until update user ' +
+  'using values view when where window with';
 
 const otherTypes = 'bytea char integer interval jsonb numeric real timestamptz varchar vector';
 const types = `${columnTypes.join(' ').toLowerCase().replace(/\(.*?\)/g, '')} ${otherTypes}`;
