@@ -160,7 +160,7 @@ struct kl_access_path {
     uint32_t null_eqs;         /* bit i: eq[i] is no value but the test `column IS NULL` */
     size_t n_in;               /* the list */
     const struct kl_expr **in;
-    const struct kl_expr *in_set; /* instead of `in`: a subquery, of a policy or of the statement, has the values */
+    const struct kl_expr *in_set; /* instead of `in`: a subquery has the values; or a constant, see plan/skip.h */
     const struct kl_access_bound *bounds;
     size_t n_bounds;
     /* OR, instead: the rows of all these ranges, each once. With index_id or by_key they are all ranges of that one. */
