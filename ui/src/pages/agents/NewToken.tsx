@@ -49,7 +49,7 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
   const spaces = [...new Set(tables.value?.filter((one) => !isSystem(one)).map(({ namespace }) => namespace))];
   const [name, setName] = useState('');
   const [chosen, setChosen] = useState<Scope[]>(['write']);
-  const [expires, setExpires] = useState('30 days');
+  const [expires, setExpires] = useState('90 days');
   const [space, setSpace] = useState(spaces[0] ?? 'default');
   const [reads, setReads] = useState('100000');
   const [writes, setWrites] = useState('10000');
