@@ -208,7 +208,7 @@ static void completion(void **state) {
     kl_words__add_table(&words, "chat", NULL);
     kl_words__add_table(&words, NULL, "selected_at");
     kl_words__add(&words, "evil\x1b[2J");
-    offers(words, "cha", "chat. chat.\"Odd Name\" chat.messages");
+    offers(words, "cha", "change chat. chat.\"Odd Name\" chat.messages");
     offers(words, "chat.m", "chat.messages");
     offers(words, "sel", "select selected_at");
     offers(words, "SEL", "SELECT selected_at");
