@@ -9,6 +9,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { eventually } from './lib/random.js';
 import type { Client, Reply } from './lib/http.js';
+import { Agent as McpAgent } from './lib/mcp.js';
 import { Server, type StartOptions } from './lib/server.js';
 
 const root = join(import.meta.dirname, '../..');
@@ -323,6 +324,17 @@ const catalogue: Record<string, Provoked> = {
     { sql: "EXECUTE AS USER 'root' (SELECT 1)", as: 'user',
       message: /EXECUTE AS USER is not authorized: actor 'uma' with role user cannot target 'root'/i },
   ],
+  // Only agents meet these two, as the error of a tool.
+  async SCOPE({ user }) {
+    const agent = await McpAgent.create(user, 'scoped');
+    const { structured, text } = await agent.call('query', { sql: 'DELETE FROM e.t WHERE id = 1' });
+    assert.equal(structured.error, codes.get('SCOPE')!.wire, text);
+  },
+  async BUDGET({ user }) {
+    const agent = await McpAgent.create(user, 'thrifty', 'MAX_READS = 1');
+    const { structured, text } = await agent.call('query', { sql: 'SELECT * FROM generate_series(1, 2)' });
+    assert.equal(structured.error, codes.get('BUDGET')!.wire, text);
+  },
   async RATE_LIMIT({ isolated }) {
     await isolated({ config: { 'rate_limit.max_queries_per_sec': 2 } }, async (s) => {
       const r = s.root();
