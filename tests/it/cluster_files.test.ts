@@ -189,6 +189,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       rmSync(join(node.dataDir, 'exports', node === left[0] ? 'ann' : 'nobody'), { recursive: true, force: true });
       const reply = await fetch(String(url), { headers: { authorization: `Bearer ${ann.token}` } });
       assert.ok(String(url).startsWith(node.url));
+      assert.equal(reply.status, 200);
       assert.ok(unzip(Buffer.from(await reply.arrayBuffer())).has('f.notes.jsonl'));
     }
     await gone.start();

@@ -1,6 +1,7 @@
 /* The files of exports: their names, finding and removing them. */
 #include "engine/scan/storages.h"
 #include "engine/users/export_files.h"
+#include "engine/shard/peers.h"
 #include "engine/users/users.h"
 
 #include <dirent.h>
@@ -169,6 +170,8 @@ enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err
 
 /* ---- reading one ---- */
 
+#define ELECTION_MS 5000 /* a missing export is asked for so long: no member hands one out while there is no leader */
+
 struct wanted {
     const char *stamp;
     struct kl_buf *path;
@@ -197,9 +200,11 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
     snprintf(stamp, sizeof(stamp), "%.*s", KL_FMT(rest));
     struct wanted w = {stamp, out};
     bool found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
-    if (!found && e->cluster != NULL) {
-        kl__exports_fetch(e, user);
+    int64_t deadline_ns = kl__deadline_in(ELECTION_MS);
+    for (bool has_all = e->cluster == NULL; !found && !has_all;) {
+        has_all = kl__exports_fetch(e, user);
         found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
+        KL_TRY(found || has_all || kl__poll_again(e, deadline_ns) ? KL_OK : KL_E_CLUSTER_UNAVAILABLE);
     }
     return found && !out->failed ? KL_OK : KL_E_NOT_FOUND;
 }

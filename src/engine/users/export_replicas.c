@@ -109,7 +109,9 @@ bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user) {
     bool all = true;
     kl__peers_look(e, &p);
     for (size_t i = 0; i < p.n; i++) {
-        all = (!p.list[i].present || take_listed(e, p.list[i].node, user, &err) == KL_OK) && all;
+        const struct kl__peer *m = &p.list[i]; /* one that catches up may have it too, but is not waited for */
+        bool has_answered = (m->present || m->reachable) && take_listed(e, m->node, user, &err) == KL_OK;
+        all = all && (has_answered || !m->present);
     }
     return all;
 }

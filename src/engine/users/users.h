@@ -46,7 +46,8 @@ bool kl_engine_needs_setup(struct kl_engine *e);
 void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password);
 bool kl_engine_is_ready(struct kl_engine *e);
 
-/* The path of a user's export, as a C string; id: "export-<user>-<time>". KL_E_NOT_FOUND. May block: not on a loop. */
+/* The path of a user's export, as a C string; id: "export-<user>-<time>". KL_E_NOT_FOUND;
+ * KL_E_CLUSTER_UNAVAILABLE: another member may have it. May block: not on a loop. */
 enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, struct kl_slice id, struct kl_buf *out);
 
 /* Of system.sessions: removes what has ended. On the background thread. */
