@@ -124,25 +124,29 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
 }
 
 /* A bisection of the ids, as times rise with them. Records below `low` are not later than the moment; the first one
- * at or above `high` is, and *ret_seq lies just below it. */
+ * at or above `high` is, and *ret_seq lies just below it. An id holds about its record's time, so the search begins
+ * there. Every other look is at the neighbour of the last record, which usually ends it. */
 enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, int64_t *ret_seq, struct kl_err *err) {
-    int64_t low = 0, high = KL_OWN_SEQ;
+    int64_t low = 0, high = KL_OWN_SEQ, id;
+    int64_t from = kl_snowflake_floor(KL_MIN(moment_us / 1000, kl_snowflake_ms(high - 1)));
     *ret_seq = INT64_MAX;
-    for (bool at_low = true; low < high; at_low = !at_low) { /* every other look ends the search among few records */
-        int64_t from = at_low ? low : low + (high - low) / 2, id;
+    for (bool tries_neighbour = true; low < high; tries_neighbour = !tries_neighbour) {
         struct kl__change_record c;
         enum kl_rc rc = kl__record_from(h, from, &id, err);
-        if (rc == KL_E_NOT_FOUND) {
-            high = from;
-            continue;
-        }
-        KL_TRY(rc == KL_OK ? kl__record_decode(kl_iter_value(h->records), id, NULL, &c, err) : rc);
-        if (c.at_us > moment_us) {
-            high = from;
-            *ret_seq = id - 1;
+        KL_TRY(rc == KL_OK ? kl__record_decode(kl_iter_value(h->records), id, NULL, &c, err)
+                           : (rc == KL_E_NOT_FOUND ? KL_OK : rc));
+        if (rc == KL_OK && c.at_us <= moment_us) {
+            from = low = id + 1;
         } else {
-            low = id + 1;
+            high = from;
+            *ret_seq = rc == KL_OK ? id - 1 : *ret_seq;
+            if (tries_neighbour && low < high) {
+                rc = kl__record_before(h, high, &from, err);
+                KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+                high = rc == KL_OK && from >= low && from < high ? from + 1 : low;
+            }
         }
+        from = tries_neighbour ? from : low + (high - low) / 2;
     }
     return KL_OK;
 }
