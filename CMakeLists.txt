@@ -7,7 +7,6 @@ set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS ON)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 
-option(KL_FAULTS "Compile named fault points (tests only)" OFF)
 option(KL_FUZZ "Build the libFuzzer targets (needs clang)" OFF)
 set(KL_SANITIZE "" CACHE STRING "Value of -fsanitize, e.g. address,undefined or thread")
 
@@ -25,9 +24,6 @@ if(KL_SANITIZE)
     # A sanitizer's own dlopen() asks the program's RPATH for a library, but not its RUNPATH.
     add_link_options(-Wl,--disable-new-dtags)
     add_link_options(-fsanitize=${KL_SANITIZE})
-endif()
-if(KL_FAULTS)
-    add_compile_definitions(KL_FAULTS=1)
 endif()
 
 include(cmake/kalamdb.cmake)

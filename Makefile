@@ -25,8 +25,8 @@ cluster: build ## build, then three servers that are one database, on ports 8080
 
 debug: ## a build without optimisation, with fault points, served under gdb; DATA and LISTEN as for run
 	@scripts/setup.sh debug
-	@scripts/build.sh debug kalamdb-server kalam
-	@exec gdb -q -x scripts/gdb.txt --args build/debug/kalamdb-server --data $(DATA) --listen $(LISTEN)
+	@scripts/build.sh debug test-server kalam
+	@exec gdb -q -x scripts/gdb.txt --args build/debug/tests/kalamdb-server --data $(DATA) --listen $(LISTEN)
 
 check: ## format, rules, types, folders' order and faults in what changed, without running anything
 	@scripts/setup.sh test check

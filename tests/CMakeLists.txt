@@ -1,6 +1,6 @@
 add_subdirectory(unit)
 add_subdirectory(sim)
-add_subdirectory(next)
+add_subdirectory(servers)
 if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/fuzz/CMakeLists.txt)
     add_subdirectory(fuzz)
 endif()

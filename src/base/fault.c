@@ -1,12 +1,5 @@
-/* Fault points, counted under a lock when a specification is set and free of cost beyond one atomic
- * load when none is.
- *
- * A specification is one or more `name:n`, `name:n+` or `name:n!`, separated by commas. A malformed one stops
- * the process: a test that believes to inject a fault and does not would prove nothing. Any thread.
- */
+/* Fault points: parses the list of armed points, and counts the passes through each under one lock. Any thread. */
 #include "base/fault.h"
-
-#ifdef KL_FAULTS
 
 #include "base/slice.h"
 #include "base/text.h"
@@ -14,9 +7,7 @@
 #include <inttypes.h>
 #include <pthread.h>
 #include <signal.h>
-#include <stdatomic.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <unistd.h>
 
 #define MOST_POINTS 16
@@ -28,11 +19,10 @@ struct point {
     bool and_later, kills;
 };
 
-static pthread_once_t environment_once = PTHREAD_ONCE_INIT;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct point points[MOST_POINTS]; /* guarded by lock */
 static size_t point_count;               /* guarded by lock */
-static _Atomic bool armed;
+_Atomic bool kl_fault__armed;
 
 static void parse_point(struct kl_slice text, struct point *ret) {
     const char *colon = memchr(text.ptr, ':', text.len);
@@ -48,7 +38,7 @@ static void parse_point(struct kl_slice text, struct point *ret) {
     memcpy(ret->name, text.ptr, name_len);
 }
 
-static void set_points(const char *spec) {
+void kl_fault_set(const char *spec) {
     pthread_mutex_lock(&lock);
     point_count = 0;
     struct kl_slice rest = kl_slice_str(spec);
@@ -59,19 +49,11 @@ static void set_points(const char *spec) {
         parse_point(kl_slice(rest.ptr, len), &points[point_count++]);
         rest = kl_slice_from(rest, comma ? len + 1 : len);
     }
-    atomic_store(&armed, point_count > 0);
+    atomic_store(&kl_fault__armed, point_count > 0);
     pthread_mutex_unlock(&lock);
 }
 
-static void read_environment(void) { set_points(getenv("KALAMDB_FAULT")); }
-
-void kl_fault_set(const char *spec) {
-    /* first, so that the environment does not come later and replace what is set here */
-    pthread_once(&environment_once, read_environment);
-    set_points(spec);
-}
-
-/* Whether this passage is one that fails. */
+/* Counts a pass, and returns true if it must fail. The caller holds the lock. */
 static bool pass(struct point *p) {
     p->passed++;
     if (p->passed == p->passage) {
@@ -83,11 +65,7 @@ static bool pass(struct point *p) {
     return p->passed == p->passage || (p->and_later && p->passed > p->passage);
 }
 
-bool kl_fault(const char *name) {
-    pthread_once(&environment_once, read_environment);
-    if (!atomic_load_explicit(&armed, memory_order_relaxed)) {
-        return false;
-    }
+bool kl_fault__pass(const char *name) {
     bool fails = false;
     pthread_mutex_lock(&lock);
     for (size_t i = 0; i < point_count; i++) {
@@ -99,5 +77,3 @@ bool kl_fault(const char *name) {
     pthread_mutex_unlock(&lock);
     return fails;
 }
-
-#endif

@@ -1,18 +1,29 @@
-/* Named fault points. A build with KL_FAULTS fails the n-th passage of a point, in tests and by the environment:
- * KALAMDB_FAULT="store.commit:3" fails the third commit; "store.commit:3+" that and all later ones; "store.commit:3!"
- * kills the process there, as kill -9 would. The first passage that fails is told on standard error as "fault point
- * store.commit:3". In other builds a point is the constant false. */
+/* Named fault points, with which tests make an operation fail or crash the process at a chosen line.
+ *
+ * Every build contains the points, so the tests exercise the same object code that is released. A point is inactive
+ * until kl_fault_set() arms it, and the released server never calls that function. The server that the tests use,
+ * BUILD/tests/kalamdb-server, arms the points that the environment variable KALAMDB_FAULT names. */
 #ifndef KL_BASE_FAULT_H
 #define KL_BASE_FAULT_H
 
 #include "base/assert.h"
 
-#ifdef KL_FAULTS
-bool kl_fault(const char *name);
-void kl_fault_set(const char *spec); /* NULL clears */
-#else
-#define kl_fault(name) (false)
-static inline void kl_fault_set(const char *spec) { (void)spec; }
-#endif
+#include <stdatomic.h>
+
+/* Replaces the armed points with those of a comma-separated list; NULL disarms all of them. "store.commit:3" fails the
+ * third commit, "store.commit:3+" also fails all later ones, and "store.commit:3!" raises SIGKILL at the third. The
+ * first failure is logged to standard error as "fault point store.commit:3". Aborts if the list is malformed, because a
+ * test that injects no fault would prove nothing. Any thread. */
+void kl_fault_set(const char *spec);
+
+extern _Atomic bool kl_fault__armed;
+
+/* Counts one pass through the named point, and returns true if that pass must fail. Use kl_fault() instead. */
+bool kl_fault__pass(const char *name);
+
+/* Returns true if the operation at the named point must fail. Costs one load if no point is armed. Any thread. */
+static inline bool kl_fault(const char *name) {
+    return atomic_load_explicit(&kl_fault__armed, memory_order_relaxed) && kl_fault__pass(name);
+}
 
 #endif

@@ -1,13 +1,12 @@
 // Three servers that are one database: what one of them took is on all, and survives the loss of any.
 import assert from 'node:assert/strict';
-import { readFileSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { rmSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { check } from './lib/cold.js';
 import { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
-import { build, type Server } from './lib/server.js';
+import type { Server } from './lib/server.js';
 import { Socket, type Change } from './lib/ws.js';
 
 let nodes: Server[];
@@ -178,8 +177,7 @@ describe('a cluster of three', { concurrency: false }, () => {
   });
 });
 
-const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
-describe('a leader whose store fails', { skip: hasFaults ? false : 'needs a build with KL_FAULTS' }, () => {
+describe('a leader whose store fails', () => {
   test('ends, and another one leads', { timeout: 120_000 }, async () => {
     const servers = await startCluster({ env: { KALAMDB_FAULT: 'cluster.store:40' } }); // a leader's fortieth commit
     const first = await findLeader(servers);

@@ -12,12 +12,11 @@ import { flushAll } from './lib/cold.js';
 import { Gate } from './lib/gate.js';
 import { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
-import { build, Server, type Config } from './lib/server.js';
+import { Server, type Config } from './lib/server.js';
 
 const MB = 1 << 20;
 const awayBytes = Number(process.env.KL_CLUSTER_AWAY_MB ?? (process.env.KL_CLUSTER_FULL ? 10_240 : 0)) * MB;
 const patience = 60_000 + (awayBytes / MB) * 1000;
-const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
 const small: Config = {
   'cluster.log_keep_bytes': MB / 4,
   'cluster.replace_after_ms': 1500,
@@ -218,7 +217,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     await load.assertWhole();
   });
 
-  test('when it crashes at each step', { skip: hasFaults ? false : 'needs a build with KL_FAULTS' }, async () => {
+  test('when it crashes at each step', async () => {
     const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
     await load.kill(late);
     await outrunLog(nodes);

@@ -1,5 +1,5 @@
 // From one program to the next and back while clients write, until CLUSTER UPGRADE. The next program is
-// tests/next/next_format.c: after the upgrade it writes entries, frames and records that this one cannot read.
+// tests/servers/next_format.c: after the upgrade it writes entries, frames and records that this one cannot read.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { ended, jobOf } from './lib/cold.js';
 import { eventually, sleep } from './lib/random.js';
 import { build, serverBinary, type Server } from './lib/server.js';
 
-const oldProgram = serverBinary, newProgram = join(build, 'kalamdb-server-next');
+const oldProgram = serverBinary, newProgram = join(build, 'tests/kalamdb-server-next');
 
 describe('a cluster that gets a new program', { concurrency: false }, () => {
   const acknowledged: number[] = [];

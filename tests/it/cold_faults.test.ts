@@ -1,7 +1,6 @@
 // Whatever fails or kills the server while rows move: every acknowledged row is there once, what is stored fits
-// together, no file is left over, and the work is done afterwards. A build with KL_FAULTS has the points
-// (src/base/fault.h): KALAMDB_BUILD=build/debug. A few are tried, chosen by the seed; with KL_IT_SCALE=10 or more every
-// passage of every point.
+// together, no file is left over, and the work is done afterwards. The seed chooses a few fault points
+// (src/base/fault.h) to try. With KL_IT_SCALE=10 or more, the test fails every pass through every point.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { cpSync, readFileSync, rmSync } from 'node:fs';
@@ -10,7 +9,7 @@ import { after, before, describe, test } from 'node:test';
 import { compact, flush, jobOf, objectsIn } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually, scale, scaled, seeded, sleep } from './lib/random.js';
-import { build, makeTempDir, Server, serverBinary } from './lib/server.js';
+import { makeTempDir, Server, serverBinary } from './lib/server.js';
 
 // Statements of jobs, and the points that these pass.
 const moving = [
@@ -78,8 +77,7 @@ async function settled(root: Client, id: string): Promise<void> {
 
 const storedFiles = (dir: string) => objectsIn(join(dir, 'storage')).filter((f) => f !== 'manifest.json').sort();
 
-const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
-describe('a fault', { concurrency: 2, skip: hasFaults ? false : 'needs a build with KL_FAULTS' }, () => {
+describe('a fault', { concurrency: 2 }, () => {
   const start = new Map<number, string>();
   const config = { 'flush.check_interval_seconds': 1, 'user_management.deletion_grace_period_days': 0 };
   let made: string;

@@ -1,16 +1,15 @@
 // Whatever fails or kills the server while files come and go: each row has its file, each file a row, and a full disk
-// has a name. Needs a build with KL_FAULTS, as cold_faults.test.ts does: KALAMDB_BUILD=build/debug.
+// has a name.
 import assert from 'node:assert/strict';
-import { readFileSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { check } from './lib/cold.js';
 import { download, filesBelow, refused, storedName, upload, uploaded, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded } from './lib/random.js';
-import { build, Server } from './lib/server.js';
+import { Server } from './lib/server.js';
 
-const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
 const points = [
   'store.commit', 'store.committed', 'file.stage.write', 'blob.fs.sync', 'blob.fs.write', 'garbage.remove',
   'garbage.forget'
@@ -47,7 +46,7 @@ async function fits(server: Server, sure: Set<number>): Promise<void> {
   await eventually(() => assert.deepEqual(filesBelow(join(server.dataDir, 'storage/user/root/f/docs')), names));
 }
 
-describe('files and faults', { skip: hasFaults ? false : 'needs a build with KL_FAULTS', concurrency: 2 }, () => {
+describe('files and faults', { concurrency: 2 }, () => {
   const random = seeded('files and faults');
   for (const point of points) {
     for (const how of ['', '!']) {

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { TLSSocket } from 'node:tls';
 import { SECRET } from './lib/cluster.js';
 import { eventually } from './lib/random.js';
-import { Server, build, makeTempDir } from './lib/server.js';
+import { Server, makeTempDir } from './lib/server.js';
 import {
   PASSWORD, Wire, brief, int32, message, remoteAddress, sslRequest, startup, text, type Login,
 } from './lib/wire.js';
@@ -17,7 +17,6 @@ const dir = makeTempDir();
 const [cert, key] = [join(dir, 'cert.pem'), join(dir, 'key.pem')];
 const certify = (name: string) => execFileSync('openssl', ['req', '-x509', '-newkey', 'ec', '-pkeyopt',
   'ec_paramgen_curve:P-256', '-nodes', '-keyout', key, '-out', cert, '-subj', `/CN=${name}`], { stdio: 'ignore' });
-const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
 const PSQL = '/usr/lib/postgresql/15/bin/psql';
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
 
@@ -176,8 +175,7 @@ test('a user has a limited number of connections', async () => {
   await eventually(() => visit({ user: 'pool' }));
 });
 
-test('an older account gets its verifier at its next login', { skip: !hasFaults && 'needs a build with KL_FAULTS' },
-  async () => {
+test('an older account gets its verifier at its next login', async () => {
   const old = await Server.start({ env: { KALAMDB_FAULT: 'auth.no_verifier:1+' } });
   await old.root().all(['a', 'b'].map((id) => `CREATE USER '${id}' WITH PASSWORD '${PASSWORD}'`).join(';'));
   await (remoteAddress && assert.rejects(visit({ user: 'a', from: remoteAddress }, old), /28P01/));

@@ -3,8 +3,6 @@
 // that is answered in the transaction that acknowledges it has one answer at the end.
 // KL_TOPIC_KILLS=100 takes two minutes. With a debug build (KALAMDB_BUILD=build/debug) the kills are at fault points.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded, sleep } from './lib/random.js';
@@ -13,9 +11,8 @@ import { Server, build } from './lib/server.js';
 const kills = Number(process.env.KL_TOPIC_KILLS ?? scaled(8));
 const partitions = 3;
 const random = seeded('topic crash');
-const hasFaults = /^KL_FAULTS:BOOL=ON$/m.test(readFileSync(join(build, 'CMakeCache.txt'), 'utf8'));
 // After the commit and before the answer; before the commit; between a log's new beginning and the deletion.
-const points = hasFaults ? ['store.committed', 'store.commit', 'topic.trim'] : [];
+const points = ['store.committed', 'store.commit', 'topic.trim'];
 
 const env: Record<string, string> = {};
 let server: Server;

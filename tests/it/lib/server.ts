@@ -1,8 +1,8 @@
 // A real server in a directory of its own: start on a free port of its own, stop, kill, restart.
 //
 // Nothing of the machine's configuration reaches it: the environment is cleaned, HOME and XDG_RUNTIME_DIR are in the
-// temporary directory, so that the local root token is found there. The binary is $KALAMDB_BUILD/kalamdb-server
-// (build/release).
+// temporary directory, so that the local root token is found there. The binary is the one with fault
+// injection, $KALAMDB_BUILD/tests/kalamdb-server; KALAMDB_BUILD defaults to build/release.
 import { spawn, type ChildProcess } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, openSync, closeSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { Socket } from 'node:net';
@@ -17,7 +17,8 @@ import { freePort } from './ports.js';
 
 const root = resolve(fileURLToPath(import.meta.url), '../../../..');
 export const build = resolve(root, process.env.KALAMDB_BUILD ?? 'build/release');
-export const serverBinary = join(build, 'kalamdb-server');
+export const serverBinary = join(build, 'tests/kalamdb-server');
+export const releaseBinary = join(build, 'kalamdb-server');
 export const cliBinary = join(build, 'kalam');
 
 export type ConfigValue = string | number | boolean | string[];

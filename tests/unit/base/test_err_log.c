@@ -187,7 +187,6 @@ static void threads_do_not_mix_lines(void **state) {
 }
 
 static void fault_points(void **state) {
-#ifdef KL_FAULTS
     kl_fault_set("a:2,b:1+");
     assert_false(kl_fault("a"));
     assert_true(kl_fault("a"));
@@ -208,10 +207,6 @@ static void fault_points(void **state) {
     int status;
     assert_int_equal(waitpid(child, &status, 0), child);
     assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
-#else
-    kl_fault_set("a:1");
-    assert_false(kl_fault("a"));
-#endif
 }
 
 int main(void) {

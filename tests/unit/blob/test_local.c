@@ -115,7 +115,6 @@ static void clears_up_after_a_crash(void **state) {
     assert_int_equal(entries(BASE), 1); /* no empty folders but that one */
 }
 
-#ifdef KL_FAULTS
 /* Whatever fails, there is the old object or the new one, and nothing else. */
 static void replaces_whole_or_not(void **state) {
     static const char *const faults[] = {"blob.fs.write:1", "blob.fs.sync:1", "blob.fs.sync:2"};
@@ -131,7 +130,6 @@ static void replaces_whole_or_not(void **state) {
     assert_int_equal(kl_blob_get_file(store, "a/x", NULL, DIR_PATH "/out", NULL, &err), KL_E_IO);
     assert_false(kl_path_exists(DIR_PATH "/out"));
 }
-#endif
 
 static void *churn(void *ctx) {
     for (int i = 0; i < 200; i++) {
@@ -322,9 +320,7 @@ static void reads_xml(void **state) {
 int main(void) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, start, stop)
     const struct CMUnitTest tests[] = {TEST(never_leaves_its_folder), TEST(clears_up_after_a_crash),
-#ifdef KL_FAULTS
         TEST(replaces_whole_or_not),
-#endif
         TEST(survives_folders_that_go), TEST(seals_for_one_storage), TEST(opens_nothing_that_was_changed),
         TEST(finds_the_place), TEST(refuses_texts), TEST(signs_as_published), TEST(reads_xml)};
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -164,7 +164,6 @@ static void shards_are_kept(void **state) {
     assert_int_equal(kl_catalog_user_shards(world.catalog), 8); /* of the data directory, not of the configuration */
 }
 
-#ifdef KL_FAULTS
 /* The very first commit fails: nothing is half made, and the next start begins anew. */
 static void first_commit_fails(void **state) {
     world_close();
@@ -202,9 +201,6 @@ static void commit_fails(void **state) {
     assert_int_equal(make_ns("app"), KL_OK);
 }
 #define FAULT_CASES , CASE(first_commit_fails), CASE(commit_fails)
-#else
-#define FAULT_CASES
-#endif
 
 #define CASE(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
 

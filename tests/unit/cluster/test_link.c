@@ -491,7 +491,6 @@ static void a_certificate_replaces_no_secret(void **state) {
 }
 
 static void a_cut_connection_is_made_again(void **state) {
-#ifdef KL_FAULTS
     struct member a, b;
     place(&a, &b);
     start(&a, "prod", "secret", &b);
@@ -504,9 +503,6 @@ static void a_cut_connection_is_made_again(void **state) {
     votes_pass_both_ways(&a, &b);
     stop(&a);
     stop(&b);
-#else
-    skip();
-#endif
 }
 
 int main(void) {

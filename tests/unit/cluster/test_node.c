@@ -481,7 +481,6 @@ static void without_a_majority_nothing_is_acknowledged(void **state) {
 }
 
 static void cut_connections_and_lost_messages_lose_no_entry(void **state) {
-#ifdef KL_FAULTS
     start_all();
     for (int i = 0; i < 20; i++) {
         write_some(5);
@@ -490,9 +489,6 @@ static void cut_connections_and_lost_messages_lose_no_entry(void **state) {
     kl_fault_set(NULL);
     write_some(5);
     assert_same_entries();
-#else
-    skip();
-#endif
 }
 
 static void one_with_another_secret_stays_outside(void **state) {

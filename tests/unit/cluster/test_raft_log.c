@@ -312,7 +312,6 @@ static void test_forgets(void **state) {
     }
 }
 
-#ifdef KL_FAULTS
 /* What could not be synced is not confirmed, nor anything after it. */
 static void test_failing_disk(void **state) {
     assert_true(kl__raft_log_vote(log_, 1, 6));
@@ -367,7 +366,6 @@ static void test_full_disk(void **state) {
     assert_int_equal(found.vote, 8);
     assert_same(1, 3);
 }
-#endif
 
 int main(void) {
     const struct CMUnitTest tests[] = {
@@ -376,10 +374,8 @@ int main(void) {
         cmocka_unit_test_setup_teardown(test_every_byte, setup, teardown),
         cmocka_unit_test_setup_teardown(test_lost_segment, setup, teardown),
         cmocka_unit_test_setup_teardown(test_forgets, setup, teardown),
-#ifdef KL_FAULTS
         cmocka_unit_test_setup_teardown(test_failing_disk, setup, teardown),
         cmocka_unit_test_setup_teardown(test_full_disk, setup, teardown),
-#endif
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -229,11 +229,9 @@ static void failures_leave_no_file(void **state) {
     snprintf(up, sizeof(up), "%s/../kl-cold-elsewhere.parquet", world.path);
     expect_no_file(c, &r, up, KL_E_UNSUPPORTED);
     expect_no_file(c, &r, file_in_world("no/such/folder.parquet"), KL_E_IO);
-#ifdef KL_FAULTS
     kl_fault_set("cold.sync:1");
     expect_no_file(c, &r, file, KL_E_IO);
     kl_fault_set(NULL);
-#endif
     struct kl_segment s;
     OK(write_rows(c, &r, file, &s, &world.err));
     assert_int_equal(write_rows(c, &r, file, &s, &world.err), KL_E_EXISTS);

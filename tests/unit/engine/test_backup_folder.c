@@ -222,7 +222,6 @@ static void paths(void **state) {
 
 /* A disk that is full or fails, at each point in turn. */
 static void faults(void **state) {
-#ifdef KL_FAULTS
     static const char *const points[] = {"backup.write", "backup.list", "backup.sync"};
     const struct kl_backup_about about = {.server_version = "1"};
     for (size_t p = 0; p < KL_LEN(points); p++) {
@@ -247,9 +246,6 @@ static void faults(void **state) {
         }
         kl_dir_remove(TARGET);
     }
-#else
-    skip();
-#endif
 }
 
 int main(void) {

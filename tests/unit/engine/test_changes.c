@@ -272,9 +272,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(random_dml, setup, teardown),
         cmocka_unit_test_setup_teardown(ddl_beside_writers, setup, teardown),
-#ifdef KL_FAULTS
         cmocka_unit_test_setup_teardown(commit_failure, setup, teardown),
-#endif
     };
     (void)commit_failure;
     return cmocka_run_group_tests(tests, NULL, NULL);

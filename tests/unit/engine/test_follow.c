@@ -338,7 +338,6 @@ static void test_refuses(void **state) {
     check_all();
 }
 
-#ifdef KL_FAULTS
 static void *feed_thread(void *arg) {
     feed();
     return arg;
@@ -362,7 +361,6 @@ static void test_full_disk(void **state) {
     pthread_join(thread, NULL);
     check_all();
 }
-#endif
 
 /* It goes on where it stopped, and knows what it knew. */
 static void test_restart(void **state) {
@@ -404,9 +402,7 @@ int main(void) {
         cmocka_unit_test(test_topics),
         cmocka_unit_test(test_flush),
         cmocka_unit_test(test_refuses),
-#ifdef KL_FAULTS
         cmocka_unit_test(test_full_disk),
-#endif
         cmocka_unit_test(test_restart),
         cmocka_unit_test(test_damaged),
     };

@@ -297,7 +297,6 @@ static void definitions_end_with_the_lead(void **state) {
     kl__workspace_free(ws);
 }
 
-#ifdef KL_FAULTS
 /* Its COMMIT has been answered, so an index is not dropped for what can pass. */
 static void an_index_is_filled_later(void **state) {
     sql("INSERT INTO w.t VALUES (1, 1, 1), (2, 2, 2)");
@@ -312,7 +311,6 @@ static void an_index_is_filled_later(void **state) {
     WAIT_FOR(strcmp(sql("SELECT state FROM system.indexes WHERE table_name = 't' AND index_name IN ('one', 'two')"),
                  "ready\nready\n") == 0);
 }
-#endif
 
 /* A server that has lost the lead does not know yet what its last commit has named. */
 static void who_follows_removes_no_file(void **state) {
@@ -362,9 +360,7 @@ int main(void) {
         CASE(says_that_memory_is_short),
         CASE(who_follows_removes_no_file),
         CASE(definitions_end_with_the_lead),
-#ifdef KL_FAULTS
         CASE(an_index_is_filled_later),
-#endif
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

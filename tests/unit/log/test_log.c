@@ -268,7 +268,6 @@ static void a_log_that_went_back_is_told(void **state) {
     kl_tail_free(tail);
 }
 
-#ifdef KL_FAULTS
 static void a_full_disk_changes_no_batch(void **state) {
     (void)state;
     const struct kl_position at = {.index = 7, .term = 1};
@@ -286,7 +285,6 @@ static void a_full_disk_changes_no_batch(void **state) {
     assert_int_equal(applied.index, 7);
     kl_batch_clear(batches[0]);
 }
-#endif
 
 static enum kl_rc read_all(struct kl_slice bytes) {
     struct kl_entry e;
@@ -335,9 +333,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(a_gap_is_told, setup, teardown),
         cmocka_unit_test_setup_teardown(a_log_that_went_back_is_told, setup, teardown),
         cmocka_unit_test_setup_teardown(damaged_entries, setup, teardown),
-#ifdef KL_FAULTS
         cmocka_unit_test_setup_teardown(a_full_disk_changes_no_batch, setup, teardown),
-#endif
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

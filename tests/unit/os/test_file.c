@@ -106,7 +106,6 @@ static void failures_are_told_apart(void **state) {
 }
 
 static void a_fault_leaves_the_old_or_the_new(void **state) {
-#ifdef KL_FAULTS
     static const char *const before_rename[] = {"os.file.write:1", "os.file.sync:1", "os.file.rename:1"};
     struct kl_err err;
     assert_int_equal(kl_file_write_atomic(DIR_PATH "/f", KL_S("old"), 0600, &err), KL_OK);
@@ -124,7 +123,6 @@ static void a_fault_leaves_the_old_or_the_new(void **state) {
     struct kl_buf b = {0};
     assert_int_equal(kl_file_read(DIR_PATH "/f", 10, &b, &err), KL_E_IO);
     kl_buf_deinit(&b);
-#endif
 }
 
 static void folders_with_parents(void **state) {

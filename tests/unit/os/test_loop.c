@@ -260,7 +260,6 @@ static void delayed_tasks_run_when_they_are_due(void **state) {
 }
 
 static void failures_to_start(void **state) {
-#ifdef KL_FAULTS
     kl_fault_set("os.loop.new:1");
     assert_null(kl_loop_new(0));
     kl_fault_set("os.thread.start:1");
@@ -269,7 +268,6 @@ static void failures_to_start(void **state) {
     kl_fault_set(NULL);
     assert_int_equal(kl_loop_start(l), KL_OK);
     kl_loop_free(l);
-#endif
 }
 
 static void processors_are_counted(void **state) { assert_in_range(kl_cpu_count(), 1, 100000); }

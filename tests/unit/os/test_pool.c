@@ -258,7 +258,6 @@ static void several_threads_make_the_first_post(void **state) {
 }
 
 static void threads_that_cannot_be_started(void **state) {
-#ifdef KL_FAULTS
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 2, .capacity = 50});
     struct kl_task t = {.run = only_count};
     kl_fault_set("os.thread.start:1+");
@@ -267,7 +266,6 @@ static void threads_that_cannot_be_started(void **state) {
     assert_int_equal(kl_pool_post(p, &t), KL_OK); /* with one of the two threads */
     kl_pool_free(p);
     assert_int_equal(ran, 1);
-#endif
 }
 
 /* ---- threads that end slowly ---- */

@@ -63,7 +63,6 @@ static void large(void **state) { check_archive(100); }
 
 static void failures(void **state) {
     struct kl_err err;
-#ifdef KL_FAULTS
     for (int i = 1; i < 6; i++) {
         char fault[32];
         snprintf(fault, sizeof fault, "os.zip.write:%d", i);
@@ -72,7 +71,6 @@ static void failures(void **state) {
         kl_fault_set(NULL);
         assert_int_equal(unlink(FOLDER "/a.zip"), 0);
     }
-#endif
     assert_int_equal(write_archive(0, &err), KL_OK);
     assert_int_equal(write_archive(0, &err), KL_E_IO); /* there is one */
     assert_non_null(strstr(err.msg, "File exists"));

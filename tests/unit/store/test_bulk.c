@@ -347,7 +347,6 @@ static void test_killed(void **state) {
     for (int i = 0; i < 4; i++) {
         version = expect_whole(run_and_kill(version + 1, "", (uint32_t)below(3)));
     }
-#ifdef KL_FAULTS
     static const char *const faults[] = {"bulk.take:1!", "bulk.take:3!", "bulk.take:4!", "bulk.take:7!", "bulk.end:1!"};
     for (size_t i = 0; i < KL_LEN(faults); i++) {
         uint32_t last = run_and_kill(version + 1, faults[i], UINT32_MAX);
@@ -358,7 +357,6 @@ static void test_killed(void **state) {
         assert_int_equal(expect_whole(last), version + 1);
         version++;
     }
-#endif
 }
 
 /* ---- the log ---- */
@@ -399,7 +397,6 @@ static void test_numbers_are_new(void **state) {
 
 /* ---- what fails ---- */
 
-#ifdef KL_FAULTS
 static void test_failures(void **state) {
     struct kl_store *s = open_store(folder);
     struct kl_err err = {0};
@@ -429,7 +426,6 @@ static void test_failures(void **state) {
     kl_store_close(s);
     assert_int_equal(expect_whole(4), 5);
 }
-#endif
 
 static int clean_up(void **state) {
     kl_dir_remove(folder);
@@ -448,9 +444,7 @@ int main(int argc, char **argv) {
         cmocka_unit_test_teardown(test_readers_see_all_or_nothing, clean_up),
         cmocka_unit_test_teardown(test_killed, clean_up),
         cmocka_unit_test_teardown(test_numbers_are_new, clean_up),
-#ifdef KL_FAULTS
         cmocka_unit_test_teardown(test_failures, clean_up),
-#endif
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -276,7 +276,6 @@ static void test_path_that_is_no_folder(void **state) {
     kl_store_close(NULL);
 }
 
-#ifdef KL_FAULTS
 static void expect_refusal(struct kl_batch **b, size_t n) {
     struct kl_err err = {0};
     assert_true(kl_store_failed(store));
@@ -339,7 +338,6 @@ static void test_a_failed_commit_of_two_batches_leaves_none(void **state) {
     expect(KL_CF_ROW, "x", NULL);
     expect(KL_CF_ROW, "y", NULL);
 }
-#endif
 
 /* Enough to be written out to table files and compacted while it goes on. */
 static void test_many_rows_survive_flushes(void **state) {
@@ -471,11 +469,9 @@ int main(void) {
         STORE_TEST(test_delete_spans),
         STORE_TEST(test_second_opener_is_refused),
         STORE_TEST(test_path_that_is_no_folder),
-#ifdef KL_FAULTS
         STORE_TEST(test_a_failed_commit_stops_writes),
         STORE_TEST(test_a_full_disk_refuses_writes_until_there_is_room),
         STORE_TEST(test_a_failed_commit_of_two_batches_leaves_none),
-#endif
         STORE_TEST(test_many_rows_survive_flushes),
         STORE_TEST(test_commits_from_many_threads),
     };
