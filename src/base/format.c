@@ -2,12 +2,13 @@
  *
  *   1   the first one of clusters
  *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
- *   3   tokens of agents and their calls; history of rows; durable streams; standing queries */
+ *   3   tokens of agents and their calls; history of rows; durable streams; standing queries
+ *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_AGENTS
+#define NEWEST KL_FORMAT_LIMITS
 
 static _Atomic unsigned in_use = NEWEST;
 

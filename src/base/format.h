@@ -12,6 +12,7 @@
 #define KL_FORMAT_FIRST 1
 #define KL_FORMAT_POSTGRES 2
 #define KL_FORMAT_AGENTS 3
+#define KL_FORMAT_LIMITS 4
 
 unsigned kl_format_newest(void); /* that this program knows */
 unsigned kl_format(void);        /* in use in this process; it rises while the server runs */

@@ -70,12 +70,12 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
   });
 
   test('keeps its format while a server runs the old program, or is away', async () => {
-    await upgradeSays(/has format 3, the newest that its servers know/);
+    await upgradeSays(/has format 4, the newest that its servers know/);
     await restart(nodes[0], newProgram);
-    await upgradeSays(/stays at format 3: node [23] runs an older program, .*; node [23] runs an older program/);
+    await upgradeSays(/stays at format 4: node [23] runs an older program, .*; node [23] runs an older program/);
     await restart(nodes[1], newProgram);
     await nodes[2].stop();
-    await upgradeSays(/stays at format 3: node 3 does not answer$/);
+    await upgradeSays(/stays at format 4: node 3 does not answer$/);
     await restart(nodes[2], newProgram);
   });
 
@@ -90,11 +90,11 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
 
   test('writes the new format after CLUSTER UPGRADE', async () => {
     await roll(newProgram);
-    await upgradeSays(/upgraded from format 3 to 4|has format 4/);
+    await upgradeSays(/upgraded from format 4 to 5|has format 5/);
     await runJob();
     await writesGoOn();
     await eventually(() => assert.deepEqual(nodes.map(hasNewForms), [true, true, true]));
-    await upgradeSays(/has format 4, the newest/);
+    await upgradeSays(/has format 5, the newest/);
   });
 
   test('refuses the old program then, with its data or without', async () => {
@@ -102,11 +102,11 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
     node.binary = oldProgram;
-    await assert.rejects(node.start(), /upgraded to format 4, and this program knows formats up to 3: install/);
+    await assert.rejects(node.start(), /upgraded to format 5, and this program knows formats up to 4: install/);
     rmSync(node.dataDir, { recursive: true });
     await node.start();
     await eventually(() =>
-      assert.match(node.log(), /upgraded to format 4, and the program of node 3 knows formats up to 3/), 30_000);
+      assert.match(node.log(), /upgraded to format 5, and the program of node 3 knows formats up to 4/), 30_000);
   });
 
   test('fills a server that has the new program and no data', async () => {
