@@ -53,7 +53,6 @@ enum kl__backup_kind {
 struct kl__backup_location {
     struct kl_backup_rules rules;
     char data[4096], base[4096]; /* without symbolic links */
-    const char *closed[5];
 };
 enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *ret, struct kl_err *err);
 #define KL__RESTORE_KEY KL_S("restore") /* of all jobs that read one: there is one at a time */

@@ -14,7 +14,7 @@
 #define POLL_NS 2000000
 
 enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *ret, struct kl_err *err) {
-    static const char *const always[] = {"/etc", "/root", "/var/log"};
+    static const char *const closed[] = {"/etc", "/root", "/var/log"};
     _Static_assert(sizeof(ret->data) >= 4096, "realpath writes PATH_MAX bytes");
     if (e->o.data_dir == NULL || realpath(e->o.data_dir, ret->data) == NULL) {
         return kl_fail(err, KL_E_IO, "the data directory cannot be found: %s",
@@ -32,9 +32,8 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
         }
     }
     snprintf(ret->base, sizeof(ret->base), "%.*s", KL_FMT(base));
-    ret->closed[0] = ret->data;
-    memcpy(ret->closed + 1, always, sizeof(always));
-    ret->rules = (struct kl_backup_rules){.base = ret->base, .closed = ret->closed, .n_closed = 1 + KL_LEN(always)};
+    ret->rules =
+        (struct kl_backup_rules){.base = ret->base, .closed = closed, .n_closed = KL_LEN(closed), .data = ret->data};
     return KL_OK;
 }
 

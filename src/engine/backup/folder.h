@@ -24,8 +24,9 @@
 /* ---- where backups may be ---- */
 struct kl_backup_rules {
     const char *base;          /* absolute folder that relative paths begin at */
-    const char *const *closed; /* no backup is in or below these; missing ones do not matter */
+    const char *const *closed; /* no backup is in or below these, except below a base that they contain */
     size_t n_closed;
+    const char *data; /* the data directory, which never holds a backup; may be NULL */
 };
 /* The absolute path that was meant, by its text alone. KL_E_INVALID_INPUT: empty, too long, or with
  * "..", NUL or another control character in it. */

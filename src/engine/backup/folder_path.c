@@ -104,15 +104,27 @@ enum kl_rc kl_backup__absolute(
 
 /* ---- the way there ---- */
 
-static enum kl_rc check_open(const struct kl_backup_rules *r, int fd, const char *path, struct kl_err *err) {
-    struct stat here, st;
+static bool is_same_directory(const struct stat *here, const char *path) {
+    struct stat st;
+    return path != NULL && stat(path, &st) == 0 && st.st_dev == here->st_dev && st.st_ino == here->st_ino;
+}
+
+/* Fails if the directory `fd` is the data directory or a closed one. A closed directory is accepted if it is
+ * `above_base`, which means that the path continues into the base that the operator chose. */
+static enum kl_rc check_open(
+    const struct kl_backup_rules *r, int fd, const char *path, bool above_base, struct kl_err *err) {
+    struct stat here;
     if (fstat(fd, &here) != 0) {
         return kl_backup__io("look at", path, errno, err);
     }
-    for (size_t i = 0; i < r->n_closed; i++) {
-        if (stat(r->closed[i], &st) == 0 && st.st_dev == here.st_dev && st.st_ino == here.st_ino) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "A backup cannot be in or below %s", r->closed[i]);
+    const char *closed = is_same_directory(&here, r->data) ? r->data : NULL;
+    for (size_t i = 0; !above_base && i < r->n_closed; i++) {
+        if (is_same_directory(&here, r->closed[i])) {
+            closed = r->closed[i];
         }
+    }
+    if (closed != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "A backup cannot be in or below %s", closed);
     }
     return KL_OK;
 }
@@ -153,6 +165,12 @@ static enum kl_rc enter_folder(int at, const char *name, const char *path, bool 
     return rc;
 }
 
+/* Returns true if `path` is `directory` or is below it. Both are absolute. */
+static bool is_within(const char *path, const char *directory) {
+    size_t n = strlen(directory);
+    return strncmp(path, directory, n) == 0 && (path[n] == '/' || path[n] == '\0');
+}
+
 /* As far as there are folders, or with `make` to the end. ret_whole: that was the end. */
 static enum kl_rc walk_path(
     const struct kl_backup_rules *r, const char *path, bool make, int *ret_fd, bool *ret_whole, struct kl_err *err) {
@@ -163,6 +181,7 @@ static enum kl_rc walk_path(
     if (fd < 0) {
         return kl_backup__io("enter", "/", errno, err);
     }
+    size_t base_len = is_within(path, r->base) ? strlen(r->base) : 0;
     *ret_whole = true;
     while (*ret_whole && next_part(&rest, &part)) {
         snprintf(name, sizeof(name), "%.*s", KL_FMT(part));
@@ -172,7 +191,7 @@ static enum kl_rc walk_path(
             break;
         }
         KL_TRY(enter_folder(fd, name, so_far, make, &fd, err));
-        enum kl_rc rc = check_open(r, fd, so_far, err);
+        enum kl_rc rc = check_open(r, fd, so_far, strlen(so_far) < base_len, err);
         if (rc != KL_OK) {
             close(fd);
             return rc;

@@ -97,11 +97,15 @@ static const char *below(const char *folder, const char *address) {
     return strncmp(folder, address, n) == 0 && address[n] == '/' ? address + n + 1 : NULL;
 }
 
+/* Returns true if the file is in the data directory or in a system directory. The default storage is always open,
+ * wherever the operator has put the data directory. */
 static bool is_closed(const struct kl_engine *e, const char *address) {
     static const char *const closed[] = {"/etc", "/root", "/proc", "/sys", "/dev", "/run", "/boot", "/var/log"};
+    if (e->o.storage_dir != NULL && below(e->o.storage_dir, address) != NULL) {
+        return false;
+    }
     char *data = e->o.data_dir != NULL ? realpath(e->o.data_dir, NULL) : NULL;
-    bool stored = e->o.storage_dir != NULL && below(e->o.storage_dir, address) != NULL;
-    bool is = data != NULL && below(data, address) != NULL && !stored;
+    bool is = data != NULL && below(data, address) != NULL;
     free(data);
     for (size_t i = 0; i < KL_LEN(closed); i++) {
         is = is || below(closed[i], address) != NULL;

@@ -19,7 +19,7 @@
 #define TARGET DIR_PATH "/new/target"
 
 static const char *const closed[] = {"/missing", CLOSED};
-static const struct kl_backup_rules rules = {DIR_PATH, closed, KL_LEN(closed)};
+static const struct kl_backup_rules rules = {.base = DIR_PATH, .closed = closed, .n_closed = KL_LEN(closed)};
 static struct kl_err err;
 
 #define OK(expr)                                                                                                       \
@@ -220,6 +220,21 @@ static void paths(void **state) {
     FAILS(kl_backup_open(&rules, DIR_PATH, &b, &err), KL_E_NOT_FOUND, "There is no backup in");
 }
 
+/* A server that runs in /root/kalamdb can write backups there, but nowhere else in /root. */
+static void base_in_closed_directory(void **state) {
+    struct kl_backup_rules inside = rules;
+    inside.base = CLOSED "/base";
+    inside.data = CLOSED "/base/data";
+    OK(kl_dir_make(inside.data, 0700, &err));
+    OK(kl_backup_may_create(&inside, CLOSED "/base/monday", &err));
+    FAILS(kl_backup_may_create(&inside, CLOSED "/base2/monday", &err), KL_E_INVALID_INPUT, "in or below " CLOSED);
+    FAILS(kl_backup_may_create(&inside, CLOSED "/base/data/monday", &err), KL_E_INVALID_INPUT, "/base/data");
+    inside.base = CLOSED "/base/data/backups";
+    FAILS(kl_backup_may_create(&inside, CLOSED "/base/data/backups/monday", &err), KL_E_INVALID_INPUT, "/base/data");
+    inside.base = CLOSED;
+    FAILS(kl_backup_may_create(&inside, CLOSED "/monday", &err), KL_E_INVALID_INPUT, "in or below " CLOSED);
+}
+
 /* A disk that is full or fails, at each point in turn. */
 static void faults(void **state) {
     static const char *const points[] = {"backup.write", "backup.list", "backup.sync"};
@@ -255,6 +270,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(no_plain_file, setup, teardown),
         cmocka_unit_test_setup_teardown(whole_or_none, setup, teardown),
         cmocka_unit_test_setup_teardown(paths, setup, teardown),
+        cmocka_unit_test_setup_teardown(base_in_closed_directory, setup, teardown),
         cmocka_unit_test_setup_teardown(faults, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
