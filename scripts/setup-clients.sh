@@ -5,6 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+export PATH=$PWD/build/deps/bin:$PATH
 pins=$PWD/scripts/clients
 mkdir -p build/deps/clients
 cd -P build/deps/clients

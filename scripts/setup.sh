@@ -1,16 +1,28 @@
 #!/usr/bin/env bash
-# setup.sh [LIST...]: installs what is missing for building the server and `kalam`: the Debian packages of packages.txt;
-# in build/deps/usearch the library of vector indexes, compiled here from the source that scripts/usearch pins; in
-# build/deps/duckdb DuckDB's library and header, which scripts/duckdb pins; in build/deps/raft libraft, which
-# scripts/raft pins; in build/deps/ui, reached as ui/node_modules, what the Admin UI is built with. Each LIST adds the
-# packages of packages-LIST.txt; "test" also the npm packages that package-lock.json pins, in build/deps/node_modules,
-# reached as ./node_modules, and other versions of Node in build/deps/nodes.
+# setup.sh [LIST...]: installs whatever is missing for building the server and `kalam`.
 #
-# Node fetches the pinned packages, builds the Admin UI and runs the tests. No package's own scripts run; each must have
-# the hash of its lock file. A run with nothing to do ends at once: a stamp in build/deps holds a hash of what was asked
-# for. Files there are replaced, never written to: trees may share them by hard links.
+#   Debian packages      scripts/packages.txt, and scripts/packages-LIST.txt for each LIST
+#   build/deps/bin       Node and npm, pinned by scripts/nodes; they build the console and run the tests
+#   build/deps/duckdb    DuckDB's library and header, pinned by scripts/duckdb
+#   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
+#   build/deps/raft      libraft, pinned by scripts/raft
+#   ui/node_modules      the console's build tools; a link into build/deps
+#   node_modules         the npm packages of the tests, if LIST includes "test"; a link into build/deps
+#
+# Every npm package must match the hash in its lock file, and no package's install scripts run. A stamp in build/deps
+# records the hash of each pin, so a run with nothing to do is fast. Files are replaced and never modified, because
+# several checkouts may share them through hard links.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+case "$(uname -m)" in
+x86_64) arch=x64 ;;
+aarch64) arch=arm64 ;;
+*)
+    echo "unsupported processor $(uname -m): DuckDB and Node are pinned for x86_64 and aarch64" >&2
+    exit 1
+    ;;
+esac
 
 deps=build/deps
 mkdir -p "$deps/duckdb"
@@ -36,38 +48,33 @@ install_debian_packages() {
     mark_done "packages${*:+-$*}" "${lists[@]}"
 }
 
-# Any Node from Debian 12's on will do; one that is there is taken, wherever it came from.
-need_node() {
-    if ! command -v node >/dev/null || ! command -v npm >/dev/null; then
-        scripts/install-packages.sh scripts/packages-node.txt
-    fi
-    if ! node -e 'process.exit(Number(process.versions.node.split(".")[0]) >= 18 ? 0 : 1)'; then
-        echo "Node $(node --version) is too old: 18 or newer is needed" >&2
-        exit 1
-    fi
-}
-
 # npm_install FROM TO: the packages that FROM/package-lock.json pins, into TO/node_modules.
 npm_install() {
-    need_node
     rm -rf "$2/node_modules" "$2/package.json" "$2/package-lock.json"
     mkdir -p "$2"
     cp "$1/package.json" "$1/package-lock.json" "$2/"
     npm ci --prefix "$2" --ignore-scripts --no-audit --no-fund --loglevel=error
 }
 
+# Installs the pinned Node and npm, and links them from build/deps/bin. The machine's own npm only downloads them.
+install_node() {
+    is_done nodes scripts/nodes/package-lock.json && [ -x "$deps/bin/node" ] && return
+    rm -rf "${deps:?}/bin"
+    if ! command -v node >/dev/null || ! command -v npm >/dev/null; then
+        scripts/install-packages.sh scripts/packages-node.txt
+    fi
+    npm_install scripts/nodes "$deps/nodes"
+    mkdir "$deps/bin"
+    ln -s "../nodes/node_modules/node22-$arch/bin/node" "$deps/bin/node"
+    ln -s ../nodes/node_modules/npm/bin/npm-cli.js "$deps/bin/npm"
+    ln -s ../nodes/node_modules/npm/bin/npx-cli.js "$deps/bin/npx"
+    mark_done nodes scripts/nodes/package-lock.json
+}
+
 install_duckdb() {
-    local arch new=$deps/duckdb-packages
+    local new=$deps/duckdb-packages
     is_done duckdb scripts/duckdb/package-lock.json && [ -e "$deps/duckdb/libduckdb.so" ] &&
         [ -e "$deps/duckdb/duckdb.node" ] && return
-    case "$(uname -m)" in
-    x86_64) arch=x64 ;;
-    aarch64) arch=arm64 ;;
-    *)
-        echo "There is no DuckDB library for $(uname -m): x86_64 and aarch64 are served" >&2
-        exit 1
-        ;;
-    esac
     npm_install scripts/duckdb "$new"
     # Tests read Parquet with duckdb.node.
     mv "$new/node_modules/@duckdb/node-bindings-linux-$arch"/{libduckdb.so,duckdb.node} "$deps/duckdb/"
@@ -128,28 +135,18 @@ install_test_packages() {
     mark_done npm package-lock.json
 }
 
-# Vite needs a newer Node than Debian 12 has: then the newest of scripts/nodes runs it.
 install_ui_packages() {
     is_done ui ui/package-lock.json && [ -e ui/node_modules/vite ] && return
-    need_node
-    scripts/ui.sh --node >/dev/null || install_nodes
-    # npm leaves out what does not run on the Node that it runs on itself.
-    PATH=$(dirname "$(scripts/ui.sh --node)"):$PATH npm_install ui "$deps/ui"
+    npm_install ui "$deps/ui"
     ln -sfn "../$deps/ui/node_modules" ui/node_modules
     mark_done ui ui/package-lock.json
 }
 
-# The oldest and the newest Node that the SDK is for. Apart from the other packages, since their `node` would be taken
-# for this machine's by `npx`.
-install_nodes() {
-    is_done nodes scripts/nodes/package-lock.json && return
-    npm_install scripts/nodes "$deps/nodes"
-    mark_done nodes scripts/nodes/package-lock.json
-}
-
 install_debian_packages "$@"
+install_node
+export PATH=$PWD/$deps/bin:$PATH
 install_duckdb
 install_usearch
 install_raft
 install_ui_packages
-case " $* " in *" test "*) install_test_packages && install_nodes ;; esac
+case " $* " in *" test "*) install_test_packages ;; esac

@@ -11,7 +11,7 @@ import { bundle, Site } from './browser.js';
 const others = resolve(import.meta.dirname, '../../../build/deps/nodes/node_modules');
 
 /** The oldest and the newest Node: their names and paths. */
-export const nodes = (existsSync(others) ? readdirSync(others) : []).filter((name) => name.startsWith('node')).sort()
+export const nodes = (existsSync(others) ? readdirSync(others) : []).filter((name) => /^node\d/.test(name)).sort()
   .map((name): [string, string] => [name, join(others, name, 'bin/node')]);
 
 /** `program` is a module of sdk/test. */
