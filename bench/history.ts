@@ -1,7 +1,7 @@
 // What HISTORY costs a write, beside PostgreSQL with a trigger that keeps the same, and how long UNDO and AS OF take.
 // All parts take turns; medians of several rounds.
 //
-//   make bench-history    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5,
+//   make bench NAME=history    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5,
 //                         KL_BENCH_ROWS=100000 of the large tables
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';

@@ -3,7 +3,7 @@
 // the queries of one user, and three times: with hot rows; with archived ones, as those of a table without a
 // FLUSH_POLICY are after a minute; and with a cache that holds half of these.
 //
-//   make bench-pgwire    KL_BENCH_SECONDS=5 is how long each run lasts, KL_BENCH_ROUNDS=3, KL_BENCH_SCALE=10
+//   make bench NAME=pgwire    KL_BENCH_SECONDS=5 is how long each run lasts, KL_BENCH_ROUNDS=3, KL_BENCH_SCALE=10
 import { execFile } from 'node:child_process';
 import { loadavg } from 'node:os';
 import { promisify } from 'node:util';

@@ -1,7 +1,7 @@
 // What row-level security costs. 1,000,000 messages in 10,000 rooms, 100,000 memberships of 2,000 people in 50 rooms
 // each; beside the same rows without policies, and PostgreSQL with the same policies. Medians of several rounds.
 //
-//   make bench-policies    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5
+//   make bench NAME=policies    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';

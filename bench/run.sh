@@ -58,7 +58,7 @@ build=${KALAMDB_BUILD:-$root/build/release}
 bin=$build/bench
 server=$build/kalamdb-server
 
-for program in "$server" "$build/kalam" "$build/tests/unit/unit_sql_test_plan" \
+for program in "$server" "$build/kalam" "$build/tests/unit/unit" \
     "$bin"/{kl_load,kl_live_bench,kl_fanout,kl_idle,kl_subs,kl_snapshot,kl_startup,kl_bench_setup} \
     "$bin"/{redis_live,bare_h2o,bare_fanout,duckdb_group,kl_chat,store_compact}; do
     if [ ! -x "$program" ]; then

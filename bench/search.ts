@@ -2,7 +2,7 @@
 // that reads the same bytes and nothing else (bare_vectors). Then 100,000 of 384 floats with a vector index, beside the
 // library of that index alone (bare_hnsw).
 //
-//   make bench-search    KL_BENCH_SECONDS=5 is how long each part lasts
+//   make bench NAME=search    KL_BENCH_SECONDS=5 is how long each part lasts
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';

@@ -1,7 +1,7 @@
 // Search by word. 100,000 messages of twenty words with a text index, beside the same rows in PostgreSQL with a GIN
 // index over to_tsvector: a rare word, and the newest with two frequent ones. Then INSERT with and without the index.
 //
-//   make bench-search    KL_BENCH_SECONDS=5 is how long each part lasts
+//   make bench NAME=search    KL_BENCH_SECONDS=5 is how long each part lasts
 import { execFile, execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';

@@ -348,7 +348,7 @@ measure_neighbour() {
 
 measure_bind() {
     local line
-    line=$("$build/tests/unit/unit_sql_test_plan" 2>&1 | awk '
+    line=$("$build/tests/unit/unit" sql/plan 2>&1 | awk '
         / ns: / { t = $1 / 1000; name = tolower($3); printf "%s%s_us=%.3f", (n++ ? " " : ""), name, t;
             if (t > most) most = t }
         END { if (n) printf " most_us=%.3f\n", most; else exit 1 }')

@@ -1,7 +1,7 @@
 // What standing queries cost an INSERT that matches none of them: processor time of the writers for each row, without
 // queries and with 100,000, in each way of spreading them. Also how long it takes to add them, and to start with them.
 //
-//   make bench-standing    KL_BENCH_QUERIES=100000 and KL_BENCH_ROWS=200000 are the sizes
+//   make bench NAME=standing    KL_BENCH_QUERIES=100000 and KL_BENCH_ROWS=200000 are the sizes
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { loadavg } from 'node:os';

@@ -2,7 +2,7 @@
 // take and acknowledge a hundred messages at a time. Then the way of one row: to a live query, and to a consumer whose
 // messages are pushed. Then INSERT at 64 clients into a table without and with a source.
 //
-//   make bench-topics    KL_BENCH_SECONDS=5 is how long each part lasts
+//   make bench NAME=topics    KL_BENCH_SECONDS=5 is how long each part lasts
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';

@@ -1,10 +1,28 @@
 #!/usr/bin/env bash
-# Runs the benchmarks against build/release.
+# bench.sh [NAME [ARGUMENT...]]: installs what a benchmark needs, builds it and runs it. See bench/README.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-if [ ! -f bench/run.sh ]; then
-    echo "bench/run.sh does not exist: there are no benchmarks to run" >&2
-    exit 1
-fi
-export KALAMDB_BUILD=${KALAMDB_BUILD:-$PWD/build/release}
-exec bash bench/run.sh "$@"
+export KALAMDB_BUILD=$PWD/build/release PATH=$PWD/build/deps/bin:$PWD/node_modules/.bin:$PATH
+name=${1:-sql}
+arguments=("${@:2}")
+
+# Installs the peers and the named client sets, and builds the programs.
+prepare() {
+    scripts/setup.sh bench test || exit
+    [ $# -eq 0 ] || scripts/setup-clients.sh "$@" || exit
+    scripts/build.sh release kalamdb-server test-server kalam bench/all unit
+}
+
+case "$name" in
+sql) prepare && bench/run.sh "${arguments[@]}" ;;
+live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
+history | pgwire | policies | standing | topics) prepare && tsx "bench/$name.ts" "${arguments[@]}" ;;
+streams) prepare durable-streams && tsx bench/streams.ts "${arguments[@]}" ;;
+search) prepare && tsx bench/search.ts && tsx bench/search_text.ts ;;
+queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
+*)
+    echo "unknown benchmark \"$name\": the names are" \
+        "sql, live, cold, history, pgwire, policies, queries, search, standing, streams and topics" >&2
+    exit 2
+    ;;
+esac

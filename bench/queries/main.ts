@@ -19,7 +19,7 @@ import { Wire } from '../../tests/it/lib/wire.js';
 import { isOver, report, type Both, type Result, type WriterEffect } from './report.js';
 import { HttpTimer, WireTimer, manners, medians, type Manner, type Run } from './timing.js';
 
-const usage = `make bench-queries ARGS='...'
+const usage = `make bench NAME=queries ARGS='...'
   --seed N          repeats a run; without it a new one
   --statements N    how many (300)
   --rows N          one schema, hot, whose largest table has N rows, in place of four with 1,000 to 1,000,000

@@ -1,13 +1,13 @@
 // Live queries over a bad network, while random writes go on: every snapshot is one that the table could have had, and
-// in the end each equals a fresh SELECT. KL_SDK_BREAKS says how often connections break (40).
+// in the end each equals a fresh SELECT.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, createClient, LogLevel, type Client, type Row } from '@kalamdb/client';
-import { eventually, seeded } from '../../tests/it/lib/random.js';
+import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Chaos, troubles } from './lib/chaos.js';
 
-const breaks = Number(process.env.KL_SDK_BREAKS ?? 40);
+const breaks = scaled(15);
 const random = seeded('breaks');
 let server: Server;
 let chaos: Chaos;

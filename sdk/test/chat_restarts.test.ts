@@ -2,16 +2,15 @@
 // the pages: afterwards every message is there once, with one answer to each question, and the watches are right, also
 // those of somebody who was removed and invited all the time.
 //
-// With KL_SOAK_SECONDS (`make soak`) there are ten restarts of either kind, in place of two.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { Auth, createClient, LogLevel, type KalamError } from '@kalamdb/client';
-import { eventually, seeded, sleep, type Random } from '../../tests/it/lib/random.js';
+import { eventually, scaled, seeded, sleep, type Random } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { startExample } from './lib/example.js';
 
-const restarts = process.env.KL_SOAK_SECONDS ? 10 : 2;
+const restarts = scaled(1);
 
 /** Somebody with the page open. */
 function createPerson(url: string, name: string, random: Random) {

@@ -1,7 +1,7 @@
 // The three servers of a cluster are restarted one after the other, and nobody notices: neither programs with live
 // queries, nor those that write, nor the tabs of a browser with their queue, nor a worker, nor `kalam import`.
 //
-// Each server has 30 connections with a live query; with KL_CLUSTER_FULL=1, 3,000.
+// Each server has 30 connections with a live query; KL_IT_SCALE multiplies that number.
 import assert from 'node:assert/strict';
 import { execFile, fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -15,13 +15,13 @@ import { createConsumerClient, runConsumer } from '@kalamdb/consumer';
 import { build } from 'esbuild';
 import type { Browser } from 'playwright-core';
 import { findLeader, startCluster, untilWhole } from '../../tests/it/lib/cluster.js';
-import { eventually, sleep } from '../../tests/it/lib/random.js';
+import { eventually, scaled, sleep } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, type Server } from '../../tests/it/lib/server.js';
 import { connect, working, type Witness } from '../../tests/it/lib/witnesses.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import type { Heard } from './lib/listeners.js';
 
-const CONNECTIONS = process.env.KL_CLUSTER_FULL ? 3000 : 30;
+const CONNECTIONS = scaled(30);
 const PROGRAMS = 3; // among which they are shared
 // Thousands of clients have machines of their own. Here they need most of this one to move, so the others leave it.
 const PAUSE_MS = CONNECTIONS / 6;

@@ -198,7 +198,7 @@ test('once(): the work is done once, also when its worker is killed and the serv
   await createTopic('work.once', 'WITH (visibility_timeout_seconds = 1)');
   await add([200, 'a'], [201, 'a'], [202, 'a'], [203, 'a']);
   const worker = fork(new URL('./consumer_worker.ts', import.meta.url),
-    [server.url, server.rootToken(), 'work.once', 'g']);
+    [server.url, server.rootToken(), 'work.once', 'g'], { execArgv: ['--import=tsx'] });
   assert.deepEqual((await once(worker, 'message'))[0], 0);
   worker.kill('SIGKILL');
   await once(worker, 'exit');

@@ -206,7 +206,7 @@ test('kalamdb-orm writes tables that Drizzle can use', async () => {
   await server.createUser('generator', 'service', password);
   const out = join(server.dir, 'schema.ts');
   const run = (...args: string[]) => promisify(execFile)(process.execPath,
-    [...process.execArgv, fileURLToPath(new URL('../orm/src/cli.ts', import.meta.url)), ...args],
+    ['--import=tsx', fileURLToPath(new URL('../orm/src/cli.ts', import.meta.url)), ...args],
     { env: { ...process.env, KALAMDB_URL: server.url, KALAMDB_USER: 'generator', KALAMDB_PASSWORD: password } });
   await run('--namespace', 'gen', '--out', out, '--include-system-columns');
   assert.equal(readFileSync(out, 'utf8'), readFileSync(new URL('./orm_schema.ts', import.meta.url), 'utf8'));

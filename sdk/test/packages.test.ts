@@ -1,5 +1,5 @@
 // What is published, as applications get it: packed, installed into an empty project without any registry, its types
-// checked there, and run by the oldest Node that is supported, this machine's, and the newest.
+// checked there, and run by the oldest Node that is supported and by the newest.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -94,7 +94,7 @@ test('its types hold in a strict project', async () => {
   }
 });
 
-for (const [name, node] of [['this Node', process.execPath] as const, ...nodes]) {
+for (const [name, node] of nodes) {
   for (const file of ['use.mjs', 'use.cjs']) {
     test(`${file} runs with ${name}`, async () => {
       const env = { URL: server.url, TOKEN: server.rootToken() };

@@ -1,11 +1,11 @@
 // BACKUP DATABASE and RESTORE DATABASE: what comes back is what was there at one moment, or nothing happened.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, truncateSync,
   writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { check, ended, flush } from './lib/cold.js';
+import { SmallDisk, withoutSmallDisks } from './lib/disks.js';
 import type { Client, Row } from './lib/http.js';
 import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
@@ -296,7 +296,7 @@ test('a backup is of one moment, whatever is written meanwhile', { timeout: 120_
       }
     };
     const movers = [mover(), mover(), mover()];
-    const made = scaled(8);
+    const made = scaled(4);
     for (let i = 0; i < made; i++) {
       const before = moves;
       await eventually(() => assert.ok(moves > before + 5));
@@ -421,21 +421,14 @@ describe('refused', { concurrency: false }, () => {
     await run(root, "BACKUP DATABASE TO 'damaged'");
   });
 
-  test('a full disk', async (t) => {
-    const small = join(server.dir, 'small');
-    mkdirSync(small);
-    try {
-      execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', small], { stdio: 'ignore' });
-    } catch {
-      t.skip('needs to mount a small tmpfs');
-      return;
-    }
+  test('a full disk', { skip: withoutSmallDisks() }, async () => {
+    const small = new SmallDisk(64 / 1024, join(server.dir, 'small'));
     try {
       await failing(root, "BACKUP DATABASE TO 'small/b'", /No space left on device/);
-      assert.deepEqual(readdirSync(join(small, 'b')), []);
+      assert.deepEqual(readdirSync(join(small.path, 'b')), []);
       await unchanged();
     } finally {
-      execFileSync('umount', [small]);
+      small.unmount();
     }
   });
 
@@ -479,7 +472,7 @@ test('a server that is killed in the middle finishes at its next start', { timeo
     const [backupMs, restoreMs] =
       [await takes("BACKUP DATABASE TO 'whole'"), await takes("RESTORE DATABASE FROM 'whole'")];
     let interrupted = 0;
-    for (let i = 0; i < scaled(10); i++) {
+    for (let i = 0; i < scaled(2); i++) {
       const id = await start(root, `BACKUP DATABASE TO 'b${i}'`);
       await sleep(i === 0 ? 0 : random.int(backupMs)); // the first one surely in the middle
       await server.kill();

@@ -1,5 +1,4 @@
-// RESTORE .. TO TIMESTAMP: random writes, and the state of random moments is there again. KL_MOMENT_SECONDS: how long
-// it writes; an hour finds more than the usual seconds.
+// RESTORE .. TO TIMESTAMP: random writes, and the state of random moments is there again.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -8,10 +7,9 @@ import { after, before, describe, test } from 'node:test';
 import { check, compact, ended, flush, jobOf } from './lib/cold.js';
 import { download, storedName, uploaded, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
-import { eventually, seeded } from './lib/random.js';
+import { eventually, scaled, seeded } from './lib/random.js';
 import { Server, serverBinary } from './lib/server.js';
 
-const seconds = Number(process.env.KL_MOMENT_SECONDS ?? 2);
 
 describe('a backup with its log', { concurrency: false }, () => {
   const random = seeded('backup_moment');
@@ -101,7 +99,7 @@ describe('a backup with its log', { concurrency: false }, () => {
     await root.message("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
     const from = await newest();
     const moments: [string, string][] = [];
-    for (const end = Date.now() + seconds * 1000; Date.now() < end;) {
+    for (let left = scaled(30); left > 0; left--) {
       for (let i = random.int(12); i > 0; i--) {
         await change();
       }
@@ -110,7 +108,7 @@ describe('a backup with its log', { concurrency: false }, () => {
       }
       moments.splice(moments.length < 1000 ? moments.length : random.int(1000), 1, [await now(), await state()]);
     }
-    for (let i = 0; i < 3 + seconds / 20; i++) {
+    for (let i = 0; i < scaled(3); i++) {
       const [moment, was] = i === 0 ? moments.at(-1)! : random.pick(moments);
       await restore('DATABASE', moment, from);
       assert.equal(await state(), was, `state of ${moment}`);

@@ -10,7 +10,8 @@ import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import type { Client, Reply } from './lib/http.js';
-import { eventually, sleep } from './lib/random.js';
+import { longTest } from './lib/long.js';
+import { assertTiming, eventually, scaled, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const rows = 60_000;
@@ -186,14 +187,16 @@ describe('KILL QUERY', { concurrency: false }, () => {
 });
 
 describe('cancelling', { concurrency: false }, () => {
-  for (const [name, sql] of works) {
-    test(`the client leaves: ${name}`, { timeout: 60_000 }, async () => {
+  // Both causes end a statement through the same checks, so `make test` tries one of them for each kind of work.
+  for (const [i, [name, sql]] of works.entries()) {
+    const [testLeaving, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
+    testLeaving(`the client leaves: ${name}`, { timeout: 60_000 }, async () => {
       const bytes = await leave(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
       assert.equal(bytes, 0, 'it was answered: too little work to be a test');
       await isCalm(name);
       await nothingIsLeft(name);
     });
-    test(`its time is over: ${name}`, { timeout: 60_000 }, async () => {
+    testTimeout(`its time is over: ${name}`, { timeout: 60_000 }, async () => {
       const begin = Date.now();
       const reply = await root.sql(`SET statement_timeout = 300; ${sql}`);
       const took = Date.now() - begin;
@@ -201,7 +204,7 @@ describe('cancelling', { concurrency: false }, () => {
       assert.equal(reply.http, 400, JSON.stringify(reply.error));
       assert.equal(reply.error!.code, 'SQL_EXECUTION_ERROR');
       assert.match(reply.error!.message, /canceling statement due to statement timeout$/);
-      assert.ok(took < 3000, `${took} ms`);
+      assertTiming(took < 3000, `${took} ms`);
       await isCalm(name);
       await nothingIsLeft(name);
     });
@@ -245,7 +248,7 @@ describe('cancelling', { concurrency: false }, () => {
     const begin = Date.now();
     await root.fail('SET statement_timeout = 200; CREATE INDEX of_big ON c.big (v, id, n)', 'SQL_EXECUTION_ERROR',
       /canceling statement due to statement timeout$/);
-    assert.ok(Date.now() - begin < 3000, `${Date.now() - begin} ms`);
+    assertTiming(Date.now() - begin < 3000, `${Date.now() - begin} ms`);
     assert.deepEqual(await root.rows("SELECT index_name FROM system.indexes WHERE index_name = 'of_big'"), []);
     await root.ok('CREATE INDEX of_big ON c.big (v, id, n)');
     assert.equal(await root.value("SELECT COUNT(*) FROM c.big WHERE v = repeat(md5('77'), 6)"), '1');
@@ -274,7 +277,7 @@ describe('cancelling', { concurrency: false }, () => {
         answered++;
       }
     });
-    for (let round = 0; round < 4; round++) {
+    for (let round = 0; round < scaled(2); round++) {
       await Promise.all(
         works.map(([, sql], i) => leave(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
     }

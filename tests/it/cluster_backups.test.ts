@@ -8,10 +8,10 @@ import { assertSameData, makeLeader, startCluster } from './lib/cluster.js';
 import { ended, flush, jobOf } from './lib/cold.js';
 import { download, filesBelow, storedName, uploaded, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
+import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 
-const full = process.env.KL_CLUSTER_FULL === '1';
 
 describe('backups of a cluster', { concurrency: false }, () => {
   let nodes: Server[], ann: Client;
@@ -180,7 +180,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
     assert.deepEqual(await root().rows("SELECT user_id FROM system.users WHERE user_id = 'bob'"), []);
   });
 
-  test('WITH LOG begin anew when the server with the newest one stays away', { skip: !full }, async () => {
+  longTest('WITH LOG begin anew when the server with the newest one stays away', async () => {
     await lead(3);
     const last = await another('logged', await newest('logged')), holder = nodes[2];
     assert.deepEqual(holders(last), [3]);

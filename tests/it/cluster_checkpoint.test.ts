@@ -1,5 +1,5 @@
 // Servers that the log cannot bring up to date are filled with a checkpoint, while clients write and a supervisor asks.
-// KL_CLUSTER_FULL=1: 10 GB are written while one is away; KL_CLUSTER_AWAY_MB: so many.
+// With KL_IT_SCALE=100, 10 GB are written while one server is down.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -11,11 +11,12 @@ import { assertSameData, findLeader, makeLeader, startCluster } from './lib/clus
 import { flushAll } from './lib/cold.js';
 import { Gate } from './lib/gate.js';
 import { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { longTest } from './lib/long.js';
+import { eventually, full, long } from './lib/random.js';
 import { Server, type Config } from './lib/server.js';
 
 const MB = 1 << 20;
-const awayBytes = Number(process.env.KL_CLUSTER_AWAY_MB ?? (process.env.KL_CLUSTER_FULL ? 10_240 : 0)) * MB;
+const awayBytes = (full ? 10_240 : 128) * MB;
 const patience = 60_000 + (awayBytes / MB) * 1000;
 const small: Config = {
   'cluster.log_keep_bytes': MB / 4,
@@ -51,7 +52,7 @@ class Load {
   }
 
   private async write(node: Server, reader: Server): Promise<void> {
-    for (; !this.done; await sleep(10)) { // a pace, so that the load leaves the processor to what is tested
+    for (; !this.done; await sleep(long ? 10 : 50)) { // leaves the processor to the transfer
       const id = Load.next++;
       if ((await node.root().sql(`INSERT INTO c.small VALUES (${id})`).catch(() => null))?.http === 200) {
         this.acknowledged.push(id);
@@ -65,7 +66,7 @@ class Load {
 
   // A connection that is taken in the last moment before a restart may be closed; none is ever refused.
   private async supervise(node: Server): Promise<void> {
-    for (; !this.done; await sleep(10)) { // far more often than a real one, to meet the restart
+    for (; !this.done; await sleep(long ? 10 : 50)) { // far more often than a real one, to meet the restart
       const wasUp = !this.down.has(node);
       const answer = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
       if (answer !== 200 && answer !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
@@ -258,8 +259,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
   }
 });
 
-const large = { skip: !awayBytes && 'set KL_CLUSTER_FULL', timeout: 4 * patience };
-test('much is written while a server is away', large, async (t) => {
+longTest('much is written while a server is away', { timeout: 4 * patience }, async (t) => {
   const keep = Math.min(awayBytes / 8, 1024 * MB);
   const nodes = await startCluster(
     { config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' } });

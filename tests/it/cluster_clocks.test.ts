@@ -5,12 +5,12 @@ import { movedClock } from './lib/clock.js';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Inserts } from './lib/inserts.js';
-import { eventually } from './lib/random.js';
+import { eventually, full } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Ack, type Batch, type Change, type Message } from './lib/ws.js';
 
 const [second, day] = [1 / 3600, 24]; // in hours
-const kills = process.env.KL_CLUSTER_FULL ? 50 : 2;
+const kills = full ? 50 : 2;
 const clock = movedClock(); // of node 1, which founds the cluster
 let nodes: Server[];
 let ann: Client;

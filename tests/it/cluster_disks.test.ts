@@ -7,7 +7,7 @@ import { findLeader } from './lib/cluster.js';
 import { low, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
 import { filesBelow } from './lib/files.js';
 import { Inserts } from './lib/inserts.js';
-import { eventually, seeded } from './lib/random.js';
+import { eventually, full, seeded } from './lib/random.js';
 import type { Server } from './lib/server.js';
 
 let nodes: Server[];
@@ -143,8 +143,8 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     const random = seeded('cluster disks');
     await soon(() => nodes[0].root().ok(
       "CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
-    inserts = new Inserts(nodes, 'default.big', process.env.KL_CLUSTER_FULL ? 20_000 : 100_000);
-    for (let round = 0; round < (process.env.KL_CLUSTER_FULL ? 20 : 3); round++) {
+    inserts = new Inserts(nodes, 'default.big', full ? 20_000 : 100_000);
+    for (let round = 0; round < (full ? 20 : 3); round++) {
       await inserts.goOn(random.range(1, 20));
       const some = disks.filter((_, i) => i === round % 3 || random.range(0, 2) > 0);
       await Promise.all(some.map((disk) => disk.fill()));

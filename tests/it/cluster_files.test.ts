@@ -9,13 +9,13 @@ import { compact, ended, flush, jobOf, objectsIn } from './lib/cold.js';
 import { download, filesBelow, reference, storedName, upload, uploaded } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
-import { eventually, sleep } from './lib/random.js';
+import { eventually, full, sleep } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
 import { TroubledStore } from './lib/trouble.js';
 import { unzip } from './lib/zip.js';
 
 const patience = 30_000;
-const [uploadBytes, users, rounds] = process.env.KL_CLUSTER_FULL ? [20 << 20, 300, 6] : [1_500_000, 8, 1];
+const [uploadBytes, users, rounds] = full ? [20 << 20, 300, 6] : [1_500_000, 8, 1];
 let nodes: Server[];
 let ann: Client;
 

@@ -1,5 +1,5 @@
-// Large things through a follower: COPY, kalam import, long writes, restores. KL_CLUSTER_FULL=1: over 1 GB, and then
-// nobody may be elected meanwhile or need much memory; KL_LARGE_MB: another size.
+// Large things through a follower: COPY, kalam import, long writes, restores. KL_IT_SCALE=100: over 1 GB, and then
+// nobody may be elected meanwhile or need much memory.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -11,11 +11,10 @@ import { text } from 'node:stream/consumers';
 import { after, before, describe, test, type TestContext } from 'node:test';
 import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { jobOf } from './lib/cold.js';
-import { eventually, sleep } from './lib/random.js';
+import { eventually, full, sleep } from './lib/random.js';
 import { cleanEnv, cliBinary, type Server } from './lib/server.js';
 
-const full = process.env.KL_CLUSTER_FULL === '1';
-const rows = Number(process.env.KL_LARGE_MB ?? (full ? 1100 : 12)) * 1000; // of 1,000 bytes
+const rows = (full ? 1100 : 12) * 1000; // of 1,000 bytes
 const some = Math.min(rows / 2, 90_000); // that one statement writes
 const patience = full ? 1_800_000 : 120_000;
 

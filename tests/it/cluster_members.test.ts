@@ -5,6 +5,7 @@ import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startAnother, startCluster } from './lib/cluster.js';
+import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, type Server } from './lib/server.js';
 
@@ -161,8 +162,8 @@ describe('the servers of a cluster', { concurrency: false }, () => {
     assert.deepEqual(await nodes[1].root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2], [3]]);
   });
 
-  const slow = { skip: !process.env.KL_CLUSTER_FULL && 'only with KL_CLUSTER_FULL=1' }; // each waits for 9 s
-  test('keep no place for servers that were to join and never answered', slow, async () => {
+  // Each join waits for nine seconds.
+  longTest('keep no place for servers that were to join and never answered', async () => {
     const root = (await findLeader(nodes)).root();
     await Promise.all([11, 12, 13, 14, 15, 16, 17].map((id) =>
       root.fail(`CLUSTER JOIN ${id} 127.0.0.1:${id} http://127.0.0.1:${id}`, undefined, /cannot join/)));

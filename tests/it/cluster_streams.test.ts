@@ -4,11 +4,10 @@ import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Links } from './lib/links.js';
-import { eventually } from './lib/random.js';
+import { eventually, full } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Ack, type Batch, type Change } from './lib/ws.js';
 
-const FULL = process.env.KL_CLUSTER_FULL === '1';
 const links = new Links();
 let nodes: Server[];
 let ann: Client;
@@ -152,7 +151,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('a server that was away has all rows, and they outlive two leaders', { timeout: 120_000 }, async () => {
     await create('kept');
-    const text = 'x'.repeat(FULL ? 500_000 : 20_000), n = 150; // a copy of several pieces
+    const text = 'x'.repeat(full ? 500_000 : 20_000), n = 150; // a copy of several pieces
     const away = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
     await away.kill();
     for (let id = 0; id < n; id++) {
@@ -178,7 +177,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('no row is lost when the lead is handed over under load', { timeout: 120_000 }, async () => {
     await create('handed');
-    const taken: number[] = [], text = 'z'.repeat(FULL ? 20_000 : 2000);
+    const taken: number[] = [], text = 'z'.repeat(full ? 20_000 : 2000);
     let next = 0, done = false;
     const writers = range(0, 6).map(async (i) => {
       while (!done && next < 9000) { // the buffer has room for them
@@ -188,7 +187,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
         }
       }
     });
-    for (let i = 0; i < (FULL ? 30 : 6); i++) {
+    for (let i = 0; i < (full ? 30 : 6); i++) {
       const before = taken.length;
       await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${i % 3 + 1}`), 30_000);
       await eventually(() => assert.ok(taken.length > before + 20 || next >= 9000), 30_000);
@@ -238,7 +237,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     const term = () => leader.root().value('SELECT current_term FROM system.cluster WHERE is_self');
     const first = await term();
     await Promise.all(range(0, 4).map(async (id) => {
-      for (let i = 0; i < (FULL ? 1000 : 25); i++) {
+      for (let i = 0; i < (full ? 1000 : 25); i++) {
         await at(leader).ok('INSERT INTO s.heavy VALUES ($1, $2)', [id * 10 + i % 10, `${i} ${text}`]);
       }
     }));

@@ -4,11 +4,10 @@ import { after, before, describe, test } from 'node:test';
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, full } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
-const FULL = process.env.KL_CLUSTER_FULL === '1';
 let nodes: Server[];
 let service: Client;
 
@@ -134,7 +133,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
       onChange: (ctx, { data }) => ctx.once((tx) => tx.sql`INSERT INTO q.done VALUES (${data.id})`),
     }));
     let n = 0;
-    const add = async (count = FULL ? 2000 : 60) => {
+    const add = async (count = full ? 2000 : 60) => {
       await clients[0].query(`INSERT INTO q.jobs SELECT i FROM generate_series(${n + 1}, ${n += count}) g(i)`, [],
         { idempotencyKey: `up to ${n}` });
     };

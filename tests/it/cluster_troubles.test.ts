@@ -1,7 +1,7 @@
 // Three servers under load, whose leader is killed, stopped, cut off, or has its disk filled, again and again. Whatever
 // a client was told stays true (lib/witnesses.ts), and in the end all servers have the same data.
 //
-// Each trouble happens once; with KL_CLUSTER_FULL=1 there are a hundred.
+// Each trouble happens once; with KL_IT_SCALE=100 there are a hundred.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertSameData, findLeader, startCluster, untilWhole } from './lib/cluster.js';
@@ -9,11 +9,10 @@ import { movedClock } from './lib/clock.js';
 import { startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
 import { isLinearizable } from './lib/linearizable.js';
 import { Links } from './lib/links.js';
-import { eventually, seeded, sleep } from './lib/random.js';
+import { eventually, full, long, scaled, seeded, sleep } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { ledger, registers, transfers, working } from './lib/witnesses.js';
 
-const isFull = Boolean(process.env.KL_CLUSTER_FULL);
 const random = seeded('troubles');
 
 /** Begins it, and gives what ends it. */
@@ -23,7 +22,7 @@ type Trouble = (leader: Server) => Promise<() => unknown>;
 async function start(options: Parameters<typeof startCluster>[0] = {}) {
   const links = new Links();
   const { nodes, disks } = withoutSmallDisks() ? { nodes: await startCluster(options, undefined, links), disks: [] }
-    : await startOnSmallDisks(isFull ? 1024 : 256, options, undefined, links);
+    : await startOnSmallDisks(full ? 1024 : 256, options, undefined, links);
   return { nodes, troubles: troublesOf(nodes, links, disks) };
 }
 
@@ -90,15 +89,15 @@ test('the search for an order finds stale reads and lost writes', () => {
 
 test('what clients were told stays true, whatever happens to the leader', { timeout: 3_600_000 }, async () => {
   const { nodes, troubles } = await start();
-  await endure(nodes, troubles, isFull ? 100 : Object.keys(troubles).length);
+  await endure(nodes, troubles, full ? 100 : Object.keys(troubles).length);
 });
 
-for (const [ahead, hours] of [['ten seconds', 10 / 3600], ['a day', 24]] as const) {
-  const skip = isFull ? false : 'only with KL_CLUSTER_FULL=1';
-  test(`also with a clock that is ${ahead} ahead`, { skip, timeout: 3_600_000 }, async () => {
+const clocks = [['ten seconds', 10 / 3600], ['a day', 24]] as const;
+for (const [ahead, hours] of long ? clocks : []) {
+  test(`also with a clock that is ${ahead} ahead`, { timeout: 3_600_000 }, async () => {
     const clock = movedClock();
     clock.set(hours);
     const { nodes, troubles } = await start({ each: (id) => (id === 3 ? { env: clock.env } : {}) });
-    await endure(nodes, troubles, 100, nodes.slice(0, 2));
+    await endure(nodes, troubles, scaled(1), nodes.slice(0, 2));
   });
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { check, compact, ended, flush, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, scaled } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 let server: Server;
@@ -155,7 +155,7 @@ test('transactions while the rows that they read leave the cache', async () => {
       }
     });
     const write = async () => {
-      for (let i = 1; i <= 20; i++) {
+      for (let i = 1; i <= scaled(5); i++) {
         const results = await owner.all(
           `BEGIN; SELECT count(t) FROM s.a; UPDATE s.a SET v = v + 1 WHERE id = ${i}; SELECT count(DISTINCT x) ` +
           'FROM generate_series(1, 500000) AS g(x); COMMIT');

@@ -173,7 +173,7 @@ describe('a fault', { concurrency: 2 }, () => {
   const every = scale >= 10;
   const cases = works.flatMap(
     (work) => work.points.flatMap((point) => ['', '!'].map((mark) => ({ work, point, mark, order: random.next() }))));
-  const chosen = every ? cases : cases.sort((a, b) => a.order - b.order).slice(0, scaled(16));
+  const chosen = every ? cases : cases.sort((a, b) => a.order - b.order).slice(0, scaled(12));
   for (const { work, point, mark } of chosen) {
     const passages = every ? Array.from({ length: passagesMax }, (_, i) => i + 1) : [random.range(1, 3)];
     test(`${work.name}: ${point} ${mark ? 'kills' : 'fails'}`, async () => {

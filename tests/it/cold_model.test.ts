@@ -2,8 +2,8 @@
 // users are compared with tables in memory (lib/coldmodel.ts), while tables are flushed and compacted, indexes come and
 // go, subscribers resume and the server is stopped or killed.
 //
-// A step is one statement. KL_COLD_STEPS says how many (default: what can be done in 20 s). A difference prints the
-// statements that touched the rows that are wrong, and the jobs that ran meanwhile.
+// A step is one statement. A difference prints the statements that touched the wrong rows, and the jobs that ran
+// meanwhile.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { alter, compareRows, Table, undo, Writer, type Difference, type Statement } from './lib/coldmodel.js';
@@ -13,9 +13,7 @@ import { Random, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
-const asked = process.env.KL_COLD_STEPS;
-const steps = asked ? Number(asked) : Infinity;
-const seconds = asked ? Infinity : scaled(20);
+const steps = scaled(2000);
 const stepsOfWorld = 6000;
 const stepsOfRound = 500; // between two quiet points
 const total = {
@@ -391,11 +389,11 @@ class World {
   }
 }
 
-test(`no statement tells where rows are ${asked ? `over ${steps} steps` : `for ${seconds} s`}`, { timeout: 3_600_000 },
+test(`no statement tells where rows are over ${steps} steps`, { timeout: 3_600_000 },
   async () => {
     const random = seeded('cold model');
     const start = performance.now();
-    const more = () => total.steps < steps && performance.now() - start < seconds * 1000;
+    const more = () => total.steps < steps;
     while (more()) {
       const world = new World(random);
       const end = total.steps + stepsOfWorld;

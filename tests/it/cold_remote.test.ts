@@ -1,11 +1,11 @@
 // Tables whose archived rows lie in another storage: a second folder, S3, Azure, Google, and the S3 endpoint that the
 // environment names as for tests/unit/blob/test_store.c. Then what becomes of them when the storage does not work.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { compact, ended, flush, jobOf, objectsIn } from './lib/cold.js';
+import { SmallDisk, withoutSmallDisks } from './lib/disks.js';
 import type { Gcs } from './lib/gcs.js';
 import type { Client } from './lib/http.js';
 import { namedS3, startAzure, startGcs, startS3, type ObjectStore } from './lib/objectstores.js';
@@ -332,16 +332,10 @@ describe('copies of remote files', { concurrency: false }, () => {
     }
     assert.equal(copies().includes(left), false);
   });
-  test('do without a disk that is full', async (t) => {
+  test('do without a disk that is full', { skip: withoutSmallDisks() }, async () => {
     await server.stop();
     rmSync(folder(), { recursive: true });
-    mkdirSync(folder());
-    try {
-      execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=160k', 'tmpfs', folder()], { stdio: 'ignore' });
-    } catch {
-      t.skip('needs to mount a small tmpfs');
-      return await server.start();
-    }
+    const disk = new SmallDisk(160 / 1024, folder());
     try {
       await server.start();
       for (const table of tables) {
@@ -354,7 +348,7 @@ describe('copies of remote files', { concurrency: false }, () => {
       assert.equal(await count('r.a'), 1500);
       await server.stop();
     } finally {
-      execFileSync('umount', ['-l', folder()]);
+      disk.unmount();
     }
     await server.start();
   });

@@ -89,7 +89,7 @@ describe('concurrency', { concurrency: false }, () => {
       await root.ok(create(t));
     }
     const users = await Promise.all(['x1', 'x2', 'x3'].map((u) => server.createUser(u)));
-    const end = Date.now() + 4000 * scaled(1);
+    let changesLeft = scaled(50);
     const unexpected: string[] = [];
     const attempt = async (who: Client, sql: string) => {
       const r = await who.sql(sql);
@@ -101,7 +101,7 @@ describe('concurrency', { concurrency: false }, () => {
     };
     let column = 0;
     const changer = (async () => {
-      while (Date.now() < end) {
+      for (; changesLeft > 0; changesLeft--) {
         const t = random.pick(tables);
         const dice = random.next();
         if (dice < 0.5) {
@@ -119,7 +119,7 @@ describe('concurrency', { concurrency: false }, () => {
     })();
     const workers = users.flatMap((who) =>
       Array.from({ length: 3 }, async () => {
-        while (Date.now() < end) {
+        while (changesLeft > 0) {
           const t = random.pick(tables);
           await attempt(who, random.pick([
             `INSERT INTO ${t} (v) VALUES ('x'), ('y')`, `SELECT * FROM ${t}`, `UPDATE ${t} SET v = 'z' WHERE v = 'x'`,
@@ -130,7 +130,7 @@ describe('concurrency', { concurrency: false }, () => {
       }),
     );
     const watcher = (async () => {
-      while (Date.now() < end) {
+      while (changesLeft > 0) {
         const t = random.pick(tables);
         const copy = new Copy(users[0], 'w', `SELECT id, v FROM ${t}`);
         await copy.connect().catch(() => undefined);

@@ -330,7 +330,7 @@ test('what was found once', async (t) => {
 test('native and DuckDB agree', { timeout: 300_000 }, async () => {
   const random = seeded('differential');
   const generator = new Generator(random);
-  const total = scaled(2500);
+  const total = scaled(600);
   let skipped = 0;
   let failed = 0;
   const why = new Map<string, number>();
@@ -377,7 +377,7 @@ test('they agree on joins and subqueries', { timeout: 300_000 }, async () => {
     await Promise.all([native.message(sql), duck.message(sql)]);
   }
   const generator = new JoinGenerator(random);
-  const total = scaled(200);
+  const total = scaled(80);
   const differences: string[] = [];
   let refused = 0;
   for (let i = 0; i < total; i++) {

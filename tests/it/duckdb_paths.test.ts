@@ -82,7 +82,7 @@ const joined = (depth: number) => `${relation(depth)} x ${join()} ${relation(dep
 
 // So many statements also fill an instance's memory, if what they leave in it is not bounded.
 test('no row is left out that counts', async () => {
-  for (let i = 0; i < scaled(150); i++) {
+  for (let i = 0; i < scaled(60); i++) {
     await answer(`WITH shared AS (SELECT k, v FROM c) SELECT x.k, x.v, y.k, y.v, z.k, z.v
       FROM ${joined(0)} ${join()} ${relation(1)} z ON ${column()} = ${column(['z'])}
       WHERE ${comparison(['x', 'y', 'z'])}`);

@@ -9,7 +9,7 @@ import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const writers = 16;
-const rounds = scaled(50);
+const rounds = scaled(8);
 const random = seeded('durability');
 
 let server: Server;

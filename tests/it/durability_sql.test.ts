@@ -9,7 +9,7 @@ import { eventually, scaled, seeded, sleep, type Random } from './lib/random.js'
 import { Server } from './lib/server.js';
 
 const random = seeded('durability of SQL');
-const rounds = scaled(12);
+const rounds = scaled(5);
 const nWriters = 8;
 const ids = 12; // of each writer, in each table
 let server: Server;

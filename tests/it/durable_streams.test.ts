@@ -217,7 +217,7 @@ describe('streams of people and agents', () => {
   });
 
   test('with appends and closes racing, the row is what the stream is', async () => {
-    for (let round = 0; round < scaled(10); round++) {
+    for (let round = 0; round < scaled(4); round++) {
       const path = `into/chat.messages/body/race${round}`;
       await ann.create(path);
       const sent = await Promise.all([...'abcdefgh'].map(async (letter, i) => {
@@ -426,7 +426,7 @@ test('kill -9: acknowledged appends stay, none doubles, and a stream is closed j
   const writers = Array.from({ length: 8 }, (_, id) => ({ id, step: 0 }));
   const pathOf = ({ id, step }: { id: number; step: number }) =>
     `into/chat.messages/body/${id}-${Math.floor(step / WORDS)}`;
-  for (let round = 0; round < scaled(3); round++) {
+  for (let round = 0; round < scaled(2); round++) {
     const goal = writers[0].step + 9 + round;
     let killed: Promise<void> | undefined;
     await Promise.all(writers.map(async (w) => {

@@ -9,7 +9,7 @@ import { flush } from './lib/cold.js';
 import { filesWith } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
-import { eventually, sleep } from './lib/random.js';
+import { eventually, long, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { TroubledStore } from './lib/trouble.js';
 
@@ -310,7 +310,7 @@ describe('a server that is killed while it erases', { concurrency: false }, () =
   test('goes on until nothing is left', async () => {
     const root = server.root();
     await setUp(root);
-    for (let round = 0; round < 8; round++) {
+    for (let round = 0; round < 8; round += long ? 1 : 3) {
       const user = `u${round}`;
       const canaries = await fill(root, await server.createUser(user));
       assert.match(await root.message(`DROP USER '${user}'`), /being erased/);

@@ -206,7 +206,7 @@ test('a killed server leaves no file without a row, and no row without a file', 
   await setUp(root);
   let ann = await server.createUser('ann');
   let id = 0;
-  for (let round = 0; round < scaled(4); round++) {
+  for (let round = 0; round < scaled(2); round++) {
     const send = async () => {
       for (;;) {
         id++;

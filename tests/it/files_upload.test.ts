@@ -7,12 +7,12 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { download, filesBelow, reference, refused, storedName, uploaded } from './lib/files.js';
 import type { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, scaled } from './lib/random.js';
 import { build, Server } from './lib/server.js';
 
 const GB = 1 << 30;
 const sanitized = /asan|tsan/.test(build); // they keep what was freed
-const LARGE = Number(process.env.KL_UPLOAD_BYTES ?? 256 << 20); // many times what the server may take for it
+const LARGE = scaled(256 << 20); // many times what the server may take for it
 let server: Server;
 let alice: Client;
 

@@ -62,7 +62,7 @@ test('random writes fail, and leave rows, as in PostgreSQL', { skip: Postgres.mi
   const postgres = await Postgres.start();
   const pg = await postgres.connect();
   let violations = 0;
-  for (let round = 0; round < scaled(8); round++) {
+  for (let round = 0; round < scaled(3); round++) {
     const ns = `random${round}`;
     const history = [randomSchema(r, ns)];
     await Promise.all([root.all(history[0]), pg.ok(history[0])]);

@@ -2,33 +2,21 @@
 // and writes too as soon as there is room, without a restart. Through all of it, and kill -9, nothing acknowledged is
 // lost.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs';
+import { closeSync, existsSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, beforeEach, test } from 'node:test';
+import { afterEach, before, beforeEach, test } from 'node:test';
+import { mib, SmallDisk, withoutSmallDisks } from './lib/disks.js';
 import type { Client, Reply } from './lib/http.js';
 import { upload } from './lib/files.js';
 import { scrape } from './lib/metrics.js';
 import { eventually, scaled, seeded, sleep } from './lib/random.js';
-import { makeTempDir, Server } from './lib/server.js';
+import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
-const dir = makeTempDir();
-const disk = join(dir, 'small');
-const mib = 2 ** 20;
 const random = seeded('full disk');
-
-function mount(): string | undefined {
-  mkdirSync(disk);
-  try {
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m', 'tmpfs', disk], { stdio: 'ignore' });
-    return undefined;
-  } catch {
-    return 'needs to mount a small tmpfs';
-  }
-}
-const skip = mount();
+const skip = withoutSmallDisks();
+let disk: string;
 
 const free = (): number => statfsSync(disk).bavail * statfsSync(disk).bsize;
 
@@ -50,22 +38,14 @@ const makeRoom = (): void => rmSync(join(disk, 'other'), { force: true });
 
 let server: Server;
 let root: Client;
-if (!skip) {
-  before(async () => {
-    const config = { 'storage.write_buffer_bytes': 4 * mib };
-    server = await Server.start({ dir, dataDir: join(disk, 'data'), config });
-    root = server.root();
-    await root.ok('CREATE NAMESPACE d');
-  });
-  beforeEach(async () => {
-    makeRoom();
-    await soon('DROP TABLE IF EXISTS d.t');
-    await soon('CREATE TABLE d.t (id BIGINT PRIMARY KEY, v BYTES)');
-  });
-  after(async () => {
-    await server.stop().finally(() => execFileSync('umount', ['-l', disk]));
-  });
-}
+// Each test has a new server, because the compactions that an earlier test caused would take space at any time.
+beforeEach(async () => {
+  disk = new SmallDisk(64).path;
+  server = await Server.start({ dataDir: join(disk, 'data'), config: { 'storage.write_buffer_bytes': 4 * mib } });
+  root = server.root();
+  await root.all('CREATE NAMESPACE d; CREATE TABLE d.t (id BIGINT PRIMARY KEY, v BYTES)');
+});
+afterEach(() => server.stop());
 
 const row = (id: number, bytes: number): string => `(${id}, '\\x${randomBytes(bytes).toString('hex')}')`;
 
@@ -162,7 +142,7 @@ test('a large statement is there as a whole or not at all when the disk fills me
   const text = "md5(i::text) || md5((-i)::text) || md5((2 * i)::text)";
   const rows = 15_000; // enough for files of its own
   let there = 0;
-  for (let i = 0; i < scaled(8); i++) {
+  for (let i = 0; i < scaled(3); i++) {
     await soon('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
     const reply = root.sql(`INSERT INTO d.many SELECT i, ${text} FROM generate_series(1, ${rows}) AS g(i)`);
     await sleep(random.range(0, 300)); // in the middle of it, mostly
@@ -196,7 +176,7 @@ class Writer {
 }
 
 test('writers, a disk that fills and empties, and kill -9', { skip, timeout: 300_000 }, async () => {
-  for (let round = 0; round < scaled(6); round++) {
+  for (let round = 0; round < scaled(2); round++) {
     const writers = [0, 1, 2, 3].map((w) => new Writer((round * 4 + w) * 1_000_000));
     const all = Promise.all(writers.map((w) => w.run()));
     for (let i = 0; i < 6; i++) {

@@ -269,6 +269,8 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual(await bob.rows('SELECT n FROM h.bare AS OF $1', [second]), [[-2]]);
     await runJob(root, "RESTORE TABLE h.bare FROM 'b' INTO h.again");
     await assertTooOld(bob, 'SELECT * FROM h.again', first);
+    // A large commit takes its ids up to two seconds ahead. After a restart, history can begin that late.
+    await eventually(() => bob.rows("SELECT n FROM h.again AS OF '0 seconds ago'"));
     const [, old] = await bob.all("DELETE FROM h.again WHERE TRUE; SELECT n FROM h.again AS OF '0 seconds ago'");
     assert.deepEqual(old!.rows, [[-1]]);
   });

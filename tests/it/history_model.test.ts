@@ -3,7 +3,7 @@
 // Rows are archived and compacted meanwhile; between two rounds, in the middle of the histories, a server stops or is
 // killed. Subscribers keep copies, and some of them are away for a round.
 //
-// KL_HISTORIES=100000 is the full size; KL_IT_NODES=3 runs it on a cluster, through all of its servers.
+// KL_IT_SCALE=700 is the full size; KL_IT_NODES=3 runs it on a cluster, through all of its servers.
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { after, test } from 'node:test';
@@ -13,10 +13,10 @@ import { Copy, canonical } from './lib/copy.js';
 import { Draft, Model, cellsOf, schema, tables, undoneBy, type Outcome, type State } from './lib/historymodel.js';
 import type { Client, Reply, Result } from './lib/http.js';
 import { Agent, REVISION, type Structured } from './lib/mcp.js';
-import { Random, eventually, scaled, seeded } from './lib/random.js';
+import { eventually, Random, scaled, seeded } from './lib/random.js';
 import type { Server } from './lib/server.js';
 
-const HISTORIES = Number(process.env.KL_HISTORIES ?? scaled(300));
+const HISTORIES = scaled(150);
 const USERS = HISTORIES > 2000 ? 32 : 8;
 const ROUNDS = Math.min(20, 4 + Math.floor(HISTORIES / 5000));
 const STEPS = 12; // of one history

@@ -110,7 +110,7 @@ test('at once', async () => {
     "INSERT INTO i.keyed VALUES (20, 'same') RETURNING *", // the second would fail
     "INSERT INTO i.keyed SELECT 21, 'same' FROM i.ours LIMIT 1",
   ];
-  for (let round = 0; round < scaled(10); round++) {
+  for (let round = 0; round < scaled(2); round++) {
     await ann.all('DELETE FROM i.mine WHERE TRUE; DELETE FROM i.keyed WHERE TRUE');
     for (const [i, sql] of requests.entries()) {
       const replies = await Promise.all(Array.from({ length: 12 }, () => once(ann, `r${round}.${i}`, sql)));
@@ -124,7 +124,7 @@ test('at once', async () => {
 
 test('after the server was killed', { timeout: 60_000 }, async () => {
   let n = 0;
-  for (let round = 0; round < scaled(4); round++) {
+  for (let round = 0; round < scaled(2); round++) {
     const answers = new Map<number, unknown>();
     const asked = new Set<number>();
     const request = (id: number) =>

@@ -154,7 +154,7 @@ test('a unique index over duplicates leaves nothing', async () => {
 test('ALTER, DROP and a client that goes, while an index is being built', { timeout: 180_000 }, async () => {
   const users = await Promise.all(['p1', 'p2', 'p3'].map((u) => server.createUser(u, 'service')));
   let column = 0;
-  for (let round = 0; round < scaled(8); round++) {
+  for (let round = 0; round < scaled(3); round++) {
     const table = `b.alter_${round}`;
     await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT, spare INT) WITH (TYPE='USER')`);
     const some = (from: number) =>

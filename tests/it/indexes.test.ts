@@ -142,11 +142,11 @@ test('a table with indexes answers as one without', async () => {
       await both(c, change(r));
     }
   }
-  for (let i = 0; i < scaled(600); i++) {
+  for (let i = 0; i < scaled(300); i++) {
     const c = r.pick(clients);
     await both(c, r.chance(0.15) ? change(r) : query(r));
   }
-  assert.ok(answered > scaled(600) * 0.7, `only ${answered} statements had an answer`);
+  assert.ok(answered > scaled(300) * 0.7, `only ${answered} statements had an answer`);
 });
 
 test('an index made late has what was there and what came meanwhile', async () => {

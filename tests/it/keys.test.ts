@@ -40,12 +40,7 @@ describe('keys', { concurrency: false }, () => {
     for (const type of ['USER', 'SHARED']) {
       test(`${sql} in a ${type} table`, async (t) => {
         const table = `k.t${n}_${type.toLowerCase()}`;
-        const made = await root.sql(`CREATE TABLE ${table} (id ${sql} PRIMARY KEY, v INT) WITH (TYPE='${type}')`);
-        if (made.status === 'error') {
-          assert.match(made.error!.message, /key/i);
-          t.skip(`not a key here: ${made.error!.message}`);
-          return;
-        }
+        await root.ok(`CREATE TABLE ${table} (id ${sql} PRIMARY KEY, v INT) WITH (TYPE='${type}')`);
         const copy = new Copy(root, 'c', `SELECT * FROM ${table}`);
         await copy.connect();
         t.after(() => copy.disconnect());
@@ -90,13 +85,8 @@ describe('keys', { concurrency: false }, () => {
     }
   });
 
-  test('several columns', async (t) => {
-    const made = await root.sql("CREATE TABLE k.multi (a TEXT, b INT, v INT, PRIMARY KEY (a, b)) WITH (TYPE='USER')");
-    if (made.status === 'error') {
-      assert.match(made.error!.message, /Composite PRIMARY KEY/i);
-      t.skip('not in this version');
-      return;
-    }
+  test('several columns', async () => {
+    await root.ok("CREATE TABLE k.multi (a TEXT, b INT, v INT, PRIMARY KEY (a, b)) WITH (TYPE='USER')");
     await root.ok("INSERT INTO k.multi VALUES ('x', 1, 1), ('x', 2, 2), ('y', 1, 3), ('', 0, 4)");
     await root.fail("INSERT INTO k.multi VALUES ('x', 2, 9)", 'SQL_EXECUTION_ERROR', /[Pp]rimary key violation/);
     await root.fail(

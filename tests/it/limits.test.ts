@@ -9,7 +9,7 @@ import { Agent, request } from 'node:http';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { assertTiming, eventually, sleep } from './lib/random.js';
 import { build, Server, underTsan } from './lib/server.js';
 
 const isSanitized = /asan|tsan/.test(build);
@@ -164,8 +164,9 @@ describe('sizes', { concurrency: false }, () => {
     while (Date.now() - started < 2000) {
       await root.ok('SELECT v FROM l.t WHERE id = 5');
       others++;
+      await sleep(5); // leaves the processor to the slow statement
     }
-    assert.ok(others > 100, `only ${others} short statements in two seconds beside a slow one`);
+    assertTiming(others > 100, `only ${others} short statements in two seconds beside a slow one`);
     await slow;
     assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
   });
@@ -318,7 +319,7 @@ describe('sizes', { concurrency: false }, () => {
     await root.ok('DELETE FROM l.signs WHERE id % 2 = 0');
     await root.ok('DELETE FROM l.signs WHERE id IN (SELECT id FROM l.signs WHERE id > 10)');
     const took = performance.now() - filled;
-    assert.ok(took < 3 * (filled - start), `${took} ms, after ${filled - start} ms for its rows`);
+    assertTiming(took < 3 * (filled - start), `${took} ms, after ${filled - start} ms for its rows`);
     assert.equal(await root.value("SELECT string_agg(id::TEXT, ' ' ORDER BY id) FROM l.signs"), '1 3 5 7 9');
   });
   test('a stranger who takes all connections does not end the writes of others', async () => {

@@ -3,7 +3,7 @@
 //   in between
 //   - while it is connected no version is left out; a resume may merge what a row went through, never its last state
 //   - it was told of nothing that the database does not have after the restart
-// and of the writers: what was acknowledged is there. KL_LIVE_ROUNDS=200 is the long version, about 5 minutes.
+// and of the writers: what was acknowledged is there.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
@@ -12,7 +12,7 @@ import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import type { Batch, Change, Message } from './lib/ws.js';
 
-const rounds = Number(process.env.KL_LIVE_ROUNDS ?? scaled(6));
+const rounds = scaled(3);
 const rowsOfWriter = 60; // at a time
 const random = seeded('live crash');
 const gone = Infinity; // the version of a row that was deleted

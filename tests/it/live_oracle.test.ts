@@ -1,9 +1,8 @@
 // The oracle of live queries: random schemas, statements and subscriptions, clients that come, go, resume from
 // anywhere, read slowly; and at every quiet point each client's rows, kept from messages alone, equal a fresh SELECT.
 //
-// A step is one statement or one thing that a client does. KL_LIVE_STEPS says how many (default: what can be done in 20
-// s); KL_LIVE_STEPS=300000 takes less than ten minutes on two cores. A failure prints what its subscription was told
-// since its rows were last right, and the statements of that time.
+// A step is one statement or one thing that a client does. A failure prints the messages that the subscription
+// received since its rows were last correct, and the statements of that time.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy } from './lib/copy.js';
@@ -13,9 +12,7 @@ import { scaled, seeded, sleep, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket, type Message, type SubscribeOptions } from './lib/ws.js';
 
-const asked = process.env.KL_LIVE_STEPS;
-const steps = asked ? Number(asked) : Infinity;
-const seconds = asked ? Infinity : scaled(20);
+const steps = scaled(6000);
 const stepsOfWorld = 5000; // then there are other tables
 const stepsOfRound = 400; // between two quiet points
 const copiesOfLine = 8;
@@ -389,11 +386,11 @@ function rowsOf(result: Result, { floor, hasSeq }: Copy): string[] {
   return rows.map((row) => JSON.stringify(Object.fromEntries(columns.map((c) => [c.name, row[c.i]])))).sort();
 }
 
-test(`copies equal fresh reads ${asked ? `over ${steps} steps` : `for ${seconds} s`}`, { timeout: 1_100_000 },
+test(`copies equal fresh reads over ${steps} steps`, { timeout: 1_100_000 },
   async () => {
     const random = seeded('live oracle');
     const [start, cpu] = [performance.now(), process.cpuUsage()];
-    const more = () => total.steps < steps && performance.now() - start < seconds * 1000;
+    const more = () => total.steps < steps;
     for (let n = 0; more(); n++) {
       const world = new World(random, `w${n}`);
       const end = Math.min(steps, total.steps + stepsOfWorld);

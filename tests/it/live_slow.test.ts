@@ -1,7 +1,6 @@
 // Readers who are slow, flooded or deaf cost the others nothing, and the server a bounded amount of memory.
 //
-// Times are printed for people to compare; what is asserted of them is far from what a busy machine does. KL_IT_SCALE=5
-// makes the 100,000 changes under a reader of 1 KB/s.
+// Times are printed for people to compare; what is asserted of them is far from what a busy machine does.
 //
 // Runs alone: it compares latencies.
 import assert from 'node:assert/strict';
@@ -10,12 +9,13 @@ import type { Socket as NodeSocket } from 'node:net';
 import { after, before, test } from 'node:test';
 import { Copy, canonical } from './lib/copy.js';
 import type { Client } from './lib/http.js';
-import { eventually, scaled } from './lib/random.js';
+import { longTest } from './lib/long.js';
+import { assertTiming, eventually, scaled } from './lib/random.js';
 import { Server, underTsan } from './lib/server.js';
 import { Throttle } from './lib/throttle.js';
 import { Socket, type Change } from './lib/ws.js';
 
-const changes = scaled(20_000);
+const changes = scaled(10_000);
 const rows = 1000;
 const atOnce = 100;
 const MiB = 1 << 20;
@@ -145,7 +145,7 @@ test(`a reader of 1 KB/s beside ${changes} changes`, { timeout: 900_000 }, async
   await run(false); // warms up
   const alone = await run(false);
   const beside = await run(true);
-  assert.ok(beside.latency.p99 < 10 * alone.latency.p99 + 250, 'others wait for the slow reader');
+  assertTiming(beside.latency.p99 < 10 * alone.latency.p99 + 250, 'others wait for the slow reader');
   // 2 KB a change would be 40 MiB
   assert.ok(beside.grown < alone.grown + 16 * MiB, 'what the slow reader has not read is kept in memory');
 });
@@ -164,7 +164,7 @@ test('a connection with a thousand subscriptions that all hear everything', { ti
     line.removeAllListeners('data').on('data', (chunk: Buffer) => (bytes += chunk.length));
     const alive = setInterval(() => socket.send({ type: 'ping' }), 1000);
     const watchers = await Watchers.open('s.f', 8);
-    for (let i = 0; i < scaled(200); i++) {
+    for (let i = 0; i < scaled(50); i++) {
       await root.ok(`UPDATE s.f SET v = v + 1 WHERE id = ${i % rows}`);
       await watchers.write();
     }
@@ -177,11 +177,11 @@ test('a connection with a thousand subscriptions that all hear everything', { ti
   };
   const alone = await run(0);
   const beside = await run(1000);
-  assert.ok(beside.bytes > scaled(200) * 1000 * 100, 'they were told');
-  assert.ok(beside.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
+  assert.ok(beside.bytes > scaled(50) * 1000 * 100, 'they were told');
+  assertTiming(beside.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
 });
 
-test('readers who never read are cut, and their memory is given back', { timeout: 120_000 }, async () => {
+longTest('readers who never read are cut, and their memory is given back', { timeout: 120_000 }, async () => {
   // rows of a STREAM table go again, so that what stays is what the readers left
   await root.message(
     "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)");

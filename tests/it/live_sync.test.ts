@@ -96,10 +96,10 @@ async function check(copies: Copy[], socket: Socket, answers: Map<number, () => 
 test('under load, also for readers who fall behind', { timeout: 120_000 }, async () => {
   const text = 'x'.repeat(2000);
   await root.ok(`INSERT INTO s.t SELECT i, 0, '${text}' FROM generate_series(1, 200) AS g(i)`);
-  const end = performance.now() + scaled(4000);
-  const over = () => performance.now() > end;
+  let updatesLeft = scaled(600);
+  const over = () => updatesLeft <= 0;
   const writers = Array.from({ length: 4 }, async (_, w) => {
-    for (let n = 0; !over(); n++) {
+    for (let n = 0; updatesLeft-- > 0; n++) {
       const first = ((n * 7 + w * 50) % 160) + 1;
       await root.ok(`UPDATE s.t SET v = v + 1 WHERE id BETWEEN ${first} AND ${first + 40}`);
     }

@@ -2,10 +2,11 @@
 // crash.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import { flush } from './lib/cold.js';
 import { Copy, canonical } from './lib/copy.js';
 import type { Client } from './lib/http.js';
-import { eventually, sleep } from './lib/random.js';
+import { eventually, long, scaled, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket, type Change } from './lib/ws.js';
 
@@ -32,7 +33,7 @@ test('whoever writes or listens to the same rows meanwhile misses nothing', asyn
   const late: Copy[] = [];
   for (let i = 0; i < 20; i++) {
     short.push(root.ok(`INSERT INTO w.t VALUES (${-i - 1}, ${i})`));
-    if (i % 7 === 0) {
+    if (i % (long ? 7 : 20) === 0) {
       late.push(new Copy(root, `late${i}`, 'SELECT * FROM w.t', 'pk'));
       short.push(late.at(-1)!.connect());
     }
@@ -43,7 +44,7 @@ test('whoever writes or listens to the same rows meanwhile misses nothing', asyn
   const fresh = canonical(await root.objects('SELECT * FROM w.t'));
   assert.equal(fresh.length, 2 * rows + 20);
   for (const copy of [early, ...late]) {
-    await eventually(() => assert.deepEqual(copy.snapshot(), fresh), 30_000);
+    await eventually(() => assert.ok(isDeepStrictEqual(copy.snapshot(), fresh), 'the copy differs'), 30_000);
     copy.disconnect();
   }
 });
@@ -127,7 +128,7 @@ test('a large transaction is seen as a whole, by key and by scan', async () => {
     }
   };
   const readers = [scans(), scans(), keys(), keys()];
-  for (let v = 1; v <= 5; v++) {
+  for (let v = 1; v <= scaled(2); v++) {
     await root.all(`BEGIN; UPDATE w.x SET v = ${v} WHERE TRUE; UPDATE w.y SET v = ${v} WHERE TRUE; COMMIT`);
   }
   done = true;

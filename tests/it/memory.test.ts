@@ -5,6 +5,7 @@ import { after, before, test } from 'node:test';
 import { uploaded } from './lib/files.js';
 import { encode, op, Raw } from './lib/frames.js';
 import type { Client } from './lib/http.js';
+import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
 import { build, Server } from './lib/server.js';
 import { announce, askWithoutReading, getWithoutReading } from './lib/unread.js';
@@ -62,7 +63,7 @@ test('so do messages of WebSockets that have begun', { timeout: 20_000 }, async 
   await eventually(() => ana.ok(LARGE));
 });
 
-test('files that nobody reads too, and the next download is only slower', { timeout: 60_000 }, async () => {
+longTest('files that nobody reads too, and the next download is only slower', { timeout: 60_000 }, async () => {
   await server.root().all(`CREATE NAMESPACE files;
     CREATE TABLE files.f (id INT PRIMARY KEY, file FILE) WITH (TYPE = 'USER')`);
   await uploaded(ana, "INSERT INTO files.f VALUES (1, FILE('a'))", { a: Buffer.alloc(12 << 20, 'x') });

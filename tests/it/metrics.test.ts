@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
-import type { Client } from './lib/http.js';
+import { closeConnections, type Client } from './lib/http.js';
 import { Metrics, scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -251,6 +251,9 @@ describe('when the server is busy', () => {
   });
 
   test('many ask at a time', async () => {
+    closeConnections();
+    await eventually(async () =>
+      assert.ok((await scrape(server.url)).get('connections{protocol="http"}') <= 10));
     const replies = await Promise.all(Array.from({ length: 40 }, () => fetch(`${server.url}/metrics`)));
     for (const reply of replies) {
       const text = await reply.text();

@@ -64,10 +64,11 @@ test('leaves nothing behind that is wrong', { timeout: 300_000 }, async () => {
     () => 'SELECT * FROM c.v'
   ];
   const internal: string[] = [];
-  const end = Date.now() + scaled(6000);
-  const going = () => Date.now() < end && server.alive();
+  let left = scaled(2000);
+  const going = () => left > 0 && server.alive();
   const clients = Array.from({ length: 8 }, async () => {
     while (going()) {
+      left--;
       const sql = random.pick(statements)();
       const { error } = await root.sql(sql);
       if (error && /INTERNAL|CORRUPT|STORAGE/.test(error.code)) {

@@ -1,10 +1,12 @@
 // Transactions that outlive a request: what they see, what ends them, and that no update of anybody is lost.
+//
+// Runs alone: it compares durations.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { type Answer, Open, post } from './lib/open.js';
-import { eventually, scaled, seeded } from './lib/random.js';
+import { assertTiming, eventually, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { type Change, Socket } from './lib/ws.js';
 
@@ -117,7 +119,7 @@ test('ROLLBACK TO passes over all savepoints above in one step', async () => {
   const before = performance.now();
   await open.all('ROLLBACK TO first'); // a loop does it, and whoever else it serves waits
   const took = performance.now() - before;
-  assert.ok(took < inserted - begun, `${took} ms, and the INSERT took ${inserted - begun} ms`);
+  assertTiming(took < inserted - begun, `${took} ms, and the INSERT took ${inserted - begun} ms`);
   assert.deepEqual(await open.rows('SELECT id, v FROM t.pool WHERE id >= 1000'), [['1000', '0']]);
   assert.deepEqual(await open.rows('SELECT id FROM t.own WHERE id = 1000'), []);
   await open.all('ROLLBACK');

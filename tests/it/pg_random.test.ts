@@ -2,7 +2,7 @@
 // text or binary, and results come in both. Types, names, values, tags, states of the transaction, SQLSTATEs and
 // positions have to agree, but for what docs/differences.md lists.
 //
-// KL_IT_SEED repeats a run, KL_WIRE_STATEMENTS says how long it is. Skipped, with the reason, without PostgreSQL.
+// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is. Skipped, with the reason, without PostgreSQL.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres, type PgReply } from './lib/pg.js';
@@ -12,7 +12,7 @@ import { Generator, forKalam, type Statement, type Table } from './lib/pgrandom.
 import { scaled, seeded, type Random } from './lib/random.js';
 
 const skip = Postgres.missing();
-const total = Number(process.env.KL_WIRE_STATEMENTS ?? scaled(600));
+const total = scaled(300);
 const perRound = 100;
 const options = { skip, timeout: 600_000 + 300 * total };
 

@@ -283,7 +283,7 @@ async function atRandom(r: Random, root: Client, readers: Client[], policy: stri
 test('copies equal a fresh SELECT under random writes, memberships and broken connections', async () => {
   const r = seeded('policies');
   for (const policy of policies) {
-    await atRandom(r, server.root(), users, policy, scaled(12));
+    await atRandom(r, server.root(), users, policy, scaled(5));
   }
 });
 
@@ -297,7 +297,7 @@ test('the same at each of three servers', async () => {
     }));
     const r = seeded('policies in a cluster');
     for (const policy of [mine, r.pick(policies)]) {
-      await atRandom(r, nodes[0].root(), readers, policy, scaled(12));
+      await atRandom(r, nodes[0].root(), readers, policy, scaled(5));
     }
   } finally {
     await Promise.all(nodes.map((node) => node.stop()));

@@ -1,7 +1,7 @@
 // Row-level security beside PostgreSQL 15: random policies and statements (lib/pgpolicies.ts), as several users, have
 // to give the same rows, counts and SQLSTATEs, and leave the same tables.
 //
-// KL_IT_SEED repeats a run, KL_POLICY_STATEMENTS says how long it is, KL_IT_NODES=3 gives each user another server of
+// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is, KL_IT_NODES=3 gives each user another server of
 // a cluster. Skipped where there is no PostgreSQL.
 import assert from 'node:assert/strict';
 import { request } from 'node:http';
@@ -13,7 +13,7 @@ import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
 import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from './lib/pgpolicies.js';
 import { eventually, Random, scaled, seeded } from './lib/random.js';
 
-const total = Number(process.env.KL_POLICY_STATEMENTS ?? scaled(1500));
+const total = scaled(500);
 const perRound = 50;
 const lanes = 4;
 

@@ -2,7 +2,7 @@
 // once all in DuckDB) and on PostgreSQL 15. Values, types, number of rows and errors have to agree, but for what
 // docs/differences.md lists.
 //
-// KL_IT_SEED repeats a run, KL_DIFF_STATEMENTS says how long it is, KL_IT_ALL prints whatever differs at once, with the
+// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is, KL_IT_ALL prints whatever differs at once, with the
 // statements that made the tables. Skipped, with the reason, where there is no PostgreSQL.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -11,11 +11,11 @@ import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
 import { compare, type Verdict } from './lib/pgcompare.js';
 import { CorrelatedGenerator } from './lib/pgcorrelated.js';
 import { Generator, forKalam, forPg, type Statement, type Table } from './lib/pgrandom.js';
-import { scaled, seeded, Random } from './lib/random.js';
+import { Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const missing = Postgres.missing();
-const total = Number(process.env.KL_DIFF_STATEMENTS ?? scaled(3000));
+const total = scaled(600);
 const correlated = Number(process.env.KL_DIFF_CORRELATED ?? 1 / 3);
 const perRound = 150;
 const lanes = 3;

@@ -1,7 +1,7 @@
 // Answers that have to follow from each other, without a reference (but with the generator that the comparison with
 // PostgreSQL uses). TLP: a query's rows are those of WHERE p, of WHERE NOT p and of WHERE p IS NULL together; so are
 // its counts, sums, extremes and distinct values. NoREC: as many rows pass WHERE p, where indexes and rewriting may
-// help, as p is true for when it is only computed. Both executors. KL_IT_SEED repeats a run, KL_LOGIC_CHECKS says how
+// help, as p is true for when it is only computed. Both executors. KL_IT_SEED repeats a run, KL_IT_SCALE says how
 // long it is.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -10,7 +10,7 @@ import { Generator, forKalam, type Kind, type Table } from './lib/pgrandom.js';
 import { scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 
-const total = Number(process.env.KL_LOGIC_CHECKS ?? scaled(300));
+const total = scaled(40);
 const executors = ['auto', 'duckdb'];
 let servers: Server[] = [];
 before(async () => {

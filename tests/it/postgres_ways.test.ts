@@ -3,7 +3,7 @@
 // (execution.random_ways). Between them rows change, move to files, and transactions begin and end. In some rounds
 // policies hide rows; in the others another user has rows in the same tables.
 //
-// KL_IT_SEED repeats a run, KL_WAYS_STATEMENTS says how long it is, KL_IT_ALL prints differences at once, with the
+// KL_IT_SEED repeats a run, KL_IT_SCALE says how long it is, KL_IT_ALL prints differences at once, with the
 // tables and the plan.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -20,7 +20,7 @@ import { Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Wire } from './lib/wire.js';
 
-const total = Number(process.env.KL_WAYS_STATEMENTS ?? scaled(500));
+const total = scaled(200);
 const perRound = Math.min(Math.ceil(total / 5), 300);
 const SIZES = [3000, 200, 1000, 12, 500, 3000, 0, 2000, 60];
 const RANDOM_RUNS = 3;

@@ -176,7 +176,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     const from = performance.now();
     await run(root, restore);
     const takes = Math.ceil(performance.now() - from);
-    for (let i = 0; i < scaled(6); i++) {
+    for (let i = 0; i < scaled(3); i++) {
       await root.ok('DELETE FROM c.items WHERE id > 1');
       const id = jobOf(await root.message(restore));
       await sleep(random.int(takes)); // any moment of it

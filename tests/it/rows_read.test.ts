@@ -1,5 +1,5 @@
 // No cliffs: statements of applications (lib/app/) look at no more than 4 times the rows that PostgreSQL looks at, and
-// 1,000. No busy machine blurs that. The seeds are fixed; `make bench-queries` draws new ones, and times them too.
+// 1,000. No busy machine blurs that. The seeds are fixed; `make bench NAME=queries` draws new ones, and times them too.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Draw, withLiterals } from './lib/app/draw.js';

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { compact, flush } from './lib/cold.js';
-import type { Client } from './lib/http.js';
+import { isNetworkError, type Client } from './lib/http.js';
 import { Random, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
@@ -27,7 +27,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-const wasAway = (e: unknown) => away !== undefined || /fetch failed|terminated|40001/.test(String(e));
+const wasAway = (e: unknown) => away !== undefined || isNetworkError(e) || /40001/.test(String(e));
 
 // One of those who write into a table. Its ids, words and vectors are its own.
 class Writer {
@@ -175,10 +175,10 @@ test('who writes finds it at once, whatever else happens', async () => {
     await root.all(`CREATE INDEX ${name}_words ON c.${name} USING text (body);
       CREATE INDEX ${name}_near ON c.${name} USING hnsw (e)`);
   }
-  const end = Date.now() + scaled(10_000);
+  const enough = () => writers.reduce((sum, writer) => sum + writer.checks, 0) >= scaled(200);
   let failed = false;
   const repeat = async (step: () => Promise<unknown>) => {
-    while (Date.now() < end && !failed) {
+    while (!enough() && !failed) {
       await step().catch((e) => {
         failed = true;
         throw e;

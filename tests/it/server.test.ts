@@ -218,11 +218,10 @@ describe('life', () => {
     assert.equal(r.status, 1);
     assert.match(r.err, new RegExp(s.dataDir));
   });
-  test('a data directory that cannot be made or written',
-    { skip: process.getuid?.() === 0 ? 'root may write anywhere' : false }, () => {
-      const r = run(['--data', '/proc/nope', '--listen', '127.0.0.1:0']);
-      assert.equal(r.status, 1);
-    });
+  test('a data directory that cannot be made or written', () => {
+    const r = run(['--data', '/proc/nope', '--listen', '127.0.0.1:0']);
+    assert.equal(r.status, 1);
+  });
   test('--check of a place without a database makes none', () => {
     const dir = join(makeTempDir(), 'none');
     const r = run(['--check', '--data', dir]);

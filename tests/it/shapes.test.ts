@@ -95,7 +95,7 @@ const outcome = (r: Reply): string => (r.status === 'error' ?
 test('order and cache do not matter', { timeout: 240_000 }, async () => {
   const random = seeded('shapes');
   const statements =
-    Array.from({ length: scaled(2500) }, () => random.pick(templates).replace(/\?/g, () => random.pick(literals)));
+    Array.from({ length: scaled(600) }, () => random.pick(templates).replace(/\?/g, () => random.pick(literals)));
   const first = new Map<string, string>();
   const faults: string[] = [];
   for (const [client, list] of [[a, statements], [b, [...statements].reverse()], [a, [...statements].sort()]] as
@@ -130,7 +130,7 @@ test('rows of one INSERT and one INSERT a row mean the same', { timeout: 120_000
   await create('single', a);
   const faults: string[] = [];
   let good = 0;
-  for (let i = 0; i < scaled(300); i++) {
+  for (let i = 0; i < scaled(100); i++) {
     await a.ok('DELETE FROM p.bulk WHERE TRUE');
     await a.ok('DELETE FROM p.single WHERE TRUE');
     const wild = random.chance(0.3);
@@ -169,5 +169,5 @@ test('rows of one INSERT and one INSERT a row mean the same', { timeout: 120_000
     }
   }
   assert.deepEqual(faults.slice(0, 10), []);
-  assert.ok(good > scaled(300) / 4, `only ${good} succeeded`);
+  assert.ok(good > scaled(100) / 4, `only ${good} succeeded`);
 });

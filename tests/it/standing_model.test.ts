@@ -94,7 +94,9 @@ async function play(
         written += Number(reply?.status === 'success');
       }
     }));
-    assert.ok(written >= breakAt / 2, `${written} of the ${breakAt} statements before the upset have succeeded`);
+    // Each list can have one statement in flight when the server is killed.
+    assert.ok(written >= (breakAt - lists.length) / 2,
+      `${written} of the ${breakAt} statements before the upset have succeeded`);
     server = await next!;
     heard.client = server.root();
     await eventually(async () => await server.root().all(changes.join(';')), 30_000);

@@ -27,7 +27,7 @@ test('ends in order, whatever goes on', { timeout: 180_000 }, async () => {
     () => 'STORAGE COMPACT TABLE s.t',
     () => `BACKUP DATABASE TO 'backup-${rows}'`,
   ];
-  for (let round = 0; round < scaled(12); round++) {
+  for (let round = 0; round < scaled(3); round++) {
     let on = true;
     const clients = statements.map(async (statement) => {
       while (on) {

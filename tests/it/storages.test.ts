@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { azureSas, startAzure, startGcs, startS3, type ObjectStore } from './lib/objectstores.js';
 import { ended, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, long } from './lib/random.js';
 import { build, Server } from './lib/server.js';
 
 const secret = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' };
@@ -29,8 +29,10 @@ async function runSuite(s: ObjectStore, credentials = s.credentials): Promise<vo
     KALAMDB_TEST_STORAGE_BASE: `${s.bucket}/deep/folder`,
     KALAMDB_TEST_STORAGE_CREDENTIALS: JSON.stringify(credentials),
     KALAMDB_TEST_STORAGE_CONFIG: JSON.stringify(s.config),
+    // These two emulators need many seconds for a thousand objects.
+    ...(!long && s.type !== 'gcs' && { KALAMDB_TEST_STORAGE_SKIP: 'lists_more_than_a_page' }),
   };
-  const done = await promisify(execFile)(join(build, 'tests/unit/unit_blob_test_store'), { env, timeout: 300_000 })
+  const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['blob/store'], { env, timeout: 300_000 })
     .catch(
                    (e: { stdout: string; stderr: string }) => assert.fail(`${e.stdout}\n${e.stderr}`),
                  );

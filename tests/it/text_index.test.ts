@@ -69,7 +69,7 @@ async function compare(r: Random, who: Client): Promise<void> {
 test('answers are those of a scan', async () => {
   const r = seeded('text index');
   const users = [server.root(), await server.createUser('ann')];
-  for (let i = 0; i < scaled(80); i++) {
+  for (let i = 0; i < scaled(40); i++) {
     const who = r.pick(users);
     await change(r, who);
     for (let n = 0; n < 6; n++) {

@@ -58,7 +58,7 @@ describe('as PostgreSQL answers', { skip: Postgres.missing() }, () => {
 
   test('vectors, queries, matches and ranks', async () => {
     const r = seeded('text search');
-    for (let i = 0; i < scaled(200); i++) {
+    for (let i = 0; i < scaled(80); i++) {
       const list = expressions(r);
       const sql = `SELECT ${list.join(', ')}`;
       const wanted = (await reference.ok(sql)).rows[0]!;

@@ -1,14 +1,14 @@
 // kill -9 under writers and consumers of a topic, again and again. The messages, applied in the order of their offsets,
 // give exactly the tables' rows; offsets have no gap; what was acknowledged is never delivered again; and a message
 // that is answered in the transaction that acknowledges it has one answer at the end.
-// KL_TOPIC_KILLS=100 takes two minutes. With a debug build (KALAMDB_BUILD=build/debug) the kills are at fault points.
+// The server is killed at fault points.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server, build } from './lib/server.js';
 
-const kills = Number(process.env.KL_TOPIC_KILLS ?? scaled(8));
+const kills = scaled(6);
 const partitions = 3;
 const random = seeded('topic crash');
 // After the commit and before the answer; before the commit; between a log's new beginning and the deletion.

@@ -1,14 +1,15 @@
 // What topics take of disk and memory. CLEAR, DROP and retention give the disk back, and memory stays where it was
-// while writers and consumers work. KL_TOPIC_SOAK_SECONDS=600 takes ten minutes, and prints ten times how it stands.
+// while writers and consumers work. The second part measures for a while, so only `make test-long` runs it.
 import assert from 'node:assert/strict';
 import { lstatSync, readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { eventually, sleep } from './lib/random.js';
+import { longTest } from './lib/long.js';
+import { eventually, scaled, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
-const seconds = Number(process.env.KL_TOPIC_SOAK_SECONDS ?? 5);
+const seconds = scaled(6);
 const MB = 1024 * 1024;
 let server: Server;
 let root: Client;
@@ -56,7 +57,7 @@ test('CLEAR, retention and DROP give the disk space back', async () => {
   assert.ok(Number(messages) > 0 && Number(messages) < 5, String(messages));
 });
 
-test(`memory stays flat under ${seconds} seconds of load`, { timeout: seconds * 2000 + 60_000 }, async () => {
+longTest(`memory stays flat under ${seconds} seconds of load`, { timeout: seconds * 2000 + 60_000 }, async () => {
   await root.all(`CREATE TOPIC s.load PARTITIONS 4 WITH (retention_bytes = ${16 * MB});
     ALTER TOPIC s.load ADD SOURCE s.rows ON INSERT`);
   const text = noise(200_000);

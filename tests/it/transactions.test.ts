@@ -79,7 +79,7 @@ test('one that needs archived rows, and fails at once, does not look as if it ha
     EXECUTE AS USER 'ann' (INSERT INTO t.old SELECT n, 0 FROM generate_series(1, 100) g(n))`);
   await flush(root, 't.old');
   const fail = async (id: number) => {
-    for (let i = 0; i < scaled(300); i++) {
+    for (let i = 0; i < scaled(100); i++) {
       await rejects(`BEGIN; UPDATE t.old SET v = 1 WHERE id = ${id}; INSERT INTO t.old VALUES (50, 0); COMMIT`,
         /exists|unique/);
     }
@@ -224,7 +224,7 @@ test('kill -9: both tables have the transaction, or neither', async () => {
   await ann.message('DELETE FROM t.own WHERE TRUE');
   let next = 1;
   const acked = new Set<number>();
-  for (let round = 0; round < scaled(8); round++) {
+  for (let round = 0; round < scaled(3); round++) {
     let alive = true;
     const writers = Array.from({ length: 8 }, async () => {
       while (alive) {

@@ -1,12 +1,14 @@
 // Vector indexes: they find what a scan finds, right after every change, with rows in memory and archived, after a
 // restart or a crash; they serve conditions and several users, and leave nothing behind.
+//
+// Runs alone: it measures the duration of a search.
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { check, compact, flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
-import { eventually, seeded } from './lib/random.js';
+import { assertTiming, eventually, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const random = seeded('vector index');
@@ -186,11 +188,11 @@ test('deleted rows are passed once, not by every search', async () => {
   const root = server.root();
   const plan = async () => (await root.rows(
     `EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
-  await root.ok('INSERT INTO v.shared (id) SELECT i FROM generate_series(1000000, 1100000) s(i)');
+  await root.ok(`INSERT INTO v.shared (id) SELECT i FROM generate_series(1000000, ${1_000_000 + scaled(10_000)}) s(i)`);
   await root.ok('DELETE FROM v.shared WHERE id >= 1000000');
   await eventually(async () => { // 50 ms and more when it passes them
     const text = await plan();
-    assert.ok(Number(/Time: ([\d.]+) ms/.exec(text)![1]) < 5, text);
+    assertTiming(Number(/Time: ([\d.]+) ms/.exec(text)![1]) < 5, text);
   }, 30_000);
   await shared.finds();
 });

@@ -1,16 +1,13 @@
-// Runs sqllogictest files over HTTP and ends with "N passed, N failed". README.md says how to write one.
+// Runs sqllogictest files over HTTP and ends with "N passed, N failed". README.md describes the format.
 //
-//   tsx tests/sql/run.ts                 *.slt and public/* of this folder, and the runner's own tests
-//   tsx tests/sql/run.ts file ...        these files
-//   tsx tests/sql/run.ts --pending       *.pending: what the server does not do yet
-//   tsx tests/sql/run.ts --again         a file that fails is run once more; one that passes then is told as "flaky:
-//   NAME"
+//   tsx tests/sql/run.ts FILE...       runs these files
+//   tsx tests/sql/run.ts --self-test   runs the tests of the runner itself
 //
-// Every file gets a fresh server and runs as root; once with the executor that the server chooses, once with every
-// SELECT in DuckDB (KL_SQL_EXECUTORS=auto,duckdb), once with rows that move to cold storage meanwhile
-// (KL_SQL_TIERS=hot,mixed; see tiers.ts). KL_SQL_FAILURES (20) says how many failures of a file are shown.
-import { readFileSync, readdirSync } from 'node:fs';
-import { basename, join } from 'node:path';
+// Each file runs as root on a new server, three times: with the executor that the server chooses, with every SELECT in
+// DuckDB, and while rows are being archived (see tiers.ts). KL_SQL_EXECUTORS and KL_SQL_TIERS select other
+// combinations. KL_SQL_FAILURES (20) limits the failures that are shown for each file.
+import { readFileSync } from 'node:fs';
+import { basename } from 'node:path';
 import type { Client, Reply } from '../it/lib/http.js';
 import { Random, seeded } from '../it/lib/random.js';
 import { Server } from '../it/lib/server.js';
@@ -163,62 +160,31 @@ async function runFile(file: string, way: Way, random: Random): Promise<Outcome>
   }
 }
 
-const folder = import.meta.dirname;
-function listed(under: string, suffixes: string[]): string[] {
-  return readdirSync(under)
-    .filter((f) => suffixes.some((s) => f.endsWith(s)))
-    .sort()
-    .map((f) => join(under, f));
+const args = process.argv.slice(2);
+const shown = Number(process.env.KL_SQL_FAILURES ?? 20);
+let passed = 0;
+let failed = 0;
+
+function report(name: string, outcome: Outcome): void {
+  for (const failure of outcome.failures.slice(0, shown)) {
+    console.log(`FAIL ${name}:${failure.line}\n${failure.text}\n`);
+  }
+  console.log(`${name}: ${outcome.passed} passed, ${outcome.failures.length} failed`);
+  passed += outcome.passed;
+  failed += outcome.failures.length;
 }
 
-async function main(): Promise<void> {
-  const again = process.argv[2] === '--again';
-  const args = process.argv.slice(again ? 3 : 2);
-  const pending = args[0] === '--pending';
-  const given = pending ? args.slice(1) : args;
-  const own = pending
-    ? [...listed(folder, ['.pending']), ...listed(join(folder, 'public'), ['.pending'])]
-    : [...listed(folder, ['.slt']), ...listed(join(folder, 'public'), ['.slt', '.test'])];
-  const files = given.length > 0 ? given : own;
-  const shown = Number(process.env.KL_SQL_FAILURES ?? 20);
-  let passed = 0;
-  let failed = 0;
-  const show = (name: string, outcome: Outcome) => {
-    for (const failure of outcome.failures.slice(0, shown)) {
-      console.log(`FAIL ${name}:${failure.line}\n${failure.text}\n`);
-    }
-  };
-  const tell = (name: string, outcome: Outcome) => {
-    show(name, outcome);
-    console.log(`${name}: ${outcome.passed} passed, ${outcome.failures.length} failed`);
-    passed += outcome.passed;
-    failed += outcome.failures.length;
-  };
-  if (args.length === 0) {
-    tell('the runner itself', await selfTests());
-  }
-  const ways = waysAsked();
-  const seed = ways.some((way) => way.tier === 'mixed') ? seeded('rows that move').seed : 0;
-  for (const way of ways) {
-    for (const file of files) {
-      const name = `${basename(file)} (${way.executor}${way.tier === 'hot' ? '' : `, ${way.tier}`})`;
-      const run = () => runFile(file, way,
-        new Random(seed)).catch((e: Error) => ({ passed: 0, failures: [{ line: 0, text: e.message }] }));
-      let outcome: Outcome = await run();
-      if (again && outcome.failures.length > 0) {
-        show(name, outcome);
-        outcome = await run();
-        if (outcome.failures.length === 0) {
-          console.log(`flaky: ${name}`);
-        }
-      }
-      tell(name, outcome);
+if (args[0] === '--self-test') {
+  report('the runner', await selfTests());
+} else {
+  const { seed } = seeded('archived rows');
+  for (const way of waysAsked()) {
+    for (const file of args) {
+      const outcome = await runFile(file, way, new Random(seed))
+        .catch((e: Error) => ({ passed: 0, failures: [{ line: 0, text: e.message }] }));
+      report(`${basename(file)} (${way.executor}, ${way.tier})`, outcome);
     }
   }
-  console.log(`${passed} passed, ${failed} failed`);
-  process.exitCode = failed === 0 && passed > 0 ? 0 : 1;
 }
-
-if (process.argv[1] === import.meta.filename) {
-  await main();
-}
+console.log(`${passed} passed, ${failed} failed`);
+process.exitCode = failed === 0 && passed > 0 ? 0 : 1;

@@ -1,13 +1,31 @@
-file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/tmp)
-add_compile_definitions(KL_SOURCE_DIR="${CMAKE_SOURCE_DIR}")
-foreach(folder base os websocket http blob types copy text messages store cluster log file catalog auth duck cold sql topic engine live pg net client cli)
-    if(TARGET kl_${folder})
-        kl_unit_tests(${folder} DEPS ${folder})
-    endif()
-endforeach()
-# Configuration alone, or with the wiring once there is one.
-if(TARGET kl_server)
-    kl_unit_tests(server DEPS server)
-else()
-    kl_unit_tests(server DEPS config)
-endif()
+add_compile_definitions(KL_SOURCE_DIR="${CMAKE_SOURCE_DIR}" KL_TEST_TMP="${CMAKE_BINARY_DIR}/tmp")
+
+# kl_unit_program(NAME DIRECTORY...): links every DIRECTORY/test_*.c into one program; main.c selects a file to run.
+function(kl_unit_program program)
+    add_executable(${program} main.c)
+    set(entries "")
+    foreach(directory ${ARGN})
+        file(GLOB sources CONFIGURE_DEPENDS ${directory}/test_*.c)
+        foreach(source ${sources})
+            string(REGEX REPLACE ".*/test_(.*)\\.c$" "\\1" stem ${source})
+            set(function main_${directory}_${stem})
+            # Every file gets the same signature, whether it declares main(void) or main(argc, argv).
+            set_source_files_properties(${source} PROPERTIES COMPILE_OPTIONS
+                "-Dmain(...)=${function}(int argc, char **argv);-Wno-missing-prototypes")
+            string(APPEND entries "UNIT_FILE(\"${directory}/${stem}\", ${function})\n")
+            add_test(NAME unit/${directory}/${stem} COMMAND ${program} ${directory}/${stem})
+        endforeach()
+        target_sources(${program} PRIVATE ${sources})
+        target_link_libraries(${program} PRIVATE kl_${directory})
+    endforeach()
+    file(GENERATE OUTPUT ${program}.def CONTENT "${entries}")
+    set_source_files_properties(main.c PROPERTIES INCLUDE_DIRECTORIES ${CMAKE_CURRENT_BINARY_DIR})
+    target_compile_definitions(${program} PRIVATE FILES_DEF="${program}.def")
+    target_link_libraries(${program} PRIVATE cmocka)
+endfunction()
+
+kl_unit_program(unit base websocket http blob types copy text messages store cluster log file catalog auth duck cold sql
+    topic engine live pg net server)
+# These tests replace functions of the C library, which must not affect the other tests.
+kl_unit_program(unit-os os)
+kl_unit_program(unit-client client cli)

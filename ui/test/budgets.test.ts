@@ -7,6 +7,7 @@ import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import type { Page } from 'playwright-core';
 import { enter, open, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 test('the first page has 70 KB, everything together 300 KB', async () => {
   const server = await startServer();
@@ -44,7 +45,7 @@ const drawn = (page: Page) => page.evaluate(() => new Promise<number>((done) =>
   }).observe({ type: 'paint', buffered: true })));
 const median = (times: number[]) => times.sort((a, b) => a - b)[times.length >> 1]!;
 
-test('the first page is drawn within 300 ms, for who is new and after a reload', async () => {
+longTest('the first page is drawn within 300 ms, for who is new and after a reload', async () => {
   const server = await startServer();
   await server.createUser('somebody', 'dba');
   const { page } = await enter(server, 'sql');

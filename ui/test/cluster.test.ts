@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader } from '../../tests/it/lib/cluster.js';
 import { assertAccessible, enter, startServers } from './lib/ui.js';
+import { assertTiming } from '../../tests/it/lib/random.js';
 
 const nodes = await startServers();
 const leader = await findLeader(nodes);
@@ -26,7 +27,7 @@ test('a server that dies is seen within two seconds, with what to do', async () 
   await leader.kill();
   const killed = Date.now();
   await server(leader).getByText('Does not answer for').waitFor();
-  assert.ok(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // the browser may be slow
+  assertTiming(Date.now() - killed < 4000, `after ${Date.now() - killed} ms`); // the browser may be slow
   await server(leader).getByText('Start it again').waitFor();
   await summary.filter({ hasText: `Server ${idOf(leader)} does not answer` }).waitFor();
   await server(home).getByText(`server ${idOf(leader)} does not answer: without this one too`).waitFor();

@@ -1,12 +1,11 @@
 // What somebody sees who is woken at night: what is wrong, in the server's words, and the way to where it is mended.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
+import { test } from 'node:test';
 import { movedClock } from '../../tests/it/lib/clock.js';
-import { makeTempDir } from '../../tests/it/lib/server.js';
+import { SmallDisk, withoutSmallDisks } from '../../tests/it/lib/disks.js';
 import { enter, startServer } from './lib/ui.js';
 
 test('a storage that is away is told by the job that needs it, until that has been done', async () => {
@@ -63,22 +62,10 @@ test('a request that failed is found, without its values', async () => {
   check();
 });
 
-const dir = makeTempDir();
-const disk = join(dir, 'small');
-function mount(): string | undefined {
-  mkdirSync(disk);
-  try {
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m', 'tmpfs', disk], { stdio: 'ignore' });
-    after(() => void execFileSync('umount', ['-l', disk]));
-    return undefined;
-  } catch {
-    return 'needs to mount a small tmpfs';
-  }
-}
-
-test('a full disk stops writes, and needs no restart', { skip: mount() }, async () => {
+test('a full disk stops writes, and needs no restart', { skip: withoutSmallDisks() }, async () => {
+  const disk = new SmallDisk(64).path;
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
-  const server = await startServer({ dir, dataDir: join(disk, 'data'), config });
+  const server = await startServer({ dataDir: join(disk, 'data'), config });
   const { page, check } = await enter(server, 'overview');
   await page.getByRole('heading', { name: 'Nothing is stored yet' }).waitFor();
   assert.throws(() => writeFileSync(join(disk, 'other'), Buffer.alloc(64 << 20)), /ENOSPC/);

@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import type { Page } from 'playwright-core';
 import { cell } from './lib/grid.js';
 import { enter, startServer } from './lib/ui.js';
+import { assertTiming } from '../../tests/it/lib/random.js';
 
 interface TraceEvent {
   name: string;
@@ -47,7 +48,7 @@ test('1,000 columns are scrolled through like three', async () => {
   await page.goto(`${server.url}/ui/#/data/w.wide`);
   await cell(page, 'NULL').first().waitFor();
   const wide = await scroll(page);
-  assert.ok(wide < Math.max(100, 4 * plain), `${wide} ms, with three columns ${plain} ms`);
+  assertTiming(wide < Math.max(100, 4 * plain), `${wide} ms, with three columns ${plain} ms`);
 
   const grid = page.getByRole('grid');
   await grid.focus();

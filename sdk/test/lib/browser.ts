@@ -8,9 +8,10 @@ import { chromium, type Browser, type Page } from 'playwright-core';
 
 const root = resolve(import.meta.dirname, '../../..');
 
+// The headless shell has Chromium's engine without its user interface, and starts in a fraction of the time.
 function findChromium(): string {
   for (const folder of (process.env.PATH ?? '').split(':')) {
-    const path = join(folder, 'chromium');
+    const path = join(folder, 'chromium-headless-shell');
     try {
       accessSync(path, constants.X_OK);
       return path;
@@ -18,7 +19,7 @@ function findChromium(): string {
       // the next one
     }
   }
-  throw new Error('There is no chromium on PATH: scripts/setup.sh test installs it');
+  throw new Error('chromium-headless-shell is not on PATH: scripts/setup.sh test installs it');
 }
 
 export async function openBrowser(): Promise<Browser> {

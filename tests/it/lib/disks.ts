@@ -1,4 +1,5 @@
-// Small disks that a test fills and empties, and a cluster on three of them. Mounting needs root.
+// Small disks that a test fills and empties, and a cluster on three of them. Mounting needs root, or sudo without a
+// password.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, rmSync, statfsSync } from 'node:fs';
@@ -11,13 +12,16 @@ export const mib = 2 ** 20;
 const mounted = new Set<SmallDisk>();
 process.prependListener('exit', () => mounted.forEach((disk) => disk.unmount()));
 
-export class SmallDisk {
-  readonly path = join(makeTempDir(), 'disk');
+function asRoot(...command: string[]): void {
+  const [program, ...args] = process.getuid!() === 0 ? command : ['sudo', '--non-interactive', ...command];
+  execFileSync(program, args, { stdio: 'ignore' });
+}
 
-  /** It takes as much memory as it holds. */
-  constructor(sizeMib: number) {
-    mkdirSync(this.path);
-    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${sizeMib}m`, 'tmpfs', this.path], { stdio: 'ignore' });
+export class SmallDisk {
+  /** Mounts a file system in memory at `path`, which is created if it is missing. */
+  constructor(sizeMib: number, readonly path = join(makeTempDir(), 'disk')) {
+    mkdirSync(path, { recursive: true });
+    asRoot('mount', '-t', 'tmpfs', '-o', `size=${sizeMib * 1024}k,uid=${process.getuid!()},mode=755`, 'tmpfs', path);
     mounted.add(this);
   }
 
@@ -47,7 +51,7 @@ export class SmallDisk {
 
   unmount(): void {
     if (mounted.delete(this)) {
-      execFileSync('umount', ['-l', this.path]);
+      asRoot('umount', '-l', this.path);
     }
   }
 }
@@ -58,7 +62,7 @@ export function withoutSmallDisks(): string | undefined {
     new SmallDisk(1).unmount();
     return undefined;
   } catch {
-    return 'needs to mount a small tmpfs';
+    return 'mounting a small disk needs root, or sudo without a password';
   }
 }
 

@@ -1,5 +1,6 @@
 // The HTTP side of a client: statements as one user, with what the tests ask of an answer.
 import assert from 'node:assert/strict';
+import http from 'node:http';
 import { assertAnswerDescribed } from './described.js';
 
 export type DataType = string | { Embedding: number } | { Decimal: { precision: number; scale: number } };
@@ -29,12 +30,36 @@ export interface SqlError {
 }
 export interface Reply {
   http: number;
-  headers: Headers;
+  headers: Pick<Headers, 'get'>;
   status: string;
   results: Result[];
   took: number;
   error?: SqlError | null;
 }
+
+// Idle connections close before the server would close them, so a request never races with that.
+const agent = new http.Agent({ keepAlive: true, timeout: 4000 });
+
+/** Closes the connections that the clients keep, for a test that is about to use up the server's limit. */
+export const closeConnections = (): void => agent.destroy();
+
+/** Sends a POST request with node:http, which needs a fraction of the processor time of fetch(). */
+export function postText(url: string, headers: Record<string, string>, body: string):
+  Promise<{ status: number; headers: http.IncomingHttpHeaders; text: string }> {
+  return new Promise((done, fail) => {
+    const options = { method: 'POST', agent, headers: { 'user-agent': 'node', ...headers } };
+    const request = http.request(url, options, (reply) => {
+      const chunks: Buffer[] = [];
+      reply.on('data', (chunk: Buffer) => chunks.push(chunk)).on('error', fail).on('end', () =>
+        done({ status: reply.statusCode!, headers: reply.headers, text: Buffer.concat(chunks).toString() }));
+    });
+    request.on('error', fail).end(body);
+  });
+}
+
+/** Returns true if postText() failed because the server was not listening or closed the connection. */
+export const isNetworkError = (error: unknown): boolean =>
+  ['ECONNREFUSED', 'ECONNRESET', 'EPIPE'].includes((error as NodeJS.ErrnoException).code ?? '');
 
 export class Client {
   constructor(
@@ -65,8 +90,9 @@ export class Client {
     if (namespace !== undefined) {
       body.namespace_id = namespace;
     }
-    const reply = await this.post('/v1/api/sql', body);
-    const text = await reply.text();
+    const headers = { 'content-type': 'application/json', authorization: `Bearer ${this.token}` };
+    const reply = await postText(`${this.url}/v1/api/sql`, headers, JSON.stringify(body));
+    const { text } = reply;
     let json: Omit<Reply, 'http' | 'headers'>;
     try {
       json = JSON.parse(text);
@@ -75,7 +101,8 @@ export class Client {
         `the answer is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`);
     }
     assertAnswerDescribed('POST', '/v1/api/sql', reply.status, json);
-    return { http: reply.status, headers: reply.headers, ...json };
+    const get = (name: string) => reply.headers[name.toLowerCase()]?.toString() ?? null;
+    return { http: reply.status, headers: { get }, ...json };
   }
 
   // The results of a request that must succeed.

@@ -1,5 +1,5 @@
-// Seeded randomness, so that a failure can be run again: KL_IT_SEED=<what was printed>. KL_IT_SCALE multiplies how much
-// the heavy tests do (default 1).
+// Repeatable randomness, test sizes and waiting.
+import assert from 'node:assert/strict';
 import './assert.js';
 
 export class Random {
@@ -28,18 +28,26 @@ export class Random {
   }
 }
 
-// `usual` is taken when none is given: for a test that looks for what is not known yet, which a build that checks
-// something else must not stumble on.
-export function seeded(label: string, usual?: number): Random {
-  const given =
-    process.env.KL_IT_SEED && process.env.KL_IT_SEED !== 'random' ? Number(process.env.KL_IT_SEED) : undefined;
-  const seed =
-    given ?? (process.env.KL_IT_SEED === undefined ? usual : undefined) ?? Math.floor(Math.random() * 2 ** 31);
+/** Returns a generator with the fixed seed `usual`, unless KL_IT_SEED is a number or "random". Prints the seed. */
+export function seeded(label: string, usual = 1): Random {
+  const given = process.env.KL_IT_SEED;
+  const seed = given === 'random' ? Math.floor(Math.random() * 2 ** 31) : Number(given || usual);
   console.log(`${label}: KL_IT_SEED=${seed}`);
   return new Random(seed);
 }
 
+/** Multiplies the amount of work. It is 1 in `make test` and 10 in `make test-long`. */
 export const scale = Number(process.env.KL_IT_SCALE ?? 1);
+/** Enables checks of durations, and the tests that are too slow for `make test`. */
+export const long = scale >= 10;
+/** Enables the sizes that need hours and tens of gigabytes. */
+export const full = scale >= 100;
+
+/** Asserts a condition on a measured duration, in `make test-long` only. The calling file must run alone. */
+export function assertTiming(holds: boolean, message: string): void {
+  assert.ok(holds || !long, message);
+}
+
 export function scaled(n: number): number {
   return Math.max(1, Math.round(n * scale));
 }

@@ -12,7 +12,7 @@ import { after } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import './assert.js';
 import { assertAnswerDescribed } from './described.js';
-import { Client } from './http.js';
+import { Client, postText } from './http.js';
 import { freePort } from './ports.js';
 
 const root = resolve(fileURLToPath(import.meta.url), '../../../..');
@@ -30,6 +30,7 @@ export interface StartOptions {
   dir?: string; // holds data/, run/, server.toml and server.log; made when not given
   dataDir?: string;
   port?: number; // a free one when not given
+  binary?: string; // serverBinary when not given
   wrapper?: string[]; // a command that runs the one after it
 }
 
@@ -76,7 +77,10 @@ process.on('exit', () => {
   }
 });
 
-if (process.env.NODE_TEST_CONTEXT) {
+/** False in the benchmarks and the SQL runner, which use this module without node:test. */
+export const inTestFile = /\.test\.\w+$/.test(process.argv[1] ?? '');
+
+if (inTestFile) {
   // A test that fails leaves its server, and the process would wait for it. This runs before the hooks of the tests,
   // which still stop theirs.
   after(() => running.forEach((child) => {
@@ -108,7 +112,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
 export class Server {
   readonly dir: string;
   url = '';
-  binary = serverBinary; // of the next start
+  binary: string; // of the next start
   private child!: ChildProcess;
   private exited!: Promise<{ code: number | null; signal: string | null }>;
   private constructor(
@@ -116,6 +120,7 @@ export class Server {
     private readonly options: StartOptions,
   ) {
     this.dir = options.dir ?? makeTempDir();
+    this.binary = options.binary ?? serverBinary;
   }
 
   static async start(options: StartOptions = {}): Promise<Server> {
@@ -265,12 +270,9 @@ export class Server {
   }
 
   async login(id: string, password = 'Long-Enough-7!'): Promise<Client> {
-    const reply = await fetch(`${this.url}/v1/api/auth/login`, {
-      method: 'POST',
-      headers: { 'content-type': 'application/json' },
-      body: JSON.stringify({ user: id, password }),
-    });
-    const text = await reply.text();
+    const reply = await postText(`${this.url}/v1/api/auth/login`, { 'content-type': 'application/json' },
+      JSON.stringify({ user: id, password }));
+    const { text } = reply;
     if (reply.status !== 200) {
       throw new Error(`login of ${id}: ${reply.status} ${text}`);
     }

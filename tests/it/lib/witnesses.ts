@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after } from 'node:test';
 import { Auth, core, createClient, LogLevel, type ClientOptions, type KalamError } from '@kalamdb/client';
-import { Client, type Reply } from './http.js';
+import { Client, isNetworkError, type Reply } from './http.js';
 import { isLinearizable, type Call } from './linearizable.js';
 import { eventually, sleep, type Random } from './random.js';
 import type { Server } from './server.js';
@@ -55,9 +55,9 @@ const REFUSALS = ['CLUSTER_UNAVAILABLE', 'NOT_LEADER', 'DISK_FULL'];
 const DOUBTS = ['COMMIT_UNKNOWN', 'FORWARD_FAILED'];
 
 async function send(client: Client, sql: string): Promise<Reply | 'refused' | 'unknown'> {
-  const reply = await client.sql(sql).catch((error: Error) => {
-    assert.ok(error instanceof TypeError, error); // the network's
-    return (error.cause as { code?: string } | undefined)?.code === 'ECONNREFUSED' ? 'refused' : 'unknown';
+  const reply = await client.sql(sql).catch((error: NodeJS.ErrnoException) => {
+    assert.ok(isNetworkError(error), error);
+    return error.code === 'ECONNREFUSED' ? 'refused' : 'unknown';
   });
   if (typeof reply !== 'string' && reply.http === 200) {
     return reply;

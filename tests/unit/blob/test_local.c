@@ -320,8 +320,8 @@ static void reads_xml(void **state) {
 int main(void) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, start, stop)
     const struct CMUnitTest tests[] = {TEST(never_leaves_its_folder), TEST(clears_up_after_a_crash),
-        TEST(replaces_whole_or_not),
-        TEST(survives_folders_that_go), TEST(seals_for_one_storage), TEST(opens_nothing_that_was_changed),
-        TEST(finds_the_place), TEST(refuses_texts), TEST(signs_as_published), TEST(reads_xml)};
+        TEST(replaces_whole_or_not), TEST(survives_folders_that_go), TEST(seals_for_one_storage),
+        TEST(opens_nothing_that_was_changed), TEST(finds_the_place), TEST(refuses_texts), TEST(signs_as_published),
+        TEST(reads_xml)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -4,7 +4,8 @@
  *   KALAMDB_TEST_STORAGE_TYPE=s3 KALAMDB_TEST_STORAGE_BASE=bucket/folder
  *   KALAMDB_TEST_STORAGE_CREDENTIALS='{"access_key_id":…}' KALAMDB_TEST_STORAGE_CONFIG='{"endpoint":…}'
  *
- * It works below a folder of its own and removes it. */
+ * KALAMDB_TEST_STORAGE_SKIP names one test to leave out. The suite works below a folder of its own and
+ * removes it. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -330,5 +331,6 @@ int main(void) {
         cmocka_unit_test(lists_more_than_a_page), cmocka_unit_test(misses_what_is_not_there),
         cmocka_unit_test(uploads_in_parts), cmocka_unit_test(serves_threads), cmocka_unit_test(gives_up_when_told),
         cmocka_unit_test(refuses_paths), cmocka_unit_test(takes_a_mark_that_is_there), cmocka_unit_test(can_be_tried)};
+    cmocka_set_skip_filter(getenv("KALAMDB_TEST_STORAGE_SKIP"));
     return cmocka_run_group_tests(tests, open_store, close_store);
 }

@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
 import { openBrowser } from '../../../sdk/test/lib/browser.js';
 import { startCluster } from '../../../tests/it/lib/cluster.js';
-import { Server, type StartOptions } from '../../../tests/it/lib/server.js';
+import { inTestFile, Server, type StartOptions } from '../../../tests/it/lib/server.js';
 
 const root = resolve(fileURLToPath(import.meta.url), '../../../..');
 export const PASSWORD = 'Long-Enough-7!';
@@ -40,7 +40,7 @@ export async function stopAll(): Promise<void> {
   await (await browser)?.close();
   await Promise.all(servers.map((server) => server.stop()));
 }
-if (process.env.NODE_TEST_CONTEXT) {
+if (inTestFile) {
   after(stopAll);
 }
 

@@ -1,15 +1,13 @@
-// Nobody can hurt anybody: one user does the worst beside another, whose statements are timed (lib/neighbours.ts). A
-// case takes a few seconds; the whole file stays below a minute.
-//
-// Runs alone: it times statements.
+// One user sends the most expensive requests that the limits allow, while another user's short statements are timed
+// (../it/lib/neighbours.ts). Each case takes a few seconds.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { gzipSync } from 'node:zlib';
-import { Neighbours } from './lib/neighbours.js';
-import { eventually, sleep } from './lib/random.js';
-import { Throttle } from './lib/throttle.js';
-import { askWithoutReading } from './lib/unread.js';
-import { Socket } from './lib/ws.js';
+import { Neighbours } from '../it/lib/neighbours.js';
+import { eventually, sleep } from '../it/lib/random.js';
+import { Throttle } from '../it/lib/throttle.js';
+import { askWithoutReading } from '../it/lib/unread.js';
+import { Socket } from '../it/lib/ws.js';
 
 let all: Neighbours;
 before(async () => {

@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# test-sanitize.sh [PATTERN...]: builds the project with AddressSanitizer and UndefinedBehaviorSanitizer, then with
+# ThreadSanitizer, and runs tests on each build. The first finding ends the program that has it.
+#
+# Without a pattern, it runs all unit tests and fuzz corpora, and one twelfth of the tests that need a server. Each
+# commit selects the next twelfth. SHARE=1/1 runs all of them, and SANITIZERS=asan or tsan selects one build.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_leaks=1:detect_stack_use_after_return=1:strict_string_checks=1}
+export UBSAN_OPTIONS=${UBSAN_OPTIONS:-print_stacktrace=1:halt_on_error=1}
+tsan=halt_on_error=1:second_deadlock_stack=1:suppressions=$PWD/scripts/tsan-suppressions.txt
+export TSAN_OPTIONS=${TSAN_OPTIONS:-$tsan}
+
+if [ $# -eq 0 ]; then
+    share=${SHARE:-$(($(git rev-list --count HEAD) % 12 + 1))/12}
+    echo "SHARE=$share"
+    set -- --share "$share" unit/ fuzz/ sql/ it/
+fi
+status=0
+for preset in ${SANITIZERS:-asan tsan}; do
+    scripts/build.sh "$preset"
+    KALAMDB_BUILD=build/$preset scripts/test.sh --jobs "$(nproc)" --timeout 1800 "$@" || status=1
+done
+exit "$status"

@@ -1,0 +1,92 @@
+// Finds the jobs of a test run. A job is one process: a unit test file, an SQL file, a TypeScript test file or a check.
+import { execFileSync } from 'node:child_process';
+import { readdirSync, readFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { bundlePath } from './compile.js';
+
+export interface Counts {
+  passed: number;
+  failed: number;
+  skipped: number;
+}
+
+export interface Job {
+  /** Such as `it/backup`. The arguments of scripts/test.sh select jobs by this name. */
+  name: string;
+  command: string[];
+  /** The TypeScript program that must be compiled first. */
+  source?: string;
+  /** The job measures time, so no other job may run concurrently. */
+  alone?: boolean;
+  /** Extracts the number of tests from the job's output. */
+  count(output: string): Counts;
+}
+
+const occurrences = (text: string, pattern: RegExp) => text.match(pattern)?.length ?? 0;
+
+function countSummaryLine(output: string): Counts {
+  const [, passed = 0, failed = 0] = /^(\d+) passed, (\d+) failed$/m.exec(output) ?? [];
+  return { passed: Number(passed), failed: Number(failed), skipped: 0 };
+}
+
+// A program that does not use cmocka, such as the simulator, is one test, and its exit status is the result.
+function countCmocka(output: string): Counts {
+  if (!output.includes('[==========]')) {
+    return { passed: 1, failed: 0, skipped: 0 };
+  }
+  const passed = occurrences(output, /^\[ +OK \]/gm);
+  const skipped = Number(/^\[ +SKIPPED \] (?:\w+: )?(\d+) test/m.exec(output)?.[1] ?? 0);
+  return { passed, failed: occurrences(output, /^\[ RUN +\]/gm) - passed - skipped, skipped };
+}
+
+// Node's summary omits skipped suites, so the skips are counted by the mark that begins their lines.
+function countNodeTests(output: string): Counts {
+  const figure = (name: string) => Number(new RegExp(`^ℹ ${name} (\\d+)$`, 'm').exec(output)?.[1] ?? 0);
+  const skipped = occurrences(output, /^ *﹣ /gm) + figure('todo');
+  return { passed: figure('pass'), failed: figure('fail') + figure('cancelled'), skipped };
+}
+
+function filesIn(directory: string, pattern: RegExp): string[] {
+  return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((file) => pattern.test(file)).sort();
+}
+
+// CMake registers the unit tests, the fuzz corpora and the simulator.
+function nativeJobs(build: string): Job[] {
+  const listing = execFileSync('ctest', ['--test-dir', build, '--show-only=json-v1'], { encoding: 'utf8' });
+  const { tests } = JSON.parse(listing) as { tests: { name: string; command?: string[] }[] };
+  return tests.map(({ name, command = ['not-built'] }) => ({ name, command, count: countCmocka }));
+}
+
+function sqlJobs(bundles: string): Job[] {
+  const source = 'tests/sql/run.ts';
+  const program = bundlePath(bundles, source);
+  const job = (name: string, argument: string): Job =>
+    ({ name: `sql/${name}`, source, command: ['node', program, argument], count: countSummaryLine });
+  const files = filesIn('tests/sql', /\.(slt|test)$/);
+  return [job('runner', '--self-test'), ...files.map((file) => job(file.replace(/\.\w+$/, ''), `tests/sql/${file}`))];
+}
+
+function nodeJobs(bundles: string, suite: string, directory: string, long: boolean): Job[] {
+  return filesIn(directory, /\.test\.tsx?$/).map((file) => {
+    const source = join(directory, file);
+    return {
+      name: `${suite}/${file.replace(/\.test\.tsx?$/, '')}`,
+      source,
+      command: ['node', '--enable-source-maps', '--test-reporter=spec', bundlePath(bundles, source)],
+      alone: long && (basename(directory) === 'long' || /^\/\/ Runs alone/m.test(readFileSync(source, 'utf8'))),
+      count: countNodeTests,
+    };
+  });
+}
+
+/** Returns the jobs of `make test`, or with `long` those of `make test-long`. `bundles` is the output of compile(). */
+export function findJobs(build: string, bundles: string, long: boolean): Job[] {
+  const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
+  const longSuites = long ? { long: 'tests/long', clients: 'tests/clients' } : {};
+  return [
+    { name: 'check', command: ['node_modules/.bin/tsx', 'scripts/check.ts'], count: countSummaryLine },
+    ...nativeJobs(build),
+    ...sqlJobs(bundles),
+    ...Object.entries({ ...suites, ...longSuites }).flatMap(([suite, path]) => nodeJobs(bundles, suite, path, long)),
+  ];
+}

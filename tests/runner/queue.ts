@@ -1,0 +1,114 @@
+// Runs jobs as child processes, as many at once as the processors can serve.
+import { spawn } from 'node:child_process';
+import { chmodSync, closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
+import { availableParallelism, cpus, tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Job } from './jobs.js';
+
+const SAMPLE_MS = 250;
+const JOBS_PER_CORE = 4;
+
+export interface Outcome {
+  /** Why the process failed, if it did. */
+  error?: string;
+  output: string;
+  seconds: number;
+  cpuSeconds: number;
+}
+
+export interface Settings {
+  /** Receives NAME.log for each job. */
+  logs: string;
+  timeoutSeconds: number;
+}
+
+// Each job is a process group, so that a server that it leaves behind can be killed. Maps the group to its directory.
+const groups = new Map<number, string>();
+
+function cleanUp(group: number): void {
+  try {
+    process.kill(-group, 'SIGKILL');
+  } catch (e) {
+    if ((e as NodeJS.ErrnoException).code !== 'ESRCH') {
+      throw e;
+    }
+  }
+  const directory = groups.get(group)!;
+  groups.delete(group);
+  if (process.env.KL_IT_KEEP) {
+    console.log(`kept ${directory}`);
+    return;
+  }
+  try {
+    rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
+  } catch (e) {
+    console.log(`could not remove ${directory}: ${(e as Error).message}`);
+  }
+}
+process.on('exit', () => [...groups.keys()].forEach(cleanUp));
+process.on('SIGINT', () => process.exit(130));
+process.on('SIGTERM', () => process.exit(143));
+
+/** Runs one job with a temporary directory of its own, and kills whatever it leaves running. */
+export async function runJob(job: Job, { logs, timeoutSeconds }: Settings): Promise<Outcome> {
+  const log = join(logs, `${job.name}.log`);
+  mkdirSync(dirname(log), { recursive: true });
+  const TMPDIR = mkdtempSync(join(tmpdir(), 'kalamdb-'));
+  chmodSync(TMPDIR, 0o755); // Some tests run a program as another user.
+  const fd = openSync(log, 'w');
+  const start = performance.now();
+  // The shell's `times` reports the processor time of the job and its children.
+  const child = spawn('sh', ['-c', '"$@" 3>&-; status=$?; times >&3; exit $status', 'sh', ...job.command],
+    { detached: true, stdio: ['ignore', fd, fd, 'pipe'], env: { ...process.env, TMPDIR } });
+  closeSync(fd);
+  groups.set(child.pid!, TMPDIR);
+
+  let times = '';
+  let error: string | undefined;
+  child.stdio[3]!.on('data', (chunk) => (times += chunk));
+  const timer = setTimeout(() => {
+    error = `timed out after ${timeoutSeconds} s`;
+    process.kill(-child.pid!, 'SIGKILL');
+  }, timeoutSeconds * 1000);
+  const status = await new Promise((done) => child.on('close', (code, signal) => done(code ?? signal)));
+  clearTimeout(timer);
+  cleanUp(child.pid!);
+  if (status !== 0) {
+    error ??= `exit status ${status}`;
+  }
+  const cpuSeconds = [...times.matchAll(/(\d+)m([\d.]+)s/g)].reduce((sum, [, m, s]) => sum + 60 * +m + +s, 0);
+  return { error, output: readFileSync(log, 'utf8'), seconds: (performance.now() - start) / 1000, cpuSeconds };
+}
+
+// Returns how many cores were idle, on average, during one sampling interval.
+async function idleCores(): Promise<number> {
+  const idleMs = () => cpus().reduce((sum, cpu) => sum + cpu.times.idle, 0);
+  const [before, start] = [idleMs(), performance.now()];
+  await delay(SAMPLE_MS);
+  return (idleMs() - before) / (performance.now() - start);
+}
+
+/**
+ * Calls `run` for each job, in order. One job per core is always running. Many tests spend their time waiting, so more
+ * jobs start while a core is mostly idle. `fixed` replaces this rule with a fixed number of concurrent jobs.
+ */
+export async function runAll(jobs: Job[], run: (job: Job) => Promise<void>, fixed?: number): Promise<void> {
+  const least = fixed ?? availableParallelism();
+  const most = fixed ?? least * JOBS_PER_CORE;
+  const running = new Set<Promise<void>>();
+  for (const job of jobs.filter(({ alone }) => !alone)) {
+    while (running.size >= least) {
+      const idle = await Promise.race([idleCores(), ...running]);
+      if (idle !== undefined && idle > 0.4 && running.size < most) {
+        break;
+      }
+    }
+    const task = run(job).finally(() => running.delete(task));
+    running.add(task);
+  }
+  await Promise.all(running);
+  for (const job of jobs.filter(({ alone }) => alone)) {
+    await run(job);
+  }
+}
