@@ -189,6 +189,7 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
     c->ops->send(c->ctx, &m);
 }
 
+/* Updates the leader's state after a step that may have begun or ended this member's leadership. */
 static void note_role(struct kl__core *c) {
     if (c->raft.state != RAFT_LEADER) {
         c->lead_term = 0;
@@ -196,6 +197,12 @@ static void note_role(struct kl__core *c) {
         c->lead_term = c->term;
         c->lead_from = kl_fault("core.barrier") ? 0 : c->window.last;
         c->n_answers = 0;
+        /* Rule: a new leader's commit index covers the last committed membership change. After a restart, libraft
+         * infers that the second to last change in the log is committed, but leaves the commit index below it. No
+         * checkpoint can be made below that change, so a quorum that needs a checkpoint would never form. */
+        if (!kl_fault("core.commit_members")) {
+            c->raft.commit_index = KL_MAX(c->raft.commit_index, c->raft.configuration_committed_index);
+        }
     }
 }
 

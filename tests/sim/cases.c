@@ -234,6 +234,24 @@ static void recover_alone(struct sim *s) {
     sim_run(s, 3000 * MS, NULL);
 }
 
+/* The leader restarts with a store that precedes two membership changes. The second change is not committed, and its
+ * quorum includes a member that needs a checkpoint. */
+static void restart_before_changes(struct sim *s) {
+    unsigned leader = sim_leader(s), lagging = (leader + 1) % 3, demoted = (leader + 2) % 3;
+    sim_crash(s, lagging);
+    sim_run(s, 2000 * MS, NULL);
+    sim_forget(s, leader);
+    sim_run(s, 2000 * MS, NULL);
+    s->idle = true;
+    sim_set_role(s, leader, 3, KL__STANDBY);
+    sim_run(s, 50 * MS, NULL);
+    sim_set_role(s, leader, demoted, KL__STANDBY);
+    sim_run(s, 50 * MS, NULL);
+    lose_for_good(s, demoted);
+    sim_crash(s, leader);
+    s->idle = false;
+}
+
 static const struct {
     const char *rule;
     unsigned founders, nodes;
@@ -250,6 +268,7 @@ static const struct {
     {"core.old_leader", 3, 3, answer_late},
     {"core.members_apart", 5, 5, take_back_change},
     {"core.four_voters", 3, 4, replace_dead},
+    {"core.commit_members", 3, 4, restart_before_changes},
     {"sim.incarnation", 3, 5, recover_alone},
 };
 

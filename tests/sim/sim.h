@@ -120,6 +120,7 @@ void sim_run(
     struct sim *s, int64_t us, bool (*is_done)(struct sim *s)); /* stops at a fault, too; is_done may be NULL */
 void sim_crash(struct sim *s, unsigned node);
 void sim_start(struct sim *s, unsigned node);
+void sim_forget(struct sim *s, unsigned node); /* flushes its store and discards the beginning of its log */
 void sim_hand_over(struct sim *s, unsigned node);
 void sim_submit(struct sim *s, unsigned node);
 void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role role);

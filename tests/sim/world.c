@@ -315,8 +315,7 @@ static void synced(struct sim *s, const struct sim_event *e) {
 
 /* ---- checkpoints ---- */
 
-/* The store is written out, and a part of the log before that goes. */
-static void forget(struct sim *s, unsigned node) {
+void sim_forget(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct sim_disk *d = &n->disk;
     struct kl__raft_log_base base;
@@ -485,7 +484,7 @@ static void fill_disk(struct sim *s, unsigned node) {
 
 static void write_out(struct sim *s, unsigned node) {
     if (s->nodes[node].core) {
-        forget(s, node);
+        sim_forget(s, node);
     }
 }
 
