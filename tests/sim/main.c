@@ -1,9 +1,11 @@
 /* Simulated clusters, one after the other, each from a seed of its own.
  *
- *     sim [--seconds N]    for N seconds (10); prints the seed of a run that finds a fault, and ends with 1
+ *     sim                  the regression seeds, then the seeds 1 to FIXED_RUNS
+ *     sim --seconds N      random seeds for N seconds of CPU time
  *     sim --seed S         that run again
  *     sim --faults         leaves out one rule after the other, and ends with 1 if one is not missed
- */
+ *
+ * A run that finds a fault prints its seed, and the exit status is 1. Only --seconds is not deterministic. */
 #include "sim.h"
 
 #include <inttypes.h>
@@ -12,7 +14,13 @@
 #include <time.h>
 
 #define SECOND_US INT64_C(1000000)
-#define RULE_SECONDS 60 /* until a rule that is left out must have been missed */
+#define FIXED_RUNS 1500 /* about 10 seconds of CPU time in an optimized build */
+#define RULE_RUNS 20000 /* the most runs until a rule that is left out must cause a fault */
+
+/* Seeds that once found a fault. A change to the models changes what they do, so each also has a case in cases.c. */
+static const uint64_t regression_seeds[] = {
+    UINT64_C(8786540364579375088), /* core.commit_members */
+};
 
 /* The machine may be busy with other tests. */
 static int64_t cpu_ms(void) { return (int64_t)clock() * 1000 / CLOCKS_PER_SEC; }
@@ -59,20 +67,52 @@ static int show(const struct sim *s) {
     return s->fault != NULL;
 }
 
-static int run_for(int64_t seconds) {
-    int64_t end_ms = cpu_ms() + seconds * 1000, simulated_us = 0;
+struct totals {
+    uint64_t runs, entries, reads;
+    int64_t simulated_us;
+};
+
+/* Runs one cluster and adds it to the totals. Returns false after printing a fault. */
+static bool run_and_count(uint64_t seed, struct totals *t) {
     struct sim s;
-    uint64_t runs = 0, entries = 0, reads = 0;
-    for (; cpu_ms() < end_ms; runs++) {
-        if (run(kl_random_u64() >> 1, &s, false)) {
-            return show(&s);
-        }
-        simulated_us += s.now_us;
-        entries += s.n_truth;
-        reads += s.reads;
-    }
+    run(seed, &s, false);
+    t->runs++;
+    t->entries += s.n_truth;
+    t->reads += s.reads;
+    t->simulated_us += s.now_us;
+    return show(&s) == 0;
+}
+
+static void show_totals(const struct totals *t) {
     printf("%" PRIu64 " clusters ran for %.1f hours, committed %" PRIu64 " entries and answered %" PRIu64 " reads\n",
-        runs, (double)simulated_us / 3.6e9, entries, reads);
+        t->runs, (double)t->simulated_us / 3.6e9, t->entries, t->reads);
+}
+
+/* Runs the same clusters on every machine. Returns the exit status. */
+static int run_fixed(void) {
+    struct totals t = {0};
+    for (size_t i = 0; i < KL_LEN(regression_seeds); i++) {
+        if (!run_and_count(regression_seeds[i], &t)) {
+            return 1;
+        }
+    }
+    for (uint64_t seed = 1; seed <= FIXED_RUNS; seed++) {
+        if (!run_and_count(seed, &t)) {
+            return 1;
+        }
+    }
+    show_totals(&t);
+    return 0;
+}
+
+static int run_for(int64_t seconds) {
+    struct totals t = {0};
+    for (int64_t end_ms = cpu_ms() + seconds * 1000; cpu_ms() < end_ms;) {
+        if (!run_and_count(kl_random_u64() >> 1, &t)) {
+            return 1;
+        }
+    }
+    show_totals(&t);
     return 0;
 }
 
@@ -136,10 +176,9 @@ static int try_rules(void) {
         struct sim s;
         char spec[80];
         uint64_t runs = 0;
-        int64_t end_ms = cpu_ms() + RULE_SECONDS * 1000;
         snprintf(spec, sizeof(spec), "%s:1+", rules[i]);
         kl_fault_set(spec);
-        while (!run(kl_random_u64() >> 1, &s, false) && cpu_ms() < end_ms) {
+        while (!run(runs + 1, &s, false) && runs < RULE_RUNS) {
             runs++;
         }
         fprintf(
@@ -152,17 +191,20 @@ static int try_rules(void) {
 
 int main(int argc, char **argv) {
     struct sim s;
-    uint64_t number = 10;
-    const char *what = argc > 1 ? argv[1] : "--seconds";
-    bool ok = argc <= 3 && (argc < 3 || kl_parse_u64(kl_slice_str(argv[2]), &number));
-    if (ok && strcmp(what, "--seconds") == 0) {
+    uint64_t number = 0;
+    if (argc == 1) {
+        return run_fixed();
+    }
+    const char *what = argv[1];
+    bool has_number = argc == 3 && kl_parse_u64(kl_slice_str(argv[2]), &number);
+    if (has_number && strcmp(what, "--seconds") == 0) {
         return run_for((int64_t)number);
     }
-    if (ok && argc == 3 && strcmp(what, "--seed") == 0) {
+    if (has_number && strcmp(what, "--seed") == 0) {
         run(number, &s, true);
         return show(&s);
     }
-    if (ok && argc == 2 && strcmp(what, "--faults") == 0) {
+    if (argc == 2 && strcmp(what, "--faults") == 0) {
         return sim_try_cases() | try_quick_rules() | try_rules();
     }
     fprintf(stderr, "sim [--seconds N | --seed S | --faults]\n");
