@@ -720,7 +720,8 @@ enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, con
 
 /* JSON texts of system.schemas: columns array and options object (docs/wire.md). */
 void kl_table_columns_json(const struct kl_table *t, const struct kl_table_version *v, struct kl_buf *out);
-void kl_table_options_json(const struct kl_table *t, struct kl_buf *out);
+/* Prints `o`, which is t->options or a copy with the defaults of the configuration filled in. */
+void kl_table_options_json(const struct kl_table *t, const struct kl_table_options *o, struct kl_buf *out);
 /* A name in quotes where it needs them. */
 void kl_name_print(const char *name, struct kl_buf *out);
 /* The default as DESCRIBE shows it: NOW(), 'x', 42; nothing when there is none. */

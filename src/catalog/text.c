@@ -200,8 +200,7 @@ void kl_history_text(uint32_t seconds, struct kl_buf *out) {
     }
 }
 
-void kl_table_options_json(const struct kl_table *t, struct kl_buf *out) {
-    const struct kl_table_options *o = &t->options;
+void kl_table_options_json(const struct kl_table *t, const struct kl_table_options *o, struct kl_buf *out) {
     switch (t->type) {
     case KL_TABLE_USER:
         kl_buf_puts(out, "{\"table_type\":\"USER\",\"storage_id\":");

@@ -112,10 +112,22 @@ enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct 
     return rc;
 }
 
+/* Returns a shallow copy of the stored fields. Assigning the struct would race with other threads on `refs`. */
+static struct kl_topic copy_definition(const struct kl_topic *t) {
+    return (struct kl_topic){.id = t->id,
+        .ns = t->ns,
+        .name = t->name,
+        .options = t->options,
+        .sources = t->sources,
+        .n_sources = t->n_sources,
+        .created_us = t->created_us,
+        .updated_us = t->updated_us};
+}
+
 enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_options *options,
     int64_t now_us, struct kl_err *err) {
     KL_TRY(check_options(c, kl_slice_str(t->ns), kl_slice_str(t->name), options, err));
-    struct kl_topic spec = *t;
+    struct kl_topic spec = copy_definition(t);
     spec.options = *options;
     spec.updated_us = now_us;
     return kl_catalog__store_topic(c, &spec, err);
@@ -123,7 +135,7 @@ enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const stru
 
 static enum kl_rc set_sources(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_source *sources, size_t n,
     int64_t now_us, struct kl_err *err) {
-    struct kl_topic spec = *t;
+    struct kl_topic spec = copy_definition(t);
     spec.sources = sources;
     spec.n_sources = n;
     spec.updated_us = now_us;

@@ -92,7 +92,7 @@ static void use_table(struct kl_table *t) {
     for (size_t v = 0; v < t->n_versions; v++) {
         kl_table_columns_json(t, &t->versions[v], &out);
     }
-    kl_table_options_json(t, &out);
+    kl_table_options_json(t, &t->options, &out);
     for (size_t i = 0; i < t->n_indexes; i++) {
         for (size_t k = 0; k < t->indexes[i].n_cols; k++) {
             KL_ASSERT(t->indexes[i].cols[k] < t->n_cols);

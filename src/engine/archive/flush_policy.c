@@ -40,10 +40,10 @@ static struct policy find_policy(const struct kl_engine *e, const struct kl_tabl
 
 void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t, struct kl_buf *out) {
     const struct policy p = find_policy(e, t);
-    struct kl_table shown = *t;
-    shown.options.flush_rows = p.rows;
-    shown.options.flush_interval_s = p.interval_s;
-    kl_table_options_json(&shown, out);
+    struct kl_table_options shown = t->options;
+    shown.flush_rows = p.rows;
+    shown.flush_interval_s = p.interval_s;
+    kl_table_options_json(t, &shown, out);
 }
 
 static bool is_old(const struct look *l, int64_t first_seq) {

@@ -404,7 +404,7 @@ static void texts(void **state) {
     assert_string_equal(json, FIRST "," COLUMN(6, "x", "\"Text\"", "true", "false", "{\"Literal\":\"a\\\"b\"}") "]");
     free(json);
     struct kl_buf b = {0};
-    kl_table_options_json(t, &b);
+    kl_table_options_json(t, &t->options, &b);
     kl_buf_putc(&b, 0);
     assert_string_equal(b.data, "{\"table_type\":\"SHARED\",\"storage_id\":\"local\",\"access_"
                                 "level\":\"private\",\"flush_policy\":null,"

@@ -33,7 +33,7 @@ static enum kl_rc try_open(void) {
             for (size_t v = 0; v < t->n_versions; v++) {
                 kl_table_columns_json(t, &t->versions[v], &out);
             }
-            kl_table_options_json(t, &out);
+            kl_table_options_json(t, &t->options, &out);
         }
         kl_buf_deinit(&out);
         kl_cat_release(cat);
