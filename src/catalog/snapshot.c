@@ -93,10 +93,10 @@ static size_t find_id(const struct kl_cat *cat, uint32_t id, bool *ret_found) {
 
 /* ---- reading ---- */
 
-/* The name of a relation of the namespace `system`, which may be given as older versions had it. */
+/* Resolves an alias or a former name of a relation in the namespace `system`. */
 static struct kl_slice newest_name(struct kl_slice name) {
-    static const char *const names[][2] = {
-        {"live_queries", "live"}, {"storage_locations", "storages"}, {"table_schemas", "schemas"}};
+    static const char *const names[][2] = {{"live_queries", "live"}, {"nodes", "cluster"},
+        {"storage_locations", "storages"}, {"table_schemas", "schemas"}};
     for (size_t i = 0; i < KL_LEN(names); i++) {
         if (kl_slice_ieq_str(name, names[i][0])) {
             return kl_slice_str(names[i][1]);

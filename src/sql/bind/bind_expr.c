@@ -98,11 +98,14 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
 
 /* Is this qualifier (of one or two names) that of the relation in scope? */
 static bool names_relation(const struct kl_binder *b, const struct kl_slice *q, size_t n) {
-    const char *name = b->table->name;
-    if (n == 1) {
-        return b->has_alias ? kl_slice_ieq(q[0], b->alias) : kl_slice_ieq_str(q[0], name);
+    const struct kl_table *t = b->table;
+    if (b->has_alias) {
+        return n == 1 && kl_slice_ieq(q[0], b->alias);
     }
-    return !b->has_alias && kl_slice_ieq_str(q[n - 1], name) && kl_sql__is_in_namespace(b->ctx, b->table, q[n - 2]);
+    /* A system relation can have a second name, such as system.nodes. */
+    bool named = kl_slice_ieq_str(q[n - 1], t->name) ||
+                 (t->type == KL_TABLE_SYSTEM && kl_cat_table(b->ctx->cat, kl_slice_str(t->ns), q[n - 1]) == t);
+    return named && (n == 1 || kl_sql__is_in_namespace(b->ctx, t, q[n - 2]));
 }
 
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err) {
