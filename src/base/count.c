@@ -9,3 +9,12 @@ void kl_histogram_add(const struct kl_histogram *h, struct kl_histogram_sum *to)
         to->count += n;
     }
 }
+
+void kl_histogram_ns_shared(struct kl_histogram *h, int64_t ns) {
+    struct kl_histogram one = {0};
+    kl_histogram_ns(&one, ns);
+    h->sum += one.sum;
+    for (size_t i = 0; i <= KL_HISTOGRAM_BOUNDS; i++) {
+        h->buckets[i] += one.buckets[i];
+    }
+}

@@ -268,6 +268,8 @@ static const struct metric metrics[] = {
     {"writer_queue_length", GAUGE, "Commands that wait for a writer.", BY(put_writer_queues)},
     {"query_queue_length", GAUGE, "Tasks that wait for the query pool.", AT(engine.query_queue)},
     {"background_queue_length", GAUGE, "Jobs that wait for the background thread.", AT(engine.background_queue)},
+    {"flush_duration_seconds", DURATIONS, "Duration of the flush jobs that archived at least one row.",
+        AT(engine.flush_ns)},
     {"jobs_failed", GAUGE, "Background jobs of the last 7 days that failed: see system.jobs.", AT(engine.jobs_failed)},
     {"last_backup_timestamp_seconds", GAUGE,
         "When the last backup that was completed began, since 1970; 0: none in the last 7 days.",

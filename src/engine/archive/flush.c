@@ -362,6 +362,7 @@ static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
 
 static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct flushes all = {.job = job, .lock = PTHREAD_MUTEX_INITIALIZER};
+    int64_t start_ns = kl_clock_mono_ns();
     if (kl__segment_build_init(&all.m, e, kl__job_table(job), kl__job_stop(job)) != KL_OK) {
         enum kl_rc rc = kl__segment_build_ended(&all.m, KL_OK, err);
         kl__segment_build_deinit(&all.m);
@@ -381,6 +382,9 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
     }
     if (all.merged > 0 || rc != KL_OK) {
         kl__garbage_sweep(e, 0);
+    }
+    if (all.files > 0) {
+        kl_histogram_ns_shared(&e->flush_ns, kl_clock_mono_ns() - start_ns);
     }
     return rc == KL_OK && all.files == 0 ? KL_E_UNCHANGED : rc;
 }

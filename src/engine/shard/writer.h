@@ -327,6 +327,7 @@ struct kl_engine {
     _Atomic uint64_t statements, writes, batch_max, plans, slow, gave_up;
     _Atomic unsigned failing_schedules;      /* of backups */
     struct kl__commit_counts *commit_counts; /* one a writer; freed after the writers */
+    struct kl_histogram flush_ns;            /* durations of flush jobs; any job thread writes it */
     struct kl__history *history;
     struct kl__request_log *requests;
     struct kl__storage_health *storage_health;

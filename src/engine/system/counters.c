@@ -50,6 +50,7 @@ void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
     ret->vector_bytes = kl__vectors_bytes(e->vectors);
     kl__partition_cache_stats(e->partition_cache, &ret->resident_partitions, &ret->resident_bytes);
     add_loops(e, ret);
+    kl_histogram_add(&e->flush_ns, &ret->flush_ns);
     for (unsigned i = 0; i < e->n_writers; i++) {
         kl_histogram_add(&e->commit_counts[i].ns, &ret->commit_ns);
         kl_histogram_add(&e->commit_counts[i].commands, &ret->commit_commands);

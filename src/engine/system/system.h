@@ -17,6 +17,7 @@ struct kl_engine_stats {
     uint64_t last_backup_s;     /* since 1970: when the last one that was completed began; 0: none is known */
     uint64_t failing_schedules; /* of backups: whose last run failed */
     struct kl_histogram_sum commit_ns, commit_commands; /* how long commits took, how many commands each made durable */
+    struct kl_histogram_sum flush_ns;                   /* durations of the flush jobs that wrote a segment */
 };
 void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret);
 /* Bytes of all messages, and for each consumer group how many it has not acknowledged. Reads the store. */
