@@ -21,6 +21,7 @@
 #define LATE_US (10 * MINUTE_US)         /* a backup that should have begun */
 #define NO_BACKUP_US (7 * KL_US_PER_DAY) /* of tables that are older than a day */
 #define AWAY_MS 5000                     /* a server that is started again is back before */
+#define BEHIND_MESSAGES 10000            /* the lag of a consumer group, summed over its partitions */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -38,6 +39,9 @@ static const struct {
     [KL_PROBLEM_GROUP_STUCK] = {"group_stuck", false,
         "See the message and why the worker gives it back. WITH (MAX_DELIVERIES, DEAD_LETTER) puts such messages "
         "aside."},
+    [KL_PROBLEM_GROUP_BEHIND] = {"group_behind", false,
+        "Check that the workers of this group are running, and add workers if the lag grows. Messages that exceed the "
+        "topic's retention are deleted even if the group has not read them."},
     [KL_PROBLEM_JOB_FAILED] = {"job_failed", false, "Mend the reason, then ask for the same job again."},
     [KL_PROBLEM_JOB_WAITS] = {"job_waits", false, "See which jobs run in its place: KILL JOB ends one."},
     [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Mend the reason; the schedule tries again by itself."},
@@ -117,56 +121,82 @@ static void look_at_store(struct look *l) {
 
 /* ---- groups of topics ---- */
 
-/* A group has a partition at a time; its oldest message tells. Worse: nobody takes messages at all. */
-struct waiting {
-    uint64_t lag;
-    struct kl_topic_group worst;
-    bool unread;
+/* The backlog of one consumer group, collected partition by partition. */
+struct backlog {
+    uint64_t lag;                /* in all partitions */
+    uint64_t stalled_lag;        /* in the partitions that make no progress */
+    int64_t oldest_ms;           /* when the oldest unacknowledged message was written */
+    struct kl_topic_group worst; /* the stalled partition with the oldest message */
+    bool unread;                 /* no worker reads that partition */
 };
 
+/* Adds one partition of a group to the map of backlogs in `ctx`. */
 static void add_group(void *ctx, const struct kl_topic_group *g) {
     struct kl_map *groups = ctx;
-    struct waiting *w = kl_map_get(groups, g->name);
-    int64_t waited_us = g->lag > 0 && g->oldest_ms > 0 ? kl_clock_wall_us() - g->oldest_ms * 1000 : 0;
+    if (g->lag == 0) {
+        return;
+    }
+    struct backlog *b = kl_map_get(groups, g->name);
+    if (b == NULL) {
+        b = kl_xcalloc(1, sizeof(*b));
+        kl_map_put(groups, g->name, b);
+    }
+    b->lag += g->lag;
+    if (g->oldest_ms == 0) {
+        return;
+    }
+    if (b->oldest_ms == 0 || g->oldest_ms < b->oldest_ms) {
+        b->oldest_ms = g->oldest_ms;
+    }
+    int64_t waited_us = kl_clock_wall_us() - g->oldest_ms * 1000;
     bool idle = g->consumers == 0 && kl_clock_wall_us() - g->changed_us > UNREAD_US;
-    /* One delivery without a word is that of a worker that died with it. */
+    /* A single delivery without a reason means that the worker died while it held the message. */
     bool unread = waited_us > UNREAD_US && idle && g->deliveries <= 1 && g->reason[0] == '\0';
     if (!unread && waited_us <= STUCK_US) {
         return;
     }
-    if (w == NULL) {
-        w = kl_xcalloc(1, sizeof(*w));
-        kl_map_put(groups, g->name, w);
+    if (b->stalled_lag == 0 || g->oldest_ms < b->worst.oldest_ms) {
+        b->worst = *g;
+        b->unread = unread;
     }
-    w->lag += g->lag;
-    if (w->worst.lag == 0 || g->oldest_ms < w->worst.oldest_ms) {
-        w->worst = *g;
-        w->unread = unread;
-    }
+    b->stalled_lag += g->lag;
 }
 
-static void report_group(struct look *l, struct kl_slice name, const struct waiting *w) {
+/* Reports at most one problem for a group. A stalled partition takes precedence over a large lag. */
+static void report_group(struct look *l, struct kl_slice name, const struct backlog *b) {
     struct kl_slice topic = l->topic->qualified;
-    unsigned long long lag = w->lag;
+    unsigned long long stalled = b->stalled_lag;
+    enum kl_problem_kind kind;
+    if (stalled == 0 && b->lag < BEHIND_MESSAGES) {
+        return;
+    }
+    if (stalled == 0) {
+        kind = KL_PROBLEM_GROUP_BEHIND;
+        kl_buf_printf(&l->message, "Group %.*s is %llu messages behind on %.*s", KL_FMT(name),
+            (unsigned long long)b->lag, KL_FMT(topic));
+    } else if (b->unread || b->worst.deliveries == 0) {
+        kind = KL_PROBLEM_GROUP_UNREAD;
+        kl_buf_printf(&l->message, "%llu message%s of %.*s wait%s: group %.*s takes none", stalled,
+            stalled == 1 ? "" : "s", KL_FMT(topic), stalled == 1 ? "s" : "", KL_FMT(name));
+    } else {
+        kind = KL_PROBLEM_GROUP_STUCK;
+        kl_buf_printf(&l->message, "Group %.*s is stuck at a message of %.*s, which it got %u time%s", KL_FMT(name),
+            KL_FMT(topic), b->worst.deliveries, b->worst.deliveries == 1 ? "" : "s");
+        kl_buf_printf(&l->message, b->worst.reason[0] != '\0' ? ": %s" : "", b->worst.reason);
+    }
     kl_buf_puts(&l->page, "topics/");
     kl_percent_encode(&l->page, topic, "");
-    if (w->unread || w->worst.deliveries == 0) {
-        kl_buf_printf(&l->message, "%llu message%s of %.*s wait%s: group %.*s takes none", lag, lag == 1 ? "" : "s",
-            KL_FMT(topic), lag == 1 ? "s" : "", KL_FMT(name));
+    if (kind == KL_PROBLEM_GROUP_STUCK) {
+        kl_buf_printf(&l->page, "/messages/%u-%llu", b->worst.partition, (unsigned long long)b->worst.acknowledged);
+    } else {
         kl_buf_puts(&l->page, "/groups/");
         kl_percent_encode(&l->page, name, "");
-    } else {
-        kl_buf_printf(&l->message, "Group %.*s is stuck at a message of %.*s, which it got %u time%s", KL_FMT(name),
-            KL_FMT(topic), w->worst.deliveries, w->worst.deliveries == 1 ? "" : "s");
-        kl_buf_printf(&l->message, w->worst.reason[0] != '\0' ? ": %s" : "", w->worst.reason);
-        kl_buf_printf(&l->page, "/messages/%u-%llu", w->worst.partition, (unsigned long long)w->worst.acknowledged);
     }
     kl_buf_puts(&l->sql, "SELECT * FROM system.topic_groups WHERE topic_id = ");
     kl_text_to_sql(topic, &l->sql);
     kl_buf_puts(&l->sql, " AND group_id = ");
     kl_text_to_sql(name, &l->sql);
-    report(l, w->unread || w->worst.deliveries == 0 ? KL_PROBLEM_GROUP_UNREAD : KL_PROBLEM_GROUP_STUCK, name,
-        w->worst.oldest_ms * 1000);
+    report(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
 }
 
 static void look_at_topics(struct look *l) {
