@@ -198,3 +198,9 @@ void kl_log_event(enum kl_log_level level, const char *target, struct kl_slice m
         va_end(ap);
     }
 }
+
+void kl_log_if_internal(const char *target, const char *during, enum kl_rc rc, const struct kl_err *err) {
+    if (kl_rc_http_status(rc) == 500) {
+        kl_log_error(target, "%s: %s: %s", during, kl_rc_name(rc), err->msg);
+    }
+}

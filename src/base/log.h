@@ -20,6 +20,9 @@ void kl_log(enum kl_log_level level, const char *target, const char *fmt, ...) K
 /* The same with more than a text: `members` of a JSON object, each with a comma before it, for a log in JSON. */
 void kl_log_event(enum kl_log_level level, const char *target, struct kl_slice members, const char *fmt, ...)
     KL_PRINTF(4, 5);
+/* Logs the error if it is the server's fault (HTTP status 500), and ignores every other result. `during` names the
+ * operation that failed. */
+void kl_log_if_internal(const char *target, const char *during, enum kl_rc rc, const struct kl_err *err);
 
 #define kl_log_error(target, ...) kl_log(KL_LOG_ERROR, target, __VA_ARGS__)
 #define kl_log_warn(target, ...) kl_log(KL_LOG_WARN, target, __VA_ARGS__)

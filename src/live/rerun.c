@@ -379,6 +379,7 @@ static void run_back(struct kl_task *t) {
     } else if (r->rc == KL_E_STALE_PLAN) {
         rebind_query(r);
     } else {
+        kl_log_if_internal("live", "rerun", r->rc, &r->err);
         end_subscribers(r, kl_live__error_code(r->rc), r->err.msg);
     }
     kl_live__frames_clear(&r->changes);

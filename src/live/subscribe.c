@@ -119,6 +119,7 @@ static struct kl_live__sub *bind_sub(
     enum kl_rc rc = kl_live__act_as(c, req, &arena, &session, &as, &sql, &err);
     rc = rc != KL_OK ? rc : kl_live__query_bind(c->hub, &session, sql, &req->params, ret, &in_text, &err);
     if (rc != KL_OK) {
+        kl_log_if_internal("live", "subscribe", rc, &err);
         kl_live_client_error(c, req->id, kl_live__error_code(rc), kl_slice_str(err.msg));
         kl_engine_request_ended(c->hub->live->engine, &(struct kl_request_end){.user = kl_live__client_user(c),
                                                           .address = req->client_ip,

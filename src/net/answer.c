@@ -227,8 +227,7 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
                                         .transaction_id = r->exec.transaction_id});
 }
 
-/* Logs an internal error. Callers other than admins get the request id in place of its text. */
-static void hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
     if (kl_rc_http_status(rc) != 500) {
         return;
     }
@@ -245,7 +244,7 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     }
     rc = kl_net__told(r, rc, &err);
     int status = kl_rc_http_status(rc);
-    hide_internals(r, rc, &err);
+    kl_net__hide_internals(r, rc, &err);
     if (!err.msg[0]) {
         kl_fail(&err, rc, "%s", kl_rc_name(rc));
     }

@@ -18,6 +18,7 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
         {KL_E_INVALID_INPUT, 400, "INVALID_INPUT"}, {KL_E_EXEC, 409, "CONFLICT"},
         {KL_E_TOO_LARGE, 400, "INVALID_INPUT"}};
     rc = kl_net__told(r, rc, err);
+    kl_net__hide_internals(r, rc, err);
     int status = kl_rc_http_status(rc);
     const char *code = kl_rc_wire(rc);
     for (size_t i = 0; i < KL_LEN(known); i++) {

@@ -166,6 +166,7 @@ static void on_messages(struct kl_topic_request *x) {
     } else if (x->rc == KL_E_NOT_LEADER || x->rc == KL_E_COMMIT_UNKNOWN || x->rc == KL_E_CLUSTER_UNAVAILABLE) {
         kl_buf_deinit(&c->out); /* nothing was handed out: the next request is for the next leader */
     } else if (c->ws != NULL) {
+        kl_log_if_internal("net", "consume", x->rc, &x->err);
         kl_live_client_error(ws->client, c->id, error_code(x->rc), kl_slice_str(x->err.msg));
         end_consumer(c);
     }
@@ -203,6 +204,7 @@ static void on_ack_done(struct kl_topic_request *x) {
     struct ack *a = KL_CONTAINER_OF(x, struct ack, request);
     struct kl_net__consumer *c = a->consumer;
     struct kl_net__ws *ws = c->ws;
+    kl_log_if_internal("net", "ack", x->rc, &x->err);
     if (ws != NULL) {
         struct kl_buf b = {0};
         kl_msg_put_ack_done(&b, &(struct kl_msg_ack_done){.id = c->id,

@@ -286,6 +286,7 @@ void kl_pg_refuse(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err) {
     char message[sizeof err->msg + sizeof err->hint + 2];
     snprintf(message, sizeof message, "%s%s%s", err->msg, err->hint[0] != '\0' ? ". " : "", err->hint);
     forget_password(s);
+    kl_log_if_internal("postgres", "login", rc, err);
     kl_pg_end(s, kl_err_sqlstate(err, rc), message);
     kl_wire__resume(s);
 }
