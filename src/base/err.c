@@ -78,6 +78,7 @@ static void fail_text(struct kl_err *err, enum kl_rc rc, int position, const cha
     err->cause = fmt;
     err->rc = rc;
     err->position = position;
+    err->is_syntax = false;
     err->hint[0] = '\0';
 }
 
@@ -99,6 +100,13 @@ enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const cha
         va_end(ap);
     }
     return rc;
+}
+
+enum kl_rc kl_err_mark_syntax(struct kl_err *err) {
+    if (err) {
+        err->is_syntax = true;
+    }
+    return KL_E_INVALID_SQL;
 }
 
 void kl_err_hint(struct kl_err *err, const char *fmt, ...) {
@@ -136,6 +144,7 @@ void kl_err_clear(struct kl_err *err) {
     if (err) {
         err->rc = KL_OK;
         err->position = 0;
+        err->is_syntax = false;
         err->msg[0] = '\0';
         err->hint[0] = '\0';
         err->cause = NULL;

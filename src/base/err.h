@@ -20,6 +20,7 @@ struct kl_err {
     int position;      /* 1-based byte offset in the statement text, 0 when unknown */
     char msg[480];     /* UTF-8, cut at a character boundary */
     char hint[224];    /* empty when there is none */
+    bool is_syntax;    /* the statement could not be parsed; see kl_err_mark_syntax */
     const char *cause; /* the message as it was worded, before values came into it; a literal, or NULL */
 };
 
@@ -34,6 +35,8 @@ const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc);
  * literal: the error keeps it. */
 enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) KL_PRINTF(3, 4);
 enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) KL_PRINTF(4, 5);
+/* Marks the error that was just set as a syntax error, and returns KL_E_INVALID_SQL. */
+enum kl_rc kl_err_mark_syntax(struct kl_err *err);
 void kl_err_hint(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);
 /* "prefix: text"; a prefix that ends in a space brings its own separator. */
 void kl_err_prefix(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);

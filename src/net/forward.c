@@ -13,6 +13,7 @@
  *
  * A machine that is gone answers nothing, and its connections last for long. So nobody waits for a server that leads no
  * more and has fallen silent. */
+#include "base/json.h"
 #include "cluster/members.h"
 #include "net/internal.h"
 
@@ -325,9 +326,17 @@ static void ask_leader(struct kl_net__forward *f) {
 
 /* ---- the answer ---- */
 
-static bool says(const struct kl_http *answer, const char *code) {
-    return answer->status == 503 && answer->body.len > 0 &&
-           memmem(answer->body.data, answer->body.len, code, strlen(code)) != NULL;
+/* Returns true if the response is the error `rc`. The code is in `error.code`, or in `code` for the topic endpoints. */
+static bool is_error(const struct kl_http *response, enum kl_rc rc) {
+    if (response->status != kl_rc_http_status(rc)) {
+        return false;
+    }
+    struct kl_slice body = kl_buf_view(&response->body);
+    struct kl_slice code = kl_json_member(kl_json_member(body, KL_S("error")), KL_S("code"));
+    if (code.ptr == NULL) {
+        code = kl_json_member(body, KL_S("code"));
+    }
+    return kl_json_kind(code) == KL_JSON_STRING && kl_json_string_is(code, kl_slice_str(kl_rc_wire(rc)));
 }
 
 static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
@@ -387,8 +396,8 @@ static bool happens_once(const struct kl_net__request *r) {
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
     bool consumer = is_of_consumer(f->r);
-    bool refused = rc == KL_OK && (says(c->answer, "\"NOT_LEADER\"") || (consumer && c->answer->status == 503));
-    bool unknown = rc == KL_OK ? says(c->answer, "\"COMMIT_UNKNOWN\"") : c->sent;
+    bool refused = rc == KL_OK && (is_error(c->answer, KL_E_NOT_LEADER) || (consumer && c->answer->status == 503));
+    bool unknown = rc == KL_OK ? is_error(c->answer, KL_E_COMMIT_UNKNOWN) : c->sent;
     if (consumer && !f->failed) { /* it may have waited for messages until now */
         f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
     }

@@ -61,7 +61,7 @@ static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, s
         }
         rc = bind_steps(r, cache);
     }
-    if (rc == KL_E_INVALID_SQL && (r->x->describe->n_params == 0 || strncmp(r->err->msg, "syntax error", 12) == 0)) {
+    if (rc == KL_E_INVALID_SQL && (r->x->describe->n_params == 0 || r->err->is_syntax)) {
         return rc;
     }
     kl_err_clear(r->err);

@@ -123,7 +123,8 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     enum kl_rc rc = KL_OK;
     if (r.error) {
         int at = plain && r.error->cursorpos > 0 ? byte_position(text, r.error->cursorpos) : 0;
-        rc = kl_fail_at(err, KL_E_INVALID_SQL, at, "%s", r.error->message);
+        kl_fail_at(err, KL_E_INVALID_SQL, at, "%s", r.error->message);
+        rc = kl_err_mark_syntax(err);
     } else {
         *ret = pg_query__parse_result__unpack(NULL, r.parse_tree.len, (const uint8_t *)r.parse_tree.data);
         if (!*ret) {

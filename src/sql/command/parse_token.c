@@ -49,13 +49,14 @@ bool kl_sql__take_op(struct kl_parser *p, const char *op) {
 
 enum kl_rc kl_sql__syntax_error(struct kl_parser *p) {
     if (p->tok.kind == KL_TOK_END) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at end of input");
+        kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at end of input");
+    } else if (p->tok.flags & KL_TOK_OPEN_QUOTE && p->tok.kind == KL_TOK_BAD) {
+        kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "unterminated quoted string");
+    } else {
+        struct kl_slice near = kl_slice_head(p->tok.text, 100);
+        kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at or near \"%.*s\"", KL_FMT(near));
     }
-    if (p->tok.flags & KL_TOK_OPEN_QUOTE && p->tok.kind == KL_TOK_BAD) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "unterminated quoted string");
-    }
-    struct kl_slice near = kl_slice_head(p->tok.text, 100);
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "syntax error at or near \"%.*s\"", KL_FMT(near));
+    return kl_err_mark_syntax(p->err);
 }
 
 enum kl_rc kl_sql__need(struct kl_parser *p, const char *words) {

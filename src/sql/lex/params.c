@@ -63,7 +63,7 @@ static bool is_question_mark(const struct kl_tok *op, const struct kl_tok *next)
 void kl_sql__hint_params(struct kl_slice stmt, struct kl_params params, struct kl_err *err) {
     struct kl_lexer scan;
     struct kl_tok t[4] = {0}; /* the last four */
-    bool syntax = err != NULL && strncmp(err->msg, "syntax error", 12) == 0;
+    bool syntax = err != NULL && err->is_syntax;
     bool operator= err != NULL && strncmp(err->msg, "operator does not exist", 23) == 0;
     if (!syntax && !operator) {
         return;
