@@ -227,21 +227,33 @@ static void on_looked_up(uv_getaddrinfo_t *lookup, int status, struct addrinfo *
     kl_net__loop_release(l);
 }
 
+static void on_lookup_failed(struct kl_task *t) {
+    struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, late.task, t);
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_IO, "cannot resolve the host name of %s", u->url.authority);
+    fail(u, KL_E_IO, &err);
+}
+
+/* Starts a new connection for the call. A failure is always reported later, never from inside this function. */
 static void open_connection(struct kl_net__call *c) {
     struct kl_net__loop *l = c->loop;
     struct kl_net__upstream *u = kl_xcalloc(1, sizeof *u);
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     char port[8];
     snprintf(port, sizeof port, "%u", c->url.port);
-    *u = (struct kl_net__upstream){
-        .loop = l, .call = c, .url = c->url, .looking_up = true, .connecting = true, .late.task.run = on_late};
+    *u = (struct kl_net__upstream){.loop = l, .call = c, .url = c->url, .connecting = true, .late.task.run = on_late};
     kl_net__list_init(&u->link);
     kl_http_init(&u->http, l->net->o.max_result_bytes);
     l->connecting++;
     c->upstream = u;
-    kl_loop_post_later(l->loop, &u->late, CONNECT_MS);
+    if (kl_fault("net.lookup") || uv_getaddrinfo(l->uv, &u->lookup, on_looked_up, u->url.host, port, &hints) != 0) {
+        u->late.task.run = on_lookup_failed;
+        kl_loop_post_later(l->loop, &u->late, 0);
+        return;
+    }
+    u->looking_up = true;
     kl_net__loop_hold(l);
-    KL_ASSERT(uv_getaddrinfo(l->uv, &u->lookup, on_looked_up, u->url.host, port, &hints) == 0);
+    kl_loop_post_later(l->loop, &u->late, CONNECT_MS);
 }
 
 /* ---- calls ---- */
