@@ -1,4 +1,4 @@
-# Three servers that are one database, for Kubernetes 1.31 or newer:
+# Three servers that are one database, for Kubernetes 1.31 or newer with at least three nodes:
 #   kubectl create secret generic kalamdb --from-literal=jwt-secret="$(openssl rand -hex 32)"
 #   kubectl apply -f docker/kubernetes.yml
 apiVersion: v1
@@ -39,10 +39,25 @@ spec:
       terminationGracePeriodSeconds: 90
       enableServiceLinks: false # their variables begin with KALAMDB_, too
       securityContext: { runAsUser: 10001, fsGroup: 10001 }
+      affinity:
+        podAntiAffinity:
+          # Two servers on one machine would fail together, and the third has no quorum on its own.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: kalamdb } } }
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector: { matchLabels: { app: kalamdb } }
       containers:
         - name: kalamdb
           image: kalamdb:latest
           ports: [{ name: http, containerPort: 8080 }, { name: members, containerPort: 9188 }]
+          # The server sizes its caches and budgets from the memory limit. There is no CPU limit, because throttling
+          # delays heartbeats and causes elections.
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
           env:
             - name: KALAMDB_NODE_ID
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
@@ -52,6 +67,10 @@ spec:
               value: "1@kalamdb-1.kalamdb-members:9188@http://kalamdb-1.kalamdb-members:8080;\
                 2@kalamdb-2.kalamdb-members:9188@http://kalamdb-2.kalamdb-members:8080;\
                 3@kalamdb-3.kalamdb-members:9188@http://kalamdb-3.kalamdb-members:8080"
+            # The addresses of the ingress controller. Without them, all clients share its rate limits. Narrow the
+            # range to fit your cluster: any pod in it can claim another client's address with X-Forwarded-For.
+            - name: KALAMDB_SECURITY_TRUSTED_PROXY_RANGES
+              value: 10.0.0.0/8
           livenessProbe: { httpGet: { path: /health/live, port: http }, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /health/ready, port: http }, periodSeconds: 2, failureThreshold: 1 }
           volumeMounts: [{ name: data, mountPath: /data }]

@@ -82,6 +82,10 @@ test('docker/compose.cluster.yml starts one database', { timeout: 60_000 }, asyn
   await Promise.all(nodes.map((node) => node.stop()));
 });
 
+interface Affinity {
+  podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: object[] };
+}
+
 interface Manifest {
   kind: string;
   metadata: { name: string };
@@ -92,7 +96,8 @@ interface Manifest {
     serviceName: string;
     replicas: number;
     ordinals: { start: number };
-    template: { metadata: { labels: object }; spec: { containers: [{
+    template: { metadata: { labels: object }; spec: { affinity: Affinity; containers: [{
+      resources: { requests: Record<string, string>; limits: Record<string, string> };
       env: { name: string; value?: string }[];
       livenessProbe: { httpGet: { path: string } };
       readinessProbe: { httpGet: { path: string } };
@@ -110,6 +115,9 @@ test('docker/kubernetes.yml starts one database', { timeout: 60_000 }, async () 
     assert.deepEqual(kind === 'Service' ? selector : (selector as { matchLabels: object }).matchLabels, labels);
   }
   const [container] = spec.template.spec.containers;
+  assert.deepEqual(spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution,
+    [{ topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } }]);
+  assert.deepEqual(container.resources, { requests: { cpu: '1', memory: '2Gi' }, limits: { memory: '2Gi' } });
   const given = Object.fromEntries(container.env.map(({ name, value }) => [name, value ?? '']));
   const nodes = await start(Array.from({ length: spec.replicas }, (_, i) => {
     const index = String(spec.ordinals.start + i);
@@ -119,6 +127,8 @@ test('docker/kubernetes.yml starts one database', { timeout: 60_000 }, async () 
     };
   }));
   await assertOneDatabase(nodes);
+  const proxies = "SELECT value FROM system.settings WHERE name = 'security.trusted_proxy_ranges'";
+  assert.match(String(await nodes[0]!.root().value(proxies)), /10\.0\.0\.0\/8/);
   const probe = async (node: Server, { httpGet: { path } }: { httpGet: { path: string } }) =>
     (await fetch(node.url + path)).status;
   assert.equal(await probe(nodes[0]!, container.readinessProbe), 200);
