@@ -343,28 +343,35 @@ static bool is_well_formed(const struct raft_append_entries *a, struct kl__entry
     return true;
 }
 
-/* Rule: of a message, what this member knows to be committed is cut off. A late one from before the log's beginning
- * would be appended again. All leaders have what is committed, so the rest follows on it. */
-static enum kl_rc cut_committed(
-    struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries, struct kl_err *err) {
-    uint64_t commit = c->raft.commit_index, known = kl__core_term_of(c, a->prev_log_index);
-    if (a->prev_log_index >= commit || kl_fault("core.old_entries")) {
-        return KL_OK;
-    }
-    unsigned n = (unsigned)KL_MIN(a->n_entries, commit - a->prev_log_index);
-    for (unsigned i = 0; i <= n; i++) {
-        const struct kl_position at = i ? (*entries)[i - 1]->shown.at : (struct kl_position){a->prev_log_index, known};
-        known = kl__core_term_of(c, at.index);
-        if (known && known != (i ? at.term : a->prev_log_term)) {
-            return kl_fail(err, KL_E_CORRUPT, "entry %" PRIu64 " is committed in terms %" PRIu64 " and %" PRIu64,
-                at.index, known, i ? at.term : (uint64_t)a->prev_log_term);
+/* Returns KL_E_CORRUPT if the leader's log differs from this one at a committed index. Raft rules that out, unless a
+ * member has lost entries that it acknowledged. */
+static enum kl_rc check_committed(const struct kl__core *c, const struct raft_append_entries *a,
+    struct kl__entry *const *entries, struct kl_err *err) {
+    uint64_t commit = KL_MAX(c->raft.commit_index, KL_MIN(c->recovered_commit, c->window.last));
+    for (unsigned i = 0; i <= a->n_entries && a->prev_log_index + i <= commit; i++) {
+        uint64_t index = a->prev_log_index + i, term = i > 0 ? entries[i - 1]->shown.at.term : a->prev_log_term;
+        uint64_t own = kl__core_term_of(c, index);
+        /* Terms never fall, which bounds the term of an entry that the log has already discarded. */
+        if ((own != 0 && own != term) || term > kl__core_term_of(c, commit)) {
+            return kl_fail(
+                err, KL_E_CORRUPT, "the leader of term %llu lacks the committed entry %" PRIu64, a->term, index);
         }
     }
+    return KL_OK;
+}
+
+/* Rule: of a message, what this member knows to be committed is cut off. A late one from before the log's beginning
+ * would be appended again. All leaders have what is committed, so the rest follows on it. */
+static void cut_committed(struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries) {
+    uint64_t commit = c->raft.commit_index;
+    if (a->prev_log_index >= commit || kl_fault("core.old_entries")) {
+        return;
+    }
+    unsigned n = (unsigned)KL_MIN(a->n_entries, commit - a->prev_log_index);
     *entries += n;
     a->n_entries -= n;
     a->prev_log_index = commit;
     a->prev_log_term = kl__core_term_of(c, commit);
-    return KL_OK;
 }
 
 /* Rule: a leader of an older term is told the newer one, and nothing about entries. libraft refuses the entry before
@@ -392,13 +399,13 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
         return KL_OK;
     }
     if (a->term == c->term && c->raft.state == RAFT_LEADER) {
-        return kl_fail(err, KL_E_CORRUPT, "members %llu and %llu both lead in term %llu: one has lost a vote",
-            c->raft.id, part.server_id, a->term);
+        return kl_fail(err, KL_E_CORRUPT, "term %llu has two leaders", a->term);
     }
     c->heard_clock_ms = c->heard_term == a->term ? KL_MAX(c->heard_clock_ms, m->clock_ms) : m->clock_ms;
     c->heard_term = a->term;
     c->heard_ms = c->now_ms;
-    KL_TRY(cut_committed(c, a, &entries, err));
+    KL_TRY(check_committed(c, a, entries, err));
+    cut_committed(c, a, &entries);
     if (c->is_full) { /* it hears, and votes by what it has */
         a->n_entries = 0;
         a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
@@ -432,17 +439,36 @@ static void note_answer(struct kl__core *c, const struct kl__message *m) {
     }
 }
 
+/* Returns true if a rejection proves that the member's log has shrunk below its match index. The response must follow
+ * a message that was sent after the match index was reached; otherwise it is merely late. */
+static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, uint64_t match) {
+    const struct raft_append_entries_result *r = &m->raft.append_entries_result;
+    const struct kl__answer *a = find_answer(c, m->raft.server_id);
+    bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX; /* refuse() reports only a term */
+    return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
+}
+
+/* Passes a response to libraft, unless it is a rejection that libraft must not see. */
 static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
     uint64_t match = kl__core_match(c, m->raft.server_id);
     if (c->raft.state == RAFT_LEADER && r->term == c->term) {
+        if (has_lost_entries(c, m, match)) {
+            c->ops->stale(c->ctx, m->raft.server_id);
+            return KL_OK;
+        }
         /* Rule: a refusal of what the member is known to have is late. libraft would go back behind it. */
         if (r->rejected && (r->rejected <= match || r->last_log_index < match) && !kl_fault("core.late_refusal")) {
             return KL_OK;
         }
         note_answer(c, m);
     }
-    return receive(c, &m->raft, NULL, 0, err);
+    KL_TRY(receive(c, &m->raft, NULL, 0, err));
+    struct kl__answer *a = find_answer(c, m->raft.server_id);
+    if (a && kl__core_match(c, m->raft.server_id) > match) {
+        a->match_ms = c->now_ms;
+    }
+    return KL_OK;
 }
 
 static enum kl_rc hear_candidate(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {

@@ -44,6 +44,9 @@ struct kl__core_ops {
      * checkpoint whose last entry the log has, or had before it forgot its beginning: a majority may count on what
      * follows. */
     void (*behind)(void *ctx, uint64_t leader);
+    /* Called at the leader when a member no longer has entries that it acknowledged in this term. Replication to that
+     * member cannot continue, and the call repeats with each of its responses. */
+    void (*stale)(void *ctx, uint64_t member);
 };
 
 struct kl__core_options {
@@ -64,6 +67,8 @@ void kl__core_free(struct kl__core *c); /* accepts NULL */
  * index on. Bytes are needed of KL__ENTRY_MEMBERS alone. */
 void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes);
 void kl__core_recovered_cut(struct kl__core *c, uint64_t index); /* entries from `index` on are void */
+/* Sets the highest commit index that the log recorded. It only serves to detect a leader that lacks committed entries. */
+void kl__core_recovered_commit(struct kl__core *c, uint64_t index);
 /* KL_E_CORRUPT: what was recovered is no log of this member. */
 enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err);
 

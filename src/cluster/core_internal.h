@@ -14,6 +14,7 @@ struct kl__answer {
     int64_t clock_ms;  /* of the newest message that the member has answered in this term */
     bool is_full;      /* as that answer said */
     int64_t spared_ms; /* when it was last sent a heartbeat in place of entries */
+    int64_t match_ms;  /* when its match index last rose */
     bool is_behind;    /* by its last answer its log ends before this one's begins */
 };
 
@@ -48,6 +49,7 @@ struct kl__core {
     struct raft_entry *raft_entries; /* for the library, which copies what it needs */
     size_t n_recovered, raft_entries_cap;
     uint64_t recovered_first;
+    uint64_t recovered_commit; /* may exceed libraft's commit index, which restarts at the store's last entry */
     struct raft_snapshot_metadata base;
 };
 

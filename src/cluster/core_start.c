@@ -55,6 +55,8 @@ void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_
     c->raft_entries[c->n_recovered++] = e;
 }
 
+void kl__core_recovered_commit(struct kl__core *c, uint64_t index) { c->recovered_commit = index; }
+
 /* libraft trusts what it is given. */
 static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     uint64_t term = 0, first = c->recovered_first, base = c->base.index, last = first + c->n_recovered - 1;

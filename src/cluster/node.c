@@ -78,7 +78,8 @@ static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entr
     struct kl_cluster *c = ctx;
     unsigned got = kl__raft_log_read(c->log, index, ret_entries, n);
     if (n > 0 && got == 0 && !c->is_unreadable) {
-        kl_log_error("cluster", "the log cannot be read at entry %" PRIu64 ": members that lack it wait", index);
+        kl_log_error("cluster", "the log cannot be read at entry %" PRIu64 ": members that lack it wait. %s", index,
+            KL__CORRUPT_LOG_HINT);
     }
     c->is_unreadable = n > 0 && got == 0;
     return got;
@@ -89,7 +90,18 @@ static void core_behind(void *ctx, uint64_t leader) {
     kl__fill_begin(c->fill, leader & KL__NODE_MAX);
 }
 
-static const struct kl__core_ops core_ops = {core_send, core_vote, core_append, core_read, core_behind};
+static void core_stale(void *ctx, uint64_t member) {
+    struct kl_cluster *c = ctx;
+    if (c->stale_member != member) {
+        c->stale_member = member;
+        kl_log_error("cluster",
+            "node %u has lost log entries that it acknowledged: start it with an empty data directory",
+            (unsigned)(member & KL__NODE_MAX));
+    }
+    kl__links_frame(c->links, member, KL__FRAME_STALE, KL_S(""));
+}
+
+static const struct kl__core_ops core_ops = {core_send, core_vote, core_append, core_read, core_behind, core_stale};
 
 /* ---- what came of an event ---- */
 
@@ -435,7 +447,11 @@ enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
             err, KL_E_CORRUPT, "the store is a single server's, and %s is of another one's cluster", c->folder);
     }
     KL_TRY(kl__raft_log_replay(c->log, c->core ? log_found : ignore_found, c, err));
-    return c->core ? kl__core_start(c->core, kl__now_ms(), err) : KL_OK;
+    if (!c->core) {
+        return KL_OK;
+    }
+    kl__core_recovered_commit(c->core, kl__raft_log_commit(c->log));
+    return kl__core_start(c->core, kl__now_ms(), err);
 }
 
 void kl__node_init(struct kl_cluster *c) {

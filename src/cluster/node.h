@@ -69,6 +69,12 @@ void kl__reads_end(struct kl__reads *r);        /* all fail */
 
 enum { KL__FRAME_FOUNDED = KL__FRAME_NODE, KL__FRAME_HOW_FAR, KL__FRAME_SO_FAR, KL__FRAME_KEEP, KL__FRAME_REPORT };
 enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* peers.c */
+/* Sent by the leader, without a body, to a member that has lost acknowledged entries. Older servers ignore it. */
+enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
+
+#define KL__CORRUPT_LOG_HINT                                                                                           \
+    "If a majority of the other nodes is intact, move this data directory away and start the node with an empty one. " \
+    "Do not delete single log files. See docs/operating/cluster-repair.md."
 
 /* The log of a cluster that a single server founds begins behind this entry, which stands for its data. Not entry 1:
  * libraft would believe that it still has that. */
@@ -105,6 +111,7 @@ struct kl_cluster {
     struct kl_delayed tick;
     int64_t timer_ms;
     uint64_t told_synced;
+    uint64_t stale_member; /* the last member that was logged as having lost entries */
 
     /* peers.c */
     struct kl_cluster_peer peers[KL__PEERS_MAX]; /* those of cluster.peers first; addresses may be empty */
@@ -267,6 +274,10 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
 void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms); /* now and then */
 /* Refuses a peer of another incarnation; this member retires when its own is the older one. */
 enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);
+/* Retires this member because its log conflicts with that of `leader`. `conflict` is the core's error. */
+void kl__node_retire_conflict(struct kl_cluster *c, uint64_t leader, const struct kl_err *conflict);
+/* Retires this member because `leader` found that it has lost acknowledged entries (KL__FRAME_STALE). */
+void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader);
 
 /* ---- join.c: members that come with new data ---- */
 

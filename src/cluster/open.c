@@ -24,7 +24,7 @@ static void on_message(void *ctx, const struct kl__message *m) {
         kl_log_warn(
             "cluster", "node %u sent what no member sends: %s", (unsigned)(m->raft.server_id & KL__NODE_MAX), err.msg);
     } else if (rc != KL_OK) {
-        kl__node_drop_out(c, &err);
+        kl__node_retire_conflict(c, m->raft.server_id, &err);
     }
     kl__node_settle(c);
 }
@@ -61,6 +61,8 @@ static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
         kl__peers_take_list(c, f->body);
     } else if (f->type == KL__FRAME_REMOVED) {
         kl__peers_take_removed(c, from);
+    } else if (f->type == KL__FRAME_STALE) {
+        kl__node_retire_stale(c, from);
     } else if (f->type == KL__FRAME_HOW_FAR) {
         take_how_far(c, from, f->body);
     } else if (f->type == KL__FRAME_SO_FAR) {
@@ -215,6 +217,9 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
         kl_loop_post(c->loop, &c->start);
         rc = kl_loop_start(c->loop) == KL_OK ? KL_OK
                                              : kl_fail(err, KL_E_NOMEM, "the cluster's thread cannot be started");
+    }
+    if (rc == KL_E_CORRUPT) {
+        kl_err_hint(err, KL__CORRUPT_LOG_HINT);
     }
     if (rc != KL_OK) {
         c->closed = true;

@@ -32,6 +32,8 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
 /* Gives all entries in the order of writing. `type` 0: those from at.index on are void. Then the log can be written. */
 typedef void kl__raft_log_each(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes);
 enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, void *ctx, struct kl_err *err);
+/* Returns the highest commit index in the records that were replayed. */
+uint64_t kl__raft_log_commit(const struct kl__raft_log *l);
 void kl__raft_log_close(struct kl__raft_log *l); /* writes what waits first; accepts NULL */
 
 /* See `append` in core.h. `commit_index` is noted beside the entries. */

@@ -19,6 +19,7 @@ struct kl__raft_log {
     struct kl_mailbox jobs;
     pthread_t thread;
     bool runs;
+    uint64_t replayed_commit; /* see kl__raft_log_commit */
 
     /* the thread's, and the owner's until it runs */
     uint32_t first_segment, segment;        /* segment 0: none yet */

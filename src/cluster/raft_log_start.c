@@ -21,6 +21,7 @@ static enum kl_rc damaged(const struct kl__raft_log *l, uint64_t position, struc
 
 static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record *r, uint64_t from, uint64_t to,
     kl__raft_log_each *each, void *ctx) {
+    l->replayed_commit = KL_MAX(l->replayed_commit, r->commit);
     switch (r->kind) {
     case KL__RECORD_VOTE:
         l->term = r->term;
@@ -119,6 +120,8 @@ enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, 
     }
     return rc;
 }
+
+uint64_t kl__raft_log_commit(const struct kl__raft_log *l) { return l->replayed_commit; }
 
 /* Each segment begins with a vote, so the last one that has anything has the last vote. */
 static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *found, struct kl_err *err) {

@@ -93,6 +93,27 @@ enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hel
     return KL_E_PERMISSION_DENIED;
 }
 
+/* ---- members that were started from an old copy of their data ---- */
+
+void kl__node_retire_conflict(struct kl_cluster *c, uint64_t leader, const struct kl_err *conflict) {
+    struct kl_err err;
+    kl_fail(&err, KL_E_CORRUPT,
+        "the log of node %u conflicts with that of node %u: %s. A node was probably started from an old copy of its "
+        "data, such as a virtual machine snapshot. Keep this data directory, because it may hold acknowledged writes "
+        "that the cluster has lost. See docs/operating/cluster-repair.md",
+        c->self.node, (unsigned)(leader & KL__NODE_MAX), conflict->msg);
+    kl__node_retire(c, &err);
+}
+
+void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader) {
+    struct kl_err err;
+    kl_fail(&err, KL_E_CORRUPT,
+        "node %u has lost log entries that it acknowledged to node %u. It was probably started from an old copy of its "
+        "data, such as a virtual machine snapshot. Move its data directory away, and start it with an empty one",
+        c->self.node, (unsigned)(leader & KL__NODE_MAX));
+    kl__node_retire(c, &err);
+}
+
 /* ---- the recovery ---- */
 
 struct recovery {
@@ -215,6 +236,9 @@ enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_reco
     }
     KL_TRY(check_all_stopped(&r, err));
     enum kl_rc rc = read_log(&r, ret, err);
+    if (rc == KL_E_CORRUPT) {
+        kl_err_hint(err, "Run the recovery on another node, or restore a backup into a new cluster.");
+    }
     rc = rc == KL_OK ? begin_incarnation(&r, ret->last.index + 1, err) : rc;
     ret->incarnation = r.identity.incarnation.number;
     kl__raft_log_close(r.log);

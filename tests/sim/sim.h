@@ -25,6 +25,7 @@ struct sim_event {
 struct sim_record {
     struct kl__entry *entry;
     uint64_t cut, term, vote; /* cut: entries from here on are void. term: with vote, else 0 */
+    uint64_t commit;          /* the commit index that was known when the entry was appended */
     uint64_t append;          /* its number, for kl__core_persisted */
 };
 struct sim_disk {
@@ -61,6 +62,7 @@ struct sim_node {
     int64_t clock_offset_us, clock_per_mille, timer_us;
     struct sim_disk disk;
     uint64_t applied, durable; /* by the writer, and in its store after a crash */
+    uint64_t commit;           /* its commit index after the last event */
     uint64_t waits_for;        /* the entry that its writer has submitted last */
     bool is_full, fetches;     /* its disk; a checkpoint */
     bool gone;                 /* down for good, once the others are healed */

@@ -143,7 +143,9 @@ static void append(void *ctx, uint64_t number, struct kl__entry *const *entries,
         put_record(d, (struct sim_record){.cut = entries[0]->shown.at.index});
     }
     for (unsigned i = 0; i < n; i++) {
-        put_record(d, (struct sim_record){.entry = kl__entry_ref(entries[i]), .append = i + 1 == n ? number : 0});
+        put_record(d, (struct sim_record){.entry = kl__entry_ref(entries[i]),
+                          .commit = p->sim->nodes[p->node].commit,
+                          .append = i + 1 == n ? number : 0});
     }
     sync_disk(p->sim, p->node);
 }
@@ -179,7 +181,14 @@ static void behind(void *ctx, uint64_t leader) {
     }
 }
 
-static const struct kl__core_ops ops = {send, vote, append, read_log, behind};
+/* The simulated disks never lose synced entries, so any report is a false alarm. */
+static void stale(void *ctx, uint64_t member) {
+    const struct sim_place *p = ctx;
+    sim_found(p->sim, "stale", "member %u reports that member %u has lost entries", p->node,
+        (unsigned)(member - SIM_FIRST_ID));
+}
+
+static const struct kl__core_ops ops = {send, vote, append, read_log, behind, stale};
 
 /* ---- members ---- */
 
@@ -187,6 +196,9 @@ static const struct kl__core_ops ops = {send, vote, append, read_log, behind};
 static void look_after(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct kl__entry *e;
+    struct kl__core_state state;
+    kl__core_state(n->core, &state);
+    n->commit = state.commit_index;
     while ((e = kl__core_committed(n->core))) {
         sim_check_commit(s, node, e);
         kl__entry_unref(e);
@@ -235,14 +247,17 @@ void sim_start(struct sim *s, unsigned node) {
     }
     n->core = kl__core_new(&o);
     kl__core_set_full(n->core, n->is_full);
+    n->commit = 0;
     for (size_t i = 0; i < n->disk.n; i++) {
         const struct sim_record *r = &n->disk.records[i];
+        n->commit = KL_MAX(n->commit, r->commit);
         if (r->cut) {
             kl__core_recovered_cut(n->core, r->cut);
         } else if (r->entry && r->entry->shown.at.index >= n->disk.first) {
             kl__core_recovered(n->core, r->entry->type, r->entry->shown.at, r->entry->bytes);
         }
     }
+    kl__core_recovered_commit(n->core, n->commit);
     if (kl__core_start(n->core, sim_clock_ms(s, n), &err) != KL_OK) {
         sim_found(s, "start", "member %u: %s", node, err.msg);
         return;
