@@ -1,9 +1,11 @@
-// Nodes whose data directory is an old copy or is corrupt, and a follower that cannot resolve the leader's name.
+// Nodes whose data directory is an old copy or is corrupt, and failures while a follower forwards a request.
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, request } from 'node:http';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { findLeader, recover, startCluster, untilWhole } from './lib/cluster.js';
+import { listen } from './lib/ports.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
 
@@ -32,10 +34,28 @@ async function assertRetires(node: Server, explanation: RegExp): Promise<void> {
   await assert.rejects(node.start(), /ended before it was ready/);
 }
 
+/** Bodies of 503 responses that replace the leader's responses to the next forwarded requests. */
+const injected: object[] = [];
+
+async function startProxy(port: number): Promise<string> {
+  const proxy = createServer((from, to) => {
+    const body = injected.shift();
+    if (body) {
+      to.writeHead(503, { 'content-type': 'application/json' });
+      from.resume().on('end', () => to.end(JSON.stringify(body)));
+      return;
+    }
+    const options = { host: '127.0.0.1', port, method: from.method, path: from.url, headers: from.headers };
+    from.pipe(request(options, (reply) => reply.pipe(to.writeHead(reply.statusCode!, reply.headers)))
+      .on('error', () => to.destroy()));
+  });
+  return `http://127.0.0.1:${await listen(proxy)}`;
+}
+
 before(async () => {
   // The long election timeout keeps the leader in place on a loaded machine.
   const config = { 'cluster.replace_after_ms': 1000, 'cluster.election_timeout_ms': 1500 };
-  nodes = await startCluster({ config, env: { KALAMDB_FAULT: 'net.lookup:1' } });
+  nodes = await startCluster({ config, env: { KALAMDB_FAULT: 'net.lookup:1' } }, startProxy);
   await (await findLeader(nodes)).root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   await untilWhole(nodes);
 });
@@ -50,6 +70,18 @@ test('a follower retries a forwarded request if the name lookup cannot start', a
   const [, follower] = await roles();
   await follower.root().ok('INSERT INTO t VALUES (1)');
   assert.equal(await follower.root().value('SELECT count(*) FROM system.nodes'), '3');
+});
+
+test('a follower repeats a request because of its error code, and not because of data in the response', async () => {
+  const [, follower] = await roles();
+  const failure = (code: string) =>
+    ({ status: 'error', results: [{ rows: [['NOT_LEADER', 'COMMIT_UNKNOWN']] }], error: { code, message: 'x' } });
+  const status = async () => (await follower.root().post('/v1/api/sql', { sql: 'DELETE FROM t WHERE id = 0' })).status;
+  for (const [code, expected] of [['COMMIT_UNKNOWN', 503], ['OVERLOADED', 503], ['NOT_LEADER', 200]] as const) {
+    injected.push(failure(code));
+    assert.equal(await status(), expected, code);
+    assert.equal(injected.length, 0);
+  }
 });
 
 test('a corrupt Raft log stops the node with instructions', async () => {
