@@ -35,7 +35,7 @@ static inline void kl_histogram_ns(struct kl_histogram *h, int64_t ns) {
     uint64_t v = ns > 0 ? (uint64_t)ns : 0;
     kl_histogram_put_(h, v > 0 ? (v - 1) / KL_HISTOGRAM_FIRST_NS : 0, v);
 }
-/* Records a duration in a histogram that several threads write. It uses locked instructions, so it suits rare events. */
+/* Records a duration in a histogram that several threads write. It is slow, so use it only for rare events. */
 void kl_histogram_ns_shared(struct kl_histogram *h, int64_t ns);
 /* A size. */
 static inline void kl_histogram_size(struct kl_histogram *h, uint64_t n) { kl_histogram_put_(h, n > 0 ? n - 1 : 0, n); }

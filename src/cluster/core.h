@@ -67,7 +67,7 @@ void kl__core_free(struct kl__core *c); /* accepts NULL */
  * index on. Bytes are needed of KL__ENTRY_MEMBERS alone. */
 void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes);
 void kl__core_recovered_cut(struct kl__core *c, uint64_t index); /* entries from `index` on are void */
-/* Sets the highest commit index that the log recorded. It only serves to detect a leader that lacks committed entries. */
+/* Sets the highest commit index that the log recorded, in order to detect a leader that lacks committed entries. */
 void kl__core_recovered_commit(struct kl__core *c, uint64_t index);
 /* KL_E_CORRUPT: what was recovered is no log of this member. */
 enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err);
