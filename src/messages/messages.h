@@ -22,7 +22,7 @@ struct kl_msg_whole {
     bool from_text; /* it came as text; else a double may have rounded it */
 };
 /* Values of a request. Read: strings are KL_VAL_UNKNOWN text, with `json_strings` also KL_VAL_JSON_STRING; arrays and
- * objects are KL_T_JSON. */
+ * objects are KL_T_JSON, except that the JSON form of a Node.js Buffer is KL_T_BYTES. */
 struct kl_msg_params {
     const struct kl_val *vals;
     size_t n;

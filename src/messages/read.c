@@ -11,6 +11,7 @@
  * bounded by KL_MSG_MAX_DEPTH. Any thread; no state. */
 #include "messages/messages.h"
 
+#include "base/json.h"
 #include "base/text.h"
 #include <math.h>
 #include <stdio.h>
@@ -360,6 +361,28 @@ static struct kl_val open_text(struct kl_slice s) {
     return v;
 }
 
+/* Turns {"type":"Buffer","data":[1,2]} into BYTES, so that it cannot be stored as JSON text in a column of another
+ * type. Any other array or object is left unchanged. */
+static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
+    const struct kl_val json = *v;
+    struct kl_json_walk walk;
+    struct kl_slice key, value;
+    struct kl_val bytes;
+    if (!kl_json_walk(&walk, kl_val_slice(&json), true) || !kl_json_next(&walk, &key, &value) ||
+        !kl_json_string_is(key, KL_S("type")) || !kl_json_string_is(value, KL_S("Buffer")) ||
+        kl_json_length(kl_val_slice(&json)) != 2) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_val_cast(&json, KL_TYPE(BYTES), KL_CAST_ASSIGN, r->arena, &bytes, NULL);
+    if (rc == KL_E_TOO_LARGE) {
+        return bad(r, "binary parameter exceeds the memory limit");
+    }
+    if (rc == KL_OK) {
+        *v = bytes;
+    }
+    return KL_OK;
+}
+
 static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     struct kl_slice text;
     char c = peek(r);
@@ -380,6 +403,7 @@ static enum kl_rc read_param(struct reader *r, struct kl_val *ret) {
     } else {
         /* An array or object: BYTES, EMBEDDING and JSON columns each know what to make of it. */
         *ret = kl_val_str(KL_T_JSON, kl_slice(begin, (size_t)(r->p - begin)));
+        return detect_bytes(r, ret);
     }
     return KL_OK;
 }
