@@ -97,12 +97,12 @@ test('a JSON value is written back as it was read', async () => {
   assert.deepEqual(stored.map(({ v }) => v), values);
   assert.equal((await watch.update(0, { v: null }))!.v, null);
 
-  // Cells have JSON text, and so has client.update().
-  await client.update('w.settings', 0, { v: '"1.10"' });
+  // A cell has JSON text, and stands for the value of that text.
+  await client.update('w.settings', 0, { v: '1.10' });
   const cell = (await client.queryOne('SELECT v FROM w.settings WHERE id = 0'))!.v;
   assert.equal((await watch.update(1, { v: cell }))!.v, '1.10');
   const cells = client.watch<{ v: unknown }>('w.settings', {}, { cells: true });
-  await cells.update(2, { v: '"1.10"' });
+  await cells.update(2, { v: '1.10' });
   assert.deepEqual(await client.sql`SELECT v FROM w.settings WHERE id < 3`, Array(3).fill({ v: '1.10' }));
 });
 

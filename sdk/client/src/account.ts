@@ -120,10 +120,10 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
       await refresh(found).catch(() => undefined); // without a network it still says who is here
     }
     if (!session) {
-      throw new KalamError('NOT_LOGGED_IN', 'Nobody is logged in: call login(), signUp() or loginAnonymously()');
+      throw new KalamError('NOT_LOGGED_IN', 'not logged in: call login(), signUp() or loginAnonymously()');
     }
     if (session.user.id !== id) {
-      throw new KalamError('DISCONNECTED', 'Another user has logged in meanwhile');
+      throw new KalamError('DISCONNECTED', 'another user has logged in');
     }
     return { type: 'jwt', token: session.access_token };
   }
@@ -176,7 +176,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
 }
 
 function refuse(): never {
-  throw new KalamError('INVALID_INPUT', 'This call is for a client that was made without `auth` and `authProvider`');
+  throw new KalamError('INVALID_INPUT', 'requires a client made without `auth` or `authProvider`');
 }
 
 /** The same calls of a client that has credentials. */

@@ -3,7 +3,6 @@ import { KalamError } from './errors.js';
 import { pause, post } from './http.js';
 import type { LoginResponse } from './messages.js';
 import type { Servers } from './servers.js';
-import { toBytes } from './values/convert.js';
 
 export interface JwtAuthCredentials {
   type: 'jwt';
@@ -63,8 +62,8 @@ export async function resolveAuthProviderWithRetry(
 /** What a token says of itself: whose it is, and when it ends, in seconds since 1970. */
 export function claims(token: string): { sub?: string; exp?: number } {
   try {
-    const json = toBytes(token.split('.')[1]!.replace(/-/g, '+').replace(/_/g, '/'))!;
-    return JSON.parse(new TextDecoder().decode(json)) as object;
+    const bytes = atob(token.split('.')[1]!.replace(/-/g, '+').replace(/_/g, '/'));
+    return JSON.parse(new TextDecoder().decode(Uint8Array.from(bytes, (c) => c.charCodeAt(0)))) as object;
   } catch {
     return {};
   }

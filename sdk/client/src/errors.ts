@@ -1,7 +1,7 @@
 /** What the server, or the way to it, has refused. `message` is a sentence for people. */
 export class KalamError extends Error {
   /** `AbortError` when a signal has ended the call: other libraries look for that name. */
-  override readonly name: string;
+  declare readonly name: string;
   /** PostgreSQL's five characters. */
   declare readonly sqlstate?: string;
   /** The HTTP status; 0 when there was none. */
@@ -32,6 +32,9 @@ export class KalamError extends Error {
     return `${this.name} ${this.code}: ${this.message}`;
   }
 }
+
+/** Wraps an exception that was thrown while the client processed a message from the server. */
+export const unreadable = (cause: unknown) => new KalamError('UNREADABLE', String(cause), { cause });
 
 /** Calls what belongs to the application. An error there is reported as an uncaught one, and stops nothing here. */
 export function tell<A extends unknown[]>(callback: ((...args: A) => void) | undefined, ...args: A): void {

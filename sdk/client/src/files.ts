@@ -40,7 +40,7 @@ function fetchTelling(onSent: (bytes: number) => void): typeof fetch {
       const headers = request.getAllResponseHeaders().trim().split(/\r?\n/).map((line) => line.split(/: (.*)/, 2));
       done(new Response(request.responseText, { status: request.status, headers: headers as [string, string][] }));
     };
-    request.onerror = request.onabort = () => fail(new TypeError('The upload was cut off'));
+    request.onerror = request.onabort = () => fail(new TypeError('the upload was aborted'));
     init.signal?.addEventListener('abort', () => request.abort());
     request.send(init.body as FormData);
   });

@@ -63,7 +63,7 @@ function isOpaque(part: unknown): boolean {
 }
 
 /**
- * JSON as the server reads it: BIGINT as text, bytes and an EMBEDDING as arrays of numbers. Throws for values that
+ * JSON as the server reads it: BIGINT as text, typed arrays as arrays of numbers. Throws for values that
  * JSON.stringify makes null, or leaves out: a column would be emptied without a word.
  */
 export function encode(value: unknown): string {
@@ -72,28 +72,30 @@ export function encode(value: unknown): string {
     if (typeof given === 'bigint') {
       return String(given);
     }
-    const view = given instanceof ArrayBuffer ? new Uint8Array(given)
-      : given instanceof DataView ? new Uint8Array(given.buffer, given.byteOffset, given.byteLength)
-      : given;
-    if (ArrayBuffer.isView(view)) {
-      return [...(view as Uint8Array)];
+    if (ArrayBuffer.isView(given) && 'length' in given) {
+      return [...(given as Uint8Array)];
     }
     const isNumber = typeof given === 'number' || given instanceof Date;
     if (/^(function|symbol)$/.test(typeof given) || (isNumber && !Number.isFinite(+given)) || isOpaque(part)) {
-      throw new KalamError('INVALID_INPUT', `JSON has no word for this value: ${String(given).slice(0, 50)}`);
+      throw new KalamError('INVALID_INPUT', `not a JSON value: ${String(given).slice(0, 50)}`);
     }
     return part;
   });
 }
 
-/** Values for `$1`, `$2` and so on, as `encode` takes them: files are read, promises awaited. */
-export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Promise.all(params.map((value, i) => {
+/**
+ * Prepares the values of `$1`, `$2` and so on for `encode`. Promises are awaited. Files and bytes get the JSON form of
+ * a Node.js Buffer, which the server reads as BYTES and rejects for columns of other types.
+ */
+export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Promise.all(params.map(async (given, i) => {
+  const value = await given;
   if (value === undefined) {
     throw new KalamError('INVALID_INPUT', `The value of $${i + 1} is undefined: null stands for NULL`);
   }
-  return value instanceof Blob ? value.arrayBuffer()
-    : typeof value === 'number' && !Number.isFinite(value) ? String(value) // as the server writes them
-    : value;
+  if ([Blob, ArrayBuffer, DataView, Uint8Array].some((type) => value instanceof type)) {
+    return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
+  }
+  return typeof value === 'number' && !Number.isFinite(value) ? String(value) : value; // as the server writes them
 }));
 
 /** A request whose values can be sent. */

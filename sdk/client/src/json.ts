@@ -1,9 +1,18 @@
-// JSON without loss. A JavaScript number has 53 bits: longer ids, and amounts of more than 15 digits, become text, as
-// in columns of such types.
-const WIDE = /(^|[[,:\s])-?(9\d{15}|\d[\d.]{16})/;
+// JSON without loss. A JavaScript number has 53 bits, so longer integers and numbers with more digits than it can hold
+// become strings, as they do in BIGINT and DECIMAL columns.
 
-/** As JSON.parse, but that numbers which it would round are text. */
+/** Matches the start of a number that may not survive parsing. Most texts have none, and are parsed directly. */
+const WIDE = /(^|[[,:\s])-?(9\d{15}|[\d.]{17}|[\d.]+e.?\d{3})/i;
+
+/** Returns the significant digits of a number in any notation. */
+const digitsOf = (text: string) => text.replace(/^[-0.]+|\.|[0.]*(e.*)?$/gi, '');
+
+/** Tests whether a JSON number keeps its digits. An integer must also be safe, so that its neighbors are distinct. */
+const isExact = (token: string) =>
+  digitsOf(String(+token)) === digitsOf(token) && (/[.e]/i.test(token) || Number.isSafeInteger(+token));
+
+/** Parses like JSON.parse, but returns a string for each number that it would round. */
 export const parseJson = (text: string): any => JSON.parse(WIDE.test(text)
-  ? text.replace(/"(?:[^"\\]+|\\.)*"|-?(\d{16,}|\d[\d.]{16,})/g, (token) =>
-    token[0] === '"' || (String(+token) === token && Math.abs(+token) < 2 ** 53) ? token : `"${token}"`)
+  ? text.replace(/"[^"\\]*(\\.[^"\\]*)*"|-?\d[-+\d.e]*/gi, (token) =>
+    token[0] === '"' || isExact(token) ? token : `"${token}"`)
   : text);

@@ -107,8 +107,8 @@ function attachQueue(
     if (answer) {
       return answer;
     }
-    throw new KalamError('NOT_STORED', `The write is lost: the server cannot be reached, and this device cannot ` +
-      `keep it (${(cause as Error)?.message || cause})`, { cause });
+    throw new KalamError('NOT_STORED', `the write cannot be sent or stored: ${(cause as Error)?.message || cause}`,
+      { cause });
   }
 
   const answerTo = (key: string, signal?: AbortSignal) => new Promise<SqlResponse>((done, fail) => {

@@ -1,21 +1,15 @@
 // ORDER BY as the server does it.
 import type { Cell, Column, OrderKey, Row } from './messages.js';
 
-const isSurrogate = (unit: number) => unit >> 11 === 27;
-
 // Each of these gets two values that differ.
 
-/** By code points, as UTF-8 is: surrogates stand for those above all others. */
+/** By code points, as UTF-8 is. A string sorts before its extensions. */
 function compareText(a: string, b: string): number {
   let i = 0;
   while (i < a.length && a[i] === b[i]) {
     i++;
   }
-  if (i === a.length || i === b.length) {
-    return a.length - b.length;
-  }
-  const [x, y] = [a.charCodeAt(i), b.charCodeAt(i)];
-  return Number(isSurrogate(x)) - Number(isSurrogate(y)) || x - y;
+  return (a.codePointAt(i) ?? -1) - (b.codePointAt(i) ?? -1);
 }
 
 /** Digits of any length, with equally many after the point; such as a `_seq`. */

@@ -6,6 +6,7 @@
 //
 // A written row belongs to the query as any other does: it has to meet its condition, and is sorted and cut with the
 // rest. Columns that the answer has yet to bring have their defaults.
+import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, place, type Entry, type Rows } from './rows.js';
@@ -67,14 +68,14 @@ function toCell(given: unknown, type?: DataType, jsonStrings?: boolean): Cell {
     case 'Date':
       return Number(toDay(value)) / 86_400_000;
     case 'Json':
-      return typeof value === 'string' && !jsonStrings ? value : JSON.stringify(value);
+      return typeof value === 'string' && !jsonStrings ? value : encode(value);
     case 'BigInt':
     case 'Text':
       return String(value);
     case 'Uuid':
       return String(value).toLowerCase();
-    default:
-      return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : value;
+    default: // a queued write has its bytes in `data`
+      return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : (value as { data?: Cell }).data ?? value;
   }
 }
 

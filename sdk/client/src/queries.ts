@@ -4,13 +4,13 @@ import type { Core } from './core.js';
 import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
 import type { AnyTables, TableName, Tables } from './schema.js';
-import { tableParts, withoutUndefined, writeRow } from './statements.js';
+import { tableParts } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
-import { wrapper, type JsonValue, type RowData } from './values/cell.js';
+import { toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
 import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { KalamRow } from './values/row.js';
-import type { RowWrite } from './writes.js';
+import { rowRequest, type RowWrite } from './writes.js';
 
 type Params = readonly unknown[];
 
@@ -129,10 +129,11 @@ export function createQueryCalls<S extends Tables<S>>(
 
   /** With a queue, watches show the row meanwhile. */
   function write(
-    kind: RowWrite['kind'], table: string, given: object, keys: object, more?: RequestOptions): Promise<Answer> {
-    const values = withoutUndefined(given);
-    const row = { id: more?.idempotencyKey ?? newKey(), kind, table, values, keys: { ...keys }, at: Date.now() };
-    return ask(writeRow(kind, table, values, keys), { ...more, row });
+    kind: RowWrite['kind'], table: string, given: object, keys: RowWrite['keys'], more?: RequestOptions,
+  ): Promise<Answer> {
+    const id = more?.idempotencyKey ?? newKey();
+    const row = { id, kind, table, values: toColumnValues(given), keys, at: Date.now(), json_strings: true };
+    return ask(rowRequest(row, false), { ...more, row });
   }
 
   /** The rows of the first statement, as `read` makes them. */

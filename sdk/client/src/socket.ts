@@ -12,7 +12,7 @@
 // close(), and an error that repeating does not mend, lead from anywhere to idle. Each state has at most one timer,
 // which ends with it. A token that comes for an earlier connection is ignored: `current` counts them.
 import { timeLeft, type Tokens } from './auth.js';
-import { KalamError, tell } from './errors.js';
+import { KalamError, tell, unreadable } from './errors.js';
 import { encode } from './http.js';
 import { parseJson } from './json.js';
 import type { ClientMessage, ServerMessage } from './messages.js';
@@ -163,7 +163,11 @@ export function createSocket(
           url = to;
           enter('joining', joinMs(), () => leave('The server does not answer'));
         }
-        receive(text);
+        try {
+          receive(text);
+        } catch (cause) {
+          fail(unreadable(cause)); // reconnecting would only fetch the same message again
+        }
       },
       closed(message, code) {
         if (made === wire) {
@@ -232,7 +236,7 @@ export function createSocket(
     const everyMs = options.pingIntervalMs ?? 5000;
     if (askedAt && Date.now() - askedAt > patience * everyMs) {
       patience *= 2; // it may be busy with a slow query of ours, which the next connection starts again
-      return leave('The server has fallen silent');
+      return leave('The server does not answer');
     }
     enter('open', everyMs || MINUTE / 2, tick);
     if (Date.now() > renewAt) {

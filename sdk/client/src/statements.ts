@@ -76,10 +76,6 @@ export const selects = (sql: string, columns: readonly string[]): boolean => col
   columns.every((name) => name === '_seq' ||
     new RegExp(`(select|distinct|[,.])\\s*(\\*|"?${name.replace(/\W/g, '\\$&')}"?)\\s*(,|from\\b)`, 'i').test(sql));
 
-/** The columns that a write leaves alone are undefined. */
-export const withoutUndefined = (values: object): Record<string, unknown> =>
-  Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined));
-
 /** Writes a new row, or the one with these `keys`. */
 export function writeRow(
   kind: 'insert' | 'update' | 'remove', table: string, values: object, keys: object = {}): SqlRequest {
@@ -87,12 +83,15 @@ export function writeRow(
   if (kind === 'update' && names.length === 0) {
     throw new TypeError('update() requires at least one column value');
   }
-  const condition = Object.keys(keys).map((name, i) => `${quote(name)} = $${names.length + i + 1}`).join(' AND ');
-  const sql = {
-    insert: () => `INSERT INTO ${quoteTable(table)} ` +
-      (names.length > 0 ? `(${names}) VALUES (${names.map((_, i) => `$${i + 1}`)})` : 'DEFAULT VALUES'),
-    update: () => `UPDATE ${quoteTable(table)} SET ${names.map((name, i) => `${name} = $${i + 1}`)} WHERE ${condition}`,
-    remove: () => `DELETE FROM ${quoteTable(table)} WHERE ${condition}`,
-  }[kind]();
-  return { sql, params: [...Object.values(values), ...Object.values(keys)] };
+  const params = [...Object.values(values), ...Object.values(keys)];
+  // NaN and the infinities are sent as strings. The cast keeps a JSON column from storing them as such.
+  const marks = params.map((value, i) =>
+    `$${i + 1}${typeof value === 'number' && !Number.isFinite(value) ? '::DOUBLE' : ''}`);
+  const equal = (columns: object) => Object.keys(columns).map((name) => `${quote(name)} = ${marks.shift()}`);
+  const target = quoteTable(table);
+  if (kind === 'insert') {
+    return { sql: `INSERT INTO ${target} ${names.length ? `(${names}) VALUES (${marks})` : 'DEFAULT VALUES'}`, params };
+  }
+  const head = kind === 'update' ? `UPDATE ${target} SET ${equal(values)}` : `DELETE FROM ${target}`;
+  return { sql: `${head} WHERE ${equal(keys).join(' AND ')}`, params };
 }

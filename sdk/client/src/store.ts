@@ -3,16 +3,15 @@
 // It has a subscription from its first listener until a while after its last one, so that a component that is mounted
 // again, or another one with the same query, has the rows at once.
 import type { Tokens } from './auth.js';
-import { KalamError, tell } from './errors.js';
+import { KalamError, tell, unreadable } from './errors.js';
 import { encode, newKey, type RequestOptions } from './http.js';
 import type { LiveEvent, LiveSource, LiveSubscription } from './live.js';
 import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from './messages.js';
 import { createOverlay } from './overlay.js';
 import { batchOf, createRows, idOf, keysOf } from './rows.js';
-import { selects, withoutUndefined, type Select } from './statements.js';
-import { KalamCellValue, wrapper } from './values/cell.js';
+import { selects, type Select } from './statements.js';
+import { toColumnValues, wrapper } from './values/cell.js';
 import { byColumn } from './values/columns.js';
-import { parsed } from './values/convert.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
@@ -107,10 +106,6 @@ function turned(ack: SubscriptionAck): SubscriptionAck {
   const order = ack.order?.map((term) => ({ ...term, desc: !term.desc, nulls_first: !term.nulls_first }));
   return { ...ack, ...(order && { order }) };
 }
-
-/** A cell of a JSON column is JSON text; here its value. */
-const withoutJsonText = (value: unknown): unknown =>
-  value instanceof KalamCellValue && value.type === 'Json' ? parsed(value.toJson()) : value;
 
 const isSystem = (name: string) => name === '_seq' || name === '_deleted';
 
@@ -224,7 +219,13 @@ export function createWatch<T>(
   function start(from?: string): void {
     hideFromOthers();
     isAnew = !from;
-    subscription = live.subscribe({ sql, params, from }, hear);
+    subscription = live.subscribe({ sql, params, from }, (event) => {
+      try {
+        hear(event);
+      } catch (cause) {
+        hear({ type: 'error', error: unreadable(cause) });
+      }
+    });
     unfollow ??= writes.follow(table ?? '', { began, ended });
     running.add(watch);
     void recall();
@@ -329,9 +330,8 @@ export function createWatch<T>(
     if (kind !== 'insert' && !selects(sql, names)) {
       throw new KalamError('INVALID_INPUT', `${kind} needs rows with the key of ${table}`);
     }
-    const values: Row = Object.fromEntries(Object.entries(withoutUndefined(given)).filter(([name]) =>
-      !isSystem(name) && !(kind === 'update' && rows.keys.includes(name)))
-      .map(([name, value]) => [name, cells ? value : withoutJsonText(value)]));
+    const values: Row = Object.fromEntries(Object.entries(toColumnValues(given)).filter(([name]) =>
+      !isSystem(name) && !(kind === 'update' && rows.keys.includes(name))));
     const id = newKey();
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
 
@@ -341,7 +341,7 @@ export function createWatch<T>(
       const after = known.every(([, value]) => String(value ?? 'NULL') !== 'NULL') ? undefined : $key; // cells, too
       return {
         id, kind, table: table!, values, keys: after ? {} : Object.fromEntries(known), after, at: Date.now(),
-        json_strings: !cells,
+        json_strings: true,
       };
     }
 

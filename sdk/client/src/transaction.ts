@@ -30,7 +30,7 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
     const before = last;
     const answer = (async () => {
       if (ended) {
-        throw new TypeError('The transaction has ended: await its statements inside of its function');
+        throw new TypeError('the transaction has ended: await its statements');
       }
       await before;
       const { row: _, ...rest } = { ...options, ...more };

@@ -48,7 +48,7 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
         unread = undefined;
       }
       take(text);
-    }, () => lose('The server sent what cannot be unzipped'));
+    }, () => lose('invalid gzip message'));
   }
 
   async function start(): Promise<void> {

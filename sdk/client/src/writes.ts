@@ -13,7 +13,7 @@ export interface RowWrite {
   readonly values: Readonly<Record<string, unknown>>;
   /** The columns that identify an existing row. */
   readonly keys: Readonly<Record<string, unknown>>;
-  /** As in `SqlRequest`: strings for JSON columns are values, not JSON text. */
+  /** As in `SqlRequest`: strings for JSON columns are values. Writes that older versions have queued may lack it. */
   readonly json_strings?: boolean;
   /** The insert that makes the row, when its answer is needed to know them. */
   readonly after?: string;

@@ -84,9 +84,6 @@ function convert(row: Row, types: Record<string, DataType>): void {
 
 function parse(base64: string): unknown {
   const text = new TextDecoder().decode(Uint8Array.from(atob(base64), (c) => c.charCodeAt(0)));
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
-  }
+  const value = plainValue(text, 'Json');
+  return value === undefined ? text : value;
 }

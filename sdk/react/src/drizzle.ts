@@ -11,6 +11,7 @@ export interface Fragment {
 
 interface Column {
   name: string;
+  getSQLType(): string;
   mapFromDriverValue(value: unknown): unknown;
   mapToDriverValue(value: unknown): unknown;
 }
@@ -34,11 +35,17 @@ export function tableName(table: string | DrizzleTable): string {
   return (schema ? `${schema}.` : '') + of<string>(table, 'drizzle:Name');
 }
 
+/** Converts a field for `insert` and `update`. They take the value of a JSON column, but Drizzle produces its text. */
+function toColumnValue(column: Column, field: unknown): unknown {
+  const value = field == null ? field : column.mapToDriverValue(field);
+  return typeof value === 'string' && /^jsonb?$/i.test(column.getSQLType()) ? JSON.parse(value) : value;
+}
+
 /** Values by the names of the columns, as they are sent. */
 export function toColumns(table: string | DrizzleTable, values: Values): Values {
   return typeof table === 'string' ? values : Object.fromEntries(Object.entries(values).map(([field, value]) => {
     const column = columnsOf(table)[field];
-    return column ? [column.name, value == null ? value : column.mapToDriverValue(value)] : [field, value];
+    return column ? [column.name, toColumnValue(column, value)] : [field, value];
   }));
 }
 

@@ -14,7 +14,7 @@ export const encodeBasicAuth = (user: string, password: string): string =>
 /** `Bearer …`, or nothing without credentials. Passwords are exchanged for a token first: see `login`. */
 export function buildAuthHeader(auth: Maybe): string | undefined {
   if (isBasicAuth(auth)) {
-    throw new TypeError('A password is not sent with requests: exchange it for a token with client.login()');
+    throw new TypeError('a token is required: call client.login()');
   }
   return auth ? `Bearer ${auth.token}` : undefined;
 }

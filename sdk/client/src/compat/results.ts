@@ -21,8 +21,8 @@ export function normalizeQueryResponse(response: QueryResponse, preferred: reado
   const { schema, rows = [] } = first;
   const columns = sortColumns(schema.map(({ name }) => name), preferred)
     .map((name) => schema.find((column) => column.name === name)!);
-  const cells = (row: unknown[] | Record<string, unknown>) => columns.map(({ name }) =>
-    (Array.isArray(row) ? row[schema.findIndex((column) => column.name === name)] : row[name]) ?? null);
+  const cells = (row: unknown[] | Record<string, unknown>) => columns.map((column) =>
+    (Array.isArray(row) ? row[schema.indexOf(column)] : row[column.name]) ?? null);
   const result = { ...first, schema: columns.map((column, index) => ({ ...column, index })), rows: rows.map(cells) };
   return { ...response, results: [result, ...others] };
 }

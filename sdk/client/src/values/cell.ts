@@ -142,3 +142,11 @@ export type RowData = Record<string, KalamCellValue>;
 export const wrapper = (schema?: readonly Column[]) => byColumn(schema, KalamCellValue.from);
 
 export const wrapRowMap = (row: Record<string, unknown>): RowData => wrapper()(row);
+
+/**
+ * Returns the columns that an insert or update writes. Undefined columns are left out, and a cell of a JSON column,
+ * which holds JSON text, is replaced with its value.
+ */
+export const toColumnValues = (row: object): Record<string, unknown> =>
+  Object.fromEntries(Object.entries(row).filter(([, value]) => value !== undefined).map(([name, value]) =>
+    [name, value instanceof KalamCellValue && value.type === 'Json' ? parsed(value.toJson()) : value]));

@@ -5,12 +5,12 @@ import type { DataType } from '../messages.js';
 
 const DAY_MS = 86_400_000;
 const isTimestamp = (type?: DataType) => type === 'Timestamp' || type === 'DateTime';
-const valid = (date: Date) => Number.isNaN(date.getTime()) ? null : date;
+const valid = (date: Date) => isNaN(+date) ? null : date;
 
 /** Numbers, also such as are written as text; `NaN` and infinities have no other way. */
 export function toNumber(value: unknown): number | null {
-  const n = typeof value === 'string' && value.trim() ? Number(value) : typeof value === 'number' ? value : undefined;
-  return n === undefined || (n !== n && value !== 'NaN') ? null : n;
+  const n = typeof value === 'number' || (typeof value === 'string' && value.trim()) ? Number(value) : null;
+  return n !== n && value !== 'NaN' ? null : n;
 }
 
 export function toBigInt(value: unknown): bigint | null {
@@ -57,10 +57,8 @@ export function toTime(value: unknown): string | null {
   if (typeof value !== 'number' || !(value >= 0 && value <= DAY_MS * 1000)) {
     return null;
   }
-  const two = (n: number) => String(Math.floor(n)).padStart(2, '0');
-  const seconds = Math.floor(value / 1e6);
   const rest = value % 1e6;
-  return [two(seconds / 3600), two((seconds / 60) % 60), two(seconds % 60)].join(':') +
+  return [3600e6, 60e6, 1e6].map((unit) => String(Math.floor(value / unit) % 60).padStart(2, '0')).join(':') +
     (rest ? `.${String(rest).padStart(6, '0')}` : '');
 }
 
@@ -73,7 +71,7 @@ export function toBytes(value: unknown): Uint8Array | null {
       return null;
     }
   }
-  return Array.isArray(value) && value.every((n) => Number.isInteger(n) && n >= 0 && n < 256)
+  return Array.isArray(value) && value.every((n) => n === (n & 255))
     ? Uint8Array.from(value as number[])
     : null;
 }

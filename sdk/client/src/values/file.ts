@@ -46,9 +46,9 @@ export class FileRef {
   /** The name that it has on the server: `7301-cat-photo.png`. */
   storedName(): string {
     const [, stem, extension] = /^(.*?)(?:\.([^.]*))?$/s.exec(this.name)!;
-    const slug = stem.toLowerCase().replace(/[\s_-]/g, '-').replace(/[^a-z0-9-]/g, '').slice(0, 50)
+    const slug = stem.toLowerCase().replace(/[\s_]/g, '-').replace(/[^\w-]/g, '').slice(0, 50)
       .replace(/-+/g, '-').replace(/^-|-$/g, '');
-    const end = /^[a-z0-9]{1,10}$/i.test(extension ?? '') ? extension.toLowerCase() : 'bin';
+    const end = /^[a-z\d]{1,10}$/i.test(extension ?? '') ? extension.toLowerCase() : 'bin';
     return `${this.id}${slug && '-'}${slug}.${end}`;
   }
   /** Where it lies in the folder of its table. */
@@ -88,7 +88,7 @@ export class FileRef {
   }
   /** What a FILE column takes as its value. */
   toJson(): string {
-    return JSON.stringify(this.toObject());
+    return JSON.stringify(this);
   }
 }
 export interface FileRef extends Readonly<FileRefData> {}

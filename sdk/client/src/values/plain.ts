@@ -1,7 +1,7 @@
 // Rows in JavaScript's own values, as `kalam types` describes them.
 import type { Cell, Column, DataType, Row } from '../messages.js';
 import { byColumn } from './columns.js';
-import { parsed, toBytes, toDate, toDay, toTime } from './convert.js';
+import { parsed, toBigInt, toBytes, toDate, toDay, toTime } from './convert.js';
 import { FileRef } from './file.js';
 
 export interface PlainOptions {
@@ -16,7 +16,7 @@ export function plainValue(value: Cell, type?: DataType, options: PlainOptions =
   }
   switch (type) {
     case 'BigInt':
-      return options.bigint === 'bigint' ? BigInt(value as string) : value;
+      return options.bigint === 'bigint' ? toBigInt(value) : value;
     case 'Float':
     case 'Double':
       return Number(value); // NaN and infinities come as text
