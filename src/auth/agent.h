@@ -28,7 +28,8 @@ enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_
 void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf *out);
 /* The scopes that a token of an account with this role can have. */
 unsigned kl_agent_scopes_of_role(enum kl_role role);
-/* KL_E_SCOPE, which names the scope, for an agent that lacks it. action: "Appending to a stream". */
+/* Returns KL_E_SCOPE, with the scope in err->detail, if the session is an agent that lacks the scope. `action` is the
+ * subject of the message, such as "Appending to a stream". */
 enum kl_rc kl_agent_need(const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);
 /* KL_E_SCOPE for every agent: no scope allows the action. */
 enum kl_rc kl_agent_refuse(const struct kl_session *s, const char *action, struct kl_err *err);

@@ -51,6 +51,9 @@ enum kl_rc kl_agent_need(
     kl_fail(err, KL_E_SCOPE, "%s needs the scope '%s', which token '%s' does not have", action,
         names[__builtin_ctz(scope)], s->agent->name);
     kl_err_hint(err, "Only its user can make a token with more scopes.");
+    if (err != NULL) {
+        err->detail = scope;
+    }
     return KL_E_SCOPE;
 }
 

@@ -79,6 +79,7 @@ static void fail_text(struct kl_err *err, enum kl_rc rc, int position, const cha
     err->rc = rc;
     err->position = position;
     err->is_syntax = false;
+    err->detail = 0;
     err->hint[0] = '\0';
 }
 
@@ -145,6 +146,7 @@ void kl_err_clear(struct kl_err *err) {
         err->rc = KL_OK;
         err->position = 0;
         err->is_syntax = false;
+        err->detail = 0;
         err->msg[0] = '\0';
         err->hint[0] = '\0';
         err->cause = NULL;

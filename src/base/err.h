@@ -18,6 +18,7 @@ enum kl_rc {
 struct kl_err {
     enum kl_rc rc;
     int position;      /* 1-based byte offset in the statement text, 0 when unknown */
+    unsigned detail;   /* for programs; KL_E_SCOPE: the missing enum kl_agent_scope. 0 when there is none */
     char msg[480];     /* UTF-8, cut at a character boundary */
     char hint[224];    /* empty when there is none */
     bool is_syntax;    /* the statement could not be parsed; see kl_err_mark_syntax */
@@ -31,8 +32,8 @@ bool kl_rc_retryable(enum kl_rc rc);
 /* PostgreSQL's five characters: of the cause where it is known, else of the code. */
 const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc);
 
-/* Sets everything, clears position and hint; returns rc so that `return kl_fail(err, ...)` reads well. fmt is a
- * literal: the error keeps it. */
+/* Sets everything, clears position, detail and hint; returns rc so that `return kl_fail(err, ...)` reads well. fmt
+ * is a literal: the error keeps it. */
 enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) KL_PRINTF(3, 4);
 enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) KL_PRINTF(4, 5);
 /* Marks the error that was just set as a syntax error, and returns KL_E_INVALID_SQL. */

@@ -34,19 +34,13 @@ static const char *next_step(const struct kl_mcp__call *c) {
     return kl_rc_retryable(c->rc) ? "Try again in a moment." : "";
 }
 
-/* The engine saw the narrowed token, and may name a scope that the real one has. */
+/* Rewrites a KL_E_SCOPE to name the right tool if the token has the missing scope. The engine saw only the scopes of
+ * the tool that was called. */
 static void name_right_tool(struct kl_mcp__call *c) {
-    static const struct {
-        unsigned scope;
-        const char *said, *tool;
-    } tools[] = {{KL_AGENT_WRITE, "the scope 'write'", "write"},
-        {KL_AGENT_WRITE_SHARED, "the scope 'write:shared'", "write"}, {KL_AGENT_DEFINE, "the scope 'define'", "define"},
-        {KL_AGENT_TOPIC, "the scope 'topic'", "topic"}};
-    for (size_t i = 0; i < KL_LEN(tools); i++) {
-        if (c->r->session.agent->scopes & tools[i].scope && strstr(c->err.msg, tools[i].said) != NULL) {
-            kl_fail(&c->err, KL_E_SCOPE, "The tool %s does not run this statement: use the tool %s", c->tool->name,
-                tools[i].tool);
-        }
+    const struct kl_mcp__tool *right = kl_mcp__tool_for_scope(c->err.detail & c->r->session.agent->scopes);
+    if (right != NULL) {
+        kl_fail(&c->err, KL_E_SCOPE, "The tool %s does not run this statement: use the tool %s", c->tool->name,
+            right->name);
     }
 }
 

@@ -176,6 +176,8 @@ void kl_mcp__listen(struct kl_mcp__call *c);
 /* ==== tools.c: which tools there are, and their arguments ==== */
 const struct kl_mcp__tool *kl_mcp__find_tool(struct kl_slice name); /* NULL */
 void kl_mcp__put_tools(unsigned scopes, struct kl_buf *out);        /* as elements of a list */
+/* Returns the first tool whose statements run with this scope, or NULL. */
+const struct kl_mcp__tool *kl_mcp__tool_for_scope(unsigned scope);
 enum kl_rc kl_mcp__read_arguments(struct kl_mcp__call *c, struct kl_slice json);
 
 #endif

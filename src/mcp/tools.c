@@ -11,6 +11,7 @@
 
 enum kind {
     TEXT,
+    CONTENT,   /* a string; any other JSON value stands for its own text */
     STATEMENT, /* a text that is one SQL statement */
     PARAMS,
     STATEMENTS,
@@ -48,7 +49,8 @@ static const struct kl_mcp__tool tools[] = {
     {"search", KL_AGENT_READ, KL_MCP_READS, kl_mcp__search,
         "Find a table's rows by words, by an embedding, or both. Best first.", ONLY_READS,
         PARAMETERS({"table", TEXT, AT(table), true, NAME_MAX_BYTES, NULL},
-            {"text", TEXT, AT(text), false, 0, "Words or a question"}, {"vector", VECTOR, AT(vector), false, 0, NULL},
+            {"text", CONTENT, AT(text), false, 0, "Words or a question"},
+            {"vector", VECTOR, AT(vector), false, 0, NULL},
             {"limit", WHOLE, AT(limit), false, KL_MCP__ROWS_MAX, "Default 10"})},
     {"write", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__write,
         "Run INSERT, UPDATE and DELETE statements as one transaction. RETURNING works. Answers a change_id for undo.",
@@ -74,8 +76,8 @@ static const struct kl_mcp__tool tools[] = {
         "add_query makes a SELECT send one whenever its result changes, also while you are away.",
         CHANGES,
         PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive, ack, add_query or drop_query"},
-            {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", TEXT, AT(value), false, 0, NULL},
-            {"key", TEXT, AT(key), false, 0, NULL},
+            {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", CONTENT, AT(value), false, 0, NULL},
+            {"key", CONTENT, AT(key), false, 0, NULL},
             {"group", TEXT, AT(group), false, NAME_MAX_BYTES, "Receivers that share the work. Default: your name"},
             {"partition", WHOLE, AT(partition), false, 0, NULL}, {"offset", WHOLE, AT(offset), false, 0, NULL},
             {"name", TEXT, AT(name), false, NAME_MAX_BYTES, "Of the query"},
@@ -91,13 +93,24 @@ const struct kl_mcp__tool *kl_mcp__find_tool(struct kl_slice name) {
     return NULL;
 }
 
+const struct kl_mcp__tool *kl_mcp__tool_for_scope(unsigned scope) {
+    for (size_t i = 0; i < KL_LEN(tools); i++) {
+        if (tools[i].scopes & scope) {
+            return &tools[i];
+        }
+    }
+    return NULL;
+}
+
 /* ---- tools/list ---- */
 
-/* The items of `params` name their types, since some model providers refuse an array without. */
+/* Writes the JSON schema of an object. Every value has exactly one type, because some model providers reject a list of
+ * types or an array without an item type. Strings are enough for `params`: they take the type that the SQL needs. */
 static void put_schema(const struct kl_mcp__parameter *parameters, struct kl_buf *out) {
     static const char *const types[] = {[TEXT] = "\"string\"",
+        [CONTENT] = "\"string\"",
         [STATEMENT] = "\"string\"",
-        [PARAMS] = "\"array\",\"items\":{\"type\":[\"string\",\"number\",\"boolean\",\"null\"]}",
+        [PARAMS] = "\"array\",\"items\":{\"type\":\"string\"}",
         [STATEMENTS] = "\"array\",\"items\":",
         [VECTOR] = "\"array\",\"items\":{\"type\":\"number\"}",
         [WHOLE] = "\"integer\""};
@@ -142,13 +155,48 @@ void kl_mcp__put_tools(unsigned scopes, struct kl_buf *out) {
 static enum kl_rc read_object(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters, struct kl_slice json, void *ret);
 
+/* Replaces a string that contains JSON with that JSON, and a blank string with null. Some clients encode every argument
+ * as a string, and some models send "" for an argument that they do not need. Other values are left unchanged. */
+static enum kl_rc unwrap_string(struct kl_mcp__call *c, struct kl_slice *json) {
+    struct kl_slice text;
+    if (kl_json_kind(*json) != KL_JSON_STRING) {
+        return KL_OK;
+    }
+    KL_TRY(kl_json_unquote(*json, c->r->arena, &text, &c->err));
+    text = kl_slice_trim(text);
+    if (text.len == 0) {
+        *json = KL_S("null");
+    } else if (kl_json_valid(text)) {
+        *json = text;
+    }
+    return KL_OK;
+}
+
+/* Parses an integer. It may be written as a float, such as 5.0, if it is small enough to be exact. */
+static bool parse_whole(struct kl_slice json, int64_t *ret) {
+    double d;
+    if (kl_parse_i64(json, ret)) {
+        return true;
+    }
+    if (!kl_parse_double(json, &d) || !(d > -0x1p53 && d < 0x1p53)) {
+        return false;
+    }
+    *ret = (int64_t)d;
+    return (double)*ret == d;
+}
+
+/* Copies a string argument into the arena. Identifiers such as change_id are rejected as numbers, because the client
+ * may have rounded them. The exception is the cursor 0. */
 static enum kl_rc read_text(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, struct kl_slice *ret) {
     struct kl_slice text = json;
-    if (!kl_slice_eq_str(json, "0")) { /* a cursor; other numbers may have been rounded on their way */
-        KL_TRY(kl_json_kind(json) == KL_JSON_STRING
-                   ? kl_json_unquote(json, c->r->arena, &text, &c->err)
-                   : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a string", p->name));
+    int64_t number;
+    if (kl_json_kind(json) == KL_JSON_STRING) {
+        KL_TRY(kl_json_unquote(json, c->r->arena, &text, &c->err));
+    } else if (parse_whole(json, &number) && number == 0) {
+        text = KL_S("0");
+    } else if (p->kind != CONTENT) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a string", p->name);
     }
     if (text.len > 0 && (memchr(text.ptr, '\0', text.len) != NULL || !kl_utf8_valid(text))) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be UTF-8 without \\u0000", p->name);
@@ -192,9 +240,21 @@ static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, stru
     return KL_OK;
 }
 
+/* Reads {sql, params}, or a string that contains only the SQL. */
+static enum kl_rc read_statement(struct kl_mcp__call *c, struct kl_slice json, struct kl_exec_part *ret) {
+    KL_TRY(unwrap_string(c, &json));
+    if (kl_json_kind(json) != KL_JSON_STRING) {
+        return read_object(c, statement_parameters, json, ret);
+    }
+    KL_TRY(read_text(c, &statement_parameters[0], json, &ret->sql));
+    return check_statement(c, &ret->sql);
+}
+
+/* Reads an array of statements, or a single statement, into c->args. */
 static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) {
     struct kl_mcp__arguments *args = &c->args;
-    int64_t n = kl_json_length(json);
+    bool is_array = kl_json_kind(json) == KL_JSON_ARRAY;
+    int64_t n = is_array ? kl_json_length(json) : 1;
     struct kl_json_walk walk;
     struct kl_slice key, element;
     if (n < 1 || n > STATEMENTS_MAX) {
@@ -203,8 +263,11 @@ static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) 
     args->statements = KL_ARENA_ARRAY(c->r->arena, struct kl_exec_part, (size_t)n);
     args->n_statements = 0;
     KL_TRY(args->statements != NULL ? KL_OK : kl_mcp__no_memory(&c->err));
+    if (!is_array) {
+        return read_statement(c, json, &args->statements[args->n_statements++]);
+    }
     for (kl_json_walk(&walk, json, false); kl_json_next(&walk, &key, &element);) {
-        enum kl_rc rc = read_object(c, statement_parameters, element, &args->statements[args->n_statements++]);
+        enum kl_rc rc = read_statement(c, element, &args->statements[args->n_statements++]);
         if (rc != KL_OK) {
             kl_err_prefix(&c->err, "Statement %zu", args->n_statements);
             return rc;
@@ -213,11 +276,9 @@ static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) 
     return KL_OK;
 }
 
-/* Also "5": small models put numbers in quotes. */
 static enum kl_rc read_whole(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, int64_t *ret) {
-    struct kl_slice digits = json.ptr[0] == '"' ? kl_slice(json.ptr + 1, json.len - 2) : json;
-    if (!kl_parse_i64(digits, ret) || *ret < 0) {
+    if (!parse_whole(json, ret) || *ret < 0) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a whole number, 0 or more", p->name);
     }
     return p->most == 0 || (size_t)*ret <= p->most
@@ -225,14 +286,16 @@ static enum kl_rc read_whole(
                : kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
 }
 
+/* Reads one argument that is not null into its field. */
 static enum kl_rc read_value(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *p, struct kl_slice json, void *ret) {
-    bool is_list = p->kind == PARAMS || p->kind == STATEMENTS || p->kind == VECTOR;
+    bool is_list = p->kind == PARAMS || p->kind == VECTOR;
     if (is_list && kl_json_kind(json) != KL_JSON_ARRAY) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be an array", p->name);
     }
     switch (p->kind) {
     case TEXT:
+    case CONTENT:
         return read_text(c, p, json, ret);
     case STATEMENT:
         KL_TRY(read_text(c, p, json, ret));
@@ -279,6 +342,9 @@ static enum kl_rc read_object(
             kl_fail(&c->err, KL_E_INVALID_INPUT, "There is no argument %.*s", KL_FMT(kl_utf8_cut(key, 64)));
             return hint_parameters(c, parameters);
         }
+        if (p->kind != TEXT && p->kind != CONTENT && p->kind != STATEMENT) {
+            KL_TRY(unwrap_string(c, &value));
+        }
         if (kl_json_kind(value) != KL_JSON_NULL) {
             KL_TRY(read_value(c, p, value, (char *)ret + p->at));
             given |= 1u << (p - parameters);
@@ -295,6 +361,7 @@ static enum kl_rc read_object(
 
 enum kl_rc kl_mcp__read_arguments(struct kl_mcp__call *c, struct kl_slice json) {
     c->args = (struct kl_mcp__arguments){.limit = -1, .seconds = -1, .partition = -1, .offset = -1};
+    KL_TRY(unwrap_string(c, &json));
     bool is_absent = json.len == 0 || kl_json_kind(json) == KL_JSON_NULL;
     return read_object(c, c->tool->parameters, is_absent ? KL_S("{}") : json, &c->args);
 }

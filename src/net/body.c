@@ -94,7 +94,7 @@ static bool is_taken(struct kl_slice in, const struct head *h, struct kl_net__bo
     bool sql = is_sql(in), in_pieces = !h->encoded && (is_copy(in) || (sql && h->multipart));
     *ret = (struct kl_net__body){
         .waits = true, .whole = !in_pieces, .chunked = h->chunked, .expects = h->expects, .head_len = h->len};
-    bool mcp = kl_slice_starts_with(in, KL_S("POST /mcp "));
+    bool mcp = kl_slice_starts_with(in, KL_S("POST /mcp ")) || kl_slice_starts_with(in, KL_S("POST /mcp/ "));
     return (sql || mcp || is_stream(in) || is_copy(in) || kl_slice_starts_with(in, KL_S("POST /v1/api/topics/"))) &&
            !h->odd && h->n_framing == 1 &&
            (h->chunked || (kl_parse_u64(h->length, &ret->left) && ret->left > KL_NET__SHORT_BODY));

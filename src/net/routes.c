@@ -14,8 +14,8 @@ struct route {
 /* AUTH_ENVELOPE: errors are an error_response. UNLIMITED: probes are answered whatever their address asks for. LEADER:
  * in a cluster, the leader's to answer, but for GET. At a server that is being filled, STORE: the same; STORE_HERE:
  * refused, since the answer is too long to be passed on. LEADER and STORE_HERE wait until the server has what was
- * committed. OF_NODE: X-Kalam-Node may say whose it is. */
-enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32 };
+ * committed. OF_NODE: X-Kalam-Node may say whose it is. EXACT: the path ends in '/' but is not a prefix. */
+enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32, EXACT = 64 };
 
 static const struct route routes[] = {
     {"/", GET, kl_net__welcome, 0},
@@ -27,6 +27,7 @@ static const struct route routes[] = {
     {"/api/v1/query", POST, kl_net__sql, OF_NODE},
     {"/v1/api/copy", POST, kl_net__copy, LEADER},
     {"/mcp", POST, kl_net__mcp, 0},
+    {"/mcp/", POST, kl_net__mcp, EXACT},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},
@@ -62,6 +63,7 @@ static const struct route routes[] = {
     {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE},
     {"/.well-known/oauth-protected-resource", GET, kl_net__oauth_resource, 0},
     {"/.well-known/oauth-protected-resource/mcp", GET, kl_net__oauth_resource, 0},
+    {"/.well-known/oauth-protected-resource/mcp/", GET, kl_net__oauth_resource, EXACT},
     {"/.well-known/oauth-authorization-server", GET, kl_net__oauth_server, 0},
     {"/oauth/register", POST, kl_net__oauth_register, AUTH_ENVELOPE | STORE},
     {"/oauth/authorize", GET, kl_net__oauth_authorize, AUTH_ENVELOPE | STORE},
@@ -83,8 +85,8 @@ static unsigned method_of(const h2o_req_t *req) {
 static const struct route *find_route(struct kl_slice path) {
     for (size_t i = 0; i < sizeof routes / sizeof routes[0]; i++) {
         struct kl_slice known = kl_slice_str(routes[i].path);
-        bool longer = known.len > 1 && known.ptr[known.len - 1] == '/' && path.len > known.len;
-        if (longer ? kl_slice_starts_with(path, known) : kl_slice_eq(path, known)) {
+        bool is_prefix = known.len > 1 && known.ptr[known.len - 1] == '/' && !(routes[i].flags & EXACT);
+        if (is_prefix ? kl_slice_starts_with(path, known) : kl_slice_eq(path, known)) {
             return &routes[i];
         }
     }

@@ -41,7 +41,7 @@ function statementsOf({ arguments: text }: Call): string[] {
   try {
     const given = JSON.parse(text) as { sql?: unknown; params?: unknown; statements?: (typeof given)[] };
     const all = given.statements ?? [given];
-    if (all.every(({ sql }) => typeof sql === 'string')) {
+    if (all.every(({ sql, params }) => typeof sql === 'string' && typeof params !== 'string')) {
       return all.map(({ sql, params }) =>
         (Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`));
     }
