@@ -1,4 +1,5 @@
-/* Whether a text is JSON by RFC 8259: one pass, and one bit of memory for each open bracket. */
+/* Whether a text is JSON by RFC 8259: one pass, and one bit of memory for each open bracket. A scan
+ * that fails stops at the first invalid byte, so a text is only incomplete if the scan has reached its end. */
 #include "base/json.h"
 #include "base/text.h"
 
@@ -29,30 +30,27 @@ static bool is_digit(unsigned char c) { return c >= '0' && c <= '9'; }
 static bool is_hex(unsigned char c) { return is_digit(c) || ((c | 32) >= 'a' && (c | 32) <= 'f'); }
 
 static bool escape(struct scan *s) {
-    if (s->p == s->end) {
-        return false;
-    }
-    unsigned char c = *s->p++;
-    if (c == 'u') {
-        if (s->end - s->p < 4 || !is_hex(s->p[0]) || !is_hex(s->p[1]) || !is_hex(s->p[2]) || !is_hex(s->p[3])) {
-            return false;
+    if (take(s, 'u')) {
+        for (int i = 0; i < 4; i++, s->p++) {
+            if (s->p == s->end || !is_hex(*s->p)) {
+                return false;
+            }
         }
-        s->p += 4;
         return true;
     }
-    return c != 0 && strchr("\"\\/bfnrt", c) != NULL;
+    return s->p < s->end && *s->p != 0 && strchr("\"\\/bfnrt", *s->p) != NULL && take(s, (char)*s->p);
 }
 
 static bool string(struct scan *s) {
     if (!take(s, '"')) {
         return false;
     }
-    while (s->p < s->end) {
+    while (s->p < s->end && *s->p >= 0x20) {
         unsigned char c = *s->p++;
         if (c == '"') {
             return true;
         }
-        if (c < 0x20 || (c == '\\' && !escape(s))) {
+        if (c == '\\' && !escape(s)) {
             return false;
         }
     }
@@ -85,10 +83,11 @@ static bool number(struct scan *s) {
 }
 
 static bool literal(struct scan *s, struct kl_slice want) {
-    if (!kl_slice_starts_with(kl_slice(s->p, (size_t)(s->end - s->p)), want)) {
-        return false;
+    for (size_t i = 0; i < want.len; i++) {
+        if (!take(s, want.ptr[i])) {
+            return false;
+        }
     }
-    s->p += want.len;
     return true;
 }
 
@@ -125,10 +124,11 @@ static bool value(struct scan *s, bool *ret_open) {
     switch (*s->p) {
     case '{':
     case '[': {
-        bool object = *s->p++ == '{';
+        bool object = *s->p == '{';
         if (!push(s, object)) {
             return false;
         }
+        s->p++;
         skip_spaces(s);
         if (take(s, object ? '}' : ']')) {
             s->depth--;
@@ -170,22 +170,81 @@ static bool after_value(struct scan *s, bool *ret_more) {
     return s->p == s->end;
 }
 
-bool kl_json_valid(struct kl_slice text) {
-    struct scan s;
-    s.p = (const unsigned char *)text.ptr;
-    s.end = text.len > 0 ? s.p + text.len : s.p;
-    s.depth = 0;
+/* Scans a whole text, and returns true if it is one complete value. */
+static bool document(struct scan *s, struct kl_slice text) {
+    s->p = (const unsigned char *)text.ptr;
+    s->end = text.len > 0 ? s->p + text.len : s->p;
+    s->depth = 0;
     bool open = true, more = true;
-    if (!kl_utf8_valid(text)) {
-        return false;
-    }
     while (more) {
-        if (!value(&s, &open)) {
+        if (!value(s, &open)) {
             return false;
         }
-        if (!open && !after_value(&s, &more)) {
+        if (!open && !after_value(s, &more)) {
             return false;
         }
     }
     return true;
+}
+
+bool kl_json_valid(struct kl_slice text) {
+    struct scan s;
+    return kl_utf8_valid(text) && document(&s, text);
+}
+
+bool kl_json_valid_prefix(struct kl_slice text) {
+    struct scan s;
+    return kl_utf8_valid(text) && (document(&s, text) || s.p == s.end);
+}
+
+/* ---- shortening a prefix ---- */
+
+/* Writes the string that starts at s->p without its characters. An unfinished escape sequence is kept. */
+static void shorten_string(struct scan *s, struct kl_buf *out) {
+    kl_buf_putc(out, (char)*s->p++);
+    while (s->p < s->end && *s->p != '"') {
+        const unsigned char *start = s->p++;
+        if (*start == '\\' && !escape(s)) {
+            kl_buf_append(out, start, (size_t)(s->p - start));
+        }
+    }
+    if (take(s, '"')) {
+        kl_buf_putc(out, '"');
+    }
+}
+
+/* Removes the innermost open container from `out`, and returns true if it was an object. */
+static bool drop_container(struct kl_buf *out) {
+    while (out->len > 0) {
+        char c = out->data[--out->len];
+        if (c == '{' || c == '[') {
+            return c == '{';
+        }
+    }
+    return false;
+}
+
+void kl_json_shorten_prefix(struct kl_slice text, struct kl_buf *out) {
+    struct scan s;
+    s.p = (const unsigned char *)text.ptr;
+    s.end = text.len > 0 ? s.p + text.len : s.p;
+    while (s.p < s.end && !out->failed) {
+        if (*s.p == '"') {
+            shorten_string(&s, out);
+        } else if (take(&s, ',')) {
+            kl_buf_puts(out, drop_container(out) ? "{\"\":0," : "[0,");
+        } else if (take(&s, '}') || take(&s, ']')) {
+            drop_container(out);
+            kl_buf_puts(out, "\"\"");
+        } else if (is_digit(*s.p)) { /* only the first digit matters: none may follow a leading zero */
+            kl_buf_putc(out, (char)*s.p);
+            digits(&s);
+        } else if (*s.p <= ' ') {
+            kl_buf_putc(out, ' ');
+            s.p++;
+            skip_spaces(&s);
+        } else {
+            kl_buf_putc(out, (char)*s.p++);
+        }
+    }
 }

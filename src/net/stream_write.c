@@ -303,17 +303,22 @@ static void on_described(struct kl_exec *x) {
 /* ---- the beginning ---- */
 
 /* Binding the UPDATE finds out whether the caller may write there: better now than after a long answer. An agent is
- * asked at each append, since its text would reach the row with a close by its user. */
+ * asked at each append, since its text would reach the row with a close by its user. Other appends only need the
+ * column, against which the writer checks them. */
 static void check_target(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
-    bool agent_appends = r->session.agent && w->x.kind == KL_DURABLE_APPEND && !w->x.close;
-    if (!(w->x.kind == KL_DURABLE_CREATE || agent_appends) || !kl_durable_is_into(w->x.path)) {
+    bool creates = w->x.kind == KL_DURABLE_CREATE;
+    if (!(creates || w->x.body.len > 0) || !kl_durable_is_into(w->x.path)) {
         submit_write(w);
         return;
     }
     enum kl_rc rc = kl_durable_row_find(r->loop->net->o.engine, &w->x, &r->arena, &w->row);
     if (rc != KL_OK) {
         end_write(w, rc);
+        return;
+    }
+    if (!creates && (!r->session.agent || w->x.close)) {
+        submit_write(w);
         return;
     }
     w->row.update.n_params = 0;

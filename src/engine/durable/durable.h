@@ -25,6 +25,13 @@ static inline bool kl_durable_offset_eq(struct kl_durable_offset a, struct kl_du
     return a.appends == b.appends && a.bytes == b.bytes;
 }
 
+/* For a stream below into/: enough state to check the next append against the column without reading the content. */
+struct kl_durable_progress {
+    uint64_t type;       /* of the column against which all appends were checked; KL_T_NULL if they were not */
+    uint64_t characters; /* in the content so far */
+    char context[256];   /* a short string that has the same valid continuations as the content */
+};
+
 /* The record of a stream. */
 struct kl_durable_stream {
     uint64_t id; /* random: a new stream at the same path has another one */
@@ -44,6 +51,7 @@ struct kl_durable_stream {
     char source[KL_DURABLE_PATH_MAX + 1];   /* empty: it is no fork */
     char last_seq[KL_DURABLE_NAME_MAX + 1]; /* Stream-Seq */
     char agent[KL_AGENT_ID_BYTES + 1];      /* the token that has made it and has written all of it; or empty */
+    struct kl_durable_progress progress;
 };
 bool kl_durable_is_json(const char *content_type); /* its appends are arrays of messages */
 bool kl_durable_is_text(const char *content_type); /* JSON too */
@@ -80,7 +88,8 @@ struct kl_durable_write {
     const char *path;
     const char *content_type; /* empty: not said */
     struct kl_slice body;
-    struct kl_slice messages; /* the body as a JSON array; ptr NULL: it is no JSON, or was not looked at */
+    struct kl_slice messages;       /* the body as a JSON array; ptr NULL: it is no JSON, or was not looked at */
+    const struct kl_column *column; /* below into/: the type and declaration of the target; else NULL */
     bool close;
     struct kl_slice seq; /* APPEND, like the next; empty: none */
     struct kl_durable_producer producer;

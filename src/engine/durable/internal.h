@@ -72,9 +72,17 @@ void kl__durable_wake(struct kl_engine *e, uint64_t hash);      /* after the com
 /* ---- read.c ---- */
 /* Adds an append to a page that is `first` or not. Arrays of messages are joined, and lack their brackets. */
 void kl__durable_join(struct kl_buf *out, struct kl_slice append, bool is_json, bool first);
+/* Returns the number of bytes that the last UTF-8 character of `text` lacks, judging by its first byte. */
+size_t kl__durable_missing_bytes(struct kl_slice text);
 /* All of a stream, as one page would have it, in pieces. */
 enum kl_rc kl__durable_content(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
     kl__visit_append *take, void *ctx, struct kl_err *err);
+
+/* ---- column.c ---- */
+/* Checks that the content of `s` can still become a value of the column after this append, and updates s->progress.
+ * Returns KL_E_DECLINED if it cannot. Runs on the writer, in time proportional to the append. */
+enum kl_rc kl__durable_check_append(
+    const struct kl_column *c, struct kl_durable_stream *s, struct kl_slice append, struct kl_err *err);
 
 /* ---- write.c ---- */
 /* Carries x out in the batch of its user's shard. in_row: the stream as it was read for the row that commits with x, or

@@ -25,14 +25,15 @@ struct page {
     size_t begin, whole;         /* in `out`: where the page begins, and where read->next is */
 };
 
-static bool ends_inside_character(struct kl_slice text) {
+size_t kl__durable_missing_bytes(struct kl_slice text) {
     for (size_t back = 1; back <= 3 && back <= text.len; back++) {
         unsigned char c = (unsigned char)text.ptr[text.len - back];
         if ((c & 0xc0) != 0x80) {
-            return back < (c >= 0xf0 ? 4u : c >= 0xe0 ? 3u : c >= 0xc0 ? 2u : 1u);
+            size_t width = 1u + (c >= 0xc0) + (c >= 0xe0) + (c >= 0xf0);
+            return width > back ? width - back : 0;
         }
     }
-    return false;
+    return 0;
 }
 
 static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *err) {
@@ -47,7 +48,7 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= PAGE_APPENDS;
     bool last = x->stream.closed && p->at.appends == x->stream.tail.appends;
     bool stuck = p->whole == p->begin && text.len - bytes.len >= x->page_bytes; /* it is no UTF-8, it seems */
-    if (!p->whole_characters || last || !ends_inside_character(text) || stuck) {
+    if (!p->whole_characters || last || kl__durable_missing_bytes(text) == 0 || stuck) {
         x->next = p->at;
         p->whole = p->out->len;
     }

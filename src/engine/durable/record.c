@@ -10,6 +10,9 @@
  *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 TTL given | u64 le: id, created, used, TTL, expires
  *   varint: tail (two), base (two), sub-offset, depth, forks, producers, cost
  *   s: content type, source, last Stream-Seq, token
+ *   optional, the progress of a stream below into/: varint type | varint characters | s context
+ *
+ * Older servers ignore the progress, and drop it when they write the record.
  *
  * A fork has no copy of what it inherits. Its own appends go on with the source's numbers, so an offset means the same
  * in both. The source keeps its path until the last fork has gone. */
@@ -21,7 +24,7 @@
 
 #define VERSION 1
 #define DIGITS 16
-#define RECORD_MAX 1200
+#define RECORD_MAX 1200   /* a stream has a source or a progress, never both */
 #define ERASED_BY_KEY 256 /* records of a stream; more go as a range, which costs every later read a little */
 
 enum { CLOSED = 1, DELETED = 2, TTL_GIVEN = 4 };
@@ -95,6 +98,11 @@ void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         kl_buf_lstr(out, kl_slice_str(texts[i]));
     }
+    if (s->progress.type != KL_T_NULL) {
+        kl_buf_varint(out, s->progress.type);
+        kl_buf_varint(out, s->progress.characters);
+        kl_buf_lstr(out, kl_slice_str(s->progress.context));
+    }
 }
 
 static bool copy_text(struct kl_slice text, char *ret, size_t room) {
@@ -104,6 +112,16 @@ static bool copy_text(struct kl_slice text, char *ret, size_t room) {
     memcpy(ret, text.len > 0 ? text.ptr : "", text.len);
     ret[text.len] = '\0';
     return true;
+}
+
+static bool decode_progress(struct kl_reader *r, struct kl_durable_progress *ret) {
+    *ret = (struct kl_durable_progress){.type = KL_T_NULL};
+    if (r->ptr == r->end) {
+        return true;
+    }
+    ret->type = kl_read_varint(r);
+    ret->characters = kl_read_varint(r);
+    return copy_text(kl_read_lstr(r), ret->context, sizeof(ret->context));
 }
 
 bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
@@ -126,10 +144,10 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
     return copy_text(kl_read_lstr(&r), ret->content_type, sizeof(ret->content_type)) &&
            copy_text(kl_read_lstr(&r), ret->source, sizeof(ret->source)) &&
            copy_text(kl_read_lstr(&r), ret->last_seq, sizeof(ret->last_seq)) &&
-           copy_text(kl_read_lstr(&r), ret->agent, sizeof(ret->agent)) && !r.failed && version == VERSION &&
-           ret->base.appends <= ret->tail.appends && ret->base.bytes <= ret->tail.bytes &&
-           ret->depth <= KL__DURABLE_DEPTH_MAX && ret->ttl_s >= -1 && ret->ttl_s <= KL_DURABLE_TTL_MAX &&
-           ret->used_us >= 0 && ret->used_us < INT64_MAX / 2;
+           copy_text(kl_read_lstr(&r), ret->agent, sizeof(ret->agent)) && decode_progress(&r, &ret->progress) &&
+           !r.failed && version == VERSION && ret->base.appends <= ret->tail.appends &&
+           ret->base.bytes <= ret->tail.bytes && ret->depth <= KL__DURABLE_DEPTH_MAX && ret->ttl_s >= -1 &&
+           ret->ttl_s <= KL_DURABLE_TTL_MAX && ret->used_us >= 0 && ret->used_us < INT64_MAX / 2;
 }
 
 /* ---- single records ---- */

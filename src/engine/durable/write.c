@@ -47,6 +47,7 @@ static bool is_same_type(const char *a, const char *b) {
 
 /* ---- what creating and appending share ---- */
 
+/* Stores an append if it is within the size limit and, below into/, valid for the column. */
 static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
     bool into = kl_durable_is_into(w->x->path);
     uint64_t of_row = w->in.engine->o.max_param_bytes, most = w->limits->max_stream_bytes;
@@ -57,6 +58,10 @@ static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
                          (unsigned long long)of_row)
                    : REFUSE(w, TOO_LARGE, "A stream may have %llu bytes (durable_streams.max_stream_bytes)",
                          (unsigned long long)most);
+    }
+    if (w->x->column != NULL) {
+        w->x->refusal = KL_DURABLE_INVALID;
+        KL_TRY(kl__durable_check_append(w->x->column, w->s, bytes, w->err));
     }
     w->s->cost += bytes.len + APPEND_COST;
     return kl__durable_put_append(&w->in, w->s, bytes, w->err);

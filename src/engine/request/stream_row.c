@@ -57,6 +57,17 @@ static bool write_statements(
     return row->update.sql.ptr != NULL && row->insert.sql.ptr != NULL;
 }
 
+/* Copies the parts of a column that appends are checked against. Returns false if the arena is full. */
+static bool copy_column(const struct kl_column *c, struct kl_arena *arena, struct kl_column *ret) {
+    *ret = (struct kl_column){
+        .name = kl_arena_dup(arena, kl_slice_str(c->name)).ptr, .type = c->type, .declared = c->declared};
+    if (c->declared.enum_type != NULL) {
+        ret->declared.enum_type = kl_enum_dup(c->declared.enum_type, arena);
+        return ret->name != NULL && ret->declared.enum_type != NULL;
+    }
+    return ret->name != NULL;
+}
+
 static enum kl_rc find_target(
     const struct kl_cat *cat, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *row) {
     struct kl_slice key = kl_slice_str(x->path + strlen(KL_DURABLE_INTO));
@@ -85,8 +96,11 @@ static enum kl_rc find_target(
         x->refusal = KL_DURABLE_INVALID;
         return KL_E_DECLINED;
     }
-    row->type = c->type;
-    return write_statements(t, c, arena, row) ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    if (!copy_column(c, arena, &row->column) || !write_statements(t, c, arena, row)) {
+        return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+    }
+    x->column = &row->column;
+    return KL_OK;
 }
 
 enum kl_rc kl_durable_row_find(
@@ -142,18 +156,18 @@ enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, 
     kl_buf_deinit(&out);
     KL_TRY(rc);
     KL_TRY(content.ptr != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory"));
-    if (row->type.id == KL_T_BYTES) {
+    if (row->column.type.id == KL_T_BYTES) {
         row->params[0] = kl_val_str(KL_T_BYTES, content);
         return KL_OK;
     }
     if (!kl_utf8_valid(content) || memchr(content.ptr, '\0', content.len) != NULL) {
         return REFUSE(x, "The stream is not text in UTF-8, which its column needs. It stays open");
     }
-    if (row->type.id == KL_T_TEXT) {
+    if (row->column.type.id == KL_T_TEXT) {
         row->params[0] = kl_val_text(content);
         return KL_OK;
     }
-    return kl_val_parse(row->type, content, arena, &row->params[0], &x->err) == KL_OK
+    return kl_val_parse(row->column.type, content, arena, &row->params[0], &x->err) == KL_OK
                ? KL_OK
                : REFUSE(x, "The stream is not JSON, which its column needs. It stays open");
 }

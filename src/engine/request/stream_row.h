@@ -13,11 +13,11 @@ struct kl_durable_row {
     bool is_missing, is_stale; /* out: why the rider has failed */
     /* its own */
     struct kl_durable_write *write;
-    struct kl_val params[2]; /* content, key */
-    struct kl_type type;
+    struct kl_val params[2];       /* content, key */
+    struct kl_column column;       /* a copy of the name, type and declaration, in the arena */
     struct kl_durable_stream read; /* as it was when its content was read */
 };
-/* Finds the table, column and key that the path names. KL_E_DECLINED: x->refusal. */
+/* Finds the table, column and key that the path names, and points x->column into *ret. KL_E_DECLINED: x->refusal. */
 enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
 /* Reads the content, with that of the write behind it. In the query pool. Errors as above. */
