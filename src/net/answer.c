@@ -6,7 +6,7 @@
 
 /* The protocol of streams needs these, whatever security.cors says. */
 #define STREAM_HEADERS_IN                                                                                              \
-    "Authorization,Content-Type,If-None-Match,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"                  \
+    "Authorization,Content-Type,If-None-Match,Last-Event-ID,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"    \
     "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq"
 #define STREAM_HEADERS_OUT                                                                                             \
     "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \

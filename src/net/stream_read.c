@@ -165,29 +165,31 @@ static void put_lines(struct kl_buf *out, struct kl_slice text) {
     }
 }
 
-/* r->out has the page, and then its events. */
+/* Replaces the page in r->out with its events. Both events have the next offset as their id, so that a client which
+ * loses the connection between them does not receive the data again. */
 static void put_events(struct kl_net__stream_reader *d) {
     const struct kl_durable_read *x = &d->read;
     struct kl_buf *out = &d->r->out, page = *out;
     char offset[KL_DURABLE_OFFSET_BYTES];
+    kl_durable_offset_text(x->next, offset);
     *out = (struct kl_buf){.limit = page.limit, .charge = page.charge};
     if (has_news(x) && kl_durable_is_text(x->stream.content_type)) {
         kl_buf_puts(out, "event: data\n");
         put_lines(out, kl_buf_view(&page));
-        kl_buf_putc(out, '\n');
+        kl_buf_printf(out, "id:%s\n\n", offset);
     } else if (has_news(x)) {
         kl_buf_puts(out, "event: data\ndata:");
         kl_base64_encode(out, kl_buf_view(&page), false);
-        kl_buf_puts(out, "\n\n");
+        kl_buf_printf(out, "\nid:%s\n\n", offset);
     }
     kl_buf_deinit(&page);
-    kl_buf_printf(out, "event: control\ndata:{\"streamNextOffset\":\"%s\"", kl_durable_offset_text(x->next, offset));
+    kl_buf_printf(out, "event: control\ndata:{\"streamNextOffset\":\"%s\"", offset);
     if (is_at_tail(x) && x->stream.closed) {
         kl_buf_puts(out, ",\"streamClosed\":true");
     } else {
         kl_buf_printf(out, ",\"streamCursor\":\"%llu\"", (unsigned long long)next_cursor(d));
     }
-    kl_buf_puts(out, is_at_tail(x) ? ",\"upToDate\":true}\n\n" : "}\n\n");
+    kl_buf_printf(out, "%s}\nid:%s\n\n", is_at_tail(x) ? ",\"upToDate\":true" : "", offset);
 }
 
 static void on_sent(h2o_generator_t *g, h2o_req_t *req) {
@@ -309,6 +311,8 @@ static void read_page(struct kl_net__stream_reader *d) {
 
 /* ---- the beginning ---- */
 
+/* Reads the mode, the offset and the cursor. EventSource reconnects to its original URL, so Last-Event-ID takes
+ * precedence over the offset in the query string. */
 static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice query, struct kl_err *err) {
     const struct kl_slice offset = kl_query_get(query, "offset"), live = kl_query_get(query, "live");
     d->mode = kl_slice_eq_str(live, "sse") ? EVENTS : kl_slice_eq_str(live, "long-poll") ? LONG_POLL : AT_ONCE;
@@ -322,6 +326,13 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
         is_known && !kl_query_get(kl_slice_from(query, (size_t)(offset.ptr - query.ptr) + offset.len), "offset").ptr;
     if ((offset.ptr || live.ptr) && !is_alone) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Give one offset: -1, now, or one that the stream has answered");
+    }
+    const struct kl_slice last_id = kl_net__header(d->r, "last-event-id");
+    if (d->mode == EVENTS && last_id.len > 0) {
+        d->read.from_tail = false;
+        if (!kl_durable_offset_parse(last_id, &d->read.from)) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "header Last-Event-ID is not the id of an event of this stream");
+        }
     }
     uint64_t cursor;
     d->cursor = kl_parse_u64(kl_query_get(query, "cursor"), &cursor) && cursor < UINT32_MAX ? cursor + 1 : 0;

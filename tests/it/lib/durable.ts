@@ -83,7 +83,8 @@ export class Follower {
       const events = (rest + piece.value).split('\n\n');
       rest = events.pop()!;
       for (const [kind, ...lines] of events.map((event) => event.split('\n'))) {
-        const text = lines.map((line) => line.replace(/^data: ?/, '')).join('\n');
+        const text = lines.filter((line) => !line.startsWith('id:'))
+          .map((line) => line.replace(/^data: ?/, '')).join('\n');
         if (kind === 'event: data') {
           data = text;
         } else {
