@@ -194,6 +194,9 @@ void kl_net__auth_login(struct kl_net__request *r) {
         return;
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN, .user = m.user, .email = m.email, .password = m.password};
+    if (m.user.len > 0 && memchr(m.user.ptr, '@', m.user.len) != NULL) {
+        r->auth.email = m.user; /* a form has one field for both */
+    }
     kl_net__submit_auth(r);
 }
 

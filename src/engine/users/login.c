@@ -335,10 +335,14 @@ static void on_turn(struct kl__hash_job *j) {
     }
 }
 
-/* An address without an account goes on as a name, so that it costs and counts like any other unknown user. */
+/* An address without an account goes on as a name, so that it costs and counts like any other unknown user. If
+ * op->user is set too, an account with that id takes precedence. */
 static enum kl_rc find_by_email(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    enum kl_rc rc = kl_user_by_email(r->e->o.store, NULL, op->email, op->arena, &op->record, &op->err);
+    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
+    if (rc == KL_E_NOT_FOUND) {
+        rc = kl_user_by_email(r->e->o.store, NULL, op->email, op->arena, &op->record, &op->err);
+    }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return internal_error(op, rc);
     }
