@@ -1,2 +1,2 @@
 # Options as `--help` lists them.
-complete -F _longopt kalam kalamdb-server
+complete -F _longopt kalam kalamdb kalamdb-server

@@ -30,6 +30,7 @@ make_deb() {
     install -Dm 644 package/server.toml "$root/etc/kalamdb/server.toml"
     install -Dm 644 package/logrotate "$root/etc/logrotate.d/kalamdb"
     install -Dm 644 package/completion.bash "$root/usr/share/bash-completion/completions/kalam"
+    ln -s kalam "$root/usr/share/bash-completion/completions/kalamdb"
     ln -s kalam "$root/usr/share/bash-completion/completions/kalamdb-server"
     install -Dm 644 -t "$root/usr/share/doc/kalamdb" docs/server.toml.example docs/grafana.json \
         docs/operating/{alerts.yml,postgresql.sql}
@@ -37,6 +38,7 @@ make_deb() {
     mkdir -p "$root/usr/share/man/man1"
     help2man --no-info --name 'SQL and live queries from the command line' build/release/kalam |
         gzip -9n >"$root/usr/share/man/man1/kalam.1.gz"
+    ln -s kalam.1.gz "$root/usr/share/man/man1/kalamdb.1.gz"
     help2man --no-info --name 'the database server' build/release/kalamdb-server |
         gzip -9n >"$root/usr/share/man/man1/kalamdb-server.1.gz"
 

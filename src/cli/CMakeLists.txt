@@ -8,4 +8,8 @@ if(sources)
     # DuckDB reads and writes Parquet files; it is loaded when there is one, from where the server has it.
     set_target_properties(kalam PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR} INSTALL_RPATH "$ORIGIN/../lib/kalamdb")
     install(TARGETS kalam RUNTIME DESTINATION bin)
+    # kalamdb is a second name for the same program.
+    add_custom_command(TARGET kalam POST_BUILD
+        COMMAND ${CMAKE_COMMAND} -E create_symlink kalam ${CMAKE_BINARY_DIR}/kalamdb)
+    install(FILES ${CMAKE_BINARY_DIR}/kalamdb DESTINATION bin)
 endif()

@@ -25,7 +25,7 @@ static void greet(struct kl_cli *cli) {
         kl_buf_printf(&out, " (KalamDB %s)", cli->version);
     }
     if (cli->user != NULL) {
-        kl_buf_printf(&out, " as %s", cli->user);
+        kl_buf_printf(&out, " as %s", kl_cli__user_name(cli, cli->user));
     }
     kl_buf_puts(&out, ".\n\\? lists the commands, \\q leaves.\n\n");
     kl_cli__print(cli, &out);
@@ -60,11 +60,31 @@ static bool run_given(struct kl_cli *cli) {
     return ok;
 }
 
+/* Returns the option that names another user, which is --as, --for or the argument of a command, or NULL. */
+static const char **user_option(struct kl_cli_options *o) {
+    const char **all[] = {&o->copy.owner, &o->agent.user, &o->users.user};
+    for (size_t i = 0; i < KL_LEN(all); i++) {
+        if (*all[i] != NULL) {
+            return all[i];
+        }
+    }
+    return NULL;
+}
+
+/* Connects, runs the command, and returns the exit code. */
 static int run(struct kl_cli *cli) {
     struct kl_err err = {0};
+    kl_autofree char *user_id = NULL;
     if (kl_cli__connect(cli, &err) != KL_OK) {
         kl_cli__complain(cli, &err);
         return kl_cli__interrupted() ? EXIT_INTERRUPTED : 1;
+    }
+    const char **user = user_option(&cli->o);
+    if (user != NULL) {
+        *user = user_id = kl_cli__user_id(cli, *user);
+        if (user_id == NULL) {
+            return kl_cli__interrupted() ? EXIT_INTERRUPTED : 1;
+        }
     }
     bool ok;
     if (cli->o.types.wanted) {
@@ -79,6 +99,8 @@ static int run(struct kl_cli *cli) {
         ok = kl_cli__ui(cli);
     } else if (cli->o.agent.wanted) {
         ok = kl_cli__token(cli);
+    } else if (cli->o.users.command != KL_USERS_NOTHING) {
+        ok = kl_cli__users(cli);
     } else if (cli->o.mcp) {
         ok = kl_cli__mcp(cli);
     } else if (cli->o.n_cluster > 0) {
@@ -125,6 +147,8 @@ int kl_cli_main(int argc, char **argv) {
     kl_cli__forget_secret(&cli);
     free(cli.namespace_id);
     free(cli.user);
+    free(cli.email);
+    json_decref(cli.emails);
     free(cli.role);
     free(cli.version);
     return code;

@@ -114,9 +114,14 @@ static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
     if (user.len == 0 || rest.len == 0) {
         return refuse(cli, "\\as wants a user and a statement", "\\as alice SELECT * FROM chat.messages");
     }
+    kl_autofree char *given = kl_xprintf("%.*s", KL_FMT(user));
+    kl_autofree char *id = kl_cli__user_id(cli, given);
+    if (id == NULL) {
+        return false;
+    }
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "EXECUTE AS USER ");
-    kl_text_to_sql(user, &sql);
+    kl_text_to_sql(kl_slice_str(id), &sql);
     kl_buf_printf(&sql, " (%.*s\n)", KL_FMT(rest)); /* the line end closes a comment */
     return run_made(cli, &sql);
 }
@@ -195,8 +200,8 @@ static bool info(struct kl_cli *cli, struct kl_slice rest) {
     kl_buf_printf(&out, "Server     %s://%s", url->tls ? "https" : "http", url->authority);
     kl_buf_printf(&out, "%s%s\n", cli->version ? ", version " : "", cli->version ? cli->version : "");
     kl_buf_printf(&out, "Client     kalam %s\n", KL_VERSION);
-    kl_buf_printf(&out, "User       %s%s%s\n", cli->user ? cli->user : "unknown", cli->role ? ", role " : "",
-        cli->role ? cli->role : "");
+    kl_buf_printf(&out, "User       %s%s%s\n", cli->user ? kl_cli__user_name(cli, cli->user) : "unknown",
+        cli->role ? ", role " : "", cli->role ? cli->role : "");
     kl_buf_printf(&out, "Login      %s\n",
         cli->local_token ? "local root token"
         : cli->o.user    ? "password"
@@ -228,6 +233,18 @@ static bool health(struct kl_cli *cli, struct kl_slice rest) {
     kl_cli__print(cli, &out);
     kl_buf_deinit(&out);
     return answer.status == 200;
+}
+
+static bool sessions(struct kl_cli *cli, struct kl_slice rest) {
+    struct kl_reply reply = {0};
+    bool ok = kl_cli__fetch(cli,
+        "SELECT session_id, user_id, opened_at, last_seen_at, client_addr, user_agent FROM system.sessions "
+        "ORDER BY last_seen_at DESC, session_id",
+        &reply);
+    kl_cli__name_users(cli, &reply);
+    ok = ok && kl_cli__show(cli, &reply, reply.took_ms);
+    kl_reply_deinit(&reply);
+    return ok;
 }
 
 static bool help(struct kl_cli *cli, struct kl_slice rest) {
@@ -288,9 +305,7 @@ static const struct {
     {"storages", NULL, "SHOW STORAGES"},
     {"jobs", kl_cli__jobs, NULL},
     {"stats", NULL, "SELECT metric_name, metric_value FROM system.stats ORDER BY metric_name"},
-    {"sessions", NULL,
-        "SELECT session_id, user_id, opened_at, last_seen_at, client_addr, user_agent FROM system.sessions "
-        "ORDER BY last_seen_at DESC, session_id"},
+    {"sessions", sessions, NULL},
     {"flush", kl_cli__flush, NULL},
     {"topics", NULL, "SHOW TOPICS"},
     {"cluster", kl_cli__cluster, NULL},

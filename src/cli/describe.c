@@ -202,6 +202,26 @@ static bool show_checks(struct kl_cli *cli, struct kl_slice space, struct kl_sli
     return show_rows(cli, &sql);
 }
 
+/* Shows the foreign keys of the table, or with `incoming` the foreign keys that reference it. */
+static bool show_foreign_keys(struct kl_cli *cli, struct kl_slice space, struct kl_slice table, bool incoming) {
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql,
+        "SELECT %s c.conname AS \"foreign key\", pg_get_constraintdef(c.oid) AS definition "
+        "FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_class t ON t.oid = c.%s "
+        "JOIN pg_catalog.pg_namespace n ON n.oid = t.relnamespace WHERE c.contype = 'f' AND n.nspname = ",
+        incoming ? "c.conrelid::regclass::text AS \"referenced by\"," : "", incoming ? "confrelid" : "conrelid");
+    put_quoted(&sql, space, '\'');
+    kl_buf_puts(&sql, " AND t.relname = ");
+    put_quoted(&sql, table, '\'');
+    kl_buf_puts(&sql, " ORDER BY 1, 2");
+    return show_rows(cli, &sql);
+}
+
+static bool show_constraints(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
+    return show_indexes(cli, space, table) && show_checks(cli, space, table) &&
+           show_foreign_keys(cli, space, table, false) && show_foreign_keys(cli, space, table, true);
+}
+
 static bool show_policies(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql,
@@ -281,8 +301,7 @@ static bool show_table(struct kl_cli *cli, const json_t *all, const json_t *row)
     show_title(cli, space_name, table_name, text(all, row, "table_type"), options);
     bool has_policies = json_object_get(options, "row_security") != NULL;
     json_decref(options);
-    return show_columns(cli, space, table) &&
-           (is_servers(space_name) || (show_indexes(cli, space, table) && show_checks(cli, space, table))) &&
+    return show_columns(cli, space, table) && (is_servers(space_name) || show_constraints(cli, space, table)) &&
            (!has_policies || show_policies(cli, space, table));
 }
 

@@ -53,6 +53,14 @@ struct kl_token_options {
     int64_t max_reads, max_writes;             /* 0: not given */
 };
 
+/* kalam show-users, kalam show-storage, kalam delete-user */
+enum kl_users_command { KL_USERS_NOTHING, KL_USERS_SHOW, KL_USERS_STORAGE, KL_USERS_DELETE };
+struct kl_users_options {
+    enum kl_users_command command;
+    const char *user; /* NULL: not given */
+    bool immediately;
+};
+
 struct kl_cli_options {
     const char *url, *host;
     int port; /* 0: default */
@@ -77,6 +85,7 @@ struct kl_cli_options {
     struct kl_types_options types;
     struct kl_copy_options copy;
     struct kl_token_options agent;
+    struct kl_users_options users;
 };
 /* Borrows from argv. */
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err);
@@ -201,6 +210,8 @@ struct kl_cli {
     char *transaction;           /* the one that is open, or NULL */
     bool transaction_failed;     /* it waits for ROLLBACK */
     char *user, *role, *version; /* NULL until known */
+    char *email;                 /* of the session's own account, or NULL */
+    json_t *emails;              /* cache of users.c: the address or null, by user id */
     struct kl_words *words;
     int include_depth;
     char *local_secret; /* the local root token in use */
@@ -209,7 +220,7 @@ struct kl_cli {
 /* session.c */
 enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err);
 void kl_cli__forget_secret(struct kl_cli *cli);
-/* Fills user, role and version as far as the server tells. */
+/* Fills user, email, role and version as far as the server tells. */
 void kl_cli__describe(struct kl_cli *cli);
 /* One request, with the namespace of the session; waits while the server says "too many". */
 enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
@@ -322,6 +333,18 @@ bool kl_cli__ui(struct kl_cli *cli);
 
 /* token.c */
 bool kl_cli__token(struct kl_cli *cli);
+
+/* users.c */
+/* Runs kalam show-users, show-storage or delete-user. Returns false after reporting an error. */
+bool kl_cli__users(struct kl_cli *cli);
+/* Returns the id of the account that has this id or e-mail address, which the caller frees. An unknown name is returned
+ * unchanged, for the server to reject. Returns NULL after reporting an error, such as an ambiguous address. */
+char *kl_cli__user_id(struct kl_cli *cli, const char *given);
+/* Returns the e-mail address of an account with a generated id, or else `id`, which may be NULL. The result is valid
+ * until the next call. */
+const char *kl_cli__user_name(struct kl_cli *cli, const char *id);
+/* Replaces the ids in the column user_id of the first result with kl_cli__user_name, in the table format only. */
+void kl_cli__name_users(struct kl_cli *cli, const struct kl_reply *reply);
 
 /* mcp.c */
 bool kl_cli__mcp(struct kl_cli *cli);

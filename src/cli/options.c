@@ -13,6 +13,9 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "       kalam types [OPTION]...\n"
                              "       kalam ui [OPTION]...\n"
                              "       kalam token [OPTION]... create [NAME]|list|drop NAME\n"
+                             "       kalam show-users [OPTION]...\n"
+                             "       kalam show-storage [OPTION]... [USER]\n"
+                             "       kalam delete-user [OPTION]... USER\n"
                              "       kalam mcp [OPTION]...\n"
                              "       kalam cluster [OPTION]... [can-stop ID|transfer-leader ID|...]\n"
                              "       kalam query SQL, kalam subscribe SQL, kalam connect [URL]\n"
@@ -99,6 +102,15 @@ const char kl_cli__usage[] = "kalam: SQL and live queries from the command line 
                              "      --max-reads N      rows that it may read an hour\n"
                              "      --max-writes N     and write\n"
                              "\n"
+                             "kalam show-users: all accounts, with the rows and bytes that each one stores\n"
+                             "\n"
+                             "kalam show-storage: the size of each table, or of the rows of one user in it\n"
+                             "\n"
+                             "kalam delete-user: drop an account; its data is erased after the grace period\n"
+                             "      --immediately      erase it now; this cannot be undone\n"
+                             "\n"
+                             "USER is a user id or an e-mail address.\n"
+                             "\n"
                              "kalam mcp: an MCP server on standard input and output, for clients that start a\n"
                              "program. The agent's token is in KALAMDB_TOKEN\n"
                              "\n"
@@ -148,6 +160,7 @@ enum {
     OPT_EXPIRES,
     OPT_MAX_READS,
     OPT_MAX_WRITES,
+    OPT_IMMEDIATELY,
     OPT_HELP
 };
 
@@ -194,6 +207,7 @@ static const struct option long_options[] = {
     {"expires", required_argument, NULL, OPT_EXPIRES},
     {"max-reads", required_argument, NULL, OPT_MAX_READS},
     {"max-writes", required_argument, NULL, OPT_MAX_WRITES},
+    {"immediately", no_argument, NULL, OPT_IMMEDIATELY},
     {"version", no_argument, NULL, 'v'},
     {"help", no_argument, NULL, OPT_HELP},
     {0},
@@ -453,6 +467,9 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
         return parse_limit("--max-reads", "rows", &o->agent.max_reads, err);
     case OPT_MAX_WRITES:
         return parse_limit("--max-writes", "rows", &o->agent.max_writes, err);
+    case OPT_IMMEDIATELY:
+        o->users.immediately = true;
+        return KL_OK;
     case OPT_HELP:
         o->help = true;
         return KL_OK;
@@ -534,6 +551,20 @@ static enum kl_rc check_agent(const struct kl_cli_options *o, struct kl_err *err
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
 
+static enum kl_rc check_users(const struct kl_cli_options *o, struct kl_err *err) {
+    const struct kl_users_options *u = &o->users;
+    if (u->command != KL_USERS_NOTHING && (o->n_runs > 0 || o->subscribe || o->consume)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "show-users, show-storage and delete-user do not accept statements");
+    }
+    if (u->command == KL_USERS_DELETE && u->user == NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "delete-user requires a user id or an e-mail address");
+    }
+    if (u->immediately && u->command != KL_USERS_DELETE) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--immediately requires delete-user");
+    }
+    return KL_OK;
+}
+
 static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
     bool words = c->create || c->yes || c->owner || c->skip_existing || c->resume || c->delimiter || c->null_text ||
                  c->encoding || c->no_header;
@@ -590,6 +621,21 @@ static bool take_token_word(struct kl_token_options *a, const char *word) {
     return is_name;
 }
 
+/* Accepts show-users, show-storage or delete-user, and then the user that the last two have as their argument. */
+static bool take_users_word(struct kl_users_options *u, const char *word) {
+    static const char *const commands[] = {"show-users", "show-storage", "delete-user", NULL};
+    int at;
+    if (u->command == KL_USERS_NOTHING && find_name(commands, word, &at)) {
+        u->command = (enum kl_users_command)(KL_USERS_SHOW + at);
+        return true;
+    }
+    if ((u->command == KL_USERS_STORAGE || u->command == KL_USERS_DELETE) && u->user == NULL) {
+        u->user = word;
+        return true;
+    }
+    return false;
+}
+
 /* What to do, where it is not SQL, and with what. NULL ends the arguments. */
 static bool take_word(struct kl_cli_options *o, const char *word) {
     struct kl_copy_options *c = &o->copy;
@@ -608,6 +654,9 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
     if (o->agent.wanted) {
         return take_token_word(&o->agent, word);
     }
+    if (o->users.command != KL_USERS_NOTHING) {
+        return take_users_word(&o->users, word);
+    }
     if (o->n_cluster > 0 || (o->object == NULL && strcmp(word, "cluster") == 0)) {
         bool fits = o->n_cluster < KL_LEN(o->cluster);
         if (fits) {
@@ -615,7 +664,7 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
         }
         return fits;
     }
-    if (take_verb(o, word)) {
+    if (take_verb(o, word) || take_users_word(&o->users, word)) {
         return true;
     }
     o->types.wanted = strcmp(word, "types") == 0;
@@ -665,6 +714,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     if (!o.help && !o.version) {
         KL_TRY(check_together(&o, err));
         KL_TRY(check_agent(&o, err));
+        KL_TRY(check_users(&o, err));
         KL_TRY(check_copy(&o.copy, err));
     }
     *ret = o;

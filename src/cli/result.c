@@ -10,7 +10,7 @@ static void put_timing(struct kl_cli *cli, const json_t *result, double elapsed_
     }
     if (as != NULL && cli->user != NULL && strcmp(as, cli->user) != 0) {
         kl_buf_puts(out, ", as ");
-        kl_cli__clean(out, kl_slice_str(as));
+        kl_cli__clean(out, kl_slice_str(kl_cli__user_name(cli, as)));
     }
 }
 

@@ -245,6 +245,7 @@ static void take_text(char **to, const json_t *object, const char *key) {
 void kl_cli__describe(struct kl_cli *cli) {
     json_t *me = get_json(cli, "/v1/api/auth/me"), *health = get_json(cli, "/v1/api/healthcheck");
     take_text(&cli->user, json_object_get(me, "user"), "id");
+    take_text(&cli->email, json_object_get(me, "user"), "email");
     take_text(&cli->role, json_object_get(me, "user"), "role");
     take_text(&cli->version, health, "version");
     json_decref(me);

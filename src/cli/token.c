@@ -132,6 +132,7 @@ bool kl_cli__token(struct kl_cli *cli) {
     }
     kl_buf_putc(&sql, '\0');
     bool ok = kl_cli__fetch(cli, sql.data, &reply);
+    kl_cli__name_users(cli, &reply);
     if (ok && o->verb == KL_TOKEN_CREATE && cli->format == KL_CLI_TABLE) {
         ok = show_token(cli, json_array_get(reply.results, 0));
     } else if (ok) {

@@ -34,7 +34,9 @@ static const char *text_of(const json_t *message, const char *name) {
     return json_string_value(json_object_get(message, name));
 }
 
-static void put_line(struct kl_buf *out, const json_t *m, struct kl_slice payload) {
+/* Writes a message as one line for a person to read. */
+static void put_line(struct feed *f, const json_t *m, struct kl_slice payload) {
+    struct kl_buf *out = &f->out;
     int64_t ms = json_integer_value(json_object_get(m, "timestamp_ms"));
     time_t seconds = ms / 1000;
     struct tm tm;
@@ -47,7 +49,7 @@ static void put_line(struct kl_buf *out, const json_t *m, struct kl_slice payloa
     }
     if (user != NULL) {
         kl_buf_puts(out, "  user=");
-        kl_cli__clean(out, kl_slice_str(user));
+        kl_cli__clean(out, kl_slice_str(kl_cli__user_name(f->cli, user)));
     }
     if (key != NULL && op != NULL && strcmp(op, "Publish") == 0) { /* a row's payload has its key */
         kl_buf_puts(out, "  key=");
@@ -89,7 +91,7 @@ static void show_message(struct feed *f, json_t *m) {
     const char *coded = text_of(m, "payload");
     kl_base64_decode(&payload, kl_slice_str(coded), false);
     if (f->cli->format == KL_CLI_TABLE) {
-        put_line(&f->out, m, kl_buf_view(&payload));
+        put_line(f, m, kl_buf_view(&payload));
     } else if (f->cli->format == KL_CLI_CSV) {
         put_csv(f, m, kl_buf_view(&payload));
     } else {
