@@ -4,6 +4,7 @@ import { signal } from '@preact/signals';
 import { Auth, KalamError, type AuthCredentials, type LoginResponse, type User } from '@kalamdb/client';
 import { post } from '@kalamdb/client/http';
 import { createServers } from '@kalamdb/client/servers';
+import { nameOfAccount } from './account.js';
 import { beginLogin, endLogin, isBackFromProvider } from './provider.js';
 import { go } from './route.js';
 import { base, connect } from './server.js';
@@ -36,7 +37,7 @@ const call = <T>(path: string, body?: unknown) => post<T>(servers, `/v1/api/auth
 function enter({ user, access_token }: LoginResponse): void {
   const { value } = session;
   token = access_token;
-  lastUser.value = user.id;
+  lastUser.value = nameOfAccount({ user_id: user.id, email: user.email });
   if (value.state === 'in' && value.user.id !== user.id) {
     session.value = { state: 'starting' }; // nothing of the other user's page may stay
     location.reload();

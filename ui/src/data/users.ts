@@ -1,7 +1,75 @@
-import { isAdmin } from '../app/session.js';
-import { useSql } from './load.js';
+// Translates between user ids and e-mail addresses.
+// Only dba and system can read system.users. For other roles, only their own address is translated.
+import { signal } from '@preact/signals';
+import { isGenerated, nameOfAccount, type Account } from '../app/account.js';
+import { client } from '../app/server.js';
+import { isAdmin, session } from '../app/session.js';
+import { useLoad, useSql } from './load.js';
 
-/** Names of accounts, for who may know them; else one's own. */
-export const useUsers = (): string[] => useSql<{ user_id: string }>(isAdmin()
-  ? 'SELECT user_id FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
-  : 'SELECT current_user() AS user_id').value?.map(({ user_id: id }) => id) ?? [];
+/** How long an address is cached. */
+const CACHE_MS = 60_000;
+
+function ownAccount(): Account | undefined {
+  const { value } = session;
+  return value.state === 'in' ? { user_id: value.user.id, email: value.user.email } : undefined;
+}
+
+const names = signal<ReadonlyMap<string, string>>(new Map());
+const requestedAt = new Map<string, number>();
+const wanted: string[] = [];
+
+/** Looks up all ids of one rendering with a single query. If it fails, the ids are shown until the next attempt. */
+async function loadNames(): Promise<void> {
+  const found = await client.sql<Account>('SELECT user_id, email FROM system.users WHERE user_id = ANY($1)',
+    [wanted.splice(0)]).catch(() => []);
+  names.value = new Map([...names.peek(), ...found.map((one) => [one.user_id, nameOfAccount(one)] as const)]);
+}
+
+/** Returns the name for a user id. A component that calls this is rendered again when the address has been loaded. */
+export function userName(id: string): string {
+  const own = ownAccount();
+  if (id === own?.user_id) {
+    return nameOfAccount(own);
+  }
+  if (!isGenerated(id) || !isAdmin()) {
+    return id;
+  }
+  if (Date.now() - (requestedAt.get(id) ?? 0) > CACHE_MS) {
+    requestedAt.set(id, Date.now());
+    if (wanted.push(id) === 1) {
+      setTimeout(loadNames);
+    }
+  }
+  return names.value.get(id) ?? id;
+}
+
+/** Returns the first accounts for dba and system, and the user's own account for other roles. */
+export const useUsers = (): Account[] => useSql<Account>(isAdmin()
+  ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
+  : 'SELECT current_user() AS user_id').value ?? [];
+
+/** Returns the id for an id or an address. An id takes precedence, and an unknown name is returned unchanged. */
+async function findUserId(name: string, signal: AbortSignal): Promise<string> {
+  const found = isAdmin()
+    ? await client.sql<Account>('SELECT user_id FROM system.users WHERE user_id = $1 OR lower(email) = lower($1)',
+      [name], { signal })
+    : [ownAccount()!].filter((own) => own.email?.toLowerCase() === name.toLowerCase());
+  if (found.length === 0 || found.some((one) => one.user_id === name)) {
+    return name;
+  }
+  if (found.length > 1) {
+    throw new Error(`${found.length} accounts have this e-mail address. Enter the user id instead.`);
+  }
+  return found[0]!.user_id;
+}
+
+/** Resolves a typed user id or e-mail address. `id` is empty while an address is looked up, and after an error. */
+export function useUserId(typed: string): { id: string; error?: string } {
+  const isAddress = typed.includes('@');
+  const { value, error } = useLoad(
+    async (signal) => ({ typed, id: isAddress ? await findUserId(typed, signal) : typed }), [isAddress && typed]);
+  if (!isAddress) {
+    return { id: typed };
+  }
+  return value?.typed === typed ? { id: value.id } : { id: '', error: error?.message };
+}

@@ -1,4 +1,5 @@
 // Background jobs and statements that run, as system.jobs and system.queries tell of them.
+import { userName } from './users.js';
 import { bytes, count } from './words.js';
 
 export interface Job {
@@ -28,7 +29,8 @@ const titles: Record<string, string> = {
 /** `Flush chat.messages` */
 export function titleOf({ job_type: type, parameters }: Job): string {
   const { table_id: table, user_id: user, namespace, id, schedule } = parameters ?? {};
-  const what = table ?? user ?? namespace ?? (type === 'backup' || type === 'restore' ? 'everything' : id ?? schedule);
+  const what = table ?? (user ? userName(String(user)) : namespace) ??
+    (type === 'backup' || type === 'restore' ? 'everything' : id ?? schedule);
   return [titles[type] ?? type, what].filter(Boolean).join(' ');
 }
 

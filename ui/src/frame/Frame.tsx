@@ -9,6 +9,7 @@ import { client, heard, look, returns } from '../app/server.js';
 import { isAdmin, isUser, logOut, session } from '../app/session.js';
 import { theme, type Theme } from '../app/settings.js';
 import { live, useLoad } from '../data/load.js';
+import { userName } from '../data/users.js';
 import { count } from '../data/words.js';
 import { Button } from '../parts/controls.js';
 import { Menu } from '../parts/Dialog.js';
@@ -67,8 +68,8 @@ function Who() {
   const { user } = value;
   return (
     <div class="who">
-      <span class="face" aria-hidden="true">{user.id[0]?.toUpperCase()}</span>
-      <span class="name" title={`${user.id}, ${user.role}`}>{user.id}</span>
+      <span class="face" aria-hidden="true">{userName(user.id)[0]?.toUpperCase()}</span>
+      <span class="name" title={`${user.id}, ${user.role}`}>{userName(user.id)}</span>
       <Button bare icon={themes[theme.value].icon} onClick={nextTheme}>{themes[theme.value].title}</Button>
       <Menu
         title="More" icon="more" bare items={[

@@ -1,6 +1,7 @@
 // Ctrl+K: one line to type into, and what it finds.
 import { signal } from '@preact/signals';
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { nameOfAccount } from '../app/account.js';
 import { allCommands, type Command } from '../app/commands.js';
 import { openSql } from '../app/openSql.js';
 import { go, href } from '../app/route.js';
@@ -34,8 +35,8 @@ function useThings(): Command[] {
       ({ title: path, icon: 'table', note: 'table', run: () => go(href('data', path)) })),
     ...saved.value.map(({ name, sql }): Command =>
       ({ title: name, icon: 'save', note: 'saved query', run: () => void openSql(sql, name) })),
-    ...(!isAdmin() ? [] : users.map((id): Command =>
-      ({ title: id, icon: 'users', note: 'user', run: () => go(href('users', id)) }))),
+    ...(!isAdmin() ? [] : users.map((one): Command =>
+      ({ title: nameOfAccount(one), icon: 'users', note: 'user', run: () => go(href('users', one.user_id)) }))),
     ...jobs.map((job): Command =>
       ({ title: titleOf(job), icon: 'jobs', note: `job, ${job.status}`, run: () => go(href('jobs', job.job_id)) })),
     ...own.filter(({ kind }) => isAdmin() && /user|shared/.test(kind)).map((table): Command => ({

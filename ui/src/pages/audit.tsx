@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { useSql } from '../data/load.js';
 import { saveCsv } from '../data/save.js';
+import { userName, useUserId } from '../data/users.js';
 import { Page } from '../frame/Page.js';
 import { Button, Choice } from '../parts/controls.js';
 import { Empty, States } from '../parts/States.js';
@@ -31,6 +32,7 @@ const where: Record<keyof typeof kinds, string> = {
 /** `CREATE_TABLE` → `create table` */
 const words = (action: string) => action.toLowerCase().replaceAll('_', ' ');
 const whatOf = (target: string) => target.replace(/^\w+:/, '');
+const targetName = (target: string) => (target.startsWith('user:') ? userName(whatOf(target)) : whatOf(target));
 
 const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
@@ -46,13 +48,13 @@ function placeOf({ action, target }: Entry): string | undefined {
 function Detail({ entry }: { entry: Entry }) {
   const { action, target, actor_user_id: actor, subject_user_id: subject, ip_address: address } = entry;
   const place = placeOf(entry);
-  const user = (name: string) => <a href={href('users', name)}>{name}</a>;
+  const user = (name: string) => <a href={href('users', name)}>{userName(name)}</a>;
   return (
     <Panel title={sentence(words(action))} back={keepSpan(href('audit'))}>
       <Facts
         of={{
           Who: user(actor),
-          What: place ? <a href={place}>{whatOf(target)}</a> : <code>{whatOf(target)}</code>,
+          What: place ? <a href={place}>{targetName(target)}</a> : <code>{whatOf(target)}</code>,
           As: subject && action.startsWith('EXECUTE_AS') ? user(subject) : undefined,
           Details: entry.details,
           When: <Moment at={entry.timestamp} />,
@@ -67,12 +69,14 @@ export default function Audit() {
   const [typed, setTyped] = useState('');
   const [kind, setKind] = useState<keyof typeof kinds>('all');
   const { from, to } = chosenSpan();
+  const { id: userId } = useUserId(typed.trim());
   const text = typed.trim().replace(/\s+/g, '_'); // as acts are written; in LIKE, _ is any letter
   const entries = useSql<Entry>(
     `SELECT * FROM system.audit_log
-     WHERE actor_user_id || ' ' || action || ' ' || target || ' ' || coalesce(details, '') ILIKE $1
+     WHERE (actor_user_id = $4 OR subject_user_id = $4 OR
+         actor_user_id || ' ' || action || ' ' || target || ' ' || coalesce(details, '') ILIKE $1)
        AND ${where[kind]} AND timestamp BETWEEN $2 AND $3
-     ORDER BY timestamp DESC LIMIT ${MOST}`, [`%${text}%`, from, to], { live: true });
+     ORDER BY timestamp DESC LIMIT ${MOST}`, [`%${text}%`, from, to, userId], { live: true });
   const [id] = route.value.rest;
   const open = entries.value?.find((entry) => entry.audit_id === id);
   const isNarrow = typed !== '' || kind !== 'all' || route.value.query.size > 0;
@@ -105,12 +109,12 @@ export default function Audit() {
               hrefOf={(entry) => keepSpan(href('audit', entry.audit_id))}
               columns={[
                 { title: 'When', show: ({ timestamp }) => <Ago at={timestamp} /> },
-                { title: 'Who', show: (entry) => entry.actor_user_id },
+                { title: 'Who', show: (entry) => userName(entry.actor_user_id) },
                 { title: 'Did', show: ({ action }) => words(action) },
                 {
                   title: 'What', wide: true, show: ({ action, target, details, actor_user_id: actor }) => (
                     <span title={details ?? ''}>
-                      {!(action === 'LOGIN' && whatOf(target) === actor) && <code>{whatOf(target)}</code>}{' '}
+                      {!(action === 'LOGIN' && whatOf(target) === actor) && <code>{targetName(target)}</code>}{' '}
                       <span class="quiet">{details}</span>
                     </span>
                   ),

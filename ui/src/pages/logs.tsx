@@ -4,6 +4,7 @@ import { href, route } from '../app/route.js';
 import { useSql } from '../data/load.js';
 import { saveCsv } from '../data/save.js';
 import { openPlan, runOf } from '../data/slow.js';
+import { userName } from '../data/users.js';
 import { count, duration, moment } from '../data/words.js';
 import { Page } from '../frame/Page.js';
 import { Copied } from '../parts/Act.js';
@@ -45,7 +46,7 @@ function Detail({ line }: { line: Line }) {
       <Facts
         of={{
           ...(slow && {
-            Took: <b>{duration(slow.ms)}</b>, User: <a href={href('users', slow.user)}>{slow.user}</a>,
+            Took: <b>{duration(slow.ms)}</b>, User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
             Rows: count(slow.rows), Ended: slow.end,
           }),
           When: <Moment at={new Date(timestamp)} />, Level: level.toLowerCase(), Part: target,

@@ -5,6 +5,7 @@ import { isAdmin } from '../app/session.js';
 import { useSql } from '../data/load.js';
 import { saveCsv } from '../data/save.js';
 import { hasPlan, openPlan } from '../data/slow.js';
+import { userName, useUserId } from '../data/users.js';
 import { count, duration } from '../data/words.js';
 import { Page } from '../frame/Page.js';
 import { Copied } from '../parts/Act.js';
@@ -56,7 +57,7 @@ function Detail({ request }: { request: Request }) {
         of={{
           Status: <span class="num">{request.status}</span>, Code: code && <code>{code}</code>,
           Took: <b>{duration(ms)}</b>,
-          User: user && (isAdmin() ? <a href={href('users', user)}>{user}</a> : user),
+          User: user && (isAdmin() ? <a href={href('users', user)}>{userName(user)}</a> : userName(user)),
           From: request.client_addr && <code>{request.client_addr}</code>,
           Path: <code>{request.path}</code>, When: <Moment at={at} />, Request: <code>{request.request_id}</code>,
           Log: isAdmin() && <a href={href('logs') + around}>The server log of that moment</a>,
@@ -70,12 +71,14 @@ export default function Requests() {
   const [typed, setTyped] = useState('');
   const [kind, setKind] = useState<keyof typeof kinds>(route.value.query.has('failed') ? 'failed' : 'all');
   const { from, to } = chosenSpan();
+  const { id: userId } = useUserId(typed.trim());
   const requests = useSql<Request>(
     `SELECT * FROM system.requests
      WHERE ${where[kind]} AND ended_at BETWEEN $2 AND $3
-       AND coalesce(user_id, '') || ' ' || path || ' ' || coalesce(sql, '') || ' ' || coalesce(error, '') ILIKE $1
+       AND (user_id = $4 OR
+         coalesce(user_id, '') || ' ' || path || ' ' || coalesce(sql, '') || ' ' || coalesce(error, '') ILIKE $1)
      ORDER BY ended_at DESC LIMIT ${MOST}`,
-    [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from, to], { live: true });
+    [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from, to, userId], { live: true });
   const [id] = route.value.rest;
   const open = requests.value?.find((request) => request.request_id === id);
   return (
@@ -107,7 +110,10 @@ export default function Requests() {
               hrefOf={(request) => keepSpan(href('requests', request.request_id))}
               columns={[
                 { title: 'When', show: (request) => <Ago at={request.ended_at} /> },
-                { title: 'User', spare: true, show: (request) => request.user_id ?? <span class="quiet">none</span> },
+                {
+                  title: 'User', spare: true,
+                  show: ({ user_id: user }) => (user === null ? <span class="quiet">none</span> : userName(user)),
+                },
                 {
                   title: 'Status', show: ({ status }) => <span class={status < 400 ? 'quiet' : 'bad'}>{status}</span>,
                 },

@@ -3,6 +3,7 @@ import type { Cell, DataType } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { quotePath } from '../data/catalog.js';
 import { useSql } from '../data/load.js';
+import { userName } from '../data/users.js';
 import { toText } from '../data/values.js';
 import { bytes, count, counted } from '../data/words.js';
 import { Act } from './Act.js';
@@ -107,7 +108,7 @@ export function Archive({ name }: { name: string }) {
               label="Files" rows={all} keyOf={({ scope, path }) => `${scope}/${path}`}
               columns={[
                 { title: 'Written', show: (one) => <Ago at={new Date(Number(one.created))} /> },
-                ...(all[0]!.scope === 'shared' ? [] : [{ title: 'User', show: (one: File) => one.scope }]),
+                ...(all[0]!.scope === 'shared' ? [] : [{ title: 'User', show: (one: File) => userName(one.scope) }]),
                 { title: 'Rows', number: true, show: ({ rows }) => count(+rows), sort: ({ rows }) => +rows },
                 { title: 'Size', number: true, show: (one) => bytes(+one.bytes), sort: (one) => +one.bytes },
                 {

@@ -6,6 +6,7 @@ import { useSql } from '../data/load.js';
 import { Act } from './Act.js';
 import { Field, named, Select } from './controls.js';
 import { statementOf } from '../data/tasks.js';
+import { useUserId } from '../data/users.js';
 
 export type Task = 'flush' | 'compact' | 'backup' | 'restore';
 
@@ -43,7 +44,8 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
   const [path, setPath] = useState(() => from?.path ?? (task === 'backup'
     ? `${folder}/${new Date().toISOString().slice(0, 16).replace(/\W/g, '-')}` : ''));
   const [storage, setStorage] = useState('');
-  const [user, setUser] = useState('');
+  const [typed, setTyped] = useState('');
+  const { id: user, error } = useUserId(typed);
   const [moment, setMoment] = useState('');
   const storages = useSql<{ storage_id: string }>("SELECT storage_id FROM system.storages WHERE storage_id <> 'local'");
   useCatalog();
@@ -58,7 +60,7 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
   const ready = copies ? path.trim() && !(isTheirs && !user) : what;
   const target = ofUser ? quoteText(user) : isTheirs ? `${what} FOR USER ${quoteText(user)}` : what;
   const type = ofUser ? 'restore_user' : one ? 'restore_table' : task;
-  const replaced = ofUser ? user : what || 'everything';
+  const replaced = ofUser ? typed : what || 'everything';
   const backedUp = task === 'restore' ? [...namespaces, ...archived] : namespaces;
 
   return (
@@ -77,7 +79,7 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
               ...named(backedUp),
             }}
           />
-          {isTheirs && <Field label="Whose rows" value={user} set={setUser} />}
+          {isTheirs && <Field label="Whose rows" value={typed} set={setTyped} hint={error} />}
           {storages.value && storages.value.length > 0 && (
             <Select
               label="Where" value={storage} set={setStorage}

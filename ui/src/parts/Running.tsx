@@ -1,6 +1,7 @@
 // Statements that are under way: since when, how far, and an end to them.
 import { useState } from 'preact/hooks';
 import type { Loaded } from '../data/load.js';
+import { userName } from '../data/users.js';
 import type { Running as Statement } from '../data/work.js';
 import { Act } from './Act.js';
 import { Button } from './controls.js';
@@ -19,7 +20,7 @@ export function Running({ of: statements }: { of: Loaded<Statement[]> }) {
               <li key={statement.query_id}>
                 <code title={statement.sql}>{statement.sql}</code>
                 {statement.progress !== null && <Progress percent={statement.progress} />}
-                <span class="quiet">{statement.user_id}, <Ago at={statement.started_at} /></span>
+                <span class="quiet">{userName(statement.user_id)}, <Ago at={statement.started_at} /></span>
                 <Button bare icon="close" onClick={() => kill(statement)}>Kill</Button>
               </li>
             ))}
@@ -31,7 +32,7 @@ export function Running({ of: statements }: { of: Loaded<Statement[]> }) {
           title="Kill statement" danger sql={`KILL QUERY '${killing.query_id}'`} done={statements.again}
           close={() => kill(undefined)}
         >
-          <p>Whoever sent it, {killing.user_id}, gets an error that says so.</p>
+          <p>Whoever sent it, {userName(killing.user_id)}, gets an error that says so.</p>
         </Act>
       )}
     </>

@@ -2,6 +2,7 @@
 // Names, reasons, statements and rows on this page are an agent's text: they are only ever set as text nodes.
 import { createAgents, type Agents, type Pending, type Undone } from '@kalamdb/client/agents';
 import { useMemo, useState } from 'preact/hooks';
+import { nameOfAccount } from '../../app/account.js';
 import { useCommands } from '../../app/commands.js';
 import { useKeys } from '../../app/keys.js';
 import { go, href, route } from '../../app/route.js';
@@ -9,7 +10,7 @@ import { client, heard, returns } from '../../app/server.js';
 import { isAdmin } from '../../app/session.js';
 import { useCatalog } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
-import { useUsers } from '../../data/users.js';
+import { userName, useUserId, useUsers } from '../../data/users.js';
 import { Page } from '../../frame/Page.js';
 import { Button, Choice, Field } from '../../parts/controls.js';
 import { Form } from '../../parts/Form.js';
@@ -24,13 +25,15 @@ const PAGE = 50;
 
 function ChooseUser({ close }: { close: () => void }) {
   const [typed, setTyped] = useState('');
+  const { id, error } = useUserId(typed);
+  const proposals = useUsers().map(nameOfAccount);
   return (
     <Form
-      title="Agents of another user" action="Show their agents" ready={typed !== ''} close={close}
-      send={() => go(`${href('agents')}?as=${encodeURIComponent(typed)}`)}
+      title="Agents of another user" action="Show their agents" ready={id !== ''} close={close}
+      send={() => go(`${href('agents')}?as=${encodeURIComponent(id)}`)}
     >
       <p>You see and undo what their agents did, in their name. The audit log says that it was you.</p>
-      <Field label="User" value={typed} set={setTyped} autofocus proposals={useUsers()} />
+      <Field label="User" value={typed} set={setTyped} autofocus proposals={proposals} hint={error} />
     </Form>
   );
 }
@@ -76,7 +79,7 @@ function AgentsOf({ user }: { user?: string }) {
 
   return (
     <Page
-      title={live ? 'Agents' : `Agents of ${user}`} follows={live}
+      title={live ? 'Agents' : `Agents of ${userName(user)}`} follows={live}
       actions={(
         <>
           {!live ? <Button icon="leave" onClick={() => go(href('agents'))}>Back to mine</Button>
@@ -118,7 +121,7 @@ function AgentsOf({ user }: { user?: string }) {
 function Welcome({ user, create }: { user?: string; create: () => void }) {
   return (
     <div class="agent-welcome">
-      <Empty title={user === undefined ? 'Let an agent work with your data' : `${user} has no agents`}>
+      <Empty title={user === undefined ? 'Let an agent work with your data' : `${userName(user)} has no agents`}>
         <ol>
           <li><b>Give it a token.</b> It reaches the rows of one user, and nobody else’s.</li>
           <li><b>Watch it work.</b> Every call appears here, with its reason and the rows that it changed.</li>

@@ -1,6 +1,7 @@
 // Whose rows are shown. Those of somebody else are looked at in their name, which is written to the audit log.
 import { useState } from 'preact/hooks';
-import { useUsers } from '../../data/users.js';
+import { nameOfAccount } from '../../app/account.js';
+import { userName, useUserId, useUsers } from '../../data/users.js';
 import { Button, Field } from '../../parts/controls.js';
 import type { Table } from '../../data/catalog.js';
 import { Form } from '../../parts/Form.js';
@@ -8,12 +9,14 @@ import { Owners } from './Owners.js';
 
 function Choose({ table, set, close }: { table: Table; set: (user: string) => void; close: () => void }) {
   const [typed, setTyped] = useState('');
+  const { id, error } = useUserId(typed);
+  const proposals = useUsers().map(nameOfAccount);
   return (
     <Form
-      title="Rows of another user" action="Show their rows" ready={typed !== ''} send={() => set(typed)} close={close}
+      title="Rows of another user" action="Show their rows" ready={id !== ''} send={() => set(id)} close={close}
     >
       <p>You see and write what is theirs, in their name. The audit log says that it was you.</p>
-      <Field label="User" value={typed} set={setTyped} autofocus proposals={useUsers()} />
+      <Field label="User" value={typed} set={setTyped} autofocus proposals={proposals} hint={error} />
       <div onClick={(event) => (event.target as Element).closest('a') && close()}><Owners table={table} /></div>
     </Form>
   );
@@ -25,7 +28,7 @@ export function AsUser({ table, user, set }: { table: Table; user?: string; set:
     <>
       {user === undefined ? <Button icon="users" onClick={() => setOpen(true)}>As user…</Button> : (
         <>
-          <strong>Rows of {user}</strong>
+          <strong>Rows of {userName(user)}</strong>
           <Button onClick={() => set(undefined)}>Back to mine</Button>
         </>
       )}

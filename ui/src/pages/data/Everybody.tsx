@@ -5,6 +5,7 @@ import type { Column, QueryResult, Row } from '@kalamdb/client';
 import { client } from '../../app/server.js';
 import { fullName, quoteText } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
+import { userName } from '../../data/users.js';
 import { counted } from '../../data/words.js';
 import { Button } from '../../parts/controls.js';
 import { Grid } from '../../parts/grid/Grid.js';
@@ -51,7 +52,8 @@ export function Everybody({ view, head }: { view: View; head: ComponentChildren 
             {rows.length > 0 && (
               <Grid
                 label="Rows of everybody" columns={columns} rows={rows.length}
-                cell={(row, column) => rows[row]![columns[column]!.name] ?? null}
+                cell={(row, column) =>
+                  (column === 0 ? userName(String(rows[row]![USER])) : rows[row]![columns[column]!.name] ?? null)}
               />
             )}
             <footer class="data-foot">

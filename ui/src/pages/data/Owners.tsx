@@ -3,6 +3,7 @@ import { route } from '../../app/route.js';
 import { isAdmin } from '../../app/session.js';
 import type { Table as DataTable } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
+import { userName } from '../../data/users.js';
 import { count } from '../../data/words.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
@@ -30,7 +31,7 @@ export function Owners({ table }: { table: DataTable }) {
             columns={[
               {
                 title: 'User', wide: true,
-                show: ({ user_id: user }) => <a href={hrefOf(table, `as=${encodeURIComponent(user)}`)}>{user}</a>,
+                show: ({ user_id: id }) => <a href={hrefOf(table, `as=${encodeURIComponent(id)}`)}>{userName(id)}</a>,
               },
               { title: 'Rows', number: true, show: ({ rows }) => count(Number(rows)) },
             ]}

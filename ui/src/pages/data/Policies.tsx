@@ -1,10 +1,11 @@
 // The policies of a SHARED table, and what they leave of its rows for one user.
 import { useState } from 'preact/hooks';
 import type { QueryResult } from '@kalamdb/client';
+import { nameOfAccount } from '../../app/account.js';
 import { client } from '../../app/server.js';
 import { fullName, quoteName, type Table as DataTable } from '../../data/catalog.js';
 import { useLoad, useSql } from '../../data/load.js';
-import { useUsers } from '../../data/users.js';
+import { userName, useUserId, useUsers } from '../../data/users.js';
 import { counted } from '../../data/words.js';
 import { Do, type Step } from '../../parts/Ask.js';
 import { Button, Field } from '../../parts/controls.js';
@@ -43,7 +44,7 @@ const newPolicy = (table: string): Step => ({
 /** `policies`: the rows are read again when they change. */
 function Seen({ table, user, policies }: { table: DataTable; user?: string; policies: string }) {
   const name = fullName(table);
-  const title = user === undefined ? 'All rows' : `As ${user}`;
+  const title = user === undefined ? 'All rows' : `As ${userName(user)}`;
   const found = useLoad(async (signal) => {
     const { results } = await client.query([`SELECT count(*) AS n FROM ${name}`,
       `SELECT * FROM ${name} ORDER BY ${keysOf(table).map(quoteName).join(', ')} LIMIT ${MOST}`,
@@ -77,6 +78,8 @@ export function Policies({ table }: { table: DataTable }) {
   const policies = useSql<Policy>(`SHOW POLICIES ON ${name}`);
   const [step, setStep] = useState<Step>();
   const [typed, setTyped] = useState('');
+  const { id, error } = useUserId(typed);
+  const proposals = useUsers().map(nameOfAccount);
   const [user, setUser] = useState<string>();
   const state = JSON.stringify([policies.value, table.rowSecurity]);
   const drop = ({ policyname: one }: Policy): Step =>
@@ -122,11 +125,11 @@ export function Policies({ table }: { table: DataTable }) {
         <form
           onSubmit={(event) => {
             event.preventDefault();
-            setUser(typed || undefined);
+            setUser(id || undefined);
           }}
         >
-          <Field label="User" value={typed} set={setTyped} proposals={useUsers()} />
-          <Button type="submit" icon="users">Show their rows</Button>
+          <Field label="User" value={typed} set={setTyped} proposals={proposals} hint={error} />
+          <Button type="submit" icon="users" disabled={typed !== '' && id === ''}>Show their rows</Button>
         </form>
         <div class="sides">
           <Seen table={table} policies="" />

@@ -206,7 +206,7 @@ const kinds = {
   btree: 'B-tree', unique: 'Unique B-tree', text: 'Full text search', hnsw: 'Vector search (HNSW)',
 };
 
-/** Indexes, checks, versions and the statement that makes the table. */
+/** Indexes, foreign keys, checks, versions and the statement that makes the table. */
 function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
   const name = fullName(table);
   const indexes = useSql<Index>(`SHOW INDEXES FROM ${name}`);
@@ -279,6 +279,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
           )}
         </States>
       </section>
+      {/user|shared/.test(table.kind) && <ForeignKeys table={table} ask={ask} />}
       <section>
         <header>
           <h2>Checks</h2><span class="grow" /><Button icon="plus" onClick={() => ask(newCheck)}>Check</Button>
@@ -314,6 +315,61 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
         <States of={statement}>{([made]) => <Copied text={made!.create_statement} label="CREATE TABLE" />}</States>
       </section>
     </>
+  );
+}
+
+interface ForeignKey {
+  /** The namespace and the name of the referencing table. */
+  namespace: string;
+  name: string;
+  constraint_name: string;
+  definition: string;
+}
+
+const FOREIGN_KEYS = `SELECT n.nspname AS namespace, t.relname AS name, c.conname AS constraint_name,
+    pg_get_constraintdef(c.oid) AS definition
+  FROM pg_catalog.pg_constraint c
+    JOIN pg_catalog.pg_class t ON t.oid = c.conrelid JOIN pg_catalog.pg_namespace n ON n.oid = t.relnamespace
+    JOIN pg_catalog.pg_class r ON r.oid = c.confrelid JOIN pg_catalog.pg_namespace m ON m.oid = r.relnamespace
+  WHERE c.contype = 'f' AND (n.nspname = $1 AND t.relname = $2 OR m.nspname = $1 AND r.relname = $2)
+  ORDER BY n.nspname <> $1 OR t.relname <> $2, 1, 2, 3`;
+
+/** Lists the foreign keys of the table, followed by those that reference it. */
+function ForeignKeys({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
+  const keys = useSql<ForeignKey>(FOREIGN_KEYS, [table.namespace, table.name]);
+  const isOwn = (key: ForeignKey) => fullName(key) === fullName(table);
+  const drop = (key: ForeignKey): Step => ({
+    title: 'Drop foreign key', danger: true,
+    sql: () => `ALTER TABLE ${fullName(key)} DROP CONSTRAINT ${quoteName(key.constraint_name)}`,
+  });
+  return (
+    <section>
+      <header><h2>Foreign keys</h2></header>
+      <States of={keys} empty={<p class="quiet">None: this table references no table, and no table references it.</p>}>
+        {(all) => (
+          <Table
+            label="Foreign keys" rows={all} keyOf={(key) => `${fullName(key)} ${key.constraint_name}`}
+            columns={[
+              { title: 'Foreign key', spare: true, show: (key) => <code>{key.constraint_name}</code> },
+              {
+                title: 'Table',
+                show: (key) =>
+                  (isOwn(key) ? nameOf(key) : <a href={href('data', nameOf(key), 'structure')}>{nameOf(key)}</a>),
+              },
+              {
+                title: 'Definition', wide: true,
+                show: (key) => <code class="quiet" title={key.definition}>{key.definition}</code>,
+              },
+              {
+                title: '', show: (key) => isOwn(key) && (
+                  <Button icon="bin" bare onClick={() => ask(drop(key))}>{`Drop ${key.constraint_name}`}</Button>
+                ),
+              },
+            ]}
+          />
+        )}
+      </States>
+    </section>
   );
 }
 

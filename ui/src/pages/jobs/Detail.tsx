@@ -12,6 +12,7 @@ import { Facts, Panel } from '../../parts/Table.js';
 import { Moment, Until } from '../../parts/Time.js';
 import { inSpan } from '../../parts/When.js';
 import { againOf } from '../../data/tasks.js';
+import { userName } from '../../data/users.js';
 
 const AROUND_MS = 1000;
 
@@ -50,7 +51,7 @@ function askedOf({ parameters }: Job): Record<string, ComponentChildren> {
   const { table_id: table, user_id: user, namespace, path, storage } = (parameters ?? {}) as Record<string, string>;
   return {
     Table: table && <a href={href('data', table)}>{table}</a>,
-    User: user && <a href={href('users', user)}>{user}</a>,
+    User: user && <a href={href('users', user)}>{userName(user)}</a>,
     Namespace: namespace,
     Storage: storage && <a href={href('storage', 'place', storage)}>{storage}</a>,
     Folder: path && <code>{path}</code>,

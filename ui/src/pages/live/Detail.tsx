@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks';
 import { openSql } from '../../app/openSql.js';
 import { href } from '../../app/route.js';
 import { quoteText } from '../../data/catalog.js';
+import { userName } from '../../data/users.js';
 import { bytes, count, counted, programOf } from '../../data/words.js';
 import { Act, Copied } from '../../parts/Act.js';
 import { Button } from '../../parts/controls.js';
@@ -26,7 +27,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
   const [first] = members as [Subscription];
   const options = Object.entries(first.options ?? {}).filter(([, value]) => value !== null);
   return (
-    <Panel title={by === 'user' ? title : 'Live query'} back={href('live', by)}>
+    <Panel title={by === 'user' ? userName(title) : 'Live query'} back={href('live', by)}>
       {by !== 'user' && (
         <>
           <Copied text={first.query} />
@@ -55,7 +56,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
         columns={[
           by === 'user'
             ? { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{query}</code> }
-            : { title: 'User', show: ({ user_id: user }) => <a href={href('users', user)}>{user}</a> },
+            : { title: 'User', show: ({ user_id: user }) => <a href={href('users', user)}>{userName(user)}</a> },
           ...(by === 'user' ? [] : [{ title: 'With', wide: true, show: (one: Subscription) => <With of={one} /> }]),
           { title: 'Since', show: ({ created_at: at }) => <Ago at={at} /> },
           { title: 'Changes', number: true, show: ({ changes }) => count(Number(changes)) },
@@ -76,7 +77,8 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
           done={again} close={() => kill(undefined)}
         >
           <p>
-            {killing.length === 1 ? `${killing[0]!.user_id} gets` : `${counted(killing.length, 'subscription')} get`}
+            {killing.length === 1 ? `${userName(killing[0]!.user_id)} gets`
+              : `${counted(killing.length, 'subscription')} get`}
             {' '}an error that says so. The client may ask again.
           </p>
         </Act>

@@ -4,6 +4,7 @@ import { go, href, route } from '../../app/route.js';
 import { client } from '../../app/server.js';
 import { rates, recent, useHistory, worst, levels, type Sample } from '../../data/history.js';
 import { useLoad } from '../../data/load.js';
+import { userName, useUserId } from '../../data/users.js';
 import { bytes, count, duration, rate } from '../../data/words.js';
 import { Page } from '../../frame/Page.js';
 import { Copied } from '../../parts/Act.js';
@@ -41,14 +42,16 @@ function Sum({ samples, subscriptions }: { samples: Sample[]; subscriptions: num
   );
 }
 
+const userOf = ({ members }: Group) => userName(members[0]!.user_id);
+
 const columnsOf = (by: By): TableColumn<Group>[] => [
   by === 'user'
-    ? { title: 'User', wide: true, show: ({ title }) => title, sort: ({ title }) => title }
+    ? { title: 'User', wide: true, show: ({ title }) => userName(title), sort: ({ title }) => userName(title) }
     : {
       title: 'Query', wide: true, show: ({ title }) => <code title={title}>{title}</code>, sort: ({ title }) => title,
     },
   by === 'each'
-    ? { title: 'User', show: ({ members }) => members[0]!.user_id, sort: ({ members }) => members[0]!.user_id }
+    ? { title: 'User', show: userOf, sort: userOf }
     : {
       title: by === 'user' ? 'Queries' : 'Listeners', number: true, show: ({ members }) => count(members.length),
       sort: ({ members }) => members.length,
@@ -82,8 +85,9 @@ export default function LiveQueries() {
   const [typed, setTyped] = useState('');
   const [by = 'query', key] = route.value.rest as [By?, string?];
   const words = typed.toLowerCase();
+  const { id } = useUserId(typed);
   const groups = useMemo(() => group((all.value ?? []).filter(({ query, user_id: user }) =>
-    `${query} ${user}`.toLowerCase().includes(words)), by), [all.value, by, words]);
+    user === id || `${query} ${user}`.toLowerCase().includes(words)), by), [all.value, by, words, id]);
   const { order, hold } = useCalm<Group>();
   const open = groups.find((one) => one.key === key);
 

@@ -4,6 +4,7 @@ import { useState } from 'preact/hooks';
 import { base } from '../../app/server.js';
 import { session } from '../../app/session.js';
 import { fullName, tables } from '../../data/catalog.js';
+import { userName } from '../../data/users.js';
 import { timestamp } from '../../data/values.js';
 import { counted, duration } from '../../data/words.js';
 import { Button } from '../../parts/controls.js';
@@ -60,7 +61,7 @@ function Rows({ outcome }: { outcome: Outcome }) {
           </span>
         )}
         <span class="grow" />
-        {isOther && <span>as {asUser}</span>}
+        {isOther && <span>as {asUser && userName(asUser)}</span>}
         {!isPlan && rows!.length > 0 && <Export {...result} />}
       </div>
       {isPlan ? <Plan lines={rows!.map(([line]) => String(line))} />

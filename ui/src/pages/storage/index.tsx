@@ -3,6 +3,7 @@
 import { useState } from 'preact/hooks';
 import { href, route } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
+import { userName } from '../../data/users.js';
 import { bytes, count } from '../../data/words.js';
 import { Page } from '../../frame/Page.js';
 import { Archive } from '../../parts/Archive.js';
@@ -84,6 +85,7 @@ function Tables({ open }: { open?: string }) {
   const found = useSql<Taken>(taken[by], [], { live: true });
   const most = Math.max(...(found.value ?? []).map(all));
   const isTable = by === 'table';
+  const shownName = ({ name }: Taken) => (isTable ? name : userName(name));
   return (
     <section>
       <header class="with-acts">
@@ -101,7 +103,7 @@ function Tables({ open }: { open?: string }) {
             label={isTable ? 'Tables' : 'Users'} rows={rows} keyOf={({ name }) => name} open={open}
             hrefOf={({ name }) => (isTable ? href('storage', 'table', name) : href('users', name))}
             columns={[
-              { title: isTable ? 'Table' : 'User', show: ({ name }) => name, sort: ({ name }) => name },
+              { title: isTable ? 'Table' : 'User', show: shownName, sort: shownName },
               {
                 title: '', wide: true, spare: true,
                 show: ({ hot, cold, uploads }) =>

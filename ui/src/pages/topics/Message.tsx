@@ -3,6 +3,7 @@ import { openSql } from '../../app/openSql.js';
 import { href } from '../../app/route.js';
 import { fullName, quotePath, quoteText, tables } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
+import { userName } from '../../data/users.js';
 import { Copied } from '../../parts/Act.js';
 import { Button } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
@@ -71,7 +72,7 @@ export function Detail({ id, topic, groups, again, known, sendAgain }: {
                   ...(letter ? story(letter) : { Event: message!.op }),
                   Key: message!.key === null ? undefined : <code>{message!.key}</code>,
                   Written: <Moment at={new Date(Number(message!.timestamp_ms))} />,
-                  By: message!.user_id,
+                  By: message!.user_id && userName(message!.user_id),
                   Partition: message!.partition_id,
                 }}
               />

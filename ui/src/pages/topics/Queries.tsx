@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { quoteName, quotePath, quoteText } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
+import { userName } from '../../data/users.js';
 import { count, unturned } from '../../data/words.js';
 import { Do, type Step } from '../../parts/Ask.js';
 import { Button } from '../../parts/controls.js';
@@ -51,7 +52,10 @@ export function Queries({ topic }: { topic: string }) {
               label="Standing queries" rows={all} keyOf={({ name, user_id: user }) => JSON.stringify([name, user])}
               columns={[
                 { title: 'Name', show: ({ name }) => unturned(name) },
-                { title: 'For', spare: true, show: (one) => one.user_id ?? <span class="quiet">all users</span> },
+                {
+                  title: 'For', spare: true,
+                  show: ({ user_id: id }) => (id === null ? <span class="quiet">all users</span> : userName(id)),
+                },
                 { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{unturned(query)}</code> },
                 {
                   title: 'State',

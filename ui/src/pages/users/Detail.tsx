@@ -1,4 +1,5 @@
 // One account: what is stored for it, its exports, what it has done.
+import { nameOfAccount } from '../../app/account.js';
 import { base } from '../../app/server.js';
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
@@ -34,12 +35,14 @@ interface Entry {
 
 export function Detail({ user, act }: { user: User; act: (doing: Step) => void }) {
   const id = user.user_id;
+  const name = nameOfAccount(user);
   const days = useGraceDays();
   const storages = useStorages();
   return (
-    <Panel title={id} back={href('users')}>
+    <Panel title={name} back={href('users')}>
       <Facts
         of={{
+          Id: name === id ? undefined : <code>{id}</code>,
           Role: user.role, 'E-mail': user.email, Created: <Moment at={user.created_at} />,
           'Last login': <Moment at={user.last_login_at} />, Dropped: user.deleted_at && <Moment at={user.deleted_at} />,
           Storage: user.storage_id && <a href={href('storage', 'place', user.storage_id)}>{user.storage_id}</a>,

@@ -1,4 +1,5 @@
 // What can be done to an account, with what it means for its owner.
+import { nameOfAccount } from '../../app/account.js';
 import { newPassword } from '../../app/password.js';
 import { go, href } from '../../app/route.js';
 import { quoteText as text } from '../../data/catalog.js';
@@ -31,7 +32,7 @@ export const newUser: Step = {
 export function actsOn(user: User, graceDays: string, storages: readonly string[]): Step[] {
   const name = text(user.user_id);
   const erase: Step = {
-    title: 'Erase now', danger: true, name: user.user_id,
+    title: 'Erase now', danger: true, name: nameOfAccount(user),
     about: 'All that is stored for this user goes for good: rows, archived files, exports, the account. ' +
       'A receipt stays. Rows in shared tables belong to everybody, and stay.',
     sql: () => `DROP USER ${name} IMMEDIATELY`,

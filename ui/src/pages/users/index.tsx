@@ -1,7 +1,9 @@
 // Everybody who has an account.
 import { useState } from 'preact/hooks';
+import { nameOfAccount } from '../../app/account.js';
 import { href, route } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
+import { useUserId } from '../../data/users.js';
 import { count } from '../../data/words.js';
 import { Page } from '../../frame/Page.js';
 import { Do, type Step } from '../../parts/Ask.js';
@@ -32,11 +34,14 @@ const listed = `SELECT u.user_id, u.role, u.email, u.last_login_at, u.created_at
 FROM system.users AS u WHERE strpos(lower(u.user_id || ' ' || coalesce(u.email, '')), lower($1)) > 0
 ORDER BY u.user_id LIMIT ${ROWS_MAX + 1}`;
 
+/** Returns the address of an account unless it is already shown as its name. */
+const otherEmail = (user: User) => (nameOfAccount(user) === user.email ? null : user.email);
+
 export default function Users() {
   const [typed, setTyped] = useState('');
   const [doing, setDoing] = useState<Step | undefined>(() => (route.value.query.has('new') ? newUser : undefined));
   const users = useSql<User>(listed, [typed], { live: true });
-  const [id] = route.value.rest;
+  const { id } = useUserId(route.value.rest[0] ?? '');
   const open = users.value?.find((user) => user.user_id === id);
   const isCut = (users.value?.length ?? 0) > ROWS_MAX;
 
@@ -56,7 +61,7 @@ export default function Users() {
             label="Users" rows={all.slice(0, ROWS_MAX)} keyOf={(user) => user.user_id} open={id}
             hrefOf={(user) => href('users', user.user_id)}
             columns={[
-              { title: 'Name', show: (user) => user.user_id, sort: (user) => user.user_id },
+              { title: 'Name', show: nameOfAccount, sort: nameOfAccount },
               {
                 title: 'Role', sort: (user) => user.role,
                 show: (user) => (user.deleted_at ? <span class="bad">dropped <Ago at={user.deleted_at} /></span>
@@ -75,8 +80,8 @@ export default function Users() {
                 show: (user) => (user.follows === '0' ? '' : count(Number(user.follows))),
               },
               {
-                title: all.some(({ email }) => email) ? 'E-mail' : '', wide: true, spare: true,
-                show: (user) => <span class="quiet">{user.email}</span>,
+                title: all.some(otherEmail) ? 'E-mail' : '', wide: true, spare: true,
+                show: (user) => <span class="quiet">{otherEmail(user)}</span>,
               },
             ]}
           />

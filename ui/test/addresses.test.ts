@@ -1,0 +1,47 @@
+// E-mail addresses in place of generated user ids, and foreign keys on the Structure page.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { enter, open, PASSWORD, startServer } from './lib/ui.js';
+
+const ID = '0192f3a4-5b6c-7d8e-9f01-23456789abcd';
+const EMAIL = 'ann@example.org';
+
+const server = await startServer();
+await server.root().all(`CREATE NAMESPACE app; CREATE USER '${ID}' WITH PASSWORD '${PASSWORD}' EMAIL '${EMAIL}';
+  CREATE USER TABLE app.lists (id INT PRIMARY KEY, title TEXT);
+  CREATE USER TABLE app.items (id INT PRIMARY KEY, list INT REFERENCES app.lists ON DELETE CASCADE);
+  EXECUTE AS USER '${ID}' (INSERT INTO app.lists VALUES (1, 'Groceries'))`);
+
+test('an administrator sees and types addresses, and sees foreign keys', async () => {
+  const { page, check } = await enter(server, 'data/app.lists');
+  await page.getByRole('link', { name: EMAIL }).waitFor();
+  await page.getByRole('button', { name: 'As user…' }).click();
+  await page.getByRole('dialog').getByLabel('User', { exact: true }).fill('Ann@example.org');
+  await page.getByRole('button', { name: 'Show their rows' }).click();
+  await page.getByText(`Rows of ${EMAIL}`).waitFor();
+  await page.getByText('Groceries').waitFor();
+
+  for (const address of ['audit', 'data/app.lists?everybody']) {
+    await page.goto(`${server.url}/ui/#/${address}`);
+    await page.getByText(EMAIL, { exact: true }).first().waitFor();
+  }
+  await page.goto(`${server.url}/ui/#/users/${EMAIL}`);
+  await page.getByRole('complementary', { name: EMAIL }).getByText(ID, { exact: true }).waitFor();
+
+  await page.goto(`${server.url}/ui/#/data/app.lists/structure`);
+  const keys = page.getByRole('table', { name: 'Foreign keys' });
+  assert.match(await keys.innerText(), /items_list_fkey[^]*FOREIGN KEY \(list\) REFERENCES app\.lists\(id\)/);
+  await keys.getByRole('link', { name: 'app.items' }).click();
+  await page.getByRole('button', { name: 'Drop items_list_fkey' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Drop foreign key' }).click();
+  await page.getByText('this table references no table').waitFor();
+  check();
+});
+
+test('a user logs in with an address, and is shown by it', async () => {
+  const { page } = await open(server);
+  await page.getByLabel('Name').fill(EMAIL);
+  await page.getByLabel('Password').fill(PASSWORD);
+  await page.getByRole('button', { name: 'Log in' }).click();
+  await page.getByText(EMAIL, { exact: true }).waitFor();
+});
