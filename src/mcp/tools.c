@@ -240,14 +240,9 @@ static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, stru
     return KL_OK;
 }
 
-/* Reads {sql, params}, or a string that contains only the SQL. */
 static enum kl_rc read_statement(struct kl_mcp__call *c, struct kl_slice json, struct kl_exec_part *ret) {
     KL_TRY(unwrap_string(c, &json));
-    if (kl_json_kind(json) != KL_JSON_STRING) {
-        return read_object(c, statement_parameters, json, ret);
-    }
-    KL_TRY(read_text(c, &statement_parameters[0], json, &ret->sql));
-    return check_statement(c, &ret->sql);
+    return read_object(c, statement_parameters, json, ret);
 }
 
 /* Reads an array of statements, or a single statement, into c->args. */

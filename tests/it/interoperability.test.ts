@@ -40,7 +40,8 @@ describe('MCP', () => {
 
   test('arguments may be encoded as strings, and integers as floats', async () => {
     const insert = (id: number) => `INSERT INTO app.notes (id, body) VALUES (${id}, '2026')`;
-    const forms = [JSON.stringify([{ sql: insert(1) }]), { sql: insert(2) }, [insert(3)], insert(4),
+    const forms = [JSON.stringify([{ sql: insert(1) }]), { sql: insert(2) }, JSON.stringify({ sql: insert(3) }),
+      [{ sql: insert(4), params: '' }],
       [JSON.stringify({ sql: 'INSERT INTO app.notes (id) VALUES ($1)', params: '["5"]' })]];
     for (const statements of forms) {
       assert.equal((await agent.ok('write', { statements, reason: 'a test' })).rows, 1);
@@ -55,7 +56,7 @@ describe('MCP', () => {
     }
     assert.match(await agent.fails('search', { table: 'app.notes', text: 'a', limit: 2.5 }), /whole number/);
     assert.match(await agent.fails('query', { sql, params: '[1,' }), /params must be an array/);
-    assert.match(await agent.fails('write', { statements: '["BEGIN"]', reason: 'a test' }), /Leave out BEGIN/);
+    assert.match(await agent.fails('write', { statements: '[{"sql": "BEGIN"}]', reason: 'a test' }), /Leave out BEGIN/);
   });
 
   test('the right tool is suggested by the missing scope, not by the text of the error', async () => {
