@@ -43,6 +43,12 @@ export function userName(id: string): string {
   return names.value.get(id) ?? id;
 }
 
+/** Returns the name for the target of an audit entry, such as `user:alice` or `storage:cold`. */
+export function targetName(target: string): string {
+  const name = target.replace(/^\w+:/, '');
+  return target.startsWith('user:') ? userName(name) : name;
+}
+
 /** Returns the first accounts for dba and system, and the user's own account for other roles. */
 export const useUsers = (): Account[] => useSql<Account>(isAdmin()
   ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'

@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { useSql } from '../data/load.js';
 import { saveCsv } from '../data/save.js';
-import { userName, useUserId } from '../data/users.js';
+import { targetName, userName, useUserId } from '../data/users.js';
 import { Page } from '../frame/Page.js';
 import { Button, Choice } from '../parts/controls.js';
 import { Empty, States } from '../parts/States.js';
@@ -32,7 +32,6 @@ const where: Record<keyof typeof kinds, string> = {
 /** `CREATE_TABLE` → `create table` */
 const words = (action: string) => action.toLowerCase().replaceAll('_', ' ');
 const whatOf = (target: string) => target.replace(/^\w+:/, '');
-const targetName = (target: string) => (target.startsWith('user:') ? userName(whatOf(target)) : whatOf(target));
 
 const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 

@@ -3,6 +3,7 @@ import { nameOfAccount } from '../../app/account.js';
 import { base } from '../../app/server.js';
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
+import { targetName } from '../../data/users.js';
 import { bytes, count } from '../../data/words.js';
 import type { Step } from '../../parts/Ask.js';
 import { Button } from '../../parts/controls.js';
@@ -129,7 +130,7 @@ function Entries({ id }: { id: string }) {
                 { title: 'When', show: (one) => <Ago at={one.timestamp} /> },
                 {
                   title: 'What', wide: true,
-                  show: (one) => `${one.action.toLowerCase().replaceAll('_', ' ')} ${one.target.replace(/^\w+:/, '')}`,
+                  show: ({ action, target }) => `${action.toLowerCase().replaceAll('_', ' ')} ${targetName(target)}`,
                 },
               ]}
             />
