@@ -210,6 +210,7 @@ enum kl_rc kl_agent_verify(
     KL_TRY(check_token(t->store, token, arena, &user, err));
     KL_TRY(make_claims(user, &token->agent, arena, &ret->claims, err));
     token->agent.user_role = user.role;
+    token->agent.acts_for_all = kl_user_acts_for_all(&user);
     ret->user = ret->actor = token->user;
     ret->role = ret->actor_role = KL_ROLE_USER;
     ret->ns = token->ns;

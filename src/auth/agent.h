@@ -15,7 +15,7 @@
 #define KL_AGENT_TOKENS_MAX 100 /* of one user */
 
 struct kl_agent_token {
-    struct kl_agent agent; /* user_role is not stored: kl_agent_verify sets it */
+    struct kl_agent agent; /* user_role and acts_for_all are not stored: kl_agent_verify sets them */
     struct kl_slice user, ns, created_by;
     uint32_t epoch;                       /* token_epoch of the user when it was made */
     int64_t created_us, used_us, kept_us; /* 0: never */
@@ -26,8 +26,8 @@ struct kl_agent_token {
 /* "read, write": names with commas or blanks between them. write:shared brings write along. KL_E_INVALID_INPUT. */
 enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_err *err);
 void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf *out);
-/* The scopes that a token of an account with this role can have. */
-unsigned kl_agent_scopes_of_role(enum kl_role role);
+/* Returns the scopes that a token of this account can have. */
+unsigned kl_agent_scopes_of_user(const struct kl_user *u);
 /* Returns KL_E_SCOPE, with the scope in err->detail, if the session is an agent that lacks the scope. `action` is the
  * subject of the message, such as "Appending to a stream". */
 enum kl_rc kl_agent_need(const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);

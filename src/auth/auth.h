@@ -52,6 +52,7 @@ struct kl_agent {
     uint64_t max_reads, max_writes; /* rows an hour; 0: no limit */
     int64_t expires_us;             /* 0: never */
     enum kl_role user_role;         /* counts for KL_AGENT_DEFINE and KL_AGENT_TOPIC alone */
+    bool acts_for_all;              /* kl_user_acts_for_all of its user; counts where user_role does */
 };
 #define KL_REASON_MAX 500 /* bytes of kl_session.reason */
 
@@ -351,6 +352,10 @@ bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
  * enabled or disabled, a service account that is bound to names is a user. */
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
 bool kl_user_acts_for_all(const struct kl_user *u); /* kl_session.acts_for_all of its sessions */
+/* Returns true for a service account that FOR restricts to some users. Inside EXECUTE AS USER it returns false. */
+bool kl_auth_is_bound(const struct kl_session *s);
+/* Fails with KL_E_PERMISSION_DENIED for such an account. `action` names an operation that concerns all users. */
+enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err);
 /* It may read all rows, or those that policies open. */
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t);
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);

@@ -10,6 +10,18 @@ bool kl_auth_passes_policies(const struct kl_session *s) {
     return s->role > KL_ROLE_SERVICE || (s->role == KL_ROLE_SERVICE && s->acts_for_all);
 }
 
+bool kl_auth_is_bound(const struct kl_session *s) { return s->role == KL_ROLE_SERVICE && !s->acts_for_all; }
+
+enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err) {
+    if (!kl_auth_is_bound(s)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for %s: service account \"%.*s\" is bound to some users",
+        action, KL_FMT(s->user));
+    kl_err_hint(err, "This operation concerns all users. Use a dba, or a service account without FOR.");
+    return KL_E_PERMISSION_DENIED;
+}
+
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t) {
     bool is_ruled = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID;
     return is_ruled && !kl_auth_passes_policies(s) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;

@@ -16,7 +16,8 @@
  *   flush, compact, consume                                      x      x     x
  *
  * DDL is closed to role user: tables are shared by all users, so one tenant could drop everyone's
- * column. */
+ * column. For the same reason a service account that is bound with FOR has none of the rights to create, alter, flush
+ * or compact (sql/command/bound_account.c). */
 #include "auth/internal.h"
 
 static const char *const names[] = {"anonymous", "user", "service", "dba", "system"};

@@ -38,9 +38,9 @@ void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf 
     }
 }
 
-unsigned kl_agent_scopes_of_role(enum kl_role role) {
+unsigned kl_agent_scopes_of_user(const struct kl_user *u) {
     unsigned of_users = KL_AGENT_READ | KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED | KL_AGENT_TOPIC;
-    return role >= KL_ROLE_SERVICE ? of_users | KL_AGENT_DEFINE : of_users;
+    return kl_role_is_admin(u->role) || kl_user_acts_for_all(u) ? of_users | KL_AGENT_DEFINE : of_users;
 }
 
 enum kl_rc kl_agent_need(

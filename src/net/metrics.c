@@ -466,10 +466,11 @@ static void start(struct kl_net__request *r) {
 }
 
 static void check_role(struct kl_net__request *r) {
-    if (r->session.role >= KL_ROLE_SERVICE) {
+    if (r->session.role >= KL_ROLE_SERVICE && !kl_auth_is_bound(&r->session)) {
         start(r);
     } else {
-        fail(r, KL_E_PERMISSION_DENIED, "The metrics need the role service, dba or system, or metrics.public = true");
+        fail(r, KL_E_PERMISSION_DENIED,
+            "The metrics need the role service (without FOR), dba or system, or metrics.public = true");
     }
 }
 

@@ -77,7 +77,7 @@ void kl_net__oauth_server(struct kl_net__request *r) {
     put_address(r, ",\"token_endpoint\":", "/oauth/token");
     put_address(r, ",\"registration_endpoint\":", "/oauth/register");
     kl_buf_puts(&r->out, ",\"scopes_supported\":[\"");
-    kl_agent_scopes_text(kl_agent_scopes_of_role(KL_ROLE_SYSTEM), "\",\"", &r->out);
+    kl_agent_scopes_text(kl_agent_scopes_of_user(&(struct kl_user){.role = KL_ROLE_SYSTEM}), "\",\"", &r->out);
     kl_buf_puts(&r->out, "\"],\"response_types_supported\":[\"code\"],\"response_modes_supported\":[\"query\"],"
                          "\"grant_types_supported\":[\"authorization_code\"],"
                          "\"token_endpoint_auth_methods_supported\":[\"none\"],"

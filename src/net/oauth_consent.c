@@ -171,7 +171,7 @@ static void grant_code(struct kl_auth_op *op) {
         .user = op->record.id,
         .user_created_us = op->record.created_us,
         .epoch = op->record.token_epoch,
-        .scopes = a->chosen & kl_agent_scopes_of_role(op->record.role),
+        .scopes = a->chosen & kl_agent_scopes_of_user(&op->record),
         .issuer = kl_net__own_address(r),
         .challenge = a->challenge};
     kl_token_id_new(code.id);

@@ -142,6 +142,7 @@ static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice s
     struct kl_plan *plan;
     struct kl_err other = {0};
     raised.role = raised.agent->user_role;
+    raised.acts_for_all = raised.agent->acts_for_all;
     with_role.session = &raised;
     with_role.cache = NULL;
     enum kl_rc rc = kl_sql__bind_command(&with_role, stmt, params, &plan, &other);

@@ -81,11 +81,11 @@ describe('service accounts and policies', () => {
       "INSERT INTO b.members VALUES ('acme', 2)", 'DELETE FROM b.members WHERE TRUE', 'TRUNCATE b.members',
       'ALTER TABLE b.members ADD COLUMN more INT', 'SELECT * FROM b.disabled', 'INSERT INTO b.disabled VALUES (1)',
       'CONSUME FROM b.feed FROM EARLIEST', "CONSUME FROM b.dead GROUP 'acme'",
+      'ALTER TABLE b.plain ADD COLUMN more INT',
     ]) {
       await acme.fail(sql, 'PERMISSION_DENIED');
     }
-    await acme.all(`INSERT INTO b.plain VALUES (1); ALTER TABLE b.plain ADD COLUMN more INT;
-      CONSUME FROM b.other GROUP 'acme'`);
+    await acme.all(`INSERT INTO b.plain VALUES (1); CONSUME FROM b.other GROUP 'acme'`);
     assert.equal((await free.rows('CONSUME FROM b.feed FROM EARLIEST')).length, 2);
   });
 

@@ -46,11 +46,11 @@ static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *
     if (u->deleted_us != 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(u->id));
     }
-    if (p->scopes & ~kl_agent_scopes_of_role(u->role)) {
+    if (p->scopes & ~kl_agent_scopes_of_user(u)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "A token cannot do more than its user: the scope 'define' needs the role service or above, and "
-            "'%.*s' has the role %s",
-            KL_FMT(u->id), kl_role_name(u->role));
+            "'%.*s' has the role %s%s",
+            KL_FMT(u->id), kl_role_name(u->role), u->role == KL_ROLE_SERVICE ? " but is bound with FOR" : "");
     }
     bool is_long = p->expires_us == 0 || p->expires_us - x->now_us > USERS_MAX_DAYS * KL_US_PER_DAY;
     return is_long && x->stmt->session.actor_role < KL_ROLE_SERVICE

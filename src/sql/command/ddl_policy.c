@@ -18,8 +18,7 @@ static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
 
 /* Errors of such changes quote rows, whatever the policies say. */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
-    KL_TRY(kl_auth_may_alter(kl_auth_role_at(p->ctx->session, t), t, p->err));
-    return kl_sql__may_change_unguarded(p->ctx, t, p->err);
+    return kl_auth_may_alter(kl_auth_role_at(p->ctx->session, t), t, p->err);
 }
 
 static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {
@@ -194,9 +193,6 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
     bool enable = !force && kl_sql__take(p, "enable row level security");
     if (!force && !enable && !kl_sql__take(p, "disable row level security")) {
         return KL_E_DECLINED;
-    }
-    if (!kl_auth_passes_policies(p->ctx->session)) {
-        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to change policies");
     }
     a->op = KL_ALTER_ROW_SECURITY;
     a->row_security = force ? t->options.row_security : enable ? KL_ROW_SECURITY_ENABLED : KL_ROW_SECURITY_DISABLED;

@@ -175,6 +175,8 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
 
 /* `_seq` and its like are not changed. verb: "drop". */
 enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
+/* Rejects the plan if the caller is a bound service account and the statement concerns all users (bound_account.c). */
+enum kl_rc kl_sql__check_bound_account(const struct kl_parser *p);
 /* Whether the caller may change the table's definition or its indexes (ddl_policy.c). */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
 

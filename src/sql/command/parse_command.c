@@ -233,6 +233,10 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
         rc = parse_other(&p);
         KL_ASSERT(rc != KL_OK);
     }
+    /* A missing privilege takes precedence over other errors in the statement. */
+    if (rc != KL_E_PERMISSION_DENIED && kl_sql__check_bound_account(&p) != KL_OK) {
+        rc = KL_E_PERMISSION_DENIED;
+    }
     if (rc == KL_E_INVALID_SQL) {
         hint_form(&p);
     }

@@ -78,6 +78,7 @@ static enum kl_rc show_policies(struct kl_parser *p) {
 
 static enum kl_rc show_topics(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SHOW_TOPICS, p->err));
+    KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW TOPICS", p->err));
     return listing(p,
         "SELECT topic_id, partitions, messages, bytes, sources, groups, lag, dead_letter FROM system.topics"
         " ORDER BY topic_id");
@@ -87,6 +88,7 @@ static enum kl_rc describe_topic(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_buf sql = {0};
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SHOW_TOPICS, p->err));
+    KL_TRY(kl_auth_reject_bound(p->ctx->session, "DESCRIBE TOPIC", p->err));
     KL_TRY(kl_sql__take_table(p, &name));
     const struct kl_topic *t = kl_cat_topic(p->ctx->cat, name.ns, name.name);
     if (t == NULL) {
@@ -168,6 +170,7 @@ static enum kl_rc show_create(struct kl_parser *p) {
     if (p->ctx->session->role < KL_ROLE_SERVICE) { /* conditions and queries name other things */
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges for SHOW CREATE TABLE");
     }
+    KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW CREATE TABLE", p->err));
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(kl_sql__known_table(p, &name, &t));
     if (t->type == KL_TABLE_SYSTEM) {

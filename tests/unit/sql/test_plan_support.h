@@ -391,6 +391,7 @@ static inline void rows_(const char *sql, const char *want, const char *file, in
 static inline void db_as(const char *user, enum kl_role role) {
     db.session.user = db.session.actor = kl_slice_str(user);
     db.session.role = db.session.actor_role = role;
+    db.session.acts_for_all = role == KL_ROLE_SERVICE;
 }
 
 static inline int db_setup(void **state) {

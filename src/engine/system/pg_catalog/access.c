@@ -19,7 +19,8 @@ bool kl__pg_may(const struct kl_session *s, const struct kl_table *t, enum kl__p
         return kl_auth_may_query(s, t);
     }
     if (what == KL__PG_ALTER) {
-        return t->type != KL_TABLE_SYSTEM && kl_auth_may_alter(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+        return t->type != KL_TABLE_SYSTEM && !kl_auth_is_bound(s) &&
+               kl_auth_may_alter(kl_auth_role_at(s, t), t, NULL) == KL_OK;
     }
     return kl_auth_is_guarded(s, t) ? has_policy(s, t, commands[what])
                                     : kl_auth_may_write(kl_auth_role_at(s, t), t, NULL) == KL_OK;

@@ -74,7 +74,7 @@ enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
     }
     struct kl_slice name = kl_slice_str(o->name);
     bool uses = kl_auth_may_use_namespace(s.role, name, NULL) == KL_OK;
-    bool creates = uses && !kl_namespace_is_system(name) &&
+    bool creates = uses && !kl_namespace_is_system(name) && !kl_auth_is_bound(&s) &&
                    kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
     return holds_any(f, (struct privilege[]){{"usage", uses}, {"create", creates}, {NULL}});
 }
@@ -82,7 +82,8 @@ enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
 enum kl_rc kl__pg_call_database_privilege(struct kl__pg_call *f) {
     struct kl_session s;
     KL_TRY(role_asked(f, 2, &s));
-    bool temporary = kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
+    bool temporary =
+        !kl_auth_is_bound(&s) && kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
     return holds_any(
         f, (struct privilege[]){{"connect", true}, {"create", kl_auth_may(s.role, KL_MAY_NAMESPACE_DDL, NULL) == KL_OK},
                {"temp", temporary}, {"temporary", temporary}, {NULL}});
