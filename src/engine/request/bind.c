@@ -68,12 +68,13 @@ static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
 }
 
 /* A write to a SHARED table inside EXECUTE AS USER has a sentence of its own, whatever the target's role may do: the
- * binder says it once permission is out of the way. */
+ * binder reports it when the statement is bound again with the login's own role. A higher role would reveal the columns
+ * of tables that the login cannot access. */
 static enum kl_rc refuse_shared(struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, enum kl_rc rc) {
     struct kl_session all = s->session;
     struct kl_bound b;
     struct kl_err other;
-    all.role = KL_ROLE_SYSTEM;
+    all.role = r->x->session.role;
     ctx.session = &all;
     ctx.cache = NULL;
     enum kl_rc again = kl_sql_bind(&ctx, s->inner, s->part->params, s->part->n_params, r->x->arena, &b, &other);
