@@ -352,6 +352,8 @@ bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
  * enabled or disabled, a service account that is bound to names is a user. */
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
 bool kl_user_acts_for_all(const struct kl_user *u); /* kl_session.acts_for_all of its sessions */
+/* Returns true if policies may read the settings of this session's connection. The login decides, not SET ROLE. */
+bool kl_auth_trusts_settings(const struct kl_session *s);
 /* Returns true for a service account that FOR restricts to some users. Inside EXECUTE AS USER it returns false. */
 bool kl_auth_is_bound(const struct kl_session *s);
 /* Fails with KL_E_PERMISSION_DENIED for such an account. `action` names an operation that concerns all users. */

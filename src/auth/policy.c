@@ -10,6 +10,10 @@ bool kl_auth_passes_policies(const struct kl_session *s) {
     return s->role > KL_ROLE_SERVICE || (s->role == KL_ROLE_SERVICE && s->acts_for_all);
 }
 
+bool kl_auth_trusts_settings(const struct kl_session *s) {
+    return kl_role_is_admin(s->actor_role) || (s->actor_role == KL_ROLE_SERVICE && s->acts_for_all);
+}
+
 bool kl_auth_is_bound(const struct kl_session *s) { return s->role == KL_ROLE_SERVICE && !s->acts_for_all; }
 
 enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err) {

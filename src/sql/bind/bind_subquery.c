@@ -351,7 +351,7 @@ static enum kl_rc open_scope(
     --*outer->attempts;
     *s = (struct kl_policy_scope){.b = {.ctx = outer->b.ctx,
                                       .plan = outer->b.plan,
-                                      .eb = {.arena = outer->b.eb.arena},
+                                      .eb = {.arena = outer->b.eb.arena, .in_policy = true},
                                       .alias = kl_pg__slice(v->alias != NULL ? v->alias->aliasname : NULL),
                                       .has_alias = v->alias != NULL,
                                       .bind_column = bind_column,
@@ -541,7 +541,7 @@ enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_c
     const struct kl_table *t, unsigned *attempts, struct kl_err *err) {
     *s = (struct kl_policy_scope){.b = {.ctx = ctx,
                                       .plan = plan,
-                                      .eb = {.arena = &plan->arena},
+                                      .eb = {.arena = &plan->arena, .in_policy = true},
                                       .table = (struct kl_table *)t,
                                       .bind_column = bind_column,
                                       .bind_link = bind_link},

@@ -33,6 +33,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
         return kl_sql__no_room(err);
     }
     e->kind = (uint8_t)kind;
+    e->in_policy = b->in_policy;
     e->type = type;
     if (n > 0) {
         e->args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);

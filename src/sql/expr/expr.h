@@ -84,6 +84,7 @@ struct kl_expr_builder {
     enum kl_rc (*derive)(void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err);
     void *derive_ctx;
     bool given_params;        /* parameters are the caller's, not literals: beside a text a number becomes one */
+    bool in_policy;           /* the expression is part of a policy's condition */
     struct kl_type *inferred; /* by parameter: the type that an untyped one has met first. NULL: nobody asks */
     unsigned depth;           /* nesting so far; at most 512: KL_E_INVALID_SQL */
     struct kl_steps folding;  /* of what is evaluated while building; brief */

@@ -105,6 +105,7 @@ struct kl_expr {
     int position; /* of an untyped literal in the statement; 0: not known */
     uint8_t op;
     bool negate, fold, has_operand, has_else;
+    bool in_policy;          /* copied from the builder */
     struct kl_expr_set *set; /* IN over constants: expr_in.c */
     union {
         struct kl_val value;               /* CONST */

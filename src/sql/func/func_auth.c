@@ -59,8 +59,12 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
         return claim_text(ev, kl_slice_from(name, one.len), ret, err);
     }
     bool missing_ok = e->n_args > 1 && args[1].b;
+    struct kl_settings *settings = settings_of(ev);
+    if (settings != NULL && e->in_policy && !kl_auth_trusts_settings(ev->session)) {
+        settings = NULL; /* otherwise the caller could choose the value that the policy tests */
+    }
     struct kl_slice value;
-    enum kl_rc rc = kl_settings_get(settings_of(ev), name, ev->arena, &value, err);
+    enum kl_rc rc = kl_settings_get(settings, name, ev->arena, &value, err);
     if (rc == KL_OK) {
         *ret = kl_val_text(value);
     }
