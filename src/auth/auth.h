@@ -346,10 +346,12 @@ enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct 
 enum kl_rc kl_auth_may_read(enum kl_role role, const struct kl_table *t, struct kl_err *err);
 enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct kl_err *err);
 /* Row-level security (policy.c). A guarded caller may name the table, and has the rows that its policies give. */
-bool kl_auth_passes_policies(const struct kl_session *s);
+bool kl_auth_passes_policies(const struct kl_session *s); /* of tables without FORCE ROW LEVEL SECURITY */
+/* Returns true if the caller bypasses the policies of this table. With FORCE only dba and system do. */
+bool kl_auth_passes_policies_of(const struct kl_session *s, const struct kl_table *t);
 bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
 /* The role to ask kl_auth_may_read, _write and _alter with: at a table that has policies, or whose row security was
- * enabled or disabled, a service account that is bound to names is a user. */
+ * enabled or disabled, a service account that does not bypass its policies is a user. */
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
 bool kl_user_acts_for_all(const struct kl_user *u); /* kl_session.acts_for_all of its sessions */
 /* Returns true if policies may read the settings of this session's connection. The login decides, not SET ROLE. */

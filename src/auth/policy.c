@@ -26,13 +26,17 @@ enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, 
     return KL_E_PERMISSION_DENIED;
 }
 
+bool kl_auth_passes_policies_of(const struct kl_session *s, const struct kl_table *t) {
+    return t->options.force_row_security ? kl_role_is_admin(s->role) : kl_auth_passes_policies(s);
+}
+
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t) {
     bool is_ruled = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID;
-    return is_ruled && !kl_auth_passes_policies(s) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
+    return is_ruled && !kl_auth_passes_policies_of(s, t) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
 }
 
 bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t) {
-    return kl_table_has_row_security(t) && !kl_auth_passes_policies(s);
+    return kl_table_has_row_security(t) && !kl_auth_passes_policies_of(s, t);
 }
 
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
@@ -40,6 +44,11 @@ bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
 }
 
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command) {
-    unsigned role = s->role == KL_ROLE_ANONYMOUS ? KL_POLICY_TO_ANONYMOUS : KL_POLICY_TO_USER;
+    unsigned role = KL_POLICY_TO_USER;
+    if (s->role == KL_ROLE_ANONYMOUS) {
+        role = KL_POLICY_TO_ANONYMOUS;
+    } else if (kl_auth_passes_policies(s)) { /* on a table with FORCE */
+        role = KL_POLICY_TO_SERVICE;
+    }
     return p->commands & command && p->roles & role;
 }

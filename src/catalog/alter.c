@@ -552,6 +552,10 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         n->changed = n->spec.options.row_security != alter->row_security;
         n->spec.options.row_security = alter->row_security;
         return KL_OK;
+    case KL_ALTER_FORCE_ROW_SECURITY:
+        n->changed = n->spec.options.force_row_security != alter->force;
+        n->spec.options.force_row_security = alter->force;
+        return KL_OK;
     }
     KL_UNREACHABLE();
 }

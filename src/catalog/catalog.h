@@ -180,7 +180,7 @@ const char *kl_policy_command_name(unsigned commands); /* "SELECT", "ALL"; NULL:
 enum kl_policy_role {
     KL_POLICY_TO_ANONYMOUS = 1,
     KL_POLICY_TO_USER = 2,
-    KL_POLICY_TO_SERVICE = 4, /* which passes by every policy */
+    KL_POLICY_TO_SERVICE = 4, /* matters only with FORCE ROW LEVEL SECURITY */
     KL_POLICY_TO_PUBLIC = 7
 };
 #define KL_POLICIES_MAX 64 /* of one table */
@@ -207,6 +207,7 @@ void kl_history_text(uint32_t seconds, struct kl_buf *out); /* '7 days', 'off': 
 struct kl_table_options {
     enum kl_access access;                 /* SHARED */
     enum kl_row_security row_security;     /* SHARED, shared STREAM */
+    bool force_row_security;               /* row-level security also applies to service accounts */
     uint32_t owner_column;                 /* SHARED: id of the column that says whose a row is; 0: none does */
     enum kl_on_erase on_erase;             /* with an owner_column */
     bool shared_scope;                     /* STREAM: one partition for everybody */
@@ -460,9 +461,10 @@ enum kl_alter_op {
     KL_ALTER_VALIDATE,        /* column: the name of a foreign key, whose rows the caller has checked */
     KL_ALTER_COMMENT, /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
     KL_ALTER_POLICY,  /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
-    KL_ALTER_ROW_SECURITY, /* row_security */
-    KL_ALTER_ENUM,         /* columns of old_enum get declared.enum_type; for enum.c alone */
-    KL_ALTER_OWNER,        /* column (empty: none), on_erase */
+    KL_ALTER_ROW_SECURITY,       /* row_security */
+    KL_ALTER_FORCE_ROW_SECURITY, /* force */
+    KL_ALTER_ENUM,               /* columns of old_enum get declared.enum_type; for enum.c alone */
+    KL_ALTER_OWNER,              /* column (empty: none), on_erase */
     KL_ALTER_ADD_KEY,  /* new_name (may be empty), key: the caller makes the entries of the rows in the same commit */
     KL_ALTER_DROP_KEY, /* column: the constraint's name. The caller removes them */
     KL_ALTER_RENAME_CONSTRAINT, /* column: the name of a constraint or an index; new_name */
@@ -492,6 +494,7 @@ struct kl_alter {
     const char *old_policy;
     const struct kl_policy *policy;
     enum kl_row_security row_security;
+    bool force;
     uint32_t history_seconds;
     enum kl_on_erase on_erase;
 };

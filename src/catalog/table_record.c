@@ -22,7 +22,8 @@
  *   | [foreign keys, with flag 64: foreign_key_record.c]
  *   | VIEW: s query | s namespace of its unqualified names
  *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
- *     left out while nothing was said of row security
+ *     omitted if the table has no row security options or policies. The first byte is an enum kl_row_security, plus 4
+ *     for FORCE (since KL_FORMAT_LIMITS)
  *
  * value, of the column's type: u8 0 for NULL, else u8 1 and kl_val_encode */
 #include "catalog/internal.h"
@@ -31,6 +32,7 @@
 
 #define FORMAT 3
 #define FORMAT_INDEXES 2
+#define ROW_SECURITY_FORCED 4
 #define MEMORY_MAX (16u << 20)
 
 enum table_flag {
@@ -199,7 +201,7 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
 }
 
 static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
-    kl_buf_u8(out, (uint8_t)t->options.row_security);
+    kl_buf_u8(out, (uint8_t)(t->options.row_security | (t->options.force_row_security ? ROW_SECURITY_FORCED : 0)));
     kl_buf_varint(out, t->n_policies);
     for (size_t i = 0; i < t->n_policies; i++) {
         const struct kl_policy *p = &t->policies[i];
@@ -229,7 +231,7 @@ static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
     }
-    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID) {
+    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID || t->options.force_row_security) {
         encode_policies(out, t);
     }
 }
@@ -636,8 +638,13 @@ static bool decode_checks(struct decoder *d) {
 }
 
 static bool decode_policies(struct decoder *d) {
-    d->t->options.row_security = (enum kl_row_security)decode_number(d, 0, KL_ROW_SECURITY_DISABLED);
-    size_t n = (size_t)decode_number(d, d->t->options.row_security == KL_ROW_SECURITY_UNSAID, KL_POLICIES_MAX);
+    unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED);
+    d->t->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
+    d->t->options.force_row_security = security & ROW_SECURITY_FORCED;
+    if (d->t->options.row_security > KL_ROW_SECURITY_DISABLED) {
+        return false;
+    }
+    size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSAID, KL_POLICIES_MAX);
     struct kl_policy *list = KL_ARENA_ARRAY(d->arena, struct kl_policy, n + 1);
     d->full = d->full || !list;
     for (size_t i = 0; list && i < n; i++) {
@@ -736,6 +743,9 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
 
 enum kl_rc kl_catalog__table_make(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err) {
+    if (spec->options.force_row_security) {
+        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
+    }
     kl_buf_init(rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__table_encode(rec, spec);
     if (rec->failed) {

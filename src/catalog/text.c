@@ -181,6 +181,9 @@ static void row_security_json(const struct kl_table *t, struct kl_buf *out) {
     if (kl_table_has_row_security(t) || t->options.row_security == KL_ROW_SECURITY_DISABLED) {
         kl_buf_printf(out, ",\"row_security\":%s", kl_table_has_row_security(t) ? "true" : "false");
     }
+    if (t->options.force_row_security) {
+        kl_buf_puts(out, ",\"force_row_security\":true");
+    }
 }
 
 void kl_history_text(uint32_t seconds, struct kl_buf *out) {

@@ -274,6 +274,9 @@ static void put_options(struct kl_buf *out, const json_t *options) {
         kl_buf_puts(
             out, json_is_true(security) ? ", row-level security" : ", row-level security disabled: closed to users");
     }
+    if (json_is_true(json_object_get(options, "force_row_security"))) {
+        kl_buf_puts(out, ", policies forced on service accounts");
+    }
 }
 
 static void show_title(

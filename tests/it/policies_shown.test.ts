@@ -154,6 +154,7 @@ test('the restore of a namespace breaks no policy of another, and a bound servic
   await root.all(`CREATE TABLE lists.readers (who TEXT PRIMARY KEY); INSERT INTO lists.readers VALUES ('ann');
     CREATE TABLE docs.pages (id INT PRIMARY KEY); INSERT INTO docs.pages VALUES (1);
     CREATE POLICY readers ON docs.pages USING (auth.uid() IN (SELECT who FROM lists.readers))`);
+  await root.ok('ALTER TABLE docs.pages FORCE ROW LEVEL SECURITY');
   await job("BACKUP DATABASE TO 'after'");
   const failed = await ended(root, jobOf(await root.message("RESTORE DATABASE lists FROM 'before'"))!);
   assert.match(Object.values(failed).join(), /failed.*policy "readers" on table docs.pages/);
@@ -162,9 +163,7 @@ test('the restore of a namespace breaks no policy of another, and a bound servic
 
   await root.all('DROP TABLE docs.pages; DROP TABLE lists.readers');
   await job("RESTORE DATABASE docs FROM 'after'");
-  await server.createUser('acme', 'service');
-  await root.ok("ALTER USER 'acme' FOR 'acme-%'");
-  const service = await server.login('acme');
+  const service = await server.createUser('acme', 'service');
   const again = 'CREATE TABLE lists.readers (who TEXT PRIMARY KEY)';
   assert.match((await service.sql(again)).error!.message, /policy "readers"/);
   await root.ok(again);

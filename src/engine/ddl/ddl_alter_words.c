@@ -82,10 +82,10 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         kl_history_text(a->history_seconds, out);
         return;
     case KL_ALTER_ROW_SECURITY:
-        kl_buf_printf(out, "%sROW LEVEL SECURITY",
-            a->row_security == t->options.row_security   ? ""
-            : a->row_security == KL_ROW_SECURITY_ENABLED ? "ENABLE "
-                                                         : "DISABLE ");
+        kl_buf_printf(out, "%s ROW LEVEL SECURITY", a->row_security == KL_ROW_SECURITY_ENABLED ? "ENABLE" : "DISABLE");
+        return;
+    case KL_ALTER_FORCE_ROW_SECURITY:
+        kl_buf_printf(out, "%s ROW LEVEL SECURITY", a->force ? "FORCE" : "NO FORCE");
         return;
     }
 }

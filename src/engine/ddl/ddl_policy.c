@@ -12,7 +12,7 @@ static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_sessi
     ctx.cat = kl_catalog_draft(catalog);
     bool is_whole = kl_sql_check_policy(&ctx, after, p, &is, NULL) == KL_OK;
     /* A restore may have broken it. Whoever mends it decides what it lets through. */
-    if (was_whole ? is_whole && is == was : !is_whole || by == NULL || kl_auth_passes_policies(by)) {
+    if (was_whole ? is_whole && is == was : !is_whole || by == NULL || kl_auth_passes_policies_of(by, after)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_EXEC, "cannot make this change because policy \"%s\" on table %s depends on what it changes",

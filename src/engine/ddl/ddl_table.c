@@ -87,7 +87,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     KL_TRY(kl__ddl_check_expressions(d, def->ns, def->name, err));
-    if (!kl_auth_passes_policies(&d->stmt->session) && def->type == KL_TABLE_SHARED) {
+    if (!kl_role_is_admin(d->stmt->session.role) && def->type == KL_TABLE_SHARED) {
         KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     }
     KL_TRY(p->drop_on_commit ? kl__open_drop_on_commit(d->run->open, id, err) : KL_OK);

@@ -104,7 +104,8 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
     KL_TRY(p->group.len > 0 ? begin_lending(r, p, &a.lent, err) : KL_OK);
     a.rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__begin_own_rows(r, &a.rows->sink, err);
-    rc = rc == KL_OK ? kl__consume(r->e, &c, acts_for, add_message, &a, err) : rc;
+    const struct kl__consumer by = {r->ctx.session->role, acts_for};
+    rc = rc == KL_OK ? kl__consume(r->e, &c, by, add_message, &a, err) : rc;
     rc = rc == KL_OK ? kl__rows_send(a.rows, r->x->sink, err) : rc;
     kl__rows_free(a.rows);
     return rc;

@@ -305,10 +305,10 @@ static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, cons
     return from != NULL && from->id == to->id;
 }
 
-/* A table with policies whose rows the topic gets, also as dead letters of other topics. NULL. */
+/* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
+ * of other topics. Returns NULL if there is none. */
 static const struct kl_table *guarded_source(
-    struct kl_engine *e, const struct kl_cat *cat, const struct kl_topic *topic) {
-    const struct kl_session bound = {.role = KL_ROLE_SERVICE};
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
     size_t n = kl_cat_n_topics(cat);
     for (size_t i = 0; i < n; i++) {
         const struct kl_topic *from = kl_cat_topic_at(cat, i);
@@ -317,13 +317,13 @@ static const struct kl_table *guarded_source(
         }
         for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
             const struct kl_table *t = kl_cat_table_at(cat, k);
-            if (kl_auth_role_at(&bound, t) != bound.role && e->standing_ops->feeds(e, t, from->id)) {
+            if (kl_auth_role_at(consumer, t) != consumer->role && e->standing_ops->feeds(e, t, from->id)) {
                 return t;
             }
         }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && kl_auth_role_at(&bound, t) != bound.role) {
+            if (t != NULL && kl_auth_role_at(consumer, t) != consumer->role) {
                 return t;
             }
         }
@@ -331,30 +331,34 @@ static const struct kl_table *guarded_source(
     return NULL;
 }
 
-/* Messages pass no policy. */
+/* Rejects a consumer to whom the policies of a source table apply, because messages are not filtered by policies. */
 static enum kl_rc check_sources(
-    struct kl_engine *e, const struct kl_topic *topic, struct kl_slice acts_for, struct kl_err *err) {
-    if (kl_user_acts_for_all(&(struct kl_user){.role = KL_ROLE_SERVICE, .acts_for = acts_for})) {
+    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
+    if (kl_role_is_admin(by.role)) {
         return KL_OK;
     }
+    const struct kl_session consumer = {.role = KL_ROLE_SERVICE,
+        .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_table *t = guarded_source(e, cat, topic);
-    enum kl_rc rc = t == NULL ? KL_OK
-                              : kl_fail(err, KL_E_PERMISSION_DENIED,
-                                    "Topic %s gets rows of %s, which has policies: a service account that is bound to "
-                                    "names cannot consume it. "
-                                    "Subscribe to the table, or use an account without FOR",
-                                    topic->qualified.ptr, t->qualified.ptr);
+    const struct kl_table *t = guarded_source(e, cat, topic, &consumer);
+    enum kl_rc rc = KL_OK;
+    if (t != NULL) {
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",
+            topic->qualified.ptr, t->qualified.ptr);
+        kl_err_hint(err, "Subscribe to the table, or consume as %s.",
+            t->options.force_row_security ? "a dba" : "a service account without FOR");
+    }
     kl_cat_release(cat);
     return rc;
 }
 
-enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl_slice acts_for, kl_visit_message *visit,
+enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
     void *ctx, struct kl_err *err) {
-    KL_TRY(check_sources(e, c->topic, acts_for, err));
+    KL_TRY(check_sources(e, c->topic, by, err));
     struct follow_up f = {.engine = e,
         .c = c,
-        .acts_for = acts_for,
+        .acts_for = by.acts_for,
         .visit = visit,
         .ctx = ctx,
         .dead_letter = find_dead_letter(e, c->topic)};
@@ -387,7 +391,7 @@ static enum kl_rc give_up(struct kl_engine *e, struct kl_topic *t, struct kl_err
             .partition = (int)groups[i].partition,
             .given_up = true,
             .limit = KL_CONSUME_MAX};
-        rc = kl__consume(e, &c, KL_SLICE_NONE, NULL, NULL, err);
+        rc = kl__consume(e, &c, (struct kl__consumer){.role = KL_ROLE_SYSTEM}, NULL, NULL, err);
     }
     kl_arena_deinit(&names);
     return rc;

@@ -183,7 +183,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         .limit = x->limit,
         .max_held = x->max_held,
         .max_bytes = x->max_bytes};
-    KL_TRY(kl__consume(r->e, &c, acts_for, x->visit, x->ctx, &x->err));
+    KL_TRY(kl__consume(r->e, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;

@@ -31,10 +31,14 @@ enum kl_rc kl__topic_may_use(
  * that are not for it count as handled there. *ret_acts_for: for kl__consume, from the arena. */
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
     struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err);
+/* The account that receives messages. */
+struct kl__consumer {
+    enum kl_role role;
+    struct kl_slice acts_for; /* messages of other users are skipped */
+};
 /* Hands out messages as kl_topic_take does, and makes durable what goes with it: the position of a group that begins,
- * messages that go to the dead-letter topic. acts_for: rows of other users are passed over. Blocks: in the query
- * pool. */
-enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl_slice acts_for, kl_visit_message *visit,
+ * messages that go to the dead-letter topic. Blocks: in the query pool. */
+enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
     void *ctx, struct kl_err *err);
 
 /* Puts an operation into the commit under way, after checking it. On a writer, or in a transaction of its own. */

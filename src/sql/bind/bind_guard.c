@@ -160,7 +160,8 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
         *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);
     }
     for (size_t i = 0; i < plan->n_subqueries; i++) {
-        KL_TRY(kl_auth_may_read(ctx->session->role, plan->subqueries[i]->table, err));
+        const struct kl_table *read = plan->subqueries[i]->table;
+        KL_TRY(kl_auth_may_read(kl_auth_role_at(ctx->session, read), read, err));
     }
     return KL_OK;
 }

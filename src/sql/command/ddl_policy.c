@@ -18,7 +18,12 @@ static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
 
 /* Errors of such changes quote rows, whatever the policies say. */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
-    return kl_auth_may_alter(kl_auth_role_at(p->ctx->session, t), t, p->err);
+    const struct kl_session *s = p->ctx->session;
+    enum kl_rc rc = kl_auth_may_alter(kl_auth_role_at(s, t), t, p->err);
+    if (rc != KL_OK && t->options.force_row_security && kl_auth_passes_policies(s)) {
+        kl_err_hint(p->err, "Only a dba can change a table with FORCE ROW LEVEL SECURITY, or its policies.");
+    }
+    return rc;
 }
 
 static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {
@@ -57,7 +62,7 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
         return KL_OK;
     }
     KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(kl_auth_may_alter(p->ctx->session->role, t, p->err));
+    KL_TRY(kl_sql__may_alter(p, t));
     KL_TRY(may_have_policies(p, t));
     kl_sql__plan_set_table(p->plan, t);
     *ret = kl_table_policy(t, *ret_name);
@@ -189,16 +194,17 @@ enum kl_rc kl_sql__parse_drop_policy(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
-    bool force = kl_sql__take(p, "force row level security") || kl_sql__take(p, "no force row level security");
-    bool enable = !force && kl_sql__take(p, "enable row level security");
-    if (!force && !enable && !kl_sql__take(p, "disable row level security")) {
+    if (kl_sql__take(p, "force row level security")) {
+        *a = (struct kl_alter){.op = KL_ALTER_FORCE_ROW_SECURITY, .force = true};
+    } else if (kl_sql__take(p, "no force row level security")) {
+        *a = (struct kl_alter){.op = KL_ALTER_FORCE_ROW_SECURITY, .force = false};
+    } else if (kl_sql__take(p, "enable row level security")) {
+        *a = (struct kl_alter){.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_ENABLED};
+    } else if (kl_sql__take(p, "disable row level security")) {
+        *a = (struct kl_alter){.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
+        p->plan->notice = "the table is closed to users now; ENABLE ROW LEVEL SECURITY lets its policies open it";
+    } else {
         return KL_E_DECLINED;
     }
-    a->op = KL_ALTER_ROW_SECURITY;
-    a->row_security = force ? t->options.row_security : enable ? KL_ROW_SECURITY_ENABLED : KL_ROW_SECURITY_DISABLED;
-    p->plan->notice = force ? "FORCE is always on: no user owns a table, and services and administrators pass by"
-                      : enable
-                          ? NULL
-                          : "the table is closed to users now; ENABLE ROW LEVEL SECURITY lets its policies open it";
     return may_have_policies(p, t);
 }

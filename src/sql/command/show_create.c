@@ -231,6 +231,11 @@ static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
             }
         }
     }
+    if (t->options.force_row_security) { /* last, because a service account cannot create policies afterwards */
+        kl_buf_puts(out, ";\nALTER TABLE ");
+        put_table(out, t);
+        kl_buf_puts(out, " FORCE ROW LEVEL SECURITY");
+    }
 }
 
 static void put_view(struct kl_buf *out, const struct kl_table *t) {

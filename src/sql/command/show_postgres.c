@@ -251,6 +251,10 @@ static void put_keys(struct kl_buf *out, const struct kl_table *t) {
         put_table(out, "ALTER TABLE ", t);
         kl_buf_puts(out, " ENABLE ROW LEVEL SECURITY;\n");
     }
+    if (t->options.force_row_security) {
+        put_table(out, "ALTER TABLE ", t);
+        kl_buf_puts(out, " FORCE ROW LEVEL SECURITY;\n");
+    }
     if (has_owners(t)) {
         put_table(out, "CREATE POLICY own_rows ON ", t);
         kl_buf_puts(out, " USING (" OWNER " = current_user);\n");

@@ -28,7 +28,8 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
         COL(relpages, KL_MIN((size.bytes + PAGE_BYTES - 1) / PAGE_BYTES, INT32_MAX)), COL(reltuples, size.rows),
         COL(relhasindex, has_index(t)), COL(relnatts, t->n_cols > 0 ? kl__pg_attnum(t, &t->cols[t->n_cols - 1]) : 0),
         COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relhastriggers, has_triggers(t)),
-        COL(relrowsecurity, kl_table_has_row_security(t)), COL(relreplident, table ? 'd' : 'n'));
+        COL(relrowsecurity, kl_table_has_row_security(t)), COL(relforcerowsecurity, t->options.force_row_security),
+        COL(relreplident, table ? 'd' : 'n'));
     return KL_OK;
 }
 
