@@ -47,6 +47,11 @@ enum kl_rc kl_sql__check_filter(
  * a hash of the tables and columns that their names stand for. */
 enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
     uint64_t *ret_names, struct kl_err *err);
+/* Returns a table that a subquery of p reads and that has row-level security once p is a policy of t, or NULL. */
+const struct kl_table *kl_sql__protected_table_read(
+    const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p);
+/* Returns a table with a policy whose subquery reads t, or NULL. */
+const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t);
 
 /* The columns that a stored expression names, each once, in the order of the text. ret: has room for all. */
 size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret);

@@ -176,38 +176,58 @@ enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_tab
 
 /* ---- tables that policies read ---- */
 
-static bool policy_reads(
-    const struct kl_cat *cat, const struct kl_table *of, const struct kl_policy *p, uint32_t table) {
+/* Returns the first table that a subquery of policy p reads and that `matches` accepts, or NULL. The catalog owns the
+ * result. `of` is the policy's table. */
+static const struct kl_table *find_read(const struct kl_cat *cat, const struct kl_table *of, const struct kl_policy *p,
+    bool (*matches)(const struct kl_table *read, const struct kl_table *t), const struct kl_table *t) {
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, &ctx);
     struct kl_err ignored = {0};
     uint64_t names;
-    bool reads = false;
+    const struct kl_table *found = NULL;
     (void)check_policy(&ctx, plan, of, p, &names, &ignored); /* a broken one lets nothing through */
-    for (size_t i = 0; i < plan->n_subqueries; i++) {
-        reads = reads || plan->subqueries[i]->table->id == table;
+    for (size_t i = 0; found == NULL && i < plan->n_subqueries; i++) {
+        found = matches(plan->subqueries[i]->table, t) ? plan->subqueries[i]->table : NULL;
     }
     kl_plan_unref(plan);
-    return reads;
+    return found;
+}
+
+static bool is_same(const struct kl_table *read, const struct kl_table *t) { return read->id == t->id; }
+
+static bool is_same_or_has_row_security(const struct kl_table *read, const struct kl_table *t) {
+    return is_same(read, t) || kl_table_has_row_security(read);
+}
+
+const struct kl_table *kl_sql__protected_table_read(
+    const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p) {
+    return find_read(cat, t, p, is_same_or_has_row_security, t);
+}
+
+const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t) {
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *other = kl_cat_table_at(cat, i);
+        for (size_t k = 0; k < other->n_policies; k++) {
+            if (find_read(cat, other, &other->policies[k], is_same, t) != NULL) {
+                return other;
+            }
+        }
+    }
+    return NULL;
 }
 
 enum kl_rc kl_sql__may_change_unguarded(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
     if (t->type != KL_TABLE_SHARED || kl_auth_passes_policies(ctx->session)) {
         return KL_OK;
     }
-    for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
-        const struct kl_table *other = kl_cat_table_at(ctx->cat, i);
-        for (size_t k = 0; k < other->n_policies; k++) {
-            if (policy_reads(ctx->cat, other, &other->policies[k], t->id)) {
-                kl_fail(err, KL_E_PERMISSION_DENIED,
-                    "A policy of %s reads table %s: a service account that is bound to names cannot change it",
-                    other->qualified.ptr, t->qualified.ptr);
-                kl_err_hint(
-                    err, "Give that table policies that say what the account may write, or use one without FOR.");
-                return KL_E_PERMISSION_DENIED;
-            }
-        }
+    const struct kl_table *reader = kl_sql__policy_reader(ctx->cat, t);
+    if (reader == NULL) {
+        return KL_OK;
     }
-    return KL_OK;
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "A policy of %s reads table %s: a service account that is bound to names cannot change it",
+        reader->qualified.ptr, t->qualified.ptr);
+    kl_err_hint(err, "Give that table policies that say what the account may write, or use one without FOR.");
+    return KL_E_PERMISSION_DENIED;
 }

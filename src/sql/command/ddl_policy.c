@@ -27,13 +27,20 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
 }
 
 static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {
+    if (t->type == KL_TABLE_STREAM && !kl_table_is_shared(t)) {
+        kl_fail(p->err, KL_E_INVALID_SQL,
+            "%s is not a SHARED table: row-level security on a STREAM table requires SCOPE = 'SHARED'",
+            t->qualified.ptr);
+        kl_err_hint(p->err, "Each user sees only their own rows of this table. To share rows, create the table WITH "
+                            "(TYPE = 'STREAM', SCOPE = 'SHARED', ...).");
+        return KL_E_INVALID_SQL;
+    }
     if (!kl_table_is_shared(t)) {
         kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table: row-level security is for rows that several own",
             t->qualified.ptr);
-        kl_err_hint(p->err,
-            t->type == KL_TABLE_VIEW     ? "A view reads as its caller: the policies of its tables hold for it."
-            : t->type == KL_TABLE_STREAM ? "A STREAM table WITH (SCOPE = 'SHARED') can have policies."
-                                         : "Of a USER table everybody sees their own rows alone, without any policy.");
+        kl_err_hint(p->err, t->type == KL_TABLE_VIEW
+                                ? "A view reads as its caller: the policies of its tables hold for it."
+                                : "Of a USER table everybody sees their own rows alone, without any policy.");
         return KL_E_INVALID_SQL;
     }
     if (kl_table_is_for_admins(t)) {
@@ -109,6 +116,25 @@ static enum kl_rc take_condition(struct kl_parser *p, const char *words, const c
     return KL_OK;
 }
 
+/* Sets a notice if a policy's subquery will read a table that has policies, because PostgreSQL would apply them there.
+ * That happens if the new policy reads such a table, or if it is the first one on a table that a policy reads. */
+static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy *policy) {
+    const struct kl_table *t = p->plan->table, *reader = t;
+    const struct kl_table *read = kl_sql__protected_table_read(p->ctx->cat, t, policy);
+    if (read == NULL && t->n_policies == 0) {
+        read = t;
+        reader = kl_sql__policy_reader(p->ctx->cat, t);
+    }
+    if (read == NULL || reader == NULL) {
+        return KL_OK;
+    }
+    p->plan->notice = kl_arena_printf(p->arena,
+        "a subquery in a policy of %s reads all rows of %s and ignores its policies, unlike in PostgreSQL; add their "
+        "conditions to the subquery if it relies on them",
+        reader->qualified.ptr, read->qualified.ptr);
+    return p->plan->notice != NULL ? KL_OK : kl_sql__no_room(p->err);
+}
+
 /* [TO ..] [USING (..)] [WITH CHECK (..)] over what `given` has; the result is the plan's new policy. */
 static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
     struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
@@ -130,7 +156,8 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
         return KL_E_INVALID_SQL;
     }
     p->plan->alter->policy = policy;
-    return kl_sql_check_policy(p->ctx, p->plan->table, policy, &names, p->err);
+    KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, &names, p->err));
+    return warn_of_subqueries(p, policy);
 }
 
 static enum kl_rc take_command(struct kl_parser *p, struct kl_policy *policy) {
