@@ -155,6 +155,15 @@ enum kl_rc kl_mail_tokens_sweep(struct kl_store *s, struct kl_batch *b, struct k
 #define KL_CLAIMS_MAX 8192 /* bytes of kl_session.claims */
 /* Those of a session of this user that has no token of another issuer; from the arena. */
 enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+struct kl_token_claims;
+/* Builds the claims of a session that logged in with this token, in the arena. The claims of a trusted issuer take
+ * precedence over those of the account. */
+enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_claims *token, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err);
+/* Returns true if the claims come from a token of another issuer, and not only from the account's record. */
+bool kl_claims_are_foreign(struct kl_slice claims);
+/* Returns false if the claim `email_verified` is present and is not true. */
+bool kl_claims_email_is_verified(struct kl_slice claims);
 /* Whether two differ at most in what is new in every token: exp, iat, nbf and jti. */
 bool kl_claims_same(struct kl_slice a, struct kl_slice b);
 
@@ -214,6 +223,7 @@ bool kl_login_code_use(struct kl_login_codes *c, struct kl_slice code, int64_t n
 enum kl_token_kind { KL_TOKEN_ACCESS, KL_TOKEN_REFRESH };
 struct kl_token_claims {
     struct kl_slice subject, email; /* from the arena */
+    struct kl_slice issuer_claims;  /* the JSON of a token from one of trusted_issuers, from the arena; else empty */
     enum kl_role role;
     enum kl_token_kind kind;
     char id[33];      /* jti, 32 hex digits */

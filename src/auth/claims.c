@@ -1,7 +1,8 @@
 /* Claims: what a session knows of its user, as the JSON object that auth.jwt() gives.
  *
  * The claims of a local account are made from its record, not from its token, so a password and EXECUTE AS USER have
- * the same ones. Names and values are Supabase's, so that policies written for it run. Any thread. */
+ * the same ones. Names and values are Supabase's, so that policies written for it run. A token from
+ * auth.jwt_trusted_issuers adds its own claims to these. Any thread. */
 #include "auth/internal.h"
 #include "base/json.h"
 
@@ -17,6 +18,48 @@ enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struc
         kl_json_str(&json, u->email);
     }
     kl_buf_printf(&json, ",\"is_anonymous\":%s}", u->auth_type == KL_AUTH_ANONYMOUS ? "true" : "false");
+    *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
+    kl_buf_deinit(&json);
+    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+bool kl_claims_are_foreign(struct kl_slice claims) { return kl_json_member(claims, KL_S("iss")).ptr != NULL; }
+
+bool kl_claims_email_is_verified(struct kl_slice claims) {
+    struct kl_slice verified = kl_json_member(claims, KL_S("email_verified"));
+    return !verified.ptr || kl_json_kind(verified) == KL_JSON_TRUE || kl_json_string_is(verified, KL_S("true"));
+}
+
+/* Appends a member to an object that is still open. `name` is quoted. */
+static void put_claim(struct kl_buf *json, struct kl_slice name, struct kl_slice value) {
+    kl_buf_printf(json, "%s%.*s:%.*s", json->len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
+}
+
+enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_claims *token, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err) {
+    const struct kl_slice given = token->issuer_claims;
+    KL_TRY(kl_user_claims(u, arena, ret, err));
+    if (given.len == 0) {
+        return KL_OK;
+    }
+    struct kl_buf json;
+    struct kl_json_walk w;
+    struct kl_slice name, value;
+    bool takes_email = kl_claims_email_is_verified(given); /* policies treat an address as proof of identity */
+    kl_buf_init(&json, KL_CLAIMS_MAX);
+    kl_buf_putc(&json, '{');
+    for (bool is_object = kl_json_walk(&w, given, true); is_object && kl_json_next(&w, &name, &value);) {
+        if (takes_email || !kl_json_string_is(name, KL_S("email"))) {
+            put_claim(&json, name, value);
+        }
+    }
+    for (bool is_object = kl_json_walk(&w, *ret, true); is_object && kl_json_next(&w, &name, &value);) {
+        struct kl_slice plain = kl_slice(name.ptr + 1, name.len - 2); /* the account's names contain no escapes */
+        if (kl_json_member(given, plain).ptr == NULL || (!takes_email && kl_slice_eq_str(plain, "email"))) {
+            put_claim(&json, name, value);
+        }
+    }
+    kl_buf_putc(&json, '}');
     *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
     kl_buf_deinit(&json);
     return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");

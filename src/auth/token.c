@@ -392,9 +392,11 @@ static enum kl_rc take_claims(struct kl_slice claims, struct kl_slice signed_tex
 static enum kl_rc read_claims(struct kl_tokens *t, const struct parts *p, struct kl_arena *arena,
     struct kl_token_claims *ret, struct kl_err *err) {
     struct kl_slice claims = decode_part(p->claims, arena);
-    if (!issuer_trusted(t, kl_json_text(claims, "iss", arena))) {
+    struct kl_slice issuer = kl_json_text(claims, "iss", arena);
+    if (!issuer_trusted(t, issuer)) {
         return invalid(err);
     }
+    ret->issuer_claims = kl_slice_eq_str(issuer, ISSUER) ? KL_SLICE_NONE : claims;
     KL_TRY(take_claims(claims, p->text, arena, ret, err));
     return check_times(claims, ret, err);
 }

@@ -39,7 +39,7 @@ static enum kl_rc verify_own(struct kl_net__loop *l, struct kl_slice token, stru
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
     ret->grant.acts_for_all = kl_user_acts_for_all(&user);
     kl_login_used(l->net->o.tokens, &ret->grant);
-    return kl_user_claims(&user, arena, &ret->claims, err);
+    return kl_session_claims(&user, &claims, arena, &ret->claims, err);
 }
 
 /* The claims are the provider's own. The role is the account's, whatever they say. */

@@ -145,6 +145,9 @@ static void follow_record(struct kl_net__ws *ws) {
     struct kl_arena arena;
     struct kl_user user;
     struct kl_slice claims;
+    if (kl_claims_are_foreign(kl_net__login_claims(ws->login))) {
+        return;
+    }
     kl_arena_init(&arena, 0);
     if (kl_user_get(ws->transport.loop->net->o.store, kl_net__login_user(ws->login), &arena, &user, NULL) == KL_OK &&
         user.auth_type != KL_AUTH_OAUTH && kl_user_claims(&user, &arena, &claims, NULL) == KL_OK) {

@@ -70,9 +70,8 @@ static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *to
 /* Some providers do not say whether it is verified, and some say it as a text. */
 static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) {
     struct kl_slice email = kl_json_text(claims, "email", arena);
-    struct kl_slice verified = kl_json_member(claims, KL_S("email_verified"));
-    bool is_good = !verified.ptr || kl_json_kind(verified) == KL_JSON_TRUE || kl_json_string_is(verified, KL_S("true"));
-    return is_good && email.len <= KL_EMAIL_MAX && kl_utf8_valid(email) ? email : KL_SLICE_NONE;
+    return kl_claims_email_is_verified(claims) && email.len <= KL_EMAIL_MAX && kl_utf8_valid(email) ? email
+                                                                                                    : KL_SLICE_NONE;
 }
 
 /* Anybody can name another's address at some providers, and a policy would believe it. */
