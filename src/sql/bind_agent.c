@@ -13,6 +13,9 @@
 
 #include <stdio.h>
 
+/* A default is stored in every row that any user writes later, and counts toward the row's size limit. */
+#define DEFAULT_BYTES_MAX 256
+
 static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     bool is_shared = kl_table_is_shared(p->table);
     char action[200];
@@ -24,7 +27,7 @@ static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *
 
 /* ---- define ----
  * A definition holds for all users and UNDO does not take it back, so an agent only adds, and only to private tables:
- * nothing that removes, replaces, or tests the rows of others. */
+ * nothing that removes, replaces, or tests the rows of others, and nothing that can reject their later writes. */
 
 static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_table_def *def, struct kl_err *err) {
     KL_TRY(kl_auth_may_use_namespace(s->role, def->ns, err));
@@ -47,23 +50,60 @@ static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_pla
     return KL_OK;
 }
 
-/* ADD COLUMN and CREATE INDEX. */
+/* Returns an upper bound for the bytes that a value of the column occupies in an index entry, or KL_PK_MAX if there is
+ * none. The bound allows for the NULL tag, for escaping and for a terminator. */
+static size_t max_entry_bytes(const struct kl_column *c) {
+    const size_t overhead = 3, fixed_bytes_max = 40, char_bytes_max = 4;
+    if (c->declared.enum_type != NULL) {
+        return overhead + KL_ENUM_LABEL_BYTES;
+    }
+    if (c->type.id == KL_T_TEXT && c->declared.has_modifier) {
+        return overhead + char_bytes_max * c->declared.modifier;
+    }
+    bool is_bounded = !kl_type_is_varlen(c->type.id) || c->type.id == KL_T_UUID || c->type.id == KL_T_INET;
+    return is_bounded ? overhead + fixed_bytes_max : KL_PK_MAX;
+}
+
+/* Rejects an index that could reject a row: a unique one, or a B-tree whose entries can exceed the size limit. Text and
+ * vector indexes are updated after the commit and reject nothing. */
+static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
+    size_t bytes = sizeof(int64_t); /* the row's _seq */
+    if (p->index->unique) {
+        return kl_agent_refuse(s, "A unique index, which tests the rows of all users,", err);
+    }
+    for (size_t i = 0; i < p->index->n_cols; i++) {
+        bytes += max_entry_bytes(&p->table->cols[kl_sql__column(p->table, p->index->cols[i])]);
+    }
+    if (p->index->method != KL_INDEX_BTREE || bytes <= KL_PK_MAX) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_agent_refuse(s, "An index that would reject long values of all users", err);
+    kl_err_hint(err, "Index numbers, times, UUIDs, enums or VARCHAR(n) with n up to 250. For longer text, write USING "
+                     "text.");
+    return rc;
+}
+
+/* Returns true if every row can take the default of a new column. */
+static bool has_harmless_default(const struct kl_column_def *c) {
+    struct kl_val value = c->def.value;
+    if (c->def.kind == KL_DEFAULT_NONE || (c->def.kind == KL_DEFAULT_LITERAL && value.null)) {
+        return c->nullable;
+    }
+    /* A reference to a file is valid only for the user who owns the file. */
+    return c->def.kind == KL_DEFAULT_LITERAL && c->type.id != KL_T_FILE &&
+           kl_val_borrowed(&value) <= DEFAULT_BYTES_MAX && kl_declared_fit(&c->declared, &value, NULL) == KL_OK;
+}
+
+/* Checks ADD COLUMN and CREATE INDEX. */
 static enum kl_rc check_addition(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t = p->table;
     if (t == NULL) { /* IF EXISTS found none */
         return KL_OK;
     }
-    if (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique) {
-        return kl_agent_refuse(s, "A unique index, which tests the rows of all users,", err);
-    }
-    if (p->kind == KL_PLAN_ALTER_TABLE) {
-        const struct kl_column_def *c = &p->alter->add;
-        bool is_plain = p->alter->op == KL_ALTER_ADD && p->text.len == 0 &&
-                        (c->def.kind == KL_DEFAULT_LITERAL ? c->nullable || !c->def.value.null
-                                                           : c->nullable && c->def.kind == KL_DEFAULT_NONE);
-        KL_TRY(is_plain
-                   ? KL_OK
-                   : kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a constant as default,", err));
+    if (p->kind == KL_PLAN_CREATE_INDEX) {
+        KL_TRY(check_new_index(s, p, err));
+    } else if (p->alter->op != KL_ALTER_ADD || p->text.len > 0 || !has_harmless_default(&p->alter->add)) {
+        return kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a short constant as default,", err);
     }
     KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));
     return kl_table_is_shared(t) ? kl_agent_refuse(s, "Changing a table that users share", err) : KL_OK;
