@@ -372,6 +372,8 @@ bool kl_auth_is_bound(const struct kl_session *s);
 enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err);
 /* It may read all rows, or those that policies open. */
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t);
+/* Returns true if listings of the catalog show this namespace to the caller. Tables follow kl_auth_may_query. */
+bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns);
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);
 /* kl_user.acts_for of the caller, from the arena; empty when it is no service account. */
 enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,

@@ -43,6 +43,10 @@ bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
     return kl_auth_is_guarded(s, t) || kl_auth_may_read(kl_auth_role_at(s, t), t, NULL) == KL_OK;
 }
 
+bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns) {
+    return kl_auth_may_use_namespace(s->role, kl_slice_str(ns), NULL) == KL_OK;
+}
+
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command) {
     unsigned role = KL_POLICY_TO_USER;
     if (s->role == KL_ROLE_ANONYMOUS) {

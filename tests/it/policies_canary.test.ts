@@ -175,7 +175,7 @@ test('system relations and exports', async () => {
   const eve = await server.createUser('eve'); // whose own statements have never named the canary
   await root.ok("INSERT INTO c.members VALUES ('eve', 1)");
   await eve.ok('INSERT INTO c.own SELECT id, title FROM c.posts');
-  const relations = await eve.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
+  const relations = await root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
     WHERE table_type = 'SYSTEM VIEW'`);
   assert.ok(relations.length > 30);
   for (const [name] of relations) {

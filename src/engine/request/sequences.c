@@ -13,7 +13,7 @@ static enum kl_rc name_sequence(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_sequence_call *c, struct kl_err *err) {
     const struct kl_table *t = kl_cat_table(cat, ns, c->name);
     int col = t != NULL ? kl_table_col(t, c->column) : -1;
-    if (t == NULL) {
+    if (t == NULL || !kl_auth_may_query(c->session, t)) {
         return kl_fail(err, KL_E_NOT_FOUND, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
     }
     if (col < 0) {

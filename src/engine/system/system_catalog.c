@@ -4,14 +4,30 @@
 #include "engine/archive/archive.h"
 #include "engine/system/system_internal.h"
 
+/* Counts the tables of a namespace that the session may query. */
+static int64_t count_tables(const struct kl__sys *r, const struct kl_namespace *n) {
+    const struct kl_table *t;
+    int64_t count = 0;
+    if (kl_role_is_admin(r->session->role)) {
+        return n->n_tables;
+    }
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
+        count += strcmp(t->ns, n->name) == 0;
+    }
+    return count;
+}
+
 static void put_namespaces(struct kl__sys *r) {
     for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
         const struct kl_namespace *n = kl_cat_namespace_at(r->cat, i);
+        if (!kl_auth_sees_namespace(r->session, n->name)) {
+            continue;
+        }
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(n->name));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(n->name));
         kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, n->created_us));
         kl__sys_optional(r, KL_T_JSON, kl_slice_str(n->options_json));
-        kl__sys_i32(r, n->n_tables);
+        kl__sys_i32(r, count_tables(r, n));
     }
 }
 
@@ -52,8 +68,8 @@ static void options_of(struct kl__sys *r, uint8_t type, const struct kl_table *t
 }
 
 static void put_tables(struct kl__sys *r) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
         kl__sys_text(r, kl_table_type_name(t->type));
@@ -88,8 +104,8 @@ static void schema_row(struct kl__sys *r, const struct kl_table *t, const struct
 }
 
 static void put_schemas(struct kl__sys *r) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         for (size_t v = 0; v < t->n_versions; v++) {
             schema_row(r, t, &t->versions[v], v + 1 == t->n_versions);
         }
@@ -134,8 +150,8 @@ static void index_state(struct kl__sys *r, bool unique, bool primary, enum kl_in
 }
 
 static void put_indexes(struct kl__sys *r) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         if (!kl_table_is_stored(t)) {
             continue;
         }
@@ -174,9 +190,9 @@ static void policy_row(struct kl__sys *r, const struct kl_table *t, const struct
 }
 
 static void put_policies(struct kl__sys *r) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
-        for (size_t k = 0; k < t->n_policies && kl_auth_may_query(r->session, t); k++) {
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
+        for (size_t k = 0; k < t->n_policies; k++) {
             policy_row(r, t, &t->policies[k]);
         }
     }

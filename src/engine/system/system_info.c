@@ -15,8 +15,12 @@ static void put_name(struct kl__sys *r, const char *ns, const char *name) {
 
 static void put_schemata(struct kl__sys *r) {
     for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
+        const char *name = kl_cat_namespace_at(r->cat, i)->name;
+        if (!kl_auth_sees_namespace(r->session, name)) {
+            continue;
+        }
         kl__sys_text(r, CATALOG);
-        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(kl_cat_namespace_at(r->cat, i)->name));
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(name));
         for (int null = 0; null < 5; null++) { /* owner, character set, path: there are none */
             kl__sys_null(r, KL_T_TEXT);
         }
@@ -24,8 +28,8 @@ static void put_schemata(struct kl__sys *r) {
 }
 
 static void put_tables(struct kl__sys *r) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         put_name(r, t->ns, t->name);
         kl__sys_text(r, t->type == KL_TABLE_VIEW ? "VIEW" : kl__sys_is_made(t) ? "BASE TABLE" : "SYSTEM VIEW");
     }
@@ -33,8 +37,8 @@ static void put_tables(struct kl__sys *r) {
 
 static void put_views(struct kl__sys *r) {
     bool may_see = kl_auth_may(r->session->role, KL_MAY_CREATE_VIEW, NULL) == KL_OK;
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         if (t->type == KL_TABLE_VIEW) {
             put_name(r, t->ns, t->name);
             kl__sys_optional(r, KL_T_TEXT, may_see ? kl_slice_str(t->view_sql) : KL_SLICE_NONE);
@@ -131,8 +135,8 @@ static void keys_of(struct kl__sys *r, const struct kl_table *t, bool columns) {
 }
 
 static void put_constraints(struct kl__sys *r, bool columns) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         if (kl__sys_is_made(t)) {
             keys_of(r, t, columns);
         }
@@ -144,8 +148,8 @@ static void put_constraints(struct kl__sys *r, bool columns) {
 
 /* Their names are one table's own, so that the standard's columns do not say which table has the condition. */
 static void put_checks(struct kl__sys *r) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         for (size_t k = 0; k < t->n_checks; k++) {
             put_name(r, t->ns, t->checks[k].name);
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->checks[k].expr));

@@ -37,6 +37,10 @@ void kl__sys_default(struct kl__sys *r, const struct kl_default *d); /* NULL: no
 enum kl_rc kl__sys_copy_row(void *ctx, const struct kl_val *row, struct kl_err *err);
 static inline enum kl_rc kl__sys_rc(const struct kl__sys *r) { return r->failed ? KL_E_TOO_LARGE : KL_OK; }
 
+/* Returns the next table that the session may query, or NULL at the end. *position starts at 0. Listings use this so
+ * that they hide the same tables as pg_catalog. */
+const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *position);
+
 /* A column as the catalog has it, and the two that every table ends with. */
 struct kl__sys_col {
     const char *name;

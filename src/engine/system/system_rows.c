@@ -90,6 +90,16 @@ void kl__sys_default(struct kl__sys *r, const struct kl_default *d) {
     kl_buf_deinit(&b);
 }
 
+const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *position) {
+    while (*position < kl_cat_n_tables(r->cat)) {
+        const struct kl_table *t = kl_cat_table_at(r->cat, (*position)++);
+        if (kl_auth_may_query(r->session, t)) {
+            return t;
+        }
+    }
+    return NULL;
+}
+
 static void system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_visit_col *visit) {
     struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL, {0}};
     struct kl__sys_col deleted = {
@@ -99,8 +109,8 @@ static void system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_
 }
 
 void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit) {
-    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         for (size_t k = 0; k < t->n_cols; k++) {
             const struct kl_column *c = &t->cols[k];
             struct kl__sys_col v = {

@@ -17,6 +17,10 @@ struct kl_slice kl_sql_namespace_of(
  * not found: ns.t". No permission check. */
 enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
+/* Finds a table for a statement that shows its definition. A table that the caller may not query is reported as
+ * missing, because pg_catalog hides it too. */
+enum kl_rc kl_sql__visible_table(
+    const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err);
 /* Whether the namespace of a qualified column is the table's. */
 bool kl_sql__is_in_namespace(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_slice written);
 /* Both, for everything that a SELECT names. */

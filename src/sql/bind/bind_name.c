@@ -114,6 +114,22 @@ static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struc
     }
 }
 
+/* Reports a table as missing. `ns` is the namespace that was searched. Hints name only tables that the caller sees. */
+static enum kl_rc fail_no_table(
+    const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_slice ns, struct kl_err *err) {
+    kl_fail_at(err, KL_E_NOT_FOUND, name->position, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(name->name));
+    if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
+        hint_namespace(ctx, name->name, err);
+    } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
+        kl_err_hint(err, "The caller is auth.uid() and auth.email(). Administrators find accounts in "
+                         "system.users; for what users may know of each other, make a table of profiles.");
+    }
+    if (err != NULL && err->hint[0] == '\0') {
+        hint_similar(ctx, ns, name->name, err);
+    }
+    return KL_E_NOT_FOUND;
+}
+
 enum kl_rc kl_sql__find_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
     struct kl_slice ns = kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name);
@@ -123,20 +139,19 @@ enum kl_rc kl_sql__find_table(
         t = lookup(ctx->cat, KL_S("system"), name->name); /* where PostgreSQL's users look for it */
     }
     if (!t) {
-        kl_fail_at(err, KL_E_NOT_FOUND, name->position, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(name->name));
-        if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
-            hint_namespace(ctx, name->name, err);
-        } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
-            kl_err_hint(err, "The caller is auth.uid() and auth.email(). Administrators find accounts in "
-                             "system.users; for what users may know of each other, make a table of profiles.");
-        }
-        if (err != NULL && err->hint[0] == '\0') {
-            hint_similar(ctx, ns, name->name, err);
-        }
-        return KL_E_NOT_FOUND;
+        return fail_no_table(ctx, name, ns, err);
     }
     *ret = t;
     return KL_OK;
+}
+
+enum kl_rc kl_sql__visible_table(
+    const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
+    KL_TRY(kl_sql__find_table(ctx, name, ret, err));
+    if (kl_auth_may_query(ctx->session, *ret)) {
+        return KL_OK;
+    }
+    return fail_no_table(ctx, name, kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name), err);
 }
 
 static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, struct kl_err *err) {

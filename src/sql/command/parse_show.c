@@ -1,4 +1,5 @@
-/* SHOW, DESCRIBE, KILL. The listings are SELECTs over system relations, open to every role. */
+/* SHOW, DESCRIBE, KILL. The listings are SELECTs over system relations, which leave out the tables that
+ * the caller may not query. */
 #include "sql/command/parse.h"
 
 /* The plan becomes that of an internal SELECT, which skips the permission check. */
@@ -21,6 +22,11 @@ static enum kl_rc listing_of(struct kl_parser *p, struct kl_buf *sql) {
     enum kl_rc rc = sql->failed ? kl_sql__no_room(p->err) : listing(p, sql->data);
     kl_buf_deinit(sql);
     return rc;
+}
+
+static enum kl_rc find_visible(struct kl_parser *p, const struct kl_table_name *name, struct kl_table **ret) {
+    const struct kl_rel_name rel = {.ns = name->ns, .name = name->name, .position = name->position};
+    return kl_sql__visible_table(p->ctx, &rel, ret, p->err);
 }
 
 static enum kl_rc show_tables(struct kl_parser *p) {
@@ -50,7 +56,7 @@ static enum kl_rc show_indexes(struct kl_parser *p) {
     }
     kl_sql__take(p, "table");
     KL_TRY(kl_sql__take_table(p, &name));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(find_visible(p, &name, &t));
     kl_buf_puts(&sql, "SELECT * FROM system.indexes WHERE namespace_id = ");
     kl_text_to_sql(name.ns, &sql);
     kl_buf_puts(&sql, " AND table_name = ");
@@ -137,7 +143,7 @@ static enum kl_rc show_columns(struct kl_parser *p) {
         KL_TRY(kl_sql__take_namespace(p, &name.ns));
     }
     KL_TRY(kl_sql__need_end(p));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(find_visible(p, &name, &t));
     kl_sql__start_plan(p, KL_PLAN_DESCRIBE);
     kl_sql__plan_set_table(p->plan, t);
     return KL_OK;
@@ -172,7 +178,7 @@ static enum kl_rc show_create(struct kl_parser *p) {
     }
     KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW CREATE TABLE", p->err));
     KL_TRY(kl_sql__take_table(p, &name));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(find_visible(p, &name, &t));
     if (t->type == KL_TABLE_SYSTEM) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "'%.*s' is a system relation: no statement makes it",
             KL_FMT(t->qualified));
@@ -215,6 +221,11 @@ static enum kl_rc show_setting(struct kl_parser *p) {
     return KL_E_DECLINED;
 }
 
+static enum kl_rc show_schedules(struct kl_parser *p) {
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
+    return listing(p, "SELECT * FROM system.backup_schedules ORDER BY name");
+}
+
 static enum kl_rc show_all(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SHOW_ALL, p->err));
     return listing(p, "SELECT name, value AS setting, description FROM system.settings ORDER BY name");
@@ -228,8 +239,7 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
     } known[] = {{"namespaces", namespaces, NULL}, {"schemas", namespaces, NULL}, {"databases", namespaces, NULL},
         {"storages", "SELECT * FROM system.storages ORDER BY storage_id", NULL}, {"tables", NULL, show_tables},
         {"indexes", NULL, show_indexes}, {"index", NULL, show_indexes}, {"stats", NULL, show_stats},
-        {"columns", NULL, show_columns}, {"policies", NULL, show_policies},
-        {"backup schedules", "SELECT * FROM system.backup_schedules ORDER BY name", NULL},
+        {"columns", NULL, show_columns}, {"policies", NULL, show_policies}, {"backup schedules", NULL, show_schedules},
         {"topics", NULL, show_topics}, {"export", NULL, show_export}, {"exports", NULL, show_export},
         {"create", NULL, show_create}, {"all", NULL, show_all},
         {"manifest", "SELECT * FROM system.manifest ORDER BY cache_key", NULL}};
@@ -274,7 +284,7 @@ enum kl_rc kl_sql__parse_describe(struct kl_parser *p) {
         kl_sql__start_plan(p, KL_PLAN_DESCRIBE_HISTORY);
     }
     KL_TRY(kl_sql__need_end(p));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(find_visible(p, &name, &t));
     kl_sql__plan_set_table(p->plan, t);
     return KL_OK;
 }

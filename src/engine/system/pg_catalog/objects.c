@@ -179,7 +179,7 @@ static void add_schemas(struct kl__pg_catalog *c) {
                        : strcmp(name, "information_schema") == 0 ? OID_INFORMATION_SCHEMA
                        : strcmp(name, "system") == 0             ? OID_SYSTEM
                                                                  : 0;
-        if (strcmp(name, "dba") != 0 || kl_role_is_admin(c->session->role)) {
+        if (kl_auth_sees_namespace(c->session, name)) {
             const struct kl__pg_object *o = ADD(c, SCHEMA, .oid = oid, .name = name);
             c->temporary = kl_temporary_number(kl_slice_str(name)) != 0 ? o : c->temporary;
         }
