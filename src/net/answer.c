@@ -180,6 +180,14 @@ void kl_net__respond_watched(struct kl_net__request *r, void (*unread)(struct kl
     h2o_send(r->req, &body, 1, H2O_SEND_STATE_IN_PROGRESS);
 }
 
+/* Returns the duration of a request as its client may see it. Under a policy it is rounded up, because the exact time
+ * reveals whether a scan has passed over hidden rows. */
+static int64_t reported_ns(const struct kl_net__request *r, int64_t end_ns) {
+    const int64_t step_ns = 10 * 1000000;
+    int64_t took_ns = end_ns - r->start_ns;
+    return r->exec.under_policy ? (took_ns / step_ns + 1) * step_ns : took_ns;
+}
+
 void kl_net__ended(struct kl_net__request *r, int status, const char *code, const char *message) {
     const struct kl_exec *x = &r->exec;
     int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
@@ -195,6 +203,7 @@ void kl_net__ended(struct kl_net__request *r, int status, const char *code, cons
                                     .error = kl_slice_str(message),
                                     .status = status,
                                     .took_ns = end_ns - r->start_ns,
+                                    .reported_ns = reported_ns(r, end_ns),
                                     .ended_ns = end_ns});
 }
 
@@ -210,7 +219,7 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
 
 int64_t kl_net__end(struct kl_net__request *r, int64_t now_ns) {
     r->end_ns = now_ns;
-    return (now_ns - r->start_ns) / 1000;
+    return reported_ns(r, now_ns) / 1000;
 }
 
 static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {

@@ -369,7 +369,7 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
 void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err);
 /* Logs an internal error, and replaces its text with the request id unless the caller is an administrator. */
 void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
-/* Its result is ready. Returns the microseconds since its arrival. */
+/* Its result is ready. Returns the microseconds since its arrival, rounded up if policies applied to it. */
 int64_t kl_net__end(struct kl_net__request *r, int64_t now_ns);
 /* For system.requests: it is about to be answered. Success of a request with SQL: code and message are empty. */
 void kl_net__ended(struct kl_net__request *r, int status, const char *code, const char *message);

@@ -142,6 +142,20 @@ static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
     return l->cat;
 }
 
+/* Returns true if the plan, or a query inside it, names a table whose policies apply to the session. */
+static bool is_under_policy(const struct kl_session *s, const struct kl_plan *p) {
+    const struct kl_table *t;
+    if (p == NULL || kl_role_is_admin(s->role)) {
+        return false;
+    }
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (kl_auth_is_guarded(s, t)) {
+            return true;
+        }
+    }
+    return is_under_policy(s, p->query) || (p->write != NULL && is_under_policy(s, p->write->query));
+}
+
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
@@ -194,6 +208,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         return rc;
     }
     s->is_bound = true;
+    r->x->under_policy |= is_under_policy(&s->session, s->bound.plan);
     s->bound.as_user = s->session.user;
     if (s->session.agent != NULL && is_about_messages(s->bound.plan)) { /* the binder has seen the scope */
         s->session.role = s->session.agent->user_role;

@@ -95,8 +95,9 @@ struct kl_exec {
     uint64_t rows;                /* of the newest result or message: set by whoever implements the sink; may stay 0 */
     _Atomic uint64_t rows_so_far; /* of the result under way; the same */
     /* out: at done */
-    int64_t change; /* number of its last commit that UNDO can take back; 0: none */
-    bool repeated;  /* the answer is that of the first time */
+    int64_t change;    /* number of its last commit that UNDO can take back; 0: none */
+    bool under_policy; /* a statement names a table whose policies hide rows from its caller */
+    bool repeated;     /* the answer is that of the first time */
     enum kl_rc rc;
     struct kl_err err; /* message prefixed "Statement N failed: " when execution of statement N failed; position is in
                           the text of the request or part */

@@ -37,7 +37,8 @@ struct kl_request_end {
     struct kl_slice code, error;             /* empty: it succeeded */
     int status;                              /* of HTTP */
     int64_t took_ns;
-    int64_t ended_ns; /* kl_clock_mono_ns */
+    int64_t reported_ns; /* took_ns as the client may see it */
+    int64_t ended_ns;    /* kl_clock_mono_ns */
 };
 /* On any thread. Texts are borrowed for the call. */
 void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r);

@@ -20,7 +20,7 @@
 enum text { ID, USER, PATH, SQL, CODE, ERROR, ADDRESS, TEXTS };
 
 struct entry {
-    int64_t ended_us, took_ns;
+    int64_t ended_us, took_ns, reported_ns;
     int status;
     uint32_t ends[TEXTS]; /* in `bytes`, one after the other */
     char bytes[];
@@ -83,7 +83,8 @@ static struct entry *entry_new(const struct kl_request_end *r) {
     }
     struct entry *e = bytes.failed || sql.failed ? NULL : malloc(sizeof(*e) + bytes.len);
     if (e != NULL) {
-        *e = (struct entry){.ended_us = kl_clock_wall_us(), .took_ns = r->took_ns, .status = r->status};
+        *e = (struct entry){
+            .ended_us = kl_clock_wall_us(), .took_ns = r->took_ns, .reported_ns = r->reported_ns, .status = r->status};
         memcpy(e->ends, ends, sizeof(ends));
         memcpy(e->bytes, bytes.data != NULL ? bytes.data : "", bytes.len);
     }
@@ -157,7 +158,8 @@ static void put_entry(struct kl__sys *r, const struct entry *e) {
     kl__sys_copy(r, KL_T_TEXT, text_of(e, PATH));
     kl__sys_optional(r, KL_T_TEXT, text_of(e, SQL));
     kl__sys_i16(r, e->status);
-    kl__sys_put(r, (struct kl_val){.type = KL_T_DOUBLE, .d = (double)e->took_ns / 1e6});
+    int64_t took_ns = kl_role_is_admin(r->session->role) ? e->took_ns : e->reported_ns;
+    kl__sys_put(r, (struct kl_val){.type = KL_T_DOUBLE, .d = (double)took_ns / 1e6});
     kl__sys_optional(r, KL_T_TEXT, text_of(e, CODE));
     kl__sys_optional(r, KL_T_TEXT, text_of(e, ERROR));
     kl__sys_optional(r, KL_T_TEXT, text_of(e, ADDRESS));
