@@ -208,6 +208,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         return rc;
     }
     s->is_bound = true;
+    kl_log_debug("sql", "request %.*s: statement %zu has plan kind %d (%s)", KL_FMT(s->session.request_id), s->number,
+        (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));
     r->x->under_policy |= is_under_policy(&s->session, s->bound.plan);
     s->bound.as_user = s->session.user;
     if (s->session.agent != NULL && is_about_messages(s->bound.plan)) { /* the binder has seen the scope */
