@@ -61,6 +61,7 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
     socket.binaryType = 'arraybuffer';
     socket.onopen = () => void (isClosed || events.opened());
     socket.onmessage = (event: MessageEvent<string | ArrayBuffer>) => receive(event.data);
+    socket.onerror = () => lose('The connection was lost', 1006); // Node 22 fires no close event if connecting fails.
     socket.onclose = ({ code, reason }) => lose(reason || 'The connection was lost', code);
   }
 
