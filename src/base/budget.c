@@ -3,6 +3,7 @@
  * Charges take from it in steps, and keep one in hand when they shrink: a scan that takes and gives back
  * a little for each row does not meet the lock each time. */
 #include "base/budget.h"
+#include "base/clock.h"
 #include "base/map.h"
 #include "base/mem.h"
 
@@ -11,10 +12,17 @@
 
 #define FREE_BYTES ((int64_t)64 << 10)
 #define STEP_BYTES ((size_t)256 << 10)
+#define MINIMUM_PARTS 32 /* a user's guaranteed minimum is one such part of the budget */
+#define RESERVE_PARTS 8  /* one such part is kept for requests within the minimum */
+#define HELD_MS 1000     /* memory that was taken more recently is not idle */
+#define RECENT_MS 2000 /* for so long a refusal counts; also the length of a period in which idle charges are summed */
+#define SEARCH_MS 100  /* between two searches for the largest idle holder */
 
 struct kl_holder {
     size_t bytes;
     unsigned charges;
+    int64_t period;           /* in which one of its charges was last seen idle */
+    size_t idle, idle_before; /* bytes of the charges seen idle in that period, and in the one before it */
     size_t name_len;
     char name[];
 };
@@ -23,6 +31,11 @@ struct kl_budget {
     size_t most, user_most; /* constant */
     pthread_mutex_t lock;   /* guards what follows */
     size_t bytes;
+    size_t evicted_bytes; /* of them, about to be released */
+    size_t wanted;        /* by the user who was last refused because of others, in all */
+    int64_t wanted_until_ms;
+    size_t largest_idle, all_idle; /* idle bytes of one holder, and of all */
+    int64_t search_ms;             /* when to determine these two again */
     uint64_t refused;
     struct kl_map holders; /* by name */
 };
@@ -76,21 +89,34 @@ static void leave(struct kl_budget *b, struct kl_holder *h) {
     }
 }
 
+/* Returns how much must stay free for a user to hold `bytes`. */
+static size_t headroom_for(const struct kl_budget *b, size_t bytes) {
+    return bytes <= b->most / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->most / RESERVE_PARTS);
+}
+
+/* Takes more from the budget. Returns false if that exceeds the user's share. */
 static bool take(struct kl_charge *c, size_t bytes) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
     struct kl_holder *h = c->holder ? c->holder : holder_of(b, c->user);
     size_t after = h->bytes + bytes;
-    bool fits = c->forced || (after <= b->user_most && b->bytes + bytes + after <= b->most);
+    bool fits = c->forced || (after <= b->user_most && b->bytes + bytes + headroom_for(b, after) <= b->most);
     if (fits) {
         h->charges += !c->holder;
         h->bytes += bytes;
         b->bytes += bytes;
+        b->evicted_bytes += c->is_evicted ? bytes : 0;
+        c->taken_ms = c->taken == 0 ? kl_clock_mono_ms() : c->taken_ms;
         c->taken += bytes;
         c->holder = h;
     } else {
         b->refused++;
         c->refused = c->taken + bytes;
+        c->by_others = after <= b->user_most && after + headroom_for(b, after) <= b->most;
+        if (c->by_others) {
+            b->wanted = after;
+            b->wanted_until_ms = kl_clock_mono_ms() + RECENT_MS;
+        }
         leave(b, h);
     }
     pthread_mutex_unlock(&b->lock);
@@ -102,6 +128,7 @@ static void give_back(struct kl_charge *c, size_t bytes) {
     pthread_mutex_lock(&b->lock);
     c->holder->bytes -= bytes;
     b->bytes -= bytes;
+    b->evicted_bytes -= c->is_evicted ? bytes : 0;
     c->taken -= bytes;
     if (c->taken == 0) {
         c->holder->charges--;
@@ -140,6 +167,68 @@ void kl_charge_sub(struct kl_charge *c, size_t bytes) {
     }
 }
 
+/* ---- eviction; with the lock ---- */
+
+static size_t idle_bytes(const struct kl_holder *h, int64_t period) {
+    if (h->period < period - 1) {
+        return 0;
+    }
+    return KL_MIN(h->bytes, h->period == period ? KL_MAX(h->idle, h->idle_before) : h->idle);
+}
+
+static void count_idle(struct kl_charge *c, int64_t period) {
+    struct kl_holder *h = c->holder;
+    if (h->period != period) {
+        h->idle_before = h->period == period - 1 ? h->idle : 0;
+        h->idle = 0;
+        h->period = period;
+    }
+    h->idle += c->idle_period != period ? c->taken : 0;
+    c->idle_period = period;
+}
+
+/* Returns whether memory is so short that a holder of `idle` bytes would have to release them. */
+static bool is_short(const struct kl_budget *b, size_t idle, int64_t now_ms) {
+    size_t bytes = b->bytes - b->evicted_bytes;
+    if (bytes + b->most / RESERVE_PARTS > b->most) {
+        return true;
+    }
+    return now_ms < b->wanted_until_ms && idle >= 2 * b->wanted &&
+           bytes + b->wanted + headroom_for(b, b->wanted) > b->most;
+}
+
+/* Returns whether no holder has more idle bytes, and enough memory is idle for evictions to help. */
+static bool is_largest(struct kl_budget *b, size_t idle, int64_t now_ms) {
+    const struct kl_map_entry *e;
+    if (now_ms >= b->search_ms) {
+        b->search_ms = now_ms + SEARCH_MS;
+        b->largest_idle = b->all_idle = 0;
+        for (size_t at = 0; (e = kl_map_next(&b->holders, &at));) {
+            size_t bytes = idle_bytes(e->value, now_ms / RECENT_MS);
+            b->largest_idle = KL_MAX(b->largest_idle, bytes);
+            b->all_idle += bytes;
+        }
+    }
+    return idle >= b->largest_idle && b->all_idle >= b->most / RESERVE_PARTS;
+}
+
+bool kl_charge_is_evicted(struct kl_charge *c) {
+    struct kl_budget *b = c->budget;
+    if (c->taken == 0 || c->is_evicted) {
+        return c->is_evicted;
+    }
+    int64_t now_ms = kl_clock_mono_ms();
+    pthread_mutex_lock(&b->lock);
+    count_idle(c, now_ms / RECENT_MS);
+    size_t idle = idle_bytes(c->holder, now_ms / RECENT_MS);
+    c->is_evicted = now_ms - c->taken_ms >= HELD_MS && is_short(b, idle, now_ms) && is_largest(b, idle, now_ms);
+    b->evicted_bytes += c->is_evicted ? c->taken : 0;
+    pthread_mutex_unlock(&b->lock);
+    return c->is_evicted;
+}
+
+/* ---- errors and metrics ---- */
+
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     size_t most = c->budget->user_most;
     if (c->refused > most) {
@@ -147,6 +236,12 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
             "the request needs more memory than a user may have (%zu bytes, limits.user_memory_bytes); ask for fewer "
             "rows at a time",
             most);
+    }
+    if (c->by_others) {
+        kl_fail(err, KL_E_OVERLOADED, "the memory for requests of all users is full (%zu bytes, limits.memory_bytes)",
+            c->budget->most);
+        kl_err_hint(err, "Try again in a moment, or fetch fewer rows at a time.");
+        return KL_E_OVERLOADED;
     }
     return kl_fail(err, KL_E_OVERLOADED,
         "your other requests hold your share of the server's memory (at most %zu bytes, limits.user_memory_bytes); "

@@ -4,6 +4,9 @@
  * others are at their limit, whoever holds little gets some. What would pass that is refused, to the one who asks for
  * it.
  *
+ * Every user also has a guaranteed minimum. A reserve is kept free for requests within it. When the reserve is in use,
+ * or a request was refused because of other users, the largest idle holder is evicted: see kl_charge_is_evicted.
+ *
  * A charge belongs to one holder of memory, a request say, and is used by one thread at a time. Its first 64 KiB are
  * free, so that short requests touch nothing that others share. Attached to a kl_buf or a kl_arena it follows their
  * size. */
@@ -25,12 +28,21 @@ struct kl_charge { /* all zero: counts nothing, refuses nothing */
     size_t taken;             /* from the budget, in large steps */
     bool forced;              /* counts, but refuses nothing: what must be answered has happened already */
     size_t refused;           /* what it would have come to when it was refused more; 0: never */
+    bool by_others;           /* that refusal was due to the memory of other users */
+    int64_t taken_ms;         /* since when it has taken from the budget without a break */
+    int64_t idle_period;      /* in which it was last counted as idle */
+    bool is_evicted;          /* its owner is releasing its memory */
 };
 void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice user);
 void kl_charge_end(struct kl_charge *c); /* gives everything back */
 /* False: past the user's share, and nothing has changed. */
 bool kl_charge_add(struct kl_charge *c, size_t bytes);
 void kl_charge_sub(struct kl_charge *c, size_t bytes);
+/* Returns whether the owner must release the memory of this charge, by ending its connection or transaction with the
+ * message KL_BUDGET_EVICTED. An owner that keeps memory for a client between requests calls it at least once a second
+ * during that time, and so marks the user as idle. */
+bool kl_charge_is_evicted(struct kl_charge *c);
+#define KL_BUDGET_EVICTED "the server is short of memory, and this user holds the most while idle"
 /* The error of whoever was refused: KL_E_OVERLOADED, or KL_E_TOO_LARGE when it would never fit. */
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err);
 

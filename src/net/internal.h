@@ -640,6 +640,10 @@ void kl_net__ws_recheck(struct kl_net__ws *ws);
 
 /* ==== ws.c: a WebSocket from its handshake to its end ==== */
 extern const struct kl_live_client_ops kl_net__ws_ops;
+/* Returns whether a message that has not arrived completely is charged to the memory budget. */
+bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
+/* Returns whether the budget evicts that message: see kl_charge_is_evicted. */
+bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
 /* At the end of every callback: sends what was queued. The connection may be gone after it. */
 void kl_net__ws_settle(struct kl_net__ws *ws);
 uint32_t kl_net__now_s(const struct kl_net__loop *l);

@@ -160,6 +160,7 @@ static bool look_at(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
         kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
     } else {
         return l->phase != KL_NET_SERVING || !kl_net__pg_locks_hold(c) || kl_pg_is_interrupted(c->session) ||
+               (!kl_pg_waits(c->session) && kl_pg_end_if_evicted(c->session)) ||
                (c->listed && (!kl_net__pg_check_login(c) || kl_pg_end_if_idle(c->session, now_us)));
     }
     return true;

@@ -130,6 +130,9 @@ static void start(struct kl_task *t) {
     if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_STOPS);
     }
+    if (!r->rolls_back) { /* a client that keeps its session busy cannot avoid the eviction */
+        kl_pg_end_if_evicted(c->session);
+    }
     uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
     if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_locks_hold(c) || r->x.cancelled)) {
         fail(c, kl_until_fail(KL_E_CANCELLED, &r->x.err));

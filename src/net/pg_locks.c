@@ -141,7 +141,7 @@ static bool gives_up(struct kl_net__pg_locks *k, int64_t now_ms) {
     if (l->phase != KL_NET_SERVING) {
         kl_pg_end(k->c->session, "57P01", KL_NET__PG_STOPS);
     }
-    if (*r->cancelled || !kl_net__pg_locks_hold(k->c)) {
+    if (kl_pg_end_if_evicted(k->c->session) || *r->cancelled || !kl_net__pg_locks_hold(k->c)) {
         r->outcome = KL_PG_LOCK_CANCELLED;
     } else if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms && r->wish == KL_ADVISORY_WAIT) {
         r->outcome = KL_PG_LOCK_TIMEOUT;

@@ -3,7 +3,7 @@
  * h2o does not read from a connection while its request is answered, and so does not see a client hang up. One timer of
  * the loop looks at the sockets. It cancels a request whose client has gone, and cuts off a client that has
  * acknowledged nothing of a large answer for performance.write_timeout seconds. Answers that fit into the system's
- * buffers are not watched. */
+ * buffers are not watched. It also ends requests that wait for their client if the memory budget evicts them. */
 #include "net/internal.h"
 
 #include <poll.h>
@@ -51,6 +51,9 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
             (l->phase != KL_NET_SERVING && (r->topic.run != NULL || r->waited))) { /* which may wait for long */
             r->stopped = true;
             kl_net__cancel(r);
+        } else if (r->req && kl_net__conn_of(r)->body.reader == r && r->body_out == &r->whole &&
+                   kl_charge_is_evicted(&r->charge)) {
+            kl_net__cancel(r);
         } else if (r->req && now - r->start_ns > WATCH_MS * 1000000LL) {
             batch[n] = r;
             fds[n++] = (struct pollfd){.fd = fd_of(r), .events = POLLRDHUP};
@@ -81,10 +84,12 @@ static void cut_stalled(struct kl_net__loop *l, int64_t now) {
         struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, sending, at);
         next = at->next;
         uint64_t taken = kl_net__taken(fd_of(r));
-        if (taken != r->taken) {
+        if (!r->busy && kl_charge_is_evicted(&r->charge)) {
+            cut_off(r);
+        } else if (taken != r->taken) {
             r->taken = taken;
             r->taken_ns = now;
-        } else if (now - r->taken_ns > patience_ns) {
+        } else if (patience_ns > 0 && now - r->taken_ns > patience_ns) {
             cut_off(r);
         }
     }
@@ -112,7 +117,7 @@ static void start_watch(struct kl_net__loop *l) {
 }
 
 void kl_net__sending(struct kl_net__request *r, size_t bytes) {
-    if (bytes > LARGE_BYTES && r->loop->net->o.write_timeout_s > 0) {
+    if (bytes > LARGE_BYTES) {
         r->taken = 0;
         r->taken_ns = kl_clock_mono_ns();
         kl_net__list_add(&r->loop->sending, &r->sending);

@@ -50,6 +50,14 @@ static void drop_parser(struct kl_net__ws *ws) {
     }
 }
 
+bool kl_net__ws_holds_memory(const struct kl_net__ws *ws) {
+    return ws->parser && H2O_STRUCT_FROM_MEMBER(struct begun, parser, ws->parser)->charge.taken > 0;
+}
+
+bool kl_net__ws_is_evicted(struct kl_net__ws *ws) {
+    return ws->parser && kl_charge_is_evicted(&H2O_STRUCT_FROM_MEMBER(struct begun, parser, ws->parser)->charge);
+}
+
 static void destroy(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
     kl_net__ws_drop_client(ws);
@@ -157,6 +165,7 @@ static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
 
 static void consume(struct kl_net__ws *ws, struct kl_slice in) {
     struct kl_ws_parser fresh, *parser = ws->parser;
+    bool held_memory = kl_net__ws_holds_memory(ws);
     ws->heard_s = kl_net__now_s(ws->transport.loop);
     if (!parser) {
         parser = &fresh;
@@ -173,6 +182,9 @@ static void consume(struct kl_net__ws *ws, struct kl_slice in) {
         }
     }
     keep_parser(ws, parser);
+    if (!held_memory && kl_net__ws_holds_memory(ws)) {
+        kl_net__ws_schedule(ws);
+    }
 }
 
 static struct kl_net__ws *ws_of(struct kl_net__transport *w) {

@@ -53,6 +53,9 @@ static uint32_t due_s(const struct kl_net__ws *ws) {
     if (ws->closing) {
         return ws->since_s + CLOSE_WAIT_S;
     }
+    if (kl_net__ws_holds_memory(ws)) {
+        return 0;
+    }
     if (heartbeat) {
         due = KL_MIN(ws->heard_s + o->ws_client_timeout_s, KL_MAX(ws->heard_s, ws->pinged_s) + heartbeat);
     }
@@ -95,7 +98,10 @@ static void check_open(struct kl_net__ws *ws, uint32_t now) {
 
 static void look_at(struct kl_net__ws *ws) {
     uint32_t now = kl_net__now_s(ws->transport.loop);
-    if (!ws->closing) {
+    if (kl_net__ws_is_evicted(ws)) {
+        kl_net__ws_close(ws, 1013, KL_BUDGET_EVICTED);
+        ws->dead = true;
+    } else if (!ws->closing) {
         check_open(ws, now);
     } else if (now - ws->since_s >= CLOSE_WAIT_S) {
         ws->dead = true;

@@ -138,6 +138,9 @@ void kl_pg_locked(struct kl_pg *s);
 bool kl_pg_is_interrupted(const struct kl_pg *s);
 /* Whether it has been idle for longer than its own settings allow; then it ends. now_us: of kl_clock_wall_us. */
 bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us);
+/* Ends the session, and returns true, if the budget evicts what it holds for its client: cursors, unread results,
+ * statements or an incomplete message. The engine must not be running its statement. */
+bool kl_pg_end_if_evicted(struct kl_pg *s);
 
 /* Ends it with a FATAL error, or silently when sqlstate is NULL. Its statement is cancelled, and kl_pg_run rolls back
  * its transaction. Twice is fine. */

@@ -72,6 +72,14 @@ struct kl_activity *kl_pg_activity(struct kl_pg *s) {
 
 bool kl_pg_is_over(const struct kl_pg *s) { return s->phase == KL_WIRE__OVER; }
 
+bool kl_pg_end_if_evicted(struct kl_pg *s) {
+    if (s->phase != KL_WIRE__READY || !(kl_charge_is_evicted(&s->charge) || kl_charge_is_evicted(&s->in_charge))) {
+        return false;
+    }
+    kl_pg_end(s, "53200", "terminating connection: " KL_BUDGET_EVICTED);
+    return true;
+}
+
 /* ---- bytes ---- */
 
 /* Removes the first n bytes, when that is cheap or they are many. Returns how many it has removed. */
