@@ -5,8 +5,9 @@
  *    ^───────────────── others were quicker: again, at a new snapshot ─────────────┘
  *
  * Who has lost HOLD_AFTER times has the partitions closed for the commits of others, until it ends or
- * execution.transaction_timeout_ms is over. */
+ * execution.transaction_timeout_ms is over. For the role `user` that is KL__LOCK_CONTENDED_MS at most. */
 #include "engine/request/run.h"
+#include "engine/txn/locks.h"
 
 #define CONFLICTS_MAX 8
 #define HOLD_AFTER 3
@@ -27,8 +28,23 @@ static void start_attempt(struct kl__run *r) {
     }
 }
 
-/* On a writer: nobody else commits rows there now. */
-static void held(void *run) { start_attempt(run); }
+/* Called on a writer when the partitions are closed. Other users wait from now on, so one deadline covers all further
+ * attempts, including their time in the queue of the pool. */
+static void held(void *run) {
+    struct kl__run *r = run;
+    struct kl__beside *b = r->beside;
+    int64_t limit_ms = r->e->o.transaction_timeout_ms;
+    if (r->x->session.actor_role <= KL_ROLE_USER && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
+        limit_ms = KL__LOCK_CONTENDED_MS;
+    }
+    int64_t until_ns = kl_clock_mono_ns() + limit_ms * 1000000;
+    b->own_deadline_ns = r->ctx.until.deadline_ns;
+    b->is_hurried = limit_ms > 0 && (b->own_deadline_ns == 0 || until_ns < b->own_deadline_ns);
+    if (b->is_hurried) {
+        r->ctx.until.deadline_ns = until_ns;
+    }
+    start_attempt(r);
+}
 
 /* On the loop. */
 static void come_back(struct kl__run *r) {
@@ -42,7 +58,12 @@ static void come_back(struct kl__run *r) {
         kl__txn_hold_begin(b->hold, held, r);
         return;
     }
-    b->rc = b->rc == KL_E_CONFLICT ? fail_lost(&b->err) : b->rc;
+    if (b->is_hurried) {
+        r->ctx.until.deadline_ns = b->own_deadline_ns;
+    }
+    if (b->rc == KL_E_CONFLICT || (b->rc == KL_E_TIMEOUT && b->is_hurried)) {
+        b->rc = fail_lost(&b->err);
+    }
     b->done(r);
 }
 
@@ -59,7 +80,12 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__beside *b = of_command(c);
-    return b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
+    enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
+    if (rc == KL_OK) { /* other users need not wait for the standing queries, which may delay the response */
+        kl__txn_hold_end(b->hold);
+        b->hold = NULL;
+    }
+    return rc;
 }
 
 static void commit_done(struct kl_task *t) {
@@ -94,22 +120,6 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     return kl__workspace_error(b->ws, rc, err);
 }
 
-/* While others wait, its time is limited, however often it has to begin anew. */
-static enum kl_rc run_held(struct kl__run *r, struct kl_err *err) {
-    struct kl__beside *b = r->beside;
-    int64_t *deadline = &r->ctx.until.deadline_ns, own = *deadline, limit = r->e->o.transaction_timeout_ms;
-    b->held_until_ns = b->held_until_ns > 0 ? b->held_until_ns : kl_clock_mono_ns() + limit * 1000000;
-    bool sooner = limit > 0 && (own == 0 || b->held_until_ns < own);
-    *deadline = sooner ? b->held_until_ns : own;
-    enum kl_rc rc = run_write(r, err);
-    *deadline = own;
-    if (rc == KL_E_TIMEOUT && sooner) {
-        b->conflicts = CONFLICTS_MAX; /* that was its last attempt */
-        return KL_E_CONFLICT;
-    }
-    return rc;
-}
-
 static void run_in_pool(struct kl__run *r) {
     struct kl__beside *b = r->beside;
     kl_err_clear(&b->err);
@@ -117,7 +127,7 @@ static void run_in_pool(struct kl__run *r) {
     kl_charge_end(&b->charge);
     kl_charge_begin(&b->charge, r->e->long_writes, r->x->session.actor);
     b->ws = kl__workspace_new(r->e, &b->charge);
-    enum kl_rc rc = b->hold != NULL ? run_held(r, &b->err) : run_write(r, &b->err);
+    enum kl_rc rc = run_write(r, &b->err);
     rc = rc == KL_OK ? post_commit(r) : rc;
     if (rc != KL_OK) { /* else the writer has it */
         b->rc = rc;
@@ -130,7 +140,7 @@ void kl__beside_start(struct kl__run *r, struct kl__beside *b) {
     b->ws = NULL;
     b->hold = NULL;
     b->conflicts = 0;
-    b->held_until_ns = 0;
+    b->is_hurried = false;
     b->charge = (struct kl_charge){0};
     kl_err_clear(&b->err);
     r->beside = b;

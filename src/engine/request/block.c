@@ -63,6 +63,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     KL_TRY(r->e->follows ? kl__fail_not_leader(r->e, r->err) : KL_OK);
     KL_TRY(kl__open_begin(r->e, x->session.actor, true, &r->open, r->err));
     r->open->read_committed = x->block.read_committed;
+    r->open->locker.is_limited = x->session.actor_role <= KL_ROLE_USER;
     x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
     if (x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);

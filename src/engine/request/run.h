@@ -235,7 +235,8 @@ struct kl__beside {
     struct kl__txn_command command;
     struct kl__workspace *ws; /* of the last attempt */
     struct kl__txn_hold *hold;
-    int64_t held_until_ns; /* since hold; 0: not yet */
+    bool is_hurried;         /* the statement's deadline has been moved up to the end of the hold */
+    int64_t own_deadline_ns; /* then: the deadline that it had before */
     unsigned conflicts;
 };
 void kl__beside_start(struct kl__run *r, struct kl__beside *b); /* on the loop */

@@ -66,6 +66,8 @@ static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks
     rc = rc == KL_OK && locks ? kl__lock_changes(&r->open->locker, ws, err) : rc;
     if (rc == KL_E_DECLINED && locks) {
         kl__locks_retract(&r->open->locker, ws);
+    } else if (locks) {
+        kl__locks_end_wait(&r->open->locker);
     }
     rc = rc == KL_OK ? kl__open_charge(r->open, err) : rc;
     (rc == KL_OK ? kl__workspace_forget : kl__workspace_restore)(ws, &before);

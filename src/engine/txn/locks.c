@@ -32,28 +32,43 @@ void kl__locks_free(struct kl__locks *l) {
 
 /* ---- with the mutex held ---- */
 
-/* NULL: the lock is free, or its holder has been idle for KL__LOCK_IDLE_MS. */
-static struct kl__locker *holder_of(const struct kl__locks *l, uint64_t id) {
-    struct kl__locker *holder = id != 0 ? kl_map_get(&l->holders, kl_slice(&id, sizeof(id))) : NULL;
-    int64_t idle_since_ns = holder != NULL ? holder->idle_since_ns : 0;
-    return idle_since_ns != 0 && kl_clock_mono_ns() - idle_since_ns > KL__LOCK_IDLE_MS * 1000000LL ? NULL : holder;
+static bool has_lasted(int64_t since_ns, int64_t ms) {
+    return since_ns != 0 && kl_clock_mono_ns() - since_ns > ms * 1000000;
 }
 
-static enum kl_rc await(struct kl__locker *me, uint64_t id, struct kl_err *err) {
-    const struct kl__locker *at = holder_of(me->locks, id);
-    for (size_t i = 0; at != NULL && at != me && i < CHAIN_MAX; i++) {
-        at = holder_of(me->locks, at->awaited);
+/* Returns the holder of a lock, or NULL if the lock is free or `waiter` need not wait for its holder any longer. */
+static struct kl__locker *holder_of(const struct kl__locker *waiter, uint64_t id) {
+    struct kl__locker *holder = id != 0 ? kl_map_get(&waiter->locks->holders, kl_slice(&id, sizeof(id))) : NULL;
+    if (holder == NULL || holder == waiter) {
+        return holder;
     }
-    me->awaited = at != me ? id : 0;
-    return at != me ? KL_E_DECLINED
-                    : kl_fail(err, KL_E_CONFLICT, "deadlock detected: transactions wait for each other's rows");
+    bool is_overdue = has_lasted(holder->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
+                      (!waiter->is_limited && has_lasted(waiter->waiting_since_ns, KL__LOCK_CONTENDED_MS));
+    return has_lasted(holder->idle_since_ns, KL__LOCK_IDLE_MS) || (holder->is_limited && is_overdue) ? NULL : holder;
+}
+
+/* Makes `me` wait for a lock of `holder`: KL_E_DECLINED. Fails if that would complete a deadlock cycle. */
+static enum kl_rc await(struct kl__locker *me, struct kl__locker *holder, uint64_t id, struct kl_err *err) {
+    const struct kl__locker *at = holder;
+    for (size_t i = 0; at != NULL && at != me && i < CHAIN_MAX; i++) {
+        at = holder_of(me, at->awaited);
+    }
+    if (at == me) {
+        me->awaited = 0;
+        return kl_fail(err, KL_E_CONFLICT, "deadlock detected: transactions wait for each other's rows");
+    }
+    int64_t now_ns = kl_clock_mono_ns();
+    me->awaited = id;
+    me->waiting_since_ns = me->waiting_since_ns != 0 ? me->waiting_since_ns : now_ns;
+    holder->contended_since_ns = holder->contended_since_ns != 0 ? holder->contended_since_ns : now_ns;
+    return KL_E_DECLINED;
 }
 
 static enum kl_rc take(struct kl__locker *me, uint64_t id, struct kl_err *err) {
     struct kl__locks *l = me->locks;
-    struct kl__locker *holder = holder_of(l, id);
+    struct kl__locker *holder = holder_of(me, id);
     if (holder != NULL) {
-        return holder == me ? KL_OK : await(me, id, err);
+        return holder == me ? KL_OK : await(me, holder, id, err);
     }
     kl_map_put(&l->holders, kl_slice(&id, sizeof(id)), me);
     KL_GROW(me->held, me->cap, me->n_held + 1);
@@ -66,7 +81,12 @@ static enum kl_rc take(struct kl__locker *me, uint64_t id, struct kl_err *err) {
 enum kl_rc kl__locks_begin(struct kl__locker *me, const struct kl__workspace *ws) {
     if (me->awaited != 0) {
         pthread_mutex_lock(&me->locks->lock);
-        me->awaited = holder_of(me->locks, me->awaited) != NULL ? me->awaited : 0;
+        struct kl__locker *holder = holder_of(me, me->awaited);
+        if (holder == NULL) {
+            me->awaited = 0;
+        } else if (holder->contended_since_ns == 0) { /* the lock has changed hands */
+            holder->contended_since_ns = kl_clock_mono_ns();
+        }
         pthread_mutex_unlock(&me->locks->lock);
     }
     me->releases = me->locks->releases;
@@ -135,9 +155,14 @@ enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *w
 
 void kl__locks_retract(const struct kl__locker *me, struct kl__workspace *ws) { ws->writer.depends = me->depends; }
 
+void kl__locks_end_wait(struct kl__locker *me) {
+    me->awaited = 0;
+    me->waiting_since_ns = 0;
+}
+
 void kl__locks_release(struct kl__locker *me) {
     struct kl__locks *l = me->locks;
-    me->awaited = 0;
+    kl__locks_end_wait(me);
     if (me->n_held == 0) {
         return;
     }

@@ -280,7 +280,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
     t->state = KL__OPEN;
-    t->locker.awaited = 0; /* the statement that waited has failed */
+    kl__locks_end_wait(&t->locker); /* the statement that waited has failed */
     return kl__open_charge(t, err);
 }
 
@@ -351,7 +351,7 @@ static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
     if (t->taken || t->state == KL__OPEN_TIMED_OUT) {
         return !t->taken && idle_ns > TIMED_OUT_NS;
     }
-    if (idle_ns > t->e->o.transaction_idle_ms * 1000000) {
+    if (idle_ns > t->e->o.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
         t->state = KL__OPEN_TIMED_OUT;
         t->taken = true; /* by the sweep */
         t->timed_out = *s->idle;
