@@ -14,6 +14,10 @@
 struct history {
     uint32_t version; /* of the table */
     bool has_watchers;
+    uint64_t commit_no; /* the last commit that changed the table; the next three are about it */
+    int64_t steps;      /* left of its budget; past it the changes count as unknown */
+    size_t n_changes;
+    bool all_stale;    /* no watcher needs to see further changes */
     int64_t since;     /* nothing is known of changes up to this _seq */
     int64_t changed[]; /* by column: _seq of the last UPDATE that gave it another value */
 };
@@ -107,7 +111,13 @@ static void follow_change(
     struct kl_live__registry *r, struct history *h, const struct kl_change *c, int64_t first_seq) {
     struct kl_live__partition *p = h->has_watchers ? kl_live__registry_partition(r, c->table->id, KL_SLICE_NONE) : NULL;
     struct kl_live__versions v = {.change = c};
-    bool unknown = c->op == KL_CHANGE_MANY || c->table->version != h->version;
+    if (h->commit_no != r->commit_no) {
+        h->commit_no = r->commit_no;
+        h->steps = KL_LIVE__COMMIT_STEPS;
+        h->n_changes = 0;
+        h->all_stale = false;
+    }
+    bool unknown = c->op == KL_CHANGE_MANY || c->table->version != h->version || h->steps <= 0;
     kl_arena_reset(&r->arena);
     if (!unknown && (p != NULL || c->op == KL_CHANGE_UPDATE)) {
         kl_live__decode_versions(&r->arena, &v, c->table);
@@ -118,10 +128,13 @@ static void follow_change(
     } else if (c->op == KL_CHANGE_UPDATE) {
         note_update(h, &v);
     }
-    if (p == NULL) {
+    if (p == NULL || h->all_stale) {
+        h->steps -= v.table != NULL ? kl_live__change_steps(c, ++h->n_changes, 0) : 0;
         return;
     }
     unknown ? kl_live__registry_find_partition(r, p) : kl_live__registry_find_versions(r, p, &v);
+    h->steps -= kl_live__change_steps(c, ++h->n_changes, r->n_matches);
+    h->all_stale = unknown;
     for (size_t i = 0; i < r->n_matches; i++) {
         struct kl_live__group *w = r->matches[i];
         if (w->subquery > 0 && !w->guarded->is_stale && (unknown || alters_set(r, w, h, &v))) {

@@ -30,7 +30,7 @@
  *     act_as, system_live, sync
  *     catch_up
  *     rerun, flush_events, sets                match_changes, table_changed
- *     rerun_watches
+ *     rerun_watches, rerun_turns
  *     sync_point
  *     subscription                             guarded, watch
  *     load, load_rows, load_sets, reader       change_batch, registry, versions
@@ -379,15 +379,16 @@ struct kl_live__group {
     struct kl_live__rerun *rerun;    /* loop; NULL: none, or it has not begun */
     union {
         struct kl_live__sub *one, **many;
-    } subs;            /* loop: members */
-    uint32_t n_subs;   /* loop */
-    uint32_t holds;    /* loop: subscriptions, sync points and loads that point here */
-    uint32_t left;     /* loop: members that left since the writer was last told */
-    uint32_t joins;    /* writer: members that joined, less those that left as far as it was told */
-    bool lost;         /* writer: the loop is too far behind; until the next sync point nothing more is sent */
-    bool leaving;      /* loop: the writer is asked whether it can forget the group */
-    uint8_t lane;      /* constant: of the subscription that it was made for */
-    uint16_t subquery; /* constant. 0: it is a group; else a watcher, of this subquery of the plan, from 1 */
+    } subs;          /* loop: members */
+    uint32_t n_subs; /* loop */
+    uint32_t holds;  /* loop: subscriptions, sync points and loads that point here */
+    uint32_t left;   /* loop: members that left since the writer was last told */
+    bool leaving;    /* loop: the writer is asked whether it can forget the group */
+    /* The compiler may read the next four fields with one load, so the loop must write nothing in their word. */
+    _Alignas(8) uint32_t joins; /* writer: members that joined, less those that left as far as it was told */
+    bool lost;                  /* writer: the loop is too far behind; until the next sync point nothing more is sent */
+    uint8_t lane;               /* constant: of the subscription that it was made for */
+    uint16_t subquery;          /* constant. 0: it is a group; else a watcher, of this subquery of the plan, from 1 */
     struct kl_live__guarded *guarded; /* constant, owned; NULL: the plan has no subqueries */
     /* loop: called when nobody holds the group. NULL: free it */
     void (*unused)(struct kl_live__group *g);
@@ -452,6 +453,24 @@ void kl_live__rerun_invalidate(struct kl_live__group *g); /* something that the 
 bool kl_live__rerun_is_current(const struct kl_live__group *g); /* nothing has, since the last run that has ended */
 void kl_live__reruns_free(struct kl_live__hub *h);              /* at the end: no thread runs any more */
 
+/* ---- turns of re-run queries (rerun_turns.c); on the loop ---- */
+struct kl_live__turn {
+    struct kl_live__run_queue *queue; /* of the user for whom it waits or runs; NULL: it does neither */
+    struct kl_live__turn *next;
+};
+/* Returns the number of runs that wait or run for a user. */
+size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user);
+/* Appends a run to the queue of a user. */
+void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
+/* Returns the next run that may start, which counts as running from now on, or NULL. */
+struct kl_live__turn *kl_live__turn_next(struct kl_live__hub *h);
+/* Returns the user for whom it waits or runs, borrowed until it ends. */
+struct kl_slice kl_live__turn_user(const struct kl_live__turn *t);
+/* Ends a turn that kl_live__turn_next has returned. */
+void kl_live__turn_end(struct kl_live__hub *h, struct kl_live__turn *t);
+/* Frees the queues. No thread runs any longer. */
+void kl_live__turns_free(struct kl_live__hub *h);
+
 /* ---- hubs (hub.c): what the subscriptions of one loop share ---- */
 struct kl_live__slot_waiter {
     struct kl_live__slot_waiter *next;
@@ -480,11 +499,14 @@ struct kl_live__hub {
     struct kl_live__lane lanes[KL_LIVE__LANES];
     size_t n_slot_waiters;
     unsigned n_loads, last_lane;
-    struct kl_live__load *waiting_loads; /* they wait for their clients and hold a snapshot */
-    struct kl_delayed sweep;             /* breaks off those whose snapshots are old */
-    bool sweeping;                       /* `sweep` is posted */
-    struct kl_live__map reruns;          /* groups of re-run queries */
-    struct kl_live__rerun *run_queue, *last_run;
+    struct kl_live__load *waiting_loads;                 /* they wait for their clients and hold a snapshot */
+    struct kl_delayed sweep;                             /* breaks off those whose snapshots are old */
+    bool sweeping;                                       /* `sweep` is posted */
+    struct kl_live__map reruns;                          /* groups of re-run queries */
+    struct kl_delayed evict;                             /* ends those whose results hold memory that others need */
+    bool evicting;                                       /* `evict` is posted */
+    struct kl_map run_queues;                            /* user -> struct kl_live__run_queue, owned */
+    struct kl_live__run_queue *first_queue, *last_queue; /* those with waiting runs, in the order of their turns */
     unsigned n_runs;
     struct kl_live__sub **flush_subs; /* they asked to hear of flushes */
     size_t n_flush_subs, cap_flush_subs;

@@ -11,12 +11,16 @@
  * The message is encoded once for each plan and kind, without the subscription's id, which the loop adds.
  *
  * The filters of one user get a fifth of the writer's time, and 25 ms at once (a leaky bucket). Past that his
- * subscriptions fall behind, and catch up in the query pool, where users take turns. */
+ * subscriptions fall behind, and catch up in the query pool, where users take turns.
+ *
+ * The changes of one commit to one partition have a budget of steps, too. Past it all subscriptions of the partition
+ * read the rest of the commit from storage, so that a large commit does not hold up the writer. */
 #include "live/registry.h"
 
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
 #define TEST_NS_MAX 1000000 /* charged for one row: more is a thread that did not run */
+#define ALL_LOST INT64_MIN  /* the steps of a partition whose listeners need nothing more of this commit */
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 
@@ -145,13 +149,27 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     }
     KL_ASSERT(c->seq > p->last_seq); /* cursors depend on it */
     p->last_seq = c->seq;
+    if (p->matched_no != r->commit_no) {
+        p->matched_no = r->commit_no;
+        p->steps = KL_LIVE__COMMIT_STEPS;
+        p->n_changes = 0;
+    }
+    if (p->steps == ALL_LOST) {
+        return;
+    }
+    struct kl_change rest = {.op = KL_CHANGE_MANY, .table = c->table, .prev_seq = c->seq};
+    if (p->steps <= 0 && c->op != KL_CHANGE_MANY) {
+        v.change = &rest;
+    }
     kl_arena_reset(&r->arena);
     kl_live__watches_match(r, p, &v);
-    if (c->op == KL_CHANGE_MANY) {
-        lose_groups(r, p, c->prev_seq);
+    if (v.change->op == KL_CHANGE_MANY) {
+        lose_groups(r, p, v.change->prev_seq);
+        p->steps = ALL_LOST;
         return;
     }
     kl_live__registry_find_versions(r, p, &v);
+    p->steps -= kl_live__change_steps(c, ++p->n_changes, r->n_matches);
     for (size_t i = 0; i < r->n_matches; i++) { /* may end the last group of the partition, which frees p */
         match_group(r, &v, r->matches[i]);
     }

@@ -13,6 +13,15 @@ struct kl_live__interval_col {
     uint16_t col;
     struct kl_intervals intervals;
 };
+/* The budget (base/steps.h) for matching the changes of one commit to one partition. */
+#define KL_LIVE__COMMIT_STEPS ((int64_t)30 * KL_BRIEF_STEPS)
+/* Returns the cost of the nth change of a partition in a commit, for which n_groups were found. Groups count only from
+ * more changes on than a batch has commands: many subscribers alone are no reason to make them all read from
+ * storage. */
+static inline int64_t kl_live__change_steps(const struct kl_change *c, size_t nth, size_t n_groups) {
+    size_t bytes = n_groups > 0 ? c->new_row.len + c->old_row.len : 0;
+    return (int64_t)(1000 + 2 * bytes + (nth > 1000 ? 200 * n_groups : 0));
+}
 /* A partition that somebody listens to. */
 struct kl_live__partition {
     struct kl_live__map_link link; /* in registry->parts */
@@ -25,6 +34,9 @@ struct kl_live__partition {
     uint32_t n_watches, n_told;     /* n_told: of the last commit */
     uint64_t commit_no;             /* the last one that changed it while it had watches */
     int64_t changed_ns;             /* when that one was visible, or a little later */
+    uint64_t matched_no;            /* the last commit whose changes were matched here; the next two are about it */
+    int64_t steps;                  /* left of its budget: match_changes.c */
+    size_t n_changes;
     struct kl_live__eq_col *eq;
     struct kl_live__interval_col *range;
     uint16_t n_eq, n_range, user_len;

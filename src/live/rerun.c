@@ -8,7 +8,7 @@
  * Until the first run has ended, whole partitions are watched. After each run the writers get its reads, if they are
  * others than before (rerun_watches.c), and the next run waits for their replies.
  *
- *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (too many run) --> RUNNING in the query pool
+ *     IDLE --invalidated--> DELAYED (too soon) --> QUEUED (rerun_turns) ---> RUNNING in the query pool
  *       ^                                                                       |
  *       +------ differences to LIVE subscribers, the whole result to others <---+
  *
@@ -27,7 +27,7 @@
 
 #include "live/result.h"
 
-#define RUNS_MAX 4 /* of one loop at a time */
+#define EVICT_MS 500 /* between two checks whether results hold memory that others need */
 #define CLOCK_MS 1000
 #define CLOCK_MAX_MS (60 * 1000) /* months are not equally long; and a group that nobody reads waits for its timer */
 
@@ -48,7 +48,7 @@ struct kl_live__rerun {
     struct kl_delayed timer;
     struct kl_delayed clock;        /* time may have changed the result */
     bool ticking;                   /* it is set */
-    struct kl_live__rerun *next;    /* in hub->run_queue */
+    struct kl_live__turn turn;      /* while QUEUED or RUNNING */
     struct kl_live__query *rebound; /* the same text, bound to a newer catalog: this is what runs. NULL: the group's */
     /* whoever runs it, loop or pool */
     struct kl_live__result *result;
@@ -68,9 +68,9 @@ static void schedule_run(struct kl_live__rerun *r);
 
 static void move_run(struct kl_live__rerun *r, enum run_state to) {
     static const uint8_t allowed[] = {
-        [IDLE] = 1 << DELAYED | 1 << QUEUED | 1 << RUNNING,
+        [IDLE] = 1 << DELAYED | 1 << QUEUED,
         [DELAYED] = 1 << IDLE,
-        [QUEUED] = 1 << IDLE,
+        [QUEUED] = 1 << IDLE | 1 << RUNNING,
         [RUNNING] = 1 << IDLE,
     };
     KL_ASSERT(allowed[r->state] & 1 << to);
@@ -302,25 +302,67 @@ static void rebind_query(struct kl_live__rerun *r) {
 
 /* ---- when to run ---- */
 
-static void start_run(struct kl_live__rerun *r) {
-    kl_live__group_hold(r->group);
-    move_run(r, RUNNING);
-    r->dirty = r->renewed = false;
-    r->ran_ms = kl_clock_mono_ms();
-    r->group->hub->n_runs++;
-    r->place = (struct kl_turn){.task.run = run_query};
-    kl_engine_pool_post_for(r->group->hub->live->engine, &r->place, kl_live__query_user(r->group->query));
+/* Starts the runs whose turn it is. A run keeps the hold on its group that it has had in the queue. */
+static void start_queued(struct kl_live__hub *h) {
+    for (struct kl_live__turn *t; (t = kl_live__turn_next(h)) != NULL;) {
+        struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
+        if (r->group->n_subs == 0) {
+            kl_live__turn_end(h, t);
+            move_run(r, IDLE);
+            kl_live__group_unhold(r->group);
+            continue;
+        }
+        move_run(r, RUNNING);
+        r->dirty = r->renewed = false;
+        r->ran_ms = kl_clock_mono_ms();
+        r->place = (struct kl_turn){.task.run = run_query};
+        kl_engine_pool_post_for(h->live->engine, &r->place, kl_live__turn_user(t));
+    }
 }
 
-static void start_queued(struct kl_live__hub *h) {
-    while (h->run_queue != NULL && h->n_runs < RUNS_MAX) {
-        struct kl_live__rerun *r = h->run_queue;
-        h->run_queue = r->next;
-        move_run(r, IDLE);
-        if (r->group->n_subs > 0) {
-            start_run(r);
+static void watch_memory(struct kl_live__hub *h);
+
+/* Ends the subscribers of one group whose result the memory budget evicts. Groups may be freed meanwhile, so the search
+ * begins again after each. Returns false if there is none; then *ret_any says whether any result is charged. */
+static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
+    *ret_any = false;
+    for (struct kl_live__map_link *at = kl_live__map_next(&h->reruns, NULL); at != NULL;
+         at = kl_live__map_next(&h->reruns, at)) {
+        struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
+        struct kl_live__rerun *r = g->rerun;
+        if (r->state == RUNNING || g->n_subs == 0) { /* the end of a run starts the timer again */
+            continue;
         }
-        kl_live__group_unhold(r->group);
+        *ret_any |= r->charge.taken > 0;
+        if (kl_charge_is_evicted(&r->charge)) {
+            r->over = true;
+            kl_live__group_hold(g);
+            end_subscribers(r, "SUBSCRIPTION_FAILED", KL_BUDGET_EVICTED);
+            kl_live__group_unhold(g);
+            return true;
+        }
+    }
+    return false;
+}
+
+static void run_eviction(struct kl_task *t) {
+    struct kl_live__hub *h = KL_CONTAINER_OF(t, struct kl_live__hub, evict.task);
+    bool any;
+    kl_live__hub_begin(h);
+    h->evicting = false;
+    while (evict_one(h, &any)) {
+    }
+    if (any) {
+        watch_memory(h);
+    }
+    kl_live__hub_end(h);
+}
+
+static void watch_memory(struct kl_live__hub *h) {
+    if (!h->evicting) {
+        h->evicting = true;
+        h->evict.task.run = run_eviction;
+        kl_loop_post_later(h->loop, &h->evict, EVICT_MS);
     }
 }
 
@@ -369,7 +411,10 @@ static void run_back(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
     struct kl_live__hub *h = r->group->hub;
     kl_live__hub_begin(h);
-    h->n_runs--;
+    kl_live__turn_end(h, &r->turn);
+    if (r->charge.taken > 0) {
+        watch_memory(h);
+    }
     kl_count(&h->runs, 1);
     move_run(r, IDLE);
     if (r->rc == KL_OK) {
@@ -396,11 +441,20 @@ static void run_timer(struct kl_task *t) {
     kl_live__group_unhold(r->group);
 }
 
-static void enqueue_run(struct kl_live__rerun *r) {
-    struct kl_live__hub *h = r->group->hub;
-    r->next = NULL;
-    *(h->run_queue == NULL ? &h->run_queue : &h->last_run->next) = r;
-    h->last_run = r;
+/* Returns the user in whose turn the query runs. If users share it, that is the one with the fewest runs, so that no
+ * subscriber can delay it for the others. */
+static struct kl_slice choose_user(const struct kl_live__group *g) {
+    struct kl_slice best = kl_live__query_user(g->query);
+    size_t fewest = best.len > 0 ? 0 : SIZE_MAX;
+    for (uint32_t i = 0; fewest > 0 && i < g->n_subs; i++) {
+        struct kl_slice user = kl_live__client_user(kl_live__group_sub(g, i)->client);
+        size_t n = kl_live__turns_count(g->hub, user);
+        if (n < fewest) {
+            fewest = n;
+            best = user;
+        }
+    }
+    return best;
 }
 
 static void schedule_run(struct kl_live__rerun *r) {
@@ -414,12 +468,11 @@ static void schedule_run(struct kl_live__rerun *r) {
         move_run(r, DELAYED);
         r->timer.task.run = run_timer;
         kl_loop_post_later(h->loop, &r->timer, due - now);
-    } else if (h->n_runs >= RUNS_MAX || h->run_queue != NULL) {
+    } else {
         kl_live__group_hold(r->group);
         move_run(r, QUEUED);
-        enqueue_run(r);
-    } else {
-        start_run(r);
+        kl_live__turn_wait(h, &r->turn, choose_user(r->group));
+        start_queued(h);
     }
 }
 
@@ -464,6 +517,7 @@ void kl_live__reruns_free(struct kl_live__hub *h) {
     for (struct kl_live__map_link *at; (at = kl_live__map_next(&h->reruns, NULL)) != NULL;) {
         free_rerun(KL_CONTAINER_OF(at, struct kl_live__group, link));
     }
+    kl_live__turns_free(h);
 }
 
 static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl_live__query *q) {
