@@ -351,11 +351,12 @@ struct kl_change {
     enum kl_change_op op;
     struct kl_table *table; /* version that wrote it; borrowed for the call */
     uint16_t shard;
-    struct kl_slice user;    /* partition owner; empty for a shared table */
-    int64_t seq;             /* of the new version or tombstone; of an expired STREAM row: a fresh one */
-    int64_t prev_seq;        /* version replaced or removed, 0 for an insert */
-    struct kl_slice new_row; /* row bytes; a tombstone for DELETE; borrowed for the call */
-    struct kl_slice old_row; /* row bytes of prev_seq; empty for an insert */
+    struct kl_slice user;               /* partition owner; empty for a shared table */
+    int64_t seq;                        /* of the new version or tombstone; of an expired STREAM row: a fresh one */
+    int64_t prev_seq;                   /* version replaced or removed, 0 for an insert */
+    struct kl_slice new_row;            /* row bytes; a tombstone for DELETE; borrowed for the call */
+    struct kl_slice old_row;            /* row bytes of prev_seq; empty for an insert */
+    const struct kl_verdicts *verdicts; /* of the conditions of topic sources (kl_publisher_test), or NULL; borrowed */
 };
 
 /* ---- snapshots ---- */

@@ -205,9 +205,11 @@ enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *r
     if (rc == KL_OK) {
         return KL_OK;
     }
-    *ev->steps = kl_steps_brief();
+    struct kl_steps steps = kl_steps_brief();
+    struct kl_eval of_ranges = *ev;
+    of_ranges.steps = &steps;
     *ret = false;
-    for (r = kl_standing_ranges(p, ev, &r) == KL_OK ? r : NULL; r != NULL; r = r->next) {
+    for (r = kl_standing_ranges(p, &of_ranges, &r) == KL_OK ? r : NULL; r != NULL; r = r->next) {
         for (size_t i = 0; i < s->n_slots; i++) {
             if (s->slots[i] == r->col && !is_in_range(r, &ev->row[i])) {
                 return KL_OK;

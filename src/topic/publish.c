@@ -2,7 +2,11 @@
  *
  * The sources of all topics are compiled once a catalog version, sorted by table, so that a table without one costs its
  * writers a binary search. Offsets are given at the commit, under a lock that is held until it is done: so they follow
- * the commits of all writers, and a commit that fails leaves no gap. */
+ * the commits of all writers, and a commit that fails leaves no gap.
+ *
+ * The conditions of sources are evaluated by the statement that changes a row, within its budget of steps, and so in
+ * the query pool if they take long. The commit evaluates only those that have no verdict: conditions that were added in
+ * the meantime, and those of STREAM rows that expire or are evicted. */
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -14,12 +18,20 @@ struct route {
     struct kl_table *table; /* counted */
     const struct kl_topic_source *source;
     struct kl_expr *filter;
+    uint64_t hash; /* of the condition and the table version that it is bound to */
+};
+/* The results of conditions for one row. Equal hashes mean equal results, whichever catalog they were compiled from. */
+struct kl_verdicts {
+    const struct kl_verdicts *next;
+    uint64_t hash;
+    bool passes;
 };
 struct kl_publisher {
     struct kl_topics *ts;
     struct route *routes; /* by table id */
     size_t n_routes, cap_routes;
     struct kl_arena filters; /* of routes */
+    struct kl_map loaded;    /* id and version of the tables of kl_publisher_load */
     struct kl_topic_op *ops; /* their texts are in `texts` */
     size_t n_ops, cap_ops;
     struct kl_arena texts;
@@ -57,6 +69,7 @@ void kl_publisher_free(struct kl_publisher *p) {
     KL_ASSERT(!p->publishing);
     kl_publisher_cut(p, 0);
     clear_routes(p);
+    kl_map_deinit(&p->loaded);
     kl_arena_deinit(&p->filters);
     kl_arena_deinit(&p->texts);
     kl_arena_deinit(&p->row);
@@ -73,24 +86,27 @@ static int compare_routes(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat) {
-    clear_routes(p);
-    kl_topic__wake_dropped(p->ts, cat);
+/* Adds the routes of one table, or of all tables if `only` is NULL. */
+static void add_routes(struct kl_publisher *p, struct kl_cat *cat, const struct kl_table *only) {
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         for (size_t k = 0; k < t->n_sources; k++) {
             const struct kl_topic_source *s = &t->sources[k];
             struct kl_table *table = kl_cat_table_by_id(cat, s->table_id);
-            if (table == NULL) {
-                continue; /* dropped */
+            if (table == NULL || (only != NULL && table != only)) {
+                continue; /* dropped, or not wanted */
             }
             struct route r = {.topic = t, .table = table, .source = s};
             struct kl_err err;
+            if (s->filter) {
+                r.hash = XXH3_64bits_withSeed(s->filter, strlen(s->filter), table->version);
+            }
             if (s->filter && kl_sql_bind_check(table, kl_slice_str(s->filter), &p->filters, &r.filter, &err) != KL_OK) {
-                kl_log_warn("topic",
-                    "the condition of a source of %.*s no longer fits table %.*s, every row becomes a "
-                    "message: %s",
-                    KL_FMT(t->qualified), KL_FMT(table->qualified), err.msg);
+                if (only == NULL) {
+                    kl_log_warn("topic",
+                        "the condition of a source of %.*s no longer fits table %.*s, every row becomes a message: %s",
+                        KL_FMT(t->qualified), KL_FMT(table->qualified), err.msg);
+                }
                 r.filter = NULL;
             }
             kl_topic_ref(t);
@@ -101,6 +117,20 @@ void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat) {
     }
     if (p->n_routes > 1) {
         qsort(p->routes, p->n_routes, sizeof(*p->routes), compare_routes);
+    }
+}
+
+void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat) {
+    clear_routes(p);
+    kl_topic__wake_dropped(p->ts, cat);
+    add_routes(p, cat, NULL);
+}
+
+void kl_publisher_load(struct kl_publisher *p, struct kl_cat *cat, const struct kl_table *table) {
+    const uint32_t key[] = {table->id, table->version};
+    if (kl_cat_n_topics(cat) > 0 && kl_map_get(&p->loaded, kl_slice(key, sizeof(key))) == NULL) {
+        kl_map_put(&p->loaded, kl_slice(key, sizeof(key)), p);
+        add_routes(p, cat, kl_cat_table_by_id(cat, table->id));
     }
 }
 
@@ -123,23 +153,67 @@ bool kl_publisher_wants(const struct kl_publisher *p, uint32_t table_id) {
     return i < p->n_routes && p->routes[i].table->id == table_id;
 }
 
-/* A row for which the condition cannot be worked out becomes a message: nothing is lost unheard. */
-static bool passes(struct kl_publisher *p, const struct route *r, const struct kl_change *c) {
+bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum kl_change_op op) {
+    for (size_t k = find_routes(p, table_id); k < p->n_routes && p->routes[k].table->id == table_id; k++) {
+        if (p->routes[k].source->op == op) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Evaluates the condition of a route. A row for which that fails, or exceeds `steps`, becomes a message, so that none
+ * is lost silently. */
+static bool evaluate(struct kl_publisher *p, const struct route *r, const struct kl_change *c, struct kl_steps *steps) {
     struct kl_row_view view;
     struct kl_err err;
     bool chosen = true;
-    if (r->filter == NULL) {
-        return true;
-    }
     kl_arena_reset(&p->row);
     struct kl_val *vals = KL_ARENA_ARRAY(&p->row, struct kl_val, r->table->n_cols);
     enum kl_rc rc = vals ? kl_table_open_row(r->table, c->new_row, c->seq, &view) : KL_E_NOMEM;
     for (size_t i = 0; rc == KL_OK && i < r->table->n_cols; i++) {
         rc = kl_table_get(r->table, &view, (unsigned)i, &p->row, &vals[i]);
     }
-    struct kl_steps steps = kl_steps_brief();
-    struct kl_eval ev = {.row = vals, .arena = &p->row, .now_us = kl_clock_wall_us(), .steps = &steps};
+    struct kl_eval ev = {.row = vals, .arena = &p->row, .now_us = kl_clock_wall_us(), .steps = steps};
     return rc != KL_OK || kl_expr_test_row(r->filter, &ev, &chosen, &err) != KL_OK || chosen;
+}
+
+/* A STREAM row that replaces an older one of the same key counts as inserted. */
+static enum kl_change_op op_of(const struct kl_change *c) {
+    return c->table->type == KL_TABLE_STREAM && c->op == KL_CHANGE_UPDATE ? KL_CHANGE_INSERT : c->op;
+}
+
+enum kl_rc kl_publisher_test(
+    struct kl_publisher *p, struct kl_change *c, struct kl_arena *arena, struct kl_steps *steps, struct kl_err *err) {
+    c->verdicts = NULL;
+    for (size_t k = find_routes(p, c->table->id); k < p->n_routes && p->routes[k].table->id == c->table->id; k++) {
+        const struct route *r = &p->routes[k];
+        if (r->filter == NULL || r->source->op != op_of(c) || r->table->version != c->table->version) {
+            continue;
+        }
+        struct kl_steps own = kl_steps_brief();
+        struct kl_verdicts *v = KL_ARENA_NEW(arena, struct kl_verdicts);
+        if (v == NULL) {
+            return kl_fail(err, KL_E_TOO_LARGE, "the statement changes more rows than one commit can hold");
+        }
+        *v = (struct kl_verdicts){.next = c->verdicts, .hash = r->hash, .passes = evaluate(p, r, c, &own)};
+        c->verdicts = v;
+        KL_TRY(kl_steps_charge(steps, (uint64_t)(KL_BRIEF_STEPS - own.left), err));
+    }
+    return KL_OK;
+}
+
+static bool passes(struct kl_publisher *p, const struct route *r, const struct kl_change *c) {
+    if (r->filter == NULL) {
+        return true;
+    }
+    for (const struct kl_verdicts *v = c->verdicts; v != NULL; v = v->next) {
+        if (v->hash == r->hash) {
+            return v->passes;
+        }
+    }
+    struct kl_steps steps = kl_steps_brief();
+    return evaluate(p, r, c, &steps);
 }
 
 /* For good: the same text is in the same partition after a restart too. */
@@ -248,7 +322,7 @@ static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *c
     struct kl_batch *batch, struct kl_err *err) {
     for (size_t i = 0; i < n; i++) {
         struct kl_change c = changes[i];
-        if (c.table->type == KL_TABLE_STREAM && c.op == KL_CHANGE_UPDATE) { /* it was inserted, over an older one */
+        if (op_of(&c) != c.op) {
             c.op = KL_CHANGE_INSERT;
             c.old_row = KL_SLICE_NONE;
         }

@@ -51,6 +51,16 @@ void kl_publisher_free(struct kl_publisher *p);
 void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat);
 /* Whether changes of the table become messages. */
 bool kl_publisher_wants(const struct kl_publisher *p, uint32_t table_id);
+/* Returns whether changes of one kind do. */
+bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum kl_change_op op);
+
+/* Compiles the sources of one table, unless the publisher has them already. This is for the publisher of a transaction,
+ * which is never refreshed and never publishes. */
+void kl_publisher_load(struct kl_publisher *p, struct kl_cat *cat, const struct kl_table *table);
+/* Evaluates the conditions of the sources of c->table, and sets c->verdicts in `arena`, so that kl_publish need not
+ * evaluate them. The work is charged to `steps`, whose error is returned. */
+enum kl_rc kl_publisher_test(
+    struct kl_publisher *p, struct kl_change *c, struct kl_arena *arena, struct kl_steps *steps, struct kl_err *err);
 
 /* What a commit does to topics beside its rows. Texts are copied. */
 struct kl_topic_op {

@@ -33,6 +33,10 @@ enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, in
     };
     const struct kl_session *session = d->cmd->ctx->session;
     KL_TRY(kl__keeps_history(d->t, session) ? kl__journal_begin(d->w, session, d->err) : KL_OK);
+    if (d->w->kind == KL__PRIVATE) {
+        kl_publisher_load(d->w->publisher, d->w->cat, d->t);
+    }
+    KL_TRY(kl_publisher_test(d->w->publisher, &c, &d->w->drain, &d->cmd->ctx->steps, d->err));
     return kl__writer_change(d->w, &c, d->err);
 }
 

@@ -308,6 +308,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     }
     d->max_key = max_key_of(d, n);
     KL_TRY(d->cmd->given != NULL ? insert_given(&in) : insert_values(&in));
-    const struct kl__stream_rows rows = {d->t, d->scope, in.stream, in.n_stream, d->guarding != NULL};
+    const struct kl__stream_rows rows = {
+        d->t, d->scope, in.stream, in.n_stream, d->guarding != NULL, &d->cmd->ctx->steps};
     return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->w, &rows, d->err) : KL_OK;
 }

@@ -8,6 +8,7 @@
 #include "engine/history/history.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/standing_ops.h"
+#include "sql/expr/node.h"
 
 #include <stdlib.h>
 
@@ -311,8 +312,29 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
     return KL_OK;
 }
 
+/* Returns whether the statement deletes all rows of a STREAM partition, and nothing needs them one by one. */
+static bool clears_stream(struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound->plan;
+    if (d->t->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->given != NULL || d->guarding != NULL ||
+        p->write->n_returning > 0 || d->cmd->ctx->session->allowance != NULL ||
+        kl_publisher_wants_op(d->w->publisher, d->t->id, KL_CHANGE_DELETE)) {
+        return false;
+    }
+    const struct kl_expr *filter = p->dml->filter;
+    bool passes = false;
+    if (filter != NULL && filter->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) {
+        return false;
+    }
+    return kl_expr_test_row(filter, &d->ev, &passes, NULL) == KL_OK && passes;
+}
+
 enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     const struct kl_plan *plan = d->cmd->bound->plan;
+    size_t cleared = clears_stream(d) ? kl__stream_clear(d->shard->streams, d->w, d->t, d->scope.user) : 0;
+    if (cleared > 0) {
+        d->cmd->affected += cleared;
+        return KL_OK;
+    }
     struct matches m = {.end = &m.first};
     struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
     struct kl_val *vals = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);

@@ -176,7 +176,8 @@ static void write_done(struct kl_task *t) {
     if (r->rc == KL_E_COSTLY) {
         r->rc = kl_fail(r->err, KL_E_EXEC,
             "an expression takes too long for a write to a STREAM table, where others wait for it; "
-            "simplify its CHECK or RETURNING, write shorter values, or let a query make them: INSERT .. SELECT");
+            "simplify its CHECK, RETURNING or topic conditions, write shorter values, or let a query make them: INSERT "
+            ".. SELECT");
     }
     end_write(r);
 }

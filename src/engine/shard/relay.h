@@ -30,6 +30,7 @@ enum kl__relay_kind {
     KL__RELAY_SHARD,
     KL__RELAY_LEASES, /* topic/leases.c */
     KL__RELAY_WHOLE,  /* empty: the copy is complete */
+    KL__RELAY_CLEAR,  /* stream_relay.c; since format 4 */
 };
 struct kl__relay_record {
     uint8_t kind;

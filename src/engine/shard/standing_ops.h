@@ -11,9 +11,11 @@ struct kl__standing_ops {
     /* Whether a query of the topic reads the table. Any thread. */
     bool (*feeds)(struct kl_engine *e, const struct kl_table *t, uint32_t topic);
     /* A command of a shared batch has made changes: a transaction ends at w->n_changes. */
-    void (*end_command)(struct kl__writer *w);
+    void (*end_command)(struct kl__writer *w, struct kl__cmd *c);
     /* Before a commit: adds what w->changes mean for the queries, to the batches and to the publisher. */
     enum kl_rc (*match)(struct kl__writer *w, struct kl_err *err);
+    /* After that commit, before its commands are finished: holds those whose matching has been deferred. */
+    void (*end_commit)(struct kl__writer *w, bool committed);
     /* The catalog has changed. draft: the one that a commit of rows and definitions will publish; NULL: the newest. */
     void (*refresh)(struct kl_engine *e, struct kl_cat *draft);
     /* Between two batches: posts the work that is due. Returns when to call again (mono ns), or INT64_MAX. */

@@ -12,15 +12,21 @@
  * A shared stream is one partition without a user. Its rows remember who wrote them, and the bounds are those of each
  * writer's share: room is made among his own rows, so nobody pushes out another's.
  *
+ * Every user is guaranteed a part of the memory. Within it a write is accepted even if the memory is full, and rows of
+ * the largest holders are evicted afterwards (stream_evict.c).
+ *
  * In a cluster the leader does all this, and the others do as it says: stream_relay.c. */
 #include "engine/shard/stream.h"
+#include "base/format.h"
 
 #include <stdlib.h>
 
 #define GAPS_MIN 64 /* so many empty entries are nothing to tidy up for */
 /* The share of a user in a shared stream is small, since every reader looks at all rows. */
-#define GUARDED_ROWS 1000 /* unless the table says otherwise */
-#define GUARDED_PARTS 64  /* of the memory of all streams, he gets one */
+#define GUARDED_ROWS 1000   /* unless the table says otherwise */
+#define GUARDED_PARTS 64    /* of the memory of all streams, he gets one */
+#define GUARANTEED_PARTS 16 /* a user may always hold one such part of the memory of all streams */
+#define EXCESS_PARTS 8      /* until the eviction has caught up, the memory may be exceeded by one such part */
 
 struct share {
     uint64_t rows, bytes;
@@ -61,6 +67,10 @@ void kl__streams_free(struct kl__streams *s) {
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
         part_free(en->value);
     }
+    for (size_t it = 0; (en = kl_map_next(&s->holders, &it)) != NULL;) {
+        free(en->value);
+    }
+    kl_map_deinit(&s->holders);
     kl_map_deinit(&s->parts);
     free(s->heap);
     pthread_rwlock_destroy(&s->lock);
@@ -157,12 +167,68 @@ static struct kl__ring *part_make(struct kl__streams *s, struct kl_table *t, str
     return p;
 }
 
-static void part_remove(struct kl__streams *s, struct kl__ring *p) {
+uint64_t kl__stream_held(const struct kl__streams *s, struct kl_slice user) {
+    const struct kl__stream_holder *h = kl_map_get(&s->holders, user);
+    return h != NULL ? h->bytes : 0;
+}
+
+/* Adds to what a user holds; a negative number is in two's complement. Under the write lock. */
+static void count_held(struct kl__streams *s, struct kl_slice user, uint64_t bytes) {
+    struct kl__stream_holder *h = kl_map_get(&s->holders, user);
+    if (h == NULL) {
+        h = kl_xcalloc(1, sizeof(*h));
+        kl_map_put(&s->holders, user, h);
+    }
+    h->bytes += bytes;
+    if (h->bytes == 0) {
+        free(kl_map_del(&s->holders, user));
+    }
+}
+
+/* Takes a partition out of the shard and out of all counters, without visiting its rows. Under the write lock. */
+static void part_detach(struct kl__streams *s, struct kl__ring *p) {
     char key[4 + KL_USER_ID_MAX];
+    const struct kl_map_entry *en;
+    s->gc_horizon = KL_MAX(s->gc_horizon, p->count > 0 ? kl__ring_at(p, p->count - 1)->seq : 0);
     s->gc_horizon = KL_MAX(s->gc_horizon, p->gc_horizon);
+    s->engine->stream_rows -= p->count - p->gone;
+    s->engine->stream_bytes -= p->bytes;
+    if (p->user_len > 0 && p->bytes > 0) {
+        count_held(s, kl_slice(p->user, p->user_len), -p->bytes);
+    }
+    for (size_t it = 0; (en = kl_map_next(&p->shares, &it)) != NULL;) {
+        count_held(s, kl_slice(en->key, en->key_len), -((const struct share *)en->value)->bytes);
+    }
     heap_remove(s, p);
     kl_map_del(&s->parts, part_key(p->table_id, kl_slice(p->user, p->user_len), key));
+}
+
+static void part_remove(struct kl__streams *s, struct kl__ring *p) {
+    part_detach(s, p);
     part_free(p);
+}
+
+struct freeing {
+    struct kl_task task;
+    struct kl__ring *parts;
+};
+
+static void run_freeing(struct kl_task *t) {
+    struct freeing *f = KL_CONTAINER_OF(t, struct freeing, task);
+    for (struct kl__ring *p = f->parts, *next; p != NULL; p = next) {
+        next = p->next_removed;
+        part_free(p);
+    }
+    free(f);
+}
+
+/* Frees a list of detached partitions in the query pool, or at once if the pool accepts no task. */
+static void free_later(struct kl_engine *e, struct kl__ring *parts) {
+    struct freeing *f = kl_xmalloc(sizeof(*f));
+    *f = (struct freeing){.task.run = run_freeing, .parts = parts};
+    if (parts == NULL || kl_engine_pool_post(e, &f->task) != KL_OK) {
+        run_freeing(&f->task);
+    }
 }
 
 static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
@@ -181,11 +247,13 @@ static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
     *kl__ring_at(p, p->count - 1) = *row;
 }
 
-static void count_row(struct kl_engine *e, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
+static void count_row(struct kl__streams *s, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
+    struct kl_engine *e = s->engine;
     uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->writer_len + sizeof(*r)));
     e->stream_rows += (uint64_t)(int64_t)sign;
     e->stream_bytes += bytes;
     p->bytes += bytes;
+    count_held(s, r->writer_len > 0 ? kl__ring_writer(r) : kl_slice(p->user, p->user_len), bytes);
     if (r->writer_len == 0) {
         return;
     }
@@ -267,7 +335,7 @@ static void close_gaps(struct kl__ring *p) {
 /* Under the write lock; the partition's place in the heap is left to the caller. */
 static void drop_row(struct kl__streams *s, struct kl__ring *p, struct kl__ring_row *r) {
     p->gc_horizon = KL_MAX(p->gc_horizon, r->seq);
-    count_row(s->engine, p, r, -1);
+    count_row(s, p, r, -1);
     if (r->key_len > 0) {
         kl_map_del(&p->keys, kl__ring_key(r));
     }
@@ -296,7 +364,9 @@ static void drop_key(struct kl__streams *s, struct kl__ring *p, struct kl_slice 
 /* An update where the row takes the place of an older one, of the same statement or before it. Nothing else may fail
  * afterwards. */
 static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct kl_change of,
-    const struct kl__stream_row *rows, size_t n, struct kl_err *err) {
+    const struct kl__stream_rows *x, struct kl_err *err) {
+    const struct kl__stream_row *rows = x->rows;
+    size_t n = x->n;
     struct kl__ring *p = kl__ring_find(s, of.table->id, of.user);
     struct kl_map newest; /* rows of the statement by key */
     enum kl_rc rc = KL_OK;
@@ -310,7 +380,10 @@ static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct 
         of.op = same != NULL || old != NULL ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
         of.prev_seq = same != NULL ? same->seq : old != NULL ? old->seq : 0;
         of.old_row = same != NULL ? same->bytes : old != NULL ? kl_slice(old->bytes, old->len) : KL_SLICE_NONE;
-        rc = kl__writer_change(w, &of, err);
+        if (x->steps != NULL) {
+            rc = kl_publisher_test(w->publisher, &of, &w->drain, x->steps, err);
+        }
+        rc = rc == KL_OK ? kl__writer_change(w, &of, err) : rc;
     }
     kl_map_deinit(&newest);
     return rc;
@@ -334,7 +407,7 @@ static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl_
         kl_map_put(&p->keys, from->key, (void *)(intptr_t)from->seq);
     }
     part_push(p, &r);
-    count_row(s->engine, p, &r, 1);
+    count_row(s, p, &r, 1);
 }
 
 /* ---- bounds ---- */
@@ -342,16 +415,20 @@ static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl_
 /* Of what one writer has in a partition. */
 struct bounds {
     uint64_t rows, bytes;
-    uint64_t all_bytes; /* of the whole server */
+    uint64_t all_bytes; /* of the whole server, for this write */
 };
 
-static struct bounds bounds_of(const struct kl_engine *e, const struct kl__stream_rows *x) {
+/* Returns the bounds for appending these rows, which have `bytes`. */
+static struct bounds bounds_of(const struct kl__streams *s, const struct kl__stream_rows *x, uint64_t bytes) {
+    const struct kl_engine *e = s->engine;
+    struct kl_slice user = x->rows[0].writer.len > 0 ? x->rows[0].writer : x->scope.user;
     uint64_t all = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
     uint64_t rows = e->o.stream_max_rows > 0 ? e->o.stream_max_rows : UINT64_MAX;
     rows = x->is_guarded ? KL_MIN(rows, GUARDED_ROWS) : rows;
+    bool is_guaranteed = all != UINT64_MAX && kl__stream_held(s, user) + bytes <= all / GUARANTEED_PARTS;
     return (struct bounds){.rows = x->table->options.max_buffer > 0 ? x->table->options.max_buffer : rows,
         .bytes = x->is_guarded ? all / GUARDED_PARTS : all,
-        .all_bytes = all};
+        .all_bytes = is_guaranteed ? all + all / EXCESS_PARTS : all};
 }
 
 /* A private partition has one writer, without a name. p: may be NULL. */
@@ -418,15 +495,15 @@ static void evict_oldest(struct kl__streams *s, struct kl__writer *w, struct kl_
 enum kl_rc kl__stream_append(
     struct kl__streams *s, struct kl__writer *w, const struct kl__stream_rows *x, struct kl_err *err) {
     KL_ASSERT(x->n > 0);
-    const struct bounds most = bounds_of(s->engine, x);
     struct kl_slice writer = x->rows[0].writer;
     uint64_t bytes = 0;
     for (size_t i = 0; i < x->n; i++) {
         bytes += x->rows[i].bytes.len + x->rows[i].key.len + writer.len + sizeof(struct kl__ring_row);
     }
+    const struct bounds most = bounds_of(s, x, bytes);
     KL_TRY(check_bounds(s, x, most, bytes, err));
     const struct kl_change of = {.table = x->table, .shard = x->scope.shard, .user = x->scope.user};
-    KL_TRY(tell_rows(s, w, of, x->rows, x->n, err));
+    KL_TRY(tell_rows(s, w, of, x, err));
     if (s->listener != NULL) {
         s->listener->rows(s, &of, x->rows, x->n);
     }
@@ -443,6 +520,7 @@ enum kl_rc kl__stream_append(
     }
     heap_fix(s, p->heap_at);
     pthread_rwlock_unlock(&s->lock);
+    kl__streams_relieve(s->engine);
     return KL_OK;
 }
 
@@ -503,6 +581,34 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
     pthread_rwlock_unlock(&s->lock);
 }
 
+void kl__stream_take_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many) {
+    struct kl__ring *p = kl__ring_find(s, many->table->id, many->user);
+    if (p == NULL) {
+        return;
+    }
+    pthread_rwlock_wrlock(&s->lock);
+    part_detach(s, p);
+    pthread_rwlock_unlock(&s->lock);
+    free_later(s->engine, p);
+    (void)kl__writer_change(w, many, NULL); /* without bytes it cannot fail */
+}
+
+size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user) {
+    const struct kl__ring *p = kl__ring_find(s, t->id, user);
+    size_t n = p != NULL ? p->count - p->gone : 0;
+    if (n <= KL__STREAM_STEP_ROWS || (s->listener != NULL && kl_format() < KL_FORMAT_LIMITS)) {
+        return 0;
+    }
+    int64_t seq = kl_snowflake_next(s->engine->o.ids);
+    const struct kl_change many = {
+        .op = KL_CHANGE_MANY, .table = t, .shard = s->shard, .user = user, .seq = seq, .prev_seq = seq};
+    kl__stream_take_clear(s, w, &many);
+    if (s->listener != NULL) {
+        s->listener->cleared(s, &many);
+    }
+    return n;
+}
+
 void kl__streams_limit_horizon(struct kl__streams *s, int64_t seq) {
     pthread_rwlock_wrlock(&s->lock);
     s->gc_horizon = KL_MIN(s->gc_horizon, seq);
@@ -521,10 +627,11 @@ int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t 
     if (s->n_heap == 0 || s->engine->follows) {
         return INT64_MAX;
     }
-    while (s->n_heap > 0 && part_due(s->heap[0]) <= now_ns) {
+    size_t left = KL__STREAM_STEP_ROWS;
+    while (left > 0 && s->n_heap > 0 && part_due(s->heap[0]) <= now_ns) {
         struct kl__ring *p = s->heap[0];
         pthread_rwlock_wrlock(&s->lock);
-        while (p->count > 0 && kl__ring_at(p, 0)->deadline_ns <= now_ns) {
+        for (; left > 0 && p->count > 0 && kl__ring_at(p, 0)->deadline_ns <= now_ns; left--) {
             tell_gone(s, w, p, kl__ring_at(p, 0));
             drop_first(s, p);
         }
@@ -546,18 +653,19 @@ int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t 
 /* table 0: of every table; user empty: of every user. */
 static void drop_parts(struct kl__streams *s, uint32_t table, struct kl_slice user) {
     struct kl_map_entry *en;
+    struct kl__ring *removed = NULL;
     pthread_rwlock_wrlock(&s->lock);
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
         struct kl__ring *p = en->value;
         if ((table == 0 || p->table_id == table) &&
             (user.len == 0 || kl_slice_eq(kl_slice(p->user, p->user_len), user))) {
-            while (p->count > 0) {
-                drop_first(s, p);
-            }
-            part_remove(s, p);
+            part_detach(s, p);
+            p->next_removed = removed;
+            removed = p;
         }
     }
     pthread_rwlock_unlock(&s->lock);
+    free_later(s->engine, removed);
 }
 
 void kl__streams_drop_table(struct kl__streams *s, uint32_t table) { drop_parts(s, table, KL_SLICE_NONE); }
@@ -588,6 +696,53 @@ void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct
     }
 }
 
+/* The state of one kl__streams_evict. */
+struct eviction {
+    struct kl__writer *w;
+    uint64_t above, target;
+    size_t rows_left;
+};
+
+static bool wants_more(const struct kl__streams *s, const struct eviction *x) {
+    return x->rows_left > 0 && s->engine->stream_bytes > x->target;
+}
+
+/* Evicts rows of one user from a partition. `name` is borrowed only until the first row is gone. */
+static void evict_user(struct kl__streams *s, struct eviction *x, struct kl__ring *p, struct kl_slice name) {
+    char copy[KL_USER_ID_MAX];
+    KL_ASSERT(name.len <= sizeof(copy));
+    struct kl_slice user = kl_slice(memcpy(copy, name.ptr, name.len), name.len);
+    struct kl_slice writer = p->user_len == 0 ? user : KL_SLICE_NONE;
+    for (; wants_more(s, x) && kl__stream_held(s, user) > x->above && share_of(p, writer).rows > 0; x->rows_left--) {
+        evict_oldest(s, x->w, p, writer);
+    }
+}
+
+void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target) {
+    struct eviction x = {.w = w, .above = above, .target = target, .rows_left = KL__STREAM_STEP_ROWS};
+    const struct kl_map_entry *en, *share;
+    pthread_rwlock_wrlock(&s->lock);
+    for (size_t it = 0; wants_more(s, &x) && (en = kl_map_next(&s->parts, &it)) != NULL;) {
+        struct kl__ring *p = en->value;
+        struct kl_table *t = kl_cat_table_by_id(w->cat, p->table_id);
+        if (t == NULL) {
+            continue;
+        }
+        part_make(s, t, kl_slice(p->user, p->user_len)); /* changes name the catalog's table, which outlives p */
+        if (p->user_len > 0) {
+            evict_user(s, &x, p, kl_slice(p->user, p->user_len));
+        }
+        for (size_t at = 0; (share = kl_map_next(&p->shares, &at)) != NULL;) {
+            evict_user(s, &x, p, kl_slice(share->key, share->key_len));
+        }
+        heap_fix(s, p->heap_at);
+        if (p->count == 0) {
+            part_remove(s, p);
+        }
+    }
+    pthread_rwlock_unlock(&s->lock);
+}
+
 bool kl__streams_any(struct kl__streams *s, uint32_t table) {
     struct kl_map_entry *en;
     bool any = false;
@@ -614,7 +769,7 @@ static void push_rows(struct kl__streams *s, struct kl__ring *p, const struct kl
 
 enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
     const struct kl__stream_row *rows, size_t n, struct kl_err *err) {
-    KL_TRY(tell_rows(s, w, *of, rows, n, err));
+    KL_TRY(tell_rows(s, w, *of, &(struct kl__stream_rows){.rows = rows, .n = n}, err));
     pthread_rwlock_wrlock(&s->lock);
     push_rows(s, part_make(s, of->table, of->user), rows, n);
     pthread_rwlock_unlock(&s->lock);

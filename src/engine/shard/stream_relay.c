@@ -3,6 +3,7 @@
  *     ROWS    partition | rows                               one statement's
  *     GONE    partition | _seq of the row i64 | _seq i64     it was deleted, has expired, or made room
  *     USER    s user                                         an erasure
+ *     CLEAR   partition | _seq i64                           all its rows were deleted; since format 4
  *     SHARD   shard u16 | _seq i64 | partitions with rows    all that the shard has
  *
  *     partition   table u32 | s user                         no user: of a shared stream
@@ -66,8 +67,15 @@ static void tell_user(struct kl__streams *s, struct kl_slice user) {
     tell(s, KL__RELAY_USER, &b, 0);
 }
 
+static void send_cleared(struct kl__streams *s, const struct kl_change *many) {
+    struct kl_buf b = {0};
+    put_partition(&b, many->table->id, many->user);
+    kl_buf_le64(&b, (uint64_t)many->seq);
+    tell(s, KL__RELAY_CLEAR, &b, many->seq);
+}
+
 void kl__streams_lead(struct kl_engine *e, bool leads) {
-    static const struct kl__stream_listener relay = {tell_rows, tell_gone, tell_user};
+    static const struct kl__stream_listener relay = {tell_rows, tell_gone, tell_user, send_cleared};
     for (unsigned i = 0; i < e->n_shards; i++) {
         e->shards[i].streams->listener = leads ? &relay : NULL;
     }
@@ -178,6 +186,18 @@ static void follow_gone(struct reading *x) {
     }
 }
 
+static void follow_clear(struct reading *x) {
+    read_partition(x);
+    x->of.op = KL_CHANGE_MANY;
+    x->of.prev_seq = x->of.seq = read_seq(x, x->engine->stream_seq);
+    if (!x->r.failed) {
+        note_seq(x, x->of.seq);
+    }
+    if (!x->r.failed && x->of.table != NULL) {
+        kl__stream_take_clear(streams_of(x), x->w, &x->of);
+    }
+}
+
 /* A _seq is given once, so the same numbers are the same rows. */
 static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row *rows, size_t n) {
     bool same = (p != NULL ? p->count - p->gone : 0) == n;
@@ -248,6 +268,8 @@ enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_recor
         rc = follow_rows(&x, err);
     } else if (r->kind == KL__RELAY_GONE) {
         follow_gone(&x);
+    } else if (r->kind == KL__RELAY_CLEAR) {
+        follow_clear(&x);
     } else if (r->kind == KL__RELAY_SHARD) {
         follow_shard(&x);
     } else if (r->kind == KL__RELAY_USER) {

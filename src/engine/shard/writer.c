@@ -80,7 +80,7 @@ static void run_cmd(struct kl_task *t) {
         w->bytes += kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher) - bytes;
     }
     if (w->n_changes > changes) {
-        c->engine->standing_ops->end_command(w);
+        c->engine->standing_ops->end_command(w, c);
     }
     kl_arena_reset(&w->scratch);
     c->next = NULL;
@@ -103,6 +103,18 @@ enum kl_rc kl__cmd_post(struct kl__cmd *c) {
 void kl__cmd_post_always(struct kl__cmd *c) {
     c->task.run = run_cmd;
     kl_mailbox_post_always(&writer_of(c->engine, c->shard)->box, &c->task);
+}
+
+void kl__cmd_release(struct kl__cmd *c) {
+    if (--c->n_holds > 0) {
+        return;
+    }
+    c->task.run = c->finish;
+    if (c->loop != NULL) {
+        kl_loop_post(c->loop, &c->task);
+    } else {
+        c->finish(&c->task);
+    }
 }
 
 void kl__wait_init(struct kl__wait *w) {
@@ -378,6 +390,9 @@ static void answer_all(struct kl__writer *w) {
         size_t n = 0;
         for (struct kl__cmd *next; c != NULL; c = next) {
             next = c->next;
+            if (c->n_holds > 0) {
+                continue;
+            }
             if (c->loop != loop) {
                 *rest_end = c;
                 rest_end = &c->next;
@@ -394,7 +409,7 @@ static void answer_all(struct kl__writer *w) {
             n++;
         }
         *rest_end = NULL;
-        if (loop != NULL) {
+        if (loop != NULL && n > 0) {
             kl_loop_post_list(loop, head, tail, n);
         } else {
             for (struct kl_task *t = head, *next; t != NULL; t = next) {
@@ -484,6 +499,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
         }
         fail_durable(w, rc, &err);
     }
+    w->engine->standing_ops->end_commit(w, rc == KL_OK);
     if (w->first != NULL && w->first->committed != NULL) {
         w->first->committed(w->first, w, rc == KL_OK);
     }

@@ -50,6 +50,8 @@ struct kl__cmd {
     bool reads_batch;     /* its result rests on stored rows, and so on the commands before it in the batch */
     bool durable;         /* it put something into the batch */
     struct kl__cmd *next; /* writer: commands of the batch being built */
+    /* Work caused by its commit that is still to be done. `finish` runs after the last kl__cmd_release. */
+    _Atomic unsigned n_holds;
 };
 
 /* Where a statement writes. */
@@ -130,6 +132,8 @@ void kl__writers_free(struct kl_engine *e);
 /* Gives a command to its shard's writer. */
 enum kl_rc kl__cmd_post(struct kl__cmd *c) KL_MUST_CHECK;
 void kl__cmd_post_always(struct kl__cmd *c);
+/* Ends one of the holds of a committed command, and finishes the command if that was the last. On any writer. */
+void kl__cmd_release(struct kl__cmd *c);
 /* One thread waits until another, usually a writer, has done something. */
 struct kl__wait {
     pthread_mutex_t lock;
@@ -299,6 +303,7 @@ struct kl_engine {
     _Atomic unsigned n_watches;
     /* STREAM memory */
     _Atomic uint64_t stream_rows, stream_bytes;
+    _Atomic bool stream_evicting;    /* a round of eviction is posted: stream_evict.c */
     _Atomic int64_t stream_seq;      /* in a cluster: the highest _seq of their changes; set by the writer */
     struct kl__relay_out *relay_out; /* see relay.h; these three are NULL outside of a cluster */
     struct kl__relay_in *relay_in;
@@ -396,7 +401,8 @@ struct kl__stream_rows {
     struct kl_scope scope;
     const struct kl__stream_row *rows; /* all of one writer */
     size_t n;
-    bool is_guarded; /* policies bind that writer */
+    bool is_guarded;        /* policies bind that writer */
+    struct kl_steps *steps; /* of the statement, for the conditions of topic sources */
 };
 /* Appends rows (copied), tells of them, and evicts those with the same keys and what is over the bounds: all of it or,
  * after an error, nothing. On the writer. */
@@ -410,6 +416,10 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
     struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
 /* Removes one row, unless it is gone already. On the writer. */
 void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t seq);
+/* Removes all rows of a large partition in one step, and notifies the listener with one KL_CHANGE_MANY. Returns the
+ * number of live rows. Returns 0 and does nothing if the partition is small, or if its followers need each row. The
+ * table and the user are borrowed until the flush. On the writer. */
+size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user);
 int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_slice user);
 /* Expires what is due; returns the next deadline (mono ns) or INT64_MAX. On the writer. */
 int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t now_ns);

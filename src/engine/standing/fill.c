@@ -130,10 +130,11 @@ static enum kl_rc read_rows(struct fill *f, struct kl_source *from, const struct
     enum kl_rc rc = vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     while (rc == KL_OK) {
         struct kl_arena_mark mark = kl_arena_mark(scan->arena);
+        int64_t unlimited = 0;
         rc = kl_until_check(f->until, err);
         rc = rc == KL_OK ? check_query(f, NULL, err) : rc;
         rc = rc == KL_OK ? from->next(from, vals, err) : rc;
-        if (rc == KL_OK && !kl__standing_is_outside(f->query, vals, scan->arena)) {
+        if (rc == KL_OK && !kl__standing_is_outside(f->query, vals, scan->arena, &unlimited)) {
             rc = add_row(f, vals, scan->arena, err);
         }
         kl_arena_rewind(scan->arena, mark);
@@ -285,7 +286,7 @@ struct storing {
     struct kl__standing_query *query; /* counted, and among its fills */
 };
 
-/* The record of a query whose topic is gone is deleted. That of one which has fallen behind is right already. */
+/* The record of a query whose topic is gone is deleted. The record of a query that is behind loses its stamp. */
 static enum kl_rc apply_storing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl__standing_query *q = KL_CONTAINER_OF(c, struct storing, cmd)->query;
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
@@ -293,6 +294,9 @@ static enum kl_rc apply_storing(struct kl__cmd *c, struct kl__writer *w, struct 
     enum kl_rc rc = q->is_gone ? KL_E_NOT_FOUND : kl__standing_definition_get(w, q, &d, &c->err);
     if (rc == KL_OK && q->topic == NULL) {
         kl_batch_del(s->batch, KL_CF_DEAD, q->key);
+    } else if (rc == KL_OK && q->is_behind && d.stamp != 0) {
+        d.stamp = 0;
+        kl__standing_definition_put(w->engine, s->batch, &d);
     } else if (rc == KL_OK && q->is_current && !q->is_behind) {
         bool is_new = q->stamp != q->d.stamp;
         d.has_failed = q->has_failed;

@@ -1,4 +1,4 @@
-/* Matches the changes of a commit with the queries. On the writer, before the commit.
+/* Matches the changes of a transaction with the queries. On the writer, in the commit (commit.c) or later (backlog.c).
  *
  * The old and the new version of a row each find their queries in the index. A query that neither finds has no entry
  * for the row, and needs none. A query is shown the row as its transaction leaves it: versions in between were never in
@@ -15,29 +15,6 @@
 #define BURST_NS (25 * 1000000)
 #define QUERY_NS_MAX 5000000 /* charged for one query and row: more is a thread that did not run */
 
-struct matching {
-    struct kl__standing_work work;
-    struct kl__standing *s;
-    struct kl__standing_list found;
-    struct kl_map passed_over;           /* partitions whose limited queries have fallen behind in this commit */
-    const struct kl_change *first, *end; /* of the transaction at hand */
-    bool knows_last;
-    struct kl_map last; /* its rows, by their keys in the store -> their last change; empty: each has one */
-};
-
-bool kl__standing_wants(struct kl_engine *e, uint32_t table, struct kl_slice user) {
-    struct kl__standing *s = e->standing;
-    if (s->n_queries == 0) {
-        return false;
-    }
-    pthread_rwlock_rdlock(&s->lock);
-    bool wants = kl__standing_index_partition(&s->index, table, KL_SLICE_NONE, false) != NULL ||
-                 kl__standing_index_partition(&s->index, table, user, false) != NULL ||
-                 kl__standing_index_partition(&s->index, table, user, true) != NULL;
-    pthread_rwlock_unlock(&s->lock);
-    return wants;
-}
-
 static enum kl_rc fail_row(const struct kl_change *c, enum kl_rc rc, struct kl_err *err) {
     return kl_fail(err, rc, "row %lld of table %s cannot be read for its standing queries", (long long)c->seq,
         c->table->qualified.ptr);
@@ -45,7 +22,8 @@ static enum kl_rc fail_row(const struct kl_change *c, enum kl_rc rc, struct kl_e
 
 /* With the lock. A version that the table cannot read any more is from before a change of the table in the same
  * transaction: the fill that follows makes up for it. */
-static void find_queries(struct matching *m, const struct kl__standing_partition *p, const struct kl_change *c) {
+static void find_queries(
+    struct kl__standing_matching *m, const struct kl__standing_partition *p, const struct kl_change *c) {
     const struct kl_table *t = kl__standing_index_table(p);
     struct kl_arena *arena = &m->work.w->scratch;
     struct kl_row_view row;
@@ -58,10 +36,10 @@ static void find_queries(struct matching *m, const struct kl__standing_partition
 }
 
 /* False: the row cannot be read, or its table has no key. */
-static bool name_change(struct matching *m, const struct kl_change *c, struct kl_key *ret) {
+static bool name_change(struct kl__standing_matching *m, const struct kl_change *c, struct kl_key *ret) {
     struct kl__writer *w = m->work.w;
     const struct kl_table *t = c->table;
-    const struct kl_scope scope = {c->shard, t->type == KL_TABLE_USER ? KL_SCOPE_USER : KL_SCOPE_SHARED, c->user};
+    const struct kl_scope scope = kl__standing_scope_of(c);
     struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
     struct kl_val pk[KL_PK_COLS_MAX];
     struct kl_row_view row;
@@ -77,21 +55,39 @@ static bool name_change(struct matching *m, const struct kl_change *c, struct kl
 }
 
 /* A row can have two changes only if one replaces a version of the same transaction, or an insert follows a delete. */
-static const struct kl_change *find_last_change(struct matching *m, const struct kl_change *of) {
-    struct kl_key key;
+static bool may_repeat_rows(const struct kl__standing_matching *m) {
     bool repeats = false, has_deleted = false;
     int64_t first_seq = INT64_MAX;
-    for (const struct kl_change *c = m->first; !m->knows_last && !repeats && c < m->end; c++) {
+    for (const struct kl_change *c = m->first; !repeats && c < m->end; c++) {
         repeats = c->prev_seq >= first_seq || (has_deleted && c->op == KL_CHANGE_INSERT);
         has_deleted |= c->op == KL_CHANGE_DELETE;
         first_seq = KL_MIN(first_seq, c->seq);
     }
-    for (const struct kl_change *c = m->first; repeats && c < m->end; c++) {
-        if (name_change(m, c, &key)) {
-            kl_map_put(&m->last, kl_key_view(&key), (void *)c);
+    return repeats;
+}
+
+bool kl__standing_match_prepare(struct kl__standing_matching *m) {
+    if (m->named == NULL) {
+        m->named = may_repeat_rows(m) ? m->first : m->end;
+    }
+    while (m->named < m->end) {
+        struct kl_key key;
+        if (name_change(m, m->named, &key)) {
+            kl_map_put(&m->last, kl_key_view(&key), (void *)m->named);
+        }
+        m->named++;
+        m->work.steps -= KL__STANDING_ROW_STEPS;
+        if (m->work.steps <= 0) {
+            break;
         }
     }
-    m->knows_last = true;
+    return m->named == m->end;
+}
+
+static const struct kl_change *find_last_change(struct kl__standing_matching *m, const struct kl_change *of) {
+    struct kl_key key;
+    while (!kl__standing_match_prepare(m)) {
+    }
     return m->last.count > 0 && name_change(m, of, &key) ? kl_map_get(&m->last, kl_key_view(&key)) : of;
 }
 
@@ -102,7 +98,7 @@ static int compare_queries(const void *a, const void *b) {
 
 /* is_new: the row had no entry before the transaction, or an earlier change has seen to it. */
 static enum kl_rc match_query(
-    struct matching *m, struct kl__standing_query *q, const struct kl_row_view *view, bool is_new) {
+    struct kl__standing_matching *m, struct kl__standing_query *q, const struct kl_row_view *view, bool is_new) {
     const struct kl_plan *p = q->bound.plan;
     struct kl_arena *arena = &m->work.w->scratch;
     struct kl__standing_row row = {0};
@@ -116,7 +112,7 @@ static enum kl_rc match_query(
         KL_TRY(slots == NULL ? KL_E_NOMEM
                              : kl__fill_slots(p->table, view, p->select->slots, p->select->n_slots, arena, slots));
     }
-    if (is_new && (row.slots == NULL || kl__standing_is_outside(q, row.slots, arena))) {
+    if (is_new && (row.slots == NULL || kl__standing_is_outside(q, row.slots, arena, &m->work.steps))) {
         return KL_OK;
     }
     for (size_t i = 0; i < p->table->n_pk; i++) {
@@ -137,8 +133,16 @@ static bool charge_user(struct kl__standing *s, struct kl_slice user, int64_t *s
     return paid_ns - now_ns > TIME_SHARE * BURST_NS;
 }
 
-/* In the order in which they were added. since_ns: for charge_user; NULL: they are not limited. */
-static enum kl_rc match_found(struct matching *m, const struct kl_change *c, int64_t *since_ns) {
+static void sort_found(struct kl__standing_matching *m) {
+    if (m->found.n > 1) {
+        qsort(m->found.at, m->found.n, sizeof(*m->found.at), compare_queries);
+    }
+    m->n_matched = 0;
+}
+
+/* Matches a change with the rest of m->found, which is in the order in which the queries were added. since_ns: for
+ * charge_user. If it is NULL the queries are not limited, and the budget of steps applies: KL_E_COSTLY. */
+static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_change *c, int64_t *since_ns) {
     struct kl_arena *arena = &m->work.w->scratch;
     struct kl__standing_query **found = m->found.at;
     struct kl_row_view view;
@@ -148,23 +152,31 @@ static enum kl_rc match_found(struct matching *m, const struct kl_change *c, int
     const struct kl_table *t = found[0]->bound.plan->table;
     const struct kl_change *last = find_last_change(m, c);
     enum kl_rc rc = kl_table_open_row(t, last->new_row, last->seq, &view);
-    qsort(found, m->found.n, sizeof(*found), compare_queries);
     kl_err_clear(m->work.err);
-    for (size_t i = 0; rc == KL_OK && i < m->found.n; i++) {
-        struct kl_arena_mark mark = kl_arena_mark(arena);
+    while (rc == KL_OK && m->n_matched < m->found.n) {
+        size_t i = m->n_matched++;
         if (since_ns != NULL && charge_user(m->s, c->user, since_ns)) {
             found[i]->is_behind = true;
         }
-        rc = i == 0 || found[i] != found[i - 1] ? match_query(m, found[i], &view, c->op == KL_CHANGE_INSERT) : KL_OK;
+        if ((i > 0 && found[i] == found[i - 1]) || found[i]->stamped > m->stamps) {
+            continue;
+        }
+        struct kl_arena_mark mark = kl_arena_mark(arena);
+        struct kl__standing_query *q = kl__standing_successor(m->s, found[i]);
+        rc = q != NULL ? match_query(m, q, &view, c->op == KL_CHANGE_INSERT) : KL_OK;
         rc = rc == KL_E_TYPE && c->table->version != t->version ? KL_OK : rc;
+        kl__standing_unref(q);
         kl_arena_rewind(arena, mark);
+        if (rc == KL_OK && since_ns == NULL && m->work.steps <= 0 && m->n_matched < m->found.n) {
+            return KL_E_COSTLY;
+        }
     }
     kl__standing_list_clear(&m->found);
     return rc != KL_OK && m->work.err->msg[0] == '\0' ? fail_row(c, rc, m->work.err) : rc;
 }
 
 /* Once the share is used up, all of them fall behind, and the rest of the commit costs them nothing. */
-static enum kl_rc match_limited(struct matching *m, const struct kl_change *c) {
+static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl_change *c) {
     struct kl_key name;
     kl_key_partition(&name, &m->work.scope, c->table->id);
     if (kl_map_get(&m->passed_over, kl_key_view(&name)) != NULL) {
@@ -177,6 +189,7 @@ static enum kl_rc match_limited(struct matching *m, const struct kl_change *c) {
         find_queries(m, p, c);
     }
     pthread_rwlock_unlock(&m->s->lock);
+    sort_found(m);
     enum kl_rc rc = match_found(m, c, &since_ns);
     if (!charge_user(m->s, c->user, &since_ns) || rc != KL_OK) {
         return rc;
@@ -195,64 +208,39 @@ static enum kl_rc match_limited(struct matching *m, const struct kl_change *c) {
     return rc;
 }
 
-static enum kl_rc match_change(struct matching *m, const struct kl_change *c) {
+enum kl_rc kl__standing_match_change(struct kl__standing_matching *m, const struct kl_change *c) {
     const struct kl__standing_index *index = &m->s->index;
-    bool has_user = c->table->type == KL_TABLE_USER;
+    struct kl_arena_mark mark = kl_arena_mark(&m->work.w->scratch);
+    bool has_user = c->table->type == KL_TABLE_USER, continues = m->found.n > 0;
     pthread_rwlock_rdlock(&m->s->lock);
     const struct kl__standing_partition *all = kl__standing_index_partition(index, c->table->id, KL_SLICE_NONE, false);
     const struct kl__standing_partition *own =
         has_user ? kl__standing_index_partition(index, c->table->id, c->user, false) : NULL;
     bool has_limited = has_user && kl__standing_index_partition(index, c->table->id, c->user, true) != NULL;
-    if (all != NULL) {
+    if (all != NULL && !continues) {
         find_queries(m, all, c);
     }
-    if (own != NULL) {
+    if (own != NULL && !continues) {
         find_queries(m, own, c);
     }
     pthread_rwlock_unlock(&m->s->lock);
-    m->work.scope = (struct kl_scope){c->shard, has_user ? KL_SCOPE_USER : KL_SCOPE_SHARED, c->user};
-    KL_TRY(match_found(m, c, NULL));
-    return has_limited ? match_limited(m, c) : KL_OK;
-}
-
-static enum kl_rc match_transaction(struct matching *m, struct kl__writer *w, struct kl_err *err) {
-    enum kl_rc rc = KL_OK;
-    m->work = (struct kl__standing_work){.w = w, .err = err};
-    m->knows_last = false;
-    for (const struct kl_change *c = m->first; rc == KL_OK && c < m->end; c++) {
-        struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
-        rc = c->op != KL_CHANGE_MANY && kl_table_is_stored(c->table) ? match_change(m, c) : KL_OK;
-        kl_arena_rewind(&w->scratch, mark);
+    if (!continues) {
+        sort_found(m);
     }
-    kl_map_deinit(&m->last);
-    m->last = (struct kl_map){0};
-    return kl__standing_work_end(&m->work, rc);
-}
-
-void kl__standing_end_command(struct kl__writer *w) {
-    struct kl__standing_ends *ends = &w->engine->standing->ends[w->index];
-    KL_GROW(ends->at, ends->cap, ends->n + 1);
-    ends->at[ends->n++] = w->n_changes;
-}
-
-/* The changes behind the last end are those of a command that is alone in its commit. */
-enum kl_rc kl__standing_match(struct kl__writer *w, struct kl_err *err) {
-    struct kl__standing *s = w->engine->standing;
-    struct kl__standing_ends *ends = &s->ends[w->index];
-    size_t n_ends = ends->n;
-    ends->n = 0;
-    if (w->n_changes == 0 || s->n_queries == 0) {
-        return KL_OK;
+    m->work.steps -= KL__STANDING_ROW_STEPS;
+    m->work.scope = kl__standing_scope_of(c);
+    enum kl_rc rc = match_found(m, c, NULL);
+    if (rc == KL_OK && has_limited) {
+        rc = match_limited(m, c);
     }
-    struct matching m = {.s = s, .end = w->changes};
-    enum kl_rc rc = KL_OK;
-    for (size_t i = 0; rc == KL_OK && i <= n_ends; i++) {
-        m.first = m.end;
-        m.end = w->changes + (i < n_ends ? ends->at[i] : w->n_changes);
-        KL_ASSERT(m.first <= m.end);
-        rc = match_transaction(&m, w, err);
-    }
-    free(m.found.at);
-    kl_map_deinit(&m.passed_over);
+    kl_arena_rewind(&m->work.w->scratch, mark);
     return rc;
+}
+
+enum kl_rc kl__standing_match_end(struct kl__standing_matching *m, enum kl_rc rc) {
+    kl__standing_list_clear(&m->found);
+    free(m->found.at);
+    kl_map_deinit(&m->last);
+    kl_map_deinit(&m->passed_over);
+    return kl__standing_work_end(&m->work, rc);
 }

@@ -20,11 +20,9 @@
 
 #define COLUMNS_MAX (KL_MESSAGE_MAX - 4096) /* bytes of JSON; the name of the query follows */
 #define LIMITED_COLUMNS_MAX (64u << 10)     /* the same of a limited query: a commit has room for those of all users */
-
-struct kl__standing_touch {
-    struct kl__standing_query *query; /* counted */
-    struct kl_slice key;              /* owned */
-};
+#define ENTRY_STEPS 1000                    /* for reading and writing an entry */
+#define BYTE_STEPS 2                        /* for each byte of an entry or a message */
+#define TIMED_FACTOR 10                     /* a condition on time is evaluated many times for one row */
 
 /* An entry while it is worked on. */
 struct item {
@@ -45,8 +43,16 @@ static enum kl_rc no_room(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query");
 }
 
+/* Subtracts what the expressions of q have used of `steps` from the budget, and renews `steps`. Operators on short
+ * values charge nothing themselves, so each byte of the query's text counts as one step. */
+static void charge_steps(int64_t *budget, const struct kl__standing_query *q, struct kl_steps *steps) {
+    *budget -= KL_BRIEF_STEPS - steps->left + (int64_t)q->d.text.len * (q->is_timed ? TIMED_FACTOR : 1);
+    *steps = kl_steps_brief();
+}
+
 /* Moves x->text into the arena. */
 static enum kl_rc keep_text(struct kl__standing_work *x, struct kl_slice *ret) {
+    x->steps -= (int64_t)x->text.len * BYTE_STEPS;
     *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->w->scratch, kl_buf_view(&x->text));
     kl_buf_clear(&x->text);
     return ret->ptr != NULL ? KL_OK : no_room(x->err);
@@ -94,6 +100,7 @@ enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *
 /* it->key is set. A damaged entry counts as none: the row is told once more, and its writes go on. */
 static enum kl_rc read_item(struct item *it) {
     struct kl__standing_work *x = it->x;
+    x->steps -= ENTRY_STEPS;
     enum kl_rc rc = kl_batch_get(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&it->key), &x->text, x->err);
     if (rc != KL_OK) {
         kl_buf_clear(&x->text);
@@ -239,7 +246,7 @@ static enum kl_rc count_row(
     struct kl__standing_entry *en = &group.entry;
     struct kl_slice key;
     struct kl_standing_sum *sums = KL_ARENA_ARRAY(ev->arena, struct kl_standing_sum, p->select->n_aggs + 1);
-    *ev->steps = kl_steps_brief();
+    charge_steps(&x->steps, q, ev->steps);
     KL_TRY(sums != NULL ? name_group(&group, ev, &key, why) : no_room(x->err));
     KL_TRY(read_item(&group));
     adopt_item(&group);
@@ -269,18 +276,34 @@ static enum kl_rc tell_group(struct item *group) {
     return write_item(group);
 }
 
+static void release_group(struct kl__standing_touch *touch) {
+    kl__standing_unref(touch->query);
+    free((char *)touch->key.ptr);
+}
+
+enum kl_rc kl__standing_publish_group(struct kl__standing_work *x) {
+    struct kl__standing_touch *touch = &x->groups[x->n_published++];
+    struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
+    struct item group = {.x = x, .q = kl__standing_successor(x->w->engine->standing, touch->query)};
+    struct kl_slice rest;
+    uint32_t id;
+    kl__standing_append(&group.key, touch->key);
+    enum kl_rc rc = kl_key_parse(touch->key, &x->scope, &id, &rest);
+    if (rc == KL_OK && group.q != NULL) {
+        rc = tell_group(&group);
+    }
+    kl_arena_rewind(&x->w->scratch, mark);
+    kl__standing_unref(group.q);
+    release_group(touch);
+    return rc;
+}
+
 enum kl_rc kl__standing_work_end(struct kl__standing_work *x, enum kl_rc rc) {
-    for (size_t i = 0; i < x->n_groups; i++) {
-        struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
-        struct item group = {.x = x, .q = x->groups[i].query};
-        struct kl_slice rest;
-        uint32_t id;
-        kl__standing_append(&group.key, x->groups[i].key);
-        rc = rc == KL_OK ? kl_key_parse(x->groups[i].key, &x->scope, &id, &rest) : rc;
-        rc = rc == KL_OK ? tell_group(&group) : rc;
-        kl_arena_rewind(&x->w->scratch, mark);
-        kl__standing_unref(group.q);
-        free((char *)x->groups[i].key.ptr);
+    while (rc == KL_OK && x->n_published < x->n_groups) {
+        rc = kl__standing_publish_group(x);
+    }
+    for (size_t i = x->n_published; i < x->n_groups; i++) {
+        release_group(&x->groups[i]);
     }
     free(x->groups);
     kl_map_deinit(&x->touched);
@@ -290,15 +313,21 @@ enum kl_rc kl__standing_work_end(struct kl__standing_work *x, enum kl_rc rc) {
 
 /* ---- rows ---- */
 
-bool kl__standing_is_outside(const struct kl__standing_query *q, const struct kl_val *slots, struct kl_arena *arena) {
+bool kl__standing_is_outside(
+    const struct kl__standing_query *q, const struct kl_val *slots, struct kl_arena *arena, int64_t *budget) {
     struct kl_steps steps;
     struct kl_eval ev = kl_standing_eval(&q->bound, arena, &steps);
     bool matches;
     int64_t due_us = 0;
     ev.row = slots;
     ev.now_us = q->is_timed ? kl_clock_wall_us() : 0;
-    return kl_standing_test(q->bound.plan, &ev, &matches, NULL) == KL_OK && !matches &&
-           (!q->is_timed || kl_standing_next_turn(q->bound.plan, &ev, &due_us, NULL) == KL_OK) && due_us == 0;
+    bool is_outside = kl_standing_test(q->bound.plan, &ev, &matches, NULL) == KL_OK && !matches;
+    charge_steps(budget, q, &steps);
+    if (is_outside && q->is_timed) {
+        is_outside = kl_standing_next_turn(q->bound.plan, &ev, &due_us, NULL) == KL_OK && due_us == 0;
+        charge_steps(budget, q, &steps);
+    }
+    return is_outside;
 }
 
 static enum kl_rc read_slots(struct item *it, const struct kl_val **ret) {
@@ -323,13 +352,14 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
         KL_TRY(read_slots(it, &ev.row));
         enum kl_rc rc = count_row(x, q, &ev, -1, &why);
         KL_TRY(rc == KL_E_DECLINED ? KL_OK : rc);
-        steps = kl_steps_brief();
+        charge_steps(&x->steps, q, &steps);
     }
     ev.row = slots;
     ev.now_us = at_us;
     en->rows = 0;
     en->due_us = 0;
     enum kl_rc failure = slots != NULL ? kl_standing_test(q->bound.plan, &ev, &matches, &why) : KL_OK;
+    charge_steps(&x->steps, q, &steps);
     if (slots != NULL && q->is_timed && kl_standing_next_turn(q->bound.plan, &ev, &en->due_us, NULL) != KL_OK) {
         failure = KL_E_COSTLY;
     }
@@ -339,6 +369,7 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
         en->rows = failure == KL_OK;
     }
     KL_TRY(failure != KL_OK || (matches && !q->is_grouped) ? make_columns(it, &ev, failure, &why, &columns) : KL_OK);
+    charge_steps(&x->steps, q, &steps);
     it->has_turned |= was_counted != (en->rows > 0);
     if (en->rows > 0 || en->due_us != 0) {
         kl__standing_slots_encode(q->bound.plan, slots, &x->text);
@@ -453,8 +484,10 @@ enum kl_rc kl__standing_settle(
 
 enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q) {
     struct kl__standing_definition d;
+    if (!q->d.is_limited) {
+        return KL_OK; /* its record is in another scope; the marker that has put it behind stands in (recover.c) */
+    }
     enum kl_rc rc = kl__standing_definition_get(x->w, q, &d, x->err);
-    KL_ASSERT(q->d.is_limited); /* so its record is in the scope of its rows */
     q->is_behind = true;
     x->w->engine->standing->has_work = true;
     if (rc == KL_OK && d.stamp != 0) {

@@ -1,6 +1,7 @@
 /* Keys and records of standing queries. All lie in the dead family behind `scope | KL_QUERIES_ID`, so that erasure
  * reaches them. Integers in keys are big-endian, the others little-endian; `s` is a LEB128 length and bytes.
  *
+ *   'b' | table id u32 | _seq i64           empty: the marker of a deferred transaction (backlog.c); since format 4
  *   'q' | topic id u32 | name               a definition, in its user's scope or the shared one:
  *                                           u8 1 | u8 flags | id i64 | created i64 | stamp u64 | table id u32 |
  *                                           table version u32 | s text | s namespace | s table's namespace | s table
@@ -71,6 +72,13 @@ void kl__standing_timer_key(
     append_number(k, due_us);
     append_number(k, id);
     kl__standing_append(k, pk);
+}
+
+void kl__standing_marker_key(struct kl__standing_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq) {
+    uint32_t be = __builtin_bswap32(table);
+    kl__standing_prefix(k, scope, KL__STANDING_MARKER);
+    kl__standing_append(k, kl_slice(&be, sizeof(be)));
+    append_number(k, seq);
 }
 
 /* ---- definitions ---- */

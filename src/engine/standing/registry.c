@@ -184,6 +184,7 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
     }
     q->is_counted = q->is_current = q->topic != NULL && is_filled(q, cat);
     q->stamp = q->is_current ? q->d.stamp : kl_random_u64() | 1;
+    q->stamped = q->is_current ? 0 : ++s->stamps;
     q->has_failed = q->d.has_failed;
     q->needs_barrier = !is_only_writer(s->engine, q);
     s->has_work |= !q->is_current;
@@ -271,6 +272,10 @@ static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_s
         record.ptr != NULL ? new_query(s, key, record, cat, known != NULL ? known : &of_old) : NULL;
     if (old != NULL && q != NULL && q->d.id == old->d.id) {
         q->has_failed |= old->has_failed;
+        q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
+        if (old->is_behind && q->d.stamp != 0 && !s->engine->follows) { /* its record does not ask for a fill yet */
+            q->is_behind = s->has_work = true;
+        }
     } else if (old != NULL && !s->engine->follows) {
         kl_map_put(&s->littered, old->d.user, s);
         s->all_littered |= old->d.user.len == 0;
@@ -291,6 +296,7 @@ static void bind_again(struct kl__standing *s, struct kl__standing_list *list, s
         struct kl__standing_query *old = list->at[i];
         const struct kl__standing_known known = known_of(old);
         struct kl__standing_query *q = new_query(s, old->key, old->record, cat, &known);
+        q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
         q->is_behind = old->is_behind;
         q->has_failed = old->has_failed;
         if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
@@ -477,6 +483,7 @@ void kl__standing_lead(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     bind_again(s, &unfilled, cat);
     kl_cat_release(cat);
+    kl__standing_recover(s);
     s->has_work = s->all_littered = true;
     pthread_rwlock_unlock(&s->lock);
 }
@@ -491,7 +498,7 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
     }
     forget_plans(s);
     struct kl_map *const maps[] = {&s->failures, &s->by_id, &s->owners, &s->topics, &s->tables, &s->littered,
-        &s->index.partitions, &s->index.buckets};
+        &s->abandoned, &s->index.partitions, &s->index.buckets};
     for (size_t i = 0; i < KL_LEN(maps); i++) {
         kl_map_deinit(maps[i]);
     }
@@ -510,6 +517,18 @@ struct kl__standing_query *kl__standing_by_id(struct kl__standing *s, int64_t id
     q = q != NULL ? kl__standing_ref(q) : NULL;
     pthread_rwlock_unlock(&s->lock);
     return q;
+}
+
+struct kl__standing_query *kl__standing_successor(struct kl__standing *s, struct kl__standing_query *q) {
+    if (!q->is_gone) {
+        return kl__standing_ref(q);
+    }
+    struct kl__standing_query *now = kl__standing_by_id(s, q->d.id);
+    if (now != NULL && (now->stamp != q->stamp || now->bound.plan == NULL)) {
+        kl__standing_unref(now);
+        return NULL;
+    }
+    return now;
 }
 
 struct kl__standing_query *kl__standing_by_key(struct kl__standing *s, struct kl_slice key) {

@@ -73,6 +73,7 @@ static void run_tending(struct kl_task *t) {
     struct kl__standing *s = KL_CONTAINER_OF(t, struct kl__standing, tending);
     s->has_work = false;
     tend_queries(s);
+    kl__standing_markers_delete(s);
     clean_scopes(s);
     s->tends = false;
 }
@@ -95,6 +96,16 @@ void kl__standing_follow(
         struct kl_key key;
         kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
         kl_map_put(keys, kl_key_view(&key), e);
+    } else if (kind == KL__STANDING_MARKER && op->kind != KL_OP_RANGE && op->key.len <= KL_PK_MAX) {
+        struct kl_key key;
+        kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
+        pthread_rwlock_wrlock(&e->standing->lock);
+        if (op->kind == KL_OP_PUT) {
+            kl_map_put(&e->standing->abandoned, kl_key_view(&key), e); /* if this server leads before it is deleted */
+        } else {
+            kl_map_del(&e->standing->abandoned, kl_key_view(&key));
+        }
+        pthread_rwlock_unlock(&e->standing->lock);
     } else if (kind == KL__STANDING_TIMER && op->kind == KL_OP_PUT) {
         const struct kl_scope own = kl__standing_scope(e, scope->user);
         int64_t due_us = (int64_t)kl_read_be64(&r);
@@ -112,11 +123,11 @@ static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
 
 enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     static const struct kl__standing_ops ops = {kl__standing_wants, kl__standing_feeds, kl__standing_end_command,
-        kl__standing_match, refresh_queries, kl__standing_tick};
+        kl__standing_match, kl__standing_end_commit, refresh_queries, kl__standing_tick};
     struct kl__standing *s = kl_xcalloc(1, sizeof(*s));
     s->engine = e;
     s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));
-    s->ends = kl_xcalloc(e->n_shards, sizeof(*s->ends)); /* there are no more writers than shards */
+    s->writers = kl_xcalloc(e->n_shards, sizeof(*s->writers)); /* there are no more writers than shards */
     s->tending.run = run_tending;
     s->plans = kl_plan_cache_new(0);
     s->has_work = s->all_littered = true;
@@ -124,6 +135,7 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     e->standing = s;
     e->standing_ops = &ops;
     KL_TRY(kl__standing_load(e, err));
+    KL_TRY(kl__standing_markers_load(e, err));
     return kl__standing_timers_load(e, err);
 }
 
@@ -137,12 +149,13 @@ void kl__standing_free(struct kl_engine *e) {
             kl__standing_alarm_free(s->alarms[i].heap[k]);
         }
         free(s->alarms[i].heap);
-        free(s->ends[i].at);
+        free(s->writers[i].ends);
+        kl_map_deinit(&s->writers[i].backlogs);
         kl_map_deinit(&s->alarms[i].by_user);
     }
     kl__standing_registry_deinit(s);
     pthread_rwlock_destroy(&s->lock);
-    free(s->ends);
+    free(s->writers);
     free(s->alarms);
     free(s);
 }

@@ -5,6 +5,7 @@
  * (reconcile.c). Doing that twice tells nothing twice. Three kinds of work do it:
  *
  *   a commit   for the rows that it changes, with the queries that their values find         match.c, index.c
+ *              and, past its budget of steps, between the following commits                  commit.c, backlog.c
  *   a timer    for a row whose condition of time turns; entries keep the values for that      timers.c
  *   a fill     for all rows, when a query is new, or its table was altered or restored        fill.c
  *

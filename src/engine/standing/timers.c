@@ -137,6 +137,7 @@ static void finish_ringing(struct kl_task *t) {
 
 int64_t kl__standing_tick(struct kl__writer *w, int64_t now_ns) {
     struct kl_engine *e = w->engine;
+    kl__standing_continue_backlogs(w);
     if (e->standing->n_alarms == 0 || e->follows || e->stopping) {
         return INT64_MAX;
     }
