@@ -2,7 +2,8 @@
  *
  *     kl_engine_call_begin --> the tool --> kl_mcp__finish --> kl_engine_call_end --> answer --> done
  *
- * A call that is refused takes the same way without the tool, so that its user sees the attempt.
+ * A call that is refused takes the same way without the tool, so that its user sees the attempt. A method
+ * that reads without a tool (resources/list, subscriptions/listen) returns no rows, and runs after both log entries.
  *
  * The statements of a tool run with a copy of the token that has only that tool's scopes. The engine checks scopes by
  * the plan, so `query` cannot write whatever its text says. */
@@ -132,7 +133,11 @@ static void on_call_ended(struct kl_agent_call *logged) {
         c->rc = logged->rc;
         c->err = logged->err;
     }
-    send_answer(c);
+    if (c->rc == KL_OK && c->run_method != NULL) {
+        c->run_method(c);
+    } else {
+        send_answer(c);
+    }
 }
 
 void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
@@ -157,6 +162,8 @@ static void on_call_begun(struct kl_agent_call *logged) {
         send_answer(c);
     } else if (c->rc != KL_OK) {
         kl_mcp__finish(c, c->rc);
+    } else if (c->run_method != NULL) {
+        kl_mcp__finish(c, KL_OK);
     } else {
         c->agent = *c->r->session.agent;
         c->agent.scopes &= c->tool->scopes | KL_AGENT_READ;
@@ -167,15 +174,26 @@ static void on_call_begun(struct kl_agent_call *logged) {
     }
 }
 
+/* Returns the JSON text that the log stores as the arguments of the call. */
+static struct kl_slice logged_arguments(const struct kl_mcp__call *c) {
+    const char *member = c->is_resource ? "uri" : "arguments";
+    struct kl_slice arguments = kl_mcp__member(c->params, c->run_method != NULL ? "notifications" : member);
+    return arguments.len > 0 ? arguments : KL_S("{}");
+}
+
 void kl_mcp__begin_call(struct kl_mcp__call *c) {
-    struct kl_slice arguments = kl_mcp__member(c->params, "arguments");
+    struct kl_slice arguments = logged_arguments(c);
+    if (c->rc == KL_OK && arguments.len > KL_CALL_ARGUMENTS_MAX) {
+        c->rc =
+            kl_fail(&c->err, KL_E_TOO_LARGE, "arguments of %zu bytes exceed the limit of %zu bytes for a logged call",
+                arguments.len, KL_CALL_ARGUMENTS_MAX);
+        kl_err_hint(&c->err, "Split the work into several calls.");
+    }
     c->logged = (struct kl_agent_call){.session = &c->r->session,
         .tool = c->is_resource ? KL_S("resources/read") : kl_utf8_cut(c->name, 64),
         .reason = c->args.reason,
-        .arguments = c->is_resource      ? kl_mcp__member(c->params, "uri")
-                     : arguments.len > 0 ? arguments
-                                         : KL_S("{}"),
-        .writes = c->rc == KL_OK && c->tool->need == KL_MCP_WRITES,
+        .arguments = arguments,
+        .writes = c->rc == KL_OK && c->tool != NULL && c->tool->need == KL_MCP_WRITES,
         .done = on_call_begun,
         .ctx = c};
     kl_engine_call_begin(c->r->engine, &c->logged);

@@ -72,8 +72,9 @@ struct kl_mcp__call {
     struct kl_slice id, params; /* JSON */
     bool is_modern;             /* revision 2026-07-28 */
     void (*start)(struct kl_mcp__call *c);
-    struct kl_slice name;            /* of the tool or resource */
-    const struct kl_mcp__tool *tool; /* NULL: there is none of that name */
+    void (*run_method)(struct kl_mcp__call *c); /* of a logged method that is not a tool, or NULL */
+    struct kl_slice name;                       /* of the tool, the resource or that method */
+    const struct kl_mcp__tool *tool;            /* NULL: there is none of that name */
     bool is_resource;
     bool is_described; /* its rows describe tables, and do not count as read */
     struct kl_mcp__arguments args;

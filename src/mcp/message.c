@@ -109,7 +109,9 @@ static enum kl_mcp_need call_tool(struct kl_mcp__call *c) {
 }
 
 static enum kl_mcp_need list_resources(struct kl_mcp__call *c) {
-    c->start = kl_mcp__list_resources;
+    c->start = kl_mcp__begin_call;
+    c->name = KL_S("resources/list");
+    c->run_method = kl_mcp__list_resources;
     return KL_MCP_READS;
 }
 
@@ -131,7 +133,9 @@ static enum kl_mcp_need read_resource(struct kl_mcp__call *c) {
 }
 
 static enum kl_mcp_need listen_to_resources(struct kl_mcp__call *c) {
-    c->start = kl_mcp__listen;
+    c->start = kl_mcp__begin_call;
+    c->name = KL_S("subscriptions/listen");
+    c->run_method = kl_mcp__listen;
     return KL_MCP_WAITS;
 }
 

@@ -7,6 +7,7 @@
 #ifndef KL_NET_STREAM_H
 #define KL_NET_STREAM_H
 
+#include "engine/agents/calls.h"
 #include "engine/durable/durable.h"
 #include "net/internal.h"
 
@@ -26,6 +27,9 @@ void kl_net__add_number(struct kl_net__request *r, const char *lower_name, uint6
 void kl_net__stream_position(struct kl_net__request *r, const struct kl_durable_stream *s, struct kl_durable_offset at);
 /* Headers of every answer: whatever a stream holds, no browser runs it and no shared cache keeps it. */
 void kl_net__stream_guard(struct kl_net__request *r, bool may_keep);
+/* Fills in the rest of an agent's call, whose callback is set, and logs its beginning. `source` is that of a fork, or
+ * NULL. The caller holds the request. */
+void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call);
 /* Answers with an error. refusal counts with KL_E_DECLINED. */
 void kl_net__stream_fail(
     struct kl_net__request *r, enum kl_rc rc, enum kl_durable_refusal refusal, const struct kl_err *err);

@@ -7,7 +7,10 @@
  *
  * A reader is in one of these steps at a time, and held while it waits or the pool reads. The next page is read when
  * the last one has gone, so a slow client costs one page and a waiting one none. The caller's token is looked at after
- * each read, before anything is sent. */
+ * each read, before anything is sent.
+ *
+ * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
+ * count has been committed. */
 #include "net/stream.h"
 
 #include <stdio.h>
@@ -25,10 +28,13 @@ struct kl_net__stream_reader {
     struct kl_durable_waiter waiter;
     enum kl_rc rc;
     h2o_generator_t generator;
-    bool has_begun;         /* EVENTS: the head of the answer is out */
-    uint64_t cursor;        /* the lowest that may be answered */
-    int64_t checked_ns;     /* when the token was looked at */
-    int64_t quiet_until_ns; /* then the client hears that nothing has come */
+    bool has_begun;            /* EVENTS: the head of the answer is out */
+    uint64_t cursor;           /* the lowest that may be answered */
+    int64_t checked_ns;        /* when the token was looked at */
+    int64_t quiet_until_ns;    /* then the client hears that nothing has come */
+    struct kl_agent_call call; /* session NULL: the caller is not an agent */
+    bool has_logged_end;       /* of the call; later pages only raise its count */
+    bool is_page_logged;
 };
 
 static void read_page(struct kl_net__stream_reader *d);
@@ -251,11 +257,48 @@ static bool is_cut_off(const struct kl_net__request *r) {
     return c && kl_cluster_staleness_ms(c) > r->loop->net->o.leader_timeout_ms;
 }
 
+static void on_page(struct kl_net__request *r);
+
+static void on_page_logged(struct kl_agent_call *c) {
+    struct kl_net__stream_reader *d = c->ctx;
+    if (d->rc == KL_OK && c->rc != KL_OK) {
+        d->rc = c->rc;
+        d->r->exec.err = c->err;
+    }
+    d->has_logged_end = d->is_page_logged = true;
+    if (kl_net__request_release(d->r)) {
+        on_page(d->r);
+    }
+}
+
+/* Starts to log the outcome `rc` of reading a page, and then resumes in on_page. Returns false if there is nothing to
+ * log. */
+static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
+    const struct kl_err *err = &d->r->exec.err;
+    bool has_rows = rc == KL_OK && has_news(&d->read);
+    if (!d->call.session || d->is_page_logged || (d->has_logged_end && !has_rows)) {
+        return false;
+    }
+    if (has_rows) {
+        d->call.rows_read += d->read.next.appends - d->read.from.appends;
+    } else if (rc != KL_OK) {
+        d->call.error = kl_slice_str(err->msg[0] ? err->msg : kl_rc_name(rc));
+    }
+    d->rc = rc;
+    d->call.done = on_page_logged;
+    kl_net__request_hold(d->r);
+    kl_engine_call_end(d->r->loop->engine, &d->call);
+    return true;
+}
+
 static void on_page(struct kl_net__request *r) {
     struct kl_net__stream_reader *d = r->stream->reader;
     const struct kl_durable_read *x = &d->read;
     enum kl_rc rc = check_token(r);
     rc = rc == KL_OK ? d->rc : rc;
+    if (log_page(d, rc)) {
+        return;
+    }
     if (rc != KL_OK) {
         fail_reader(d, rc);
         return;
@@ -299,6 +342,8 @@ static void read_page(struct kl_net__stream_reader *d) {
         x->from_tail = x->from_tail && d->mode == AT_ONCE;
     }
     x->is_use = kl_net__wants_body(r) && !has_expired(r);
+    x->page_appends = d->call.session ? KL_MAX(d->call.reads_left, (uint64_t)1) : 0;
+    d->is_page_logged = false;
     kl_buf_clear(&r->out);
     fill_page(d, false);
     if (d->rc == KL_E_COSTLY && r->loop->phase == KL_NET_SERVING) {
@@ -366,6 +411,19 @@ static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
     return KL_OK;
 }
 
+static void on_call_begun(struct kl_agent_call *c) {
+    struct kl_net__stream_reader *d = c->ctx;
+    if (!kl_net__request_release(d->r)) {
+        return;
+    }
+    if (c->rc != KL_OK) {
+        d->r->exec.err = c->err;
+        fail_reader(d, c->rc);
+        return;
+    }
+    read_page(d);
+}
+
 void kl_net__stream_read(struct kl_net__request *r) {
     struct kl_net__stream_reader *d = r->stream->reader = KL_ARENA_NEW(&r->arena, struct kl_net__stream_reader);
     bool is_head = !kl_net__wants_body(r);
@@ -385,5 +443,11 @@ void kl_net__stream_read(struct kl_net__request *r) {
     d->read.page_bytes = d->mode == EVENTS ? EVENT_BYTES : PAGE_BYTES;
     d->read.whole_characters = d->mode == EVENTS;
     restart_quiet(d);
+    if (r->session.agent) {
+        d->call = (struct kl_agent_call){.done = on_call_begun, .ctx = d};
+        kl_net__request_hold(r);
+        kl_net__stream_log(r, is_head ? "head" : "read", NULL, &d->call);
+        return;
+    }
     read_page(d);
 }

@@ -55,6 +55,22 @@ void kl_net__stream_guard(struct kl_net__request *r, bool may_keep) {
     kl_net__add_header(r, "cross-origin-resource-policy", KL_S("same-origin"));
 }
 
+void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call) {
+    struct kl_buf arguments = {0};
+    kl_buf_printf(&arguments, "{\"action\":\"%s\",\"path\":", action);
+    kl_json_str(&arguments, kl_slice_str(r->stream->path));
+    if (source) {
+        kl_buf_puts(&arguments, ",\"source\":");
+        kl_json_str(&arguments, kl_slice_str(source));
+    }
+    kl_buf_putc(&arguments, '}');
+    call->session = &r->session;
+    call->tool = KL_S("stream");
+    call->arguments = kl_arena_dup(&r->arena, kl_buf_view(&arguments));
+    kl_buf_deinit(&arguments);
+    kl_engine_call_begin(r->loop->engine, call);
+}
+
 void kl_net__stream_fail(
     struct kl_net__request *r, enum kl_rc rc, enum kl_durable_refusal refusal, const struct kl_err *err) {
     static const struct {

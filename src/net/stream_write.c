@@ -7,7 +7,6 @@
  *
  * An agent's log has a call for creating, closing and deleting. An append has none: the stream itself shows it, and two
  * more commits for every few words would triple its cost. */
-#include "engine/agents/calls.h"
 #include "engine/request/stream_row.h"
 #include "net/stream.h"
 #include "net/page.h"
@@ -338,9 +337,10 @@ static void on_call_begun(struct kl_agent_call *c) {
 }
 
 static void begin_write(struct kl_net__request *r) {
+    static const char *const actions[] = {
+        [KL_DURABLE_CREATE] = "create", [KL_DURABLE_APPEND] = "close", [KL_DURABLE_DELETE] = "delete"};
     struct kl_net__stream_write *w = r->stream->write;
     const struct kl_durable_write *x = &w->x;
-    struct kl_buf arguments = {0};
     if (!kl_net__serving(r)) {
         return;
     }
@@ -353,20 +353,8 @@ static void begin_write(struct kl_net__request *r) {
         check_target(w);
         return;
     }
-    kl_buf_printf(&arguments, "{\"action\":\"%s\",\"path\":",
-        x->kind == KL_DURABLE_CREATE   ? "create"
-        : x->kind == KL_DURABLE_APPEND ? "close"
-                                       : "delete");
-    kl_json_str(&arguments, kl_slice_str(x->path));
-    kl_buf_putc(&arguments, '}');
-    w->call = (struct kl_agent_call){.session = &r->session,
-        .tool = KL_S("stream"),
-        .arguments = kl_arena_dup(&r->arena, kl_buf_view(&arguments)),
-        .writes = true,
-        .done = on_call_begun,
-        .ctx = w};
-    kl_buf_deinit(&arguments);
-    kl_engine_call_begin(r->loop->engine, &w->call);
+    w->call = (struct kl_agent_call){.writes = true, .done = on_call_begun, .ctx = w};
+    kl_net__stream_log(r, actions[x->kind], x->source, &w->call);
 }
 
 static void find_messages(struct kl_net__request *r) {

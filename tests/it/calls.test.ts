@@ -47,7 +47,7 @@ describe('one server', () => {
     const token = await tokenOf(ann);
     assert.equal(await write(server, token, insert(1, 3)), undefined);
     assert.equal(await query(server, token, 'SELECT * FROM notes WHERE id < 3'), undefined);
-    assert.ok(await query(server, token, `SELECT nothing FROM notes -- ${'é'.repeat(9000)}`));
+    assert.ok(await query(server, token, `SELECT nothing FROM notes -- ${'é'.repeat(140_000)}`));
     assert.ok(await call(server, token, 'define', { sql: 'CREATE TABLE t (a INT)' }));
     await server.kill();
     await server.start();

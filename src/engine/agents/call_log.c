@@ -12,6 +12,7 @@
  * behind many others. */
 #include "engine/agents/call_log.h"
 
+#include "engine/agents/calls.h"
 #include "store/key.h"
 
 #include <stdio.h>
@@ -21,16 +22,18 @@
 #define KEEP_MS (30 * KL_US_PER_DAY / 1000)
 #define SAFE_MS (KL_US_PER_DAY / 1000)
 #define LOG_BYTES ((uint64_t)16 << 20)
-#define ROW_BYTES 256 /* that a call counts beside its record: its key, and its values in system.calls */
-#define ARGUMENTS_MAX 8192
+#define ROW_BYTES 256      /* that a call counts beside its record: its key, and its values in system.calls */
+#define EXCERPT_BYTES 8192 /* of the arguments of a call that is rejected as too large */
 #define ERROR_MAX 720
-#define DROP_AT_ONCE 512
+#define DROP_AT_ONCE 1088
+
+_Static_assert(DROP_AT_ONCE *ROW_BYTES > KL_CALL_ARGUMENTS_MAX + 4096, "one step must free the space of any call");
 
 /* ---- records ---- */
 
 static void put_arguments(struct kl_buf *out, struct kl_slice all) {
     char rest[48] = "";
-    struct kl_slice shown = all.len > ARGUMENTS_MAX ? kl_utf8_cut(all, ARGUMENTS_MAX - sizeof(rest)) : all;
+    struct kl_slice shown = all.len > KL_CALL_ARGUMENTS_MAX ? kl_utf8_cut(all, EXCERPT_BYTES - sizeof(rest)) : all;
     if (shown.len < all.len) {
         snprintf(rest, sizeof(rest), " ... and %zu bytes more", all.len - shown.len);
     }
@@ -214,22 +217,23 @@ static enum kl_rc get_usage(struct log *l, struct kl_slice key, struct kl_agent_
     return KL_OK;
 }
 
-static void check_reads(struct kl__call_note *n, struct kl__logged_call *c) {
-    uint64_t wanted = c->state == KL__CALL_BEGUN ? 1 : c->rows_read;
+/* Marks the call as refused if its rows exceed the budget. `counted` of them are in the usage already. */
+static void check_reads(struct kl__call_note *n, struct kl__logged_call *c, uint64_t counted) {
+    uint64_t wanted = c->state == KL__CALL_BEGUN ? 1 : c->rows_read - counted;
     if (n->max_reads == 0 || wanted == 0 || n->usage.reads + wanted <= n->max_reads) {
         return;
     }
     struct kl_agent agent = {.max_reads = n->max_reads};
     snprintf(agent.id, sizeof(agent.id), "%.*s", KL_FMT(c->token_id));
     snprintf(agent.name, sizeof(agent.name), "%.*s", KL_FMT(c->token_name));
-    kl__fail_budget(&agent, &n->usage, false, c->rows_read, &n->refusal);
+    kl__fail_budget(&agent, &n->usage, false, c->rows_read - counted, &n->refusal);
     c->state = KL__CALL_REFUSED;
-    c->rows_read = 0;
+    c->rows_read = counted;
     c->error = kl_slice_str(n->refusal.msg);
 }
 
 enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
-    struct kl__logged_call c = n->call, had;
+    struct kl__logged_call c = n->call, had = {0};
     struct kl_key k, usage;
     struct log l;
     kl_err_clear(&n->refusal);
@@ -244,7 +248,8 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
         if (had.state == KL__CALL_REFUSED) {
             kl_fail(&n->refusal, KL_E_BUDGET, "%.*s", KL_FMT(had.error));
         }
-        if (had.state != KL__CALL_BEGUN) {
+        bool is_next_page = had.state == KL__CALL_ENDED && c.rows_read > had.rows_read;
+        if (had.state != KL__CALL_BEGUN && !is_next_page) {
             return KL_OK;
         }
         uncount_record(&l, l.tmp->len);
@@ -254,8 +259,8 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
     } else {
         return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "The log of this user's calls was erased meanwhile") : rc;
     }
-    check_reads(n, &c);
-    n->usage.reads += c.rows_read;
+    check_reads(n, &c, had.rows_read);
+    n->usage.reads += c.rows_read - had.rows_read;
     n->usage.writes += c.rows_written;
     put_numbers(&l, kl_key_view(&usage), (uint64_t[]){(uint64_t)n->usage.since_us, n->usage.reads, n->usage.writes}, 3);
     put_call(&l, &c);

@@ -65,9 +65,9 @@ static void finish_note(struct kl_task *t) {
         kl_log_warn("calls", "the end of call %lld was not logged: %s", (long long)c->id, c->err.msg);
         c->rc = KL_OK;
     }
-    if (begins && c->rc == KL_OK) {
-        uint64_t max = c->session->agent->max_reads;
-        c->reads_left = max == 0 ? UINT64_MAX : max - KL_MIN(p->note.usage.reads, max);
+    uint64_t max = c->session->agent->max_reads;
+    c->reads_left = max == 0 ? UINT64_MAX : max - KL_MIN(p->note.usage.reads, max);
+    if (begins && c->writes && c->rc == KL_OK) {
         kl__allowance_grant(&c->allowance, &p->note.usage);
         c->session->allowance = &c->allowance;
     } else {
@@ -157,7 +157,9 @@ static struct posted *new_note(struct kl_engine_loop *l, struct kl_agent_call *c
 void kl_engine_call_begin(struct kl_engine_loop *l, struct kl_agent_call *c) {
     c->id = kl_snowflake_next(l->engine->o.ids);
     c->begun_ns = kl_clock_mono_ns();
-    kl__allowance_init(&c->allowance, l->engine->meters, c->session->agent);
+    if (c->writes) {
+        kl__allowance_init(&c->allowance, l->engine->meters, c->session->agent);
+    }
     struct posted *p = new_note(l, c, KL__CALL_BEGUN);
     p->note.max_reads = c->writes ? 0 : c->session->agent->max_reads;
     enum kl_rc rc = kl__cmd_post(&p->cmd);
@@ -172,7 +174,7 @@ enum kl_rc kl_engine_call_count(struct kl_agent_call *c, uint64_t rows, struct k
 
 void kl_engine_call_end(struct kl_engine_loop *l, struct kl_agent_call *c) {
     struct posted *p = new_note(l, c, KL__CALL_ENDED);
-    if (c->error.len > 0) {
+    if (c->writes && c->error.len > 0) {
         kl__allowance_reserve(&c->allowance, 0, NULL);
     }
     kl__allowance_commit(&c->allowance);

@@ -122,6 +122,7 @@ struct kl_durable_read {
     bool is_use;           /* the stream's time to live begins anew */
     bool whole_characters; /* of text: an append that ends inside a UTF-8 character waits for the next one */
     size_t page_bytes;     /* no further append is read once there are so many */
+    uint64_t page_appends; /* the same for appends; 0: no limit of the caller's */
     /* out */
     enum kl_durable_refusal refusal;
     struct kl_durable_stream stream;

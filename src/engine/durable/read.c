@@ -45,7 +45,8 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     }
     p->at = (struct kl_durable_offset){p->at.appends + 1, p->at.bytes + bytes.len};
     const struct kl_slice text = kl_slice_from(kl_buf_view(p->out), p->begin);
-    bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= PAGE_APPENDS;
+    uint64_t max_appends = x->page_appends > 0 ? KL_MIN(x->page_appends, (uint64_t)PAGE_APPENDS) : PAGE_APPENDS;
+    bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= max_appends;
     bool last = x->stream.closed && p->at.appends == x->stream.tail.appends;
     bool stuck = p->whole == p->begin && text.len - bytes.len >= x->page_bytes; /* it is no UTF-8, it seems */
     if (!p->whole_characters || last || kl__durable_missing_bytes(text) == 0 || stuck) {
