@@ -29,6 +29,10 @@
 #include "engine/shard/writer.h"
 
 #define KL__AGENT_HISTORY_SECONDS (7 * 86400) /* the least for changes of agents, and for undos */
+/* Limits of one commit of an agent, well within what UNDO can do with the default memory and time limits. The bytes
+ * are those of the rows before and after. */
+#define KL__AGENT_CHANGE_ROWS 25000
+#define KL__AGENT_CHANGE_BYTES ((size_t)64 << 20)
 
 struct kl__change_table {
     uint32_t id;
@@ -108,7 +112,8 @@ enum kl_rc kl__journal_undoes(
     struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err);
 /* The workspace writes all rows of the table anew: none of them is kept, and the table's history begins again. */
 enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err);
-/* After the last statement, if w->journal is set: the entries go into w's batches. */
+/* After the last statement, if w->journal is set: the entries go into w's batches. KL_E_TOO_LARGE: an agent's
+ * commit exceeds its limits. */
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err);
 /* Then, on the writer that commits them: the records go into the batches of the shards. seqs: what the numbers of
  * a workspace have become. Returns the id of the change; 0: there is none. */

@@ -197,6 +197,29 @@ static void link_versions(const struct kl_change **kept, const struct kl_change 
     }
 }
 
+/* Rejects a commit of an agent that UNDO might be unable to roll back. An undo is exempt: it has just done that work. */
+static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_change **kept,
+    const struct kl_change **firsts, size_t n, struct kl_err *err) {
+    size_t rows = 0, bytes = 0;
+    if (j->record.token_id.len == 0 || j->record.is_undo) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (firsts[i] != NULL) {
+            rows++;
+            bytes += firsts[i]->old_row.len + (kept[i]->op != KL_CHANGE_DELETE ? kept[i]->new_row.len : 0);
+        }
+    }
+    if (rows <= KL__AGENT_CHANGE_ROWS && bytes <= KL__AGENT_CHANGE_BYTES) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_TOO_LARGE,
+        "change of %zu rows and %zu bytes is too large to undo: an agent may commit %d rows and %zu MiB at a time",
+        rows, bytes, KL__AGENT_CHANGE_ROWS, KL__AGENT_CHANGE_BYTES >> 20);
+    kl_err_hint(err, "Nothing was written. Change fewer rows in each call.");
+    return KL_E_TOO_LARGE;
+}
+
 static void put_marks(struct kl__writer *w) {
     const struct kl__journal *j = w->journal;
     uint64_t undo = __builtin_bswap64((uint64_t)j->record.id);
@@ -222,6 +245,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
         }
     }
     link_versions(kept, firsts, n);
+    KL_TRY(check_undoable(j, kept, firsts, n, err));
     j->scopes = NULL;
     j->record.id = n > 0 ? kept[0]->seq : 0;
     j->record.last_seq = n > 0 ? kept[n - 1]->seq : 0;

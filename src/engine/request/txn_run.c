@@ -221,7 +221,8 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
         }
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
-        if (x->entry.bytes > MAX_BYTES) {
+        /* UNDO must be able to write back whatever was committed. Its workspace limits its memory. */
+        if (x->entry.bytes > MAX_BYTES && s->bound.plan->kind != KL_PLAN_UNDO) {
             return kl_fail(err, KL_E_TOO_LARGE, "Transaction '%s' exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);
         }

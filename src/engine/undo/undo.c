@@ -11,6 +11,7 @@
 #include "engine/undo/internal.h"
 
 #define ARENA_BYTES ((size_t)1 << 30)
+#define KEYS_BYTES ((size_t)4 << 20) /* of keys in the result, which must fit into the user's memory */
 
 struct kl__undo_change {
     struct kl_scope scope;
@@ -271,12 +272,18 @@ static enum kl_rc send_outcome(
 
 static enum kl_rc send_outcomes(struct kl__undo *u) {
     uint64_t n = 0;
+    size_t key_bytes = 0;
     for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
         const char *outcome = r->before.bytes.len == 0 ? "removed" : r->now.bytes.len == 0 ? "returned" : "restored";
         const char *detail = r->has_gap ? "back to an edit by somebody else; earlier changes stay" : "";
         if (r->skipped != NULL || r->is_written) {
-            KL_TRY(r->is_written ? send_outcome(u, r->of->table, r->key, outcome, detail)
-                                 : send_outcome(u, r->of->table, r->key, "skipped", r->skipped));
+            key_bytes += r->key.len;
+            struct kl_slice key = key_bytes <= KEYS_BYTES ? r->key : KL_SLICE_NONE;
+            if (!r->is_written) {
+                outcome = "skipped";
+                detail = r->skipped;
+            }
+            KL_TRY(send_outcome(u, r->of->table, key, outcome, detail));
             n++;
         }
     }
