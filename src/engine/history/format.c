@@ -1,5 +1,6 @@
 /* Keys and values of history; history.h has the formats. Bytes that are read are not trusted. */
 #include "engine/history/format.h"
+#include "engine/scan/user_records.h"
 #include "store/key.h"
 
 #define RECORD_FORMAT 1
@@ -61,6 +62,15 @@ void kl__rewrite_key(struct kl_key *k, uint32_t table) {
     kl_key_append(k, KL_S("r"));
 }
 
+void kl__by_user_key(struct kl_key *k, struct kl_slice user, int64_t id) {
+    uint8_t len = (uint8_t)user.len;
+    kl_key_pk(k, &KL__SHARED_SCOPE, KL_CHANGES_BY_USER_ID, kl_slice(&len, 1));
+    kl_key_append(k, user);
+    kl_key_append_be64(k, (uint64_t)id);
+}
+
+void kl__indexed_key(struct kl_key *k) { kl_key_pk(k, &KL__SHARED_SCOPE, KL_CHANGES_BY_USER_ID, kl_slice("", 1)); }
+
 /* ---- records ---- */
 
 void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
@@ -103,7 +113,8 @@ enum kl_rc kl__record_decode(
     c.reason = kl_read_lstr(&r);
     uint64_t n = kl_read_varint(&r);
     if (r.failed || format != RECORD_FORMAT || id <= 0 || span >= (uint64_t)(INT64_MAX - id) || c.at_us < 0 ||
-        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO)) || n > value.len / TABLE_MIN_BYTES) {
+        (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO)) || n > value.len / TABLE_MIN_BYTES ||
+        c.user.len > KL_USER_ID_MAX || c.actor.len > KL_USER_ID_MAX) {
         return fail_damaged("change", id, err);
     }
     c.last_seq = id + (int64_t)span;

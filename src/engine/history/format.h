@@ -14,6 +14,10 @@ void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err);
 void kl__start_key(struct kl_key *k, uint32_t table);
 void kl__rewrite_key(struct kl_key *k, uint32_t table);
+/* Builds the key of a change in the index by user. */
+void kl__by_user_key(struct kl_key *k, struct kl_slice user, int64_t id);
+/* Builds the key that stores from which id on that index is complete. It sorts before all keys of users. */
+void kl__indexed_key(struct kl_key *k);
 
 void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out);
 /* Texts borrow `value`. Without an arena the tables are left out. KL_E_CORRUPT, KL_E_TOO_LARGE. */

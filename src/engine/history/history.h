@@ -17,6 +17,11 @@
  *   hold     of a file that a row before names: files.h
  *   start    shard 0, shared | KL_PAST_ID u32 | table i64        -> i64 le time from which the table's history is whole
  *   rewrite  the same | 'r'                                      -> i64 le time at which all rows were written anew
+ *   by user  shared | KL_CHANGES_BY_USER_ID u32 | length u8 | user | id i64   -> empty: the user or actor of a record
+ *   indexed  the same, with length 0 and nothing after it        -> id i64 be from which all records are in that index
+ *
+ * The index exists from KL_FORMAT_LIMITS on. Readers scan the records below `indexed`, and the sweep adds those to the
+ * index. An index key may outlive its record.
  *
  * An entry is the net effect of one commit on one row: versions that came and went inside the commit are in none. It
  * holds both versions, so it needs no other key. Flush, compaction and the collection of tombstones do not concern it.
@@ -69,8 +74,10 @@ struct kl__history_reader {
     const struct kl_cat *cat; /* taken after the snapshot */
     struct kl_scope scope;
     struct kl_snapshot *snap;
+    const struct kl_session *shown_to; /* kl__change_next may skip changes that it cannot see; or NULL */
     /* its own, zero at first: */
-    struct kl_iter *records, *entries;
+    struct kl_iter *records, *entries, *by_user;
+    int64_t indexed_from;
     struct kl_buf after;
 };
 void kl__history_reader_deinit(struct kl__history_reader *h);
@@ -140,7 +147,8 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 
 /* ---- removing (sweep.c); these wait for writers ---- */
-void kl__history_sweep(struct kl_engine *e); /* entries and records that are too old: a timer's */
+/* Removes entries and records that are too old, and completes the index by user. Called by a timer. */
+void kl__history_sweep(struct kl_engine *e);
 enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err);
 /* For an erasure, in the shared scope: versions of the table's rows that have this value in its owner column. The
  * table was taken after the snapshot. */

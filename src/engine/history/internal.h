@@ -8,6 +8,14 @@
 enum kl_rc kl__record_from(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err);
 enum kl_rc kl__record_before(struct kl__history_reader *h, int64_t id, int64_t *ret_id, struct kl_err *err);
 
+/* ---- by_user.c ---- */
+/* Adds a new record of the shared scope to the index, if the format allows it. Runs on the writer. */
+void kl__by_user_add(struct kl__writer *w, struct kl_batch *b, const struct kl__change_record *c);
+/* Reads the id from which the index is complete, or INT64_MAX if it is not complete for any. */
+enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64_t *ret_id, struct kl_err *err);
+/* Adds the records that the index lacks, in short commits. Waits for the writer. */
+enum kl_rc kl__by_user_fill(struct kl_engine *e, struct kl_err *err);
+
 /* ---- start.c ---- */
 /* The time of a commit that changes the shard, on its writer: the clock's, but above all earlier ones. */
 int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s);

@@ -287,8 +287,11 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
         kl_buf_clear(&w->value);
         kl__record_encode(&c, &w->value);
         kl__record_key(&key, &s->scope, c.id);
-        kl_batch_put(
-            kl__shard(w->engine, s->scope.shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&w->value));
+        struct kl_batch *batch = kl__shard(w->engine, s->scope.shard)->batch;
+        kl_batch_put(batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&w->value));
+        if (s->scope.kind == KL_SCOPE_SHARED) {
+            kl__by_user_add(w, batch, &c);
+        }
     }
     return c.id;
 }

@@ -20,6 +20,9 @@ static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, 
         KL_TRY(l->until != NULL ? kl_until_check(l->until, err) : KL_OK);
         kl_arena_reset(&s->arena);
         rc = kl__change_next(&s->reader, s->next.id, &s->arena, &s->next, err);
+        if (rc == KL_OK && l->upto_id > 0 && s->next.id > l->upto_id) {
+            rc = KL_E_NOT_FOUND;
+        }
     } while (rc == KL_OK && !kl__change_is_shown(l->session, &s->reader.scope, &s->next));
     s->next.id = rc == KL_OK ? s->next.id : INT64_MAX;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -54,7 +57,7 @@ static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl_
 
 static enum kl_rc merge_sides(
     const struct kl__change_list *l, struct side sides[2], struct kl_buf *names, struct kl_err *err) {
-    for (int64_t id = 0;;) {
+    for (int64_t id = l->after_id;;) {
         const struct kl__change_record *parts[2];
         size_t n = 0;
         for (size_t i = 0; i < 2; i++) {
@@ -77,7 +80,9 @@ enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err)
     struct side sides[2];
     struct kl_buf names = {0};
     for (size_t i = 0; i < 2; i++) {
-        sides[i] = (struct side){.reader = {.engine = l->engine, .cat = l->cat, .scope = scopes[i], .snap = l->snap}};
+        sides[i] = (struct side){
+            .reader = {.engine = l->engine, .cat = l->cat, .scope = scopes[i], .snap = l->snap, .shown_to = l->session},
+            .next.id = l->after_id};
         kl_arena_init(&sides[i].arena, ARENA_BYTES);
     }
     enum kl_rc rc = merge_sides(l, sides, &names, err);

@@ -15,6 +15,7 @@ struct kl__change_list {
     const struct kl_until *until; /* may be NULL */
     kl__visit_values *visit;
     void *ctx;
+    int64_t after_id, upto_id; /* only changes above the first and up to the second are listed; 0: no bound */
 };
 enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err);
 

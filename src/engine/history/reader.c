@@ -14,8 +14,9 @@ static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id
 void kl__history_reader_deinit(struct kl__history_reader *h) {
     kl_iter_free(h->records);
     kl_iter_free(h->entries);
+    kl_iter_free(h->by_user);
     kl_buf_deinit(&h->after);
-    h->records = h->entries = NULL;
+    h->records = h->entries = h->by_user = NULL;
 }
 
 static enum kl_rc end_of(struct kl_iter *it, struct kl_err *err) {
@@ -113,11 +114,37 @@ enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_a
     return found == id ? take_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
 }
 
+/* Works like kl__record_from, but skips the indexed records that h->shown_to cannot see. */
+static enum kl_rc next_candidate(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
+    const struct kl_session *s = h->shown_to;
+    struct kl_key first, last;
+    if (s == NULL || h->scope.kind != KL_SCOPE_SHARED || kl_role_is_admin(s->role)) {
+        return kl__record_from(h, from, ret_id, err);
+    }
+    if (h->indexed_from == 0) {
+        KL_TRY(kl__indexed_from(h->engine, h->snap, &h->indexed_from, err));
+    }
+    if (from < h->indexed_from) {
+        KL_TRY(kl__record_from(h, from, ret_id, err));
+        if (*ret_id < h->indexed_from) {
+            return KL_OK;
+        }
+    }
+    struct kl_iter *it = open_iter(h, KL_CHANGES_BY_USER_ID, &h->by_user);
+    kl__by_user_key(&first, s->user, from);
+    kl__by_user_key(&last, s->user, INT64_MAX);
+    kl_iter_seek(it, kl_key_view(&first));
+    if (!kl_iter_valid(it) || kl_slice_cmp(kl_iter_key(it), kl_key_view(&last)) > 0) {
+        return end_of(it, err);
+    }
+    return kl__record_from(h, KL_MAX(from, kl_key_row_seq(kl_iter_key(it))), ret_id, err);
+}
+
 enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err) {
     enum kl_rc rc = KL_E_NOT_FOUND;
     while (rc == KL_E_NOT_FOUND && after < INT64_MAX) {
-        KL_TRY(kl__record_from(h, after + 1, &after, err));
+        KL_TRY(next_candidate(h, after + 1, &after, err));
         rc = take_record(h, after, arena, ret, err);
     }
     return rc;

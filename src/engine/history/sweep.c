@@ -5,6 +5,7 @@
  * a table with a shorter HISTORY keeps the entries behind it, for its 7 days at most. */
 #include "engine/history/internal.h"
 #include "engine/scan/user_records.h"
+#include "store/key.h"
 
 #define TARGET "history"
 #define SINGLE_KEYS 64 /* fewer go one by one: every range that is deleted slows reads until it is compacted away */
@@ -197,6 +198,30 @@ static enum kl_rc sweep_table(
     return kl_iter_status(h->entries, err);
 }
 
+/* Removes the keys of all changes below `id` from the index by user, one user after the other. */
+static enum kl_rc sweep_index(struct sweep *s, struct kl_snapshot *snap, int64_t id, struct kl_err *err) {
+    struct kl_key prefix, from, to, next;
+    enum kl_rc rc = KL_OK;
+    kl_key_partition(&prefix, &KL__SHARED_SCOPE, KL_CHANGES_BY_USER_ID);
+    struct kl_iter *it = entries_iter(s->engine, &prefix, snap);
+    kl__by_user_key(&next, KL_S(""), 0);
+    for (kl_iter_seek(it, kl_key_view(&next)); rc == KL_OK && kl_iter_valid(it); kl_iter_seek(it, kl_key_view(&next))) {
+        struct kl_slice rest = kl_slice_from(kl_iter_key(it), prefix.len);
+        if (rest.len == 0 || rest.len != 1 + (uint8_t)rest.ptr[0] + sizeof(id)) {
+            rc = kl_fail(err, KL_E_CORRUPT, "the index of changes by user is corrupt");
+            break;
+        }
+        struct kl_slice user = kl_slice(rest.ptr + 1, (uint8_t)rest.ptr[0]);
+        kl__by_user_key(&from, user, 0);
+        kl__by_user_key(&to, user, id);
+        kl__by_user_key(&next, user, -1);
+        kl_key_append(&next, KL_S("z"));
+        rc = make_room(s, KL_SHARD_SHARED, err);
+        rc = rc == KL_OK ? remove_keys(s, it, &from, &to, err) : rc;
+    }
+    return kl_iter_end(it, rc, err);
+}
+
 /* Those before the change that has the entry `first`. A range ends at the snapshot's last record: others come. */
 static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, int64_t first, struct kl_err *err) {
     struct kl_key from, to;
@@ -205,9 +230,11 @@ static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, i
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+    int64_t end = first == INT64_MAX ? id + 1 : id;
     kl__record_key(&from, &h->scope, 0);
-    kl__record_key(&to, &h->scope, first == INT64_MAX ? id + 1 : id);
-    return remove_keys(s, h->records, &from, &to, err);
+    kl__record_key(&to, &h->scope, end);
+    KL_TRY(remove_keys(s, h->records, &from, &to, err));
+    return h->scope.kind == KL_SCOPE_SHARED ? sweep_index(s, h->snap, end, err) : KL_OK;
 }
 
 static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, struct kl_err *err) {
@@ -250,6 +277,9 @@ void kl__history_sweep(struct kl_engine *e) {
     kl__sweep_records(e, KL_CHANGES_ID, "old changes", sweep_scope, &s);
     if (sweep_end(&s, KL_OK, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "old changes stay for now: %s", err.msg);
+    }
+    if (kl__by_user_fill(e, &err) != KL_OK && !e->stopping) {
+        kl_log_warn(TARGET, "could not index changes by user: %s", err.msg);
     }
 }
 
@@ -339,6 +369,17 @@ static enum kl_rc erase_record(
     return KL_OK;
 }
 
+/* Removes the user's keys from the index, after the records have lost the name: until then they could be added again. */
+static enum kl_rc erase_index_keys(struct sweep *s, struct kl_slice user, struct kl_err *err) {
+    struct kl_key prefix, from, to;
+    KL_TRY(commit_batch(s, err));
+    kl_key_partition(&prefix, &KL__SHARED_SCOPE, KL_CHANGES_BY_USER_ID);
+    kl__by_user_key(&from, user, 0);
+    kl__by_user_key(&to, user, INT64_MAX);
+    struct kl_iter *it = entries_iter(s->engine, &prefix, NULL);
+    return kl_iter_end(it, remove_keys(s, it, &from, &to, err), err);
+}
+
 enum kl_rc kl__history_erase_actor(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err) {
     struct kl__history_reader h = {.engine = e, .scope = KL__SHARED_SCOPE};
@@ -350,5 +391,5 @@ enum kl_rc kl__history_erase_actor(
         rc = erase_record(&s, h.records, id, user, err);
     }
     kl__history_reader_deinit(&h);
-    return sweep_end(&s, rc == KL_E_NOT_FOUND ? KL_OK : rc, err);
+    return sweep_end(&s, rc == KL_E_NOT_FOUND ? erase_index_keys(&s, user, err) : rc, err);
 }

@@ -76,6 +76,7 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->table = t;
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
+        scan->filter_ranges = kl__path_ranges(r->e, t, path, ev, NULL);
         return kl__system_scan(
             &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->others}, scan, ret, err);
     }

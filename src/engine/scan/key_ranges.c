@@ -384,7 +384,7 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
 /* One that does not fit into memory is left away: it only spares work. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
     const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more) {
-    for (size_t i = 0; i < path->n_filter_ranges && kl__cold_any(e, t->id); i++) {
+    for (size_t i = 0; i < path->n_filter_ranges && (t->type == KL_TABLE_SYSTEM || kl__cold_any(e, t->id)); i++) {
         struct kl_range_values *d = KL_ARENA_NEW(ev->arena, struct kl_range_values);
         if (d && kl_sql_eval_range(&path->filter_ranges[i], t, ev, d, NULL) == KL_OK) {
             d->next = more;

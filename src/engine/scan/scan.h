@@ -67,8 +67,8 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
 /* How many rows the source of that path would read at most. False: too many to count in the store, or it is a scan. */
 bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret);
-/* The predicate ranges of the path's filter, for archived rows, in front of `more`; in ev's arena. NULL: nothing, or
- * there are none. */
+/* The predicate ranges of the path's filter, for archived rows and system relations, in front of `more`; in ev's
+ * arena. NULL: nothing, or there are none. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
     const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more);
 /* KL_E_STALE_PLAN: an index has gone, and perhaps some of its entries at the moment that is read. To be asked after

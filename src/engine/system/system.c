@@ -22,6 +22,7 @@ enum kl_rc kl__system_scan(
         .session = by->session,
         .cat = kl_cat_without_temporary(kl_catalog_acquire(by->catalog), kl_session_temporary(by->session)),
         .until = scan->until,
+        .ranges = scan->filter_ranges,
         .arena = scan->arena,
         .width = t->n_cols};
     enum kl_rc rc = fill_relation(&r, t->id, err);

@@ -11,7 +11,8 @@ struct kl__sys {
     struct kl_engine *engine;
     struct kl_cat *cat;
     const struct kl_session *session;
-    const struct kl_until *until; /* of the statement; may be NULL */
+    const struct kl_until *until;         /* of the statement; may be NULL */
+    const struct kl_range_values *ranges; /* rows outside them may be left out; may be NULL */
     struct kl_arena *arena;
     struct kl_val *vals;
     size_t width, n, cap;

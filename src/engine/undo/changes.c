@@ -112,7 +112,11 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
     const struct kl_scope scopes[] = {kl__user_scope(call->engine, call->ctx->session->user), KL__SHARED_SCOPE};
     bool found = false;
     for (size_t i = 0; i < KL_LEN(scopes); i++) {
-        struct kl__history_reader h = {.engine = call->engine, .cat = u->cat, .scope = scopes[i], .snap = call->snap};
+        struct kl__history_reader h = {.engine = call->engine,
+            .cat = u->cat,
+            .scope = scopes[i],
+            .snap = call->snap,
+            .shown_to = call->ctx->session};
         enum kl_rc rc = (call->plan->change == 0 ? each_by_token : visit_by_id)(u, &h, visit, &found);
         kl__history_reader_deinit(&h);
         KL_TRY(rc);

@@ -335,7 +335,8 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
 
 static enum kl_rc export_relation(struct export *x, const struct kl_cat *cat, uint32_t relation, struct kl_err *err) {
     const struct kl_session session = {.user = x->user, .role = KL_ROLE_USER};
-    const struct kl__change_list changes = {x->engine, cat, x->snap, &session, NULL, write_line, x};
+    const struct kl__change_list changes = {
+        .engine = x->engine, .cat = cat, .snap = x->snap, .session = &session, .visit = write_line, .ctx = x};
     x->table = kl_cat_table_by_id(cat, relation);
     x->n = 0;
     KL_TRY(relation == KL_SYS_CALLS     ? kl__calls_each(x->engine, x->user, x->snap, write_line, x, err)

@@ -601,8 +601,22 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     return KL_OK;
 }
 
+/* Sets only the filter's ranges: a system relation has no access paths, but may use them to produce fewer rows. */
+static enum kl_rc choose_ranges(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err) {
+    struct kl_chooser c;
+    struct kl_predicate_range *ranges = NULL;
+    enum kl_rc rc = kl_chooser__init(&c, in, err);
+    rc = rc == KL_OK ? kl_chooser__ranges(&c, &ranges, &ret->n_filter_ranges) : rc;
+    ret->filter_ranges = ranges;
+    kl_chooser__deinit(&c);
+    return rc;
+}
+
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err) {
     struct kl_chooser c;
+    if (in->table->id == KL_SYS_CHANGES) {
+        return choose_ranges(in, ret, err);
+    }
     if (in->table->type == KL_TABLE_SYSTEM || in->table->type == KL_TABLE_VIEW) {
         return KL_OK;
     }

@@ -1,0 +1,83 @@
+/* The index of changes to SHARED tables by user, with records from before it existed. */
+#include <stdarg.h>
+#include <stddef.h>
+#include <setjmp.h>
+#include <stdint.h>
+
+#include "base/format.h"
+#include "engine/history/internal.h"
+#include "engine/scan/user_records.h"
+#include "harness.h"
+
+#include <cmocka.h>
+#include <string.h>
+
+static struct harness h;
+static struct answer a;
+
+static const char *run(const char *user, const char *sql) {
+    h_exec(&h, user, strcmp(user, "root") == 0 ? KL_ROLE_SYSTEM : KL_ROLE_USER, sql, &a);
+    assert_string_equal(a.rc == KL_OK ? "" : a.err, "");
+    return a.text;
+}
+
+static int setup(void **state) {
+    struct kl_err err;
+    h_make_dir(&h, "changes-by-user");
+    return h_open(&h, &err) != KL_OK;
+}
+
+static int teardown(void **state) {
+    h_close(&h);
+    return kl_dir_remove(h.dir) != KL_OK;
+}
+
+static void write_changes(const char *user, int n) {
+    for (int i = 0; i < n; i++) {
+        run(user, "INSERT INTO cards VALUES (1)");
+    }
+}
+
+/* Returns how many records of the shared scope are read to list the user's changes. */
+static int count_read(const char *user) {
+    const struct kl_session session = {.user = kl_slice_str(user), .role = KL_ROLE_USER};
+    struct kl_cat *cat = kl_catalog_acquire(h.engine->o.catalog);
+    struct kl__history_reader r = {.engine = h.engine, .cat = cat, .scope = KL__SHARED_SCOPE, .shown_to = &session};
+    struct kl__change_record c = {0};
+    struct kl_arena arena;
+    struct kl_err err;
+    int n = 0;
+    kl_arena_init(&arena, (size_t)1 << 20);
+    while (kl__change_next(&r, c.id, &arena, &c, &err) == KL_OK) {
+        n++;
+    }
+    kl_arena_deinit(&arena);
+    kl__history_reader_deinit(&r);
+    kl_cat_release(cat);
+    return n;
+}
+
+static void reads_only_own_changes(void **state) {
+    struct kl_err err;
+    run("root", "CREATE TABLE cards (n INT) WITH (HISTORY = '1 day'); CREATE POLICY p ON cards USING (TRUE)");
+    kl_format_use(KL_FORMAT_AGENTS);
+    write_changes("ann", 2);
+    write_changes("anna", 5);
+    assert_int_equal(count_read("ann"), 7);
+    kl_format_use(KL_FORMAT_LIMITS);
+    write_changes("anna", 20);
+    write_changes("ann", 1);
+    assert_in_range(count_read("ann"), 3, 8); /* the sweep may have indexed the older ones already */
+    assert_non_null(strstr(run("ann", "SELECT 'n=' || count(*) FROM system.changes"), "n=3\n"));
+
+    assert_int_equal(kl__by_user_fill(h.engine, &err), KL_OK);
+    assert_int_equal(count_read("ann"), 3);
+    assert_int_equal(count_read("anna"), 25);
+    assert_int_equal(count_read("bob"), 0);
+    assert_non_null(strstr(run("root", "SELECT 'n=' || count(*) FROM system.changes"), "n=28\n"));
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(reads_only_own_changes, setup, teardown)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
