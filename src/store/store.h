@@ -13,6 +13,7 @@
  *   dead       scope | KL_ANSWERS_ID u32 | name                   -> an answer that is kept (engine/request/once.c)
  *   dead       scope | KL_PAST_ID or KL_CHANGES_ID u32 | ...      -> history of rows (engine/history/history.h)
  *   dead       scope | KL_CHANGES_BY_USER_ID u32 | ...            -> its index by user (the same)
+ *   dead       scope | KL_ERASED_ROWS_ID u32 | ...                -> rows whose history an erasure removes (the same)
  *   dead       scope | KL_CALLS_ID u32 | ...                      -> calls of agents (engine/agents/call_log.c)
  *   dead       scope | KL_STREAMS_ID u32 | ...                    -> durable streams (engine/durable/record.c)
  *   dead       scope | KL_QUERIES_ID u32 | ...                    -> standing queries (engine/standing/record.c)

@@ -32,7 +32,9 @@ enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, in
         .old_row = old_row,
     };
     const struct kl_session *session = d->cmd->ctx->session;
-    KL_TRY(kl__keeps_history(d->t, session) ? kl__journal_begin(d->w, session, d->err) : KL_OK);
+    if (kl__keeps_history(d->t, session) && !d->cmd->ctx->erases) {
+        KL_TRY(kl__journal_begin(d->w, session, d->err));
+    }
     if (d->w->kind == KL__PRIVATE) {
         kl_publisher_load(d->w->publisher, d->w->cat, d->t);
     }

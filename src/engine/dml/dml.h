@@ -14,7 +14,7 @@ struct kl__context {
     int64_t begun_ns; /* when the request left its loop */
     struct kl_until until;
     bool brings_files;            /* of the table as it was when they came */
-    bool erases;                  /* files that its rows let go are due at once */
+    bool erases;                  /* part of an erasure: it keeps no history, and its files are due at once */
     struct kl_charge *charge;     /* pays for rows that are kept in memory, or NULL */
     struct kl_last_ids *last_ids; /* of its client, or NULL */
     struct kl_steps steps;        /* of the expressions under way */

@@ -19,6 +19,11 @@
  *   rewrite  the same | 'r'                                      -> i64 le time at which all rows were written anew
  *   by user  shared | KL_CHANGES_BY_USER_ID u32 | length u8 | user | id i64   -> empty: the user or actor of a record
  *   indexed  the same, with length 0 and nothing after it        -> id i64 be from which all records are in that index
+ *   note     shared | KL_ERASED_ROWS_ID u32 | table u32 | _seq i64   of a version or tombstone that an erasure wrote
+ *            -> u8 1 for a tombstone, else 0 | origin_seq i64 be | encoded primary key
+ *
+ * An erasure keeps no history. It commits a note with each row that it changes, and deletes the note after removing the
+ * earlier versions of that row, so that a crash in between forgets none.
  *
  * The index exists from KL_FORMAT_LIMITS on. Readers scan the records below `indexed`, and the sweep adds those to the
  * index. An index key may outlive its record.
@@ -154,7 +159,16 @@ enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _At
  * table was taken after the snapshot. */
 enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
     const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err);
-/* The same for the name, token and reason in the records of the user's changes. */
+/* Adds a note for each row that the workspace of an erasure has changed, cascades included. `w` is its writer, after the
+ * last statement. Does not wait. */
+enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err);
+/* Removes the earlier versions of all noted rows, and then the notes. Before that, it passes the _seq of the rows'
+ * tombstones to `remove_tombstones`, in ascending order. */
+typedef enum kl_rc kl__remove_tombstones(
+    struct kl_engine *e, uint32_t table, const int64_t *seqs, size_t n, struct kl_err *err);
+enum kl_rc kl__history_erase_noted(
+    struct kl_engine *e, kl__remove_tombstones *remove_tombstones, const _Atomic bool *stop, struct kl_err *err);
+/* Removes the name, token and reason in the records of the user's changes. */
 enum kl_rc kl__history_erase_actor(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err);
 

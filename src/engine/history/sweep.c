@@ -7,10 +7,13 @@
 #include "engine/scan/user_records.h"
 #include "store/key.h"
 
+#include <stdlib.h>
+
 #define TARGET "history"
 #define SINGLE_KEYS 64 /* fewer go one by one: every range that is deleted slows reads until it is compacted away */
 #define OPS_AT_ONCE 1000
 #define BYTES_AT_ONCE ((size_t)1 << 20)
+#define NOTES_AT_ONCE 200000 /* for one pass over the history of a table */
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct sweep {
@@ -349,6 +352,171 @@ enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struc
     kl_buf_deinit(&x.value);
     return sweep_end(&x.sweep, rc, err);
 }
+
+/* ---- rows that an erasure has changed ---- */
+
+/* Appends the identity of a row version: origin_seq, then the primary key if it has a valid one. Both are needed, because
+ * a row that was deleted and inserted again has a new origin, and a table may have been given its key later. */
+static enum kl_rc put_identity(const struct kl_table *t, struct kl_slice row, int64_t seq, struct kl_arena *arena,
+    struct kl_buf *out, struct kl_err *err) {
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    struct kl_val key[KL_PK_COLS_MAX];
+    struct kl_row_view view;
+    struct kl_buf encoded = {0};
+    struct kl_err ignored = {0};
+    if (kl_table_open_row(t, row, seq, &view) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, t->qualified.ptr);
+    }
+    kl_buf_be64(out, (uint64_t)view.head.origin_seq);
+    bool has_key = t->n_pk > 0;
+    for (size_t i = 0; has_key && i < t->n_pk; i++) {
+        has_key = kl_table_get(t, &view, t->pk[i], arena, &key[i]) == KL_OK && !key[i].null;
+    }
+    if (has_key && kl_pk_encode(key, t->n_pk, &encoded, &ignored) == KL_OK) {
+        kl_buf_slice(out, kl_buf_view(&encoded));
+    }
+    kl_buf_deinit(&encoded);
+    kl_arena_rewind(arena, mark);
+    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+static void note_key(struct kl_key *k, uint32_t table, int64_t seq) {
+    kl_key_partition(k, &KL__SHARED_SCOPE, KL_ERASED_ROWS_ID);
+    kl_key_append_be32(k, table);
+    kl_key_append_be64(k, (uint64_t)seq);
+}
+
+enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err) {
+    struct kl_key key;
+    KL_ASSERT(w->kind == KL__PRIVATE && w->journal == NULL);
+    for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
+        kl_buf_clear(&w->value);
+        kl_buf_u8(&w->value, c->op == KL_CHANGE_DELETE);
+        KL_TRY(put_identity(c->table, c->old_row, c->prev_seq, &w->scratch, &w->value, err));
+        note_key(&key, c->table->id, c->seq);
+        kl_batch_put_seq(kl__writer_shard(w, KL_SHARD_SHARED)->batch, KL_CF_DEAD, kl_key_view(&key),
+            kl_buf_view(&w->value), KL_SEQ_IN_KEY);
+    }
+    return KL_OK;
+}
+
+/* Some notes of one table. */
+struct noted {
+    uint32_t table;
+    int64_t last_seq;            /* of the last note; 0: there is none */
+    struct kl_map origins, keys; /* -> _seq of the newest note about the row */
+    int64_t *tombstones;
+    size_t n_tombstones, cap_tombstones;
+};
+
+/* Reads the first notes, as far as they belong to one table. */
+static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted *x, struct kl_err *err) {
+    kl_iter_seek_first(it);
+    for (size_t n = 0; n < NOTES_AT_ONCE && kl_iter_valid(it); n++, kl_iter_next(it)) {
+        struct kl_reader key, value;
+        kl_reader_init(&key, kl_slice_from(kl_iter_key(it), prefix_len));
+        kl_reader_init(&value, kl_iter_value(it));
+        uint32_t table = kl_read_be32(&key);
+        int64_t seq = (int64_t)kl_read_be64(&key);
+        bool is_tombstone = kl_read_u8(&value) != 0;
+        struct kl_slice origin = kl_read_bytes(&value, sizeof(seq));
+        if (key.failed || value.failed || seq <= 0 || seq >= KL_OWN_SEQ) {
+            return kl_fail(err, KL_E_CORRUPT, "the list of erased rows is corrupt");
+        }
+        if (n > 0 && table != x->table) {
+            break;
+        }
+        x->table = table;
+        x->last_seq = seq;
+        kl_map_put(&x->origins, origin, (void *)(intptr_t)seq);
+        if (value.ptr < value.end) {
+            kl_map_put(&x->keys, kl_slice(value.ptr, (size_t)(value.end - value.ptr)), (void *)(intptr_t)seq);
+        }
+        if (is_tombstone) {
+            KL_GROW(x->tombstones, x->cap_tombstones, x->n_tombstones + 1);
+            x->tombstones[x->n_tombstones++] = seq;
+        }
+    }
+    return kl_iter_status(it, err);
+}
+
+/* Empties the entry at the iterator if it concerns a noted row and precedes the note. The entry itself stays, because
+ * its record counts it. */
+static enum kl_rc erase_if_noted(struct erasing *x, const struct noted *noted, struct kl_iter *it, struct kl_err *err) {
+    struct kl__history_entry entry;
+    KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &entry, err));
+    struct kl_slice row = entry.before;
+    int64_t seq = entry.before_seq;
+    if (seq == 0) {
+        KL_TRY(kl__entry_after(&entry, &x->after, &row, err));
+        seq = entry.seq;
+    }
+    if (row.len == 0) {
+        return KL_OK;
+    }
+    kl_buf_clear(&x->value);
+    KL_TRY(put_identity(x->table, row, seq, &x->sweep.arena, &x->value, err));
+    struct kl_slice identity = kl_buf_view(&x->value);
+    intptr_t by_origin = (intptr_t)kl_map_get(&noted->origins, kl_slice_head(identity, sizeof(seq)));
+    intptr_t by_key = (intptr_t)kl_map_get(&noted->keys, kl_slice_from(identity, sizeof(seq)));
+    if (entry.seq < KL_MAX(by_origin, by_key)) {
+        kl_buf_clear(&x->value);
+        kl__entry_encode_erased(KL_SLICE_NONE, 0, &x->value);
+        kl_batch_put(x->sweep.batch, KL_CF_DEAD, kl_iter_key(it), kl_buf_view(&x->value));
+    }
+    return KL_OK;
+}
+
+/* Removes the earlier versions of the noted rows, and then their notes, which the iterator `notes` reads. */
+static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted, struct kl_iter *notes,
+    const _Atomic bool *stop, struct kl_err *err) {
+    struct erasing x = {0};
+    struct kl_key prefix, from, to;
+    enum kl_rc rc = KL_OK;
+    sweep_init(&x.sweep, e, stop);
+    kl__entries_key(&prefix, &KL__SHARED_SCOPE, noted->table);
+    kl__entry_key(&from, &KL__SHARED_SCOPE, noted->table, 1);
+    kl__entry_key(&to, &KL__SHARED_SCOPE, noted->table, noted->last_seq);
+    struct kl_iter *it = entries_iter(e, &prefix, NULL);
+    x.table = kl_catalog_table(e->o.catalog, noted->table); /* a dropped table loses its history anyway */
+    for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
+        rc = make_room(&x.sweep, KL_SHARD_SHARED, err);
+        rc = rc == KL_OK ? erase_if_noted(&x, noted, it, err) : rc;
+    }
+    rc = kl_iter_end(it, rc, err);
+    note_key(&from, noted->table, 0);
+    note_key(&to, noted->table, noted->last_seq + 1);
+    rc = rc == KL_OK ? remove_keys(&x.sweep, notes, &from, &to, err) : rc;
+    kl_table_unref(x.table);
+    kl_buf_deinit(&x.after);
+    kl_buf_deinit(&x.value);
+    return sweep_end(&x.sweep, rc, err);
+}
+
+enum kl_rc kl__history_erase_noted(
+    struct kl_engine *e, kl__remove_tombstones *remove_tombstones, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &KL__SHARED_SCOPE, KL_ERASED_ROWS_ID);
+    for (bool more = true; more;) {
+        struct noted x = {0};
+        struct kl_iter *notes = entries_iter(e, &prefix, NULL);
+        enum kl_rc rc = read_notes(notes, prefix.len, &x, err);
+        more = x.last_seq != 0;
+        if (rc == KL_OK && x.n_tombstones > 0) {
+            rc = remove_tombstones(e, x.table, x.tombstones, x.n_tombstones, err);
+        }
+        if (rc == KL_OK && more) {
+            rc = erase_versions(e, &x, notes, stop, err);
+        }
+        kl_map_deinit(&x.origins);
+        kl_map_deinit(&x.keys);
+        free(x.tombstones);
+        KL_TRY(kl_iter_end(notes, rc, err));
+    }
+    return KL_OK;
+}
+
+/* ---- the erased user's name ---- */
 
 /* The record stays, since AS OF needs its time. */
 static enum kl_rc erase_record(

@@ -6,7 +6,9 @@
  *                   Again, until none is found, since others may have changed one meanwhile
  *   2  tombstones   hold the rows as they were, and go at once unless they are archived. Before that the table's
  *                   horizon rises: a subscriber that has missed one gets a full snapshot (archive/retention.c)
- *   3  history      loses the earlier versions of his rows, and his name (history/sweep.c)
+ *   3  history      loses the versions that the user owned, all earlier versions of the rows that step 1 has changed
+ *                   (also through foreign keys, with their tombstones), and the user's name (history/sweep.c). Step 1
+ *                   records no history
  *   4  files        dml/file_forget.c */
 #include "engine/archive/archive.h"
 #include "engine/history/history.h"
@@ -139,6 +141,7 @@ static enum kl_rc write_in(struct erasing *x, struct kl__workspace *ws, struct k
     KL_TRY(kl__workspace_open(ws, x->table, x->session.user, err));
     struct kl__writer *w = kl__workspace_enter(ws);
     enum kl_rc rc = kl__dml_run(write, w, kl__writer_shard(w, KL_SHARD_SHARED), err);
+    rc = rc == KL_OK ? kl__history_note_erased(w, err) : rc;
     kl__workspace_leave(ws);
     kl__workspace_pause(ws);
     KL_TRY(rc == KL_OK ? kl__workspace_prepare(ws, err) : rc);
@@ -232,14 +235,15 @@ static enum kl_rc apply_removal(struct kl__cmd *c, struct kl__writer *w, struct 
     return KL_OK;
 }
 
-static enum kl_rc remove_tombstones(struct erasing *x, struct kl_err *err) {
-    struct step st = {.table = x->table_id, .seqs = x->deleted.at, .n = x->deleted.n};
-    kl__awaited_init(&st.awaited, x->engine, KL_SHARD_META, apply_horizon);
+static enum kl_rc remove_tombstones(
+    struct kl_engine *e, uint32_t table, const int64_t *seqs, size_t n, struct kl_err *err) {
+    struct step st = {.table = table, .seqs = seqs, .n = n};
+    kl__awaited_init(&st.awaited, e, KL_SHARD_META, apply_horizon);
     KL_TRY(kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err));
-    for (size_t i = 0; i < x->deleted.n; i += ROWS_AT_ONCE) {
-        st.seqs = x->deleted.at + i;
-        st.n = KL_MIN(x->deleted.n - i, (size_t)ROWS_AT_ONCE);
-        kl__awaited_init(&st.awaited, x->engine, KL_SHARD_SHARED, apply_removal);
+    for (size_t i = 0; i < n; i += ROWS_AT_ONCE) {
+        st.seqs = seqs + i;
+        st.n = KL_MIN(n - i, (size_t)ROWS_AT_ONCE);
+        kl__awaited_init(&st.awaited, e, KL_SHARD_SHARED, apply_removal);
         KL_TRY(kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err));
     }
     return KL_OK;
@@ -267,7 +271,9 @@ static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
     for (int fruitless = 0; fruitless < FRUITLESS_MAX; before = KL_MIN(before, x->live.n)) {
         KL_TRY(find_rows(x, err));
         if (x->live.n == 0) {
-            KL_TRY(x->deleted.n > 0 ? remove_tombstones(x, err) : KL_OK);
+            if (x->deleted.n > 0) {
+                KL_TRY(remove_tombstones(x->engine, x->table_id, x->deleted.at, x->deleted.n, err));
+            }
             return erase_history(x, err);
         }
         fruitless += x->live.n >= before && x->live.n < FOUND_MAX;
@@ -276,16 +282,24 @@ static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
     return kl_fail(err, KL_E_CONFLICT, "others keep writing rows of this user");
 }
 
-/* A table that fails holds up no other. */
-static enum kl_rc erase_tables(struct erasing *x, const struct kl_cat *cat, struct kl_err *err) {
-    enum kl_rc rc = KL_OK;
+static enum kl_rc erase_owned(struct erasing *x, const struct kl_table *t, struct kl_err *err) {
+    x->table_id = t->id;
+    return t->options.owner_column != 0 ? erase_rows(x, err) : KL_OK;
+}
+
+static enum kl_rc erase_files(struct erasing *x, const struct kl_table *t, struct kl_err *err) {
+    return t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->user, err) : KL_OK;
+}
+
+/* Runs a step for every table, even if it fails for one. Returns the first error, which may be the given `rc`. */
+static enum kl_rc each_table(struct erasing *x, const struct kl_cat *cat,
+    enum kl_rc (*step)(struct erasing *x, const struct kl_table *t, struct kl_err *err), enum kl_rc rc,
+    struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         struct kl_err why;
         kl_err_clear(&why);
-        x->table_id = t->id;
-        enum kl_rc one = t->options.owner_column != 0 ? erase_rows(x, &why) : KL_OK;
-        one = one == KL_OK && t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->user, &why) : one;
+        enum kl_rc one = step(x, t, &why);
         if (rc == KL_OK && one != KL_OK) {
             rc = one;
             *err = why;
@@ -304,7 +318,10 @@ enum kl_rc kl__erase_shared(
         .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .erases = true};
     kl_arena_init(&x.arena, ARENA_BYTES);
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    enum kl_rc rc = erase_tables(&x, cat, err);
+    struct kl_err later;
+    enum kl_rc rc = each_table(&x, cat, erase_owned, KL_OK, err);
+    enum kl_rc noted = kl__history_erase_noted(e, remove_tombstones, stop, rc == KL_OK ? err : &later);
+    rc = each_table(&x, cat, erase_files, rc == KL_OK ? noted : rc, err);
     kl_cat_release(cat);
     rc = rc == KL_OK ? kl__history_erase_actor(e, user, stop, err) : rc;
     *rows += x.rows;
