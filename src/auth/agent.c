@@ -76,6 +76,8 @@ void kl_agent_token_remove(struct kl_batch *b, const struct kl_agent_token *t) {
     remove_keys(b, t->user, kl_slice_str(t->agent.id));
 }
 
+bool kl_agent_is_record_key(struct kl_slice key) { return key.len >= 2 && key.ptr[1] == BY_USER; }
+
 static enum kl_rc fail_damaged(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "The record of an agent's token is damaged");
 }
@@ -299,7 +301,7 @@ enum kl_rc kl_agent_tokens_forget(struct kl_batch *b, struct kl_slice user, stru
 enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
     struct kl_slice record, int64_t *ret_used_us, struct kl_err *err) {
     struct kl_agent_token t;
-    if (key.len < 2 || key.ptr[1] != BY_USER) {
+    if (!kl_agent_is_record_key(key)) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(kl_agent_token_decode(key, record, &t, err));

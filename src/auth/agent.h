@@ -55,6 +55,8 @@ enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, str
 void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SECRET_BYTES + 1]);
 void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t);
 void kl_agent_token_remove(struct kl_batch *b, const struct kl_agent_token *t);
+/* Returns true if a key of the kind KL_META_AGENT_TOKEN holds a token's record, and false for the index by id. */
+bool kl_agent_is_record_key(struct kl_slice key);
 /* A record of the meta family; the texts borrow from both. KL_E_CORRUPT. */
 enum kl_rc kl_agent_token_decode(
     struct kl_slice key, struct kl_slice record, struct kl_agent_token *ret, struct kl_err *err);

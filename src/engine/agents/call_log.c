@@ -268,6 +268,24 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
     return KL_OK;
 }
 
+enum kl_rc kl__call_restore(
+    struct kl_slice user, const struct kl_op *record, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    struct kl__logged_call c;
+    struct kl_key k;
+    struct log l;
+    if (!kl__is_call_key(record->key)) {
+        return KL_OK;
+    }
+    KL_TRY(kl__call_decode(record->value, kl_key_row_seq(record->key), &c, err));
+    KL_TRY(open_log(&l, user, w, s, err));
+    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, call_key(&k, &l.scope, c.id), l.tmp, err);
+    if (rc == KL_E_NOT_FOUND && c.id >= (int64_t)l.first_id && l.bytes < LOG_BYTES) {
+        put_call(&l, &c);
+        close_log(&l);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 /* ---- reading ---- */
 
 static enum kl_rc visit_call(const struct kl__logged_call *c, kl__visit_values *visit, void *ctx, struct kl_err *err) {

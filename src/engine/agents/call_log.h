@@ -17,6 +17,10 @@ struct kl__logged_call {
 };
 void kl__call_encode(const struct kl__logged_call *c, struct kl_buf *out); /* cuts long texts; without the id */
 enum kl_rc kl__call_decode(struct kl_slice record, int64_t id, struct kl__logged_call *ret, struct kl_err *err);
+/* Returns true if the part of a key after KL_CALLS_ID names a call. */
+static inline bool kl__is_call_key(struct kl_slice rest) {
+    return rest.len == 1 + sizeof(int64_t) && rest.ptr[0] == 'c';
+}
 
 /* The beginning or the end of a call, on its way to the writer. */
 struct kl__call_note {
@@ -31,6 +35,10 @@ struct kl__call_note {
 /* On the writer of the user's shard. A note that comes twice counts once. */
 enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 extern const struct kl_peer_source kl__call_notes; /* calls.c */
+/* Adds a call from a backup to the user's log, unless the log has it, has dropped it, or is full. Takes any key after
+ * KL_CALLS_ID with its value, and ignores those that are not calls. Runs on the writer of the user's shard. */
+enum kl_rc kl__call_restore(
+    struct kl_slice user, const struct kl_op *record, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 
 /* The rows of system.calls, oldest first. */
 enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__visit_values *visit,

@@ -48,6 +48,11 @@ static enum kl_rc remove_entries(void *ctx, const struct kl_scope *scope, struct
     return remove_range(ctx, KL_CF_IDX, scope, err);
 }
 
+/* Removes what a restore has staged under the id. */
+static enum kl_rc remove_staged(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    return remove_range(ctx, KL_CF_DEAD, scope, err);
+}
+
 /* Of a table that the catalog no longer knows. */
 static enum kl_rc segments_of(struct kl_engine *e, uint32_t table, const struct kl_scope *scope, struct kl_arena *arena,
     struct kl_segment **ret, size_t *ret_n, struct kl_err *err) {
@@ -107,6 +112,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     KL_TRY(kl__each_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
     KL_TRY(kl__each_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));
     KL_TRY(kl__each_in(e, KL_CF_IDX, r.table, remove_entries, &r, err));
+    KL_TRY(kl__each_in(e, KL_CF_DEAD, r.table, remove_staged, &r, err));
     KL_TRY(kl__history_drop_table(e, r.table, r.stop, err));
     kl__garbage_sweep(e, 1000);
     kl__job_say(job, "Cleaned up");

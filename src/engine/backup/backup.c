@@ -1,7 +1,9 @@
-/* The job of BACKUP DATABASE: one snapshot, the rows of every table, then the definitions. What it writes: backup.h.
+/* The job of BACKUP DATABASE and BACKUP USER: one snapshot, the rows of every table, the users' other records, then the
+ * definitions. What it writes: backup.h. BACKUP USER takes the USER tables only, and of them the matching partitions.
  *
  * While it runs, the snapshot keeps what it reads: rows that are replaced, and files of segments that are merged or
  * dropped (garbage.c). */
+#include "base/format.h"
 #include "cluster/history.h"
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
@@ -15,8 +17,10 @@ struct job {
     struct kl__backup_run run;
     struct kl__job *job;
     struct kl__backup_subject subject;
-    struct kl_cat *cat; /* at the snapshot */
-    uint32_t *files;    /* of rows, by place in the catalog */
+    struct kl_cat *cat;    /* at the snapshot */
+    uint32_t *files;       /* of rows, by place in the catalog */
+    uint32_t records_file; /* 0: none */
+    struct kl_map stored;  /* ids of the tables whose rows it has */
     struct kl_backup_out *out;
     struct kl_buf record;
     struct kl_arena arena;
@@ -27,7 +31,12 @@ struct job {
     uint32_t *ids;     /* of tables and topics */
 };
 
+static bool is_whole(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
+
 static bool is_table_wanted(const struct job *j, const struct kl_table *t) {
+    if (j->subject.users.len > 0) {
+        return t->type == KL_TABLE_USER;
+    }
     return t->type != KL_TABLE_SYSTEM && kl__backup_wants(j->subject.ns, t->ns);
 }
 
@@ -45,8 +54,16 @@ static void begin_record(struct job *j, enum kl__backup_kind kind, const char *n
     kl_buf_lstr(&j->record, kl_slice_str(name));
 }
 
+/* Copies the record at an iterator over the meta family. */
+static enum kl_rc put_meta_record(struct job *j, enum kl__backup_kind kind, struct kl_iter *it, struct kl_err *err) {
+    kl_buf_u8(&j->record, (uint8_t)kind);
+    kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
+    kl_buf_slice(&j->record, kl_iter_value(it));
+    return put_record(j, err);
+}
+
 static bool uses_storage(const struct job *j, const char *id) {
-    bool used = j->subject.ns.len == 0;
+    bool used = is_whole(j);
     for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->cat, i);
         used = is_table_wanted(j, t) && (t->options.use_user_storage || /* any */
@@ -114,14 +131,35 @@ static enum kl_rc write_topics(struct job *j, struct kl_backup_about *about, str
     return KL_OK;
 }
 
+/* Writes the accounts. Fails if the pattern of BACKUP USER matches none. */
 static enum kl_rc write_users(struct job *j, struct kl_err *err) {
+    bool any = false;
     struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_USER, j->run.snap);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        kl_buf_u8(&j->record, KL__BACKUP_USER);
-        kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
-        kl_buf_slice(&j->record, kl_iter_value(it));
-        rc = put_record(j, err);
+        if (kl__backup_has_user(&j->run, kl_slice_from(kl_iter_key(it), 1))) {
+            any = true;
+            rc = put_meta_record(j, KL__BACKUP_USER, it, err);
+        }
+    }
+    KL_TRY(kl_iter_end(it, rc, err));
+    return any || is_whole(j) ? KL_OK
+                              : kl_fail(err, KL_E_NOT_FOUND, "no user matches '%.*s'", KL_FMT(j->subject.users));
+}
+
+/* Writes the tokens of agents. A secret is stored as its hash only. */
+static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_AGENT_TOKEN, j->run.snap);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_agent_token t;
+        if (!kl_agent_is_record_key(kl_iter_key(it))) {
+            continue;
+        }
+        rc = kl_agent_token_decode(kl_iter_key(it), kl_iter_value(it), &t, err);
+        if (rc == KL_OK && kl__backup_has_user(&j->run, t.user)) {
+            rc = put_meta_record(j, KL__BACKUP_TOKEN, it, err);
+        }
     }
     return kl_iter_end(it, rc, err);
 }
@@ -146,10 +184,22 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_about *about
     about->ids = j->ids = KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->cat) + kl_cat_n_topics(j->cat) + 1);
     KL_TRY(j->ids != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
     KL_TRY(write_tables(j, about, err));
-    KL_TRY(write_topics(j, about, err));
-    KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
+    if (j->records_file != 0) {
+        kl_buf_u8(&j->record, KL__BACKUP_USER_RECORDS);
+        kl_buf_le32(&j->record, j->records_file);
+        KL_TRY(put_record(j, err));
+    }
+    if (j->subject.users.len == 0) {
+        KL_TRY(write_topics(j, about, err));
+        KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
+    }
     if (j->subject.ns.len == 0) {
         KL_TRY(write_users(j, err));
+    }
+    if (j->subject.ns.len == 0 && about->has_user_records) {
+        KL_TRY(write_tokens(j, err));
+    }
+    if (is_whole(j)) {
         KL_TRY(kl_backup_schedules_each(j->run.engine->o.store, j->run.snap, &j->arena, write_schedule, j, err));
     }
     struct kl_backup_out *out = j->out;
@@ -179,11 +229,13 @@ static const char *at_node(const struct job *j, uint16_t node, char ret[AT_NODE_
 static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     struct kl_backup_about about = {.server_version = KL_VERSION,
         .taken_us = j->taken_us,
+        .has_user_records = kl_format() >= KL_FORMAT_LIMITS,
         .job = kl__job_id(j->job),
         .position = j->position,
         .log_id = j->log_id};
     struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
     about.only = only.len > 0 ? only.ptr : NULL;
+    about.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
     KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
     j->cat = kl_cat_without_temporary(j->cat, 0);
     size_t n = kl_cat_n_tables(j->cat);
@@ -196,9 +248,13 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
         if (is_table_wanted(j, t) && kl_table_is_stored(t)) {
             kl__job_say(j->job, "Writing %s", t->qualified.ptr);
             KL_TRY(kl__backup_rows(&j->run, t, &j->files[i], err));
+            kl_map_put(&j->stored, kl_slice(&t->id, sizeof(t->id)), t);
         }
         j->tables += is_table_wanted(j, t);
         kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
+    }
+    if (about.has_user_records) {
+        KL_TRY(kl__backup_user_records(&j->run, &j->stored, about.only == NULL, &j->records_file, err));
     }
     KL_TRY(write_definitions(j, &about, err));
     kl_snapshot_release(j->run.engine->o.store, j->run.snap);
@@ -241,6 +297,7 @@ static enum kl_rc find_position(struct job *j, struct kl_err *err) {
 static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {.run = {.engine = e, .stop = kl__job_stop(job)}, .job = job, .subject = kl__backup_subject(job)};
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
+    j.run.users = j.subject.users;
     kl_buf_init(&j.record, KL_BACKUP_RECORD_MAX);
     kl_arena_init(&j.arena, TEXT_BYTES);
     char stage[KL_BACKUP_PATH_MAX];
@@ -266,6 +323,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     kl_cat_release(j.cat);
     kl_buf_deinit(&j.record);
     kl_arena_deinit(&j.arena);
+    kl_map_deinit(&j.stored);
     free(j.files);
     free(location);
     return rc;

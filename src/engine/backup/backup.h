@@ -5,7 +5,7 @@
  * some hundred bytes and no file, and comes back without being read. Segments are copied as they are.
  *
  * Ids do not leave the data directory: a table is told by the file of its rows, a partition by its user, an index by
- * its place in the definition.
+ * its place in the definition. The exception is history, which names tables by the ids in the list (folder.h).
  *
  * The last file has the definitions. Records, integers little-endian, `s` a LEB128 length and bytes:
  *   'n'  s name | record of the namespace          'g'  s id | record of the storage (credentials are sealed)
@@ -13,6 +13,8 @@
  *   'o'  s namespace | record of the topic, which has no messages
  *   'q'  s namespace | s name of the topic | s key | record of a standing query, which has told nothing yet
  *   'b'  s name | record of the backup schedule, which has made nothing yet
+ *   'a'  s key after its kind | record of an agent's token (auth/agent.c)
+ *   'h'  u32 file of the users' records
  * and each file of rows:
  *   'p'  user, empty: SHARED                       what follows is in this partition
  *   'r'  i64 _seq | row bytes                      a row of the hot store, or the tombstone of one
@@ -21,11 +23,15 @@
  *   'd'  i64 _seq                                  an archived version that is dead
  *   'f'  i64 id | u32 file | record of the file    a file of a FILE column; several may have the same content
  *   'e'  s rest of the entry's key | value         what else is known of files (file/file.h)
+ * and the file of the users' records, which are history, calls of agents and durable streams (store/store.h):
+ *   'p'  user, empty: the shared scope
+ *   'x'  u32 id, such as KL_CALLS_ID | s rest of the key | value
  *
  * Clients that followed the table before it was restored get all rows anew. */
 #ifndef KL_ENGINE_BACKUP_H
 #define KL_ENGINE_BACKUP_H
 
+#include "auth/agent.h"
 #include "engine/backup/folder.h"
 #include "engine/scan/storages.h"
 #include "engine/jobs/jobs.h"
@@ -39,6 +45,9 @@ enum kl__backup_kind {
     KL__BACKUP_TOPIC = 'o',
     KL__BACKUP_SCHEDULE = 'b',
     KL__BACKUP_QUERY = 'q',
+    KL__BACKUP_TOKEN = 'a',
+    KL__BACKUP_USER_RECORDS = 'h',
+    KL__BACKUP_USER_RECORD = 'x',
     KL__BACKUP_PARTITION = 'p',
     KL__BACKUP_ROW = 'r',
     KL__BACKUP_KEY = 'k',
@@ -62,8 +71,9 @@ struct kl_slice kl__backup_key(const char *path, char ret[KL__BACKUP_KEY_BYTES])
 /* Asks for the job of a backup or restore. */
 struct kl__backup_order {
     bool restore;
-    int64_t moment_us;  /* to restore to; 0: that of the backup */
-    struct kl_slice ns; /* empty: the whole database */
+    int64_t moment_us;     /* to restore to; 0: that of the backup */
+    struct kl_slice ns;    /* empty: the whole database */
+    struct kl_slice users; /* the pattern of BACKUP USER; empty: all */
     const char *path;
     struct kl_slice schedule; /* that wants it; empty: a statement does */
 };
@@ -79,9 +89,10 @@ struct kl__backup_listed {
 };
 enum kl_rc kl__backup_read_list(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
     struct kl__backup_listed *ret, struct kl_err *err);
-/* Subject of the jobs: namespace, empty for the whole database; '@' and a moment, if there is one; newline; place. */
+/* Subject of the jobs: namespace, empty for the whole database; '@' and a moment, if there is one; newline; place.
+ * For BACKUP USER the first line is '=' and the pattern. */
 struct kl__backup_subject {
-    struct kl_slice ns;
+    struct kl_slice ns, users;
     int64_t moment_us;
     const char *path;
 };
@@ -121,25 +132,36 @@ enum kl_rc kl__backup_remote_remove(
 /* ---- reading one (backup_read.c) ---- */
 struct kl__backup_definition {
     enum kl__backup_kind kind;
-    /* of a table that the log may have changed (replay.c) */
-    uint32_t id;          /* in the data directory that was backed up; 0: not known */
-    struct kl_slice base; /* its record in the backup; ptr NULL: it came later, or is as it was */
-    uint32_t file;        /* of a table's rows; 0: none */
+    uint32_t id;          /* of a table or topic, in the data directory that was backed up; 0: not known */
+    struct kl_slice base; /* of a table that the log has changed (replay.c): its record in the backup; or ptr NULL */
+    uint32_t file;        /* of a table's rows, or of the users' records; 0: none */
     struct kl_slice name, record;
 };
 /* All of them, borrowed for the call. Stops at the first code that is not KL_OK. KL_E_CORRUPT. */
 typedef enum kl_rc kl__visit_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err);
 enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err);
-/* A record of a file of rows. False: it is none. */
+/* Decodes a KL__BACKUP_TOKEN; the token borrows from `key`, a buffer of the caller. Returns KL_E_UNCHANGED for an entry
+ * of the index by id, which only a log has. */
+enum kl_rc kl__backup_token_read(
+    struct kl_slice name, struct kl_slice record, struct kl_key *key, struct kl_agent_token *ret, struct kl_err *err);
+/* A record of a file of rows or of users' records. False: it is none. */
 struct kl__backup_entry {
     enum kl__backup_kind kind;
     uint8_t index;
     uint32_t file;
+    uint32_t id;           /* of a user's record */
     int64_t seq;           /* or the id of a file */
     struct kl_slice key;   /* the rest of it */
     struct kl_slice value; /* of a partition: its user */
 };
 bool kl__backup_entry_read(struct kl_slice bytes, struct kl__backup_entry *ret);
+/* Visits the file of the users' records. `user` is empty for the shared scope; all is borrowed for the call. */
+typedef enum kl_rc kl__visit_user_record(
+    void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err);
+enum kl_rc kl__backup_each_user_record(
+    struct kl_backup *b, uint32_t file, kl__visit_user_record *visit, void *ctx, struct kl_err *err);
+/* Returns KL_E_CORRUPT with a message about that file. */
+enum kl_rc kl__backup_fail_records(struct kl_err *err);
 
 /* ---- rows out (backup_rows.c) ---- */
 struct kl__backup_run {
@@ -147,9 +169,20 @@ struct kl__backup_run {
     struct kl_backup *backup;
     struct kl_snapshot *snap;
     const _Atomic bool *stop;
+    struct kl_slice users; /* the pattern of BACKUP USER; empty: all users, and the shared scope */
 };
+/* Returns true if the backup includes the user, or the shared scope if the name is empty. */
+static inline bool kl__backup_has_user(const struct kl__backup_run *run, struct kl_slice user) {
+    return run->users.len == 0 || (user.len > 0 && kl_acts_for_user(run->users, user));
+}
 /* All partitions of a USER or SHARED table; ret_file 0: it has no rows. */
 enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint32_t *ret_file, struct kl_err *err);
+
+/* ---- the users' records out (backup_records.c) ---- */
+/* Writes the history of the tables whose ids are the keys of `tables`, and if `with_activity` also calls and durable
+ * streams. Sets *ret_file to 0 if there is nothing. */
+enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_map *tables, bool with_activity,
+    uint32_t *ret_file, struct kl_err *err);
 
 /* BACKUP DATABASE, RESTORE DATABASE, RESTORE TABLE; ends in kl__run_resume. */
 void kl__backup_start(struct kl__run *r, struct kl__stmt *s);

@@ -1,5 +1,6 @@
 /* Records of a backup, as they are read: what they say, not whether it fits together. Format: backup.h. */
 #include "engine/backup/backup.h"
+#include "store/key.h"
 
 static struct kl_slice rest_of(const struct kl_reader *r) { return kl_slice(r->ptr, (size_t)(r->end - r->ptr)); }
 
@@ -7,9 +8,9 @@ static bool read_definition(struct kl_slice bytes, struct kl__backup_definition 
     struct kl_reader r;
     kl_reader_init(&r, bytes);
     *ret = (struct kl__backup_definition){.kind = (enum kl__backup_kind)kl_read_u8(&r)};
-    bool table = ret->kind == KL__BACKUP_TABLE;
-    ret->file = table ? kl_read_le32(&r) : 0;
-    ret->name = table ? KL_SLICE_NONE : kl_read_lstr(&r);
+    bool has_file = ret->kind == KL__BACKUP_TABLE || ret->kind == KL__BACKUP_USER_RECORDS;
+    ret->file = has_file ? kl_read_le32(&r) : 0;
+    ret->name = has_file ? KL_SLICE_NONE : kl_read_lstr(&r);
     ret->record = rest_of(&r);
     return !r.failed;
 }
@@ -18,20 +19,36 @@ enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *vis
     struct kl_backup_in *in;
     struct kl_slice bytes;
     struct kl__backup_definition d;
+    const struct kl_backup_about *about = kl_backup_about(b);
+    size_t n_ids = 0;
     KL_TRY(kl_backup_in_new(b, kl_backup_n_files(b), &in, err));
     enum kl_rc rc;
     while ((rc = kl_backup_next(in, &bytes, err)) == KL_OK) {
-        rc = !read_definition(bytes, &d)
-                 ? kl_fail(err, KL_E_CORRUPT, "The backup is damaged: a definition is too short")
-             : d.file > kl_backup_n_files(b)
-                 ? kl_fail(err, KL_E_CORRUPT, "The backup is damaged: the rows of a table are missing")
-                 : visit(ctx, &d, err);
+        if (!read_definition(bytes, &d)) {
+            rc = kl_fail(err, KL_E_CORRUPT, "The backup is damaged: a definition is too short");
+        } else if (d.file > kl_backup_n_files(b)) {
+            rc = kl_fail(err, KL_E_CORRUPT, "The backup is damaged: the rows of a table are missing");
+        } else {
+            if ((d.kind == KL__BACKUP_TABLE || d.kind == KL__BACKUP_TOPIC) && n_ids < about->n_ids) {
+                d.id = about->ids[n_ids++];
+            }
+            rc = visit(ctx, &d, err);
+        }
         if (rc != KL_OK) {
             break;
         }
     }
     kl_backup_in_free(in);
     return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl__backup_token_read(
+    struct kl_slice name, struct kl_slice record, struct kl_key *key, struct kl_agent_token *ret, struct kl_err *err) {
+    key->len = 1;
+    key->data[0] = KL_META_AGENT_TOKEN;
+    kl_key_append(key, kl_slice_head(name, KL_PK_MAX));
+    return kl_agent_is_record_key(kl_key_view(key)) ? kl_agent_token_decode(kl_key_view(key), record, ret, err)
+                                                    : KL_E_UNCHANGED;
 }
 
 bool kl__backup_entry_read(struct kl_slice bytes, struct kl__backup_entry *ret) {
@@ -43,6 +60,10 @@ bool kl__backup_entry_read(struct kl_slice bytes, struct kl__backup_entry *ret) 
         break;
     case KL__BACKUP_INDEX:
         ret->index = kl_read_u8(&r);
+        ret->key = kl_read_lstr(&r);
+        break;
+    case KL__BACKUP_USER_RECORD:
+        ret->id = kl_read_le32(&r);
         ret->key = kl_read_lstr(&r);
         break;
     case KL__BACKUP_KEY:
@@ -63,4 +84,35 @@ bool kl__backup_entry_read(struct kl_slice bytes, struct kl__backup_entry *ret) 
     }
     ret->value = rest_of(&r);
     return !r.failed;
+}
+
+enum kl_rc kl__backup_fail_records(struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: its history, calls, streams or tokens cannot be read");
+}
+
+enum kl_rc kl__backup_each_user_record(
+    struct kl_backup *b, uint32_t file, kl__visit_user_record *visit, void *ctx, struct kl_err *err) {
+    char room[KL_USER_ID_MAX + 1];
+    struct kl_buf user = kl_buf_on(room, sizeof(room));
+    struct kl_backup_in *in;
+    struct kl_slice bytes;
+    enum kl_rc rc;
+    KL_TRY(kl_backup_in_new(b, file, &in, err));
+    while ((rc = kl_backup_next(in, &bytes, err)) == KL_OK) {
+        struct kl__backup_entry x;
+        bool good = kl__backup_entry_read(bytes, &x);
+        if (good && x.kind == KL__BACKUP_PARTITION && (x.value.len == 0 || kl_user_id_check(x.value, NULL) == KL_OK)) {
+            kl_buf_clear(&user);
+            kl_buf_slice(&user, x.value);
+        } else if (good && x.kind == KL__BACKUP_USER_RECORD) {
+            rc = visit(ctx, kl_slice(room, user.len), &x, err);
+        } else {
+            rc = kl__backup_fail_records(err);
+        }
+        if (rc != KL_OK) {
+            break;
+        }
+    }
+    kl_backup_in_free(in);
+    return rc == KL_E_END ? KL_OK : rc;
 }

@@ -167,6 +167,9 @@ static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struc
 static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct dump *d = ctx;
     struct kl_key part;
+    if (!kl__backup_has_user(d->run, scope->user)) {
+        return KL_OK;
+    }
     if (d->out == NULL) {
         KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
     }

@@ -1,5 +1,6 @@
 /* BACKUP DATABASE and RESTORE DATABASE: what can be said at once about the path is checked here, in the query pool; a
  * job does the rest. */
+#include "base/format.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/peer.h"
@@ -40,6 +41,9 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
 struct kl__backup_subject kl__backup_subject(const struct kl__job *job) {
     const char *text = kl__job_subject(job), *end = strchr(text, '\n');
     KL_ASSERT(end != NULL);
+    if (text[0] == '=') {
+        return (struct kl__backup_subject){.users = kl_slice(text + 1, (size_t)(end - text) - 1), .path = end + 1};
+    }
     const char *at = memchr(text, '@', (size_t)(end - text));
     return (struct kl__backup_subject){.ns = kl_slice(text, (size_t)((at != NULL ? at : end) - text)),
         .moment_us = at != NULL ? strtoll(at + 1, NULL, 10) : 0,
@@ -157,11 +161,13 @@ enum kl_rc kl__backup_submit(
     if (o->moment_us != 0) {
         snprintf(moment, sizeof(moment), "@%lld", (long long)o->moment_us);
     }
-    char *subject = kl_xprintf("%.*s%s\n%s", KL_FMT(o->ns), moment, o->path);
+    char *subject = o->users.len > 0 ? kl_xprintf("=%.*s\n%s", KL_FMT(o->users), o->path)
+                                     : kl_xprintf("%.*s%s\n%s", KL_FMT(o->ns), moment, o->path);
     kl_buf_putc(&parameters, '{');
     put_member(&parameters, "path", kl_slice_str(o->path));
     kl_buf_puts(&parameters, o->ns.len == 0 ? ",\"namespace\":null" : "");
     put_member(&parameters, "namespace", o->ns);
+    put_member(&parameters, "users", o->users);
     put_moment(&parameters, o->moment_us);
     put_member(&parameters, "schedule", o->schedule);
     kl_buf_putc(&parameters, '}');
@@ -214,20 +220,26 @@ static enum kl_rc await_moment(struct kl__ddl *d, const char *id, struct kl_err 
 static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location *location, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     bool backup = p->kind == KL_PLAN_BACKUP;
+    struct kl_slice users = backup && p->user != NULL ? p->user->id : KL_SLICE_NONE;
     char path[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
+    if (users.len > 0) {
+        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "BACKUP USER", err));
+    }
     KL_TRY(kl__backup_find_location(d->run->e, &location->rules, p->text, path, err));
     if (backup) {
         KL_TRY(check_target(d->run->e, &location->rules, path, err));
     } else {
         KL_TRY(check_source(d->run->e, &location->rules, path, p->name, err));
     }
-    const struct kl__backup_order order = {.restore = !backup, .moment_us = p->moment_us, .ns = p->name, .path = path};
+    const struct kl__backup_order order = {
+        .restore = !backup, .moment_us = p->moment_us, .ns = p->name, .users = users, .path = path};
     KL_TRY(kl__backup_submit(d->run->e, &order, id, err));
     if (backup) {
         KL_TRY(await_moment(d, id, err));
     }
-    const char *text = kl_arena_printf(d->run->x->arena, "Database %s '%.*s'. Job ID: %s",
-        backup ? "backup started to" : "restore started from", KL_FMT(p->text), id);
+    const char *text =
+        kl_arena_printf(d->run->x->arena, "%s %s '%.*s'. Job ID: %s", users.len > 0 ? "User" : "Database",
+            backup ? "backup started to" : "restore started from", KL_FMT(p->text), id);
     d->run->message = text != NULL ? kl_slice_str(text) : KL_SLICE_NONE;
     return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }

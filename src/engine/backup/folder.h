@@ -41,6 +41,8 @@ struct kl_backup_about {
     const char *server_version;
     int64_t taken_us;         /* the moment whose state it has */
     const char *only;         /* the one namespace that was asked for; NULL: the whole database */
+    const char *users;        /* the pattern of BACKUP USER; NULL: all users */
+    bool has_user_records;    /* history, and without `only` also calls, durable streams and tokens of agents */
     const char *const *holds; /* namespaces */
     size_t n_holds;
     const char *job; /* that made it; NULL: not known */

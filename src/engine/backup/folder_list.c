@@ -1,8 +1,9 @@
-/* backup.json, version 2:
+/* backup.json, version 3:
  *
- *   { "format": 2, "server_version": "0.1.0",
+ *   { "format": 3, "server_version": "0.1.0",
  *     "taken_at": "2026-01-31T12:00:00.000000Z", "taken_us": 1769860800000000,
  *     "only": null,                    or the one namespace that was asked for
+ *     "users": "acme-%",               only from BACKUP USER
  *     "holds": ["app", "default"],     namespaces
  *     "job": "BK-0123456789ab",        that made it; may be missing
  *     "position": 1234, "ids": [7, 9],    see struct kl_backup_about; may be missing
@@ -20,8 +21,9 @@
 #include <string.h>
 #include <xxhash.h>
 
-#define FORMAT 2
-#define OLDEST 1      /* the same without schedules of backups */
+#define FORMAT 3
+#define WITHOUT_USER_RECORDS 2
+#define OLDEST 1      /* nor with schedules of backups */
 #define TAIL_BYTES 29 /* "xxh3": "0123456789abcdef"\n}\n */
 #define NAMESPACES_MAX 1000000
 #define IDS_MAX 10000000
@@ -34,7 +36,8 @@ static void encode_tail(struct kl_slice before, char ret[TAIL_BYTES + 1]) {
 
 void kl_backup__list_encode(const struct kl_backup *b, const struct kl_backup_about *about, struct kl_buf *out) {
     char tail[TAIL_BYTES + 1];
-    kl_buf_printf(out, "{\n\"format\": %d,\n\"server_version\": ", FORMAT);
+    kl_buf_printf(
+        out, "{\n\"format\": %d,\n\"server_version\": ", about->has_user_records ? FORMAT : WITHOUT_USER_RECORDS);
     kl_json_str(out, kl_slice_str(about->server_version));
     kl_buf_puts(out, ",\n\"taken_at\": \"");
     kl_rfc3339(out, about->taken_us);
@@ -43,6 +46,10 @@ void kl_backup__list_encode(const struct kl_backup *b, const struct kl_backup_ab
         kl_json_str(out, kl_slice_str(about->only));
     } else {
         kl_buf_puts(out, "null");
+    }
+    if (about->users != NULL) {
+        kl_buf_puts(out, ",\n\"users\": ");
+        kl_json_str(out, kl_slice_str(about->users));
     }
     kl_buf_puts(out, ",\n\"holds\": [");
     for (size_t i = 0; i < about->n_holds; i++) {
@@ -129,6 +136,7 @@ static bool read_about(struct kl_backup *b, struct kl_slice list) {
     const char **names = n >= 0 && n <= NAMESPACES_MAX ? KL_ARENA_ARRAY(&b->arena, const char *, (size_t)n + 1) : NULL;
     a->server_version = kl_json_text(list, "server_version", &b->arena).ptr;
     a->only = kl_json_text(list, "only", &b->arena).ptr;
+    a->users = kl_json_text(list, "users", &b->arena).ptr;
     a->job = kl_json_text(list, "job", &b->arena).ptr;
     if (names == NULL || a->server_version == NULL || !kl_json_int(list, "taken_us", &a->taken_us) ||
         !(a->only || kl_json_kind(kl_json_member(list, KL_S("only"))) == KL_JSON_NULL) ||
@@ -165,5 +173,6 @@ enum kl_rc kl_backup__list_decode(struct kl_backup *b, struct kl_slice text, str
         return kl_fail(err, KL_E_UNSUPPORTED,
             "The backup in %s was made by a newer KalamDB; this version reads format %d", b->path, FORMAT);
     }
+    b->about.has_user_records = format > WITHOUT_USER_RECORDS;
     return KL_OK;
 }

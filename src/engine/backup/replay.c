@@ -54,6 +54,7 @@ static const enum kl__backup_kind definitions[] = {
     [KL_META_TABLE] = KL__BACKUP_TABLE,
     [KL_META_TOPIC] = KL__BACKUP_TOPIC,
     [KL_META_BACKUP_SCHEDULE] = KL__BACKUP_SCHEDULE,
+    [KL_META_AGENT_TOKEN] = KL__BACKUP_TOKEN,
 };
 
 static bool has_id(enum kl__backup_kind kind) { return kind == KL__BACKUP_TABLE || kind == KL__BACKUP_TOPIC; }
@@ -157,8 +158,6 @@ struct merge {
     struct kl__replay *replay;
     kl__visit_definition *visit;
     void *ctx;
-    const struct kl_backup_about *about;
-    size_t n_ids;
 };
 
 static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition *given, struct kl_err *err) {
@@ -166,11 +165,8 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     struct kl__backup_definition d = *given;
     struct kl_buf room = {0};
     char id[sizeof(uint32_t)];
-    if (has_id(d.kind)) {
-        if (m->n_ids == m->about->n_ids) {
-            return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: ids are missing");
-        }
-        d.id = m->about->ids[m->n_ids++];
+    if (has_id(d.kind) && d.id == 0) {
+        return kl_fail(err, KL_E_CORRUPT, "The backup is damaged: ids are missing");
     }
     struct change *c = kl_map_get(&m->replay->changes, change_key(&d, id, &room));
     kl_buf_deinit(&room);
@@ -189,7 +185,7 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
 
 enum kl_rc kl__replay_definitions(
     struct kl__replay *r, struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
-    struct merge m = {.replay = r, .visit = visit, .ctx = ctx, .about = kl_backup_about(b)};
+    struct merge m = {.replay = r, .visit = visit, .ctx = ctx};
     const struct kl_map_entry *e;
     if (r == NULL) {
         return kl__backup_definitions(b, visit, ctx, err);
@@ -382,7 +378,12 @@ static enum kl_rc replay_op(
         return KL_OK;
     }
     const struct target *x = kl_map_get(&r->targets, kl_slice(&e->id, sizeof(e->id)));
-    bool wanted = x != NULL && (r->run->user.ptr == NULL || kl_slice_eq(r->run->user, e->scope.user));
+    if (x == NULL && op->cf == KL_CF_DEAD && r->run->staging_id != 0) {
+        KL_TRY(
+            kl__restore_record(r->run, r->out, &(struct kl__user_record){e->scope.user, e->id, e->time_us, *op}, err));
+        return kl__restore_out_is_full(r->out) ? commit_all(r, err) : KL_OK;
+    }
+    bool wanted = x != NULL && kl__restore_has_user(r->run, e->scope.user);
     if (!wanted || e->time_us <= kl__restore_erased_us(r->run, e->scope.user)) {
         return KL_OK;
     }

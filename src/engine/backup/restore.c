@@ -1,5 +1,6 @@
 /* RESTORE DATABASE, while the server serves: restore.h. Its last step takes away what is replaced, gives the new tables
- * their names, and puts users, topics with their queries, and backup schedules. */
+ * their names, and puts users with their tokens, topics with their queries, and backup schedules. Durable streams and
+ * calls follow user by user. If the server ends meanwhile, the next run of the job repeats only that part. */
 #include "engine/backup/restore.h"
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
@@ -10,7 +11,7 @@
 struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* empty: the whole database */
-    struct kl__restore_list namespaces, topics, queries, users, schedules;
+    struct kl__restore_list topics, queries, schedules;
     struct kl__restore_list query_keys; /* of the queries that are put */
     struct kl__restore_list changed;    /* users who have to log in again */
 };
@@ -18,7 +19,7 @@ struct job {
 /* ---- definitions ---- */
 
 static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
-    return kl__backup_wants(KL_CONTAINER_OF(run, const struct job, run)->ns, t->ns);
+    return !run->was_done && kl__backup_wants(KL_CONTAINER_OF(run, const struct job, run)->ns, t->ns);
 }
 
 static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
@@ -27,7 +28,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     struct kl__restore_list *list;
     switch (d->kind) {
     case KL__BACKUP_NAMESPACE:
-        list = &j->namespaces;
+        list = &j->run.namespaces;
         break;
     case KL__BACKUP_TOPIC:
         list = &j->topics;
@@ -36,7 +37,11 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
         list = &j->queries;
         break;
     case KL__BACKUP_USER:
-        list = &j->users;
+        list = &j->run.users;
+        wanted = all;
+        break;
+    case KL__BACKUP_TOKEN:
+        list = &j->run.tokens;
         wanted = all;
         break;
     case KL__BACKUP_SCHEDULE:
@@ -78,8 +83,8 @@ static enum kl_rc drop_tables(struct job *j, struct kl_catalog *catalog, struct 
 }
 
 static bool is_restored(const struct job *j, const char *ns) {
-    for (size_t i = 0; i < j->namespaces.n; i++) {
-        if (kl_slice_ieq_str(j->namespaces.items[i].name, ns)) {
+    for (size_t i = 0; i < j->run.namespaces.n; i++) {
+        if (kl_slice_ieq_str(j->run.namespaces.items[i].name, ns)) {
             return true;
         }
     }
@@ -132,6 +137,9 @@ static enum kl_rc put_user(
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
+    if (rc == KL_E_NOT_FOUND || old.created_us != u.created_us) {
+        kl__restore_new_account(&j->run, &u);
+    }
     if (rc == KL_OK) {
         if (kl_slice_eq(u.id, KL_S("root")) && u.password_hash.len == 0) {
             u.password_hash = old.password_hash;
@@ -170,15 +178,11 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
 static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
     struct kl_catalog *catalog = c->engine->o.catalog;
-    size_t before = j->run.erased.count;
-    KL_TRY(kl__restore_find_erased(&j->run, err)); /* the writers stand still: nobody is erased from here on */
-    if (j->run.erased.count != before) {
-        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was loaded: restore it again");
-    }
+    KL_TRY(kl__restore_check_erased(&j->run, err));
     KL_TRY(drop_tables(j, catalog, err));
     KL_TRY(drop_namespaces(j, catalog, err));
-    for (size_t i = 0; i < j->namespaces.n; i++) {
-        KL_TRY(kl_cat_copy_namespace(catalog, j->namespaces.items[i].name, j->namespaces.items[i].record, err));
+    for (size_t i = 0; i < j->run.namespaces.n; i++) {
+        KL_TRY(kl_cat_copy_namespace(catalog, j->run.namespaces.items[i].name, j->run.namespaces.items[i].record, err));
     }
     KL_TRY(put_tables(j, c, err));
     KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err)); /* of tables in other namespaces */
@@ -191,30 +195,21 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(kl__restore_query(&j->run, &j->queries.items[i], &j->query_keys, err));
     }
     KL_TRY(put_schedules(j, c->batch, err));
-    for (size_t i = 0; i < j->users.n; i++) {
-        int64_t erased_us = kl__restore_erased_us(&j->run, j->users.items[i].name);
-        if (erased_us == 0 || erased_us < j->run.moment_us) {
-            KL_TRY(put_user(j, c->batch, &j->users.items[i], err));
+    for (size_t i = 0; i < j->run.users.n; i++) {
+        if (!kl__restore_skips_account(&j->run, j->run.users.items[i].name)) {
+            KL_TRY(put_user(j, c->batch, &j->run.users.items[i], err));
         }
     }
+    KL_TRY(kl__restore_tokens(&j->run, c->batch, err));
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     return KL_OK;
 }
 
 /* ---- the job ---- */
 
-static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
-    struct job *j = KL_CONTAINER_OF(run, struct job, run);
-    const char *only = kl_backup_about(run->backup)->only;
-    if (only != NULL && j->ns.len == 0) {
-        j->ns = kl_slice_str(only); /* a backup of one namespace replaces no other */
-    }
-    run->all_storages = j->ns.len == 0;
-    KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
-    if (j->namespaces.n == 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "The backup has no namespace '%.*s'", KL_FMT(j->ns));
-    }
-    KL_TRY(kl__restore_load(run, err));
+/* Runs the last step, and updates what is kept in memory. */
+static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
+    struct kl__restore_run *run = &j->run;
     KL_TRY(kl__restore_show(run, op_switch, true, err));
     const struct kl_engine_listener *l = &run->engine->o.listener;
     kl__restored_queries(run->engine, &j->query_keys);
@@ -222,19 +217,64 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     for (size_t i = 0; l->user_changed != NULL && i < j->changed.n; i++) {
         l->user_changed(l->ctx, j->changed.items[i].name);
     }
-    kl__job_say(run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, j->namespaces.n);
+    return KL_OK;
+}
+
+/* Restores a backup of some users. It must not replace the tables, which other users have rows in. */
+static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err *err) {
+    if (j->ns.len > 0) {
+        kl_fail(err, KL_E_EXEC, "cannot restore a namespace from a backup of the users '%s'", users);
+        kl_err_hint(err, "Use RESTORE USER 'pattern' FROM, or RESTORE TABLE .. FOR USER.");
+        return KL_E_EXEC;
+    }
+    j->run.user = kl_slice_str(users);
+    j->run.is_pattern = true;
+    return kl__restore_users(&j->run, err);
+}
+
+/* Runs the steps of the job, or after a restart those that follow the switch. */
+static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
+    struct job *j = KL_CONTAINER_OF(run, struct job, run);
+    const char *only = kl_backup_about(run->backup)->only, *users = kl_backup_about(run->backup)->users;
+    if (users != NULL) {
+        return restore_tenant(j, users, err);
+    }
+    if (only != NULL && j->ns.len == 0) {
+        j->ns = kl_slice_str(only); /* a backup of one namespace replaces no other */
+    }
+    run->with_activity = j->ns.len == 0;
+    run->all_storages = j->ns.len == 0 && !run->was_done;
+    KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
+    if (j->run.namespaces.n == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "The backup has no namespace '%.*s'", KL_FMT(j->ns));
+    }
+    for (size_t i = 0; i < run->n_tables; i++) {
+        run->tables[i].with_history = true;
+    }
+    KL_TRY(kl__restore_load(run, err));
+    if (!run->was_done) {
+        KL_TRY(switch_tables(j, err));
+    }
+    for (size_t i = 0; i < run->users.n; i++) {
+        KL_TRY(kl__restore_activity(run, run->users.items[i].name, err));
+    }
+    if (run->was_done) {
+        kl__job_say(run->job, "Restored before the server ended");
+    } else {
+        kl__job_say(
+            run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
+    }
     return KL_OK;
 }
 
 static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     const struct kl__backup_subject subject = kl__backup_subject(job);
-    struct job j = {.run = {.location = subject.path, .moment_us = subject.moment_us}, .ns = subject.ns};
+    struct job j = {
+        .run = {.location = subject.path, .moment_us = subject.moment_us, .continues = true}, .ns = subject.ns};
     enum kl_rc rc = kl__restore_job(e, job, &j.run, restore_database, err);
-    free(j.namespaces.items);
     free(j.topics.items);
     free(j.queries.items);
     free(j.query_keys.items);
-    free(j.users.items);
     free(j.schedules.items);
     free(j.changed.items);
     return rc;

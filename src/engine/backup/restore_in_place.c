@@ -19,10 +19,9 @@
 
 struct replace {
     struct kl__restore_run *run;
-    struct kl_table *const *all, *loaded; /* loaded: the one under way */
-    size_t n_all;
-    bool are_parts;
-    uint64_t rows; /* that were inserted */
+    const struct kl__in_place *what;
+    struct kl_table *loaded; /* the one under way */
+    uint64_t rows;           /* that were inserted */
     struct kl__write write;
     struct kl__context ctx;
     struct kl__txn_command command;
@@ -120,7 +119,7 @@ static enum kl_rc note_key(struct replace *r, const struct kl_key *k, struct kl_
 
 /* The loaded record of a file that the table has no longer becomes the table's own, as of one that has just come. */
 static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
-    const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->run->user, r->run->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->what->user, r->run->engine->user_shards);
     uint32_t id = r->insert.plan->table->id;
     int64_t file = kl_file_key_last(key);
     struct kl_batch *batch = r->shard->batch;
@@ -160,7 +159,7 @@ static enum kl_rc each_loaded_file(struct replace *r,
     enum kl_rc (*visit)(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err),
     struct kl_err *err) {
     const struct kl_table *t = r->loaded;
-    const struct kl_scope scope = kl_table_scope(t, r->run->user, r->run->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(t, r->what->user, r->run->engine->user_shards);
     struct kl_key prefix;
     kl_file_key(&prefix, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
@@ -205,7 +204,7 @@ static enum kl_rc take_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
 
 static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
-    const struct kl_scope scope = kl_table_scope(t, r->run->user, r->run->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(t, r->what->user, r->run->engine->user_shards);
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
     KL_TRY(run_write(r, &r->remove, err));
     if (t->has_files) {
@@ -216,7 +215,9 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     KL_TRY(insert_rows(r, err));
     KL_TRY(kl__each_row(r->run->engine, &loaded, take_row, r, err));
     KL_TRY(insert_rows(r, err));
-    kl__restore_mark(r->run, r->shard->batch, r->are_parts ? t->qualified : KL_SLICE_NONE, false);
+    const struct kl_slice parts[] = {
+        [KL__MARK_JOB] = KL_SLICE_NONE, [KL__MARK_TABLES] = t->qualified, [KL__MARK_USER] = r->what->user};
+    kl__restore_mark(r->run, r->shard->batch, parts[r->what->mark], false);
     return KL_OK;
 }
 
@@ -274,8 +275,8 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     KL_TRY(kl__workspace_begin(r->ws, err));
     r->w = kl__workspace_enter(r->ws);
     r->rows = 0;
-    for (size_t i = 0; rc == KL_OK && i < r->n_all; i++) {
-        r->loaded = r->all[i];
+    for (size_t i = 0; rc == KL_OK && i < r->what->n; i++) {
+        r->loaded = r->what->loaded[i];
         rc = replace_table(r, err);
     }
     rc = rc == KL_OK ? kl__keys_check_deferred(r->w, &r->ctx, true, err) : rc;
@@ -323,7 +324,7 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
 }
 
 static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
-    struct kl_slice user = r->run->user.len > 0 ? r->run->user : KL_S("root");
+    struct kl_slice user = r->what->user.len > 0 ? r->what->user : KL_S("root");
     r->session = (struct kl_session){.user = user,
         .role = KL_ROLE_SYSTEM,
         .actor = user,
@@ -345,20 +346,19 @@ static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl__restore_in_place(struct kl__restore_run *run, struct kl_table *const *loaded, size_t n, bool are_parts,
-    uint64_t *ret_rows, struct kl_err *err) {
+enum kl_rc kl__restore_in_place(
+    struct kl__restore_run *run, const struct kl__in_place *what, uint64_t *ret_rows, struct kl_err *err) {
     enum kl_rc rc = KL_E_STALE_PLAN;
-    if (run->user.len > 0 && kl__is_dropped(run->engine, run->user)) {
+    if (what->user.len > 0 && kl__is_dropped(run->engine, what->user)) {
         return kl_fail(err, KL_E_NOT_FOUND,
-            "User '%.*s' not found; one that was dropped comes back with RESTORE USER without FROM", KL_FMT(run->user));
+            "User '%.*s' not found; one that was dropped comes back with RESTORE USER without FROM",
+            KL_FMT(what->user));
     }
     for (int i = 0; rc == KL_E_STALE_PLAN && i < TRIES; i++) {
         struct replace *r = kl_xcalloc(1, sizeof(*r));
         r->run = run;
-        r->all = loaded;
-        r->n_all = n;
-        r->loaded = loaded[0];
-        r->are_parts = are_parts;
+        r->what = what;
+        r->loaded = what->loaded[0];
         rc = try_once(r, err);
         *ret_rows = r->rows;
         free(r);

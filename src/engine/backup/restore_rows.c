@@ -107,8 +107,7 @@ static enum kl_rc enter_partition(struct load *l, struct kl_slice user, struct k
     }
     l->scope = kl_table_scope(t, kl_slice(l->user, user.len), l->run->engine->user_shards);
     l->inside = true;
-    bool wanted = l->run->user.ptr == NULL || kl_slice_eq(l->run->user, user);
-    l->skipped = !wanted || kl__restore_erased_us(l->run, user) > 0;
+    l->skipped = !kl__restore_has_user(l->run, user) || kl__restore_erased_us(l->run, user) > 0;
     l->run->partitions += !l->skipped;
     return KL_OK;
 }
@@ -241,7 +240,7 @@ static enum kl_rc take_record(struct load *l, struct kl_slice record, struct kl_
     if (x.kind == KL__BACKUP_PARTITION) {
         return enter_partition(l, x.value, err);
     }
-    if (!l->inside) {
+    if (!l->inside || x.kind == KL__BACKUP_USER_RECORD) {
         return fail_damaged(l, err);
     }
     return l->skipped ? KL_OK : take_entry(l, &x, err);

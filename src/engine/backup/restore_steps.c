@@ -1,8 +1,10 @@
 /* What restores have in common: restore.h. */
+#include "base/format.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/replay.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
+#include "engine/history/history.h"
 #include "engine/users/erasure.h"
 
 #include <stdio.h>
@@ -74,6 +76,10 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
     if (d->kind == KL__BACKUP_STORAGE) {
         return kl__restore_keep(run, &run->storages, d->name, d->record, err);
     }
+    if (d->kind == KL__BACKUP_USER_RECORDS) {
+        run->records_file = d->file;
+        return KL_OK;
+    }
     if (d->kind != KL__BACKUP_TABLE) {
         return f->visit != NULL ? f->visit(run, d, err) : KL_OK;
     }
@@ -107,6 +113,11 @@ int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice
     return (int64_t)(intptr_t)kl_map_get(&run->erased, user);
 }
 
+bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slice user) {
+    int64_t erased_us = kl__restore_erased_us(run, user);
+    return erased_us != 0 && erased_us >= run->moment_us;
+}
+
 void kl__restore_erase(struct kl__restore_run *run, struct kl_slice user, int64_t until_us) {
     kl_map_put(&run->erased, user, (void *)(intptr_t)KL_MAX(until_us, kl__restore_erased_us(run, user)));
 }
@@ -121,6 +132,49 @@ static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
 
 enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err) {
     return kl__erasures_each(run->engine, add_erased, run, err);
+}
+
+enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err) {
+    size_t before = run->erased.count;
+    KL_TRY(kl__restore_find_erased(run, err));
+    if (run->erased.count != before) {
+        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was loaded: restore it again");
+    }
+    return KL_OK;
+}
+
+/* ---- tokens of agents ---- */
+
+void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u) {
+    kl_map_put(&run->new_accounts, u->id, (void *)((uintptr_t)u->token_epoch + 1));
+}
+
+/* Puts a token that was valid in the backup, with the epoch that its account has here. */
+static enum kl_rc restore_token(
+    struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
+    struct kl_agent_token t, existing;
+    struct kl_user owner;
+    struct kl_key key;
+    enum kl_rc rc = kl__backup_token_read(x->name, x->record, &key, &t, err);
+    if (rc != KL_OK || (uintptr_t)kl_map_get(&run->new_accounts, t.user) != (uintptr_t)t.epoch + 1) {
+        return rc == KL_E_UNCHANGED ? KL_OK : rc;
+    }
+    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A token", err));
+    rc = kl_agent_token_get(NULL, batch, kl_slice_str(t.agent.id), &run->arena, &existing, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    KL_TRY(kl_user_get_in_batch(batch, t.user, &run->arena, &owner, err));
+    t.epoch = owner.token_epoch;
+    kl_agent_token_put(batch, &t);
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
+    for (size_t i = 0; i < run->tokens.n; i++) {
+        KL_TRY(restore_token(run, batch, &run->tokens.items[i], err));
+    }
+    return KL_OK;
 }
 
 /* ---- begin, load ---- */
@@ -149,6 +203,11 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
             kl__cleanup_record(c->batch, t->id + k);
         }
     }
+    if (kl__restore_needs_records(run)) {
+        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "A backup with history or durable streams", err));
+        KL_TRY(kl_cat_take_ids(catalog, 1, &run->staging_id, err));
+        kl__cleanup_record(c->batch, run->staging_id);
+    }
     return KL_OK;
 }
 
@@ -165,11 +224,14 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
         }
         kl__job_progress(run->job, (double)(i + 1) / (double)(run->n_tables + 1));
     }
-    if (run->replay == NULL) {
-        return KL_OK;
+    if (run->staging_id != 0) {
+        KL_TRY(kl__restore_records(run, err));
     }
-    kl__job_say(run->job, "Loading the log");
-    return kl__replay_rows(run->replay, err);
+    if (run->replay != NULL) {
+        kl__job_say(run->job, "Loading the log");
+        KL_TRY(kl__replay_rows(run->replay, err));
+    }
+    return kl__restore_changes(run, false, err);
 }
 
 /* ---- show ---- */
@@ -192,6 +254,7 @@ enum kl_rc kl__restore_put(
         for (uint32_t k = 0; k <= t->table->n_indexes; k++) {
             kl__cleanup_unrecord(c->batch, id + k);
         }
+        kl__history_restore_times(c->batch, id, t->history_start_us, t->rewritten_us);
         /* above all that subscribers have seen */
         kl__gc_horizon_raise(c->engine, c->batch, id, kl_snowflake_next(c->engine->o.ids));
     }
@@ -266,9 +329,17 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
 }
 
 static void run_deinit(struct kl__restore_run *run) {
-    bool left = run->begun && !run->shown && !run->engine->follows; /* else the next leader cleans up */
+    bool cleans = run->begun && !run->engine->follows; /* else the next leader cleans up */
+    struct kl_err err = {0};
+    if (cleans && kl__restore_changes(run, true, &err) != KL_OK) {
+        kl_log_warn("backup", "UNDO may list rows of tables that the restore has discarded: %s", err.msg);
+    }
+    if (cleans && run->staging_id != 0) {
+        kl__cleanup_start(run->engine, run->staging_id, NULL);
+    }
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;
+        bool left = cleans && (!run->shown || run->tables[i].in_place);
         for (uint32_t k = 0; left && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
             kl__cleanup_start(run->engine, t->id + k, NULL);
         }
@@ -279,6 +350,11 @@ static void run_deinit(struct kl__restore_run *run) {
     kl_backup_close(run->backup);
     free(run->tables);
     free(run->storages.items);
+    free(run->namespaces.items);
+    free(run->users.items);
+    free(run->tokens.items);
+    kl_map_deinit(&run->new_accounts);
+    kl_map_deinit(&run->histories);
     kl_map_deinit(&run->erased);
     kl_arena_deinit(&run->arena);
 }
@@ -286,15 +362,14 @@ static void run_deinit(struct kl__restore_run *run) {
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     char stage[KL_BACKUP_PATH_MAX];
-    bool done = false;
     run->engine = e;
     run->job = job;
     run->stop = kl__job_stop(job);
     run->token = kl_random_u64();
     kl_arena_init(&run->arena, TEXT_BYTES);
     kl__backup_stage(e, kl__job_id(job), stage);
-    enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &done, err);
-    if (rc == KL_OK && !done) {
+    enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
+    if (rc == KL_OK && (!run->was_done || run->continues)) {
         rc = open_backup(run, stage, err);
         rc = rc == KL_OK ? steps(run, err) : rc;
     }

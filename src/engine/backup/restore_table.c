@@ -1,5 +1,6 @@
 /* RESTORE TABLE: one table, or what one user has in it, out of a backup. RESTORE USER .. FROM: the same for all USER
- * tables that there still are, one after the other, each in a commit of its own; those with foreign keys in one.
+ * tables that there still are, one after the other, each in a commit of its own; those with foreign keys in one. Then
+ * the user's durable streams and calls follow. For a pattern, or a backup made by BACKUP USER, see restore_users.c.
  *
  *   beside    INTO, or the table is gone: the loaded table takes its name, with the definition of the backup
  *   in place  its rows take the place of those of the partition; the table keeps its definition (restore_in_place.c)
@@ -157,6 +158,7 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
     struct kl_table **related = KL_ARENA_ARRAY(&j->run.arena, struct kl_table *, j->run.n_tables);
     size_t n_related = 0;
     uint64_t n = 0;
+    struct kl__in_place what = {.user = j->run.user, .mark = j->name.len == 0 ? KL__MARK_TABLES : KL__MARK_JOB};
     KL_TRY(related != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory"));
     for (size_t i = 0; i < j->run.n_tables; i++) {
         struct kl_table *t = j->run.tables[i].table;
@@ -167,15 +169,20 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
             related[n_related++] = t;
         } else if (!done) {
             kl__job_say(j->run.job, "Replacing the rows of %s", t->qualified.ptr);
-            KL_TRY(kl__restore_in_place(&j->run, &t, 1, part.len > 0, &n, err));
+            what.loaded = &t;
+            what.n = 1;
+            KL_TRY(kl__restore_in_place(&j->run, &what, &n, err));
             rows += n;
         }
     }
     if (n_related > 0) {
         kl__job_say(j->run.job, "Replacing the rows of %zu table(s) with foreign keys", n_related);
-        KL_TRY(kl__restore_in_place(&j->run, related, n_related, j->name.len == 0, &n, err));
+        what.loaded = related;
+        what.n = n_related;
+        KL_TRY(kl__restore_in_place(&j->run, &what, &n, err));
         rows += n;
     }
+    KL_TRY(kl__restore_activity(&j->run, j->run.user, err));
     if (j->name.len > 0) {
         kl__job_say(j->run.job, "Restored %llu row(s) of %s", rows, j->run.tables[0].table->qualified.ptr);
     } else {
@@ -187,10 +194,25 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
 
 /* ---- the job ---- */
 
+/* A name with % is a pattern, unless an account has exactly that name. */
+static bool names_pattern(struct kl__restore_run *run) {
+    struct kl_user u;
+    return memchr(run->user.ptr, '%', run->user.len) != NULL &&
+           kl_user_get(run->engine->o.store, run->user, &run->arena, &u, NULL) == KL_E_NOT_FOUND;
+}
+
 static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF(run, struct job, run);
+    if (j->name.len == 0) {
+        run->with_activity = true;
+        run->is_pattern = names_pattern(run);
+        if (run->is_pattern || kl_backup_about(run->backup)->users != NULL) {
+            return kl__restore_users(run, err);
+        }
+    }
     KL_TRY(kl__restore_find(run, is_wanted, NULL, err));
     KL_TRY(check_found(j, err));
+    run->tables[0].with_history = j->into_name.len == 0 && !is_in_place(j);
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(check_loaded(j, err));
     return is_in_place(j) ? put_in_place(j, err) : put_beside(j, err);

@@ -1,10 +1,13 @@
 /* kalamdb-server --verify-backup: every file against its checksum, then every record as a restore would read it.
  * Nothing is written, and no server is needed. */
+#include "engine/agents/call_log.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/folder_internal.h"
 #include "engine/backup/log_folder.h"
 #include "engine/backup/verify.h"
+#include "engine/durable/internal.h"
+#include "engine/history/format.h"
 #include "log/log.h"
 
 #include <errno.h>
@@ -25,6 +28,7 @@ struct verify {
     uint64_t rows, archived, dead;
     uint64_t commits;                                         /* of the log */
     uint64_t namespaces, tables, accounts, topics, schedules; /* of the whole backup */
+    uint64_t changes, calls, streams, tokens;                 /* the same */
 };
 
 /* Names are those of whoever made the backup: they shall not steer the terminal that shows them. */
@@ -128,6 +132,8 @@ static enum kl_rc verify_entry(struct verify *v, const struct kl__backup_entry *
         return verify_segment(v, x, err);
     case KL__BACKUP_FILE:
         return verify_upload(v, x, err);
+    case KL__BACKUP_USER_RECORD:
+        return fail_rows(v, "a record after row", (int64_t)v->rows, err);
     case KL__BACKUP_DEAD:
         v->dead++;
         return KL_OK;
@@ -152,6 +158,35 @@ static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *er
     }
     kl_backup_in_free(in);
     return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* ---- the users' records ---- */
+
+/* Decodes one record as far as it can be without the others, and counts it. */
+static enum kl_rc verify_user_record(
+    void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err) {
+    struct verify *v = ctx;
+    struct kl__change_record change;
+    struct kl__history_entry entry;
+    struct kl__logged_call call;
+    struct kl_durable_stream stream;
+    const size_t seq_bytes = sizeof(int64_t);
+    bool good = true;
+    (void)user;
+    if (x->id == KL_CHANGES_ID && x->key.len == seq_bytes) {
+        v->changes++;
+        good = kl__record_decode(x->value, kl_key_row_seq(x->key), &v->arena, &change, err) == KL_OK;
+    } else if (x->id == KL_PAST_ID && x->key.len == sizeof(uint32_t) + seq_bytes) {
+        good = kl__entry_decode(x->value, kl_key_row_seq(x->key), &entry, err) == KL_OK;
+    } else if (x->id == KL_CALLS_ID && kl__is_call_key(x->key)) {
+        v->calls++;
+        good = kl__call_decode(x->value, kl_key_row_seq(x->key), &call, err) == KL_OK;
+    } else if (x->id == KL_STREAMS_ID && kl__durable_is_stream_key(x->key)) {
+        v->streams++;
+        good = kl__durable_decode(x->value, &stream);
+    }
+    kl_arena_reset(&v->arena);
+    return good ? KL_OK : kl__backup_fail_records(err);
 }
 
 /* ---- definitions ---- */
@@ -187,7 +222,15 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     struct verify *v = ctx;
     struct kl_backup_schedule s;
     struct kl_user u;
+    struct kl_agent_token token;
+    struct kl_key key;
     switch (d->kind) {
+    case KL__BACKUP_USER_RECORDS:
+        return kl__backup_each_user_record(v->backup, d->file, verify_user_record, v, err);
+    case KL__BACKUP_TOKEN:
+        v->tokens++;
+        return kl__backup_token_read(d->name, d->record, &key, &token, err) == KL_OK ? KL_OK
+                                                                                     : kl__backup_fail_records(err);
     case KL__BACKUP_TABLE:
         return verify_table(v, d, err);
     case KL__BACKUP_USER:
@@ -264,8 +307,16 @@ static void describe_backup(const struct verify *v) {
     const struct kl_backup_about *a = kl_backup_about(v->backup);
     struct kl_buf moment = {0};
     kl_rfc3339(&moment, a->taken_us);
-    say(v, "Backup of %s%s as of %.*s, made by KalamDB %s", a->only != NULL ? "namespace " : "the whole database",
-        a->only != NULL ? a->only : "", KL_FMT(kl_buf_view(&moment)), a->server_version);
+    const char *kind = "the whole database", *name = "";
+    if (a->only != NULL) {
+        kind = "namespace ";
+        name = a->only;
+    } else if (a->users != NULL) {
+        kind = "the users ";
+        name = a->users;
+    }
+    say(v, "Backup of %s%s as of %.*s, made by KalamDB %s", kind, name, KL_FMT(kl_buf_view(&moment)),
+        a->server_version);
     kl_buf_deinit(&moment);
 }
 
@@ -275,6 +326,11 @@ static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
     KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
     KL_TRY(verify_log(v, err));
     v->to->progress(v->to->ctx, 1);
+    if (v->changes + v->calls + v->streams + v->tokens > 0) {
+        say(v, "%llu change(s) in history, %llu durable stream(s), %llu token(s) of agents, %llu call(s)",
+            (unsigned long long)v->changes, (unsigned long long)v->streams, (unsigned long long)v->tokens,
+            (unsigned long long)v->calls);
+    }
     say(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
         (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
         (unsigned long long)v->accounts, (unsigned long long)v->schedules);

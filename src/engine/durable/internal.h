@@ -39,6 +39,12 @@ enum kl_rc kl__durable_put_append(
 /* The stream's record, its own appends and its producers. */
 enum kl_rc kl__durable_erase(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err);
+/* Deletes all streams of the user. */
+enum kl_rc kl__durable_erase_all(const struct kl__durable_scope *in, struct kl_err *err);
+/* Puts a record from a backup; its key is the part after KL_STREAMS_ID. Stream ids are mixed with `salt`, so that
+ * readers and caches cannot mistake a restored stream for the one that it replaces. */
+enum kl_rc kl__durable_restore(
+    const struct kl__durable_scope *in, const struct kl_op *record, uint64_t salt, struct kl_err *err);
 
 /* Both stop at the first code that is not KL_OK, and return it; KL_E_END as KL_OK. A visitor must not write. */
 typedef enum kl_rc kl__visit_stream(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err);

@@ -267,6 +267,22 @@ static struct kl_iter *iterate(const struct kl__durable_scope *in, const struct 
     return in->batch != NULL ? kl_batch_iter(in->batch, &o) : kl_iter_new(in->engine->o.store, &o);
 }
 
+/* Deletes each key with the prefix. */
+static enum kl_rc delete_keys(const struct kl__durable_scope *in, const struct kl_key *prefix, struct kl_err *err) {
+    struct kl_buf keys = {0}; /* a batch takes no write while it is iterated */
+    struct kl_reader r;
+    struct kl_iter *it = iterate(in, prefix);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_lstr(&keys, kl_iter_key(it));
+    }
+    enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
+    for (kl_reader_init(&r, kl_buf_view(&keys)); rc == KL_OK && r.ptr != r.end;) {
+        kl_batch_del(in->batch, KL_CF_DEAD, kl_read_lstr(&r));
+    }
+    kl_buf_deinit(&keys);
+    return rc;
+}
+
 enum kl_rc kl__durable_erase(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct kl_key from, to;
@@ -278,18 +294,47 @@ enum kl_rc kl__durable_erase(
         kl_batch_del_range(in->batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
         return KL_OK;
     }
-    struct kl_buf keys = {0}; /* a batch takes no write while it is iterated */
-    struct kl_reader r;
-    struct kl_iter *it = iterate(in, &from);
-    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        kl_buf_lstr(&keys, kl_iter_key(it));
+    return delete_keys(in, &from, err);
+}
+
+enum kl_rc kl__durable_erase_all(const struct kl__durable_scope *in, struct kl_err *err) {
+    struct kl__durable_usage usage;
+    struct kl_key from, to;
+    KL_TRY(kl__durable_get_usage(in, &usage, err));
+    if (usage.streams == 0) {
+        return KL_OK;
     }
-    enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
-    for (kl_reader_init(&r, kl_buf_view(&keys)); rc == KL_OK && r.ptr != r.end;) {
-        kl_batch_del(in->batch, KL_CF_DEAD, kl_read_lstr(&r));
+    kl__durable_put_usage(in, (struct kl__durable_usage){0});
+    kl_key_pk(&from, &in->scope, KL_STREAMS_ID, KL_S("d"));
+    kl_key_pk(&to, &in->scope, KL_STREAMS_ID, KL_S("e"));
+    kl_batch_del_range(in->batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
+    kl__durable_stream_key(&in->scope, KL_SLICE_NONE, &from);
+    return delete_keys(in, &from, err); /* one by one: later commands of the batch would not see a range */
+}
+
+enum kl_rc kl__durable_restore(
+    const struct kl__durable_scope *in, const struct kl_op *record, uint64_t salt, struct kl_err *err) {
+    char path[KL_DURABLE_PATH_MAX + 1];
+    struct kl_durable_stream s;
+    struct kl_key key;
+    if (kl__durable_is_stream_key(record->key)) {
+        if (!copy_text(kl_slice_from(record->key, 1), path, sizeof(path)) || !kl__durable_decode(record->value, &s)) {
+            return fail_damaged(err);
+        }
+        s.id ^= salt;
+        kl__durable_put(in, path, &s);
+        return KL_OK;
     }
-    kl_buf_deinit(&keys);
-    return rc;
+    if (record->key.len > 1 + sizeof(s.id) && record->key.len <= KL_PK_MAX && record->key.ptr[0] == 'd') {
+        data_key(&in->scope, (uint64_t)kl_key_row_seq(kl_slice_head(record->key, 1 + sizeof(s.id))) ^ salt, "", &key);
+        kl_key_append(&key, kl_slice_from(record->key, 1 + sizeof(s.id)));
+    } else if (kl_slice_eq(record->key, KL_S("u"))) {
+        kl_key_pk(&key, &in->scope, KL_STREAMS_ID, record->key);
+    } else {
+        return fail_damaged(err);
+    }
+    kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(&key), record->value);
+    return KL_OK;
 }
 
 enum kl_rc kl__durable_each(

@@ -53,6 +53,15 @@ enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "a key is damaged") : KL_OK;
 }
 
+/* The keys of times hold the table in 64 bits, and no table has the id 0. */
+uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time) {
+    struct kl_reader r;
+    kl_reader_init(&r, rest);
+    uint32_t first = kl_read_be32(&r);
+    *ret_is_time = first == 0;
+    return *ret_is_time ? kl_read_be32(&r) : first;
+}
+
 void kl__start_key(struct kl_key *k, uint32_t table) {
     kl_key_row(k, &(struct kl_scope){.shard = KL_SHARD_META, .kind = KL_SCOPE_SHARED}, KL_PAST_ID, table);
 }
@@ -90,6 +99,15 @@ void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
         kl_buf_varint(out, c->tables[i].updated);
         kl_buf_varint(out, c->tables[i].deleted);
     }
+}
+
+void kl__change_record_put(
+    struct kl_batch *b, const struct kl_scope *scope, const struct kl__change_record *c, struct kl_buf *scratch) {
+    struct kl_key key;
+    kl_buf_clear(scratch);
+    kl__record_encode(c, scratch);
+    kl__record_key(&key, scope, c->id);
+    kl_batch_put(b, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(scratch));
 }
 
 static enum kl_rc fail_damaged(const char *what, int64_t number, struct kl_err *err) {

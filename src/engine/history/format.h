@@ -12,6 +12,9 @@ void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t tabl
 void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t file); /* see files.h */
 /* Of a key under KL_PAST_ID. KL_E_CORRUPT. */
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err);
+/* Returns the table of a key from its part after KL_PAST_ID, or 0 if that is too short. Sets *ret_is_time for the start
+ * and rewrite keys. */
+uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time);
 void kl__start_key(struct kl_key *k, uint32_t table);
 void kl__rewrite_key(struct kl_key *k, uint32_t table);
 /* Builds the key of a change in the index by user. */
@@ -20,6 +23,9 @@ void kl__by_user_key(struct kl_key *k, struct kl_slice user, int64_t id);
 void kl__indexed_key(struct kl_key *k);
 
 void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out);
+/* Puts the record into a batch; `scratch` is overwritten. */
+void kl__change_record_put(
+    struct kl_batch *b, const struct kl_scope *scope, const struct kl__change_record *c, struct kl_buf *scratch);
 /* Texts borrow `value`. Without an arena the tables are left out. KL_E_CORRUPT, KL_E_TOO_LARGE. */
 enum kl_rc kl__record_decode(
     struct kl_slice value, int64_t id, struct kl_arena *arena, struct kl__change_record *ret, struct kl_err *err);

@@ -137,6 +137,9 @@ enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err 
 /* When ALTER TABLE has last written all rows anew; 0: never. Earlier versions lack what it has made of the rows. */
 enum kl_rc kl__history_rewritten_at(
     struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
+/* Sets both times of a restored table, in the commit that makes it visible. A time of 0 is not set; the history then
+ * begins with that commit. */
+void kl__history_restore_times(struct kl_batch *b, uint32_t table, int64_t start_us, int64_t rewritten_us);
 /* On writer 0, in the commit of a change of the catalog. */
 void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
 
@@ -159,8 +162,8 @@ enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _At
  * table was taken after the snapshot. */
 enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
     const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err);
-/* Adds a note for each row that the workspace of an erasure has changed, cascades included. `w` is its writer, after the
- * last statement. Does not wait. */
+/* Adds a note for each row that the workspace of an erasure has changed, cascades included. `w` is its writer, after
+ * the last statement. Does not wait. */
 enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err);
 /* Removes the earlier versions of all noted rows, and then the notes. Before that, it passes the _seq of the rows'
  * tombstones to `remove_tombstones`, in ascending order. */

@@ -197,7 +197,7 @@ static void link_versions(const struct kl_change **kept, const struct kl_change 
     }
 }
 
-/* Rejects a commit of an agent that UNDO might be unable to roll back. An undo is exempt: it has just done that work. */
+/* Rejects a commit of an agent that UNDO might be unable to roll back. An undo itself is exempt. */
 static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_change **kept,
     const struct kl_change **firsts, size_t n, struct kl_err *err) {
     size_t rows = 0, bytes = 0;
@@ -265,7 +265,6 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
 int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_block *seqs) {
     const struct kl__journal *j = w->journal;
     struct kl__change_record c = j->record;
-    struct kl_key key;
     for (const struct rewritten_table *x = j->rewritten; x != NULL; x = x->next) {
         const struct kl_table *t = kl_cat_table_by_id(w->cat, x->id);
         if (t != NULL && t->options.history_seconds > 0) {
@@ -284,11 +283,8 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
     for (const struct journal_scope *s = j->scopes; s != NULL; s = s->next) {
         c.tables = s->tables;
         c.n_tables = s->n_tables;
-        kl_buf_clear(&w->value);
-        kl__record_encode(&c, &w->value);
-        kl__record_key(&key, &s->scope, c.id);
         struct kl_batch *batch = kl__shard(w->engine, s->scope.shard)->batch;
-        kl_batch_put(batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&w->value));
+        kl__change_record_put(batch, &s->scope, &c, &w->value);
         if (s->scope.kind == KL_SCOPE_SHARED) {
             kl__by_user_add(w, batch, &c);
         }

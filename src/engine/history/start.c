@@ -41,6 +41,17 @@ void kl__history_start_now(struct kl_engine *e, uint32_t table) {
     kl__history_put_start(s->batch, table, kl__history_time(e, s));
 }
 
+void kl__history_restore_times(struct kl_batch *b, uint32_t table, int64_t start_us, int64_t rewritten_us) {
+    struct kl_key key;
+    if (start_us != 0) {
+        kl__history_put_start(b, table, start_us);
+    }
+    if (rewritten_us != 0) {
+        kl__rewrite_key(&key, table);
+        put_time(b, &key, rewritten_us);
+    }
+}
+
 enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, value);
@@ -91,11 +102,19 @@ static bool promises_more(const struct kl_table *was, const struct kl_table *is)
     return false;
 }
 
+/* Returns true if the commit under way has set the start of the table's history. */
+static bool is_start_set(struct kl_engine *e, uint32_t table) {
+    struct kl_key key;
+    kl__start_key(&key, table);
+    return kl_batch_has(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
+}
+
 void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
         bool had = d.was != NULL && d.was->options.history_seconds > 0;
         bool has = d.is != NULL && d.is->options.history_seconds > 0;
-        if (has && (!had || promises_more(d.was, d.is))) {
+        bool is_restored = has && d.was == NULL && is_start_set(e, d.is->id);
+        if (has && !is_restored && (!had || promises_more(d.was, d.is))) {
             kl__history_start_now(e, d.is->id);
         } else if (had && !has) {
             struct kl_key key;

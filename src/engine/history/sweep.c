@@ -178,6 +178,17 @@ static enum kl_rc find_old(struct sweep *s, struct kl__history_reader *h, const 
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+/* Returns KL_OK if a table that the catalog lacks has a cleanup record: a restore is loading it, or the cleanup job
+ * will remove its history. Else KL_E_NOT_FOUND. */
+static enum kl_rc find_cleanup(const struct kl__history_reader *h, uint32_t table, struct kl_err *err) {
+    char key[KL_TABLE_KEY_BYTES];
+    struct kl_pinned record;
+    KL_TRY(
+        kl_store_get(h->engine->o.store, h->snap, KL_CF_META, kl_table_key(KL_META_CLEANUP, table, key), &record, err));
+    kl_pinned_release(&record);
+    return KL_OK;
+}
+
 /* ret_first: the _seq of the oldest entry that stays; INT64_MAX: none does. */
 static enum kl_rc sweep_table(
     struct sweep *s, struct kl__history_reader *h, uint32_t table, int64_t *ret_first, struct kl_err *err) {
@@ -185,13 +196,16 @@ static enum kl_rc sweep_table(
     struct kl_key from, to, end;
     int64_t upto = 0;
     *ret_first = INT64_MAX;
-    if (t == NULL) {
-        return remove_table(s, h->entries, &h->scope, table, err);
+    enum kl_rc rc = t == NULL ? find_cleanup(h, table, err) : KL_OK;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? remove_table(s, h->entries, &h->scope, table, err) : rc;
     }
     kl__entry_key(&from, &h->scope, table, 1);
     kl__entry_key(&end, &h->scope, table, INT64_MAX);
     kl_iter_seek(h->entries, kl_key_view(&from));
-    KL_TRY(is_below(h->entries, &end) ? find_old(s, h, t, kl_key_row_seq(kl_iter_key(h->entries)), &upto, err) : KL_OK);
+    if (t != NULL && is_below(h->entries, &end)) {
+        KL_TRY(find_old(s, h, t, kl_key_row_seq(kl_iter_key(h->entries)), &upto, err));
+    }
     if (upto > 0) {
         KL_TRY(raise_start(s, t, err));
         kl__entry_key(&to, &h->scope, table, upto + 1);
@@ -355,8 +369,8 @@ enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struc
 
 /* ---- rows that an erasure has changed ---- */
 
-/* Appends the identity of a row version: origin_seq, then the primary key if it has a valid one. Both are needed, because
- * a row that was deleted and inserted again has a new origin, and a table may have been given its key later. */
+/* Appends the identity of a row version: origin_seq, then the primary key if it has a valid one. Both are needed,
+ * because a row that was deleted and inserted again has a new origin, and a table may be given its key later. */
 static enum kl_rc put_identity(const struct kl_table *t, struct kl_slice row, int64_t seq, struct kl_arena *arena,
     struct kl_buf *out, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
@@ -537,7 +551,7 @@ static enum kl_rc erase_record(
     return KL_OK;
 }
 
-/* Removes the user's keys from the index, after the records have lost the name: until then they could be added again. */
+/* Removes the user's keys from the index. The records lose the name first, or the keys could be added again. */
 static enum kl_rc erase_index_keys(struct sweep *s, struct kl_slice user, struct kl_err *err) {
     struct kl_key prefix, from, to;
     KL_TRY(commit_batch(s, err));

@@ -374,6 +374,7 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
     case KL_PLAN_KILL_SESSION:
         return print_target(arena, "session:", p->name);
     case KL_PLAN_BACKUP:
+        return p->user != NULL ? print_target(arena, "user:", p->user->id) : print_target(arena, "path:", p->text);
     case KL_PLAN_RESTORE:
         return print_target(arena, "path:", p->text);
     case KL_PLAN_COPY_TO:
@@ -399,6 +400,9 @@ bool kl__audit_of(
     const char *action = (size_t)p->kind < KL_LEN(actions) ? actions[p->kind] : NULL;
     if (action == NULL) {
         return false;
+    }
+    if (p->kind == KL_PLAN_BACKUP && p->user != NULL) {
+        action = "BACKUP_USER";
     }
     *ret = (struct kl__audit_entry){
         .actor = actor_of(s), .action = kl_slice_str(action), .target = target_of(p, arena), .ip = s->client_ip};

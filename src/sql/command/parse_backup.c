@@ -1,4 +1,4 @@
-/* BACKUP DATABASE [ns] TO place, and what brings rows back:
+/* BACKUP DATABASE [ns] TO place, BACKUP USER 'pattern' TO place, and what brings rows back:
  *
  *   RESTORE DATABASE [ns] FROM place [TO TIMESTAMP '...']
  *   RESTORE TABLE t [FOR USER 'x'] FROM place [TO TIMESTAMP '...'] [INTO t2]
@@ -63,9 +63,25 @@ static enum kl_rc parse(struct kl_parser *p, const char *before_path) {
     return kl_sql__need_end(p);
 }
 
+/* Parses what follows BACKUP USER. The pattern becomes plan->user->id. */
+static enum kl_rc parse_backup_user(struct kl_parser *p) {
+    p->plan->user = KL_ARENA_NEW(p->arena, struct kl_plan_user);
+    if (p->plan->user == NULL) {
+        return kl_sql__no_room(p->err);
+    }
+    KL_TRY(kl_sql__take_string(p, &p->plan->user->id));
+    KL_TRY(kl_user_id_check(p->plan->user->id, p->err));
+    KL_TRY(kl_sql__need(p, "to"));
+    KL_TRY(kl_sql__take_backup_location(p));
+    return kl_sql__need_end(p);
+}
+
 enum kl_rc kl_sql__parse_backup(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
     kl_sql__start_plan(p, KL_PLAN_BACKUP);
+    if (kl_sql__take(p, "user")) {
+        return parse_backup_user(p);
+    }
     KL_TRY(kl_sql__need(p, "database"));
     return parse(p, "to");
 }

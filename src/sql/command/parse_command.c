@@ -194,7 +194,9 @@ static void hint_form(const struct kl_parser *p) {
     static const struct {
         enum kl_plan_kind kind;
         const char *form;
-    } forms[] = {{KL_PLAN_BACKUP, "BACKUP DATABASE [namespace] TO '/srv/backups/monday'"},
+    } forms[] = {
+        {KL_PLAN_BACKUP,
+            "BACKUP DATABASE [namespace] TO '/srv/backups/monday'; one tenant: BACKUP USER 'acme-%' TO 'path'"},
         {KL_PLAN_RESTORE,
             "RESTORE DATABASE [namespace] FROM '/srv/backups/monday' [TO TIMESTAMP '2026-01-31 12:00']; one table: "
             "RESTORE TABLE"},

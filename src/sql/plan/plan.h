@@ -51,11 +51,11 @@ enum kl_plan_kind {
     KL_PLAN_DROP_STORAGE,  /* name */
     KL_PLAN_CHECK_STORAGE, /* name, extended */
     KL_PLAN_FLUSH,
-    KL_PLAN_COMPACT,      /* table; or name: every table of a namespace */
-    KL_PLAN_KILL_JOB,     /* name */
-    KL_PLAN_KILL_QUERY,   /* name */
-    KL_PLAN_KILL_SESSION, /* name */
-    KL_PLAN_BACKUP,
+    KL_PLAN_COMPACT,                /* table; or name: every table of a namespace */
+    KL_PLAN_KILL_JOB,               /* name */
+    KL_PLAN_KILL_QUERY,             /* name */
+    KL_PLAN_KILL_SESSION,           /* name */
+    KL_PLAN_BACKUP,                 /* text: the path; user: the pattern of BACKUP USER, or NULL */
     KL_PLAN_RESTORE,                /* text: the path; name: a namespace, empty: all; moment_us */
     KL_PLAN_RESTORE_TABLE,          /* text: the path; restore_table */
     KL_PLAN_CREATE_BACKUP_SCHEDULE, /* schedule; if_not_exists */

@@ -1,0 +1,130 @@
+/* Writes the users' records that are not rows into one file of a backup: history, calls of agents and durable streams.
+ * They are copied as the snapshot has them. backup.h has the format. Runs on the job's thread. */
+#include "engine/backup/backup.h"
+#include "engine/history/format.h"
+
+#define ARENA_BYTES ((size_t)64 << 20) /* for one record of a change */
+
+struct dump {
+    struct kl__backup_run *run;
+    const struct kl_map *tables;
+    struct kl_backup_out *out; /* NULL until there is something */
+    uint32_t file;
+    uint32_t id;          /* of the records that are being written */
+    bool has_scope;       /* the current scope has been named in the file */
+    bool has_last_change; /* the last record of a change was written, so its mark is too */
+    struct kl_buf record;
+    struct kl_arena arena;
+};
+
+static bool has_table(const struct dump *d, uint32_t table) {
+    return kl_map_get(d->tables, kl_slice(&table, sizeof(table))) != NULL;
+}
+
+/* Decides whether the record at the iterator belongs into the backup. History does only if it concerns its tables. */
+static enum kl_rc is_included(struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_slice rest,
+    bool *ret, struct kl_err *err) {
+    struct kl__change_record c;
+    bool is_time;
+    if (d->id != KL_CHANGES_ID) {
+        *ret = d->id != KL_PAST_ID || has_table(d, kl__past_key_table(rest, &is_time));
+        return KL_OK;
+    }
+    if (kl__is_record_key(kl_iter_key(it), scope)) {
+        kl_arena_reset(&d->arena);
+        KL_TRY(kl__record_decode(kl_iter_value(it), kl_key_row_seq(rest), &d->arena, &c, err));
+        d->has_last_change = false;
+        for (size_t i = 0; i < c.n_tables; i++) {
+            d->has_last_change |= has_table(d, c.tables[i].id);
+        }
+    }
+    *ret = d->has_last_change;
+    return KL_OK;
+}
+
+static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
+    enum kl_rc rc = d->record.failed ? kl_fail(err, KL_E_TOO_LARGE, "a record of a user is too large for a backup")
+                                     : kl_backup_put(d->out, kl_buf_view(&d->record), err);
+    kl_buf_clear(&d->record);
+    return rc;
+}
+
+/* Writes the record at the iterator if it is included, after the name of its scope if it is the first one. */
+static enum kl_rc dump_record(
+    struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_slice rest, struct kl_err *err) {
+    bool included;
+    if (*d->run->stop) {
+        return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
+    }
+    KL_TRY(is_included(d, scope, it, rest, &included, err));
+    if (!included) {
+        return KL_OK;
+    }
+    if (d->out == NULL) {
+        KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
+    }
+    if (!d->has_scope) {
+        d->has_scope = true;
+        kl_buf_u8(&d->record, KL__BACKUP_PARTITION);
+        kl_buf_slice(&d->record, scope->user);
+        KL_TRY(put_record(d, err));
+    }
+    kl_buf_u8(&d->record, KL__BACKUP_USER_RECORD);
+    kl_buf_le32(&d->record, d->id);
+    kl_buf_lstr(&d->record, rest);
+    kl_buf_slice(&d->record, kl_iter_value(it));
+    return put_record(d, err);
+}
+
+/* Writes the records that a scope has under d->id. */
+static enum kl_rc dump_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct dump *d = ctx;
+    struct kl_key prefix;
+    enum kl_rc rc = KL_OK;
+    if (scope->shard != KL_SHARD_META && !kl__backup_has_user(d->run, scope->user)) {
+        return KL_OK;
+    }
+    d->has_scope = d->has_last_change = false;
+    kl_key_partition(&prefix, scope, d->id);
+    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = d->run->snap};
+    struct kl_iter *it = kl_iter_new(d->run->engine->o.store, &o);
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = dump_record(d, scope, it, kl_slice_from(kl_iter_key(it), prefix.len), err);
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+static enum kl_rc dump_scopes(struct dump *d, uint32_t id, struct kl_err *err) {
+    d->id = id;
+    return kl__each_at(d->run->engine, &(struct kl__keys_at){KL_CF_DEAD, id, d->run->snap}, dump_scope, d, err);
+}
+
+static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *err) {
+    const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")}; /* where each table's history starts */
+    d->id = KL_PAST_ID;
+    KL_TRY(dump_scope(d, &times, err));
+    KL_TRY(dump_scopes(d, KL_PAST_ID, err));
+    KL_TRY(dump_scopes(d, KL_CHANGES_ID, err));
+    if (!with_activity) {
+        return KL_OK;
+    }
+    KL_TRY(dump_scopes(d, KL_CALLS_ID, err));
+    return dump_scopes(d, KL_STREAMS_ID, err);
+}
+
+enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_map *tables, bool with_activity,
+    uint32_t *ret_file, struct kl_err *err) {
+    struct dump d = {.run = run, .tables = tables};
+    kl_buf_init(&d.record, KL_BACKUP_RECORD_MAX);
+    kl_arena_init(&d.arena, ARENA_BYTES);
+    enum kl_rc rc = dump_all(&d, with_activity, err);
+    if (rc == KL_OK && d.out != NULL) {
+        rc = kl_backup_out_end(d.out, err);
+    } else {
+        kl_backup_out_drop(d.out);
+    }
+    kl_buf_deinit(&d.record);
+    kl_arena_deinit(&d.arena);
+    *ret_file = d.file;
+    return rc;
+}

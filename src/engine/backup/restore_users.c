@@ -1,0 +1,165 @@
+/* Restores the users of one tenant, and changes nothing of any other user: RESTORE USER with a pattern, and any restore
+ * of a backup that BACKUP USER has made. restore.h describes the steps. Runs on the job's thread.
+ *
+ * In tables that exist, each user's rows are replaced in one commit. From a backup of BACKUP USER, missing accounts and
+ * tables are created first, so that a tenant can move to another server. Such a table comes with its history. */
+#include "engine/backup/restore.h"
+#include "engine/ddl/ddl.h"
+#include "engine/users/erasure.h"
+
+#define CREATED KL_S("/") /* the part of the job that creates tables; no user has this name */
+
+static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_about(run->backup)->users != NULL; }
+
+/* Returns true if a table has this name now, and then sets *ret_is_user. */
+static bool exists_now(const struct kl__restore_run *run, const struct kl_table *t, bool *ret_is_user) {
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    const struct kl_table *now = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
+    *ret_is_user = now != NULL && now->type == KL_TABLE_USER;
+    kl_cat_release(cat);
+    return now != NULL;
+}
+
+static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
+    bool is_user;
+    return t->type == KL_TABLE_USER && (exists_now(run, t, &is_user) ? is_user : creates_missing(run));
+}
+
+static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct kl__restore_run *run = ctx;
+    if (d->kind == KL__BACKUP_USER && kl__restore_has_user(run, d->name)) {
+        return kl__restore_keep(run, &run->users, d->name, d->record, err);
+    }
+    if (d->kind == KL__BACKUP_NAMESPACE) {
+        return kl__restore_keep(run, &run->namespaces, d->name, d->record, err);
+    }
+    return d->kind == KL__BACKUP_TOKEN ? kl__restore_keep(run, &run->tokens, d->name, d->record, err) : KL_OK;
+}
+
+/* ---- what is missing ---- */
+
+/* Creates the tables that are not restored in place, and the namespaces that they or their types may need. */
+static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_change *c, struct kl_err *err) {
+    struct kl_catalog *catalog = c->engine->o.catalog;
+    struct kl__restore_table *t, *end = run->tables + run->n_tables;
+    for (t = run->tables; t < end && t->in_place; t++) {
+    }
+    if (t == end) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < run->namespaces.n; i++) {
+        const struct kl__restore_item *ns = &run->namespaces.items[i];
+        if (kl_cat_namespace(kl__writer_current()->cat, ns->name) == NULL) {
+            KL_TRY(kl_cat_copy_namespace(catalog, ns->name, ns->record, err));
+        }
+    }
+    for (t = run->tables; t < end; t++) {
+        if (!t->in_place) {
+            KL_TRY(kl__restore_put(c, t, NULL, err));
+        }
+    }
+    for (t = run->tables; t < end; t++) {
+        if (!t->in_place) {
+            KL_TRY(kl_cat_copy_foreign_keys(catalog, t->table, KL_SLICE_NONE, err));
+        }
+    }
+    kl__restore_mark(run, c->batch, CREATED, run->files > 0);
+    return kl_cat_check_enums(kl_catalog_draft(catalog), err);
+}
+
+/* Creates an account that is missing. Fails if another account has its e-mail address. */
+static enum kl_rc create_account(
+    struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
+    struct kl_user u;
+    enum kl_rc rc = kl_user_get_in_batch(batch, x->name, &run->arena, &u, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    KL_TRY(kl_user_decode(x->name, x->record, &u, err));
+    rc = kl_user_change(batch, &u, KL_EMAIL_REFUSE, &run->arena, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "cannot create user '%.*s'", KL_FMT(x->name));
+        return rc;
+    }
+    kl__restore_new_account(run, &u);
+    return KL_OK;
+}
+
+static enum kl_rc op_create(struct kl__ddl_change *c, struct kl_err *err) {
+    struct kl__restore_run *run = c->ctx;
+    KL_TRY(kl__restore_check_erased(run, err));
+    KL_TRY(create_tables(run, c, err));
+    for (size_t i = 0; i < run->users.n; i++) {
+        KL_TRY(create_account(run, c->batch, &run->users.items[i], err));
+    }
+    return kl__restore_tokens(run, c->batch, err);
+}
+
+/* ---- the job ---- */
+
+/* Removes erased users from the list. Fails if no user is left. */
+static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) {
+    size_t matched = run->users.n;
+    run->users.n = 0;
+    for (size_t i = 0; i < matched; i++) {
+        if (!kl__restore_skips_account(run, run->users.items[i].name)) {
+            run->users.items[run->users.n++] = run->users.items[i];
+        }
+    }
+    if (matched == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup has no user that matches '%.*s'", KL_FMT(run->user));
+    }
+    if (run->users.n == 0) {
+        return kl_fail(err, KL_E_EXEC, "all users that match '%.*s' were erased since the backup", KL_FMT(run->user));
+    }
+    return KL_OK;
+}
+
+/* Restores the rows of what->user in the tables that exist, and then the user's streams and calls. */
+static enum kl_rc restore_user(struct kl__restore_run *run, const struct kl__in_place *what, struct kl_err *err) {
+    uint64_t rows;
+    bool done;
+    KL_TRY(kl__restore_was_done(run, what->user, &done, err));
+    kl__job_say(run->job, "Restoring user '%.*s'", KL_FMT(what->user));
+    if (!done && what->n > 0) {
+        KL_TRY(kl__restore_in_place(run, what, &rows, err));
+    }
+    return kl__restore_activity(run, what->user, err);
+}
+
+enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl__in_place what = {.mark = KL__MARK_USER};
+    size_t n_dropped = 0;
+    run->with_activity = true;
+    KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
+    KL_TRY(choose_users(run, err));
+    struct kl_table **existing = KL_ARENA_ARRAY(&run->arena, struct kl_table *, run->n_tables + 1);
+    if (existing == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
+        bool is_user;
+        t->in_place = !creates_missing(run) || exists_now(run, t->table, &is_user);
+        t->with_history = !t->in_place;
+        if (t->in_place) {
+            existing[what.n++] = t->table;
+        }
+    }
+    what.loaded = existing;
+    KL_TRY(kl__restore_load(run, err));
+    if (creates_missing(run)) {
+        KL_TRY(kl__restore_show(run, op_create, true, err));
+    }
+    for (size_t i = 0; i < run->users.n; i++) {
+        what.user = run->users.items[i].name;
+        if (run->is_pattern && kl__is_dropped(run->engine, what.user)) {
+            n_dropped++;
+        } else {
+            KL_TRY(restore_user(run, &what, err));
+        }
+    }
+    kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
+    kl__job_say(run->job, "Restored %zu user(s) in %zu table(s)%s", run->users.n - n_dropped, run->n_tables,
+        n_dropped > 0 ? skipped : "");
+    return KL_OK;
+}

@@ -1,0 +1,166 @@
+// Backups contain history, durable streams, tokens of agents and the call log. BACKUP USER covers one tenant.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { check, ended, jobOf } from './lib/cold.js';
+import { CLOSE, Streams } from './lib/durable.js';
+import type { Client } from './lib/http.js';
+import { Agent } from './lib/mcp.js';
+import { eventually } from './lib/random.js';
+import { makeTempDir, Server, serverBinary } from './lib/server.js';
+
+const backups = makeTempDir();
+const USERS = ['acme-1', 'acme-2', 'other'];
+const agents = new Map<string, Agent>();
+const backedUp = new Map<string, unknown>();
+let first: Server, second: Server;
+
+async function run(server: Server, sql: string, status = 'completed'): Promise<string> {
+  const job = await ended(server.root(), jobOf(await server.root().message(sql))!);
+  assert.equal(job.status, status, JSON.stringify(job));
+  return JSON.stringify(job);
+}
+const streamsOf = (server: Server, user: Client) => new Streams(server, user.token!);
+const notesOf = (user: Client) => user.rows('SELECT id, body FROM app.notes ORDER BY id');
+
+/** Returns everything that a user can see of their own data, including each earlier state. */
+async function stateOf(server: Server, name: string): Promise<unknown> {
+  const user = await server.login(name);
+  const changes = await user.objects(
+    "SELECT *, changed_at::TEXT AS moment FROM system.changes WHERE tables LIKE '%notes%' ORDER BY change_id");
+  const past = [];
+  for (const { change_id, moment } of changes) {
+    past.push(await user.rows(`SHOW CHANGE ${change_id}`),
+      await user.rows('SELECT id, body FROM app.notes ORDER BY id AS OF $1', [moment]));
+  }
+  const streams = [];
+  for (const [path] of await user.rows('SELECT path FROM system.streams ORDER BY path')) {
+    streams.push([path, await streamsOf(server, user).read(String(path))]);
+  }
+  return { notes: await notesOf(user), changes, past, streams,
+    calls: await user.rows('SELECT * FROM system.calls ORDER BY call_id'),
+    tokens: await user.rows('SELECT token_id FROM system.tokens') };
+}
+
+before(async () => {
+  [first, second] = await Promise.all([Server.start(), Server.start()]);
+  await first.root().all(`CREATE NAMESPACE app;
+    CREATE TABLE app.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER', HISTORY = '30 days');
+    CREATE TABLE app.tags (note INT REFERENCES app.notes ON DELETE CASCADE) WITH (TYPE = 'USER');
+    CREATE TABLE app.board (id INT PRIMARY KEY) WITH (HISTORY = '1 day'); CREATE POLICY p ON app.board USING (TRUE)`);
+  for (const [i, name] of USERS.entries()) {
+    const user = await first.createUser(name);
+    const agent = await Agent.create(user);
+    agents.set(name, agent);
+    await user.all(`INSERT INTO app.notes VALUES (1, 'of ${name}'), (2, 'two'); INSERT INTO app.tags VALUES (1);
+      INSERT INTO app.board VALUES (${i})`);
+    await user.ok(`UNDO ${(await agent.write('DELETE FROM app.notes WHERE id = 2')).change_id}`);
+    await agent.write('DELETE FROM app.notes WHERE id = 1', 'tidy up');
+    await streamsOf(first, user).create('answer', name);
+    await streamsOf(first, user).create('fork', '!', { 'stream-forked-from': '/v1/streams/answer', ...CLOSE });
+    backedUp.set(name, await stateOf(first, name));
+  }
+  await run(first, `BACKUP DATABASE TO '${backups}/all'`);
+  await run(first, `BACKUP USER 'acme-%' TO '${backups}/acme'`);
+});
+after(() => Promise.all([first.stop(), second.stop()]));
+
+/** Checks that the agent's token works, and that its deletion can be undone with the row of the cascade. */
+async function undoTidying(server: Server, name: string): Promise<void> {
+  const user = await server.login(name);
+  assert.deepEqual(await user.rows("UNDO ALL BY TOKEN 'assistant'").then((rows) => rows.map((r) => [r[0], r[2]])),
+    [['app.notes', 'returned'], ['app.tags', 'returned']]);
+  const agent = agents.get(name)!.at(server);
+  assert.deepEqual(await agent.rows('SELECT body FROM app.notes WHERE id = 1'), [[`of ${name}`]]);
+}
+
+test('a tenant moves to another server without any data of others', async () => {
+  const verified = spawnSync(serverBinary, ['--verify-backup', join(backups, 'acme')], { encoding: 'utf8' }).stdout;
+  assert.match(verified, /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 token\(s\)/);
+  assert.equal(spawnSync('grep', ['-r', 'other', join(backups, 'acme')]).status, 1);
+  await run(second, `RESTORE USER 'acme-%' FROM '${backups}/acme'`);
+  assert.deepEqual(await second.root().rows("SELECT user_id FROM system.users WHERE role = 'user' ORDER BY 1"),
+    [['acme-1'], ['acme-2']]);
+  assert.deepEqual(await stateOf(second, 'acme-2'), backedUp.get('acme-2'));
+  await undoTidying(second, 'acme-2');
+});
+
+test('a restore on another server brings back all of a user', async () => {
+  await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
+  assert.deepEqual(await stateOf(second, 'other'), backedUp.get('other'));
+  const other = await second.login('other');
+  await other.ok('INSERT INTO app.board VALUES (9)');
+  assert.equal(await other.value("SELECT count(*) FROM system.changes WHERE tables = 'app.board'"), '2');
+  await undoTidying(second, 'other');
+});
+
+test('a restore on the same server resets history and streams, and keeps later calls', async () => {
+  await undoTidying(first, 'other');
+  const other = await first.login('other');
+  await streamsOf(first, other).append('answer', ' and more');
+  await streamsOf(first, other).create('later');
+  const calls = await other.rows('SELECT * FROM system.calls ORDER BY call_id');
+  await run(first, `RESTORE DATABASE FROM '${backups}/all'`);
+  assert.deepEqual(await stateOf(first, 'other'), { ...backedUp.get('other')!, calls });
+  await undoTidying(first, 'other');
+});
+
+test('restoring a tenant changes nothing of other users', async () => {
+  const users = await Promise.all(USERS.map((name) => first.login(name)));
+  const ofOthers = async () =>
+    [await stateOf(first, 'other'), await first.root().rows('SELECT * FROM app.board ORDER BY id')];
+  for (const restore of [`RESTORE DATABASE FROM '${backups}/acme'`, `RESTORE USER 'acme-%' FROM '${backups}/all'`]) {
+    for (const user of users) {
+      await user.ok("UPDATE app.notes SET body = 'later' WHERE id = 2");
+      await streamsOf(first, user).append('answer', '+');
+    }
+    const untouched = await ofOthers();
+    await run(first, restore);
+    assert.deepEqual(await ofOthers(), untouched);
+    for (const user of users.slice(0, 2)) {
+      assert.deepEqual([await notesOf(user), await streamsOf(first, user).read('answer')], [[[2, 'two']], user.user]);
+    }
+  }
+  assert.match(await run(first, `RESTORE USER 'other' FROM '${backups}/acme'`, 'failed'), /no user that matches/);
+  assert.match(await run(first, `RESTORE DATABASE app FROM '${backups}/acme'`, 'failed'), /cannot restore a namespace/);
+  assert.match(await run(first, `BACKUP USER 'none-%' TO '${backups}/none'`, 'failed'), /no user matches/);
+  for (const caller of [users[0], await first.createUser('service', 'service')]) {
+    await caller.fail(`BACKUP USER 'acme-1' TO '${backups}/own'`, 'PERMISSION_DENIED');
+  }
+});
+
+test('a restore to a moment replays history, streams, calls and tokens', async () => {
+  const root = first.root();
+  await root.ok(`CREATE BACKUP SCHEDULE logged TO '${backups}' EVERY '1 day' WITH LOG`);
+  const path = await eventually(async () => {
+    const last = await root.value('SELECT last_backup FROM system.backup_schedules');
+    assert.ok(last);
+    return last;
+  }, 60_000);
+  const late = await first.createUser('late');
+  const agent = await Agent.create(late);
+  await agent.write("INSERT INTO app.notes VALUES (1, 'in time')");
+  await streamsOf(first, late).create('answer', 'in time');
+  const [state, moment] = [await stateOf(first, 'late'), await root.value('SELECT now()::TEXT')];
+  await agent.write("UPDATE app.notes SET body = 'too late' WHERE id = 1");
+  await streamsOf(first, late).append('answer', 'too late');
+  await first.stop(); // completes the log
+  await run(second, `RESTORE DATABASE FROM '${path}' TO TIMESTAMP '${moment}'`);
+  assert.deepEqual(await stateOf(second, 'late'), state);
+});
+
+test('an erased user stays erased, and both data directories are consistent', async () => {
+  const root = second.root();
+  await root.ok("DROP USER 'other' IMMEDIATELY");
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
+  await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
+  assert.equal(await root.value("SELECT count(*) FROM system.changes WHERE actor = 'other'"), '0');
+  await second.createUser('other');
+  assert.deepEqual(await stateOf(second, 'other'),
+    { notes: [], changes: [], past: [], streams: [], calls: [], tokens: [] });
+  await second.stop();
+  for (const server of [first, second]) {
+    assert.match(check(server.dataDir), /: all is well$/);
+  }
+});
