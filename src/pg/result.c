@@ -71,10 +71,13 @@ static bool contains(struct kl_slice text, const char *part) {
 /* The tag says all of a statement that PostgreSQL has, unless that has done nothing or comes with a warning. KalamDB's
  * own answer with a sentence, which may name a job. */
 static bool says_more_than_tag(const char *tag, struct kl_slice message) {
-    static const char *const plain[] = {"INSERT", "UPDATE", "DELETE", "SELECT", "TRUNCATE", "COPY", "COMMIT",
-        "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "COMMENT", "GRANT", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
+    static const char *const plain[] = {"INSERT", "SELECT", "COPY", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET",
+        "COMMENT", "GRANT", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
     static const char *const definitions[] = {"CREATE", "ALTER", "DROP"};
     struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
+    if (kl_slice_eq_str(verb, "UPDATE") || kl_slice_eq_str(verb, "DELETE") || kl_slice_eq_str(verb, "TRUNCATE")) {
+        return contains(message, " Notice: ");
+    }
     for (size_t i = 0; i < KL_LEN(plain); i++) {
         if (kl_slice_eq_str(verb, plain[i])) {
             return false;

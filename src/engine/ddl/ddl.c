@@ -1,6 +1,7 @@
 /* Which file has a statement that changes the catalog, or that works on it in the background. Some prepare their change
  * in the query pool. */
 #include "engine/ddl/ddl_internal.h"
+#include "engine/request/migration.h"
 #include "engine/txn/open.h"
 
 /* Operations that need no preparation. */
@@ -122,9 +123,10 @@ static void run_in_open(struct kl__ddl *d) {
     bind_later_pieces(d);
     bool compares = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
     bool looks = compares || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p));
-    enum kl_rc rc = looks && !kl__workspace_has_made(ws, p->table->id)
-                        ? kl__workspace_watch(ws, p->table->id, compares, d->run->err)
-                        : KL_OK;
+    enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
+    if (rc == KL_OK && looks && !kl__workspace_has_made(ws, p->table->id)) {
+        rc = kl__workspace_watch(ws, p->table->id, compares, d->run->err);
+    }
     uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
     if (rc == KL_OK && parent != 0 && !kl__workspace_has_made(ws, parent)) {
         rc = kl__workspace_watch(ws, parent, false, d->run->err);

@@ -9,6 +9,7 @@
  * Others may see the empty table for a moment; they never see some of the rows. `_seq` and `_deleted` of the query are
  * left out: the new table has its own. Memory is bounded by KL__ROWS_MAX_BYTES. */
 #include "engine/ddl/ddl_internal.h"
+#include "engine/request/migration.h"
 #include "engine/request/txn.h"
 
 #include <stdlib.h>
@@ -301,7 +302,10 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     d->ctx = c;
     d->then = table_created;
     d->end = end_statement;
-    enum kl_rc rc = p->with_data ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);
+    enum kl_rc rc = kl__migration_check(r, d->stmt, r->err);
+    if (rc == KL_OK) {
+        rc = p->with_data ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);
+    }
     if (rc != KL_OK) {
         kl__ddl_answer(d, rc);
         return;

@@ -53,6 +53,7 @@ struct kl__write {
         *sets; /* of all subqueries of its guards, read in the query pool; NULL: the writer looks up; owned */
     enum kl__keys_time keys;
     uint64_t affected, unchanged;  /* out: rows written, and rows that an update left as they were */
+    bool skipped_other_users;      /* its result gets a notice (request/migration.h) */
     int64_t change;                /* out, of kl__dml_apply: the number by which UNDO takes it back; 0: none */
     struct kl__refusals *refusals; /* out; NULL: a row that cannot go in fails the statement */
     /* Adds to the batch what has to be committed with the rows, or NULL. */

@@ -6,6 +6,7 @@
  * (txn.c).
  *
  * An error takes back its statement alone. Nothing else is taken then but ROLLBACK TO a savepoint, or the end. */
+#include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
@@ -93,7 +94,13 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
 static void statement_done(struct kl__run *r);
 
 static void run_in_pool(struct kl__run *r) {
-    r->rc = run_step(r, run_statement, r->open->read_committed, r->err);
+    r->rc = KL_OK;
+    for (size_t i = r->txn->from; i < r->txn->to && r->rc == KL_OK; i++) {
+        r->rc = kl__migration_check(r, &r->stmts[i], r->err);
+    }
+    if (r->rc == KL_OK) {
+        r->rc = run_step(r, run_statement, r->open->read_committed, r->err);
+    }
     kl__run_to_loop(r, statement_done);
 }
 

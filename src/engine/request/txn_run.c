@@ -1,6 +1,7 @@
 /* The statements of a transaction, one after the other: on a writer, or in the query pool in the transaction's
  * workspace, which notes what they read. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 #include "engine/undo/undo.h"
@@ -74,6 +75,12 @@ static enum kl_rc note_write(
 /* ---- one statement ---- */
 
 static enum kl_rc answer_write(struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
+    if (kl__write_may_need_notice(write)) {
+        if (!kl__writer_may_wait(x->run->writer)) {
+            return KL_E_COSTLY;
+        }
+        kl__write_find_notice(x->run->e, write);
+    }
     if (s->step == NULL || s->step->name.len == 0) {
         return kl__write_answer(x->run, write, NULL, err);
     }

@@ -11,7 +11,7 @@
  * query pool, and the writer gets its rows. So are the subqueries of policies, when the writer cannot look them up at
  * once. */
 #include "engine/request/answers.h"
-#include "engine/request/run.h"
+#include "engine/request/migration.h"
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
@@ -43,6 +43,13 @@ enum kl_rc kl__write_answer(
     }
     const char *verb = p->kind == KL_PLAN_INSERT ? "Inserted" : p->kind == KL_PLAN_UPDATE ? "Updated" : "Deleted";
     uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0); /* PostgreSQL counts matches */
+    if (x->skipped_other_users) {
+        kl__run_message(r, 0,
+            "%s 0 row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. Use "
+            "EXECUTE AS USER for one user's rows, or ALTER COLUMN ... USING for all rows",
+            verb, p->table->qualified.ptr);
+        return KL_OK;
+    }
     kl__run_message(r, n, "%s %llu row(s)", verb, (unsigned long long)n);
     return KL_OK;
 }
@@ -69,6 +76,18 @@ static void answer_write(struct kl__run *r) {
     end_write(r);
 }
 
+static void find_notice(struct kl__run *r) {
+    kl__write_find_notice(r->e, &r->write);
+    kl__run_to_loop(r, answer_write);
+}
+
+/* Sends the result of a write that has succeeded. A notice is omitted if the query pool is full. */
+static void finish_write(struct kl__run *r) {
+    if (!kl__write_may_need_notice(&r->write) || kl__run_to_pool(r, find_notice) != KL_OK) {
+        answer_write(r);
+    }
+}
+
 /* ---- beside the writer ---- */
 
 enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
@@ -92,7 +111,7 @@ static enum kl_rc run_beside(struct kl__run *r, struct kl__workspace *ws, struct
 static void beside_done(struct kl__run *r) {
     kl__beside_ended(r);
     if (r->rc == KL_OK) {
-        answer_write(r);
+        finish_write(r);
         return;
     }
     r->err->position = 0;
@@ -155,7 +174,7 @@ static void write_done(struct kl_task *t) {
     bool in_stream = r->write.bound->plan->table->type == KL_TABLE_STREAM;
     r->rc = c->rc;
     if (r->rc == KL_OK) {
-        answer_write(r);
+        finish_write(r);
         return;
     }
     bool takes_long = r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED;

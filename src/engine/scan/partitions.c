@@ -111,6 +111,7 @@ struct any {
     struct kl_engine *engine;
     struct kl_table *table;
     bool found;
+    struct kl_slice except; /* a user whose rows are ignored, or empty */
 };
 
 static enum kl_rc found_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
@@ -122,16 +123,30 @@ static enum kl_rc found_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
 static enum kl_rc look_for_row(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct any *a = ctx;
     const struct kl__partition_at at = {.table = a->table, .scope = scope};
+    if (a->except.len > 0 && kl_slice_eq(scope->user, a->except)) {
+        return KL_OK;
+    }
     KL_TRY(kl__each_row(a->engine, &at, found_row, a, err));
     return a->found ? KL_E_END : KL_OK;
 }
 
 enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err) {
-    struct any a = {e, table, false};
+    struct any a = {.engine = e, .table = table};
     for (unsigned s = 0; s < e->n_shards; s++) {
         a.found = a.found || kl__streams_any(e->shards[s].streams, table->id);
     }
     enum kl_rc rc = a.found ? KL_OK : kl__each_partition(e, table->id, look_for_row, &a, err);
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
+    *ret = a.found;
+    return KL_OK;
+}
+
+enum kl_rc kl__table_has_other_users(
+    struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err) {
+    struct any a = {.engine = e, .table = table, .except = user};
+    enum kl_rc rc = kl__each_partition(e, table->id, look_for_row, &a, err);
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }

@@ -85,6 +85,9 @@ struct kl_source *kl__scan_values(
     const struct kl_val *vals, size_t width, size_t n_rows, const int16_t *slots, size_t n_slots);
 /* Whether any partition of the table has a row. Skips from scope to scope. */
 enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err);
+/* Sets *ret to whether a user other than `user` has a committed row in the USER table. Reads storage. */
+enum kl_rc kl__table_has_other_users(
+    struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err);
 
 /* What a statement looks at. */
 struct kl__scanned {

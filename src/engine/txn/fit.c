@@ -134,6 +134,10 @@ static enum kl_rc look_at_table(struct kl__workspace *ws, struct kl__txn_watch *
         .ws = ws, .table = kl_cat_table_by_id(ws->cat, x->watch.table), .steps = kl_steps_until((struct kl_until){0})};
     struct kl__watched w = kl__watch_take(ws->e, &x->watch);
     enum kl_rc rc = f.table != NULL ? kl__txn_look_at_watched_parent(ws, f.table, &w, err) : KL_OK;
+    if (rc == KL_OK && f.table == NULL && x->none && w.n > 0) {
+        rc = kl_fail(err, KL_E_CONFLICT,
+            "could not serialize access: another transaction has written to a table that this transaction drops");
+    }
     if (rc != KL_OK || f.table == NULL || w.n == 0) { /* dropped since, or left alone */
         kl__watched_free(&w);
         return rc;

@@ -22,9 +22,17 @@
 
 enum kl__open_state { KL__OPEN, KL__OPEN_FAILED, KL__OPEN_TIMED_OUT };
 
+/* One way in which a transaction has used a USER table (request/migration.c). */
+struct kl__table_use {
+    uint32_t table;
+    enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY } kind;
+    char user[KL_USER_ID_MAX + 1];
+};
+
 struct kl__open_savepoint {
     struct kl__open_savepoint *below;
     struct kl__savepoint at;
+    size_t n_uses;
     char *name;
 };
 
@@ -48,6 +56,8 @@ struct kl__open_txn {
     struct kl__open_savepoint *savepoints;
     uint32_t dropped[32]; /* tables that are ON COMMIT DROP */
     size_t n_dropped;
+    struct kl__table_use *uses; /* owned */
+    size_t n_uses, cap_uses;
     struct kl__txn_entry entry; /* in system.transactions */
 };
 

@@ -1,0 +1,183 @@
+/* Protects the rows of other users from migrations of USER tables (docs/adr/083).
+ *
+ * DDL on a USER table affects the rows of all users, but DML and queries see only the caller's. A migration that is
+ * correct in PostgreSQL (add a column, fill it, drop the old one) would therefore destroy everyone else's data.
+ *
+ * An open transaction records how it uses each USER table. If other users have rows in the table, these combinations
+ * are rejected, in either order:
+ *
+ *     ALTER TABLE                  with UPDATE, DELETE, TRUNCATE or ON CONFLICT DO UPDATE of the table
+ *     ALTER TABLE or DROP TABLE    with a write whose query reads the table
+ *
+ * So is filling a new table from it, because a later transaction usually drops the original. If no other user has rows,
+ * the table is watched until the commit, which fails if a row arrives in the meantime. */
+#include "engine/request/migration.h"
+#include "engine/scan/scan.h"
+#include "engine/txn/open.h"
+
+/* Returns the committed definition of a USER table, or NULL if `t` is of another type or not yet committed. */
+static struct kl_table *committed_user_table(const struct kl_cat *cat, const struct kl_table *t) {
+    if (t == NULL || t->type != KL_TABLE_USER || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
+        return NULL;
+    }
+    return kl_cat_table_by_id(cat, t->id);
+}
+
+struct check {
+    struct kl__run *run;
+    const struct kl_cat *cat; /* committed definitions */
+    struct kl_slice user;     /* of the statement */
+    struct kl_err *err;
+};
+
+/* Fails if a user other than use->user has rows in the table. `use` is an update or a copy; `ddl` names the statement
+ * that it is combined with. */
+static enum kl_rc check_other_users(
+    const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
+    bool found = false;
+    KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
+    if (!found && c->run->open != NULL) { /* check again, because a row may have arrived before the watch began */
+        KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, true, c->err));
+        KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
+    }
+    if (!found) {
+        return KL_OK;
+    }
+    kl_fail(c->err, KL_E_UNSUPPORTED,
+        "cannot combine %s with %s USER table %s: other users have rows in it, and only the current user's rows would "
+        "be %s",
+        ddl, use->kind == KL__USE_UPDATE ? "an update of" : "a copy from", t->qualified.ptr,
+        use->kind == KL__USE_UPDATE ? "changed" : "copied");
+    kl_err_hint(c->err, "To convert every user's rows, use ALTER TABLE ... ALTER COLUMN name TYPE type USING "
+                        "expression. To affect only your own rows, run the statements in separate transactions.");
+    return KL_E_UNSUPPORTED;
+}
+
+/* Checks one ordered pair of uses of the same table. */
+static enum kl_rc check_pair(
+    const struct check *c, struct kl_table *t, const struct kl__table_use *ddl, const struct kl__table_use *dml) {
+    if (ddl->kind == KL__USE_ALTER && (dml->kind == KL__USE_UPDATE || dml->kind == KL__USE_COPY)) {
+        return check_other_users(c, t, dml, "ALTER TABLE");
+    }
+    if (ddl->kind == KL__USE_DROP && dml->kind == KL__USE_COPY) {
+        return check_other_users(c, t, dml, "DROP");
+    }
+    return KL_OK;
+}
+
+/* Checks a use of a table against the transaction's earlier uses, and records it. */
+static enum kl_rc add_use(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
+    struct kl__open_txn *txn = c->run->open;
+    struct kl_table *t = committed_user_table(c->cat, table);
+    if (t == NULL || txn == NULL) {
+        return KL_OK;
+    }
+    struct kl__table_use use = {.table = t->id, .kind = kind};
+    memcpy(use.user, c->user.ptr, c->user.len);
+    for (size_t i = 0; i < txn->n_uses; i++) {
+        const struct kl__table_use *earlier = &txn->uses[i];
+        if (earlier->table == use.table && earlier->kind == kind && strcmp(earlier->user, use.user) == 0) {
+            return KL_OK;
+        }
+    }
+    for (size_t i = 0; i < txn->n_uses; i++) {
+        if (txn->uses[i].table == use.table) {
+            KL_TRY(check_pair(c, t, &use, &txn->uses[i]));
+            KL_TRY(check_pair(c, t, &txn->uses[i], &use));
+        }
+    }
+    KL_GROW(txn->uses, txn->cap_uses, txn->n_uses + 1);
+    txn->uses[txn->n_uses++] = use;
+    return KL_OK;
+}
+
+/* Records the tables that the query of a write reads. `fills_new_table` rejects the copy even without other DDL. */
+static enum kl_rc add_sources(const struct check *c, const struct kl_plan *query, bool fills_new_table) {
+    struct kl__table_use copy = {.kind = KL__USE_COPY};
+    const struct kl_table *source;
+    memcpy(copy.user, c->user.ptr, c->user.len);
+    for (size_t i = 0; (source = kl_plan_next_table(query, &i)) != NULL;) {
+        struct kl_table *t = committed_user_table(c->cat, source);
+        if (t != NULL && fills_new_table) {
+            KL_TRY(check_other_users(c, t, &copy, "CREATE TABLE"));
+        }
+        KL_TRY(add_use(c, source, KL__USE_COPY));
+    }
+    return KL_OK;
+}
+
+/* Records the uses of an INSERT, UPDATE or DELETE. */
+static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    bool inserts = p->kind == KL_PLAN_INSERT;
+    if (!inserts || (p->insert->conflict != NULL && p->insert->conflict->update)) {
+        KL_TRY(add_use(c, p->table, KL__USE_UPDATE));
+    }
+    if (s->given != NULL && !inserts) { /* WITH moved AS (DELETE ... RETURNING ...) INSERT ... */
+        KL_TRY(add_use(c, p->table, KL__USE_COPY));
+    }
+    if (p->write->query == NULL || p->kind == KL_PLAN_DELETE) {
+        return KL_OK;
+    }
+    bool is_new =
+        kl_cat_table_by_id(c->cat, p->table->id) == NULL && kl_temporary_number(kl_slice_str(p->table->ns)) == 0;
+    return add_sources(c, p->write->query, is_new);
+}
+
+/* Records every table of the namespace as dropped. */
+static enum kl_rc add_namespace(const struct check *c, struct kl_slice ns) {
+    for (size_t i = 0; i < kl_cat_n_tables(c->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(c->cat, i);
+        if (kl_slice_eq_str(ns, t->ns)) {
+            KL_TRY(add_use(c, t, KL__USE_DROP));
+        }
+    }
+    return KL_OK;
+}
+
+/* Records the uses of any statement. */
+static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    switch (p->kind) {
+    case KL_PLAN_INSERT:
+    case KL_PLAN_UPDATE:
+    case KL_PLAN_DELETE:
+        return add_write(c, s);
+    case KL_PLAN_ALTER_TABLE:
+        return add_use(c, p->table, KL__USE_ALTER);
+    case KL_PLAN_DROP_TABLE:
+        return add_use(c, p->table, KL__USE_DROP);
+    case KL_PLAN_DROP_NAMESPACE:
+        return add_namespace(c, p->name);
+    case KL_PLAN_CREATE_TABLE_AS:
+        if (!p->with_data || (p->if_not_exists && kl_cat_table(c->cat, p->create->ns, p->create->name) != NULL)) {
+            return KL_OK;
+        }
+        return add_sources(c, p->query, kl_temporary_number(p->create->ns) == 0);
+    default:
+        return KL_OK;
+    }
+}
+
+enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    if (!kl_plan_is_write(s->bound.plan)) {
+        return KL_OK;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
+    enum kl_rc rc = add_statement(&(struct check){r, cat, s->session.user, err}, s);
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* ---- the notice ---- */
+
+bool kl__write_may_need_notice(const struct kl__write *x) {
+    const struct kl_plan *p = x->bound->plan;
+    return x->affected + x->unchanged == 0 && p->kind != KL_PLAN_INSERT && p->write->n_returning == 0 &&
+           p->table->type == KL_TABLE_USER && kl_role_is_admin(x->ctx->session->role);
+}
+
+void kl__write_find_notice(struct kl_engine *e, struct kl__write *x) {
+    struct kl_err ignored = {0}; /* the statement has succeeded, so a read error only suppresses the notice */
+    (void)kl__table_has_other_users(e, x->bound->plan->table, x->ctx->session->user, &x->skipped_other_users, &ignored);
+}

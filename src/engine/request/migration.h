@@ -1,0 +1,17 @@
+/* Protects the rows of other users from migrations of USER tables. See migration.c. */
+#ifndef KL_ENGINE_REQUEST_MIGRATION_H
+#define KL_ENGINE_REQUEST_MIGRATION_H
+
+#include "engine/request/run.h"
+
+/* Records how the statement uses USER tables in r->open, if that is not NULL. Returns KL_E_EXEC if this makes the
+ * transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs and
+ * while the workspace is paused. */
+enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+
+/* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table. */
+bool kl__write_may_need_notice(const struct kl__write *x);
+/* Sets x->skipped_other_users for such a statement. Called in the query pool, because it reads storage. */
+void kl__write_find_notice(struct kl_engine *e, struct kl__write *x);
+
+#endif
