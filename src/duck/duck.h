@@ -96,7 +96,7 @@ struct kl_duck_query {
      * answer: plans are shared between callers, so none of it may stand in the text. */
     struct kl_slice user, role;
     const struct kl_session *session; /* handed on to native functions; may be NULL */
-    int64_t now_us;                   /* microseconds since 1970 UTC */
+    int64_t now_us, statement_us;     /* start of the transaction and of the statement, since 1970 UTC */
     struct kl_snowflake *ids;         /* NULL: kl_snowflake_id() fails */
     /* Flags of the result's columns (enum kl_col_flag); not looked at when their number differs. */
     const uint8_t *flags;

@@ -82,6 +82,7 @@ void kl_wire__run_begin(struct kl_wire__words *w, struct kl_wire__portal *p) {
         kl_pg_warn(s, "25001", "there is already a transaction in progress");
     }
     s->transaction.block = KL_WIRE__BEGUN;
+    kl_wire__transaction_start(s);
 }
 
 /* AND CHAIN: the modes of the transaction that has ended are the portal's parameters by now. */
@@ -92,6 +93,7 @@ static void begin_chained(struct kl_pg *s) {
         set_mode(s, "", chained[i], s->portal->params[i].s);
     }
     s->transaction.block = s->rc == KL_OK ? KL_WIRE__BEGUN : KL_WIRE__IDLE;
+    kl_wire__transaction_start(s);
 }
 
 static enum kl_rc keep_modes(struct kl_pg *s, struct kl_wire__portal *p) {

@@ -73,7 +73,8 @@ struct kl_wire__transaction {
     bool read_committed;       /* since then */
     char id[40];               /* the engine's; empty: no statement has needed one yet */
     struct kl_wire__savepoint *savepoints;
-    uint64_t serial; /* the session's, when the one before ended */
+    uint64_t serial;    /* the session's, when the one before ended */
+    int64_t started_us; /* the value of now(); 0: it has not started */
 };
 
 /* What every statement needs of the settings. */
@@ -232,6 +233,8 @@ void kl_wire__commit(struct kl_pg *s);
 void kl_wire__roll_back(struct kl_pg *s);
 void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *until);
 void kl_wire__report_error(struct kl_pg *s); /* s->rc goes to the client, and the transaction has failed */
+/* Returns the start time of the transaction. The first call in a transaction reads the clock. */
+int64_t kl_wire__transaction_start(struct kl_pg *s);
 void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql);
 void kl_wire__ready(struct kl_pg *s); /* ends an implicit transaction, then says ReadyForQuery */
 

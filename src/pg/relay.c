@@ -3,6 +3,7 @@
  *
  *   request  u8 format 1 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
  *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
+ *            | with HAS_START (from KL_FORMAT_LIMITS on): i64 start time of the transaction
  *            | s sql | u16 n | values | describes: u16 n, types; else: u8 described | columns | u8 for each: binary
  *   answer   u8 format 1 | s code | s SQLSTATE | u32 position | s message | s hint | s transaction | s namespace
  *            | state | after success, describes: u16 n, types, columns; else: columns | s tag | s notice | s rows
@@ -14,6 +15,7 @@
  * Rows come back as the DataRow messages that the client gets. Members trust each other: lengths are checked, values
  * are not. */
 #include "pg/internal.h"
+#include "base/format.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,7 +29,8 @@ enum {
     READ_COMMITTED = 8,
     READ_ONLY = 16,
     SETS_TIMEOUT = 32,
-    DESCRIBES = 64
+    DESCRIBES = 64,
+    HAS_START = 128
 };
 
 /* A reader that copies texts and arrays into the arena, and fails when that is full. */
@@ -168,6 +171,7 @@ static void read_state(struct kl_reader *r, struct kl_connection *c) {
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     const struct kl_exec *x = &r->x;
     const struct kl_session *s = &x->session;
+    bool has_start = x->block.started_us != 0 && kl_format() >= KL_FORMAT_LIMITS;
     kl_buf_u8(out, FORMAT);
     kl_buf_lstr(out, s->user);
     kl_buf_u8(out, (uint8_t)s->role);
@@ -180,10 +184,14 @@ void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     put_state(out, x->session.connection);
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->role);
-    kl_buf_u8(out, (uint8_t)(s->acts_for_all * ACTS_FOR_ALL | x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
-                             x->block.read_committed * READ_COMMITTED | x->block.read_only * READ_ONLY |
-                             x->sets_timeout * SETS_TIMEOUT | (x->describe != NULL) * DESCRIBES));
+    kl_buf_u8(
+        out, (uint8_t)(s->acts_for_all * ACTS_FOR_ALL | x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
+                       x->block.read_committed * READ_COMMITTED | x->block.read_only * READ_ONLY |
+                       x->sets_timeout * SETS_TIMEOUT | (x->describe != NULL) * DESCRIBES | has_start * HAS_START));
     kl_buf_le64(out, (uint64_t)x->timeout_ms);
+    if (has_start) {
+        kl_buf_le64(out, (uint64_t)x->block.started_us);
+    }
     kl_buf_lstr(out, r->part.sql);
     kl_buf_le16(out, (uint16_t)r->part.n_params);
     out->failed |= r->part.n_params > UINT16_MAX;
@@ -230,6 +238,9 @@ static void read_statement(struct source *from, struct kl_pg_request *r) {
     x->sets_timeout = flags & SETS_TIMEOUT;
     x->describe = flags & DESCRIBES ? &r->description : NULL;
     x->timeout_ms = (int64_t)kl_read_le64(&from->r);
+    if (flags & HAS_START) {
+        x->block.started_us = (int64_t)kl_read_le64(&from->r);
+    }
     r->part.sql = read_text(from);
     r->part.n_params = kl_read_le16(&from->r);
     struct kl_val *vals = read_array(from, r->part.n_params, sizeof *vals);

@@ -68,6 +68,9 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
         .implicit = t->block == KL_WIRE__IDLE,
         .read_committed = t->has_run ? t->read_committed : c->read_committed,
         .read_only = c->read_only};
+    if (x->block.begun) {
+        x->block.started_us = kl_wire__transaction_start(s);
+    }
     x->role = c->role;
     x->sets_timeout = c->statement_timeout_ms != s->o.statement_timeout_ms;
     x->timeout_ms = c->statement_timeout_ms;

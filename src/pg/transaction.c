@@ -12,6 +12,13 @@
 
 #include <stdlib.h>
 
+int64_t kl_wire__transaction_start(struct kl_pg *s) {
+    if (s->transaction.started_us == 0) {
+        s->transaction.started_us = kl_clock_wall_us();
+    }
+    return s->transaction.started_us;
+}
+
 void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *until) {
     while (s->transaction.savepoints != until) {
         struct kl_wire__savepoint *top = s->transaction.savepoints;
@@ -30,6 +37,7 @@ static void end_block(struct kl_pg *s, bool has_committed) {
     t->serial = s->serial;
     t->block = KL_WIRE__IDLE;
     t->spoiled = t->has_run = false;
+    t->started_us = 0;
 }
 
 static void committed(struct kl_pg *s) {

@@ -10,8 +10,9 @@
  * whichever thread, gets a pointer to it. */
 struct kl__context {
     const struct kl_session *session;
-    int64_t now_us;   /* NOW(): one instant a statement */
-    int64_t begun_ns; /* when the request left its loop */
+    int64_t now_us;       /* now(): the start of the transaction */
+    int64_t statement_us; /* the start of the statement */
+    int64_t begun_ns;     /* when the request left its loop */
     struct kl_until until;
     bool brings_files;            /* of the table as it was when they came */
     bool erases;                  /* part of an erasure: it keeps no history, and its files are due at once */

@@ -107,6 +107,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .n_params = x->bound->n_vals,
             .session = x->ctx->session,
             .now_us = x->ctx->now_us,
+            .statement_us = x->ctx->statement_us,
             .ids = w->engine->o.ids,
             .serials = &d.serials,
             .arena = &w->scratch,

@@ -285,7 +285,7 @@ static void write_batch(struct kl__copy *c) {
     struct kl__run *r = c->r;
     c->insert = (struct kl_bound){.plan = r->stmts[r->i].bound.plan->query};
     r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
-    r->ctx.now_us = kl_clock_wall_us();
+    r->ctx.now_us = r->ctx.statement_us = kl_clock_wall_us(); /* each batch is a transaction */
     kl__write_init(r, &c->insert, &r->write);
     r->write.given = c->writing->rows;
     r->write.refusals = &c->refusals;

@@ -450,6 +450,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .session = r->ctx.session,
         .role = kl_slice_str(kl_role_name(r->ctx.session->role)),
         .now_us = r->ctx.now_us,
+        .statement_us = r->ctx.statement_us,
         .ids = r->e->o.ids,
         .flags = p->flags,
         .n_flags = p->n_flags,

@@ -44,6 +44,7 @@ struct kl_exec_block {
     bool implicit;       /* without a BEGIN of the client's: a statement that no transaction takes may run by itself */
     bool read_committed; /* else serializable */
     bool read_only;      /* also when none has begun */
+    int64_t started_us;  /* the value of now(); 0: the engine uses its own clock */
 };
 
 /* Something of the caller's own scope that commits with a transaction's rows, or not at all. */

@@ -4,6 +4,7 @@
  * engine/exec.c decides what comes next; statements come back to it through r->go_on. */
 #include "engine/request/once.h"
 #include "engine/shard/sequence.h"
+#include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 
@@ -136,13 +137,26 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
 
 /* ---- a statement ---- */
 
+static int64_t transaction_start_us(const struct kl__run *r) {
+    if (r->x->block.started_us != 0) {
+        return r->x->block.started_us;
+    }
+    if (r->open != NULL) {
+        return r->open->started_us;
+    }
+    return r->txn_started_us != 0 ? r->txn_started_us : r->ctx.statement_us;
+}
+
 void kl__run_begin_statement(struct kl__run *r, size_t i) {
     const struct kl__stmt *s = &r->stmts[i];
     KL_ASSERT(i < r->n && s->is_bound);
     r->i = i;
     r->gave_up = 0;
     r->ctx.session = &s->session;
-    r->ctx.now_us = kl_clock_wall_us();
+    if (s->place == 0 && s->piece == 0) { /* the steps of one statement share its time */
+        r->ctx.statement_us = kl_clock_wall_us();
+    }
+    r->ctx.now_us = transaction_start_us(r);
     r->x->as_user = s->session.user;
     r->x->statement = s->number - 1;
 }
@@ -164,6 +178,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .n_params = b->n_vals,
         .session = r->ctx.session,
         .now_us = r->ctx.now_us,
+        .statement_us = r->ctx.statement_us,
         .ids = r->e->o.ids,
         .arena = arena,
         .steps = &r->ctx.steps,

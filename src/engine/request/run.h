@@ -64,6 +64,7 @@ struct kl__run {
     struct kl__held_counters counters; /* that these have moved outside of an open transaction */
     struct kl_last_ids last_ids;       /* of a request that has no connection */
     struct kl__gathering *gathering;   /* of the statement in pieces that is under way, or NULL */
+    int64_t txn_started_us;            /* while kl__txn_run is running: the value of now(); else 0 */
     /* the statement under way */
     struct kl__context ctx;
     int64_t started_ns;

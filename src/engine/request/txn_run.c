@@ -218,6 +218,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
     for (size_t i = x->from; i < x->to; i++) {
         struct kl__stmt *s = &r->stmts[i];
         kl__run_begin_statement(r, i);
+        r->txn_started_us = r->ctx.now_us;
         if (r->x->cancelled) {
             return kl_until_fail(KL_E_CANCELLED, err);
         }
@@ -244,7 +245,9 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     if (w == NULL) {
-        return run_all(x, NULL, q, err);
+        enum kl_rc rc = run_all(x, NULL, q, err);
+        r->txn_started_us = 0;
+        return rc;
     }
     struct kl_sink *to = r->x->sink;
     int64_t limit = r->e->o.transaction_timeout_ms, deadline = r->ctx.until.deadline_ns;
@@ -258,6 +261,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     r->x->sink = &x->answers.sink;
     r->writer = w;
     enum kl_rc rc = run_all(x, w, q, err);
+    r->txn_started_us = 0;
     r->writer = NULL;
     r->x->sink = to;
     r->ctx.until.deadline_ns = deadline;

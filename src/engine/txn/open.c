@@ -131,6 +131,7 @@ enum kl_rc kl__open_begin(
     t->e = e;
     t->taken = true;
     t->of_connection = of_connection;
+    t->started_us = kl_clock_wall_us();
     t->locker.locks = l->row_locks;
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);

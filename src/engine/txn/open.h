@@ -49,6 +49,7 @@ struct kl__open_txn {
     bool read_committed;      /* it rests on the rows that it writes or locks, not on those that it reads */
     struct kl__locker locker; /* then */
     int64_t idle_since_ns;
+    int64_t started_us;             /* wall clock: the value of now() */
     struct kl__open_txn *timed_out; /* list of kl__open_sweep */
     struct kl__workspace *ws;       /* NULL: nothing is left of its changes */
     struct kl_charge charge;        /* for them */

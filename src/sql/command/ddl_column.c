@@ -161,10 +161,9 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
         bool bare; /* () may be left out */
     } known[] = {{"now", KL_DEFAULT_NOW, false}, {"current_timestamp", KL_DEFAULT_NOW, true},
         {"localtimestamp", KL_DEFAULT_NOW, true}, {"transaction_timestamp", KL_DEFAULT_NOW, false},
-        {"statement_timestamp", KL_DEFAULT_NOW, false}, {"current_date", KL_DEFAULT_NOW, true},
-        {"snowflake_id", KL_DEFAULT_SNOWFLAKE, false}, {"uuid_v7", KL_DEFAULT_UUID_V7, false},
-        {"ulid", KL_DEFAULT_ULID, false}, {"current_user", KL_DEFAULT_CURRENT_USER, true},
-        {"current_user_id", KL_DEFAULT_CURRENT_USER, false}};
+        {"current_date", KL_DEFAULT_NOW, true}, {"snowflake_id", KL_DEFAULT_SNOWFLAKE, false},
+        {"uuid_v7", KL_DEFAULT_UUID_V7, false}, {"ulid", KL_DEFAULT_ULID, false},
+        {"current_user", KL_DEFAULT_CURRENT_USER, true}, {"current_user_id", KL_DEFAULT_CURRENT_USER, false}};
     struct kl_parser before = *p;
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (!kl_sql__take(p, known[i].name)) {

@@ -94,7 +94,11 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
     struct kl_expr call = *self;
     struct kl_steps steps = query ? kl_steps_until(query->until) : kl_steps_brief(); /* while a statement is prepared */
     const struct kl_session nobody = {0}, *session = query && query->session ? query->session : &nobody;
-    struct kl_eval ev = {.arena = arena, .session = session, .now_us = query ? query->now_us : 0, .steps = &steps};
+    struct kl_eval ev = {.arena = arena, .session = session, .steps = &steps};
+    if (query != NULL) {
+        ev.now_us = query->now_us;
+        ev.statement_us = query->statement_us;
+    }
     call.n_args = (uint32_t)n;
     return call.func->fn(&call, &ev, args, ret, err);
 }

@@ -40,7 +40,8 @@ struct kl_eval {
     const struct kl_val *params;  /* values of the statement, see struct kl_bound */
     size_t n_params;
     const struct kl_session *session;
-    int64_t now_us; /* NOW(): one instant a statement */
+    int64_t now_us;       /* now(): the start of the transaction */
+    int64_t statement_us; /* the start of the statement; may be 0 if it equals now_us */
     struct kl_snowflake *ids;
     struct kl_serials *serials;       /* of a write; else NULL */
     struct kl_arena *arena;           /* results may borrow from it; the caller marks and rewinds per row */
@@ -56,6 +57,8 @@ struct kl_eval {
     uint64_t *dice;             /* in tests, for kl_eval_pick; else NULL */
     struct kl_reads *reads;     /* notes what a live query reads: exec/reads.h; NULL: nobody asks */
 };
+/* Returns the value of statement_timestamp(), which is never earlier than now(). */
+static inline int64_t kl_eval_statement_us(const struct kl_eval *ev) { return KL_MAX(ev->now_us, ev->statement_us); }
 /* KL_E_COSTLY, without a message: the budget is spent. */
 static inline enum kl_rc kl_eval_spend(struct kl_eval *ev, uint64_t price) {
     return ev->budget == NULL || (ev->budget->spent += price) <= ev->budget->most ? KL_OK : KL_E_COSTLY;

@@ -20,6 +20,6 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
         return KL_OK;
     }
     KL_TRY(kl_json_unquote(kl_json_member(json, KL_S("name")), ev->arena, &f.name, err));
-    kl_file_put_link(ev->session->user, &f, ev->now_us / 1000000 + args[1].i, &out);
+    kl_file_put_link(ev->session->user, &f, kl_eval_statement_us(ev) / 1000000 + args[1].i, &out);
     return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
 }

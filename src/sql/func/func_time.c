@@ -1,6 +1,6 @@
 /* The clock and the calendar: now(), extract() and date_part(), date_trunc(), to_timestamp(),
- * make_date(). The time zone is UTC. The clock is the statement's: every call in it sees the same
- * instant. */
+ * make_date(). The time zone is UTC. now() and its relatives return the start time of the
+ * transaction. */
 #include "sql/func/family.h"
 
 #include <math.h>
@@ -9,6 +9,11 @@
 
 enum kl_rc kl_func__now(KL_FUNC_ARGS) {
     *ret = kl_val_int(e->type.id, ev->now_us);
+    return KL_OK;
+}
+
+enum kl_rc kl_func__statement_timestamp(KL_FUNC_ARGS) {
+    *ret = kl_val_int(KL_T_DATETIME, kl_eval_statement_us(ev));
     return KL_OK;
 }
 
