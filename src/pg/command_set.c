@@ -98,6 +98,9 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
         name = KL_S("role");
         value = KL_SLICE_NONE;
     }
+    if (kl_wire__check_mode(s, name, value) != KL_OK) {
+        return;
+    }
     s->rc = kl_settings_set(s->connection.settings, name, value, scope, kl_wire__err(s));
     const struct kl_wire__current *c = kl_wire__current(s);
     const struct kl_wire__transaction *t = &s->transaction;

@@ -8,9 +8,17 @@
 
 /* ---- modes ---- */
 
+enum kl_rc kl_wire__check_mode(struct kl_pg *s, struct kl_slice name, struct kl_slice value) {
+    if (s->transaction.has_run) {
+        s->rc = kl_settings_keep_read_only(s->connection.settings, name, value, kl_wire__err(s));
+    }
+    return s->rc;
+}
+
 static enum kl_rc set_mode(struct kl_pg *s, const char *prefix, const char *name, const char *value) {
     char setting[64];
     snprintf(setting, sizeof setting, "%s%s", prefix, name);
+    KL_TRY(kl_wire__check_mode(s, kl_slice_str(setting), kl_slice_str(value)));
     return s->rc = kl_settings_set(
                s->connection.settings, kl_slice_str(setting), kl_slice_str(value), KL_SETTING_SESSION, kl_wire__err(s));
 }

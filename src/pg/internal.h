@@ -233,6 +233,8 @@ void kl_wire__commit(struct kl_pg *s);
 void kl_wire__roll_back(struct kl_pg *s);
 void kl_wire__drop_savepoints(struct kl_pg *s, const struct kl_wire__savepoint *until);
 void kl_wire__report_error(struct kl_pg *s); /* s->rc goes to the client, and the transaction has failed */
+/* Fails, and sets s->rc, if it is too late in the transaction to change this setting to this value. */
+enum kl_rc kl_wire__check_mode(struct kl_pg *s, struct kl_slice name, struct kl_slice value);
 /* Returns the start time of the transaction. The first call in a transaction reads the clock. */
 int64_t kl_wire__transaction_start(struct kl_pg *s);
 void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql);

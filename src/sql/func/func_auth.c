@@ -81,6 +81,7 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     }
     struct kl_slice name = kl_val_slice(&args[0]);
     struct kl_slice value = args[1].null ? KL_SLICE_NONE : args[1].len > 0 ? kl_val_slice(&args[1]) : KL_S("");
+    KL_TRY(kl_settings_keep_read_only(settings, name, value, err));
     KL_TRY(kl_settings_set(
         settings, name, value, !args[2].null && args[2].b ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));
     KL_TRY(kl_settings_get(settings, name, ev->arena, &value, err));

@@ -118,11 +118,19 @@ static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice 
     s->version++;
 }
 
+static bool is_read_only(const struct kl_settings *s) {
+    return strcmp(value_of(s, KL_S("transaction_read_only"), KL_SETTING_LOCAL), "on") == 0;
+}
+
 static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
     enum kl_setting_scope scope, struct kl_err *err) {
     if (value.ptr == NULL) {
         const char *start = value_of(s, name, KL_SETTING_START);
         value = kl_slice_str(start != NULL ? start : "");
+    }
+    if (scope > KL_SETTING_START && kl_slice_ieq_str(name, "default_transaction_read_only") && is_read_only(s)) {
+        /* The default applies to later transactions, so the current one keeps its mode. */
+        KL_TRY(change(s, KL_S("transaction_read_only"), KL_S("on"), KL_SETTING_LOCAL, err));
     }
     const struct change *last = s->n > s->n_kept ? &s->changes[s->n - 1] : NULL;
     if (last != NULL && last->scope == scope && kl_slice_ieq_str(name, last->name) &&
@@ -169,6 +177,23 @@ enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct k
     enum kl_rc rc = change(s, name, value, d && (d->flags & KL_SETTING_TRANSACTION) ? KL_SETTING_LOCAL : scope, err);
     pthread_mutex_unlock(&s->lock);
     return rc;
+}
+
+enum kl_rc kl_settings_keep_read_only(
+    struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err) {
+    char room[8];
+    struct kl_buf usual = kl_buf_on(room, sizeof room);
+    if (!kl_slice_ieq_str(name, "transaction_read_only")) {
+        return KL_OK;
+    }
+    if (value.ptr != NULL) {
+        KL_TRY(kl_setting__check(kl_setting_find(name), value, &usual, err));
+    }
+    pthread_mutex_lock(&s->lock);
+    bool becomes_writable = is_read_only(s) && !kl_slice_eq_str(kl_buf_view(&usual), "on");
+    pthread_mutex_unlock(&s->lock);
+    return becomes_writable ? kl_fail(err, KL_E_EXEC, "transaction read-write mode must be set before any query")
+                            : KL_OK;
 }
 
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {

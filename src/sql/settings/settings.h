@@ -42,6 +42,10 @@ void kl_settings_free(struct kl_settings *s); /* accepts NULL */
 /* value.ptr NULL: RESET. KL_E_NOT_FOUND: no such name. KL_E_INVALID_INPUT, KL_E_UNSUPPORTED: not that value. */
 enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
     enum kl_setting_scope scope, struct kl_err *err) KL_MUST_CHECK;
+/* Returns KL_E_EXEC if this change would make a read-only transaction writable. Callers check this before
+ * kl_settings_set once the transaction has run a query or created a savepoint. */
+enum kl_rc kl_settings_keep_read_only(
+    struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err) KL_MUST_CHECK;
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err); /* but `role`, as in PostgreSQL */
 /* As SHOW gives it, from the arena. KL_E_NOT_FOUND. s NULL: a connection that has set nothing. */
 enum kl_rc kl_settings_get(
