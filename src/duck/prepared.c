@@ -287,7 +287,7 @@ enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_que
         struct kl_val v = q->params[number - 1];
         struct kl_type want = p->params[i].type;
         if (!v.null && (v.flags & KL_VAL_UNKNOWN) && !takes_text(want)) {
-            rc = kl_val_parse(want, kl_val_slice(&q->params[number - 1]), &arena, &v, err);
+            rc = kl_val_cast(&q->params[number - 1], want, KL_CAST_EXPLICIT, &arena, &v, err);
         }
         if (rc == KL_OK && !v.null && kl_type_is_text(v.type) && !kl_utf8_valid(kl_val_slice(&v))) {
             rc = kl_fail(err, KL_E_INVALID_PARAMETER, "parameter $%zu is not valid UTF-8", number);

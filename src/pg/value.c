@@ -264,6 +264,9 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
         return kl_val_from_binary(t, bytes, arena, ret, err);
     }
     KL_TRY(read_open_text(t, bytes, ret, err));
+    if (t.id == KL_T_TIMESTAMP) {
+        bytes = kl_timestamp_without_zone(bytes);
+    }
     return t.id == KL_T_TEXT ? KL_OK : kl_val_parse(t, bytes, arena, ret, err);
 }
 

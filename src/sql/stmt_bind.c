@@ -75,6 +75,11 @@ static enum kl_rc finish(
     struct binding *b, struct kl_plan *plan, struct kl_val *vals, size_t n_vals, size_t spare, size_t rows) {
     size_t from = plan->n_values, width = from + plan->n_derived;
     size_t n = plan->n_derived > 0 ? KL_MAX(rows, (size_t)1) : 0;
+    for (size_t i = 0; is_as_postgres(b->ctx) && i < n_vals; i++) {
+        if (vals[i].flags & KL_VAL_UNKNOWN) {
+            vals[i].flags |= KL_VAL_IGNORE_ZONE;
+        }
+    }
     if (n > 1 || (n == 1 && spare < plan->n_derived)) {
         struct kl_val *wide = kl_arena_alloc(b->arena, n * width * sizeof(*wide));
         if (!wide) {

@@ -1,8 +1,8 @@
 /* Reads dates, times and timestamps: 'YYYY-MM-DD[( |T)HH:MM[:SS[.ffffff]]][Z|±HH[:MM]]', 'YYYYMMDD'
  * and the words now, today, tomorrow, yesterday, epoch.
  *
- * A zone moves a TIMESTAMP and a DATETIME to UTC. (PostgreSQL drops the zone of a timestamp without
- * time zone; clients here send ISO strings that end in Z for both types.) A DATE and a TIME are
+ * A zone moves a TIMESTAMP and a DATETIME to UTC, because HTTP clients send ISO strings for both types.
+ * For PostgreSQL clients, kl_timestamp_without_zone first removes the zone of a TIMESTAMP. A DATE and a TIME are
  * read as written and their zone is only checked. Years 0001 to 9999. One cursor over the text; the
  * first step that fails ends the reading. */
 #include "types/internal.h"
@@ -16,6 +16,7 @@ struct parts {
     bool has_date, has_time, out_of_range;
     int year, month, day;
     int64_t of_day_us, zone_us; /* zone: east of UTC is positive */
+    const char *zone_start;     /* the end of the date and time in the string */
 };
 
 static void skip_spaces(struct cursor *c) {
@@ -100,6 +101,7 @@ static bool zone_word(struct cursor *c) {
 
 /* [Z | UTC | ±HH[[:]MM]]; nothing is UTC */
 static bool zone(struct cursor *c, struct parts *ret) {
+    ret->zone_start = c->p;
     skip_spaces(c);
     if (c->p == c->end || zone_word(c)) {
         return true;
@@ -156,6 +158,15 @@ static bool scan(struct kl_slice s, struct parts *ret) {
         return false;
     }
     return zone(&c, ret);
+}
+
+struct kl_slice kl_timestamp_without_zone(struct kl_slice text) {
+    struct kl_slice s = kl_slice_trim(text);
+    struct parts parts;
+    if (s.len == 0 || !scan(s, &parts) || !parts.has_date || parts.out_of_range) {
+        return text;
+    }
+    return kl_slice(s.ptr, (size_t)(parts.zone_start - s.ptr));
 }
 
 /* now, today, … as microseconds since the epoch */

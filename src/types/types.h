@@ -57,6 +57,8 @@ struct kl_val {
 #define KL_VAL_ABSENT 2
 /* With KL_VAL_UNKNOWN: assigned to a JSON column the text becomes a JSON string. Else it must be JSON text. */
 #define KL_VAL_JSON_STRING 4
+/* A string from a PostgreSQL client: a cast to TIMESTAMP ignores its time zone offset instead of converting to UTC. */
+#define KL_VAL_IGNORE_ZONE 8
 
 static inline struct kl_val kl_val_null(uint8_t type) { return (struct kl_val){.type = type, .null = true}; }
 static inline struct kl_val kl_val_bool(bool b) { return (struct kl_val){.type = KL_T_BOOLEAN, .b = b}; }
@@ -160,6 +162,9 @@ enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret);
  * that is not valid, an embedding of another length: KL_E_TYPE. */
 enum kl_rc kl_val_parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
+/* Returns a timestamp string without its time zone offset, or `text` itself if it is not a valid timestamp. The result
+ * borrows from `text`. */
+struct kl_slice kl_timestamp_without_zone(struct kl_slice text);
 /* The text form, as a cast to TEXT gives it. NULL writes nothing. */
 void kl_val_to_text(const struct kl_val *v, struct kl_buf *out);
 /* The cell of a result: BIGINT and DECIMAL as strings, temporal types as numbers, BYTES as an array of numbers, JSON as

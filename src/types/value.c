@@ -109,7 +109,11 @@ enum kl_rc kl_types__refuse(const struct kl_types__cast *c) {
 }
 
 enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *ret) {
-    return kl_val_parse(c->to, kl_val_slice(c->v), c->arena, ret, c->err);
+    struct kl_slice text = kl_val_slice(c->v);
+    if (c->to.id == KL_T_TIMESTAMP && (c->v->flags & KL_VAL_IGNORE_ZONE)) {
+        text = kl_timestamp_without_zone(text);
+    }
+    return kl_val_parse(c->to, text, c->arena, ret, c->err);
 }
 
 enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_val *ret) {

@@ -37,6 +37,11 @@ static enum kl_rc bit_const(
     return rc == KL_OK ? kl_expr_const(&b->eb, v, ret, err) : kl_sql__no_room(err);
 }
 
+/* Returns the flags of a string literal. */
+static uint8_t string_flags(const struct kl_binder *b) {
+    return b->narrow ? KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE : KL_VAL_UNKNOWN;
+}
+
 static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, struct kl_expr **ret, struct kl_err *err) {
     if (c->isnull) {
         return kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), ret, err);
@@ -54,7 +59,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
             return kl_sql__no_room(err);
         }
         struct kl_val v = kl_val_text(s);
-        v.flags = KL_VAL_UNKNOWN;
+        v.flags = string_flags(b);
         KL_TRY(kl_expr_const(&b->eb, v, ret, err));
         (*ret)->position = kl_sql__at(b, c->location);
         return KL_OK;
@@ -371,6 +376,7 @@ static enum kl_rc bind_array_text(
     }
     int at = kl_sql__at(b, e->location);
     for (size_t i = 0; i < a.n; i++) {
+        a.vals[i].flags = string_flags(b);
         KL_TRY(kl_expr_const(&b->eb, a.vals[i], &list[i], err));
         KL_TRY(kl_expr_cast(&b->eb, list[i], type, at, &list[i], err));
     }
@@ -600,6 +606,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
     }
     int at = kl_sql__at(b, c->location);
+    if (b->narrow && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
+        return kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, ret, err);
+    }
     return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
                                   : kl_expr_cast(&b->eb, arg, to, at, ret, err);
 }

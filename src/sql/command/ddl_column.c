@@ -290,6 +290,9 @@ enum kl_rc kl_sql__take_default(
         return check_default(p, column, type, ret->kind, at);
     }
     struct kl_val v = ret->value;
+    if (p->ctx->session->connection != NULL) {
+        v.flags |= KL_VAL_IGNORE_ZONE;
+    }
     rc = kl_val_cast(&v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);
     if (rc != KL_OK) {
         kl_err_prefix(p->err, "DEFAULT of column '%.*s'", KL_FMT(column));

@@ -198,7 +198,11 @@ static enum kl_rc interval_literal(struct kl_dp *p, PgQuery__TypeName *t, const 
 
 enum kl_rc kl_dp__literal(struct kl_dp *p, struct kl_type t, const char *text, int32_t location) {
     struct kl_val v;
-    enum kl_rc rc = kl_val_parse(t, kl_slice_str(text), p->arena, &v, p->err);
+    struct kl_slice literal = kl_slice_str(text);
+    if (p->narrow && t.id == KL_T_TIMESTAMP) {
+        literal = kl_timestamp_without_zone(literal);
+    }
+    enum kl_rc rc = kl_val_parse(t, literal, p->arena, &v, p->err);
     if (rc != KL_OK) {
         if (p->err) {
             p->err->position = kl_dp__pos(location);
@@ -272,6 +276,9 @@ static enum kl_rc own_cast(struct kl_dp *p, PgQuery__TypeCast *c, struct kl_type
     if (t.id == KL_T_DECIMAL && (kl_type_is_float(from) || from == KL_T_TEXT)) {
         return to_decimal(p, c->arg, t, false);
     }
+    if (text && p->narrow && t.id == KL_T_TIMESTAMP) {
+        return kl_dp__native(p, ":read_local", &c->arg, 1, c->location);
+    }
     if (text && reader_of(t, false, reader, sizeof(reader))) {
         return kl_dp__native(p, reader, &c->arg, 1, c->location);
     }
@@ -289,9 +296,10 @@ static enum kl_rc own_cast(struct kl_dp *p, PgQuery__TypeCast *c, struct kl_type
 }
 
 enum kl_rc kl_dp__array_text(struct kl_dp *p, PgQuery__Node *n, struct kl_type element) {
-    char reader[16], name[64];
+    char reader[16] = ":read_local", name[64];
     bool own = element.id == KL_T_BYTES || element.id == KL_T_INTERVAL; /* DuckDB reads these by other rules */
     own = own && reader_of(element, false, reader, sizeof(reader));
+    own = own || (p->narrow && element.id == KL_T_TIMESTAMP);
     KL_TRY(own ? kl_dp__native_name(p, reader, "t", name, sizeof(name)) : KL_OK);
     kl_dp__puts(p, own ? "CAST(list_transform(from_json(" : "CAST(from_json(");
     KL_TRY(kl_dp__native(p, ":array", &n, 1, kl_pg__location(n)));

@@ -228,6 +228,11 @@ enum kl_rc kl_dp__call_extract(struct kl_dp *p, PgQuery__FuncCall *f, const char
 enum kl_rc kl_dp__call_timezone(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
     const char *zone = kl_pg__text_const(f->args[0]);
     int64_t ignored;
+    if (kl_dp__is_open(p, f->args[1])) { /* an untyped string is a TIMESTAMPTZ */
+        PgQuery__Node *time = kl_pg__cast_node(p->arena, f->args[1], "timestamptz");
+        PgQuery__Node *call = kl_pg__call_node(p->arena, name, f->args[0], time, f->location);
+        return call != NULL ? kl_dp__expr(p, call) : kl_dp__nomem(p);
+    }
     if (kl_dp__infer(p, f->args[0]).id == KL_T_INTERVAL ||
         (zone && kl_func__fixed_zone(kl_slice_str(zone), &ignored))) {
         return kl_dp__native(p, name, f->args, 2, f->location);

@@ -177,6 +177,9 @@ static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, s
         if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
             return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
         }
+        for (size_t i = 0; i < arrays[c].n; i++) {
+            arrays[c].vals[i].flags |= vals[c].flags & KL_VAL_IGNORE_ZONE;
+        }
         n = KL_MAX(n, arrays[c].n);
     }
     for (size_t r = 0; r < n; r++) {

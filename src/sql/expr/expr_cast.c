@@ -111,7 +111,7 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     if (!e->value.null && to.id == KL_T_DECIMAL && !exact) {
         KL_TRY(at(to_numeric(&e->value, &v, err), position, err));
     } else if (!e->value.null) {
-        KL_TRY(at(kl_val_parse(to, kl_val_slice(&e->value), b->arena, &v, err), position, err));
+        KL_TRY(at(kl_val_cast(&e->value, to, KL_CAST_EXPLICIT, b->arena, &v, err), position, err));
         v.flags = 0;
     }
     KL_TRY(kl_expr_const(b, v, ret, err));

@@ -228,6 +228,9 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     for (size_t i = 0; i < n; i++) {
         struct kl_type to;
         kl_func__fits(kl_func__letter(f->args, i), given[i]->type, &to);
+        if (f->ret == 'w' && i == 1 && kl_expr__is_unknown(given[i])) { /* AT TIME ZONE prefers TIMESTAMPTZ */
+            to = KL_TYPE(DATETIME);
+        }
         args[i] = given[i];
         kl_expr_expect(b, given[i], text_form(f, i));
         if (to.id != KL_T_NULL) {

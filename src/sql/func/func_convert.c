@@ -25,6 +25,11 @@ enum kl_rc kl_func__text_of(KL_FUNC_ARGS) {
 /* A text as the type of the function: for DuckDB, which reads texts in its own way. */
 enum kl_rc kl_func__read(KL_FUNC_ARGS) { return kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, err); }
 
+/* Casts a string to TIMESTAMP for a PostgreSQL client, ignoring its time zone offset. */
+enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
+    return kl_val_parse(e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
+}
+
 /* TRY_CAST of it. */
 enum kl_rc kl_func__try(KL_FUNC_ARGS) {
     struct kl_err why = {0};

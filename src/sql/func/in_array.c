@@ -31,7 +31,8 @@ static enum kl_rc read_elements(
     *ret = (struct kl_expr_set){
         .of = e->args[1], .cmp = kl_expr__cmp_fn(type, type), .vals = a.vals, .has_null = text.null};
     for (size_t i = 0; i < a.n; i++) {
-        const struct kl_val element = a.vals[i];
+        struct kl_val element = a.vals[i];
+        element.flags |= text.flags & KL_VAL_IGNORE_ZONE;
         ret->has_null |= element.null;
         KL_TRY(element.null ? KL_OK : kl_val_cast(&element, type, KL_CAST_EXPLICIT, ev->arena, &a.vals[ret->n++], err));
     }
