@@ -245,6 +245,45 @@ static enum kl_rc bind_keys(
         &b->eb, any ? KL_S("?|*") : KL_S("?&*"), args, keys->n_elements + 1, kl_sql__at(b, e->location), ret, err);
 }
 
+/* Returns true for ARRAY[...], and for a cast to text[] or varchar[]. */
+static bool is_key_array(const PgQuery__Node *n) {
+    if (n->node_case != PG_QUERY__NODE__NODE_TYPE_CAST) {
+        return n->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR;
+    }
+    const PgQuery__TypeName *t = n->type_cast->type_name;
+    const char *name = kl_pg__string(t->names[t->n_names - 1]);
+    return t->n_array_bounds == 1 && (strcmp(name, "text") == 0 || strcmp(name, "varchar") == 0);
+}
+
+/* Binds json - text[]. The keys are passed as one string that holds an array. */
+static enum kl_rc bind_removed_keys(
+    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr *json, struct kl_expr **ret, struct kl_err *err) {
+    const PgQuery__Node *keys = e->rexpr;
+    struct kl_expr *args[2] = {json};
+    int at = kl_sql__at(b, e->location);
+    if (keys->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        keys = keys->type_cast->arg;
+    }
+    if (keys->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
+        size_t n = keys->a_array_expr->n_elements;
+        struct kl_expr **elements = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
+        if (!elements) {
+            return kl_sql__no_room(err);
+        }
+        if (n > KL_FUNC_MAX_ARGS) {
+            return unsupported(b, e->location, err, "an array of this length");
+        }
+        for (size_t i = 0; i < n; i++) {
+            KL_TRY(kl_sql__bind_expr(b, keys->a_array_expr->elements[i], &elements[i], err));
+        }
+        KL_TRY(kl_expr_call(&b->eb, KL_S("jsonb_build_array"), elements, n, at, &args[1], err));
+    } else {
+        KL_TRY(kl_sql__bind_expr(b, keys, &args[1], err));
+        kl_expr_expect(&b->eb, args[1], kl_pg_array_of(KL_TYPE(TEXT)));
+    }
+    return kl_expr_call(&b->eb, KL_S(":json_delete_keys"), args, 2, at, ret, err);
+}
+
 enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct kl_expr *text, struct kl_expr *query,
     int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[3] = {text, query};
@@ -277,6 +316,9 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     }
     if (!e->rexpr) {
         return unsupported(b, e->location, err, "a postfix operator");
+    }
+    if (l && op == KL_OP_SUB && l->type.id == KL_T_JSON && is_key_array(e->rexpr)) {
+        return bind_removed_keys(b, e, l, ret, err);
     }
     if (l && e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
         return bind_keys(b, e, l, ret, err);

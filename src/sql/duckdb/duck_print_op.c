@@ -319,12 +319,17 @@ static enum kl_rc json(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
     bool any = strcmp(name, "?|") == 0, all = strcmp(name, "?&") == 0;
     const PgQuery__AArrayExpr *keys =
         e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? e->rexpr->a_array_expr : NULL;
+    bool list = is_list(p, e->rexpr);
+    bool removes_keys = strcmp(name, "-") == 0 && (list || kl_dp__infer(p, e->rexpr).id == KL_T_JSON);
+    if (removes_keys) {
+        name = ":json_delete_keys";
+    }
     if (keys && (any || all) && keys->n_elements > 0 && keys->n_elements < KL_DUCK_NATIVE_ARGS) {
         memcpy(args + 1, keys->elements, keys->n_elements * sizeof(*args));
         n = keys->n_elements + 1;
         name = any ? "?|*" : "?&*";
-    } else if (kl_dp__is_array(e->rexpr) &&
-               (any || all || name[0] == '#')) { /* the function reads an array from JSON */
+    } else if (list && !kl_dp__is_open(p, e->rexpr) && (any || all || removes_keys || name[0] == '#')) {
+        /* the function reads an array from JSON */
         args[1] = kl_pg__cast_node(p->arena, e->rexpr, "json");
         KL_TRY(args[1] ? KL_OK : kl_dp__nomem(p));
     } else if (keys) {
@@ -648,13 +653,14 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
         p->doubled--;
         return rc;
     }
-    KL_TRY(kl_dp__print(p, "(%e %s %s(SELECT unnest(", e->lexpr, cmp, word));
+    /* A NULL array makes the result NULL, as a single NULL element does. */
+    KL_TRY(kl_dp__print(p, "(%e %s %s(SELECT unnest(coalesce(", e->lexpr, cmp, word));
     if (open) {
         KL_TRY(kl_dp__array_text(p, e->rexpr, t));
     } else {
         KL_TRY(kl_dp__expr(p, e->rexpr));
     }
-    kl_dp__puts(p, ")))");
+    kl_dp__puts(p, ", [NULL]))))");
     return KL_OK;
 }
 

@@ -217,6 +217,46 @@ enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
     return finish(ev, &out, KL_T_JSON, ret, err);
 }
 
+/* jsonb - text[]: removes the members of an object, or the strings of an array, that equal one of the keys. */
+enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
+    struct kl_slice json = kl_val_slice(&args[0]), k, v;
+    struct kl_array keys;
+    KL_TRY(kl_func__check_json(&args[0], err));
+    KL_TRY(no_delete(json, false, err));
+    if (!kl_sql__read_array(kl_val_slice(&args[1]), ev->arena, &keys)) {
+        return kl_fail(
+            err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_utf8_cut(kl_val_slice(&args[1]), 100)));
+    }
+    KL_TRY(kl_eval_charge(ev, json.len + args[1].len, err));
+    struct kl_map removed;
+    kl_map_init(&removed);
+    for (size_t i = 0; i < keys.n; i++) {
+        if (!keys.vals[i].null) {
+            kl_map_put(&removed, kl_val_slice(&keys.vals[i]), &keys);
+        }
+    }
+    bool is_object = kl_json_kind(json) == KL_JSON_OBJECT, first = true;
+    struct kl_json_walk w;
+    struct kl_buf out;
+    kl_buf_init(&out, 0);
+    kl_buf_putc(&out, is_object ? '{' : '[');
+    kl_json_walk(&w, json, is_object);
+    while (!out.failed && kl_json_next(&w, &k, &v)) {
+        struct kl_slice name = is_object ? k : v;
+        bool stays = kl_json_kind(name) != KL_JSON_STRING;
+        if (!stays) {
+            out.failed = kl_json_unquote(name, ev->arena, &name, NULL) != KL_OK;
+            stays = !out.failed && kl_map_get(&removed, name) == NULL;
+        }
+        if (stays) {
+            put_member(&out, &first, is_object ? k : KL_SLICE_NONE, v);
+        }
+    }
+    kl_buf_putc(&out, is_object ? '}' : ']');
+    kl_map_deinit(&removed);
+    return finish(ev, &out, KL_T_JSON, ret, err);
+}
+
 enum kl_rc kl_func__json_delete_index(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
     struct kl_json_path path = {.n = 1};

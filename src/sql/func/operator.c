@@ -1,6 +1,7 @@
 /* Operators by spelling. Some are nodes of their own (expr/), the others are functions under a name that no caller can
  * write. */
 #include "sql/func/func.h"
+#include "types/pg_type.h"
 
 static enum kl_rc call_operator(struct kl_expr_builder *b, const char *func, struct kl_expr *l, struct kl_expr *r,
     int position, struct kl_expr **ret, struct kl_err *err) {
@@ -52,7 +53,8 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
         op = op == KL_OP_SUB ? KL_OP_NEG : op == KL_OP_ADD ? KL_OP_PLUS : KL_OP_NONE;
     }
     if (op == KL_OP_SUB && left->type.id == KL_T_JSON) {
-        return call_operator(b, "-", left, right, position, ret, err);
+        bool is_array = kl_pg_is_array(right->type) || right->type.id == KL_T_JSON; /* HTTP sends arrays as JSON */
+        return call_operator(b, is_array ? ":json_delete_keys" : "-", left, right, position, ret, err);
     }
     switch (op) {
     case KL_OP_ADD:
