@@ -19,6 +19,7 @@ struct kl__ctas {
     struct kl__ddl *d;
     struct kl__rows *rows;    /* owned */
     bool *keep;               /* per column of the query */
+    bool *is_seq;             /* per column of the query: it holds a _seq */
     struct kl_sink_col *cols; /* those kept */
     struct kl_val *vals;
     size_t n_given, n_kept;
@@ -41,14 +42,16 @@ static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols,
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
     struct kl_arena *arena = c->d->run->x->arena;
     c->keep = KL_ARENA_ARRAY(arena, bool, n + 1);
+    c->is_seq = KL_ARENA_ARRAY(arena, bool, n + 1);
     c->cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, n + 1);
     c->vals = KL_ARENA_ARRAY(arena, struct kl_val, n + 1);
-    if (c->keep == NULL || c->cols == NULL || c->vals == NULL) {
+    if (c->keep == NULL || c->is_seq == NULL || c->cols == NULL || c->vals == NULL) {
         return no_memory(err);
     }
     c->n_given = n;
     for (size_t i = 0; i < n; i++) {
         c->keep[i] = !kl_slice_eq_str(cols[i].name, "_seq") && !kl_slice_eq_str(cols[i].name, "_deleted");
+        c->is_seq[i] = kl_plan_output_is_seq(c->d->stmt->bound.plan->query, cols, n, i);
         if (c->keep[i]) {
             c->cols[c->n_kept++] = cols[i];
         }
@@ -61,6 +64,9 @@ static enum kl_rc query_row(struct kl_sink *s, const struct kl_val *vals, struct
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
     size_t n = 0;
     for (size_t i = 0; i < c->n_given; i++) {
+        if (c->keep[i] && c->is_seq[i] && !vals[i].null) {
+            KL_TRY(kl_check_committed_seq(vals[i].i, err));
+        }
         if (c->keep[i]) {
             c->vals[n++] = vals[i];
         }

@@ -1,13 +1,15 @@
 /* A transaction may have to run again, and what a client was sent cannot be taken back: so its results wait here
  * until it has committed. */
 #include "engine/request/answers.h"
+#include "engine/request/run.h"
 #include "engine/txn/txn.h"
 
 struct kl__answer {
     struct kl__answer *next;
     size_t statement;
     struct kl_slice as_user;
-    struct kl__rows *rows; /* NULL: a message */
+    struct kl__rows *rows;      /* NULL: a message */
+    const struct kl_plan *plan; /* that produced the rows; borrowed from the statement */
     uint64_t n;
     struct kl_slice message;
 };
@@ -34,6 +36,8 @@ static enum kl_rc answers_begin(struct kl_sink *s, const struct kl_sink_col *col
         return kl_fail(err, KL_E_TOO_LARGE, "the request is larger than its memory");
     }
     r->rows = kl__rows_new(a->x->charge);
+    const struct kl__run *run = a->x->run;
+    r->plan = run->stmts[run->i].bound.plan;
     return r->rows->sink.begin(&r->rows->sink, cols, n, err);
 }
 
@@ -75,20 +79,31 @@ void kl__answers_clear(struct kl__answers *a) {
     a->end = &a->first;
 }
 
-enum kl_rc kl__answer_rows(
-    const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to, struct kl_err *err) {
+/* Replaces the provisional values in a column that holds a _seq. */
+static void replace_seqs(const struct kl__rows *rows, size_t column, const struct kl__workspace *ws) {
     struct kl__rows_pos pos = {0};
     const struct kl_val *vals;
+    while ((vals = kl__rows_next(rows, &pos)) != NULL) {
+        struct kl_val *v = (struct kl_val *)&vals[column]; /* the rows are ours */
+        if (!v->null) {
+            int64_t seq = kl__workspace_seq(ws, v->i);
+            v->null = seq == 0 && v->i != 0;
+            v->i = seq;
+        }
+    }
+}
+
+enum kl_rc kl__answer_rows(const struct kl__rows *rows, const struct kl_plan *plan, const struct kl__workspace *ws,
+    struct kl_sink *to, struct kl_err *err) {
+    struct kl__rows_pos pos = {0};
+    const struct kl_val *vals;
+    for (size_t i = 0; ws != NULL && i < rows->n_cols; i++) {
+        if (kl_plan_output_is_seq(plan, rows->cols, rows->n_cols, i)) {
+            replace_seqs(rows, i, ws);
+        }
+    }
     KL_TRY(to->begin(to, rows->cols, rows->n_cols, err));
     while ((vals = kl__rows_next(rows, &pos)) != NULL) {
-        for (size_t i = 0; ws != NULL && i < rows->n_cols; i++) {
-            if (vals[i].type == KL_T_BIGINT && !vals[i].null) {
-                struct kl_val *v = (struct kl_val *)&vals[i]; /* the rows are ours */
-                int64_t seq = kl__workspace_seq(ws, v->i);
-                v->null = seq == 0 && v->i != 0;
-                v->i = seq;
-            }
-        }
         KL_TRY(to->row(to, vals, err));
     }
     to->end(to, rows->n);
@@ -103,7 +118,7 @@ enum kl_rc kl__answers_send(const struct kl__answers *a, const struct kl__worksp
         if (r->rows == NULL) {
             to->message(to, r->n, r->message);
         } else {
-            KL_TRY(kl__answer_rows(r->rows, ws, to, err));
+            KL_TRY(kl__answer_rows(r->rows, r->plan, ws, to, err));
         }
     }
     return KL_OK;

@@ -19,8 +19,8 @@ void kl__answers_clear(struct kl__answers *a);         /* of nothing too */
 /* In the same order, into the request's sink. ws: of the transaction, whose own _seq get their last word, or are NULL
  * without a commit; or NULL. */
 enum kl_rc kl__answers_send(const struct kl__answers *a, const struct kl__workspace *ws, struct kl_err *err);
-/* The same for the rows of one. */
-enum kl_rc kl__answer_rows(
-    const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to, struct kl_err *err);
+/* Sends the rows of one statement in the same way. Its plan lists the columns that hold a _seq. */
+enum kl_rc kl__answer_rows(const struct kl__rows *rows, const struct kl_plan *plan, const struct kl__workspace *ws,
+    struct kl_sink *to, struct kl_err *err);
 
 #endif

@@ -107,7 +107,7 @@ static enum kl_rc list_given(struct kl__run *r, const struct kl__stmt *s, struct
     }
     for (const struct kl__stmt *before = s - s->place; before < s; before++) {
         if (before->given != NULL) {
-            list[ctx->n_given++] = (struct kl_given){before->step->name, before->given};
+            list[ctx->n_given++] = (struct kl_given){before->step->name, before->given, before->bound.plan};
         }
     }
     ctx->given = list;

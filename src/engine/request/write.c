@@ -17,6 +17,21 @@ void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__writ
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
 }
 
+/* Rejects a provisional _seq among the rows that the query of an INSERT has returned. */
+static enum kl_rc check_stored_seqs(const struct kl_plan *query, const struct kl__rows *rows, struct kl_err *err) {
+    for (size_t i = 0; i < rows->n_cols; i++) {
+        struct kl__rows_pos pos = {0};
+        const struct kl_val *vals;
+        bool is_seq = kl_plan_output_is_seq(query, rows->cols, rows->n_cols, i);
+        while (is_seq && (vals = kl__rows_next(rows, &pos)) != NULL) {
+            if (!vals[i].null) {
+                KL_TRY(kl_check_committed_seq(vals[i].i, err));
+            }
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err) {
     struct kl_bound q;
     if (x->given == NULL) {
@@ -32,14 +47,14 @@ enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__wo
         kl_err_hint(err, "name them: INSERT INTO %s (a, b) SELECT x, y FROM ..", p->table->qualified.ptr);
         return KL_E_INVALID_SQL;
     }
-    return KL_OK;
+    return check_stored_seqs(q.plan, x->given, err);
 }
 
 enum kl_rc kl__write_answer(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
     const struct kl_plan *p = x->bound->plan;
     if (p->write->n_returning > 0) {
-        return kl__answer_rows(x->returning, ws, r->x->sink, err);
+        return kl__answer_rows(x->returning, p, ws, r->x->sink, err);
     }
     const char *verb = p->kind == KL_PLAN_INSERT ? "Inserted" : p->kind == KL_PLAN_UPDATE ? "Updated" : "Deleted";
     uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0); /* PostgreSQL counts matches */

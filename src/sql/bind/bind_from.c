@@ -118,7 +118,7 @@ static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_
     struct kl_planner *p = to->s->p;
     PgQuery__ParseResult *tree;
     KL_TRY(kl_planner__charge(p, strlen(n->view->view_sql)));
-    KL_TRY(kl_pg__parse(n->view->view_sql, false, &tree, p->err));
+    KL_TRY(kl_sql__parse_view(to->s->b.ctx, n->view, &tree, p->err));
     enum kl_rc rc = tree->n_stmts == 1 ? bind_view_text(to, tree->stmts[0]->stmt, n) : kl_planner__decline(p, "a view");
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;

@@ -351,6 +351,9 @@ static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth
         name = last_string(n->a_indirection->indirection, n->a_indirection->n_indirection);
         return name ? name : name_of(n->a_indirection->arg, strength, depth + 1);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
+        if (n->func_call->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(n->func_call), KL_COMMITTED_SEQ)) {
+            return name_of(n->func_call->args[0], strength, depth + 1); /* the statement did not write this call */
+        }
         name = last_string(n->func_call->funcname, n->func_call->n_funcname);
         break;
     case PG_QUERY__NODE__NODE_A_EXPR:

@@ -213,6 +213,20 @@ enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where
 /* The same for a SELECT and what is inside its FROM, WITH and set operations. */
 enum kl_rc kl_sql__check_deleted_select(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
+/* ---- seq_columns.c ---- */
+#define KL_COMMITTED_SEQ ":committed_seq" /* the function that rejects a provisional _seq */
+struct kl_seq_outputs {
+    const struct kl_seq_output *result, *source; /* of SELECT or RETURNING; of the query of an INSERT */
+    size_t n_result, n_source;
+};
+/* Finds the result columns of a statement that hold a _seq, and adds a check to the tree wherever a _seq is stored or
+ * computed with. The lists in *ret are allocated in `arena`. */
+enum kl_rc kl_sql__track_seq(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *statement,
+    struct kl_arena *arena, struct kl_seq_outputs *ret, struct kl_err *err);
+/* Parses the query of a view and adds the same checks. The caller frees the tree as for kl_pg__parse. */
+enum kl_rc kl_sql__parse_view(
+    const struct kl_sql_ctx *ctx, const struct kl_table *view, PgQuery__ParseResult **ret, struct kl_err *err);
+
 /* ---- bind_star.c ---- */
 struct kl_star_column {
     const char *rel; /* NULL: without qualifier */

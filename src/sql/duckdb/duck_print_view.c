@@ -125,7 +125,7 @@ enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int positio
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, position, "views are nested too deeply (at most %d levels)", KL_DP_MAX_VIEWS);
     }
-    KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));
+    KL_TRY(kl_sql__parse_view(p->ctx, view, &tree, p->err));
     PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     enum kl_rc rc = n && n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT
                         ? in_its_world(p, view, n->select_stmt, ret)

@@ -151,6 +151,8 @@ void kl_expr_print(const struct kl_expr *e, struct kl_buf *out);
 
 /* ---- evaluating ---- */
 enum kl_rc kl_expr_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
+/* Returns KL_E_UNSUPPORTED if `seq` is the provisional _seq of a row that is not committed yet. */
+enum kl_rc kl_check_committed_seq(int64_t seq, struct kl_err *err);
 /* A WHERE clause: true only for TRUE (NULL counts as false). e NULL: true. */
 enum kl_rc kl_expr_test_row(const struct kl_expr *e, struct kl_eval *ev, bool *ret, struct kl_err *err);
 

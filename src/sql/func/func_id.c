@@ -1,6 +1,7 @@
 /* Who asks, and identifiers. An identifier that is text may still become the uuid of a column it is
  * assigned to. */
 #include "sql/func/family.h"
+#include "store/store.h"
 
 static enum kl_rc need(const void *p, const char *what, struct kl_err *err) {
     return p ? KL_OK : kl_fail(err, KL_E_EXEC, "there is no %s to evaluate this expression with", what);
@@ -57,4 +58,19 @@ enum kl_rc kl_func__ulid(KL_FUNC_ARGS) {
     KL_TRY(need(ev->ids, "id generator", err));
     kl_ulid(ev->ids, text);
     return give_text(ev, text, 26, ret, err);
+}
+
+enum kl_rc kl_check_committed_seq(int64_t seq, struct kl_err *err) {
+    if (seq < KL_OWN_SEQ || seq - KL_OWN_SEQ > UINT32_MAX) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "cannot store or compute with the _seq of a row that is not committed yet");
+    kl_err_hint(err, "The commit assigns the final _seq. Select the column unchanged, or use it after the commit.");
+    return KL_E_UNSUPPORTED;
+}
+
+/* Returns its argument, a _seq, unless that is provisional. bind/seq_columns.c inserts the calls. */
+enum kl_rc kl_func__committed_seq(KL_FUNC_ARGS) {
+    *ret = args[0];
+    return kl_check_committed_seq(args[0].i, err);
 }

@@ -424,6 +424,12 @@ struct kl_plan_constraints {
     bool deferred;
 };
 
+/* A result column that holds a _seq, which is provisional for rows that the transaction has written. */
+struct kl_seq_output {
+    const char *name; /* of a column that * stands for; NULL: `place` identifies it */
+    int place;        /* from 0; negative: from the end */
+};
+
 struct kl_plan {
     _Atomic uint32_t refs;
     enum kl_plan_kind kind;
@@ -461,6 +467,8 @@ struct kl_plan {
     const struct kl_plan_file *file; /* COPY_TO */
     const struct kl_slice *columns;  /* CREATE VIEW, CREATE TABLE AS: names given for the query's columns */
     size_t n_columns;
+    const struct kl_seq_output *seq_outputs; /* of SELECT or RETURNING; use kl_plan_output_is_seq */
+    size_t n_seq_outputs;
     uint32_t index_id;
     union {
         struct kl_select *select;
@@ -501,6 +509,8 @@ static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_step
 /* The tables that it names, one by one, some perhaps twice: `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`.
  * With those of a native SELECT's version for DuckDB; not those of policies, nor of a write's query. */
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position);
+/* Returns true if column i of the plan's n result columns holds a _seq. */
+bool kl_plan_output_is_seq(const struct kl_plan *p, const struct kl_sink_col *cols, size_t n, size_t i);
 const char *kl_plan_kind_name(enum kl_plan_kind k);
 
 /* A plan cache belongs to one thread. */
@@ -518,6 +528,7 @@ enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
 struct kl_given {
     struct kl_slice name;
     struct kl_table *table;
+    const struct kl_plan *plan; /* of that step */
 };
 struct kl_sql_ctx {
     const struct kl_given *given;

@@ -26,13 +26,51 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     }
 }
 
+/* Copies a list of _seq columns into the plan. */
+static enum kl_rc keep_seq_outputs(
+    struct kl_plan *plan, const struct kl_seq_output *list, size_t n, struct kl_err *err) {
+    struct kl_seq_output *copy = KL_ARENA_ARRAY(&plan->arena, struct kl_seq_output, n + 1);
+    if (copy == NULL) {
+        return kl_sql__no_room(err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        copy[i] = list[i];
+        if (list[i].name != NULL && (copy[i].name = kl_arena_printf(&plan->arena, "%s", list[i].name)) == NULL) {
+            return kl_sql__no_room(err);
+        }
+    }
+    plan->seq_outputs = copy;
+    plan->n_seq_outputs = n;
+    return KL_OK;
+}
+
+/* Binds the statement, and records which of its result columns hold a _seq. */
+static enum kl_rc bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
+    struct kl_plan *plan, struct kl_err *err) {
+    struct kl_seq_outputs seq;
+    struct kl_arena scratch;
+    kl_arena_init(&scratch, 0);
+    enum kl_rc rc = kl_sql__track_seq(ctx, in, n, &scratch, &seq, err);
+    if (rc == KL_OK) {
+        rc = bind_node(ctx, in, n, plan, err);
+    }
+    if (rc == KL_OK) {
+        rc = keep_seq_outputs(plan, seq.result, seq.n_result, err);
+    }
+    if (rc == KL_OK && plan->kind == KL_PLAN_INSERT && plan->write->query != NULL) {
+        rc = keep_seq_outputs(plan->write->query, seq.source, seq.n_source, err);
+    }
+    kl_arena_deinit(&scratch);
+    return rc;
+}
+
 enum kl_rc kl_sql__bind_query(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, struct kl_plan **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(in->text, in->plain, &tree, err));
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
     enum kl_rc rc = tree->n_stmts == 1 && tree->stmts[0]->stmt
-                        ? bind_node(ctx, in, tree->stmts[0]->stmt, plan, err)
+                        ? bind_statement(ctx, in, tree->stmts[0]->stmt, plan, err)
                         : kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && in->inferred) {
