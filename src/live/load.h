@@ -85,6 +85,12 @@ enum kl_rc kl_live__load_read(struct kl_live__load *ld);
 static inline bool kl_live__load_tells_sets(const struct kl_live__load *ld) {
     return ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED;
 }
+/* Returns true if the sets of the policies are known to have changed since `from`. */
+static inline bool kl_live__load_sets_differ(const struct kl_live__load *ld) {
+    return ld->old_sets != NULL && ld->old_sets != ld->sets;
+}
+/* Sets *ret to whether the policies showed the row at `from`, given that they show it now. In the pool. */
+enum kl_rc kl_live__load_was_shown(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret);
 static inline bool kl_live__load_is_old(const struct kl_live__load *ld) {
     return kl_clock_mono_ms() >= ld->snap_due_ms;
 }

@@ -82,7 +82,7 @@ static bool is_due(const struct kl_live__load *ld, int64_t began) {
 static enum kl_rc has_open_chain(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     struct kl_live__read read = rows_after_cursor(ld, true);
-    read.sees_all = ld->old_sets != NULL && ld->old_sets != ld->sets; /* either of them may show the row */
+    read.sees_all = kl_live__load_sets_differ(ld); /* either of them may show the row */
     *ret = false;
     enum kl_rc rc = kl_live__reader_open(ld, &r, read);
     while (rc == KL_OK && !*ret) {
@@ -131,7 +131,7 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
     ld->first_due_ms = kl_clock_mono_ms() + FIRST_BATCH_MS;
     ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->o.max_snapshot_ms : INT64_MAX;
     ld->phase = catch_up ? KL_LIVE__CHANGES : ld->mode == KL_LIVE__LOAD_RESUME ? KL_LIVE__MIXED : KL_LIVE__ROWS;
-    if (catch_up && ld->old_sets != NULL && ld->old_sets != ld->sets) {
+    if (catch_up && kl_live__load_sets_differ(ld)) {
         ld->phase = KL_LIVE__LEFT_CHANGED;
     }
     return KL_OK;
@@ -186,9 +186,9 @@ static enum kl_live__change resumed_change(
     return r->row.deleted ? deletion(ld, r) : match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
 }
 
+/* known: the client may have an earlier version of the row. */
 static enum kl_live__change caught_up_change(
-    const struct kl_live__load *ld, const struct kl_live__reader *r, bool match) {
-    bool known = r->origin <= ld->from;
+    const struct kl_live__load *ld, const struct kl_live__reader *r, bool match, bool known) {
     if (r->row.deleted) {
         return known ? deletion(ld, r) : KL_LIVE__NOTHING;
     }
@@ -207,7 +207,11 @@ static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader 
         if (!r->row.deleted) {
             KL_TRY(kl_live__reader_test(ld, r, &match));
         }
-        KL_TRY(kl_live__load_add_change(ld, &ld->page, &r->row, caught_up_change(ld, r, match)));
+        bool known = r->origin <= ld->from;
+        if (known) {
+            KL_TRY(kl_live__load_was_shown(ld, &r->row, &known));
+        }
+        KL_TRY(kl_live__load_add_change(ld, &ld->page, &r->row, caught_up_change(ld, r, match, known)));
         ld->cursor = r->row.seq;
         if (kl_live__load_page_full(ld)) {
             return KL_OK;

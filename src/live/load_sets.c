@@ -17,7 +17,8 @@ static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const
 
 /* ---- can changes be told? ---- */
 
-/* Whether a row since `from` is hidden now, while the client may have a version of it that was not. */
+/* Sets *ret if a row has changed since `from` and the client may have an earlier version whose visibility is unknown.
+ * That is the case if the policy's columns may have changed, and either the row is hidden now or the sets differ. */
 static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     bool moved = ld->rows_moved > ld->from;
@@ -25,7 +26,10 @@ static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
         ld, &r, (struct kl_live__read){.after = ld->from, .upto = ld->upto, .tombstones = true, .sees_all = true});
     while (rc == KL_OK && !*ret && (rc = kl_live__reader_next(ld, &r)) == KL_OK) {
         bool shown = r.origin != 0;
-        rc = shown && moved && r.origin <= ld->maybe_from ? is_shown(ld, ld->sets, r.row.vals, &shown) : KL_OK;
+        if (shown && moved && r.origin <= ld->maybe_from) {
+            rc = is_shown(ld, ld->sets, r.row.vals, &shown);
+            shown = shown && !kl_live__load_sets_differ(ld);
+        }
         *ret = !shown;
     }
     kl_live__reader_close(&r);
@@ -94,6 +98,11 @@ enum kl_rc kl_live__policies_need_resync(struct kl_live__load *ld, bool *ret) {
 }
 
 /* ---- rows that come and go ---- */
+
+enum kl_rc kl_live__load_was_shown(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret) {
+    *ret = true;
+    return kl_live__load_sets_differ(ld) ? is_shown(ld, ld->old_sets, row->vals, ret) : KL_OK;
+}
 
 /* False when the filter names the only column that the policies read, and none of its values has changed sides: a
  * subscription to one room reads nothing when its user joins another. */
