@@ -110,18 +110,27 @@ static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool res
     size_t n = kl_live__result_count(r->result), most = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
     struct kl_live__batch b = {.has_more = true, .last_seq = r->seq};
     struct kl_buf rows;
+    int64_t first_seq = 0;
+    size_t n_sent = 0;
+    if (!resync && s->options != NULL && s->options->from < 0 && s->options->last_rows >= 0) {
+        first_seq = kl_live__result_newest_from(r->result, (size_t)s->options->last_rows);
+    }
     kl_buf_init(&rows, 0);
     for (size_t i = 0; i < n; i++) {
+        if (first_seq > 0 && kl_live__result_seq(r->result, i) < first_seq) {
+            continue;
+        }
         if (in_batch == most || rows.len >= KL_LIVE__BATCH_BYTES) {
             send_batch(r, s, resync, &rows, &b);
             in_batch = 0;
         }
         kl_buf_puts(&rows, in_batch++ > 0 ? "," : "");
         kl_live__result_row(r->result, i, &rows);
+        n_sent++;
     }
     b.has_more = false;
     send_batch(r, s, resync, &rows, &b);
-    kl_count(&s->rows, n);
+    kl_count(&s->rows, n_sent);
     kl_buf_deinit(&rows);
 }
 
@@ -195,6 +204,7 @@ static void run_query(struct kl_task *t) {
     r->seq = seq;
     r->turns_us = INT64_MAX;
     kl_err_clear(&r->err);
+    kl_live__result_expect_seq(r->result, q->plan->has_row_seq);
     r->rc = kl_engine_query(e, &run, &r->err);
     if (r->rc == KL_OK) {
         r->renewed = kl_live__result_renewed(r->result);

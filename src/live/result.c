@@ -19,6 +19,8 @@ struct kl_live__result {
     bool renewed;             /* the columns have changed since rows were adopted */
     struct kl_buf labels;     /* "name": of each column, separated as cells are */
     struct kl_buf text, rows; /* of the current or the last run */
+    bool has_seq;             /* runs have one more column, the _seq of the row */
+    struct kl_buf seqs;       /* those values, as int64_t, of the current or the last run */
     bool ended;
     struct kl_live__text_rows last; /* the result; owns its memory */
     size_t n_row_key;
@@ -129,8 +131,9 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
     kl_buf_clear(&r->text);
     kl_buf_clear(&r->rows);
+    kl_buf_clear(&r->seqs);
     r->ended = false;
-    return take_cols(r, cols, n, err);
+    return take_cols(r, cols, n - r->has_seq, err);
 }
 
 static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
@@ -145,7 +148,10 @@ static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct 
     row.len = (uint32_t)(r->text.len - row.at);
     row.hash = kl_slice_hash(kl_slice(r->text.data + row.at, row.len));
     kl_buf_append(&r->rows, &row, sizeof(row));
-    if (r->text.failed || r->rows.failed || r->text.len + r->rows.len > r->max_bytes) {
+    if (r->has_seq) {
+        kl_buf_append(&r->seqs, &vals[r->n_cols].i, sizeof(int64_t));
+    }
+    if (r->text.failed || r->rows.failed || r->seqs.failed || r->text.len + r->rows.len > r->max_bytes) {
         return kl_fail(err, KL_E_TOO_LARGE, "the rows of a live query may take %zu bytes: add a condition or a LIMIT",
             r->max_bytes);
     }
@@ -159,6 +165,27 @@ static void end_run(struct kl_sink *s, uint64_t n) {
 
 struct kl_sink *kl_live__result_sink(struct kl_live__result *r) {
     return &r->sink;
+}
+
+void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq) { r->has_seq = has_seq; }
+
+int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i) {
+    return r->has_seq ? ((const int64_t *)r->seqs.data)[i] : 0;
+}
+
+static int compare_descending(const void *a, const void *b) {
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x < y) - (x > y);
+}
+
+int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
+    if (!r->has_seq || n >= r->last.n) {
+        return 0;
+    }
+    kl_autofree int64_t *sorted = kl_xmalloc(r->seqs.len);
+    memcpy(sorted, r->seqs.data, r->seqs.len);
+    qsort(sorted, r->last.n, sizeof(*sorted), compare_descending);
+    return sorted[n] + 1;
 }
 
 /* ---- life ---- */
@@ -175,6 +202,7 @@ struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_ro
     kl_buf_init(&r->labels, NAMES_BYTES / 2);
     kl_buf_init(&r->text, max_bytes);
     kl_buf_init(&r->rows, max_bytes);
+    kl_buf_init(&r->seqs, max_bytes);
     return r;
 }
 
@@ -183,6 +211,7 @@ void kl_live__result_free(struct kl_live__result *r) {
         free_last(r);
         kl_buf_deinit(&r->text);
         kl_buf_deinit(&r->rows);
+        kl_buf_deinit(&r->seqs);
         kl_buf_deinit(&r->labels);
         free(r->cols);
         free(r);
@@ -217,7 +246,7 @@ void kl_live__result_adopt(struct kl_live__result *r) {
 
 size_t kl_live__result_bytes(const struct kl_live__result *r) {
     size_t n = r->last.n, text = n > 0 ? r->last.rows[n - 1].at + r->last.rows[n - 1].len : 0;
-    return sizeof(*r) + n * sizeof(*r->last.rows) + text + r->rows.cap + r->text.cap + r->labels.cap +
+    return sizeof(*r) + n * sizeof(*r->last.rows) + text + r->rows.cap + r->text.cap + r->seqs.cap + r->labels.cap +
            r->n_cols * sizeof(*r->cols);
 }
 

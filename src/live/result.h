@@ -22,6 +22,13 @@ void kl_live__result_free(struct kl_live__result *r); /* accepts NULL */
 /* Takes the rows of a run. A new run discards an unfinished one. KL_E_TOO_LARGE past the limit. Lives in the result. */
 struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
 
+/* Declares whether the next run has the _seq of each row as an additional last column, which is not part of the result. */
+void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq);
+/* Returns the _seq of row i after a successful run, or 0 if the run had no such column. */
+int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);
+/* Returns a value that the _seq of exactly the newest n rows reaches, or 0 if that includes all rows. */
+int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n);
+
 /* The columns, known once a run has begun. Names are made unique, since they are the keys of JSON rows: "id",
  * "id_2". */
 const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, size_t *ret_n);

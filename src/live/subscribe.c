@@ -92,9 +92,9 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
             (long long)o->last_rows, (long long)kl_live__sub_batch_size(s));
         return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED", text);
     }
-    if (last_rows && kl_live__query_is_rerun(q)) {
+    if (last_rows && kl_live__query_is_rerun(q) && !q->plan->has_row_seq) {
         return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
-            "last_rows is for rows of one table, without NOW(); use ORDER BY .. DESC LIMIT n in this query");
+            "last_rows is for rows of one table; use ORDER BY .. DESC LIMIT n in this query");
     }
     if (!kl_live__sub_count(s)) {
         return refuse_request(

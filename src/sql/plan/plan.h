@@ -460,7 +460,8 @@ struct kl_plan {
     const uint16_t *row_key; /* SUBSCRIBE with a query: output columns that tell its rows apart, the primary key of its
                                 table; NULL: none do */
     size_t n_row_key;
-    bool is_window; /* SUBSCRIBE with a query that reads the clock: time alone only lets rows leave */
+    bool is_window;   /* SUBSCRIBE with a query that reads the clock: time alone only lets rows leave */
+    bool has_row_seq; /* SUBSCRIBE: the last column of its query is the _seq of the row, which clients do not get */
     const struct kl_live_order *order; /* SUBSCRIBE; none either when clients cannot sort by it */
     size_t n_order;
     const char *notice;              /* CREATE TABLE: what it asks for and does not get; NULL: nothing */

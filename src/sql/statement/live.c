@@ -313,6 +313,20 @@ static enum kl_rc find_row_key(
     return KL_OK;
 }
 
+/* Appends the row's _seq to the select list of s, a copy, so that last_rows can find the newest rows. */
+static enum kl_rc add_row_seq(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err) {
+    PgQuery__Node **list = KL_ARENA_ARRAY(&plan->arena, PgQuery__Node *, s->n_target_list + 1);
+    PgQuery__Node *seq = kl_pg__column_node(&plan->arena, NULL, "_seq", -1);
+    PgQuery__Node *target = kl_sql__hidden_target(&plan->arena, seq, 0);
+    if (!list || !seq || !target) {
+        return kl_sql__no_room(err);
+    }
+    memcpy(list, s->target_list, s->n_target_list * sizeof(*list));
+    list[s->n_target_list++] = target;
+    s->target_list = list;
+    return KL_OK;
+}
+
 static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     /* * is without _seq: clients take it for the order of events, which that of such rows is not */
@@ -320,6 +334,9 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     PgQuery__SelectStmt ordered = *s;
     again.declared = true;
     KL_TRY(kl_sql__order_again(plan, &ordered, err));
+    if (plan->has_row_seq) {
+        KL_TRY(add_row_seq(plan, &ordered, err));
+    }
     KL_TRY(kl_sql__new_select(ctx, &again, &ordered, &plan->query, err));
     const struct kl_plan *q = plan->query;
     KL_TRY(check_uses(q, err));
@@ -364,5 +381,6 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
+    plan->has_row_seq = rc == KL_OK && s->n_target_list > 0; /* only the clock prevents following rows one by one */
     return bind_rerun(ctx, in, s, plan, err);
 }

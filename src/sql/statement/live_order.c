@@ -79,7 +79,7 @@ static bool find_column(const PgQuery__SelectStmt *s, const PgQuery__Node *key, 
     return false;
 }
 
-static PgQuery__Node *hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number) {
+PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number) {
     PgQuery__Node *n = kl_pg__new_node(arena, PG_QUERY__NODE__NODE_RES_TARGET);
     PgQuery__ResTarget *t = KL_ARENA_NEW(arena, PgQuery__ResTarget);
     char *name = kl_arena_alloc(arena, NAME_BYTES);
@@ -119,7 +119,7 @@ enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, str
             order[i].hidden = true;
             order[i].name = KL_SLICE_NONE;
             order[i].place = (int)hidden++;
-            list[n + hidden - 1] = hidden_target(&plan->arena, key, hidden);
+            list[n + hidden - 1] = kl_sql__hidden_target(&plan->arena, key, hidden);
             if (!list[n + hidden - 1]) {
                 return kl_sql__no_room(err);
             }

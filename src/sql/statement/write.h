@@ -26,6 +26,8 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
 enum kl_rc kl_sql__order_new(
     const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err);
 enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err);
+/* Returns a select list entry for `key`, named _order_<number>, or NULL if the arena is full. */
+PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number);
 /* Views and system tables are closed, then the role. verb: "insert". */
 enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err); /* a value other than DEFAULT */
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err);
