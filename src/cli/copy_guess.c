@@ -5,6 +5,7 @@
 #include <ctype.h>
 
 #define DOUBLE_DIGITS 15
+#define WIDE 19 /* the precision of a BIGINT guess that has seen a value which a DOUBLE would round */
 
 /* PostgreSQL writes t and f. */
 static bool is_word(struct kl_slice text) {
@@ -77,13 +78,16 @@ struct kl_type kl_copy__guess(struct kl_type so_far, const struct kl_copy_cell *
     /* A reader of JSON hands a value for a JSON column on as it stands, a text with its quotes. */
     struct kl_type type = {.id = shape(cell, quotes_are_texts && so_far.id != KL_T_JSON)};
     kl_arena_init(&arena, 2 * KL_COPY_ROW_MAX);
-    if (kl_val_parse(type, cell->text, &arena, &v, NULL) != KL_OK) {
+    if (kl_val_parse(type, cell->text, &arena, &v, NULL) != KL_OK || !kl_copy_keeps_digits(type.id, cell->text)) {
         type = KL_TYPE(TEXT);
     }
     kl_arena_deinit(&arena);
+    if (so_far.precision == WIDE || (type.id == KL_T_BIGINT && !kl_copy_keeps_digits(KL_T_DOUBLE, cell->text))) {
+        type.precision = WIDE;
+    }
     if (so_far.id == KL_T_NULL || so_far.id == type.id) {
         return type;
     }
-    bool numbers = kl_type_is_number(so_far.id) && kl_type_is_number(type.id);
+    bool numbers = kl_type_is_number(so_far.id) && kl_type_is_number(type.id) && type.precision != WIDE;
     return numbers ? KL_TYPE(DOUBLE) : KL_TYPE(TEXT);
 }

@@ -25,10 +25,11 @@ struct import {
     struct kl_buf header;           /* of the file, for the rejected rows */
     char id[64];
     struct kl_load *load;
-    bool terminal;  /* standard error is one */
-    bool in_memory; /* a STREAM table */
-    char *parquet;  /* where such a file is */
-    int kept;       /* what came from elsewhere, for as long as it is read; -1: nothing */
+    bool terminal;      /* standard error is one */
+    bool in_memory;     /* a STREAM table */
+    bool checks_digits; /* rows with a value that would be rounded are rejected */
+    char *parquet;      /* where such a file is */
+    int kept;           /* what came from elsewhere, for as long as it is read; -1: nothing */
     char *rejected_path;
     FILE *rejected;
     uint64_t n_read, n_rejected, n_existing; /* existing: of the rejected, those whose key is there */
@@ -306,12 +307,39 @@ static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *wh
     }
 }
 
+/* Returns true if --create has chosen the types from a sample, and one of them could round a later value. */
+static bool checks_digits(const struct import *m) {
+    for (size_t i = 0; m->o->create != NULL && m->o->format != KL_COPY_PARQUET && i < m->columns.n; i++) {
+        uint8_t type = m->columns.all[i].type.id;
+        if (type == KL_T_DOUBLE || type == KL_T_TIMESTAMP || type == KL_T_DATETIME) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns the name of a column that would round its value in this row, or NULL. */
+static const char *rounded_column(const struct import *m, const struct kl_copy_row *row) {
+    for (size_t i = 0; m->checks_digits && i < m->columns.n; i++) {
+        const struct kl_copy_column *c = &m->columns.all[i];
+        bool has_value = row->cells[i].kind == KL_COPY_PLAIN || row->cells[i].kind == KL_COPY_QUOTED;
+        if (has_value && !kl_copy_keeps_digits(c->type.id, row->cells[i].text)) {
+            return c->name;
+        }
+    }
+    return NULL;
+}
+
 static enum kl_rc take_row(void *ctx, const struct kl_copy_row *row, struct kl_err *err) {
     struct import *m = ctx;
     enum kl_rc rc = KL_OK;
     m->n_read++;
+    const char *rounded = row->fault == NULL ? rounded_column(m, row) : NULL;
     if (row->fault != NULL) {
         kl_load_refuse(m->load, row->line, row->raw, row->fault);
+    } else if (rounded != NULL) {
+        kl_autofree char *why = kl_xprintf("the type of column \"%s\" would round the value", rounded);
+        kl_load_refuse(m->load, row->line, row->raw, why);
     } else {
         rc = kl_load_row(m->load, row->raw, row->line, err);
     }
@@ -327,7 +355,8 @@ static enum kl_rc take_rows(struct import *m, struct kl_err *err) {
         return kl_copy__parquet_read(m->parquet, &to, err);
     }
     m->reader.names = &m->columns;
-    m->reader.whole = true;
+    m->checks_digits = checks_digits(m);
+    m->reader.whole = !m->checks_digits;
     while (rc == KL_OK && (rc = kl_copy_next(&m->reader, &row, err)) == KL_OK) {
         rc = take_row(m, &row, err);
     }

@@ -116,6 +116,13 @@ enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err);
 /* A value as the text format has it; not NULL, which is \N. */
 void kl_copy_put_text(struct kl_buf *out, struct kl_slice text, char delimiter);
 
+/* ---- type inference (digits.c) ---- */
+/* Returns false if reading the string as a BIGINT, DOUBLE or temporal type would round it or overflow. Returns true for
+ * other types and for strings that are not numbers. */
+bool kl_copy_keeps_digits(uint8_t type, struct kl_slice text);
+/* Counts the digits that a DECIMAL needs before and after the point. Returns false if the string is not a number. */
+bool kl_copy_count_digits(struct kl_slice text, int64_t *ret_whole, int64_t *ret_scale);
+
 /* ---- inside copy/ ---- */
 void kl_copy__decode(struct kl_copy_input *in, struct kl_slice piece);
 void kl_copy__decoder_free(struct kl_copy_decoder *d);

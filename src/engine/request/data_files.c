@@ -5,20 +5,17 @@
  *
  *     (SELECT "a", CAST("b" AS JSON) AS "b" FROM read_parquet(['..', '..']))
  *
- * whose columns the files were asked for. Objects whose members are wanted as texts come whole, and a function of ours
- * takes them apart: DuckDB reads the numbers of JSON as DOUBLE, of which 15 digits are certain.
+ * with the columns that data_columns.c chooses.
  *
  * A file that breaks the instance breaks nothing else. */
 #include "engine/request/data_files.h"
+#include "engine/request/data_columns.h"
 #include "engine/request/read_parquet.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define COLUMNS_BYTES ((size_t)1 << 20)
-/* DuckDB looks for the form of a file in its first lines, or in so much of a line that does not end. It does so dozens
- * of times, and hears of no timeout meanwhile. A line has at most 2,000,000 bytes. */
-#define CSV_BUFFER_BYTES 2100000
 
 struct kl__data_files {
     struct kl__run *run;
@@ -34,47 +31,6 @@ struct kl__data_files {
 
 /* ---- what reads them ---- */
 
-struct columns {
-    struct kl_sink sink;
-    struct kl_buf *out;
-    size_t n;
-    bool members; /* of "json", as texts */
-};
-
-static enum kl_rc columns_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    return n >= 2 ? KL_OK : kl_fail(err, KL_E_INTERNAL, "the columns of a file were not told");
-}
-
-static bool is_nested(struct kl_slice type) {
-    return type.ptr[type.len - 1] == ']' || kl_slice_starts_with(type, KL_S("STRUCT(")) ||
-           kl_slice_starts_with(type, KL_S("MAP(")) || kl_slice_starts_with(type, KL_S("UNION("));
-}
-
-/* A row of DESCRIBE: name, type and more. */
-static enum kl_rc columns_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    struct columns *c = KL_CONTAINER_OF(s, struct columns, sink);
-    struct kl_slice name = kl_val_slice(&vals[0]), type = kl_val_slice(&vals[1]);
-    bool nested = type.len > 0 && is_nested(type);
-    kl_buf_puts(c->out, c->n++ > 0 ? ", " : "");
-    if (c->members) {
-        kl_buf_puts(c->out, "kl_n_json_as_text_tt(\"json\", ");
-        kl_text_to_sql(name, c->out);
-        kl_buf_puts(c->out, ") AS ");
-        nested = false;
-    }
-    kl_buf_puts(c->out, nested ? "CAST(" : "");
-    kl_name_to_sql(name, c->out);
-    if (nested) {
-        kl_buf_puts(c->out, " AS JSON) AS ");
-        kl_name_to_sql(name, c->out);
-    }
-    return c->n <= KL_DUCK_MAX_COLS
-               ? KL_OK
-               : kl_fail(err, KL_E_TOO_LARGE, "the files have more than %d columns", KL_DUCK_MAX_COLS);
-}
-
-static void columns_end(struct kl_sink *s, uint64_t n) {}
-
 static void put_files(const struct kl__data_files *f, size_t from, struct kl_buf *out) {
     kl_buf_putc(out, '[');
     for (size_t i = from; i < f->list.n; i++) {
@@ -84,58 +40,26 @@ static void put_files(const struct kl__data_files *f, size_t from, struct kl_buf
     kl_buf_putc(out, ']');
 }
 
-/* read_csv(['..'], delim = ';') */
-static void put_reader(
-    const struct kl__data_files *f, const struct kl_plan_file *file, size_t from, struct kl_buf *out) {
-    static const char *const readers[] = {"read_parquet", "read_csv", "read_json"};
-    kl_buf_printf(out, "%s(", readers[file->format]);
-    put_files(f, from, out);
-    kl_buf_printf(out, ", hive_partitioning = false%s", f->list.n - from > 1 ? ", union_by_name = true" : "");
-    if (file->format == KL_DATA_CSV) { /* "" is an empty text, nothing is NULL */
-        kl_buf_puts(out, ", allow_quoted_nulls = false");
-        kl_buf_printf(out, ", buffer_size = %d", CSV_BUFFER_BYTES);
-        kl_buf_puts(out, file->all_text ? ", all_varchar = true" : "");
-        kl_buf_puts(out, file->header == KL_HEADER_UNSAID ? ""
-                         : file->header == KL_HEADER_YES  ? ", header = true"
-                                                          : ", header = false");
-    }
-    if (file->delimiter != '\0') {
-        kl_buf_printf(out, ", delim = '%s%c'", file->delimiter == '\'' ? "'" : "", file->delimiter);
-    }
-    kl_buf_putc(out, ')');
-}
-
-static enum kl_rc check_decimals(const struct kl__data_files *f, size_t from, struct kl_err *err) {
-    struct kl_buf files = {0};
-    put_files(f, from, &files);
-    enum kl_rc rc = kl_duck_check_decimals(f->duck, kl_buf_view(&files), &f->run->ctx.until, err);
-    kl_buf_deinit(&files);
-    return kl__data_files_explain(f, rc, err);
-}
-
+/* Writes the subquery for one reader, whose files are those of the list from position `from` on. */
 static enum kl_rc describe_files(
     struct kl__data_files *f, const struct kl_plan_file *file, size_t from, struct kl_buf *out, struct kl_err *err) {
-    struct kl_buf reader = {0}, sql = {0};
-    struct columns c = {.sink = {columns_begin, columns_row, columns_end, NULL},
-        .out = out,
-        .members = file->format == KL_DATA_JSON && file->all_text};
-    KL_TRY(file->format == KL_DATA_PARQUET ? check_decimals(f, from, err) : KL_OK);
-    put_reader(f, file, from, &reader);
-    kl_buf_printf(&sql, "DESCRIBE SELECT * FROM %.*s", KL_FMT(kl_buf_view(&reader)));
-    kl_buf_puts(out, "(SELECT ");
-    const struct kl_duck_query q = {.sql = kl_buf_view(&sql), .until = f->run->ctx.until};
-    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "the names of the files are too long")
-                               : kl__data_files_explain(f, kl_duck_run(f->duck, &q, &c.sink, err), err);
-    if (c.members) {
-        kl_buf_clear(&reader);
-        kl_buf_puts(&reader, "read_json_objects(");
-        put_files(f, from, &reader);
-        kl_buf_putc(&reader, ')');
+    struct kl_buf files = {0};
+    put_files(f, from, &files);
+    const struct kl__data_reader reader = {.duck = f->duck,
+        .file = file,
+        .files = kl_buf_view(&files),
+        .has_several = f->list.n - from > 1,
+        .plan_id = ++f->texts,
+        .until = f->run->ctx.until};
+    enum kl_rc rc = KL_OK;
+    if (file->format == KL_DATA_PARQUET) {
+        rc = kl_duck_check_decimals(f->duck, reader.files, &reader.until, err);
     }
-    kl_buf_printf(out, " FROM %.*s)", KL_FMT(kl_buf_view(&reader)));
-    kl_buf_deinit(&sql);
-    kl_buf_deinit(&reader);
-    return rc == KL_OK && out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the files have too many columns") : rc;
+    if (rc == KL_OK) {
+        rc = kl__data_relation(&reader, out, err);
+    }
+    kl_buf_deinit(&files);
+    return kl__data_files_explain(f, rc, err);
 }
 
 /* ---- opening ---- */

@@ -310,6 +310,10 @@ static void test_types(void **state) {
     assert_int_equal(GUESS("1", "1.5", "-2e-3"), KL_T_DOUBLE);
     assert_int_equal(GUESS("0.1234567890123456"), KL_T_TEXT);
     assert_int_equal(GUESS("0", "0.5"), KL_T_DOUBLE);
+    assert_int_equal(GUESS("9007199254740993", "1", "0.5"), KL_T_TEXT);
+    assert_int_equal(GUESS("0.5", "9007199254740993"), KL_T_TEXT);
+    assert_int_equal(GUESS("1.2345e-320"), KL_T_TEXT);
+    assert_int_equal(GUESS("2026-01-31 10:00:00.123456789"), KL_T_TEXT);
     assert_int_equal(GUESS("007"), KL_T_TEXT);
     assert_int_equal(GUESS("+49"), KL_T_TEXT);
     assert_int_equal(GUESS("-"), KL_T_TEXT);
