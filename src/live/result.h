@@ -22,7 +22,7 @@ void kl_live__result_free(struct kl_live__result *r); /* accepts NULL */
 /* Takes the rows of a run. A new run discards an unfinished one. KL_E_TOO_LARGE past the limit. Lives in the result. */
 struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
 
-/* Declares whether the next run has the _seq of each row as an additional last column, which is not part of the result. */
+/* Declares whether the next run has the _seq of each row as a last column, which is not part of the result. */
 void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq);
 /* Returns the _seq of row i after a successful run, or 0 if the run had no such column. */
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);

@@ -48,6 +48,15 @@ test('at a follower, writes and transactions reach the leader, and reads stay', 
   assert.equal(await other.value('SET ROLE alice; SELECT current_user'), 'alice');
 });
 
+test('at a follower, now() is the same before and after the transaction moves to the leader', async () => {
+  const wire = await connect(followers[0]);
+  await wire.rows('BEGIN');
+  const started = await wire.value('SELECT now()');
+  await wire.rows('CREATE TABLE started (at TIMESTAMPTZ DEFAULT now())');
+  assert.equal(await wire.value('INSERT INTO started VALUES (DEFAULT) RETURNING at'), started);
+  await wire.rows('ROLLBACK');
+});
+
 test("a follower's connection has its last ids, and keeps its temporary tables until it ends", async () => {
   const [stays, leaves] = await Promise.all(followers.map(connect));
   const make = 'CREATE TEMPORARY TABLE own (id SERIAL PRIMARY KEY, v INT); INSERT INTO own (v) VALUES (7), (8)';

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 /* DuckDB looks for the form of a file in its first lines, or in so much of a line that does not end. It does so dozens
- * of times, and hears of no timeout meanwhile. A line has at most 2,000,000 bytes. */
+ * of times, and cannot be interrupted meanwhile. A line has at most 2,000,000 bytes. */
 #define CSV_BUFFER_BYTES 2100000
 #define DECIMAL_DIGITS 38
 

@@ -14,7 +14,7 @@ struct kl__data_reader {
     uint64_t plan_id;      /* not used for any other query of the instance */
     struct kl_until until;
 };
-/* Appends a subquery in DuckDB's SQL that returns the rows of the files. Reads the files, so it runs in the query pool. */
+/* Appends a subquery in DuckDB's SQL that returns the rows of the files. Called in the query pool. */
 enum kl_rc kl__data_relation(const struct kl__data_reader *r, struct kl_buf *out, struct kl_err *err);
 
 #endif

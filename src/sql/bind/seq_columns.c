@@ -5,9 +5,9 @@
  * provisional number, so this pass wraps the operand in a call of :committed_seq, which fails for one.
  *
  * The pass works on the parse tree before binding, so it covers both executors. A _seq remains one through subqueries,
- * WITH, views, set operations, casts to BIGINT, and expressions that return one of their inputs unchanged. Names that do
- * not resolve are ignored here, because the binder reports them. New nodes are allocated with malloc, like the rest of
- * the tree. */
+ * WITH, views, set operations, casts to BIGINT, and expressions that return one of their inputs unchanged. Names that
+ * do not resolve are ignored here, because the binder reports them. New nodes are allocated with malloc, like the rest
+ * of the tree. */
 #include "sql/bind/binder.h"
 
 #include <stdlib.h>
