@@ -319,8 +319,10 @@ static enum kl_rc json(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
     bool any = strcmp(name, "?|") == 0, all = strcmp(name, "?&") == 0;
     const PgQuery__AArrayExpr *keys =
         e->rexpr->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR ? e->rexpr->a_array_expr : NULL;
-    bool list = is_list(p, e->rexpr);
-    bool removes_keys = strcmp(name, "-") == 0 && (list || kl_dp__infer(p, e->rexpr).id == KL_T_JSON);
+    bool list = is_list(p, e->rexpr), open = kl_dp__is_open(p, e->rexpr);
+    uint8_t right = kl_dp__infer(p, e->rexpr).id;
+    bool unknown = right == KL_T_NULL && !open && !list; /* only DuckDB knows whether it is an array */
+    bool removes_keys = strcmp(name, "-") == 0 && (list || unknown || right == KL_T_JSON);
     if (removes_keys) {
         name = ":json_delete_keys";
     }
@@ -328,7 +330,11 @@ static enum kl_rc json(struct kl_dp *p, PgQuery__AExpr *e, const char *name) {
         memcpy(args + 1, keys->elements, keys->n_elements * sizeof(*args));
         n = keys->n_elements + 1;
         name = any ? "?|*" : "?&*";
-    } else if (list && !kl_dp__is_open(p, e->rexpr) && (any || all || removes_keys || name[0] == '#')) {
+    } else if (removes_keys && unknown) {
+        args[1] = kl_pg__call_node(p->arena, "to_json", e->rexpr, e->rexpr, e->location);
+        KL_TRY(args[1] ? KL_OK : kl_dp__nomem(p));
+        args[1]->func_call->n_args = 1;
+    } else if (list && !open && (any || all || removes_keys || name[0] == '#')) {
         /* the function reads an array from JSON */
         args[1] = kl_pg__cast_node(p->arena, e->rexpr, "json");
         KL_TRY(args[1] ? KL_OK : kl_dp__nomem(p));

@@ -217,10 +217,15 @@ enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
     return finish(ev, &out, KL_T_JSON, ret, err);
 }
 
-/* jsonb - text[]: removes the members of an object, or the strings of an array, that equal one of the keys. */
+/* jsonb - text[]: removes the members of an object, or the strings of an array, that equal one of the keys. A JSON
+ * string in place of the array is one key. */
 enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]), k, v;
     struct kl_array keys;
+    if (args[1].len > 0 && args[1].s[0] == '"' && kl_json_valid(kl_val_slice(&args[1]))) {
+        KL_TRY(kl_json_unquote(kl_val_slice(&args[1]), ev->arena, &k, err));
+        return kl_func__json_delete_key(e, ev, (struct kl_val[]){args[0], kl_val_text(k)}, ret, err);
+    }
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(no_delete(json, false, err));
     if (!kl_sql__read_array(kl_val_slice(&args[1]), ev->arena, &keys)) {
