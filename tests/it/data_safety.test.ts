@@ -145,6 +145,7 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
   assert.deepEqual(await wire.rows('SELECT at, count(*) FROM visits GROUP BY at'), [['2026-07-01 12:00:00', '5']]);
   for (const condition of [`at = '${local}'`, `at = TIMESTAMP '${local}'`, `at BETWEEN '${local}' AND '${local}'`,
     'at = t::TIMESTAMP', `at = ANY ('{${local}}')`, `at IN (SELECT * FROM unnest('{${local}}'::TIMESTAMP[]) u)`,
+    `at = ANY (ARRAY['${local}']::TIMESTAMP[])`,
     `at - INTERVAL '2 hours' = '${local}'::TIMESTAMPTZ`, `at - INTERVAL '2 hours' = '${local}' AT TIME ZONE 'UTC'`]) {
     for (const count of ['count(*)', 'cardinality(array_agg(id))']) { // the second one runs in DuckDB
       assert.equal(await wire.value(`SELECT ${count} FROM visits WHERE ${condition}`), '5', `${count}, ${condition}`);

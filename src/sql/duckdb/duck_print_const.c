@@ -313,6 +313,18 @@ enum kl_rc kl_dp__array_text(struct kl_dp *p, PgQuery__Node *n, struct kl_type e
     return KL_OK;
 }
 
+/* Prints ARRAY[...]::timestamp[] with a cast of each element, because DuckDB would apply their offsets. */
+static enum kl_rc timestamp_array(struct kl_dp *p, const PgQuery__AArrayExpr *a) {
+    kl_dp__puts(p, "CAST([");
+    for (size_t i = 0; i < a->n_elements; i++) {
+        PgQuery__Node *cast = kl_pg__cast_node(p->arena, a->elements[i], "timestamp");
+        kl_dp__puts(p, i ? ", " : "");
+        KL_TRY(cast ? kl_dp__expr(p, cast) : kl_dp__nomem(p));
+    }
+    kl_dp__puts(p, "] AS TIMESTAMP[])");
+    return KL_OK;
+}
+
 enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     struct kl_type t;
     bool array;
@@ -331,6 +343,9 @@ enum kl_rc kl_dp__cast(struct kl_dp *p, PgQuery__TypeCast *c) {
     const char *text = kl_pg__text_const(c->arg);
     if (array && (text || kl_dp__open_param(p, c->arg) || kl_dp__infer(p, c->arg).id == KL_T_TEXT)) {
         return kl_dp__array_text(p, c->arg, t);
+    }
+    if (array && p->narrow && t.id == KL_T_TIMESTAMP && c->arg->node_case == PG_QUERY__NODE__NODE_A_ARRAY_EXPR) {
+        return timestamp_array(p, c->arg->a_array_expr);
     }
     if (text && t.id == KL_T_INTERVAL) {
         return interval_literal(p, c->type_name, text, kl_pg__location(c->arg));

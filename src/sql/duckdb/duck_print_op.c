@@ -561,7 +561,12 @@ static enum kl_rc between_pair(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node 
         kl_dp__puts(p, ")");
         return KL_OK;
     }
-    return kl_dp__print(p, "%e BETWEEN %e AND %e)", x, lo, hi);
+    KL_TRY(kl_dp__print(p, "%e BETWEEN ", x));
+    KL_TRY(kl_dp__side(p, lo, x));
+    kl_dp__puts(p, " AND ");
+    KL_TRY(kl_dp__side(p, hi, x));
+    kl_dp__puts(p, ")");
+    return KL_OK;
 }
 
 static enum kl_rc between(struct kl_dp *p, PgQuery__AExpr *e, bool negate, bool symmetric) {

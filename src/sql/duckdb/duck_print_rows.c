@@ -107,6 +107,10 @@ enum kl_rc kl_dp__side(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node *beside)
         PgQuery__Node *cast = kl_pg__cast_node(p->arena, n, kl_pg_types[other.pg].name);
         return cast ? kl_dp__expr(p, cast) : kl_dp__nomem(p);
     }
+    const char *literal = p->narrow && n ? kl_pg__text_const(n) : NULL;
+    if (literal && kl_dp__infer(p, beside).id == KL_T_TIMESTAMP) { /* DuckDB would apply its offset */
+        return kl_dp__literal(p, KL_TYPE(TIMESTAMP), literal, kl_pg__location(n));
+    }
     if (p->plain && n && n->node_case == PG_QUERY__NODE__NODE_PARAM_REF) {
         uint8_t id = kl_dp__infer(p, n).id;
         if ((kl_type_is_number(id) || id == KL_T_BOOLEAN) && kl_type_is_text(kl_dp__infer(p, beside).id)) {
