@@ -37,7 +37,7 @@ const source = /^src\/.*\.[ch]$/;
 // Headers of third parties, each with the one folder that may include it.
 const headers = {
     "rocksdb/c.h": "store", "duckdb.h": "duck", "pg_query.h": "sql", "h2o.h": "net", "curl/curl.h": "web",
-    "histedit.h": "cli", "libstemmer.h": "text", "raft.h": "cluster",
+    "histedit.h": "cli", "libstemmer.h": "text", "raft.h": "cluster", "stringprep.h": "auth",
 };
 
 // The Admin UI, from the ground up.

@@ -188,6 +188,9 @@ struct kl_scram {
 /* Appends a verifier to a bcrypt hash that has none; kl_password_hash does so itself. Takes some milliseconds. */
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]);
 bool kl_scram_of(struct kl_slice hash, struct kl_scram *ret); /* false: it has none */
+/* Returns true if the hash of this password has a verifier that was computed without SASLprep, and differs for that
+ * reason. Takes some milliseconds. */
+bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password);
 /* One that no password opens. Its salt is the same for a name at all times and servers, as that of a real one is. */
 struct kl_tokens;
 void kl_scram_mock(struct kl_tokens *t, struct kl_slice user, struct kl_scram *ret);

@@ -4,8 +4,8 @@
  *
  *     $2b$12$<53 characters> " scram:4096:" base64(salt 16 | StoredKey 32 | ServerKey 32)
  *
- * The password's bytes are taken as they are. Clients normalise it first (SASLprep), which changes none that is ASCII
- * or in Unicode's form NFKC. */
+ * The verifier is computed from the password after SASLprep (RFC 4013), as PostgreSQL and its clients do. Verifiers
+ * written by earlier versions used the password's bytes unchanged; they stay valid until the password is set again. */
 #include "auth/internal.h"
 #include "base/format.h"
 
@@ -13,28 +13,63 @@
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include <openssl/sha.h>
+#include <stringprep.h>
 
 #define MARK " scram:4096:"
+#define PREPARED_MAX 1024 /* bytes; NFKC expands a password of 72 bytes at most elevenfold */
 _Static_assert(KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored form");
 
 static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
     KL_ASSERT(HMAC(EVP_sha256(), key, 32, (const uint8_t *)(text.ptr ? text.ptr : ""), text.len, ret, NULL) != NULL);
 }
 
+/* Applies SASLprep, and returns the result in `buffer`. Like PostgreSQL, returns the password unchanged if it is not
+ * valid UTF-8, contains a prohibited character, or would become empty. */
+static struct kl_slice prepare_password(struct kl_slice password, char buffer[PREPARED_MAX]) {
+    if (password.len == 0 || password.len >= PREPARED_MAX || !kl_utf8_valid(password)) {
+        return password;
+    }
+    memcpy(buffer, password.ptr, password.len);
+    buffer[password.len] = '\0';
+    if (stringprep(buffer, PREPARED_MAX, STRINGPREP_NO_UNASSIGNED, stringprep_saslprep) != STRINGPREP_OK ||
+        buffer[0] == '\0') {
+        return password;
+    }
+    return kl_slice_str(buffer);
+}
+
+/* Computes both keys of the verifier from its salt and the password. */
+static void derive_keys(struct kl_scram *v, struct kl_slice password) {
+    char buffer[PREPARED_MAX];
+    uint8_t salted[32], client_key[32];
+    password = prepare_password(password, buffer);
+    KL_ASSERT(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v->salt, sizeof v->salt,
+                  KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
+    hmac(salted, KL_S("Client Key"), client_key);
+    SHA256(client_key, sizeof client_key, v->stored_key);
+    hmac(salted, KL_S("Server Key"), v->server_key);
+    OPENSSL_cleanse(buffer, sizeof buffer);
+    OPENSSL_cleanse(salted, sizeof salted);
+    OPENSSL_cleanse(client_key, sizeof client_key);
+}
+
+bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password) {
+    struct kl_scram stored;
+    if (!kl_scram_of(hash, &stored)) {
+        return false;
+    }
+    struct kl_scram current = stored;
+    derive_keys(&current, password);
+    return CRYPTO_memcmp(&current, &stored, sizeof stored) != 0;
+}
+
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
     struct kl_scram v;
-    uint8_t salted[32], client_key[32];
     if (kl_format() < KL_FORMAT_POSTGRES) { /* an older program would refuse the right password */
         return;
     }
     kl_random_bytes(v.salt, sizeof v.salt);
-    KL_ASSERT(PKCS5_PBKDF2_HMAC(password.ptr ? password.ptr : "", (int)password.len, v.salt, sizeof v.salt,
-                  KL_SCRAM_ITERATIONS, EVP_sha256(), sizeof salted, salted) == 1);
-    hmac(salted, KL_S("Client Key"), client_key);
-    SHA256(client_key, sizeof client_key, v.stored_key);
-    hmac(salted, KL_S("Server Key"), v.server_key);
-    OPENSSL_cleanse(salted, sizeof salted);
-    OPENSSL_cleanse(client_key, sizeof client_key);
+    derive_keys(&v, password);
     struct kl_buf out = kl_buf_on(hash, KL_PASSWORD_HASH_MAX);
     out.len = strlen(hash);
     kl_buf_puts(&out, MARK);

@@ -371,7 +371,8 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
         snprintf(u->old_hash, sizeof(u->old_hash), "%.*s", KL_FMT(now.password_hash));
     }
     if (!creates && now.password_hash.len > 0 &&
-        kl_password_verify(now.password_hash, p->password, e->o.passwords.bcrypt_cost)) {
+        kl_password_verify(now.password_hash, p->password, e->o.passwords.bcrypt_cost) &&
+        !kl_scram_is_outdated(now.password_hash, p->password)) {
         snprintf(u->hash, sizeof(u->hash), "%.*s", KL_FMT(now.password_hash));
         return KL_OK;
     }

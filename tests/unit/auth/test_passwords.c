@@ -120,8 +120,28 @@ static void verifiers_wait_for_the_upgrade(void **state) {
     assert_true(kl_scram_of(kl_slice_str(hash), &(struct kl_scram){0}));
 }
 
+/* The examples of RFC 4013, and passwords that PostgreSQL uses unchanged because SASLprep rejects them. */
+static void verifiers_apply_saslprep(void **state) {
+    static const struct {
+        const char *stored, *given;
+        bool same;
+    } cases[] = {
+        {"I\u00adX", "IX", true}, {"\u2168", "IX", true}, {"\u00aa", "a", true}, {"a\u00a0b", "a b", true},
+        {"e\u0301", "\u00e9", true}, {"user", "USER", false}, {"\u00aa\a", "a\a", false}, /* a prohibited character */
+        {"\u00aa\U0001f600", "a\U0001f600", false}, /* unassigned in Unicode 3.2 */
+        {"\u0627\u00a01", "\u0627 1", false},       /* right-to-left text that ends in a digit */
+        {"\u00aa\xff", "a\xff", false},             /* not UTF-8 */
+        {"\u00ad", "\u00ad\u00ad", false},          /* empty after the mapping */
+    };
+    for (size_t i = 0; i < KL_LEN(cases); i++) {
+        char hash[KL_PASSWORD_HASH_MAX] = "";
+        kl_scram_add(kl_slice_str(cases[i].stored), hash);
+        assert_int_equal(kl_scram_is_outdated(kl_slice_str(hash), kl_slice_str(cases[i].given)), !cases[i].same);
+    }
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(policy), CASE(hash_and_verify), CASE(known_hash), CASE(no_hash_no_entry),
-        CASE(same_work), CASE(verifiers_wait_for_the_upgrade)};
+        CASE(same_work), CASE(verifiers_wait_for_the_upgrade), CASE(verifiers_apply_saslprep)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
