@@ -116,6 +116,9 @@ enum kl_rc kl_user_each(
 /* Whether mail can be sent there: name@domain in ASCII, without anything that means something in a header. */
 enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err);
 struct kl_slice kl_email_lower(struct kl_slice email, struct kl_arena *arena); /* ptr NULL: the arena is full */
+/* Returns true if an identity provider's token, issued at that time, should change the account's address to `email`.
+ * A token that was issued before the account's last change does not. */
+bool kl_email_is_newer(const struct kl_user *u, struct kl_slice email, int64_t issued_us);
 /* Whatever its case. Finds neither dropped users nor those of other issuers. KL_E_NOT_FOUND. */
 enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_user *ret, struct kl_err *err);

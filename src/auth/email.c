@@ -49,6 +49,13 @@ enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err) {
     return KL_OK;
 }
 
+bool kl_email_is_newer(const struct kl_user *u, struct kl_slice email, int64_t issued_us) {
+    if (email.len == 0 || u->auth_type != KL_AUTH_OAUTH || u->deleted_us != 0 || kl_slice_eq(u->email, email)) {
+        return false;
+    }
+    return u->updated_us == u->created_us || issued_us / KL_US_PER_SEC >= u->updated_us / KL_US_PER_SEC;
+}
+
 void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]) {
     char folded[KL_EMAIL_MAX];
     unsigned char digest[SHA256_DIGEST_LENGTH];

@@ -288,7 +288,7 @@ void kl_net__auth_me(struct kl_net__request *r) {
     if (rc == KL_OK) {
         rc = kl_user_get(r->loop->net->o.store, who.user, &r->arena, &user, &err);
     }
-    if (rc != KL_OK && kl_net__introduce_request(r, token, kl_net__auth_me)) {
+    if ((rc != KL_OK || who.has_new_email) && kl_net__introduce_request(r, token, kl_net__auth_me)) {
         return;
     }
     if (rc != KL_OK && token.len && !kl_net__is_fresh(r)) {

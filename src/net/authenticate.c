@@ -52,7 +52,8 @@ static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice
     *ret = (struct kl_net__identity){.user = who.token.subject,
         .claims = who.claims,
         .grant = kl_grant_of(&who.token),
-        .expires_s = who.token.expires_s};
+        .expires_s = who.token.expires_s,
+        .has_new_email = who.has_new_email};
     if (who.token.role == KL_ROLE_SERVICE) {
         struct kl_user user;
         KL_TRY(kl_user_get(o->store, ret->user, arena, &user, err));
@@ -66,6 +67,9 @@ static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, ui
     KL_TRY(kl_agent_is_secret(token) ? kl_agent_wrong_door(err) : KL_OK);
     KL_TRY(kl_oidc_is_foreign(l->net->o.oidc, token) ? verify_foreign(&l->net->o, token, arena, ret, err)
                                                      : verify_own(l, token, arena, ret, err));
+    if (ret->has_new_email) {
+        return KL_OK;
+    }
     kl_session_cache_put(l->sessions, token,
         &(struct kl_cached_session){.user = ret->user,
             .claims = ret->claims,
@@ -223,10 +227,11 @@ static void take_token(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
     enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, err)
                                  : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    if ((rc != KL_OK || who.has_new_email) && kl_net__introduce_request(r, r->token, take_token)) {
+        return;
+    }
     if (rc == KL_OK) {
         accept_session(r, &who);
-    } else if (kl_net__introduce_request(r, r->token, take_token)) {
-        return;
     } else if (kl_net__may_forward(r)) {
         kl_net__forward(r);
     } else if (!kl_net__is_fresh(r)) {

@@ -436,7 +436,8 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x); /* of struct kl_exec */
 struct kl_net__identity {
     struct kl_slice user, claims; /* from the arena; claims: at most KL_CLAIMS_MAX bytes */
     struct kl_grant grant;
-    int64_t expires_s; /* INT64_MAX: never */
+    int64_t expires_s;  /* INT64_MAX: never */
+    bool has_new_email; /* an identity provider has changed the user's address; kl_net__introduce stores it */
 };
 enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err);

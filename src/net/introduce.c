@@ -4,7 +4,7 @@
  * introduction gets what may be missing, and the token is checked once more:
  *
  *   the provider's thread   keys, or the exchange of a code
- *   net->provisions         the account, which in a cluster the leader makes
+ *   net->provisions         the account or its new address, which in a cluster the leader writes
  *   the cluster             until this server has it */
 #include "net/internal.h"
 
@@ -24,7 +24,9 @@ static void end_introduction(struct kl_task *t) {
     if (in->job.rc == KL_OK && !in->fresh) {
         in->job.rc = kl_engine_not_fresh(l->net->o.engine, false, &in->job.err);
     }
-    in->done(in);
+    if (in->done) {
+        in->done(in);
+    }
     kl_arena_deinit(&in->arena);
     free(in);
     kl_net__loop_release(l);
@@ -40,32 +42,45 @@ static void await_account(struct kl_task *t) {
     kl_cluster_when_read(kl_engine_cluster(in->loop->net->o.engine), in->loop->loop, t, false, &in->fresh);
 }
 
-/* In net->provisions. */
-static void make_account(struct kl_task *t) {
+/* Creates the account or updates its address. If an update fails, the token is still valid, and the next request tries
+ * again. Runs in net->provisions. */
+static void write_account(struct kl_task *t) {
     struct kl_net__introduction *in = introduction_of(t);
     struct kl_oidc_job *job = &in->job;
     struct kl_user user;
-    job->rc = kl_oidc_new_account(&job->who, &in->arena, &user, &job->err);
-    if (job->rc == KL_OK) {
-        job->rc = kl_engine_provision(in->loop->net->o.engine, &user, &job->err);
+    enum kl_rc rc = kl_oidc_new_account(&job->who, &in->arena, &user, &job->err);
+    if (rc == KL_OK) {
+        rc = kl_engine_provision(in->loop->net->o.engine, &user, &job->err);
     }
+    job->rc = job->who.has_new_email ? KL_OK : rc;
     t->run = await_account;
     kl_loop_post(job->loop, t);
 }
 
+/* Returns true if the account of the verified identity has to be created, or has an outdated address. */
+static bool needs_write(struct kl_net__introduction *in) {
+    const struct kl_net_options *o = &in->loop->net->o;
+    struct kl_oidc_identity *who = &in->job.who;
+    struct kl_user user;
+    struct kl_err ignored;
+    if (kl_user_get(o->store, who->token.subject, &in->arena, &user, NULL) == KL_E_NOT_FOUND) {
+        return o->auto_provision;
+    }
+    return kl_oidc_account(o->tokens, o->store, who, &in->arena, &ignored) == KL_OK && who->has_new_email;
+}
+
 static void look_for_account(struct kl_task *t) {
     struct kl_net__introduction *in = introduction_of(t);
-    struct kl_net *n = in->loop->net;
     struct kl_oidc_job *job = &in->job;
-    struct kl_user user;
-    if (job->rc == KL_OK && job->who.token.subject.len > 0 && n->o.auto_provision &&
-        kl_user_get(n->o.store, job->who.token.subject, &in->arena, &user, NULL) == KL_E_NOT_FOUND) {
-        t->run = make_account;
-        enum kl_rc rc = kl_pool_post(n->provisions, t);
+    if (job->rc == KL_OK && job->who.token.subject.len > 0 && needs_write(in)) {
+        t->run = write_account;
+        enum kl_rc rc = kl_pool_post(in->loop->net->provisions, t);
         if (rc == KL_OK) {
             return;
         }
-        job->rc = kl_fail(&job->err, rc, "Too many new accounts wait to be made: try again");
+        if (!job->who.has_new_email) {
+            job->rc = kl_fail(&job->err, rc, "Too many new accounts wait to be made: try again");
+        }
     }
     end_introduction(t);
 }

@@ -41,6 +41,9 @@ enum kl_rc kl_net__login_new(
     if (rc == KL_OK) {
         *ret = kl_net__login_of(&who, generation);
     }
+    if (rc == KL_OK && who.has_new_email && l->phase == KL_NET_SERVING) {
+        kl_net__introduce(l, token, NULL, NULL); /* the connection does not wait for the update */
+    }
     kl_arena_deinit(&arena);
     return rc;
 }

@@ -7,6 +7,7 @@
  *
  * No two subjects of one provider have the same id. The id alone opens nothing: the account must be of type OAuth, and
  * its data must name the issuer, {"issuer": "https://...", "subject": "..."}. */
+#include "base/format.h"
 #include "oidc/internal.h"
 
 #include <openssl/sha.h>
@@ -49,6 +50,11 @@ static enum kl_rc refuse(const struct kl_oidc_identity *who, const char *why, st
     return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The account '%.*s' %s", KL_FMT(who->token.subject), why);
 }
 
+/* A token without `iat` counts as new. */
+static int64_t issued_us(const struct kl_oidc_identity *who) {
+    return who->token.issued_s > 0 ? who->token.issued_s * KL_US_PER_SEC : kl_clock_wall_us();
+}
+
 enum kl_rc kl_oidc_account(
     struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user user;
@@ -63,6 +69,8 @@ enum kl_rc kl_oidc_account(
     if (user.deleted_us != 0) {
         return refuse(who, "was dropped", err);
     }
+    /* An older leader would ignore the update, and every request would repeat it. */
+    who->has_new_email = kl_format() >= KL_FORMAT_LIMITS && kl_email_is_newer(&user, who->token.email, issued_us(who));
     who->token.role = user.role;
     who->token.epoch = user.token_epoch;
     const struct kl_grant grant = kl_grant_of(&who->token);
@@ -83,6 +91,7 @@ enum kl_rc kl_oidc_new_account(
         .role = KL_ROLE_USER,
         .auth_type = KL_AUTH_OAUTH,
         .email = who->token.email,
+        .updated_us = issued_us(who),
         .auth_data = data.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&data))};
     kl_buf_deinit(&data);
     return ret->auth_data.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");

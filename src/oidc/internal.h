@@ -11,7 +11,6 @@
 #define KL_OIDC__TOKEN_MAX (8u << 10)      /* bytes */
 #define KL_OIDC__DOCUMENT_MAX (256u << 10) /* bytes of a provider's answer */
 #define KL_OIDC__URL_MAX 1024
-#define KL_OIDC__KEYS_MAX 32
 #define KL_OIDC__TIMEOUT_NS INT64_C(5000000000) /* for discovery and keys together; for the exchange of a code */
 
 /* ---- keys.c: JSON Web Keys, and signatures. Pure ---- */
@@ -24,8 +23,8 @@ struct kl_oidc__key {
     EVP_PKEY *key;
 };
 struct kl_oidc__keys {
-    struct kl_oidc__key at[KL_OIDC__KEYS_MAX];
-    size_t n;
+    struct kl_oidc__key *at; /* owned; only KL_OIDC__DOCUMENT_MAX limits their number */
+    size_t n, cap;
 };
 /* Keys that cannot be used are left out, so there may be none. */
 enum kl_rc kl_oidc__keys_parse(struct kl_slice json, struct kl_oidc__keys *ret, struct kl_err *err);
@@ -107,6 +106,7 @@ enum kl_rc kl_oidc__account_id(
 /* audience: one of them must be the token's. parties: when there are any, one must be its `azp`. */
 struct kl_oidc__expected {
     struct kl_oidc_names audience, parties;
+    bool accepts_client_id; /* `client_id` replaces both claims in a token without `aud`, such as Amazon Cognito's */
 };
 enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,
     const struct kl_oidc__expected *expected, struct kl_arena *arena, struct kl_oidc_identity *ret, struct kl_err *err);

@@ -10,6 +10,7 @@
 #include <openssl/param_build.h>
 #include <openssl/rsa.h>
 #include <openssl/sha.h>
+#include <stdlib.h>
 
 #define RSA_BITS_MIN 2048
 #define RSA_BITS_MAX 8192 /* with the exponent, it bounds the time that a signature takes on a loop */
@@ -146,8 +147,9 @@ enum kl_rc kl_oidc__keys_parse(struct kl_slice json, struct kl_oidc__keys *ret, 
         return kl_fail(err, KL_E_INVALID_INPUT, "the answer is no JSON object with a list \"keys\"");
     }
     kl_arena_init(&arena, 4 * KL_OIDC__DOCUMENT_MAX);
-    ret->n = 0;
-    while (ret->n < KL_OIDC__KEYS_MAX && kl_json_next(&walk, &name, &jwk)) {
+    *ret = (struct kl_oidc__keys){0};
+    while (kl_json_next(&walk, &name, &jwk)) {
+        KL_GROW(ret->at, ret->cap, ret->n + 1);
         ret->n += kl_json_is_document(jwk) && read_key(jwk, &arena, &ret->at[ret->n]);
         kl_arena_reset(&arena);
     }
@@ -160,12 +162,16 @@ void kl_oidc__keys_deinit(struct kl_oidc__keys *keys) {
     while (keys->n > 0) {
         EVP_PKEY_free(keys->at[--keys->n].key);
     }
+    free(keys->at);
+    *keys = (struct kl_oidc__keys){0};
 }
 
 bool kl_oidc__keys_include(const struct kl_oidc__keys *all, const struct kl_oidc__keys *some) {
-    for (const struct kl_oidc__key *k = some->at; k < some->at + some->n; k++) {
+    for (size_t i = 0; i < some->n; i++) {
+        const struct kl_oidc__key *k = &some->at[i];
         bool found = false;
-        for (const struct kl_oidc__key *other = all->at; !found && other < all->at + all->n; other++) {
+        for (size_t j = 0; !found && j < all->n; j++) {
+            const struct kl_oidc__key *other = &all->at[j];
             found = memcmp(k->id, other->id, sizeof k->id) == 0 && k->algorithms == other->algorithms &&
                     EVP_PKEY_eq(k->key, other->key) == 1;
         }
@@ -182,7 +188,8 @@ EVP_PKEY *kl_oidc__keys_find(
     EVP_PKEY *fitting = NULL;
     size_t n_fitting = 0;
     digest_id(kid, id);
-    for (const struct kl_oidc__key *k = keys->at; k < keys->at + keys->n; k++) {
+    for (size_t i = 0; i < keys->n; i++) {
+        const struct kl_oidc__key *k = &keys->at[i];
         if (!(k->algorithms & bit_of(a))) {
             continue;
         }

@@ -43,9 +43,10 @@ bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt);
 /* Whom a provider vouches for. Texts are from the arena. */
 struct kl_oidc_identity {
     struct kl_slice issuer, subject, claims;
-    /* subject: the id of the account; email: unless it is unverified; session: a digest of the token. The role and
+    /* subject: the id of the account; email: in lower case, unless it is unverified; session: a digest of the token. The role and
      * epoch are set by kl_oidc_account. */
     struct kl_token_claims token;
+    bool has_new_email; /* set by kl_oidc_account: the account's address is older than the token's, and differs */
 };
 /* Signature, issuer, audience and times, with the keys that are known now. Reads no account. */
 enum kl_rc kl_oidc_verify(
@@ -55,7 +56,7 @@ enum kl_rc kl_oidc_verify(
 /* The account must exist, belong to the identity's issuer, and not be dropped; the token must not be logged out. */
 enum kl_rc kl_oidc_account(
     struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err);
-/* The record of an account that is made at first sight, without its times. */
+/* The record of an account that is made at first sight. Its only time is updated_us: when the token was issued. */
 enum kl_rc kl_oidc_new_account(
     const struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
 

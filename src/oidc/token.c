@@ -29,15 +29,22 @@ static bool names_one_of(struct kl_slice claims, const char *claim, struct kl_oi
     return false;
 }
 
+/* Checks that the token was issued for this server, and to an authorized application. */
 static enum kl_rc check_audience(const struct kl_oidc__provider *p, struct kl_slice claims,
     const struct kl_oidc__expected *expected, struct kl_err *err) {
-    if (!names_one_of(claims, "aud", expected->audience)) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "The token is not meant for this server: compare its \"aud\" with oauth.providers.%s.audience", p->c.name);
+    const char *audience = "aud", *party = "azp";
+    if (expected->accepts_client_id && !kl_json_member(claims, KL_S("aud")).ptr &&
+        kl_json_member(claims, KL_S("client_id")).ptr) {
+        audience = party = "client_id";
     }
-    if (expected->parties.count > 0 && !names_one_of(claims, "azp", expected->parties)) {
+    if (!names_one_of(claims, audience, expected->audience)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "The token was given to another app: compare its \"azp\" with oauth.providers.%s.authorized_parties",
+            "The token is not meant for this server: compare its \"%s\" with oauth.providers.%s.audience", audience,
+            p->c.name);
+    }
+    if (expected->parties.count > 0 && !names_one_of(claims, party, expected->parties)) {
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "The token was given to another app: compare its \"%s\" with oauth.providers.%s.authorized_parties", party,
             p->c.name);
     }
     return KL_OK;
@@ -74,8 +81,9 @@ static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) 
                                                                                                     : KL_SLICE_NONE;
 }
 
-/* Anybody can name another's address at some providers, and a policy would believe it. */
-static enum kl_rc drop_email(struct kl_slice *claims, struct kl_arena *arena, struct kl_err *err) {
+/* Replaces the value of the claim `email`, or removes the claim if `email` is empty. */
+static enum kl_rc replace_email(
+    struct kl_slice *claims, struct kl_slice email, struct kl_arena *arena, struct kl_err *err) {
     struct kl_buf kept = {0};
     struct kl_json_walk w;
     struct kl_slice name, value;
@@ -85,10 +93,33 @@ static enum kl_rc drop_email(struct kl_slice *claims, struct kl_arena *arena, st
             kl_buf_printf(&kept, "%s%.*s:%.*s", kept.len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
         }
     }
+    if (email.len > 0) {
+        kl_buf_puts(&kept, ",\"email\":"); /* `sub` precedes it */
+        kl_json_str(&kept, email);
+    }
     kl_buf_putc(&kept, '}');
     *claims = kept.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&kept));
     kl_buf_deinit(&kept);
     return claims->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+/* Sets the identity's address, in lower case, and makes its claims agree. An unverified address is removed, because
+ * some providers let a user enter any address, and a policy would trust it. */
+static enum kl_rc normalize_email(struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err) {
+    if (!kl_json_member(who->claims, KL_S("email")).ptr) {
+        return KL_OK;
+    }
+    struct kl_slice given = email_of(who->claims, arena);
+    if (given.len > 0) {
+        who->token.email = kl_email_lower(given, arena);
+        if (!who->token.email.ptr) {
+            return kl_fail(err, KL_E_NOMEM, "out of memory");
+        }
+        if (kl_slice_eq(who->token.email, given)) {
+            return KL_OK;
+        }
+    }
+    return replace_email(&who->claims, who->token.email, arena, err);
 }
 
 enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,
@@ -106,10 +137,7 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "The token needs a \"sub\" of 1 to %d bytes", SUBJECT_MAX);
     }
     KL_TRY(kl_oidc__account_id(p->c.name, who.subject, arena, &who.token.subject, err));
-    who.token.email = email_of(jwt->claims, arena);
-    if (who.token.email.len == 0 && kl_json_member(jwt->claims, KL_S("email")).ptr) {
-        KL_TRY(drop_email(&who.claims, arena, err));
-    }
+    KL_TRY(normalize_email(&who, arena, err));
     unsigned char digest[SHA256_DIGEST_LENGTH];
     struct kl_buf session = kl_buf_on(who.token.session, sizeof who.token.session);
     SHA256((const unsigned char *)jwt->text.ptr, jwt->text.len, digest);
@@ -137,7 +165,8 @@ static enum kl_rc verify_bearer(struct kl_oidc__provider *p, const struct kl_oid
     struct kl_oidc_identity *ret, struct kl_err *err) {
     const struct kl_oidc__expected expected = {
         .audience = p->c.audience.count > 0 ? p->c.audience : (struct kl_oidc_names){&p->c.client_id, 1},
-        .parties = p->c.authorized_parties};
+        .parties = p->c.authorized_parties,
+        .accepts_client_id = true};
     return kl_oidc__verify(p, jwt, &expected, arena, ret, err);
 }
 

@@ -10,7 +10,7 @@ static void try_keys(struct kl_slice text) {
     if (kl_oidc__keys_parse(text, &keys, NULL) != KL_OK) {
         return;
     }
-    KL_ASSERT(keys.n <= KL_OIDC__KEYS_MAX && kl_oidc__keys_include(&keys, &keys));
+    KL_ASSERT(kl_oidc__keys_include(&keys, &keys));
     for (size_t i = 0; i < KL_LEN(names); i++) {
         const struct kl_oidc__algorithm *a = kl_oidc__algorithm(kl_slice_str(names[i]));
         EVP_PKEY *key = kl_oidc__keys_find(&keys, KL_SLICE_NONE, a);

@@ -1,5 +1,7 @@
-/* See provision.h. The question to the leader: s id | s email | s auth data; `s` is a LEB128 length and bytes. It may
- * arrive twice, and from several servers at once: the metadata writer decides. */
+/* See provision.h. The request to the leader is: s id | s email | s auth data | i64 le time of the token, from format 4
+ * on; `s` is a LEB128 length and bytes. It may arrive twice, and from several servers at once: the metadata writer
+ * decides. */
+#include "base/format.h"
 #include "engine/shard/ask.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
@@ -8,12 +10,22 @@
 struct provision {
     struct kl__awaited awaited;
     struct kl_user user;
+    int64_t issued_us; /* of the token; 0: an existing account is left unchanged */
+    bool updated;      /* out: the address of an existing account has changed */
 };
 
+/* Creates the account, or updates its address. Runs on the metadata writer. */
 static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct kl_user *u = &KL_CONTAINER_OF(c, struct provision, awaited.cmd)->user;
+    struct provision *p = KL_CONTAINER_OF(c, struct provision, awaited.cmd);
+    const struct kl_user *u = &p->user;
     struct kl_user old;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, u->id, &w->scratch, &old, &c->err);
+    if (rc == KL_OK && p->issued_us > 0 && kl_email_is_newer(&old, u->email, p->issued_us)) {
+        old.email = u->email;
+        old.updated_us = KL_MAX(p->issued_us, old.created_us + 1); /* later tokens are compared with this time */
+        kl_user_put(s->batch, &old);
+        p->updated = true;
+    }
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -28,6 +40,7 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
     return KL_OK;
 }
 
+/* Decodes the request and waits for its commit. Runs on the leader. */
 static enum kl_rc answer_provision(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -39,24 +52,43 @@ static enum kl_rc answer_provision(
     p.user.id = kl_read_lstr(&r);
     p.user.email = kl_read_lstr(&r);
     p.user.auth_data = kl_read_lstr(&r);
+    if (r.ptr != r.end) {
+        p.issued_us = (int64_t)kl_read_le64(&r);
+    }
     r.failed = r.failed || question.len > KL_CLAIMS_MAX;
     KL_TRY(kl__check_read(&r, err));
     KL_TRY(kl_user_id_check(p.user.id, err));
     KL_TRY(e->follows ? kl__fail_not_leader(e, err) : KL_OK);
     kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
-    return kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err);
+    KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
+    if (p.updated) {
+        kl_tokens_touch(e->o.tokens); /* cached sessions have the address among their claims */
+    }
+    return KL_OK;
 }
 
 const struct kl_peer_source kl__provision_questions = {.kind = "accounts", .answer = answer_provision};
 
+static bool has_account(struct kl_engine *e, struct kl_slice id) {
+    struct kl_arena arena;
+    struct kl_user user;
+    kl_arena_init(&arena, 0);
+    bool has = kl_user_get(e->o.store, id, &arena, &user, NULL) == KL_OK && user.deleted_us == 0;
+    kl_arena_deinit(&arena);
+    return has;
+}
+
 enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err) {
     struct kl_buf question = {0}, answer = {0};
-    if (kl__was_erased(e, u->id)) { /* such a user may go on asking: spare the leader */
+    if (kl__was_erased(e, u->id) && !has_account(e, u->id)) { /* such a user may go on asking: spare the leader */
         return KL_OK;
     }
     kl_buf_lstr(&question, u->id);
     kl_buf_lstr(&question, u->email);
     kl_buf_lstr(&question, u->auth_data);
+    if (kl_format() >= KL_FORMAT_LIMITS) {
+        kl_buf_le64(&question, (uint64_t)u->updated_us);
+    }
     enum kl_rc rc = e->cluster ? kl__ask_leader(e, &kl__provision_questions, kl_buf_view(&question), &answer, err)
                                : answer_provision(e, 0, "", kl_buf_view(&question), &answer, err);
     kl_buf_deinit(&question);
