@@ -20,6 +20,7 @@
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
 #include "engine/users/hashing.h"
+#include "engine/users/users.h"
 
 #include <stdlib.h>
 
@@ -81,6 +82,7 @@ static enum kl_rc start_parts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(make_shards(e, err));
     KL_TRY(e->follows ? KL_OK : mend_counter(e, err));
     e->first_id = kl_snowflake_next(e->o.ids);
+    kl__admins_changed(e);
     KL_TRY(kl__retention_load(e, err));
     KL_TRY(kl__standing_start(e, err));
     KL_TRY(kl__writers_start(e, err));
@@ -109,6 +111,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     pthread_cond_init(&e->pause_cond, NULL);
     pthread_mutex_init(&e->table_log_lock, NULL);
     pthread_mutex_init(&e->gc_horizons_lock, NULL);
+    pthread_mutex_init(&e->admins_lock, NULL);
     pthread_mutex_init(&e->loops_lock, NULL);
     pthread_mutex_init(&e->logged_lock, NULL);
     e->jobs = kl__jobs_new(e);
@@ -216,6 +219,7 @@ void kl_engine_free(struct kl_engine *e) {
     pthread_cond_destroy(&e->pause_cond);
     pthread_mutex_destroy(&e->table_log_lock);
     pthread_mutex_destroy(&e->gc_horizons_lock);
+    pthread_mutex_destroy(&e->admins_lock);
     pthread_mutex_destroy(&e->loops_lock);
     pthread_mutex_destroy(&e->logged_lock);
     kl_map_deinit(&e->logged);

@@ -26,6 +26,7 @@
 #include "engine/shard/relay.h"
 #include "engine/standing/standing.h"
 #include "engine/users/erasure.h"
+#include "engine/users/users.h"
 
 #include <stdlib.h>
 
@@ -42,6 +43,7 @@ struct follow {
     bool drafting;         /* the catalog has a change under way */
     bool keys_gone;        /* some that a cache may have, nobody knows which */
     bool claims_changed;   /* of a user whose sessions go on */
+    bool admins_changed;   /* see kl__admins_changed */
     struct kl_map catalog; /* keys of its records */
     struct kl_map users;   /* whose sessions have ended */
     struct kl_map erased;  /* users of whom nothing is left */
@@ -77,6 +79,7 @@ static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct k
     enum kl_rc rc = kl_user_get(f->engine->o.store, id, &f->writer->scratch, &old, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
     KL_TRY(op->value.ptr != NULL ? kl_user_decode(id, op->value, &now, err) : KL_OK);
+    f->admins_changed |= (rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now);
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
         kl_map_put(&f->users, id, f);
     } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email))) {
@@ -474,6 +477,9 @@ static enum kl_rc apply_entry(
     KL_TRY(rc);
     kl__format_adopt(f->engine, f->format);
     kl__repair_want(f->engine->repair, &f->files);
+    if (f->admins_changed) {
+        kl__admins_changed(f->engine);
+    }
     end_sessions(f);
     wake_readers(f);
     return read_topics(f, err);

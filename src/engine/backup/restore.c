@@ -5,6 +5,7 @@
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
+#include "engine/users/users.h"
 
 #include <stdlib.h>
 
@@ -214,6 +215,7 @@ static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     const struct kl_engine_listener *l = &run->engine->o.listener;
     kl__restored_queries(run->engine, &j->query_keys);
     kl_tokens_touch(run->engine->o.tokens);
+    kl__admins_changed(run->engine);
     for (size_t i = 0; l->user_changed != NULL && i < j->changed.n; i++) {
         l->user_changed(l->ctx, j->changed.items[i].name);
     }

@@ -5,6 +5,7 @@
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
 #include "engine/users/hashing.h"
+#include "engine/users/users.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,8 +18,9 @@ struct user_stmt {
     char hash[KL_PASSWORD_HASH_MAX];     /* of the new password */
     char old_hash[KL_PASSWORD_HASH_MAX]; /* that the old password was compared with; empty: it was not asked for */
     char message[400];
-    bool is_short;      /* the new password */
-    bool ends_sessions; /* the user's tokens become invalid */
+    bool is_short;            /* the new password */
+    bool ends_sessions;       /* the user's tokens become invalid */
+    bool was_admin, is_admin; /* kl__is_usable_admin, before and after the statement */
     int64_t now_us;
     struct kl__erasure erasure; /* that the statement asks for; its user is empty when it does not */
 };
@@ -79,7 +81,8 @@ static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_ro
                      p->set_acts_for ? "FOR" : "CREATEROLE", KL_FMT(p->id), kl_role_name(role));
 }
 
-static enum kl_rc save_user(struct kl__shard *s, const struct kl_user *user, struct kl_err *err) {
+static enum kl_rc save_user(struct user_stmt *u, struct kl__shard *s, const struct kl_user *user, struct kl_err *err) {
+    u->is_admin = kl__is_usable_admin(user);
     return kl_user_change(s->batch, user, KL_EMAIL_REFUSE, &kl__writer_current()->scratch, err);
 }
 
@@ -139,7 +142,7 @@ static enum kl_rc create_user(
     if (kl__was_erased(u->run->e, p->id)) { /* tokens of that user stay dead */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
-    KL_TRY(save_user(s, &n, err));
+    KL_TRY(save_user(u, s, &n, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' created", KL_FMT(p->id));
     return KL_OK;
 }
@@ -181,7 +184,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     }
     old->create_role = (p->set_create_role ? p->create_role : old->create_role) && old->role == KL_ROLE_SERVICE;
     old->updated_us = u->now_us;
-    KL_TRY(save_user(s, old, err));
+    KL_TRY(save_user(u, s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' updated", KL_FMT(p->id));
     return KL_OK;
 }
@@ -204,7 +207,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     old->updated_us = u->now_us;
     old->token_epoch++;
     u->ends_sessions = true;
-    KL_TRY(save_user(s, old, err));
+    KL_TRY(save_user(u, s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->e->o.deletion_grace_days == 0) {
         ask_erasure(u, s);
@@ -220,11 +223,11 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
     old->deleted_us = 0;
     old->updated_us = u->now_us;
     old->token_epoch++;
-    enum kl_rc rc = save_user(s, old, err);
+    enum kl_rc rc = save_user(u, s, old, err);
     bool taken = rc == KL_E_EXISTS;
     if (taken) {
         old->email = KL_SLICE_NONE;
-        rc = save_user(s, old, err);
+        rc = save_user(u, s, old, err);
     }
     KL_TRY(rc);
     snprintf(u->message, sizeof(u->message), "User '%.*s' restored%s", KL_FMT(old->id),
@@ -258,6 +261,7 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
         return kl_fail(&u->cmd.err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(p->id));
     }
     KL_TRY(rc);
+    u->was_admin = kl__is_usable_admin(&old);
     return plan->kind == KL_PLAN_ALTER_USER     ? alter_user(u, &old, s, &u->cmd.err)
            : plan->kind == KL_PLAN_RESTORE_USER ? restore_user(u, &old, s, &u->cmd.err)
                                                 : drop_user(u, &old, s, &u->cmd.err);
@@ -310,6 +314,9 @@ static void user_done(struct kl_task *t) {
         }
     } else {
         kl_tokens_touch(r->e->o.tokens);
+        if (u->was_admin != u->is_admin) {
+            kl__admins_changed(r->e);
+        }
         if (u->erasure.user.len > 0) {
             kl__erasure_go(r->e, &u->erasure);
         }

@@ -287,6 +287,8 @@ struct kl_engine {
     struct kl_budget *long_writes; /* memory of all that runs beside the writers */
     struct kl__hashing *hashing;   /* threads that hash passwords */
     struct kl_guesses *guesses;    /* wrong passwords, by address and account */
+    pthread_mutex_t admins_lock;   /* held while lacks_admin is recomputed from the store */
+    _Atomic bool lacks_admin;      /* see kl_engine_needs_setup */
     pthread_mutex_t loops_lock;
     struct kl_engine_loop *loops; /* guarded by loops_lock */
     /* pausing */

@@ -215,6 +215,7 @@ static void op_applied(struct kl_task *t) {
     }
     if (r->op->kind == KL_AUTH_SETUP) {
         kl_tokens_touch(r->e->o.tokens);
+        kl__admins_changed(r->e);
     }
     answer_op(r);
 }
@@ -490,16 +491,32 @@ void kl__logins_tell(struct kl_engine *e) {
 
 /* ---- root ---- */
 
-static enum kl_rc find_admin(void *ctx, const struct kl_user *u) {
-    (void)ctx;
-    bool can_log_in = u->deleted_us == 0 && kl_role_is_admin(u->role) && u->password_hash.len > 0;
-    return can_log_in ? KL_E_END : KL_OK;
+bool kl__is_usable_admin(const struct kl_user *u) {
+    return u->deleted_us == 0 && kl_role_is_admin(u->role) && u->password_hash.len > 0;
 }
 
-bool kl_engine_needs_setup(struct kl_engine *e) {
-    struct kl_err err;
-    return kl_engine_is_ready(e) && kl_user_each(e->o.store, find_admin, NULL, &err) == KL_OK;
+static enum kl_rc find_admin(void *ctx, const struct kl_user *u) {
+    (void)ctx;
+    return kl__is_usable_admin(u) ? KL_E_END : KL_OK;
 }
+
+static bool root_has_password(struct kl_engine *e) {
+    struct kl_arena arena;
+    struct kl_user root;
+    kl_arena_init(&arena, 0);
+    bool has = kl_user_get(e->o.store, KL_S("root"), &arena, &root, NULL) == KL_OK && root.password_hash.len > 0;
+    kl_arena_deinit(&arena);
+    return has;
+}
+
+void kl__admins_changed(struct kl_engine *e) {
+    struct kl_err err;
+    pthread_mutex_lock(&e->admins_lock);
+    e->lacks_admin = !root_has_password(e) && kl_user_each(e->o.store, find_admin, NULL, &err) == KL_OK;
+    pthread_mutex_unlock(&e->admins_lock);
+}
+
+bool kl_engine_needs_setup(struct kl_engine *e) { return kl_engine_is_ready(e) && e->lacks_admin; }
 
 bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->hashing); }
 
@@ -531,6 +548,7 @@ static void end_root_password(struct root_password *rp, enum kl_rc rc, const str
     free((char *)rp->password.ptr);
     free(rp);
     kl_tokens_touch(e->o.tokens);
+    kl__admins_changed(e);
     kl__hashing_first_done(e->hashing);
 }
 
@@ -550,15 +568,6 @@ static void hash_root(struct kl__hash_job *j) {
         return;
     }
     kl__cmd_post_always(&rp->cmd);
-}
-
-static bool root_has_password(struct kl_engine *e) {
-    struct kl_arena arena;
-    struct kl_user root;
-    kl_arena_init(&arena, 0);
-    bool has = kl_user_get(e->o.store, KL_S("root"), &arena, &root, NULL) == KL_OK && root.password_hash.len > 0;
-    kl_arena_deinit(&arena);
-    return has;
 }
 
 void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password) {

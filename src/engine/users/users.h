@@ -39,8 +39,13 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op);
  * show whether this one was right. Any thread. */
 enum kl_rc kl_engine_count_guess(
     struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool right, struct kl_err *err);
-/* root has no password yet and no other admin exists. */
+/* Returns true if no administrator can log in with a password. Reads only a flag; any thread. */
 bool kl_engine_needs_setup(struct kl_engine *e);
+/* Returns true if the account is an administrator's and can log in with a password. */
+bool kl__is_usable_admin(const struct kl_user *u);
+/* Recomputes that flag. Called at startup, and after a commit that changes kl__is_usable_admin for an account. Scans
+ * the accounts only if root has no password. Any thread. */
+void kl__admins_changed(struct kl_engine *e);
 /* Gives root his first password, when he has none. It takes a second; logins wait for it, and the engine is not ready
  * before. */
 void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password);
