@@ -29,7 +29,7 @@ const ignore = 'If that was not you, ignore this mail.';
 const letters = {
   confirm: (token: string) => ({
     subject: 'Confirm your address',
-    text: `You have signed up at ${app}. To finish, open\n\n${app}#confirm=${token}\n\n${ignore}\n`,
+    text: `You have signed up at ${app}. To choose your password, open\n\n${app}#confirm=${token}\n\n${ignore}\n`,
   }),
   reset: (token: string) => ({
     subject: 'Choose a new password',

@@ -100,7 +100,7 @@ test('an anonymous user signs up, and keeps the rows on the screen', async (t) =
   await watch.ready();
   const counts = new Set<number>();
   watch.subscribe(({ rows }) => counts.add(rows.length));
-  assert.equal((await client.signUp(account)).session, null);
+  assert.equal((await client.signUp({ email: account.email })).session, null);
   await client.confirmEmail(await lastToken(server, account.email), password);
   const { id, email, is_anonymous } = client.currentUser() as User;
   assert.deepEqual([id, email, is_anonymous], [user.id, account.email, undefined]);

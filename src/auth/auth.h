@@ -133,26 +133,34 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
 enum kl_rc kl_emails_fill(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
 
 /* ---- tokens that are sent by mail ---- (mail_token.c) */
-#define KL_MAIL_PAUSE_S 60                                       /* between two for one address and purpose */
+#define KL_MAIL_PAUSE_S 60 /* between two for the same address, purpose and account */
 enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2 }; /* on disk */
 struct kl_mail_token {
     enum kl_mail_purpose purpose;
     struct kl_slice email;
     struct kl_slice user;          /* empty: no mail was sent, and the token opens nothing */
-    struct kl_slice password_hash; /* CONFIRM: of the sign-up */
+    struct kl_slice password_hash; /* CONFIRM: of the sign-up; empty if it had no password */
     bool user_exists;              /* CONFIRM: an anonymous one; else it is made then */
     uint32_t token_epoch;          /* RESET: of the user */
     int64_t sent_us, expires_us;
+    unsigned char secret_hash[32]; /* set by kl_mail_token_check, for kl_mail_token_remove */
+    bool is_old_format;            /* also set by kl_mail_token_check */
 };
-/* Replaces that of the same address and purpose, and appends the token's text. KL_E_RATE_LIMIT: too soon after it. */
+/* Stores a new token and appends its text; earlier tokens stay valid. Returns KL_E_RATE_LIMIT if an equivalent token
+ * was stored less than KL_MAIL_PAUSE_S ago. */
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
 /* Fills t, whose purpose is given. KL_E_NOT_FOUND, without a text: the token is wrong, used or expired. */
 enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
     struct kl_mail_token *t, struct kl_err *err);
+/* Returns KL_OK if a token with the purpose, address and existing user of `t` is pending, or else KL_E_NOT_FOUND. */
+enum kl_rc kl_mail_token_requested(
+    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err);
+/* Removes a token that kl_mail_token_check has returned. */
 void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t);
-/* Removes those that have expired, and those of `user` unless that is empty. */
-enum kl_rc kl_mail_tokens_sweep(struct kl_store *s, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
+/* Removes expired tokens, and those for the account or the address of `erased`, which may be NULL. */
+enum kl_rc kl_mail_tokens_sweep(
+    struct kl_store *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err);
 
 /* ---- claims ---- (claims.c) */
 #define KL_CLAIMS_MAX 8192 /* bytes of kl_session.claims */

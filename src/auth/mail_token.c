@@ -1,32 +1,66 @@
-/* Tokens that are sent by mail: whoever shows one reads that mailbox.
+/* Tokens that are sent by mail. Presenting one proves access to the mailbox.
  *
- *   token   hex(digest of the address, 16 bytes) hex(secret, 16 random bytes)
- *   record, key 1b | u8 purpose | digest of the address
- *     u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
- *       | u8 the user exists | i64 sent | i64 expires
+ *   token     hex(digest of the address, 16 bytes) hex(secret, 16 random bytes)
  *
- * An address has one record for each purpose, so a newer token ends the one before, and asking again takes no room.
- * The record has only a hash of the secret. Using a token removes its record. Any thread for reading; who owns the
- * batch for writing. */
+ * Each mail writes the same value under two keys, which begin with 1b | u8 purpose | digest of the address:
+ *
+ *   't' | first 16 bytes of SHA-256 of the secret      the token
+ *   'r' | first 16 bytes of SHA-256 of its account     the latest request, which enforces the pause between two mails
+ *
+ *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
+ *     | u8 the user exists | i64 sent | i64 expires
+ *
+ * A token's account is the existing one that it is bound to, with its token epoch, or none. A request is therefore only
+ * dropped if an equivalent token has just been mailed, and it never invalidates a token. Using a token removes both
+ * records.
+ *
+ * Before format 4 both keys end after the digest, so there is one record, and a new token replaces the previous one.
+ * Such records are still read. Any thread may read; the owner of the batch writes. */
 #include "auth/internal.h"
+#include "base/format.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
 
 #define SECRET_BYTES 16
+#define SUFFIX_HASH_BYTES 16
 
-static struct kl_slice record_key(
-    enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
+/* Builds the key of format 3, which is the prefix of the newer ones. */
+static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
     char rest[1 + KL_AUTH_EMAIL_DIGEST] = {(char)purpose};
     memcpy(rest + 1, digest, KL_AUTH_EMAIL_DIGEST);
     kl_auth__key(k, KL_META_MAIL_TOKEN, kl_slice(rest, sizeof(rest)));
-    return kl_auth__key_view(k);
 }
 
-static struct kl_slice key_of(const struct kl_mail_token *t, struct kl_auth__key *k) {
+static struct kl_auth__key address_key_of(const struct kl_mail_token *t) {
     char digest[KL_AUTH_EMAIL_DIGEST];
+    struct kl_auth__key k;
     kl_auth__email_digest(t->email, digest);
-    return record_key(t->purpose, digest, k);
+    address_key(t->purpose, digest, &k);
+    return k;
+}
+
+static struct kl_auth__key with_suffix(struct kl_auth__key k, char tag, const unsigned char *hash) {
+    k.data[k.len++] = tag;
+    memcpy(k.data + k.len, hash, SUFFIX_HASH_BYTES);
+    k.len += SUFFIX_HASH_BYTES;
+    return k;
+}
+
+/* Returns the key of the latest request for a token with the purpose, address and account of `t`. */
+static struct kl_auth__key request_key(const struct kl_mail_token *t) {
+    char room[KL_USER_ID_MAX + 8];
+    unsigned char hash[SHA256_DIGEST_LENGTH];
+    struct kl_buf account = kl_buf_on(room, sizeof(room));
+    if (kl_format() < KL_FORMAT_LIMITS) {
+        return address_key_of(t);
+    }
+    kl_buf_le32(&account, t->token_epoch);
+    if (t->user_exists || t->purpose == KL_MAIL_RESET) {
+        kl_buf_slice(&account, t->user);
+    }
+    SHA256((const unsigned char *)account.data, account.len, hash);
+    return with_suffix(address_key_of(t), 'r', hash);
 }
 
 /* Borrows from the record. */
@@ -63,10 +97,10 @@ static enum kl_rc read_token(struct kl_store *s, struct kl_batch *b, struct kl_s
 
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
-    struct kl_auth__key key;
+    const struct kl_auth__key key = request_key(t);
     struct kl_mail_token before;
     struct kl_slice hash_before;
-    enum kl_rc rc = read_token(NULL, b, key_of(t, &key), arena, &before, &hash_before, err);
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &before, &hash_before, err);
     KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
     if (rc == KL_OK && t->sent_us >= before.sent_us && t->sent_us - before.sent_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC) {
         return kl_fail(err, KL_E_RATE_LIMIT, "This address has just got such a mail");
@@ -87,8 +121,12 @@ enum kl_rc kl_mail_token_put(
     kl_buf_le64(&record, (uint64_t)t->expires_us);
     KL_ASSERT(!record.failed); /* every field has a small limit */
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    if (kl_format() >= KL_FORMAT_LIMITS) {
+        const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
+        kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
+    }
     kl_buf_deinit(&record);
-    kl_hex_encode(out, kl_slice_from(kl_auth__key_view(&key), 2));
+    kl_hex_encode(out, kl_slice(key.data + 2, KL_AUTH_EMAIL_DIGEST));
     kl_hex_encode(out, kl_slice(secret, sizeof(secret)));
     OPENSSL_cleanse(secret, sizeof(secret));
     kl_err_clear(err);
@@ -98,26 +136,51 @@ enum kl_rc kl_mail_token_put(
 enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
     struct kl_mail_token *t, struct kl_err *err) {
     char bytes[KL_AUTH_EMAIL_DIGEST + SECRET_BYTES + 1];
-    unsigned char hash[SHA256_DIGEST_LENGTH];
     struct kl_buf decoded = kl_buf_on(bytes, sizeof(bytes));
-    struct kl_auth__key key;
+    struct kl_auth__key old_key;
     struct kl_slice kept_hash;
     if (token.len != 2 * (sizeof(bytes) - 1) || !kl_hex_decode(&decoded, token) || decoded.len != sizeof(bytes) - 1) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(read_token(s, b, record_key(t->purpose, bytes, &key), arena, t, &kept_hash, err));
-    SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, hash);
-    bool holds =
-        CRYPTO_memcmp(hash, kept_hash.ptr, sizeof(hash)) == 0 && t->user.len > 0 && kl_clock_wall_us() < t->expires_us;
+    SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, t->secret_hash);
+    address_key(t->purpose, bytes, &old_key);
+    const struct kl_auth__key key = with_suffix(old_key, 't', t->secret_hash);
+    enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, t, &kept_hash, err);
+    t->is_old_format = rc == KL_E_NOT_FOUND;
+    if (t->is_old_format) {
+        rc = read_token(s, b, kl_auth__key_view(&old_key), arena, t, &kept_hash, err);
+    }
+    KL_TRY(rc);
+    bool holds = CRYPTO_memcmp(t->secret_hash, kept_hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
+                 kl_clock_wall_us() < t->expires_us;
     return holds ? KL_OK : KL_E_NOT_FOUND;
 }
 
-void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t) {
-    struct kl_auth__key key;
-    kl_batch_del(b, KL_CF_META, key_of(t, &key));
+enum kl_rc kl_mail_token_requested(
+    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_auth__key key = request_key(t);
+    struct kl_mail_token found;
+    struct kl_slice hash;
+    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &hash, err));
+    return kl_slice_eq(found.user, t->user) && kl_clock_wall_us() < found.expires_us ? KL_OK : KL_E_NOT_FOUND;
 }
 
-enum kl_rc kl_mail_tokens_sweep(struct kl_store *s, struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
+void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t) {
+    struct kl_auth__key key = address_key_of(t);
+    if (!t->is_old_format) {
+        const struct kl_auth__key request = request_key(t);
+        kl_batch_del(b, KL_CF_META, kl_auth__key_view(&request));
+        key = with_suffix(key, 't', t->secret_hash);
+    }
+    kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
+}
+
+static bool concerns(const struct kl_mail_token *t, const struct kl_user *u) {
+    return u != NULL && (kl_slice_eq(t->user, u->id) || (t->email.len > 0 && kl_slice_ieq(t->email, u->email)));
+}
+
+enum kl_rc kl_mail_tokens_sweep(
+    struct kl_store *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err) {
     char prefix = KL_META_MAIL_TOKEN;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});
     int64_t now_us = kl_clock_wall_us();
@@ -126,7 +189,7 @@ enum kl_rc kl_mail_tokens_sweep(struct kl_store *s, struct kl_batch *b, struct k
         struct kl_mail_token t;
         struct kl_slice hash;
         rc = decode_token(kl_iter_value(it), &t, &hash, err);
-        bool goes = rc == KL_OK && (now_us >= t.expires_us || (user.len > 0 && kl_slice_eq(t.user, user)));
+        bool goes = rc == KL_OK && (now_us >= t.expires_us || concerns(&t, erased));
         if (goes && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) { /* else it is being replaced */
             kl_batch_del(b, KL_CF_META, kl_iter_key(it));
         }

@@ -96,24 +96,30 @@ static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *
     kl_engine_signup(r->loop->engine, op);
 }
 
-/* A token that is refused fails the request: with a new account its user would lose the rows of the old one. */
-void kl_net__auth_signup(struct kl_net__request *r) {
-    struct kl_msg_signup_request m;
+/* Sets *ret to the user of the request's bearer token, or to an empty name if it has none. Responds and returns false
+ * if the token is invalid, because its user would lose the rows of the old account by getting a new one. */
+static bool identify_caller(struct kl_net__request *r, struct kl_slice *ret) {
     struct kl_net__identity who = {0};
-    if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m)) {
-        return;
-    }
     if (r->headers.authorization.len > 0) {
         struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
         enum kl_rc rc = token.len > 0 ? kl_net__check_token(r->loop, token, r->local, &r->arena, &who, &r->exec.err)
                                       : kl_fail(&r->exec.err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
         if (rc != KL_OK) {
             kl_net__respond_failure(r, rc, &r->exec.err);
-            return;
+            return false;
         }
     }
-    submit_signup(
-        r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .user = who.user});
+    *ret = who.user;
+    return true;
+}
+
+void kl_net__auth_signup(struct kl_net__request *r) {
+    struct kl_msg_signup_request m;
+    struct kl_slice user;
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m) && identify_caller(r, &user)) {
+        submit_signup(
+            r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .user = user});
+    }
 }
 
 void kl_net__auth_anonymous(struct kl_net__request *r) {
@@ -124,8 +130,10 @@ void kl_net__auth_anonymous(struct kl_net__request *r) {
 
 void kl_net__auth_confirm(struct kl_net__request *r) {
     struct kl_msg_confirm_request m;
-    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_confirm_request(), &m)) {
-        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token, .password = m.password});
+    struct kl_slice user;
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_confirm_request(), &m) && identify_caller(r, &user)) {
+        submit_signup(r,
+            &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token, .password = m.password, .user = user});
     }
 }
 

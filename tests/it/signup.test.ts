@@ -85,13 +85,38 @@ describe('where addresses are confirmed', () => {
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
   });
 
-  test("the owner of an address cannot complete a stranger's sign-up by opening its mail", async () => {
+  test("a stranger's sign-up neither blocks an address nor sets its password", async () => {
     const email = 'victim@example.org';
     await granted(server, 'signup', { email, password: another });
+    await granted(server, 'signup', { email });
     const token = await lastToken(server, email);
+    later(2);
+    await granted(server, 'signup', { email, password: another });
     assert.equal((await ask(server, 'confirm', { token })).http, 400);
-    await refused(ask(server, 'confirm', { token, password }), 401, 'wrong_password');
+    await refused(ask(server, 'confirm', { token, password: 'short' }), 400, 'weak_password');
+    await granted(server, 'confirm', { token, password });
+    await refused(ask(server, 'confirm', { token: await lastToken(server, email), password }), 409, 'user_exists');
     await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
+    await granted(server, 'login', { email, password });
+  });
+
+  test("opening a link never completes a stranger's anonymous account", async () => {
+    const [stranger, owner] = [await granted(server, 'anonymous'), await granted(server, 'anonymous')];
+    const tokenFor = async (email: string, { access_token }: Session) => {
+      await granted(server, 'signup', { email, password: another }, bearer(access_token));
+      return await lastToken(server, email);
+    };
+    const confirm = async (token: string, headers?: object) =>
+      (await granted(server, 'confirm', { token, password }, headers)).user.id;
+    const anonymous = [stranger.user.id, owner.user.id];
+    assert.ok(!anonymous.includes(await confirm(await tokenFor('gus@example.org', stranger))));
+    // A link that the owner did not request does not give the owner's account that address.
+    const planted = await tokenFor('stranger@example.org', stranger);
+    assert.ok(!anonymous.includes(await confirm(planted, bearer(owner.access_token))));
+    // The owner has signed up too, within the same minute, and opens the wrong one of the two mails.
+    const wrong = await tokenFor('hal@example.org', stranger);
+    assert.notEqual(await tokenFor('hal@example.org', owner), wrong);
+    assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
   });
 
   test('what is no address, a weak password and a role are refused', async () => {
@@ -139,17 +164,19 @@ describe('where addresses are confirmed', () => {
     assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE action = 'RESET_PASSWORD'"), '1');
   });
 
-  test('an address gets one mail a minute; a token ends with the next one, or after an hour', async () => {
+  test('an address gets one mail a minute; a token outlasts the next one, and ends after an hour', async () => {
     const email = 'dora@example.org';
     await signUp(email);
     const first = await resetToken(email);
     assert.equal(await resetToken(email), first);
     later(2);
     const second = await resetToken(email);
-    await refused(ask(server, 'reset', { token: first, password }), 400, 'invalid_token');
+    await granted(server, 'reset', { token: first, password });
+    await refused(ask(server, 'reset', { token: second, password }), 400, 'invalid_token');
+    const unused = await resetToken(email);
     await granted(server, 'signup', { email: 'late@example.org', password });
     later(61);
-    await refused(ask(server, 'reset', { token: second, password }), 400, 'invalid_token');
+    await refused(ask(server, 'reset', { token: unused, password }), 400, 'invalid_token');
     await refused(ask(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
       400, 'invalid_token');
     const third = await resetToken(email);

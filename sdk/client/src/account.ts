@@ -24,13 +24,16 @@ export interface AccountCalls {
   currentUser(): User | null;
   /** Calls back with that, now and whenever it changes, also in another tab. */
   onUser(listener: (user: User | null) => void): () => void;
-  /** An anonymous user keeps id and rows. `session` is null while the address has to be confirmed. */
-  signUp(account: { email: string; password: string }): Promise<SignupResponse>;
+  /**
+   * An anonymous user keeps id and rows. If the address has to be confirmed, `session` is null and `password` is
+   * optional: it only lets an anonymous user confirm on another device, by repeating it there.
+   */
+  signUp(account: { email: string; password?: string }): Promise<SignupResponse>;
   /** Logs in. A client that has a password among its credentials takes no argument, and does so by itself, too. */
   login(account?: { email: string; password: string } | { user: string; password: string }): Promise<LoginResponse>;
   /** Makes an anonymous user, unless somebody is logged in already. */
   loginAnonymously(): Promise<LoginResponse>;
-  /** Completes a sign-up with the token of its mail and its password, and logs in. */
+  /** Completes a sign-up with the token of its mail, sets the password, and logs in. */
   confirmEmail(token: string, password: string): Promise<LoginResponse>;
   /** Asks for a mail with a token for `resetPassword`. */
   forgotPassword(email: string): Promise<void>;
@@ -66,6 +69,9 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
   const load = () => attempt(() => JSON.parse(storage!.getItem(key)!) as LoginResponse | null) ?? null;
   const ask = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
     post<T>(servers, `/v1/api/auth/${route}`, body, more);
+  /** Sends the token of an anonymous user with the request, so that the user keeps the account. */
+  const askAsGuest = <T>(route: string, body: object) =>
+    (current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : ask<T>(route, body));
   let session = load();
   let user = session?.user ?? null;
   let becomingAnonymous: Promise<LoginResponse> | undefined;
@@ -151,15 +157,14 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
         return () => void listeners.delete(own);
       },
       async signUp(account) {
-        const answer = await (current()?.user.is_anonymous
-          ? request<SignupResponse>('/v1/api/auth/signup', account) : ask<SignupResponse>('signup', account));
+        const answer = await askAsGuest<SignupResponse>('signup', account);
         await (answer.session && enter(answer.session));
         return answer;
       },
       login: async (account) => enter(await ask('login', account ?? {}, { repeatable: servers.others > 0 })),
       loginAnonymously: async () => current() ?? (becomingAnonymous ??= ask('anonymous')
         .then((made) => current() ?? enter(made)).finally(() => (becomingAnonymous = undefined))),
-      confirmEmail: async (token, password) => enter(await ask('confirm', { token, password })),
+      confirmEmail: async (token, password) => enter(await askAsGuest('confirm', { token, password })),
       forgotPassword: async (email) => void (await ask('recover', { email }, { repeatable: servers.others > 0 })),
       resetPassword: async (token, password) => enter(await ask('reset', { token, password })),
       changePassword: async (old_password, new_password) =>

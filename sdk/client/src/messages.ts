@@ -250,8 +250,8 @@ export interface User {
 export interface SignupRequest {
   /** The address to log in with. */
   email: string;
-  /** The password. */
-  password: string;
+  /** Required if addresses are not confirmed. Otherwise it only lets an anonymous user confirm on another device. */
+  password?: string;
 }
 
 /** What became of a sign-up. */
@@ -266,7 +266,7 @@ export interface SignupResponse {
 export interface ConfirmRequest {
   /** From the mail. */
   token: string;
-  /** That of the sign-up. */
+  /** The password that the account gets. */
   password: string;
 }
 
@@ -968,7 +968,7 @@ export interface Endpoints {
   'POST /v1/api/auth/signup': { request: SignupRequest; answer: SignupResponse; error: ErrorResponse };
   /** Makes an anonymous user and logs it in. */
   'POST /v1/api/auth/anonymous': { request: undefined; answer: LoginResponse; error: ErrorResponse };
-  /** Completes a sign-up with the token of its mail and its password, and logs in. */
+  /** Completes a sign-up with the token of its mail, sets the password, and logs in. An anonymous user also sends the access token. */
   'POST /v1/api/auth/confirm': { request: ConfirmRequest; answer: LoginResponse; error: ErrorResponse };
   /** Asks for the mail with which a forgotten password is reset. */
   'POST /v1/api/auth/recover': { request: RecoverRequest; answer: MessageResponse; error: ErrorResponse };

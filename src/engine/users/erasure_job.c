@@ -340,7 +340,7 @@ static enum kl_rc apply_bare(struct kl__cmd *c, struct kl__writer *w, struct kl_
         .token_epoch = old.token_epoch,
         .storage_id = old.storage_id}; /* where files may still be */
     kl_user_put(s->batch, &bare);
-    KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, old.id, &c->err));
+    KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, &old, &c->err));
     KL_TRY(kl_agent_tokens_forget(s->batch, old.id, &c->err));
     return kl_logins_forget(x->engine->o.tokens, s->batch, old.id, &c->err);
 }

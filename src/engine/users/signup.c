@@ -4,10 +4,10 @@
  *
  * The commit has the account or the mail's token, and the message of the topic auth.mails that asks for the mail.
  *
- * While an address has to be confirmed, a sign-up makes no account: its token keeps the password's hash until the mail
- * is answered. So nobody can occupy another's address, and the address in the claims is one that its user reads.
- * Whether an address has an account shows neither in the answer nor in the work: each request hashes the same and
- * commits a token. */
+ * If addresses have to be confirmed, a sign-up creates no account. The recipient of the mail does, and chooses the
+ * password then, so it does not matter who requested the mail. The exception is a sign-up by an anonymous user, whose
+ * account must not get a stranger's address: see find_signup. Whether an address has an account shows neither in the
+ * response nor in the work, because each request computes the same hashes and commits a token. */
 #include "engine/users/signup.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
@@ -19,7 +19,8 @@ struct signup {
     struct kl__hash_job job;
     struct kl_signup_op *op;
     char hash[KL_PASSWORD_HASH_MAX]; /* of the new password */
-    struct kl_slice asked;           /* hash of the password that a confirmation has to bring */
+    struct kl_slice asked;           /* CONFIRM: hash of the password of an anonymous user's sign-up, or empty */
+    bool repeats_password;           /* CONFIRM: the new password is that one */
     char new_id[37];                 /* for the user that it may make */
     struct kl_slice user;            /* whose account it has changed or made */
     bool changes_user;               /* that user was there before */
@@ -32,8 +33,8 @@ static enum kl_rc refuse_signup(struct signup *x, enum kl_rc rc, const char *cod
 }
 
 static enum kl_rc refuse_token(struct signup *x) {
-    return refuse_signup(x, KL_E_INVALID_INPUT, "invalid_token",
-        "The token was used, has expired, or a newer mail has replaced it: ask for another one");
+    return refuse_signup(
+        x, KL_E_INVALID_INPUT, "invalid_token", "The token is invalid, was used, or has expired: ask for another one");
 }
 
 /* ---- mails: on the metadata writer ---- */
@@ -122,7 +123,7 @@ static enum kl_rc complete_user(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *u) {
     u->auth_type = KL_AUTH_PASSWORD;
     u->email = t->email;
-    u->password_hash = t->password_hash;
+    u->password_hash = kl_slice_str(x->hash);
     x->changes_user = t->user_exists;
     return save_user(x, w, s, u);
 }
@@ -150,13 +151,41 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
                                   : rc;
 }
 
+/* Sets the user of `t` to the account that a confirmation completes. That is an anonymous account only if the caller
+ * proves to be the user who signed up from it, by its access token or by repeating the password of the sign-up.
+ * Otherwise a stranger could keep a session in the account of the address's owner. */
+static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token *t) {
+    if (t->user_exists && (x->repeats_password || kl_slice_eq(t->user, x->op->user))) {
+        return KL_OK;
+    }
+    if (x->op->user.len > 0) { /* the caller has signed up too, but opened the mail of another request */
+        const struct kl_mail_token own = {
+            .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
+        enum kl_rc rc = kl_mail_token_requested(s->batch, &own, &w->scratch, &x->cmd.err);
+        if (rc == KL_OK) {
+            *t = own;
+        }
+        if (rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
+    if (t->user_exists) {
+        t->user = kl_slice_str(x->new_id);
+        t->user_exists = false;
+    }
+    return KL_OK;
+}
+
 static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
     struct kl_user u;
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
-    rc = rc == KL_OK ? find_anonymous(x, w, s, &t, &u) : rc;
+    if (rc == KL_OK) {
+        kl_mail_token_remove(s->batch, &t);
+        KL_TRY(find_signup(x, w, s, &t));
+        rc = find_anonymous(x, w, s, &t, &u);
+    }
     KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
-    kl_mail_token_remove(s->batch, &t);
     return complete_user(x, w, s, &t, &u);
 }
 
@@ -241,21 +270,13 @@ static void fail_signup(struct signup *x, enum kl_rc rc) {
 
 /* ---- before the commit ---- */
 
-/* A stranger can sign up with any address. Its owner, who opens the mail, must not complete the stranger's account. */
-static enum kl_rc verify_password(struct signup *x, int cost) {
-    return kl_password_verify(x->asked, x->op->password, cost)
-               ? KL_OK
-               : refuse_signup(x, KL_E_INVALID_CREDENTIALS, "wrong_password",
-                     "This is not the password of the sign-up that caused the mail: try again, or sign up anew");
-}
-
 static void hash_password(struct kl__hash_job *j) {
     struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
     int cost = x->cmd.engine->o.passwords.bcrypt_cost;
     enum kl_rc rc = j->rc;
     if (rc == KL_OK) {
-        rc = x->op->kind == KL_SIGNUP_CONFIRM ? verify_password(x, cost)
-                                              : kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
+        x->repeats_password = x->asked.len > 0 && kl_password_verify(x->asked, x->op->password, cost);
+        rc = kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
     }
     rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
     if (rc != KL_OK) {
@@ -286,7 +307,7 @@ static enum kl_rc check_signup(struct signup *x) {
         struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
         enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
         KL_TRY(rc == KL_E_NOT_FOUND ? refuse_token(x) : rc);
-        x->asked = t.password_hash;
+        x->asked = t.user_exists ? t.password_hash : KL_SLICE_NONE;
     }
     return KL_OK;
 }
@@ -296,10 +317,11 @@ static enum kl_rc start_signup(struct signup *x) {
     const struct kl_signup_op *op = x->op;
     struct kl_err err;
     KL_TRY(check_signup(x));
-    if (op->kind == KL_SIGNUP_ANONYMOUS || op->kind == KL_SIGNUP_RECOVER) {
+    bool defers_password = op->kind == KL_SIGNUP_EMAIL && e->o.signup.confirm_email && op->password.ptr == NULL;
+    if (op->kind == KL_SIGNUP_ANONYMOUS || op->kind == KL_SIGNUP_RECOVER || defers_password) {
         return kl__cmd_post(&x->cmd);
     }
-    if (op->kind != KL_SIGNUP_CONFIRM && kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
+    if (kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
         return refuse_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
     }
     x->job = (struct kl__hash_job){
@@ -342,7 +364,7 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
 /* ---- tokens that have expired ---- */
 
 static enum kl_rc apply_sweep(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    return kl_mail_tokens_sweep(w->engine->o.store, s->batch, KL_SLICE_NONE, &c->err);
+    return kl_mail_tokens_sweep(w->engine->o.store, s->batch, NULL, &c->err);
 }
 
 void kl__mail_tokens_sweep(struct kl_engine *e) {

@@ -6,8 +6,8 @@
 
 enum kl_signup_kind {
     KL_SIGNUP_ANONYMOUS, /* makes an anonymous user */
-    KL_SIGNUP_EMAIL,     /* email, password, perhaps `user` */
-    KL_SIGNUP_CONFIRM,   /* token, and the password of its sign-up */
+    KL_SIGNUP_EMAIL,     /* email, perhaps `user`; password, which is optional if addresses are confirmed */
+    KL_SIGNUP_CONFIRM,   /* token, the account's password, perhaps `user` */
     KL_SIGNUP_RECOVER,   /* email: asks for the mail with which a password is reset */
     KL_SIGNUP_RESET,     /* token, password */
 };

@@ -1,4 +1,5 @@
 /* Claims, the index of e-mail addresses in a store that is older than it, and what becomes of the tokens of mails. */
+#include "base/format.h"
 #include "helper.h"
 
 static void claims(void **state) {
@@ -73,14 +74,28 @@ static void sweep(void **state) {
     assert_true(holds(expired) && holds(erased) && !holds(nobodys));
     world.now_us += 200 * KL_US_PER_SEC;
     struct kl_slice replaced = put_token("e@x.org", "e", 100); /* in the batch of the sweep */
-    OK(kl_mail_tokens_sweep(world.store, world.batch, KL_S("b"), &world.err));
+    OK(kl_mail_tokens_sweep(world.store, world.batch, &(struct kl_user){.id = KL_S("b")}, &world.err));
     commit();
     world.now_us -= 200 * KL_US_PER_SEC; /* what is still there holds again */
     assert_true(holds(stays) && holds(replaced));
     assert_false(holds(expired) || holds(erased));
 }
 
+static void tokens_outlast_the_upgrade(void **state) {
+    kl_format_use(KL_FORMAT_AGENTS);
+    struct kl_slice before = put_token("a@x.org", "a", 900);
+    kl_format_use(kl_format_newest());
+    struct kl_slice after = put_token("a@x.org", "a", 900);
+    commit();
+    assert_true(holds(before) && holds(after));
+    struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
+    OK(kl_mail_token_check(world.store, NULL, before, &world.arena, &t, &world.err));
+    kl_mail_token_remove(world.batch, &t);
+    commit();
+    assert_true(!holds(before) && holds(after));
+}
+
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(claims), CASE(older_store), CASE(sweep)};
+    const struct CMUnitTest tests[] = {CASE(claims), CASE(older_store), CASE(sweep), CASE(tokens_outlast_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
