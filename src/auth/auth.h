@@ -93,6 +93,9 @@ struct kl_user {
     int64_t last_login_us, created_us, updated_us, deleted_us; /* 0: never */
     uint32_t token_epoch;                                      /* raised when every token of the user must die */
     bool create_role; /* CREATEROLE: a service account may create and drop those in acts_for that have the role user */
+    bool signed_up;   /* created by a sign-up or as an anonymous user, in format 4 or later: it has a default quota */
+    bool has_storage_limit; /* an administrator has set storage_limit, which replaces the default */
+    uint64_t storage_limit; /* bytes; 0: no limit */
 };
 
 enum kl_rc kl_user_id_check(

@@ -155,7 +155,7 @@ static bool is_for_everyone(uint32_t relation) {
     return relation == KL_SYS_TOKENS || relation == KL_SYS_NAMESPACES || relation == KL_SYS_QUERIES ||
            relation == KL_SYS_SESSIONS || relation == KL_SYS_USER_STATS || relation == KL_SYS_REQUESTS ||
            relation == KL_SYS_POLICIES || relation == KL_SYS_STREAMS || relation == KL_SYS_CALLS ||
-           relation == KL_SYS_CHANGES || relation == KL_SYS_TOPIC_QUERIES;
+           relation == KL_SYS_CHANGES || relation == KL_SYS_TOPIC_QUERIES || relation == KL_SYS_QUOTAS;
 }
 
 static enum kl_role least_to_read(const struct kl_table *t) {

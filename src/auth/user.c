@@ -3,7 +3,8 @@
  *
  * user, key 05 id
  *   u8 format 1 | u8 role | u8 auth type | s password hash | s email | s auth data
- *   u32 flags: bit 31 CREATEROLE, the others ignored | i64 not used any more
+ *   u32 flags: bit 31 CREATEROLE, bit 30 signed up, bit 29 has a storage limit, the others ignored
+ *   | u64 storage limit, ignored without bit 29
  *   | i64 last login | i64 created | i64 updated | i64 deleted
  *   | u32 token epoch | s storage | s acts for: the last two only up to the last one that is not empty
  *
@@ -11,6 +12,8 @@
 #include "auth/internal.h"
 
 #define CREATE_ROLE (UINT32_C(1) << 31)
+#define SIGNED_UP (UINT32_C(1) << 30)
+#define HAS_STORAGE_LIMIT (UINT32_C(1) << 29)
 
 static bool is_bad_byte(unsigned char c) { return c < 0x20 || c == 0x7f || c == '/' || c == '\\'; }
 
@@ -49,8 +52,9 @@ static void encode(struct kl_buf *out, const struct kl_user *u) {
     kl_buf_lstr(out, u->password_hash);
     kl_buf_lstr(out, u->email);
     kl_buf_lstr(out, u->auth_data);
-    kl_buf_le32(out, u->create_role ? CREATE_ROLE : 0);
-    kl_buf_le64(out, 0);
+    kl_buf_le32(out, (u->create_role ? CREATE_ROLE : 0) | (u->signed_up ? SIGNED_UP : 0) |
+                         (u->has_storage_limit ? HAS_STORAGE_LIMIT : 0));
+    kl_buf_le64(out, u->storage_limit);
     kl_buf_le64(out, (uint64_t)u->last_login_us);
     kl_buf_le64(out, (uint64_t)u->created_us);
     kl_buf_le64(out, (uint64_t)u->updated_us);
@@ -72,8 +76,12 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
     u.password_hash = kl_read_lstr(&r);
     u.email = kl_read_lstr(&r);
     u.auth_data = kl_read_lstr(&r);
-    u.create_role = (kl_read_le32(&r) & CREATE_ROLE) != 0;
-    kl_read_le64(&r);
+    uint32_t flags = kl_read_le32(&r);
+    uint64_t storage_limit = kl_read_le64(&r);
+    u.create_role = (flags & CREATE_ROLE) != 0;
+    u.signed_up = (flags & SIGNED_UP) != 0;
+    u.has_storage_limit = (flags & HAS_STORAGE_LIMIT) != 0;
+    u.storage_limit = u.has_storage_limit ? storage_limit : 0;
     u.last_login_us = (int64_t)kl_read_le64(&r);
     u.created_us = (int64_t)kl_read_le64(&r);
     u.updated_us = (int64_t)kl_read_le64(&r);

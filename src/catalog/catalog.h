@@ -42,6 +42,7 @@ enum kl_sys_table {
 /* In the shared scope only (engine/history/history.h). */
 #define KL_CHANGES_BY_USER_ID 0xE0000010u
 #define KL_ERASED_ROWS_ID 0xE0000011u
+#define KL_USAGE_ID 0xE0000020u /* storage used by a user who has a quota (engine/quota/) */
 /* Ids of tables that only one statement has, see kl_table_of_rows. */
 #define KL_ROWS_TABLE_BASE 0xFF000000u
 /* KL_SYS_NAMESPACES, KL_SYS_IS_COLUMNS ...: usable in a switch over kl_table.id */

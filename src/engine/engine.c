@@ -9,6 +9,7 @@
 #include "engine/housekeeping.h"
 #include "engine/index/text.h"
 #include "engine/index/vector.h"
+#include "engine/quota/quota.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/scan/tiers.h"
@@ -118,6 +119,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->erased = kl__erased_new();
     e->durable = kl__durable_new();
     e->counters = kl__counters_new();
+    e->quotas = kl__quotas_new(kl__durable_bytes);
     e->meters = kl__meters_new();
     e->txns = kl__running_list_new();
     e->queries = kl__running_list_new();
@@ -227,6 +229,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__erased_free(e->erased);
     kl__durable_free(e->durable);
     kl__counters_free(e->counters);
+    kl__quotas_free(e->quotas);
     kl__meters_free(e->meters);
     kl__running_list_free(e->txns);
     kl__running_list_free(e->queries);

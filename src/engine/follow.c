@@ -21,6 +21,7 @@
 #include "engine/ddl/upgrade.h"
 #include "engine/durable/internal.h"
 #include "engine/index/vector.h"
+#include "engine/quota/quota.h"
 #include "engine/repair.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/relay.h"
@@ -42,7 +43,7 @@ struct follow {
     unsigned format;       /* that the entry gives the cluster; 0: it stays */
     bool drafting;         /* the catalog has a change under way */
     bool keys_gone;        /* some that a cache may have, nobody knows which */
-    bool claims_changed;   /* of a user whose sessions go on */
+    bool claims_changed;   /* or the quota, of a user whose sessions go on */
     bool admins_changed;   /* see kl__admins_changed */
     struct kl_map catalog; /* keys of its records */
     struct kl_map users;   /* whose sessions have ended */
@@ -82,7 +83,8 @@ static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct k
     f->admins_changed |= (rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now);
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
         kl_map_put(&f->users, id, f);
-    } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email))) {
+    } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email) ||
+                                  kl__quota_limit(f->engine, &now) != kl__quota_limit(f->engine, &old))) {
         f->claims_changed = true;
     }
     return KL_OK;

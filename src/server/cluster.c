@@ -135,7 +135,7 @@ static const char *const equal_settings[] = {"storage.credentials_secret", "auth
     "retention.default_deleted_retention_hours", "retention.dba_stats_retention_days",
     "user_management.deletion_grace_period_days", "user_management.export_retention_days", "flush.default_row_limit",
     "flush.default_time_interval", "stream.default_max_buffer", "topics.visibility_timeout_secs", "files.user_bytes",
-    "cluster.election_timeout_ms"};
+    "limits.user_storage_bytes", "limits.anonymous_storage_bytes", "cluster.election_timeout_ms"};
 
 static uint64_t digest_value(const struct kl_config *c, const struct kl_config_key *key) {
     uint8_t digest[SHA256_DIGEST_LENGTH];

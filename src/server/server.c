@@ -19,6 +19,7 @@
 #include <unistd.h>
 
 #define FINISH_MS 5000
+#define SIGNUP_STORAGE_BYTES ((uint64_t)1 << 30) /* unless limits.user_storage_bytes is set */
 #define MIN_PASSWORD 8
 #define CLUSTER_USER_SHARDS 256
 
@@ -222,6 +223,10 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
             .max_len = (unsigned)c->auth_max_password_length,
             .complexity = c->auth_enforce_password_complexity,
             .bcrypt_cost = (int)c->auth_bcrypt_cost},
+        .quotas = {.user_bytes = (uint64_t)KL_MAX(c->limits_user_storage_bytes, 0),
+            .signup_bytes =
+                c->limits_user_storage_bytes < 0 ? SIGNUP_STORAGE_BYTES : (uint64_t)c->limits_user_storage_bytes,
+            .anonymous_bytes = (uint64_t)c->limits_anonymous_storage_bytes},
         .signup = {.allow_signup = c->auth_allow_signup,
             .allow_anonymous = c->auth_allow_anonymous,
             .confirm_email = c->auth_confirm_email,

@@ -17,6 +17,7 @@
  *   dead       scope | KL_CALLS_ID u32 | ...                      -> calls of agents (engine/agents/call_log.c)
  *   dead       scope | KL_STREAMS_ID u32 | ...                    -> durable streams (engine/durable/record.c)
  *   dead       scope | KL_QUERIES_ID u32 | ...                    -> standing queries (engine/standing/record.c)
+ *   dead       scope | KL_USAGE_ID u32 | ...                      -> usage of storage quotas (engine/quota/ledger.c)
  *   log        topic id u32 | partition u16 | offset u64          -> a message of a topic (topic/message.c)
  *   meta       object kind u8 | id bytes                           -> record of that kind (catalog/, auth/, engine/)
  *

@@ -335,6 +335,13 @@ const catalogue: Record<string, Provoked> = {
     const { structured, text } = await agent.call('query', { sql: 'SELECT * FROM generate_series(1, 2)' });
     assert.equal(structured.error, codes.get('BUDGET')!.wire, text);
   },
+  async QUOTA({ server, root }) {
+    const limited = await server.createUser('limited');
+    await root.ok('ALTER USER limited SET STORAGE LIMIT 1');
+    const sql = 'INSERT INTO e.t (id, n) VALUES (1, 1)';
+    check('QUOTA', await limited.sql(sql),
+      { sql, message: /^storage quota of user "limited" exceeded: the limit is 1 bytes/, hint: /system\.quotas/ });
+  },
   async RATE_LIMIT({ isolated }) {
     await isolated({ config: { 'rate_limit.max_queries_per_sec': 2 } }, async (s) => {
       const r = s.root();

@@ -58,6 +58,9 @@ const expected: Record<string, string> = {
   'system.user_stats':
     'user_id* T!, namespace_id* T!, table_name* T!, rows B!, hot_bytes B!, cold_bytes B!, cold_files B!, ' +
     'uploads B!, upload_bytes B!',
+  'system.quotas':
+    'user_id* T!, limit_bytes B!, used_bytes B!, row_bytes B!, shared_bytes B!, history_bytes B!, stream_bytes B!, ' +
+    'file_bytes B!, deleted_bytes B!',
   'system.server_logs': 'timestamp T!, level T!, thread T, target T, line B, message T!',
   'system.cluster':
     'cluster_id T!, node_id B!, role T!, status T!, rpc_addr T!, api_addr T!, is_self Bo!, is_leader Bo!, ' +
@@ -294,7 +297,7 @@ describe('who sees what', () => {
   });
   test('system relations and the tables of dba are refused, by any way', async () => {
     const open = ['system.namespaces', 'system.queries', 'system.requests', 'system.sessions', 'system.topic_queries',
-      'system.user_stats'];
+      'system.user_stats', 'system.quotas'];
     for (const relation of Object.keys(expected).filter(
       (r) => !r.startsWith('information_schema') && !open.includes(r))) {
       const error = await ann.fail(`SELECT * FROM ${relation}`, 'PERMISSION_DENIED');

@@ -1,5 +1,6 @@
 /* CREATE, ALTER, DROP and RESTORE USER: passwords are hashed on threads of their own, then the metadata writer changes
  * the record. */
+#include "base/format.h"
 #include "engine/ddl/ddl.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
@@ -182,6 +183,14 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     if (p->set_storage) {
         old->storage_id = p->storage_id;
     }
+    if (p->set_storage_limit) {
+        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "STORAGE LIMIT", err));
+        if (old->role == KL_ROLE_SYSTEM && p->storage_limit > 0) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "a user with the role system cannot have a storage limit");
+        }
+        old->has_storage_limit = p->has_storage_limit;
+        old->storage_limit = (uint64_t)p->storage_limit;
+    }
     old->create_role = (p->set_create_role ? p->create_role : old->create_role) && old->role == KL_ROLE_SERVICE;
     old->updated_us = u->now_us;
     KL_TRY(save_user(u, s, old, err));
@@ -278,6 +287,11 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     kl_buf_puts(&text, p->set_email ? ", email" : "");
     if (p->set_storage) {
         kl_buf_printf(&text, ", storage %.*s", KL_FMT(p->storage_id.len > 0 ? p->storage_id : KL_S("default")));
+    }
+    if (p->storage_limit > 0) {
+        kl_buf_printf(&text, ", storage limit %lld", (long long)p->storage_limit);
+    } else if (p->set_storage_limit) {
+        kl_buf_printf(&text, ", storage limit %s", p->has_storage_limit ? "none" : "default");
     }
     if (p->set_acts_for) {
         kl_buf_printf(&text, ", for %.*s", KL_FMT(p->acts_for));

@@ -9,6 +9,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/dml/length.h"
 #include "engine/history/history.h"
+#include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
 
 #define PK_PLACE_BYTES 9
@@ -35,6 +36,7 @@ enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, in
     if (kl__keeps_history(d->t, session) && !d->cmd->ctx->erases) {
         KL_TRY(kl__journal_begin(d->w, session, d->err));
     }
+    KL_TRY(kl__quota_note_row(d->w, session, &c, d->err));
     if (d->w->kind == KL__PRIVATE) {
         kl_publisher_load(d->w->publisher, d->w->cat, d->t);
     }

@@ -4,6 +4,7 @@
 #include "sql/expr/node.h"
 #include "engine/dml/length.h"
 #include "engine/history/history.h"
+#include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
 
 static size_t bytes_of_values(const struct kl_bound *b) {
@@ -87,6 +88,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     KL_TRY(adds ? kl__check_room(w->engine, err) : KL_OK);
     size_t n_given = x->given != NULL ? x->given->n : x->bound->n_rows;
     KL_TRY(kl__dml_check_length(w, t, n_given, bytes_of_values(x->bound)));
+    if (kl_table_is_stored(t)) {
+        KL_TRY(kl__quota_begin(w, x->ctx->session, adds, x->ctx->until.cancelled, err));
+    }
     /* Rows of a STREAM table cannot be taken back, so they count first. Others count after their cascades. */
     struct kl_allowance *allowance = x->ctx->session->allowance;
     KL_TRY(t->type == KL_TABLE_STREAM ? kl__allowance_reserve(allowance, n_given, err) : KL_OK);
@@ -131,6 +135,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
 enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl__write *x = KL_CONTAINER_OF(c, struct kl__write, cmd);
     KL_TRY(kl__dml_run(x, w, s, &c->err));
+    KL_TRY(kl__quota_end(w, &c->err));
     return kl__journal_end(w, &x->change, &c->err);
 }
 

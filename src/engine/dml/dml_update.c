@@ -6,11 +6,14 @@
 #include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
+#include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/standing_ops.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
+
+#define KEPT_VALUE_BYTES 256 /* longest value in a shortened tombstone */
 
 struct match {
     struct match *next;
@@ -90,12 +93,12 @@ static bool is_heard(const struct kl__dml *d) {
            (l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, d->t->id, d->shard->id, d->scope.user)));
 }
 
-/* Whether a DELETE can do without the values of its rows: no RETURNING, index, listener or history needs them. */
+/* Returns true if no RETURNING, index, listener, history or quota needs the values of deleted rows. */
 static bool deletes_unseen(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_alone &&
            p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files && d->t->n_children == 0 &&
-           !is_heard(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
+           !d->w->quota.is_tracked && !is_heard(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 
 /* An archived row of which `row` has the key: it is not read. */
@@ -260,12 +263,36 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     return kl__dml_return(d, vals);
 }
 
+/* Encodes the tombstone in the writer's buffer `row` again, into `value`, with NULL in place of long values. Deleted
+ * rows do not count towards a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
+static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
+    struct kl_val *kept = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols);
+    struct kl_row_head head;
+    if (kept == NULL) {
+        return no_room(d);
+    }
+    KL_TRY(kl_row_head(kl_buf_view(&d->w->row), seq, &head));
+    head.schema_version = d->t->version;
+    for (size_t i = 0; i < d->t->n_cols; i++) {
+        bool is_long = !row[i].null && row[i].len > KEPT_VALUE_BYTES && d->t->cols[i].pk_pos == 0;
+        kept[i] = is_long ? kl_val_null(d->t->cols[i].type.id) : row[i];
+    }
+    kl_buf_clear(&d->w->value);
+    return kl_row_encode(d->t->layout, &head, kept, &d->w->value, d->err);
+}
+
+/* Replaces a stored row by the tombstone in the writer's buffer `row`, and removes its key and index entries. */
 static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const struct kl_val *row, int64_t seq) {
+    struct kl_slice tombstone = kl_buf_view(&d->w->row);
     struct kl_key k;
     KL_TRY(kl__dml_remove_version(d, x->seq));
+    if (!kl__quota_keeps_tombstone(d->w, tombstone)) {
+        KL_TRY(shorten_tombstone(d, row, seq));
+        tombstone = kl_buf_view(&d->w->value);
+    }
+    KL_TRY(kl__quota_note_tombstone(d->w, d->user, d->t, tombstone, d->err));
     kl_key_row(&k, &d->scope, d->t->id, seq);
-    kl_batch_put_seq(
-        d->shard->batch, KL_CF_ROW, kl_key_view(&k), kl_buf_view(&d->w->row), KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
     if (d->t->n_pk > 0) {
         KL_TRY(kl__dml_drop_key(d, row));
     }

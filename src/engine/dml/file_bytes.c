@@ -5,6 +5,7 @@
  * partition has the same content twice. Where the partition has no sum, after a restore for example, its uploaders have
  * none either, and the first who asks makes them all. */
 #include "engine/dml/dml.h"
+#include "engine/quota/quota.h"
 
 /* KL_E_NOT_FOUND, and 0. */
 static enum kl_rc read_sum(struct kl__shard *s, const struct kl_key *k, uint64_t *ret, struct kl_err *err) {
@@ -47,6 +48,7 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     int sign, struct kl_err *err) {
     struct kl_key k;
     uint64_t sum;
+    KL_TRY(kl__quota_note_file(kl__writer_current(), scope, table, f, sign, err));
     kl_file_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, &sum, err);
     if (rc != KL_OK) {

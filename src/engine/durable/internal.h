@@ -30,6 +30,9 @@ enum kl_rc kl__durable_get(
 enum kl_rc kl__durable_get_producer(
     const struct kl__durable_scope *in, uint64_t stream, struct kl_durable_producer *p, struct kl_err *err);
 enum kl_rc kl__durable_get_usage(const struct kl__durable_scope *in, struct kl__durable_usage *ret, struct kl_err *err);
+/* Returns the bytes of a user's streams, for the storage quota: a kl__stream_bytes (quota/quota.h). */
+enum kl_rc kl__durable_bytes(
+    struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, uint64_t *ret, struct kl_err *err);
 void kl__durable_put(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s);
 void kl__durable_put_producer(const struct kl__durable_scope *in, uint64_t stream, const struct kl_durable_producer *p);
 void kl__durable_put_usage(const struct kl__durable_scope *in, struct kl__durable_usage usage);

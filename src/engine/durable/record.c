@@ -233,6 +233,16 @@ enum kl_rc kl__durable_get_usage(
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+enum kl_rc kl__durable_bytes(
+    struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    struct kl__durable_scope in = kl__durable_scope(e, user);
+    struct kl__durable_usage usage;
+    in.batch = batch;
+    KL_TRY(kl__durable_get_usage(&in, &usage, err));
+    *ret = usage.bytes;
+    return KL_OK;
+}
+
 void kl__durable_put_usage(const struct kl__durable_scope *in, struct kl__durable_usage usage) {
     struct kl_key key;
     kl_key_pk(&key, &in->scope, KL_STREAMS_ID, KL_S("u"));

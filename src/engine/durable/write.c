@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/json.h"
 #include "engine/durable/internal.h"
+#include "engine/quota/quota.h"
 
 #include <stdio.h>
 
@@ -95,6 +96,14 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
     if (usage.bytes > w->limits->max_user_bytes && (paid == 0 || w->x->body.len > 0)) { /* closing always works */
         return REFUSE(w, QUOTA, "A user's streams may have %llu bytes (durable_streams.max_user_bytes): delete some",
             (unsigned long long)w->limits->max_user_bytes);
+    }
+    if (paid == 0 || w->x->body.len > 0) {
+        enum kl_rc rc = kl__quota_check(kl__writer_current(), w->in.scope.user, s->cost - paid, w->err);
+        if (rc == KL_E_QUOTA) {
+            w->x->refusal = KL_DURABLE_QUOTA;
+            return w->err->rc = KL_E_DECLINED;
+        }
+        KL_TRY(rc);
     }
     if (w->x->close && kl_durable_is_into(w->x->path)) {
         if (w->in_row == NULL) {

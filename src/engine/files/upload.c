@@ -3,6 +3,7 @@
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
+#include "engine/quota/quota.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/users.h"
 
@@ -298,6 +299,9 @@ static enum kl_rc reserve_files(
     }
     for (size_t i = 0; i < x->n_parts; i++) {
         files[i] = *kl_staged_file(x->parts[i].content);
+    }
+    if (x->user.len > 0) {
+        KL_TRY(kl__quota_prepare(e, x->user, x->cancelled, err));
     }
     KL_TRY(ask_other_shard(e, &r, cat, err));
     kl_buf_init(&folder, KL_BLOB_PATH_MAX);

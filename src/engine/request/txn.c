@@ -22,6 +22,7 @@
  * is no error. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
+#include "engine/quota/quota.h"
 #include "engine/request/once.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
@@ -82,6 +83,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         x->change = kl__workspace_change(x->ws);
     } else {
         KL_TRY(kl__txn_run(x, w, w->worker, err));
+        KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
     KL_TRY(r->x->rider != NULL ? r->x->rider->apply(r->x->rider, w, x->matched, err) : KL_OK);

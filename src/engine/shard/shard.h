@@ -86,6 +86,12 @@ struct kl_signup_options {
     bool confirm_email;          /* a sign-up counts once its mail is answered */
     uint32_t mail_token_minutes; /* how long the token of a mail is good */
 };
+/* Default storage quotas of the role user (engine/quota/). */
+struct kl_quota_options {
+    uint64_t user_bytes;      /* of accounts that did not sign up; 0: no limit */
+    uint64_t signup_bytes;    /* 0: no limit */
+    uint64_t anonymous_bytes; /* applies if it is lower than signup_bytes; 0: the same */
+};
 /* Durable streams (engine/durable/). */
 struct kl_durable_options {
     uint64_t max_append_bytes, max_stream_bytes, max_user_bytes;
@@ -134,6 +140,7 @@ struct kl_engine_options {
     size_t max_param_bytes;
     struct kl_password_policy passwords;
     struct kl_signup_options signup;
+    struct kl_quota_options quotas;
     struct kl_durable_options durable;
     struct kl_slice root_password; /* his first one, unless he has one; empty: he gets none. Outlives the engine */
     struct kl_file_rules files;    /* its texts outlive the engine */

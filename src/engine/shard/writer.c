@@ -69,6 +69,7 @@ static void run_cmd(struct kl_task *t) {
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
     KL_ASSERT(c->rc != KL_OK || w->journal == NULL); /* rows without their history: kl__journal_end */
     w->journal = NULL;
+    w->quota.n = 0;
     if (c->rc != KL_OK) {
         kl_batch_rollback(s->batch);
         w->n_changes = changes;
@@ -744,6 +745,7 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
     kl_buf_deinit(&w->value);
     free(w->changing);
     free(w->changes);
+    free(w->quota.all);
 }
 
 static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_err *err) {

@@ -77,6 +77,15 @@ struct kl__held_counters {
     struct kl__counter **all;
     size_t n, cap;
 };
+/* Changes of storage usage by the current command or transaction, which its commit applies (quota/quota.h). */
+struct kl__quota_changes {
+    struct kl__quota_delta *all; /* in the order of the statements */
+    size_t n, cap;
+    size_t n_saved; /* a savepoint depends on the first n_saved, so they no longer change */
+    /* set for each statement by kl__quota_begin: */
+    bool is_tracked, is_enforced;
+    int64_t tombstone_space; /* bytes of deleted rows that may still be kept whole */
+};
 struct kl__writer {
     struct kl_engine *engine;
     enum kl__writer_kind kind;
@@ -108,13 +117,14 @@ struct kl__writer {
     bool no_messages;               /* topics get none of its changes */
     struct kl_change *changes;
     size_t n_changes, cap_changes;
-    size_t earlier_changes;       /* of them, made before the command under way; KL__PRIVATE: 0 */
-    struct kl__journal *journal;  /* the command under way, or the transaction, keeps history; in `drain`; else NULL */
-    struct kl_commit *commits;    /* of one commit: room for every shard */
-    struct kl__shard **dirty;     /* the same */
-    struct kl__cmd *first, *last; /* the batch's commands in order */
-    size_t bytes;                 /* of their operations */
-    struct kl__closed *closed;    /* partitions that others may not write to */
+    size_t earlier_changes;      /* of them, made before the command under way; KL__PRIVATE: 0 */
+    struct kl__journal *journal; /* the command under way, or the transaction, keeps history; in `drain`; else NULL */
+    struct kl__quota_changes quota;
+    struct kl_commit *commits;              /* of one commit: room for every shard */
+    struct kl__shard **dirty;               /* the same */
+    struct kl__cmd *first, *last;           /* the batch's commands in order */
+    size_t bytes;                           /* of their operations */
+    struct kl__closed *closed;              /* partitions that others may not write to */
     struct kl_task *waiting, *last_waiting; /* tasks that wait until one is opened */
 };
 /* Whether a statement may wait for a disk, and may take long. */
@@ -279,6 +289,7 @@ struct kl_engine {
     struct kl__erased *erased;
     struct kl__durable *durable;   /* readers of durable streams: durable/readers.c */
     struct kl__counters *counters; /* see sequence.h */
+    struct kl__quotas *quotas;     /* see quota/quota.h */
     struct kl__meters *meters;     /* see dml/allowance.h */
     struct kl__running_list *txns;
     struct kl__open_list *open_txns; /* see txn/open.h */

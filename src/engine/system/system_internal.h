@@ -76,6 +76,8 @@ bool kl__history_newest(struct kl_engine *e, double ret[KL__HISTORY_COLUMNS]);
 enum kl_rc kl__sys_requests(struct kl__sys *r);
 enum kl_rc kl__sys_problems(struct kl__sys *r);
 enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err);
+/* Fills system.quotas with the session's user, or with all users for an administrator. */
+enum kl_rc kl__sys_quotas(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err);

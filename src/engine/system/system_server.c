@@ -240,6 +240,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_sessions(r, err);
     case KL_SYS_TOKENS:
         return kl__sys_tokens(r, err);
+    case KL_SYS_QUOTAS:
+        return kl__sys_quotas(r, err);
     case KL_SYS_TABLE_STATS:
         return kl__sys_table_stats(r, err);
     case KL_SYS_USER_STATS:

@@ -1,5 +1,6 @@
-/* Sessions and tokens of users, and what happens to their data: exports and erasures. */
+/* Sessions, tokens and quotas of users, and what happens to their data: exports and erasures. */
 #include "auth/agent.h"
+#include "engine/quota/quota.h"
 #include "engine/system/system_internal.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -63,6 +64,42 @@ static enum kl_rc token_row(void *ctx, const struct kl_agent_token *t) {
 enum kl_rc kl__sys_tokens(struct kl__sys *r, struct kl_err *err) {
     struct kl_slice user = kl_role_is_admin(r->session->role) ? KL_SLICE_NONE : r->session->user;
     return kl_agent_token_each(r->engine->o.tokens, NULL, user, token_row, r, err);
+}
+
+/* ---- quotas ---- */
+
+struct quotas {
+    struct kl__sys *r;
+    struct kl_err *err;
+};
+
+/* Adds the row of an account that has a quota. */
+static enum kl_rc quota_row(void *ctx, const struct kl_user *u) {
+    const struct quotas *x = ctx;
+    struct kl__sys *r = x->r;
+    struct kl__usage usage;
+    uint64_t limit = kl__quota_limit(r->engine, u);
+    if (limit == 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl__quota_usage(r->engine, u->id, r->until, &usage, x->err));
+    const uint64_t bytes[] = {limit, kl__usage_total(&usage, limit), usage.rows, usage.shared, usage.history,
+        usage.streams, usage.files, usage.deleted};
+    kl__sys_copy(r, KL_T_TEXT, u->id);
+    for (size_t i = 0; i < KL_LEN(bytes); i++) {
+        kl__sys_i64(r, (int64_t)bytes[i]);
+    }
+    return kl__sys_rc(r);
+}
+
+enum kl_rc kl__sys_quotas(struct kl__sys *r, struct kl_err *err) {
+    struct quotas x = {r, err};
+    struct kl_user own;
+    if (kl_role_is_admin(r->session->role)) {
+        return kl_user_each(r->engine->o.store, quota_row, &x, err);
+    }
+    KL_TRY(kl_user_get(r->engine->o.store, r->session->user, r->arena, &own, err));
+    return quota_row(&x, &own);
 }
 
 /* ---- exports ----

@@ -61,6 +61,7 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     end_shards(c, rc == KL_OK);
     KL_ASSERT(rc != KL_OK || w->journal == NULL); /* rows without their history: kl__journal_end */
     w->journal = NULL;
+    w->quota.n = 0;
     if (rc != KL_OK) {
         w->n_changes = changes;
         kl_publisher_cut(w->publisher, topic_ops);

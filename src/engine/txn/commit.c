@@ -8,6 +8,7 @@
  * than all that is committed before: they lie some seconds ahead, and the generator skips to them in the commit. Should
  * it have come there already, the operations are copied after all. */
 #include "engine/history/history.h"
+#include "engine/quota/quota.h"
 #include "engine/shard/sequence.h"
 #include "engine/shard/standing_ops.h"
 #include "engine/txn/internal.h"
@@ -142,8 +143,7 @@ static enum kl_rc commit_partition(
     return KL_OK;
 }
 
-static void commit_counters(struct kl__workspace *ws, const struct kl__writer *w) {
-    const struct kl_cat *cat = kl__workspace_defines(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
+static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) {
     for (size_t i = 0; i < ws->writer.counters.n; i++) {
         struct kl__counter *c = ws->writer.counters.all[i];
         uint16_t shard = kl__counter_shard(c);
@@ -202,7 +202,9 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
         KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
     }
-    commit_counters(ws, w);
+    const struct kl_cat *cat = kl__workspace_defines(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
+    KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
+    commit_counters(ws, cat);
     bool wanted = somebody_wants_rows(ws, w);
     bool written = ws->bulks != NULL && kl_snowflake_skip(ws->e->o.ids, &ws->ahead);
     if (written) {

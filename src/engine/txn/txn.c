@@ -171,8 +171,9 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
     for (size_t i = 0; i < w->n_own; i++) {
         kl_batch_save_point(ws->shards[i].batch);
     }
+    w->quota.n_saved = w->quota.n;
     return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
-        ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}};
+        ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n};
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
@@ -202,6 +203,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->n_changes = s->n_changes;
     w->deferred = s->deferred;
     w->journal = s->journal;
+    w->quota.n = w->quota.n_saved = s->n_quota_changes;
     ws->n_noted = 0; /* what was taken back is no conflict any more */
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_cut(w->publisher, s->n_topic_ops);

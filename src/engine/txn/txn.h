@@ -57,6 +57,7 @@ struct kl__savepoint {
     struct kl__deferred deferred;
     struct kl__journal *journal;
     struct kl_catalog_state definitions; /* zero: it had no own ones */
+    size_t n_quota_changes;
 };
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s); /* which is gone then */

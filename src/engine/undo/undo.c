@@ -8,6 +8,7 @@
  * Rows are compared by their values, not by _seq: an undo writes new versions, and older changes must still be undone
  * after it. A row is known by its primary key, else by origin_seq, which it keeps when it returns. */
 #include "engine/dml/allowance.h"
+#include "engine/quota/quota.h"
 #include "engine/undo/internal.h"
 
 #define ARENA_BYTES ((size_t)1 << 30)
@@ -306,7 +307,8 @@ enum kl_rc kl__undo(
     kl_arena_init(&u.arena, ARENA_BYTES);
     u.arena.charge = w->scratch.charge;
     call->ctx->steps = kl_steps_until(call->ctx->until);
-    enum kl_rc rc = kl__undo_each_change(&u, gather_change);
+    enum kl_rc rc = kl__quota_begin(w, call->ctx->session, true, call->ctx->until.cancelled, err);
+    rc = rc == KL_OK ? kl__undo_each_change(&u, gather_change) : rc;
     rc = rc == KL_OK ? decide_rows(&u) : rc;
     rc = rc == KL_OK ? kl__undo_write_rows(&u) : rc;
     rc = rc == KL_OK ? kl__allowance_reserve(call->ctx->session->allowance, w->n_changes, err) : rc;

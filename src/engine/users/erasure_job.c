@@ -21,6 +21,7 @@
 #include "engine/dml/dml.h"
 #include "engine/index/vector.h"
 #include "engine/jobs/running.h"
+#include "engine/quota/quota.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/peers.h"
 #include "engine/standing/standing.h"
@@ -291,10 +292,16 @@ static enum kl_rc drop_uploads(struct erase *x, uint32_t table, struct kl_err *e
     return kl__files_forget_all(x->engine, &x->scope, table, err);
 }
 
+static enum kl_rc apply_forget_usage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    kl__quota_forget_shared(w, KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase->scope.user);
+    return KL_OK;
+}
+
 /* An index that is being built may have put entries for rows that it still saw: hence twice. */
 static enum kl_rc remove_keys(struct erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
+    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_forget_usage, NULL, err));
     KL_TRY(kl__remove_scope(x->engine, &x->scope, err));
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     return kl__remove_scope(x->engine, &x->scope, err);

@@ -9,6 +9,7 @@
  * account must not get a stranger's address: see find_signup. Whether an address has an account shows neither in the
  * response nor in the work, because each request computes the same hashes and commits a token. */
 #include "engine/users/signup.h"
+#include "base/format.h"
 #include "engine/topics/topics.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
@@ -94,6 +95,7 @@ static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
     return (struct kl_user){.id = id,
         .role = KL_ROLE_USER,
         .auth_type = KL_AUTH_ANONYMOUS,
+        .signed_up = kl_format() >= KL_FORMAT_LIMITS,
         .created_us = x->now_us,
         .updated_us = x->now_us};
 }

@@ -3,6 +3,8 @@
  * DATA, which is everybody's. */
 #include "sql/command/parse.h"
 
+#define STORAGE_LIMIT_MAX (INT64_C(1) << 50)
+
 static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     p->plan->user = KL_ARENA_NEW(p->arena, struct kl_plan_user);
@@ -134,6 +136,50 @@ static enum kl_rc storage(struct kl_parser *p) {
     return kl_sql__take(p, "default") ? KL_OK : kl_sql__take_storage_id(p, &u->storage_id);
 }
 
+/* Parses a positive size such as '200 MB'. The units are PostgreSQL's, with a factor of 1024. */
+static bool parse_size(struct kl_slice text, int64_t *ret) {
+    static const char *const units[] = {"B", "kB", "MB", "GB", "TB"};
+    size_t digits = 0;
+    text = kl_slice_trim(text);
+    while (digits < text.len && text.ptr[digits] >= '0' && text.ptr[digits] <= '9') {
+        digits++;
+    }
+    struct kl_slice unit = kl_slice_trim(kl_slice_from(text, digits));
+    for (size_t i = 0; i < KL_LEN(units); i++) {
+        int64_t factor = INT64_C(1) << (10 * i), n;
+        if ((unit.len == 0 || kl_slice_ieq_str(unit, units[i])) && kl_parse_i64(kl_slice_head(text, digits), &n) &&
+            n > 0 && n <= STORAGE_LIMIT_MAX / factor) {
+            *ret = n * factor;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Parses what follows STORAGE LIMIT: a number of bytes, a size, NONE or DEFAULT. */
+static enum kl_rc storage_limit(struct kl_parser *p) {
+    struct kl_plan_user *u = p->plan->user;
+    struct kl_slice size;
+    int at = kl_sql__here(p);
+    u->set_storage_limit = true;
+    u->has_storage_limit = !kl_sql__take(p, "default");
+    if (!u->has_storage_limit || kl_sql__take(p, "none")) {
+        return KL_OK;
+    }
+    if (p->tok.kind == KL_TOK_INT) {
+        size = p->tok.text;
+        kl_sql__advance(p);
+    } else {
+        KL_TRY(kl_sql__take_string(p, &size));
+    }
+    if (!parse_size(size, &u->storage_limit)) {
+        kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "invalid storage limit: \"%.*s\"", KL_FMT(kl_utf8_cut(size, 40)));
+        kl_err_hint(p->err, "Use a size from 1 byte to 1024 TB, such as '200 MB', or NONE or DEFAULT.");
+        return KL_E_INVALID_INPUT;
+    }
+    return KL_OK;
+}
+
 static enum kl_rc change(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     if (!u->set_password && kl_sql__take(p, "password")) {
@@ -156,6 +202,9 @@ static enum kl_rc change(struct kl_parser *p) {
     if (take_create_role(p)) {
         return KL_OK;
     }
+    if (!u->set_storage_limit && kl_sql__take(p, "storage limit")) {
+        return storage_limit(p);
+    }
     return !u->set_storage && kl_sql__take(p, "storage") ? storage(p) : kl_sql__syntax_error(p);
 }
 
@@ -164,7 +213,8 @@ static enum kl_rc may_alter(struct kl_parser *p) {
     const struct kl_session *s = p->ctx->session;
     const struct kl_plan_user *u = p->plan->user;
     bool own_password = s->role > KL_ROLE_ANONYMOUS && kl_slice_eq(u->id, s->user) && u->set_password &&
-                        !(u->set_role || u->set_email || u->set_storage || u->set_acts_for || u->set_create_role);
+                        !(u->set_role || u->set_email || u->set_storage || u->set_acts_for || u->set_create_role ||
+                            u->set_storage_limit);
     if (!own_password || kl_role_is_admin(s->role)) {
         return kl_auth_may(s->role, KL_MAY_USER_DDL, p->err);
     }

@@ -335,6 +335,8 @@ struct kl_plan_user {
     enum kl_role role;
     bool set_password, set_role, set_email, set_storage, set_acts_for, if_exists, immediately;
     bool set_create_role, create_role;
+    bool set_storage_limit, has_storage_limit; /* the second is false for DEFAULT */
+    int64_t storage_limit;                     /* bytes; 0: NONE */
 };
 
 /* Functions in a SELECT or DUCK plan whose value is not made of their arguments alone, and those that return rows. */

@@ -1,0 +1,255 @@
+/* Collects the changes of usage that statements cause, and applies and checks them at the commit.
+ *
+ * The check runs on the writer, after all earlier commands of its batch, so concurrent statements cannot exceed a
+ * limit together. If another writer owns the user's second ledger, the check sees only its committed state. */
+#include "base/format.h"
+#include "engine/history/history.h"
+#include "engine/quota/ledger.h"
+
+#define MERGE_WINDOW 8 /* deltas that are searched for the same table; cascades alternate between a few */
+
+/* The net change of one user's usage in one table. */
+struct kl__quota_delta {
+    struct kl_slice user; /* in the writer's arena `drain` */
+    uint32_t table;
+    bool is_shared;
+    bool is_enforced; /* it includes a write that the quota may reject */
+    int64_t bytes[KL__USAGE_KINDS];
+};
+
+/* One user's limit and both ledgers. */
+struct account {
+    uint64_t limit;
+    struct kl__ledger own, shared;
+};
+
+/* Reads the account. The caller calls account_deinit, also after an error. */
+static enum kl_rc account_init(
+    struct account *a, struct kl__writer *w, const struct kl_cat *cat, struct kl_slice user, struct kl_err *err) {
+    kl__ledger_init(&a->own, w->engine, cat, user, false);
+    kl__ledger_init(&a->shared, w->engine, cat, user, true);
+    KL_TRY(kl__quota_limit_of(w->engine, user, &a->limit, err));
+    KL_TRY(kl__ledger_read(&a->own, w, err));
+    return kl__ledger_read(&a->shared, w, err);
+}
+
+static void account_deinit(struct account *a) {
+    kl__ledger_deinit(&a->own);
+    kl__ledger_deinit(&a->shared);
+}
+
+/* ---- statements ---- */
+
+/* Returns the slot of the cache of untracked users, and the value that it has if it names this user. */
+static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
+    uint64_t hash = kl_slice_hash(user);
+    *ret_stamp = hash + kl_tokens_generation(e->o.tokens);
+    return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
+}
+
+enum kl_rc kl__quota_begin(
+    struct kl__writer *w, const struct kl_session *s, bool adds, const _Atomic bool *cancelled, struct kl_err *err) {
+    struct kl__quota_changes *q = &w->quota;
+    struct account a;
+    uint64_t stamp;
+    _Atomic uint64_t *slot = untracked_slot(w->engine, s->user, &stamp);
+    q->is_tracked = false;
+    if (kl_format() < KL_FORMAT_LIMITS || *slot == stamp) {
+        return KL_OK;
+    }
+    enum kl_rc rc = account_init(&a, w, w->cat, s->user, err);
+    if (rc == KL_OK) {
+        /* Restores, erasures and ALTER TABLE write as their user, but with the role system. */
+        bool is_limited = a.limit > 0 && s->role != KL_ROLE_SYSTEM;
+        struct kl__usage usage = {0};
+        kl__ledger_sum(&a.own, &usage);
+        kl__ledger_sum(&a.shared, &usage);
+        q->is_tracked = a.limit > 0 || a.own.exists;
+        q->is_enforced = is_limited && adds;
+        q->tombstone_space = is_limited ? (int64_t)a.limit - (int64_t)usage.deleted : INT64_MAX;
+        if (!q->is_tracked) {
+            *slot = stamp;
+        }
+        if (q->is_enforced && kl__ledger_is_incomplete(&a.own, a.limit)) {
+            rc = kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, s->user, cancelled, err) : KL_E_COSTLY;
+        }
+    }
+    account_deinit(&a);
+    return rc;
+}
+
+/* Adds `more` to the changes of the command or transaction. */
+static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *more, struct kl_err *err) {
+    struct kl__quota_changes *q = &w->quota;
+    for (size_t i = q->n; i > q->n_saved && q->n - i < MERGE_WINDOW; i--) {
+        struct kl__quota_delta *d = &q->all[i - 1];
+        if (d->table == more->table && kl_slice_eq(d->user, more->user)) {
+            d->is_enforced |= more->is_enforced;
+            for (size_t kind = 0; kind < KL__USAGE_KINDS; kind++) {
+                d->bytes[kind] += more->bytes[kind];
+            }
+            return KL_OK;
+        }
+    }
+    struct kl__quota_delta copy = *more;
+    copy.user = kl_arena_dup(&w->drain, more->user);
+    if (copy.user.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_GROW(q->all, q->cap, q->n + 1);
+    q->all[q->n++] = copy;
+    return KL_OK;
+}
+
+enum kl_rc kl__quota_note_row(
+    struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err) {
+    if (!w->quota.is_tracked || !kl_table_is_stored(c->table)) {
+        return KL_OK;
+    }
+    int64_t before = kl__row_cost(c->old_row), after = c->op != KL_CHANGE_DELETE ? kl__row_cost(c->new_row) : 0;
+    struct kl__quota_delta d = {.user = s->user,
+        .table = c->table->id,
+        .is_shared = c->table->type == KL_TABLE_SHARED,
+        .is_enforced = w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
+        .bytes[KL__USAGE_ROWS] = after - before};
+    if (kl__keeps_history(c->table, s) && s->role != KL_ROLE_SYSTEM) {
+        d.bytes[s->agent != NULL ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY] = before + after;
+    }
+    return add_delta(w, &d, err);
+}
+
+bool kl__quota_keeps_tombstone(const struct kl__writer *w, struct kl_slice tombstone) {
+    return !w->quota.is_tracked || kl__row_cost(tombstone) <= w->quota.tombstone_space;
+}
+
+enum kl_rc kl__quota_note_tombstone(struct kl__writer *w, struct kl_slice user, const struct kl_table *t,
+    struct kl_slice tombstone, struct kl_err *err) {
+    if (!w->quota.is_tracked) {
+        return KL_OK;
+    }
+    const struct kl__quota_delta d = {.user = user,
+        .table = t->id,
+        .is_shared = t->type == KL_TABLE_SHARED,
+        .bytes[KL__USAGE_DELETED] = kl__row_cost(tombstone)};
+    w->quota.tombstone_space -= d.bytes[KL__USAGE_DELETED];
+    return add_delta(w, &d, err);
+}
+
+enum kl_rc kl__quota_note_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file *f, int sign, struct kl_err *err) {
+    bool is_shared = scope->kind == KL_SCOPE_SHARED, on_writer = w->kind == KL__ON_WRITER;
+    const struct kl__quota_delta d = {.user = is_shared ? f->uploader : scope->user,
+        .table = table,
+        .is_shared = is_shared,
+        .is_enforced = sign > 0 && on_writer, /* only a restore adds files in a workspace */
+        .bytes[KL__USAGE_FILES] = sign * kl__file_cost(f)};
+    if (d.user.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(add_delta(w, &d, err));
+    return on_writer ? kl__quota_end(w, err) : KL_OK;
+}
+
+/* ---- commits ---- */
+
+static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t more, struct kl_err *err) {
+    kl_fail(err, KL_E_QUOTA,
+        "storage quota of user \"%.*s\" exceeded: the limit is %llu bytes, %llu are used, and this write adds %llu",
+        KL_FMT(a->own.user), (unsigned long long)a->limit, (unsigned long long)used, (unsigned long long)more);
+    kl_err_hint(err, "Delete data, or ask an administrator to raise the limit. system.quotas shows the usage.");
+    return KL_E_QUOTA;
+}
+
+/* Applies n deltas of the account's user. Rejects them if they add data and leave the user above the limit. */
+static enum kl_rc apply_deltas(
+    struct account *a, struct kl__writer *w, const struct kl__quota_delta *deltas, size_t n, struct kl_err *err) {
+    struct kl__usage usage;
+    bool is_enforced = false, writes_own = false, writes_shared = false;
+    for (size_t i = 0; i < n; i++) {
+        is_enforced |= deltas[i].is_enforced && a->limit > 0;
+        writes_own |= !deltas[i].is_shared;
+        writes_shared |= deltas[i].is_shared;
+    }
+    KL_TRY(kl__usage_sum(&a->own, &a->shared, w, &usage, err));
+    uint64_t before = kl__usage_total(&usage, a->limit);
+    /* A user who was given a limit below the existing data must be able to get under it by deleting. */
+    bool waives_deleted = !is_enforced && (before > a->limit || a->own.measured_for != a->limit);
+    for (const struct kl__quota_delta *d = deltas; d < deltas + n; d++) {
+        for (enum kl__usage_kind kind = 0; kind < KL__USAGE_KINDS; kind++) {
+            if (kind != KL__USAGE_DELETED || !waives_deleted) {
+                kl__ledger_add(d->is_shared ? &a->shared : &a->own, d->table, kind, d->bytes[kind]);
+            }
+        }
+    }
+    usage = (struct kl__usage){.streams = usage.streams};
+    kl__ledger_sum(&a->own, &usage);
+    kl__ledger_sum(&a->shared, &usage);
+    uint64_t after = kl__usage_total(&usage, a->limit);
+    if (is_enforced && after > a->limit && after > before) {
+        return fail_quota(a, before, after - before, err);
+    }
+    if (writes_own) {
+        kl__ledger_write(&a->own);
+    }
+    if (writes_shared) {
+        kl__ledger_write(&a->shared);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__quota_apply(
+    struct kl__writer *w, const struct kl__quota_changes *changes, const struct kl_cat *cat, struct kl_err *err) {
+    for (size_t first = 0, end; first < changes->n; first = end) {
+        struct kl_slice user = changes->all[first].user;
+        struct account a;
+        end = first + 1;
+        while (end < changes->n && kl_slice_eq(changes->all[end].user, user)) {
+            end++;
+        }
+        enum kl_rc rc = account_init(&a, w, cat, user, err);
+        if (rc == KL_OK && (a.limit > 0 || a.own.exists) && !kl__is_erased(w->engine, user)) {
+            rc = apply_deltas(&a, w, changes->all + first, end - first, err);
+        }
+        account_deinit(&a);
+        KL_TRY(rc);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__quota_end(struct kl__writer *w, struct kl_err *err) {
+    enum kl_rc rc = kl__quota_apply(w, &w->quota, w->cat, err);
+    w->quota.n = 0;
+    return rc;
+}
+
+enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t bytes, struct kl_err *err) {
+    struct account a;
+    struct kl__usage usage;
+    uint64_t stamp;
+    _Atomic uint64_t *slot = untracked_slot(w->engine, user, &stamp);
+    if (kl_format() < KL_FORMAT_LIMITS || *slot == stamp) {
+        return KL_OK;
+    }
+    enum kl_rc rc = account_init(&a, w, w->cat, user, err);
+    if (rc == KL_OK && a.limit == 0 && !a.own.exists) {
+        *slot = stamp;
+    }
+    if (rc == KL_OK && a.limit > 0) {
+        rc = kl__usage_sum(&a.own, &a.shared, w, &usage, err);
+        if (rc == KL_OK && kl__usage_total(&usage, a.limit) + bytes > a.limit) {
+            rc = fail_quota(&a, kl__usage_total(&usage, a.limit), bytes, err);
+        }
+    }
+    account_deinit(&a);
+    return rc;
+}
+
+void kl__quota_forget_shared(struct kl__writer *w, struct kl_slice user) {
+    struct kl__ledger shared;
+    struct kl_key key;
+    kl__ledger_init(&shared, w->engine, w->cat, user, true);
+    struct kl_batch *batch = kl__shard(w->engine, kl__ledger_key(&shared, &key))->batch;
+    if (kl_format() >= KL_FORMAT_LIMITS) {
+        kl_batch_del(batch, KL_CF_DEAD, kl_key_view(&key));
+    }
+}

@@ -1,0 +1,210 @@
+/* The records of ledgers, in the dead family. Written from format 4 on.
+ *
+ *   user's scope | KL_USAGE_ID u32 | 'u'                                         for USER tables
+ *   shared scope | KL_USAGE_ID u32 | first 16 bytes of SHA-256 of the user id    for SHARED tables
+ *
+ *   u8 version 1 | v measured_for | entries: v table | u8 kind | v first_s | v last_s | v bytes       v: varint
+ *
+ * Additions that expire share an entry for a quarter of their lifetime. A table therefore has at most six entries of a
+ * kind, and bytes count for at most a quarter longer than they are kept. */
+#include "engine/quota/ledger.h"
+#include "engine/history/history.h"
+#include "engine/scan/user_records.h"
+#include "store/key.h"
+
+#include <openssl/sha.h>
+#include <stdlib.h>
+
+#define VERSION 1
+#define DIGEST_BYTES 16
+#define ROW_OVERHEAD 64   /* for the row's head, its key and its primary key entry */
+#define FILE_OVERHEAD 512 /* for the file's records */
+#define FOREVER 0
+#define EXPIRED (-1)
+
+int64_t kl__row_cost(struct kl_slice row) {
+    struct kl_row_head head;
+    struct kl_slice body;
+    if (row.len == 0) {
+        return 0;
+    }
+    /* The head is left out because its length changes when a transaction's rows get their final numbers. */
+    return ROW_OVERHEAD + (int64_t)(kl_row_split(row, INT64_MAX, &head, &body) == KL_OK ? body.len : row.len);
+}
+
+int64_t kl__file_cost(const struct kl_file *f) { return FILE_OVERHEAD + (int64_t)f->size; }
+
+void kl__ledger_init(
+    struct kl__ledger *l, struct kl_engine *e, const struct kl_cat *cat, struct kl_slice user, bool is_shared) {
+    *l = (struct kl__ledger){
+        .engine = e, .cat = cat, .now_s = kl_clock_wall_us() / KL_US_PER_SEC, .user = user, .is_shared = is_shared};
+}
+
+void kl__ledger_deinit(struct kl__ledger *l) { free(l->entries); }
+
+/* ---- entries ---- */
+
+/* Returns the seconds for which an addition counts, FOREVER, or EXPIRED if it no longer counts at all. */
+static int64_t lifetime_s(const struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind) {
+    const struct kl_table *t = kl_cat_table_by_id(l->cat, table);
+    if (t == NULL) {
+        return EXPIRED;
+    }
+    switch (kind) {
+    case KL__USAGE_ROWS:
+        return l->is_shared ? KL__SHARED_USAGE_S : FOREVER;
+    case KL__USAGE_HISTORY:
+        return t->options.history_seconds > 0 ? (int64_t)t->options.history_seconds : EXPIRED;
+    case KL__USAGE_AGENT_HISTORY:
+        return KL_MAX((int64_t)t->options.history_seconds, (int64_t)KL__AGENT_HISTORY_SECONDS);
+    case KL__USAGE_DELETED:
+        return kl_table_retention_ms(t) / 1000;
+    default:
+        return FOREVER;
+    }
+}
+
+static bool counts(const struct kl__ledger *l, const struct kl__ledger_entry *en) {
+    int64_t lifetime = lifetime_s(l, en->table, en->kind);
+    return en->bytes > 0 && lifetime != EXPIRED && (lifetime == FOREVER || l->now_s - en->last_s <= lifetime);
+}
+
+void kl__ledger_add(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, int64_t bytes) {
+    int64_t lifetime = lifetime_s(l, table, kind);
+    for (size_t i = l->n; i-- > 0 && bytes != 0;) {
+        struct kl__ledger_entry *en = &l->entries[i];
+        if (en->table != table || en->kind != kind) {
+            continue;
+        }
+        if (bytes < 0) {
+            uint64_t taken = KL_MIN(en->bytes, (uint64_t)-bytes);
+            en->bytes -= taken;
+            bytes += (int64_t)taken;
+        } else if (lifetime == FOREVER || l->now_s - en->first_s <= lifetime / 4) {
+            en->bytes += (uint64_t)bytes;
+            en->last_s = KL_MAX(en->last_s, l->now_s);
+            bytes = 0;
+        }
+    }
+    if (bytes > 0) {
+        KL_GROW(l->entries, l->cap, l->n + 1);
+        l->entries[l->n++] = (struct kl__ledger_entry){table, kind, l->now_s, l->now_s, (uint64_t)bytes};
+    }
+}
+
+void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage) {
+    uint64_t *const sums[KL__USAGE_KINDS] = {
+        [KL__USAGE_ROWS] = l->is_shared ? &usage->shared : &usage->rows,
+        [KL__USAGE_FILES] = &usage->files,
+        [KL__USAGE_HISTORY] = &usage->history,
+        [KL__USAGE_AGENT_HISTORY] = &usage->history,
+        [KL__USAGE_DELETED] = &usage->deleted,
+    };
+    for (size_t i = 0; i < l->n; i++) {
+        if (counts(l, &l->entries[i])) {
+            *sums[l->entries[i].kind] += l->entries[i].bytes;
+        }
+    }
+}
+
+static bool is_of_dropped_table(const struct kl__ledger *l, const struct kl__ledger_entry *en) {
+    return en->bytes > 0 && kl_cat_table_by_id(l->cat, en->table) == NULL;
+}
+
+bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
+    for (size_t i = 0; i < l->n; i++) {
+        if (is_of_dropped_table(l, &l->entries[i])) {
+            return true;
+        }
+    }
+    return l->measured_for != limit;
+}
+
+/* ---- records ---- */
+
+uint16_t kl__ledger_key(const struct kl__ledger *l, struct kl_key *ret) {
+    if (!l->is_shared) {
+        const struct kl_scope scope = kl__user_scope(l->engine, l->user);
+        kl_key_pk(ret, &scope, KL_USAGE_ID, KL_S("u"));
+        return scope.shard;
+    }
+    unsigned char digest[SHA256_DIGEST_LENGTH]; /* an erasure does not scrub the keys of the shared scope */
+    SHA256((const unsigned char *)l->user.ptr, l->user.len, digest);
+    kl_key_pk(ret, &KL__SHARED_SCOPE, KL_USAGE_ID, kl_slice(digest, DIGEST_BYTES));
+    return KL_SHARD_SHARED;
+}
+
+struct kl_batch *kl__owned_batch(const struct kl__writer *w, uint16_t shard) {
+    if (w == NULL || w->kind != KL__ON_WRITER) {
+        return NULL;
+    }
+    bool owns_all = w->index == 0 && w->engine->pause_wanted; /* which only writer 0 changes */
+    return owns_all || kl_engine_writer_of(w->engine, shard) == w->index ? kl__shard(w->engine, shard)->batch : NULL;
+}
+
+/* Appends the entries of a record to the ledger. */
+static enum kl_rc decode_ledger(struct kl__ledger *l, struct kl_slice record, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    bool valid = kl_read_u8(&r) == VERSION;
+    l->exists = true;
+    l->measured_for = kl_read_varint(&r);
+    while (valid && !r.failed && r.ptr != r.end) {
+        struct kl__ledger_entry en = {.table = (uint32_t)kl_read_varint(&r)};
+        en.kind = (enum kl__usage_kind)kl_read_u8(&r);
+        en.first_s = (int64_t)kl_read_varint(&r);
+        en.last_s = (int64_t)kl_read_varint(&r);
+        en.bytes = kl_read_varint(&r);
+        valid = en.kind < KL__USAGE_KINDS && en.first_s >= 0 && en.last_s >= 0;
+        KL_GROW(l->entries, l->cap, l->n + 1);
+        l->entries[l->n++] = en;
+    }
+    if (!valid || r.failed) {
+        return kl_fail(err, KL_E_CORRUPT, "the storage usage of user \"%.*s\" is corrupt", KL_FMT(l->user));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__ledger_read(struct kl__ledger *l, const struct kl__writer *w, struct kl_err *err) {
+    struct kl_key key;
+    struct kl_batch *batch = kl__owned_batch(w, kl__ledger_key(l, &key));
+    enum kl_rc rc;
+    if (batch != NULL) {
+        struct kl_buf record = {0};
+        rc = kl_batch_get(batch, KL_CF_DEAD, kl_key_view(&key), &record, err);
+        if (rc == KL_OK) {
+            rc = decode_ledger(l, kl_buf_view(&record), err);
+        }
+        kl_buf_deinit(&record);
+    } else {
+        struct kl_pinned record;
+        rc = kl_store_get(l->engine->o.store, NULL, KL_CF_DEAD, kl_key_view(&key), &record, err);
+        if (rc == KL_OK) {
+            rc = decode_ledger(l, record.value, err);
+            kl_pinned_release(&record);
+        }
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+void kl__ledger_write(const struct kl__ledger *l) {
+    struct kl_buf record = {0};
+    struct kl_key key;
+    kl_buf_u8(&record, VERSION);
+    kl_buf_varint(&record, l->measured_for);
+    for (size_t i = 0; i < l->n; i++) {
+        const struct kl__ledger_entry *en = &l->entries[i];
+        /* The entry of a dropped USER table stays until the next measurement, which it triggers. */
+        if (counts(l, en) || (!l->is_shared && is_of_dropped_table(l, en))) {
+            kl_buf_varint(&record, en->table);
+            kl_buf_u8(&record, (uint8_t)en->kind);
+            kl_buf_varint(&record, (uint64_t)en->first_s);
+            kl_buf_varint(&record, (uint64_t)en->last_s);
+            kl_buf_varint(&record, en->bytes);
+        }
+    }
+    KL_ASSERT(!record.failed);
+    uint16_t shard = kl__ledger_key(l, &key);
+    kl_batch_put(kl__shard(l->engine, shard)->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&record));
+    kl_buf_deinit(&record);
+}

@@ -1,0 +1,231 @@
+/* Limits, totals, and the measurement of rows that were written while their user had no quota.
+ *
+ * A measurement reads one user's partitions in the query pool, before that user's next write. It never delays other
+ * users. Writes that add data wait for it, so only a concurrent DELETE can make its result too high. */
+#include "base/format.h"
+#include "engine/quota/ledger.h"
+#include "engine/scan/user_records.h"
+
+#include <stdlib.h>
+
+/* Deleted rows may take the limit plus this much before they count. Shortened tombstones use this part. */
+#define DELETED_MARGIN_BYTES ((uint64_t)64 << 20)
+#define CHECK_EVERY 1024 /* rows between two checks for cancellation */
+
+struct kl__quotas *kl__quotas_new(kl__stream_bytes *stream_bytes) {
+    struct kl__quotas *q = kl_xcalloc(1, sizeof(*q));
+    q->stream_bytes = stream_bytes;
+    return q;
+}
+
+void kl__quotas_free(struct kl__quotas *q) { free(q); }
+
+/* ---- limits and totals ---- */
+
+uint64_t kl__quota_limit(const struct kl_engine *e, const struct kl_user *u) {
+    const struct kl_quota_options *o = &e->o.quotas;
+    if (kl_format() < KL_FORMAT_LIMITS || u->deleted_us != 0 || u->role == KL_ROLE_SYSTEM) {
+        return 0;
+    }
+    if (u->has_storage_limit) {
+        return u->storage_limit;
+    }
+    if (u->role > KL_ROLE_USER) {
+        return 0;
+    }
+    if (!u->signed_up) {
+        return o->user_bytes;
+    }
+    bool is_lower = o->anonymous_bytes > 0 && (o->signup_bytes == 0 || o->anonymous_bytes < o->signup_bytes);
+    return u->auth_type == KL_AUTH_ANONYMOUS && is_lower ? o->anonymous_bytes : o->signup_bytes;
+}
+
+enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    struct kl_arena arena;
+    struct kl_user u;
+    struct kl_err why;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_user_get(e->o.store, user, &arena, &u, &why);
+    *ret = rc == KL_OK ? kl__quota_limit(e, &u) : 0;
+    kl_arena_deinit(&arena);
+    return rc == KL_OK || rc == KL_E_NOT_FOUND ? KL_OK : kl_fail(err, rc, "%s", why.msg);
+}
+
+uint64_t kl__usage_total(const struct kl__usage *u, uint64_t limit) {
+    uint64_t counted_deleted = u->deleted - KL_MIN(u->deleted, limit + DELETED_MARGIN_BYTES);
+    return u->rows + u->shared + u->history + u->streams + u->files + counted_deleted;
+}
+
+enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *shared, const struct kl__writer *w,
+    struct kl__usage *ret, struct kl_err *err) {
+    struct kl_engine *e = own->engine;
+    *ret = (struct kl__usage){0};
+    kl__ledger_sum(own, ret);
+    kl__ledger_sum(shared, ret);
+    struct kl_batch *batch = kl__owned_batch(w, kl__user_scope(e, own->user).shard);
+    return e->quotas->stream_bytes(e, batch, own->user, &ret->streams, err);
+}
+
+/* ---- measuring ---- */
+
+struct row_sum {
+    const struct kl_until *until;
+    uint64_t rows;
+    int64_t bytes;
+};
+
+static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct row_sum *sum = ctx;
+    (void)seq;
+    sum->bytes += kl__row_cost(bytes);
+    return sum->rows++ % CHECK_EVERY == 0 ? kl_until_check(sum->until, err) : KL_OK;
+}
+
+/* Adds the user's rows, hot and archived, and files of one table to `found`. */
+static enum kl_rc measure_table(
+    struct kl__ledger *found, struct kl_table *t, const struct kl_until *until, struct kl_err *err) {
+    struct kl_engine *e = found->engine;
+    const struct kl_scope scope = kl__user_scope(e, found->user);
+    struct row_sum sum = {.until = until};
+    struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
+    enum kl_rc rc =
+        kl__each_row(e, &(struct kl__partition_at){.table = t, .scope = &scope, .snap = snap}, add_row, &sum, err);
+    kl_snapshot_release(e->o.store, snap);
+    KL_TRY(rc);
+    kl__ledger_add(found, t->id, KL__USAGE_ROWS, sum.bytes);
+
+    struct kl_key prefix;
+    kl_file_key(&prefix, &scope, t->id, -1);
+    struct kl_iter *it =
+        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_file f;
+        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        if (rc == KL_OK) {
+            kl__ledger_add(found, t->id, KL__USAGE_FILES, kl__file_cost(&f));
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+static bool is_measurable(const struct kl__ledger_entry *en) {
+    return en->kind == KL__USAGE_ROWS || en->kind == KL__USAGE_FILES;
+}
+
+static bool has_table(const struct kl__ledger *l, uint32_t table) {
+    for (size_t i = 0; i < l->n; i++) {
+        if (l->entries[i].table == table && l->entries[i].bytes > 0 && is_measurable(&l->entries[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Measures into `found` the tables that `own` lacks, or all tables if the limit has changed. */
+static enum kl_rc measure_missing(const struct kl__ledger *own, uint64_t limit, const struct kl_until *until,
+    struct kl__ledger *found, struct kl_err *err) {
+    found->measured_for = limit;
+    for (size_t i = 0; i < kl_cat_n_tables(own->cat); i++) {
+        struct kl_table *t = kl_cat_table_at(own->cat, i);
+        if (t->type == KL_TABLE_USER && (own->measured_for != limit || !has_table(own, t->id))) {
+            KL_TRY(measure_table(found, t, until, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Completes `own` with a measurement, and clears its entries of dropped tables. */
+static void merge_measured(struct kl__ledger *own, const struct kl__ledger *found) {
+    for (size_t i = 0; i < own->n; i++) {
+        struct kl__ledger_entry *en = &own->entries[i];
+        bool is_replaced =
+            is_measurable(en) && (own->measured_for != found->measured_for || has_table(found, en->table));
+        if (is_replaced || kl_cat_table_by_id(own->cat, en->table) == NULL) {
+            en->bytes = 0;
+        }
+    }
+    for (size_t i = 0; i < found->n; i++) {
+        kl__ledger_add(own, found->entries[i].table, found->entries[i].kind, (int64_t)found->entries[i].bytes);
+    }
+    own->measured_for = found->measured_for;
+}
+
+/* One user's ledger, and the measurement that completes it. */
+struct measurement {
+    struct kl__awaited awaited;
+    struct kl_cat *cat;
+    struct kl__ledger own, found; /* found.measured_for is 0 if nothing had to be measured */
+    int64_t begun_ns;
+};
+
+/* Reads the ledger and measures what it lacks. The caller calls measurement_deinit, also after an error. */
+static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, struct kl_slice user,
+    const struct kl_until *until, struct kl_err *err) {
+    uint64_t limit;
+    *m = (struct measurement){.cat = kl_catalog_acquire(e->o.catalog), .begun_ns = kl_clock_mono_ns()};
+    kl__ledger_init(&m->own, e, m->cat, user, false);
+    kl__ledger_init(&m->found, e, m->cat, user, false);
+    KL_TRY(kl__quota_limit_of(e, user, &limit, err));
+    KL_TRY(kl__ledger_read(&m->own, NULL, err));
+    if (limit == 0 || !kl__ledger_is_incomplete(&m->own, limit)) {
+        return KL_OK;
+    }
+    return measure_missing(&m->own, limit, until, &m->found, err);
+}
+
+static void measurement_deinit(struct measurement *m) {
+    kl__ledger_deinit(&m->own);
+    kl__ledger_deinit(&m->found);
+    kl_cat_release(m->cat);
+}
+
+/* Stores a measurement, unless a concurrent one has completed the ledger first. Runs on the writer. */
+static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct measurement *m = KL_CONTAINER_OF(c, struct measurement, awaited.cmd);
+    struct kl__ledger own;
+    (void)s;
+    if (kl__is_erased_since(w->engine, m->own.user, m->begun_ns)) {
+        return KL_OK;
+    }
+    kl__ledger_init(&own, w->engine, w->cat, m->own.user, false);
+    enum kl_rc rc = kl__ledger_read(&own, w, &c->err);
+    if (rc == KL_OK && kl__ledger_is_incomplete(&own, m->found.measured_for)) {
+        merge_measured(&own, &m->found);
+        kl__ledger_write(&own);
+    }
+    kl__ledger_deinit(&own);
+    return rc;
+}
+
+/* The statement's deadline does not apply, because a user with much data could otherwise never write again. */
+enum kl_rc kl__quota_prepare(
+    struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err) {
+    struct measurement m;
+    enum kl_rc rc = measurement_init(&m, e, user, &(struct kl_until){.cancelled = cancelled}, err);
+    if (rc == KL_OK && m.found.measured_for > 0) {
+        kl__awaited_init(&m.awaited, e, kl__user_scope(e, user).shard, apply_measurement);
+        rc = kl__awaited_end(&m.awaited, kl__cmd_post(&m.awaited.cmd), err);
+    }
+    measurement_deinit(&m);
+    return rc;
+}
+
+enum kl_rc kl__quota_usage(struct kl_engine *e, struct kl_slice user, const struct kl_until *until,
+    struct kl__usage *ret, struct kl_err *err) {
+    struct measurement m;
+    struct kl__ledger shared;
+    enum kl_rc rc = measurement_init(&m, e, user, until, err);
+    kl__ledger_init(&shared, e, m.cat, user, true);
+    if (rc == KL_OK && m.found.measured_for > 0) {
+        merge_measured(&m.own, &m.found);
+    }
+    if (rc == KL_OK) {
+        rc = kl__ledger_read(&shared, NULL, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__usage_sum(&m.own, &shared, NULL, ret, err);
+    }
+    kl__ledger_deinit(&shared);
+    measurement_deinit(&m);
+    return rc;
+}
