@@ -43,8 +43,8 @@ bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt);
 /* Whom a provider vouches for. Texts are from the arena. */
 struct kl_oidc_identity {
     struct kl_slice issuer, subject, claims;
-    /* subject: the id of the account; email: in lower case, unless it is unverified; session: a digest of the token. The role and
-     * epoch are set by kl_oidc_account. */
+    /* subject: the id of the account; email: in lower case, unless it is unverified; session: a digest of the token.
+     * The role and epoch are set by kl_oidc_account. */
     struct kl_token_claims token;
     bool has_new_email; /* set by kl_oidc_account: the account's address is older than the token's, and differs */
 };

@@ -339,7 +339,7 @@ describe('keys and providers', { concurrency: true }, () => {
     const config = Object.fromEntries([...page.matchAll(/^```toml\n\[(.+)\]\n([^`]+)/gm)].flatMap(([, table, lines]) =>
       [...lines.matchAll(/^(\w+) = ([^#\n]+)/gm)].map(([, key, value]) => [`${table}.${key}`, JSON.parse(value)])));
     const server = await Server.start({ config, env: { https_proxy: `http://127.0.0.1:${await freePort()}` } });
-    await eventually(() => assert.equal(server.log().match(/keys cannot be fetched.*127\.0\.0\.1/g)?.length, 7));
+    await eventually(() => assert.equal(server.log().match(/keys cannot be fetched.*127\.0\.0\.1/g)?.length, 8));
     await server.stop();
   });
 
