@@ -94,8 +94,9 @@ test('every kind of write is limited, and a rejected one writes nothing', async 
 test('an agent has the quota of its user, and its history counts', async () => {
   const amy = await limited('amy');
   const agent = await Agent.create(amy);
-  await agent.ok('write', { sql: insert('notes', 1, 30), reason: 'test' });
-  const { structured } = await agent.call('write', { sql: insert('notes', 2, 30), reason: 'test' });
+  const write = (id: number) => ({ statements: [{ sql: insert('notes', id, 30) }], reason: 'test' });
+  await agent.ok('write', write(1));
+  const { structured } = await agent.call('write', write(2));
   assert.deepEqual([structured.error, await kb(amy, 'history_bytes')], [QUOTA, 30]);
 });
 

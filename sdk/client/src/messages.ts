@@ -968,7 +968,7 @@ export interface Endpoints {
   'POST /v1/api/auth/signup': { request: SignupRequest; answer: SignupResponse; error: ErrorResponse };
   /** Makes an anonymous user and logs it in. */
   'POST /v1/api/auth/anonymous': { request: undefined; answer: LoginResponse; error: ErrorResponse };
-  /** Completes a sign-up with the token of its mail, sets the password, and logs in. An anonymous user also sends the access token. */
+  /** Completes a sign-up with the token of its mail, sets the password, and logs in. */
   'POST /v1/api/auth/confirm': { request: ConfirmRequest; answer: LoginResponse; error: ErrorResponse };
   /** Asks for the mail with which a forgotten password is reset. */
   'POST /v1/api/auth/recover': { request: RecoverRequest; answer: MessageResponse; error: ErrorResponse };
