@@ -155,11 +155,11 @@ void kl_wire__send_rows(struct kl_pg *s) {
         s->rows_sent++;
     }
     if (p->sent > from) {
-        kl_buf_append(&s->out, rows.ptr + from, p->sent - from);
+        kl_wire__put_large(s, kl_slice(rows.ptr + from, p->sent - from));
     }
-    if (s->rows_left == 0) { /* also when there are no more, as in PostgreSQL */
+    if (s->rows_left == 0 && s->unsent.len == 0) { /* also when there are no more, as in PostgreSQL */
         kl_wire__put_empty(s, 's');
-    } else if (p->sent < rows.len) {
+    } else if (p->sent < rows.len || s->unsent.len > 0) {
         kl_wire__then(s, kl_wire__send_rows);
     } else if (p == s->live) {
         kl_wire__then(s, kl_wire__send_rows);

@@ -1,4 +1,7 @@
-/* COPY .. TO STDOUT: the rows of a query, one CopyData each, made from its result as fast as the client reads. */
+/* COPY .. TO STDOUT: converts the result of a query to one CopyData message per row, as fast as the client reads.
+ *
+ * A line can be far longer than its row, because of quotes and the NULL option. It is therefore built in a buffer that
+ * the user pays for, in steps of a bounded number of bytes, and sent when it is complete. Runs on the loop. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
@@ -6,78 +9,134 @@
 
 struct copy_out {
     const struct kl_wire__copy *o;
+    struct kl_slice null_text;
     const bool *binary, *force_quote; /* for each column */
     uint64_t n_rows;
+    /* the line that is being built */
+    struct kl_buf *line; /* a CopyData message; the buffer is that of the portal's own result, which has no rows */
+    bool in_line, in_header;
+    struct kl_reader row;
+    size_t next_col;
+    /* its current field */
+    struct kl_slice rest; /* not yet written */
+    enum { PLAIN, ESCAPED, QUOTED } form;
 };
 
-/* Quoted where it could be taken for NULL, for the end of the data, or for more than one cell. */
-static void put_csv(struct kl_buf *out, const struct kl_wire__copy *o, struct kl_slice text, bool quoted) {
-    quoted = quoted || kl_slice_eq_str(text, o->null_text);
-    for (size_t i = 0; i < text.len && !quoted; i++) {
-        char c = text.ptr[i];
-        quoted = c == o->delimiter || c == o->quote || c == '\n' || c == '\r';
-    }
-    if (!quoted) {
-        kl_buf_slice(out, text);
-        return;
-    }
-    kl_buf_putc(out, o->quote);
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.ptr[i] == o->quote || text.ptr[i] == o->escape) {
-            kl_buf_putc(out, o->escape);
+/* Returns whether a CSV value could be taken for NULL, for the end of the data, or for more than one field. */
+static bool needs_quotes(const struct copy_out *c, struct kl_slice text, size_t n_cols) {
+    const char special[] = {c->o->delimiter, c->o->quote, '\n', '\r'};
+    for (size_t i = 0; i < KL_LEN(special) && text.len > 0; i++) {
+        if (memchr(text.ptr, special[i], text.len) != NULL) {
+            return true;
         }
-        kl_buf_putc(out, text.ptr[i]);
     }
-    kl_buf_putc(out, o->quote);
+    return kl_slice_eq(text, c->null_text) || (n_cols == 1 && kl_slice_eq_str(text, "\\."));
 }
 
-/* Of a row, or without one of the columns' names. */
-static void put_line(struct kl_pg *s, const struct copy_out *c, struct kl_reader *row) {
-    const struct kl_pg_result *r = &s->helper->result;
-    for (size_t i = 0; i < r->n_cols; i++) {
-        struct kl_slice text = row != NULL ? kl_wire__read_field(row) : r->cols[i].name;
-        if (i > 0) {
-            kl_buf_putc(&s->out, c->o->delimiter);
-        }
-        if (text.ptr == NULL) {
-            kl_buf_puts(&s->out, c->o->null_text);
-        } else if (c->o->format == KL_WIRE__CSV) {
-            bool looks_like_end = r->n_cols == 1 && kl_slice_eq_str(text, "\\.");
-            put_csv(&s->out, c->o, text, looks_like_end || (row != NULL && c->force_quote[i]));
-        } else {
-            kl_copy_put_text(&s->out, text, c->o->delimiter);
-        }
+/* Starts the next field of the row, or of the header. */
+static void begin_field(struct copy_out *c, const struct kl_pg_result *r) {
+    size_t i = c->next_col++;
+    c->rest = c->in_header ? r->cols[i].name : kl_wire__read_field(&c->row);
+    c->form = PLAIN;
+    if (i > 0) {
+        kl_buf_putc(c->line, c->o->delimiter);
     }
-    kl_buf_putc(&s->out, '\n');
+    if (c->rest.ptr == NULL) {
+        c->rest = c->null_text;
+    } else if (c->o->format != KL_WIRE__CSV) {
+        c->form = ESCAPED;
+    } else if ((!c->in_header && c->force_quote[i]) || needs_quotes(c, c->rest, r->n_cols)) {
+        c->form = QUOTED;
+        kl_buf_putc(c->line, c->o->quote);
+    }
+}
+
+/* Appends a bounded part of the current field. */
+static void continue_field(struct copy_out *c) {
+    struct kl_slice part = kl_slice_head(c->rest, KL_WIRE__OUTPUT_BYTES);
+    c->rest = kl_slice_from(c->rest, part.len);
+    if (c->form == PLAIN) {
+        kl_buf_slice(c->line, part);
+        return;
+    }
+    if (c->form == ESCAPED) {
+        kl_copy_put_text(c->line, part, c->o->delimiter);
+        return;
+    }
+    for (size_t i = 0; i < part.len; i++) {
+        if (part.ptr[i] == c->o->quote || part.ptr[i] == c->o->escape) {
+            kl_buf_putc(c->line, c->o->escape);
+        }
+        kl_buf_putc(c->line, part.ptr[i]);
+    }
+    if (c->rest.len == 0) {
+        kl_buf_putc(c->line, c->o->quote);
+    }
 }
 
 /* Drivers expect the head of the binary format in the first message, together with its row. */
-static size_t begin_data(struct kl_pg *s, const struct copy_out *c) {
-    size_t at = kl_wire__begin(&s->out, 'd');
+static size_t begin_data(struct kl_buf *out, const struct copy_out *c) {
+    size_t at = kl_wire__begin(out, 'd');
     if (c->binary != NULL && c->n_rows == 0) {
-        kl_buf_slice(&s->out, KL_WIRE__COPY_SIGNATURE);
-        kl_buf_be64(&s->out, 0); /* no flags, and no extension */
+        kl_buf_slice(out, KL_WIRE__COPY_SIGNATURE);
+        kl_buf_be64(out, 0); /* no flags, and no extension */
     }
     return at;
 }
 
-static void put_row(struct kl_pg *s, struct copy_out *c, struct kl_slice row) {
-    size_t before = s->out.len, at = begin_data(s, c);
-    struct kl_reader fields;
-    kl_wire__read_row(&fields, row);
-    if (c->binary != NULL) {
-        s->rc = kl_wire__put_fields(s, &s->helper->result, row, c->binary, &s->out);
-    } else {
-        put_line(s, c, &fields);
+/* Starts the header or the next row. A binary row is converted at once. */
+static void begin_line(struct kl_pg *s, struct copy_out *c) {
+    struct kl_wire__portal *from = s->helper;
+    begin_data(c->line, c);
+    c->in_line = true;
+    c->next_col = 0;
+    if (c->in_header) {
+        return;
     }
-    kl_wire__finish(&s->out, at);
-    s->out.len = s->rc == KL_OK ? s->out.len : before;
+    struct kl_slice row = kl_wire__row_at(&from->result, from->sent);
+    from->sent += row.len;
     c->n_rows++;
+    kl_wire__read_row(&c->row, row);
+    if (c->binary != NULL) {
+        s->rc = kl_wire__put_fields(s, &from->result, row, c->binary, c->line);
+        c->next_col = from->result.n_cols;
+    }
+}
+
+/* Does the next piece of work on a line, and sends the line if it is then complete. Returns the bytes that it added. */
+static size_t continue_line(struct kl_pg *s, struct copy_out *c) {
+    const struct kl_pg_result *r = &s->helper->result;
+    if (!c->in_line) {
+        kl_buf_clear(c->line);
+    }
+    size_t before = c->line->len;
+    if (!c->in_line) {
+        begin_line(s, c);
+    }
+    if (c->rest.len > 0) {
+        continue_field(c);
+    } else if (c->next_col < r->n_cols) {
+        begin_field(c, r);
+        continue_field(c);
+    } else {
+        if (c->binary == NULL) {
+            kl_buf_putc(c->line, '\n');
+        }
+        c->in_line = c->in_header = false;
+    }
+    if (c->line->failed) {
+        kl_wire__no_memory(s);
+    }
+    if (s->rc == KL_OK && !c->in_line) {
+        kl_wire__finish(c->line, 1);
+        kl_wire__put_large(s, kl_buf_view(c->line));
+    }
+    return c->line->len - before;
 }
 
 static void end_data(struct kl_pg *s, const struct copy_out *c) {
     if (c->binary != NULL) {
-        size_t at = begin_data(s, c);
+        size_t at = begin_data(&s->out, c);
         kl_buf_be16(&s->out, UINT16_MAX);
         kl_wire__finish(&s->out, at);
     }
@@ -85,23 +144,28 @@ static void end_data(struct kl_pg *s, const struct copy_out *c) {
     snprintf(s->portal->result.tag, sizeof s->portal->result.tag, "COPY %llu", (unsigned long long)c->n_rows);
 }
 
+static bool has_more(const struct kl_pg *s, const struct copy_out *c) {
+    return c->in_line || c->in_header || s->helper->sent < s->helper->result.rows.len;
+}
+
+/* Produces about KL_WIRE__OUTPUT_BYTES of data, and schedules itself again unless the COPY has ended. */
 static void send_data(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
-    struct kl_wire__portal *from = s->helper;
-    size_t until = KL_MIN(from->result.rows.len, from->sent + KL_WIRE__OUTPUT_BYTES);
-    while (!kl_wire__has_stopped(s) && from->sent < until) {
-        struct kl_slice row = kl_wire__row_at(&from->result, from->sent);
-        put_row(s, c, row);
-        from->sent += row.len;
+    size_t bytes = 0;
+    while (bytes < KL_WIRE__OUTPUT_BYTES && s->unsent.len == 0 && !kl_wire__has_stopped(s) && has_more(s, c)) {
+        bytes += continue_line(s, c);
     }
+    if (s->rc == KL_OK && (s->unsent.len > 0 || has_more(s, c))) {
+        kl_wire__then(s, send_data);
+        return;
+    }
+    kl_buf_deinit(c->line);
     if (s->rc != KL_OK) {
         return;
     }
-    if (from->sent < from->result.rows.len) {
+    if (s->helper == s->live) {
         kl_wire__then(s, send_data);
-    } else if (from == s->live) {
-        kl_wire__then(s, send_data);
-        kl_wire__more_rows(s, from);
+        kl_wire__more_rows(s, s->helper);
     } else {
         end_data(s, c);
     }
@@ -125,11 +189,7 @@ static void begin_copy(struct kl_pg *s) {
         return;
     }
     kl_wire__put_copy_response(s, 'H', binary, r->n_cols);
-    if (c->o->has_header) {
-        size_t at = begin_data(s, c);
-        put_line(s, c, NULL);
-        kl_wire__finish(&s->out, at);
-    }
+    c->in_header = c->o->has_header;
     send_data(s);
 }
 
@@ -141,7 +201,7 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
         kl_wire__no_memory(s);
         return;
     }
-    *c = (struct copy_out){.o = o};
+    *c = (struct copy_out){.o = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
     kl_wire__words_init(&w, s, o->query);
     kl_wire__then(s, begin_copy);
     (kl_wire__take(&w, "subscribe") ? kl_wire__subscribe : kl_wire__exec_inner)(

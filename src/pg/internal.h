@@ -111,8 +111,10 @@ struct kl_pg {
     struct kl_buf in, out;
     size_t in_at, in_needed; /* where the next message begins; its length, when it is not whole yet */
     size_t out_at, out_due;  /* sent up to; to be sent up to */
+    struct kl_slice unsent;  /* rest of the last message in `out`, borrowed from a portal; see kl_wire__put_large */
     struct kl_charge in_charge;
-    struct kl_charge charge; /* of all else; the engine's while it has a request */
+    struct kl_charge out_charge; /* never refuses, because `out` is bounded and errors must still be sent */
+    struct kl_charge charge;     /* of all else; the engine's while it has a request */
     /* who it is */
     struct kl_wire__startup *startup;
     struct kl_connection connection;
@@ -174,6 +176,9 @@ size_t kl_wire__begin(struct kl_buf *out, char type); /* returns what kl_wire__f
 void kl_wire__finish(struct kl_buf *out, size_t at);
 void kl_wire__put_string(struct kl_buf *out, struct kl_slice text);
 void kl_wire__put_empty(struct kl_pg *s, char type); /* a message without a body */
+/* Sends whole messages of any size, in pieces as the client reads them. The caller must push a step, and write nothing
+ * else until it runs; the bytes must stay valid until then. */
+void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages);
 void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_t n, const bool *binary);
 void kl_wire__put_complete(struct kl_pg *s, const char *tag);
 void kl_wire__put_error(struct kl_pg *s, const char *severity); /* s->rc, which is KL_OK again afterwards */

@@ -26,6 +26,12 @@ void kl_wire__put_string(struct kl_buf *out, struct kl_slice text) {
 
 void kl_wire__put_empty(struct kl_pg *s, char type) { kl_buf_append(&s->out, (char[]){type, 0, 0, 0, 4}, 5); }
 
+void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages) {
+    struct kl_slice piece = kl_slice_head(messages, 2 * KL_WIRE__OUTPUT_BYTES); /* splits only large rows */
+    kl_buf_slice(&s->out, piece);
+    s->unsent = kl_slice_from(messages, piece.len);
+}
+
 void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_t n, const bool *binary) {
     struct kl_buf *out = &s->out;
     size_t at = kl_wire__begin(out, 'T');
@@ -134,12 +140,13 @@ void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message) {
     if (s->phase >= KL_WIRE__ENDING) {
         return;
     }
-    if (sqlstate != NULL) {
+    if (sqlstate != NULL && s->unsent.len == 0) { /* no error can follow a partial message */
         put_report(
             &s->out, 'E', "FATAL", &(struct kl_pg_error){.sqlstate = sqlstate, .message = kl_slice_str(message)});
     }
     kl_wire__flush(s);
     s->phase = KL_WIRE__ENDING;
+    s->unsent = KL_SLICE_NONE;
     s->n_steps = 0;
     s->reads_copy = false;
     s->request.x.cancelled = true;

@@ -26,6 +26,7 @@ struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     kl_arena_init(&s->current.arena, 0);
     s->arena.charge = s->query.arena.charge = &s->charge;
     s->in.charge = &s->in_charge;
+    s->out.charge = &s->out_charge;
     s->transaction.block = KL_WIRE__IDLE;
     s->connection.settings = kl_settings_new();
     s->activity.connection = &s->connection;
@@ -60,6 +61,7 @@ void kl_pg_free(struct kl_pg *s) {
     kl_buf_deinit(&s->out);
     kl_charge_end(&s->charge);
     kl_charge_end(&s->in_charge);
+    kl_charge_end(&s->out_charge);
     kl_settings_free(s->connection.settings);
     kl_wire__startup_free(s->startup);
     pthread_mutex_destroy(&s->activity.lock);
@@ -245,7 +247,9 @@ static bool go_on(struct kl_pg *s) {
         kl_wire__flush(s);
         return false;
     }
-    if (s->n_steps > 0 && !s->reads_copy) {
+    if (s->unsent.len > 0) {
+        kl_wire__put_large(s, s->unsent);
+    } else if (s->n_steps > 0 && !s->reads_copy) {
         s->steps[--s->n_steps](s);
     } else if (s->phase == KL_WIRE__ENDING) {
         kl_wire__then(s, be_over);

@@ -376,6 +376,8 @@ void kl_pg_accept(struct kl_pg *s, const struct kl_session *who) {
         if (s->o.budget != NULL) {
             kl_charge_begin(&s->charge, s->o.budget, who->user);
             kl_charge_begin(&s->in_charge, s->o.budget, who->user);
+            kl_charge_begin(&s->out_charge, s->o.budget, who->user);
+            s->out_charge.forced = true;
         }
         kl_wire__then(s, welcome);
     }
