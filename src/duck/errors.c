@@ -146,7 +146,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
         line.len = (size_t)(newline - line.ptr);
     }
     if (d->starved) {
-        return kl_fail(err, KL_E_MEMORY_LOW, "the server has too little memory left for this query; try again later");
+        return kl_fail(err, KL_E_MEMORY_LOW, KL_DUCK__MEMORY_LOW);
     }
     if (d->options.n_folders > 0 && kl_slice_starts_with(line, io)) {
         return say(KL_E_IO, kl_slice_from(line, io.len), err);

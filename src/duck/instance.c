@@ -120,6 +120,9 @@ static enum kl_rc open_instance(struct kl_duck *d, struct kl_err *err) {
     if (rc == KL_OK && kl_dk.open_ext(":memory:", &d->db, config, &why) != DuckDBSuccess) {
         d->db = NULL;
         rc = kl_fail(err, KL_E_INTERNAL, "cannot open the analytical engine: %s", why ? why : "");
+        if (!kl_process_may_grow(0)) {
+            rc = kl_fail(err, KL_E_MEMORY_LOW, KL_DUCK__MEMORY_LOW);
+        }
     }
     kl_dk.free(why);
     kl_dk.destroy_config(&config);

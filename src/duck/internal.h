@@ -20,7 +20,8 @@
     X(prepare) X(destroy_prepare) X(prepare_error) X(nparams) X(param_logical_type)                \
     X(prepared_statement_column_count) X(prepared_statement_column_name)                           \
     X(prepared_statement_column_type) X(prepared_statement_column_logical_type)                    \
-    X(execute_prepared_streaming) X(fetch_chunk)                                                   \
+    X(pending_prepared_streaming) X(pending_error) X(execute_pending) X(destroy_pending)           \
+    X(fetch_chunk)                                                                                 \
     X(column_count) X(column_name) X(column_logical_type)                                          \
     X(bind_null) X(bind_boolean) X(bind_int16) X(bind_int32) X(bind_int64) X(bind_float)           \
     X(bind_double) X(bind_date) X(bind_time) X(bind_timestamp) X(bind_timestamp_tz)                \
@@ -84,13 +85,21 @@ uint64_t kl_duck__memory_held(void);
  * loaded. */
 void kl_duck__memory_trim(void);
 
+/* ---- planning.c: limits for DuckDB's planner ---- */
+/* Enclose a call that plans d->query on this thread. The second returns false if the planner was stopped; the
+ * reason is then in d->failure. */
+void kl_duck__planning_begin(struct kl_duck *d);
+bool kl_duck__planning_end(struct kl_duck *d);
+/* Stops charging the user for the plan, at the end of d->query. */
+void kl_duck__planning_release(struct kl_duck *d);
+
 /* One prepared statement, kept by plan id. Linked from most to least recently used. */
 struct kl_duck_plan {
     struct kl_duck_plan *newer, *older;
     uint64_t id;
     duckdb_prepared_statement stmt;
     unsigned runs;
-    int64_t held;    /* bytes that its last run has left in it */
+    int64_t held;    /* bytes of its plan, and that its last run has left in it */
     size_t n_params; /* that the text names; our $7 may be DuckDB's $1 */
     struct kl_duck_param {
         size_t number;       /* ours, from 1 */
@@ -128,8 +137,14 @@ struct kl_duck {
     /* memory.c: bytes of the thread before the query, and of the query that its user pays for */
     uint64_t held_before;
     size_t charged;
-    bool refused; /* the query did not get memory */
-    bool starved; /* since the process has too little left; it gets none any more */
+    bool refused;          /* the query did not get memory */
+    bool starved;          /* since the process has too little left; it gets none any more */
+    struct {               /* planning.c, for the running query */
+        int64_t bytes;     /* that the planner holds */
+        int64_t unchecked; /* bytes allocated since the last check */
+        size_t charged;
+        bool stopped; /* an allocation was refused */
+    } planner;
     /* guarded by the watch lock */
     struct kl_duck *watch_next;
     bool watched;
@@ -145,6 +160,7 @@ static inline enum kl_rc kl_duck__check(struct kl_duck *d, struct kl_err *err) {
 }
 /* What the cells of one vector may hold: DuckDB does not count them against its limit. */
 static inline size_t kl_duck__vector_bytes(const struct kl_duck *d) { return d->options.memory_bytes / 4; }
+#define KL_DUCK__MEMORY_LOW "the server has too little memory left for this query; try again later"
 #define KL_DUCK__TOO_LARGE "the query needs more memory than its limit allows"
 
 /* ---- prepared.c ---- */

@@ -45,8 +45,10 @@ void kl_duck__forget(struct kl_duck *d, struct kl_duck_plan *p) {
     free_plan(p);
 }
 
+static int64_t most_held(const struct kl_duck *d) { return (int64_t)(d->options.memory_bytes / 4); }
+
 void kl_duck__note_held(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes) {
-    const int64_t most = (int64_t)(d->options.memory_bytes / 4);
+    const int64_t most = most_held(d);
     bytes = KL_MAX(bytes, -p->held);
     p->held += bytes;
     d->held_by_plans += bytes;
@@ -83,19 +85,15 @@ static struct kl_type param_type(duckdb_prepared_statement stmt, size_t number) 
 /* DuckDB wants parameters numbered without gaps, and a printed statement need not name every value
  * that it comes with: the text gets numbers of its own, in order of appearance. A dollar inside
  * quotes is none; comments there are none in printed text. */
-static size_t dense_number(struct kl_duck_plan *p, size_t *cap, size_t number) {
-    for (size_t i = 0; i < p->n_params; i++) {
-        if (p->params[i].number == number) {
-            return i + 1;
-        }
-    }
+static size_t add_param(struct kl_duck_plan *p, size_t *cap, size_t number) {
     KL_GROW(p->params, *cap, p->n_params + 1);
     p->params[p->n_params] = (struct kl_duck_param){.number = number};
     return ++p->n_params;
 }
 
-static void renumber(struct kl_duck_plan *p, struct kl_slice sql, struct kl_buf *out) {
+static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_values, struct kl_buf *out) {
     size_t cap = 0;
+    kl_autofree uint32_t *dense = kl_xcalloc(n_values + 1, sizeof(*dense)); /* by our number; 0: not met yet */
     char quote = 0;
     for (size_t i = 0; i < sql.len; i++) {
         char c = sql.ptr[i];
@@ -111,7 +109,11 @@ static void renumber(struct kl_duck_plan *p, struct kl_slice sql, struct kl_buf 
             digits++;
         }
         if (digits) {
-            kl_buf_u64(out, dense_number(p, &cap, number));
+            size_t at = number <= n_values ? number : 0; /* one without a value is an error when it is bound */
+            if (dense[at] == 0) {
+                dense[at] = (uint32_t)add_param(p, &cap, number);
+            }
+            kl_buf_u64(out, dense[at]);
         }
     }
     kl_buf_putc(out, 0);
@@ -121,13 +123,18 @@ static enum kl_rc prepare_text(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan *p, struct kl_err *err) {
     struct kl_buf sql;
     kl_buf_init(&sql, 0);
-    renumber(p, q->sql, &sql);
+    renumber(p, q->sql, q->n_params, &sql);
     if (sql.failed) {
         kl_buf_deinit(&sql);
         return kl_fail(err, KL_E_TOO_LARGE, "the statement is too large");
     }
     enum kl_rc rc = KL_OK;
-    if (kl_dk.prepare(d->con, sql.data, &p->stmt) != DuckDBSuccess) {
+    int64_t before = d->planner.bytes;
+    kl_duck__planning_begin(d);
+    duckdb_state state = kl_dk.prepare(d->con, sql.data, &p->stmt);
+    bool planned = kl_duck__planning_end(d);
+    p->held = KL_MAX(d->planner.bytes - before, 0);
+    if (state != DuckDBSuccess || !planned) {
         const char *text = kl_dk.prepare_error(p->stmt);
         d->broken |= kl_duck__error_breaks(text);
         rc = d->failure.rc ? d->failure.rc : kl_duck__error(d, text, err);
@@ -169,6 +176,10 @@ enum kl_rc kl_duck__prepare(
     while (d->plans.count >= max) {
         kl_duck__forget(d, d->oldest);
     }
+    while (d->oldest && d->held_by_plans + p->held > most_held(d)) {
+        kl_duck__forget(d, d->oldest);
+    }
+    d->held_by_plans += p->held;
     kl_map_put(&d->plans, id_key(&p->id), p);
     push_newest(d, p);
     *ret = p;

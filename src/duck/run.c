@@ -139,23 +139,37 @@ static void abandon(struct run *r) {
     }
 }
 
+/* Starts a prepared statement. DuckDB plans it again if the values do not have the types that it has assumed. */
+static enum kl_rc start_prepared(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_result *ret, struct kl_err *err) {
+    duckdb_pending_result pending = NULL;
+    enum kl_rc rc = KL_OK;
+    kl_duck__planning_begin(d);
+    duckdb_state state = kl_dk.pending_prepared_streaming(plan->stmt, &pending);
+    bool planned = kl_duck__planning_end(d);
+    if (state != DuckDBSuccess || !planned) {
+        rc = explain(d, kl_dk.pending_error(pending), err);
+    } else if (kl_dk.execute_pending(pending, ret) != DuckDBSuccess) {
+        rc = explain(d, kl_dk.result_error(ret), err);
+    }
+    kl_dk.destroy_pending(&pending);
+    return rc;
+}
+
 /* plan: NULL for a statement that is not kept. Preparing it would plan it twice when it names
  * files; all its rows are there at once. */
-static duckdb_state start(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_result *ret) {
+static enum kl_rc start(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_result *ret, struct kl_err *err) {
     if (plan) {
-        return kl_dk.execute_prepared_streaming(plan->stmt, ret);
+        return start_prepared(d, plan, ret, err);
     }
     kl_autofree char *sql = kl_xprintf("%.*s", KL_FMT(d->query->sql));
-    return kl_dk.query(d->con, sql, ret);
+    return kl_dk.query(d->con, sql, ret) == DuckDBSuccess ? KL_OK : explain(d, kl_dk.result_error(ret), err);
 }
 
 static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct kl_sink *sink, struct kl_err *err) {
     struct run r = {.d = d};
     kl_arena_init(&r.arena, ROW_ARENA_BYTES);
-    enum kl_rc rc;
-    if (start(d, plan, &r.result) != DuckDBSuccess) {
-        rc = explain(d, kl_dk.result_error(&r.result), err);
-    } else {
+    enum kl_rc rc = start(d, plan, &r.result, err);
+    if (rc == KL_OK) {
         run_alloc(&r, d->query);
         rc = sink->begin(sink, r.cols, d->query->no_columns ? 0 : r.n_cols, err);
         if (rc == KL_OK) {
@@ -248,6 +262,7 @@ enum kl_rc kl_duck_run(struct kl_duck *d, const struct kl_duck_query *q, struct 
     kl_duck__watch_begin(d);
     kl_duck__memory_begin(d);
     enum kl_rc rc = run_query(d, q, sink, err);
+    kl_duck__planning_release(d);
     kl_duck__memory_end(d);
     enum kl_rc verdict = kl_duck__watch_end(d);
     kl_duck__close_sources(d);
