@@ -6,6 +6,11 @@
 
 /* kl_thread_start for a thread that runs no statements. */
 int kl_os__thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg);
+/* Like kl_thread_start, for the many threads of loops and pools. kl_os__thread_join frees *ret_stack. */
+int kl_os__thread_start_on_stack(pthread_t *ret_thread, void **ret_stack, void *(*main)(void *), void *arg);
+void kl_os__thread_join(pthread_t thread, void *stack);
+/* Returns the size of the stacks of these threads, which do not count towards RLIMIT_DATA. Any thread. */
+uint64_t kl_os__stack_bytes(void);
 
 /* The calling thread, for the other. */
 pid_t kl_os__thread_id(void);

@@ -36,6 +36,7 @@ struct kl_loop {
     _Atomic unsigned posting; /* posters between their post and their last touch */
     bool started;             /* owner */
     pthread_t thread;         /* owner */
+    void *stack;
 };
 
 static _Thread_local struct kl_loop *current;
@@ -191,7 +192,7 @@ static void *loop_main(void *arg) {
 
 enum kl_rc kl_loop_start(struct kl_loop *l) {
     KL_ASSERT(!l->started);
-    if (kl_fault("os.thread.start") || kl_thread_start(&l->thread, loop_main, l) != 0) {
+    if (kl_fault("os.thread.start") || kl_os__thread_start_on_stack(&l->thread, &l->stack, loop_main, l) != 0) {
         return KL_E_NOMEM;
     }
     l->started = true;
@@ -207,7 +208,7 @@ void kl_loop_stop(struct kl_loop *l) {
 
 void kl_loop_join(struct kl_loop *l) {
     if (l->started) {
-        KL_ASSERT(pthread_join(l->thread, NULL) == 0);
+        kl_os__thread_join(l->thread, l->stack);
         l->started = false;
     }
 }

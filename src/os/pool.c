@@ -36,6 +36,7 @@ struct worker {
     struct kl_pool *pool;
     unsigned index;
     pthread_t thread;
+    void *stack;
     pthread_cond_t called;
     pid_t id;     /* guarded by pool->lock, like the rest */
     bool idle;    /* waits, and nobody has called it */
@@ -195,7 +196,7 @@ static void *worker_main(void *arg) {
 
 /* With the lock. */
 static bool start_worker(struct worker *w) {
-    if (kl_fault("os.thread.start") || kl_thread_start(&w->thread, worker_main, w) != 0) {
+    if (kl_fault("os.thread.start") || kl_os__thread_start_on_stack(&w->thread, &w->stack, worker_main, w) != 0) {
         return false;
     }
     w->state = ALIVE;
@@ -233,7 +234,7 @@ static void lower_long(struct worker *w) {
 static void look_at(struct worker *w, int64_t now) {
     struct kl_pool *p = w->pool;
     if (w->state == ENDED) {
-        pthread_join(w->thread, NULL); /* its last step was to say so */
+        kl_os__thread_join(w->thread, w->stack); /* its last step was to say so */
         w->state = ABSENT;
     }
     if (w->state == ABSENT && (!p->closed || p->tasks.count > 0)) {
@@ -310,7 +311,7 @@ static void join_worker(struct worker *w) {
     bool there = w->state != ABSENT;
     pthread_mutex_unlock(&w->pool->lock);
     if (there) {
-        KL_ASSERT(pthread_join(w->thread, NULL) == 0);
+        kl_os__thread_join(w->thread, w->stack);
         w->state = ABSENT;
     }
 }

@@ -1,6 +1,6 @@
 /* Figures out of /proc and the system's own calls. What cannot be read stays 0: they are for people, nothing depends on
  * them. */
-#include "os/os.h"
+#include "os/internal.h"
 
 #include <dirent.h>
 #include <stdio.h>
@@ -118,9 +118,10 @@ bool kl_process_may_grow(uint64_t bytes) {
     if (most_resident == 0) {
         most_resident = resident_limit();
     }
-    return !known || (leaves_reserve((resident - shared) * page, bytes, most_resident) &&
-                         leaves_reserve(data * page, bytes, own_limit(RLIMIT_DATA)) &&
-                         leaves_reserve(total * page, bytes, own_limit(RLIMIT_AS)));
+    return !known ||
+           (leaves_reserve((resident - shared) * page, bytes, most_resident) &&
+               leaves_reserve(data * page - KL_MIN(data * page, kl_os__stack_bytes()), bytes, own_limit(RLIMIT_DATA)) &&
+               leaves_reserve(total * page, bytes, own_limit(RLIMIT_AS)));
 }
 
 /* Entries of a folder below /proc/self. */

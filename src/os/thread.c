@@ -1,14 +1,19 @@
 /* Threads: starting them with signals masked, naming them, counting the processors they may use. */
 #include "os/internal.h"
 
+#include <errno.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
+#define GUARD_BYTES ((size_t)64 << 10) /* below a stack; a multiple of every page size */
+
 static size_t stack_bytes;
+static _Atomic uint64_t mapped_bytes; /* of all stacks from map_stack */
 
 static int start(pthread_t *ret_thread, const pthread_attr_t *attr, void *(*main)(void *), void *arg) {
     static const int own_faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT, SIGTRAP, SIGSYS, SIGPROF};
@@ -38,6 +43,58 @@ int kl_thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg) {
     pthread_attr_destroy(&attr);
     return rc;
 }
+
+static void unmap_stack(char *stack) {
+    munmap(stack - GUARD_BYTES, GUARD_BYTES + stack_bytes);
+    mapped_bytes -= stack_bytes;
+}
+
+/* Returns a new stack, or NULL. MAP_GROWSDOWN exempts it from RLIMIT_DATA, which would otherwise count the whole of
+ * every stack, although threads hardly touch them. The guard keeps it from growing. */
+static char *map_stack(void) {
+    char *guard = mmap(NULL, GUARD_BYTES + stack_bytes, PROT_READ | PROT_WRITE,
+        MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK | MAP_GROWSDOWN, -1, 0);
+    if (guard == MAP_FAILED) {
+        return NULL;
+    }
+    mapped_bytes += stack_bytes;
+    if (mprotect(guard, GUARD_BYTES, PROT_NONE) != 0) {
+        unmap_stack(guard + GUARD_BYTES);
+        return NULL;
+    }
+    return guard + GUARD_BYTES;
+}
+
+int kl_os__thread_start_on_stack(pthread_t *ret_thread, void **ret_stack, void *(*main)(void *), void *arg) {
+    *ret_stack = NULL;
+    if (stack_bytes == 0) {
+        return start(ret_thread, NULL, main, arg);
+    }
+    char *stack = map_stack();
+    if (stack == NULL) {
+        return EAGAIN;
+    }
+    pthread_attr_t attr;
+    KL_ASSERT(pthread_attr_init(&attr) == 0);
+    KL_ASSERT(pthread_attr_setstack(&attr, stack, stack_bytes) == 0);
+    int rc = start(ret_thread, &attr, main, arg);
+    pthread_attr_destroy(&attr);
+    if (rc != 0) {
+        unmap_stack(stack);
+        return rc;
+    }
+    *ret_stack = stack;
+    return 0;
+}
+
+void kl_os__thread_join(pthread_t thread, void *stack) {
+    KL_ASSERT(pthread_join(thread, NULL) == 0);
+    if (stack != NULL) {
+        unmap_stack(stack);
+    }
+}
+
+uint64_t kl_os__stack_bytes(void) { return mapped_bytes; }
 
 void kl_thread_name(const char *name) {
     char cut[16]; /* the kernel's limit */
