@@ -24,6 +24,8 @@ int64_t kl_clock_mono_ns(void) {
     return ops && ops->mono_ns ? ops->mono_ns(ops->ctx) : system_ns(CLOCK_MONOTONIC);
 }
 
+int64_t kl_clock_cpu_ns(void) { return system_ns(CLOCK_THREAD_CPUTIME_ID); }
+
 void kl_clock_set_ops(const struct kl_clock_ops *ops) {
     if (ops) {
         replacement = *ops;

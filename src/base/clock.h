@@ -23,6 +23,8 @@ struct kl_clock_ops {
 };
 int64_t kl_clock_wall_us(void);
 int64_t kl_clock_mono_ns(void);
+/* Returns the CPU time that the calling thread has used. It costs a system call. */
+int64_t kl_clock_cpu_ns(void);
 static inline int64_t kl_clock_wall_ms(void) { return kl_clock_wall_us() / 1000; }
 static inline int64_t kl_clock_mono_ms(void) { return kl_clock_mono_ns() / 1000000; }
 /* NULL restores the system's clocks. For tests, before threads start. */

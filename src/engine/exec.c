@@ -238,10 +238,35 @@ static bool end_statement(struct kl__run *r) {
     return true;
 }
 
-/* An earlier statement, or somebody else, may have changed the catalog since all were bound. */
-static enum kl_rc bind_if_stale(struct kl__run *r, struct kl__stmt *s) {
-    bool stale = !s->is_bound || s->bound.plan->catalog_version != kl_catalog_version(kl__run_catalog(r));
-    return stale ? kl__run_bind(r, s, r->l->cache) : KL_OK;
+static void run_statements(struct kl__run *r);
+
+static void set_binding_deadline(struct kl__run *r) {
+    r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
+}
+
+static void end_binding_ahead(struct kl__run *r) {
+    r->bound_until = r->bind_until;
+    r->bind_until = 0;
+    if (r->rc != KL_OK) {
+        kl__run_fail(r, r->rc);
+        return;
+    }
+    run_statements(r);
+}
+
+static void bind_ahead_in_pool(struct kl__run *r) {
+    struct kl__worker *w = kl_pool_thread_state();
+    r->rc = kl__run_bind_ahead(r, w->cache);
+    kl__run_to_loop(r, end_binding_ahead);
+}
+
+/* Binds the statements up to r->bind_until in the query pool, and then continues with statement r->i. */
+static void start_binding_ahead(struct kl__run *r) {
+    kl_err_clear(r->err);
+    set_binding_deadline(r);
+    if (start_in_pool(r, bind_ahead_in_pool)) {
+        kl__run_fail(r, r->rc);
+    }
 }
 
 /* A request that is one transaction begins that first. */
@@ -278,9 +303,20 @@ static void start_in_open(struct kl__run *r, struct kl__stmt *s) {
 
 /* Statements from r->i on, until one has to wait or the request ends. */
 static void run_statements(struct kl__run *r) {
+    int64_t turn_end_ns = 0;
+    r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
     while (r->i < r->n) {
         struct kl__stmt *s = &r->stmts[r->i];
-        enum kl_rc rc = r->x->cancelled ? KL_E_CANCELLED : bind_if_stale(r, s);
+        if (turn_end_ns != 0 && r->started_ns > turn_end_ns) { /* lets the loop serve other requests */
+            kl__run_to_loop(r, run_statements);
+            return;
+        }
+        enum kl_rc rc = r->x->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->l->cache);
+        if (rc == KL_E_COSTLY) {
+            r->bind_until = r->i + 1;
+            start_binding_ahead(r);
+            return;
+        }
         rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
         rc = rc == KL_OK ? begin_pieces(r, s) : rc;
         if (rc != KL_OK) {
@@ -291,6 +327,9 @@ static void run_statements(struct kl__run *r) {
         if (r->retries == 0) {
             r->started_ns = kl_clock_mono_ns();
         }
+        if (turn_end_ns == 0) {
+            turn_end_ns = r->started_ns + KL__TURN_NS;
+        }
         bool limited = r->timeout_ms > 0 && (r->timeout_given || s->bound.plan->kind != KL_PLAN_COPY_TO);
         r->ctx.until.deadline_ns = limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
         if (r->open != NULL && kl__open_concerns(r, s)) {
@@ -300,6 +339,7 @@ static void run_statements(struct kl__run *r) {
         if (start_together(r, s) || !start_statement(r, s)) {
             return;
         }
+        r->bound_until = 0;
         if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) { /* an index went away: bound again above */
             r->retries++;
             continue;
@@ -322,13 +362,24 @@ static void run_statements(struct kl__run *r) {
 
 /* The statement that was elsewhere is back. */
 static void next_statement(struct kl__run *r) {
+    r->bound_until = 0;
+    if (r->bind_until > 0) {
+        start_binding_ahead(r);
+        return;
+    }
     if (r->defined.own != NULL && r->rc == KL_OK && kl__index_build_committed(r)) {
         return;
     }
     kl_catalog_forget(&r->defined);
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
+        r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
         r->rc = kl__run_bind(r, &r->stmts[r->i], r->l->cache);
+        if (r->rc == KL_E_COSTLY) {
+            r->bind_until = r->i + 1;
+            start_binding_ahead(r);
+            return;
+        }
         if (r->rc == KL_OK) {
             run_statements(r);
             return;
@@ -373,24 +424,51 @@ static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     return r->x->describe != NULL ? kl__describe_prepare(r, cache) : kl__run_prepare(r, cache);
 }
 
+/* Prepares the request on the loop. Returns false, with nothing changed, if that exceeds the loop's budget. */
+static bool prepare_on_loop(struct kl__run *r) {
+    struct kl_description given = {0};
+    if (r->x->describe != NULL) {
+        given = *r->x->describe;
+    }
+    r->rc = prepare(r, r->l->cache);
+    if (r->rc != KL_E_COSTLY) {
+        return true;
+    }
+    kl__run_release_statements(r);
+    r->n = 0;
+    r->x->failed_sql = KL_SLICE_NONE;
+    kl_err_clear(r->err);
+    if (r->x->describe != NULL) {
+        *r->x->describe = given;
+    }
+    return false;
+}
+
+/* The loop caches the plans, so that the same statements need not move to the pool again. */
+static void prepared_in_pool(struct kl__run *r) {
+    size_t n = kl__binds_long(r) ? 0 : r->n;
+    for (size_t i = 0; i < n && r->stmts[i].is_bound; i++) {
+        kl_plan_cache_adopt(r->l->cache, &r->stmts[i].bound);
+    }
+    begin_statements(r);
+}
+
 static void prepare_in_pool(struct kl__run *r) {
     struct kl__worker *w = kl_pool_thread_state();
     r->rc = kl_until_check(&r->ctx.until, r->err);
     r->rc = r->rc == KL_OK ? prepare(r, w->cache) : r->rc;
-    kl__run_to_loop(r, begin_statements);
+    kl__run_to_loop(r, prepared_in_pool);
 }
 
 static void begin_request(struct kl__run *r) {
     r->rc = r->e->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down") : kl__run_take_open(r);
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
-    if (r->rc == KL_OK && kl__binds_long(r)) {
-        r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
+    if (r->rc == KL_OK && (kl__binds_long(r) || !prepare_on_loop(r))) {
+        set_binding_deadline(r);
         if (!start_in_pool(r, prepare_in_pool)) {
             return;
         }
         kl_fail(r->err, r->rc, "the server is overloaded, try again");
-    } else if (r->rc == KL_OK) {
-        r->rc = prepare(r, r->l->cache);
     }
     begin_statements(r);
 }
@@ -449,6 +527,7 @@ static bool asks_how_things_are(struct kl__run *r) {
         kl_bound_release(&s.bound);
     }
     kl_err_clear(r->err);
+    r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
     return does;
 }
 

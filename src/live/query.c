@@ -85,7 +85,8 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     struct kl_arena arena;
     struct kl_bound bound = {0};
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(h->live->engine));
-    struct kl_sql_ctx ctx = {.cache = h->plans, .cat = cat, .session = session};
+    struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
+    struct kl_sql_ctx ctx = {.cache = h->plans, .cat = cat, .session = session, .budget = &budget};
     kl_arena_init(&arena, BIND_BYTES);
     enum kl_rc rc = kl_sql_bind_live(&ctx, sql, params, &arena, &bound, err);
     kl_cat_release(cat);

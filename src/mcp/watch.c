@@ -86,7 +86,9 @@ enum kl_rc kl_mcp__check_live(
     if (bytes > QUERY_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "sql and params of watch have at most %d bytes", QUERY_MAX);
     }
-    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session};
+    struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
+    struct kl_sql_ctx ctx = {
+        .cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session, .budget = &budget};
     const struct kl_params params = {query->params, query->n_params};
     struct kl_bound bound = {0};
     enum kl_rc rc = kl_sql_bind_live(&ctx, query->sql, &params, c->r->arena, &bound, err);

@@ -142,7 +142,12 @@ enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct kl_slice whole = query;
     KL_TRY(kl_sql_fill_params(query, params, arena, &whole, err));
-    enum kl_rc rc = bind_text(ctx, whole, arena, ret, err);
+    struct kl_sql_budget *previous = kl_sql__budget_enter(ctx->budget);
+    enum kl_rc bound = bind_text(ctx, whole, arena, ret, err);
+    enum kl_rc rc = kl_sql__budget_leave(previous, bound, err);
+    if (bound == KL_OK && rc != KL_OK) {
+        kl_bound_release(ret);
+    }
     rc = rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(whole, true, rc, err) : rc;
     if (rc != KL_OK && err && whole.ptr != query.ptr) {
         err->position = 0; /* of a text that the caller does not have */

@@ -11,6 +11,7 @@
 #include "sql/plan/plan_cache.h"
 
 #define MAX_PLAIN_KEY 4096
+#define BYTE_STEPS 20 /* for scanning the text, which a cached plan does not avoid */
 
 struct binding {
     const struct kl_sql_ctx *ctx;
@@ -186,6 +187,7 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
             kl_sql__cache_put(cache, version, key, plan);
         }
     }
+    b->ret->cache_key = cache ? key : KL_SLICE_NONE;
     for (unsigned i = 0; b->ctx->inferred && plan->inferred && i < b->n_params; i++) {
         kl_expr_note_type(b->ctx->inferred, i, plan->inferred[i]);
     }
@@ -243,6 +245,7 @@ static enum kl_rc bind_shape(struct binding *b, const struct kl_shape *shape, bo
         kl_plan_unref(plan);
         return KL_E_DECLINED;
     }
+    b->ret->cache_key = cache ? shape->key : KL_SLICE_NONE;
     return KL_OK;
 }
 
@@ -263,6 +266,7 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
             return rc;
         }
         kl_err_clear(b->err);
+        KL_TRY(kl_sql__work(0, b->err)); /* an exhausted budget is not the fault of the shape */
     }
     enum kl_rc rc = bind_plain(b, prefix);
     if (rc == KL_OK && new_shape && b->ctx->cache) {
@@ -432,13 +436,18 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
         return kl_fail(err, KL_E_EMPTY_SQL, "No SQL statements provided");
     }
     KL_TRY(kl_sql__check_text(stmt, err)); /* not every text came through kl_sql_split */
-    enum kl_rc rc = bind_any(&b);
+    struct kl_sql_budget *previous = kl_sql__budget_enter(ctx->budget);
+    enum kl_rc rc = kl_sql__work(stmt.len * BYTE_STEPS, err);
+    if (rc == KL_OK) {
+        rc = bind_any(&b);
+    }
     if (rc == KL_OK) {
         rc = check_as(&b);
     }
     if (ctx->session->agent != NULL) {
         rc = kl_sql__bind_for_agent(ctx, stmt, (struct kl_params){params, n_params}, rc, &bound, err);
     }
+    rc = kl_sql__budget_leave(previous, rc, err);
     if (rc != KL_OK) {
         kl_sql__hint_params(stmt, (struct kl_params){params, n_params}, err);
         kl_plan_unref(bound.plan);

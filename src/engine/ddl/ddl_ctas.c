@@ -164,8 +164,11 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     if (failed) {
         return no_memory(err);
     }
-    struct kl_sql_ctx ctx = {
-        .cat = kl_catalog_acquire(d->catalog), .session = &d->stmt->session, .executor = r->e->o.executor};
+    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(d->catalog),
+        .session = &d->stmt->session,
+        .executor = r->e->o.executor,
+        .budget = &budget};
     enum kl_rc rc = kl_sql_bind(&ctx, text, NULL, 0, r->x->arena, &c->insert, err);
     kl_cat_release(ctx.cat);
     return rc;

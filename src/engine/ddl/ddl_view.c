@@ -98,7 +98,8 @@ static enum kl_rc try_view(
     if (sql == NULL) {
         return kl_fail(err, KL_E_NOMEM, "the request is larger than its memory");
     }
-    struct kl_sql_ctx ctx = {.cat = cat, .session = &d->stmt->session, .executor = r->e->o.executor};
+    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    struct kl_sql_ctx ctx = {.cat = cat, .session = &d->stmt->session, .executor = r->e->o.executor, .budget = &budget};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->x->arena, &b, err);
     if (rc == KL_OK) {
         kl_bound_release(&b);

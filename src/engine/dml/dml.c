@@ -234,6 +234,9 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
     for (size_t i = 0; i < p->n_returning; i++) {
         KL_TRY(kl_expr_eval(p->returning[i], &ev, &out[i], d->err));
     }
+    /* The row itself has been counted as written or read, so only further copies are charged. */
+    uint64_t steps = kl_row_steps(out, p->n_returning), counted = 2 * kl_row_steps(vals, d->t->n_cols + 1);
+    KL_TRY(kl_eval_charge(&ev, steps - KL_MIN(steps, counted), d->err));
     struct kl_sink *to = &d->cmd->returning->sink;
     return to->row(to, out, d->err);
 }

@@ -83,6 +83,7 @@ struct kl__dml {
     int64_t flush_watermark;      /* of the partition: kl__flush_watermark, once it is known */
     bool flush_watermark_known;
     size_t bytes;          /* of rows that were read and written */
+    size_t plan_bytes;     /* a measure of the expressions that are evaluated for each row */
     struct kl__keys *keys; /* foreign_keys.c; NULL: the table has none, and is not referenced */
     bool hides_values;     /* errors show none: a foreign key has led to rows that the caller must not read */
     struct kl_err *err;

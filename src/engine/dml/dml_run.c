@@ -103,6 +103,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         .shard = s,
         .t = t,
         .err = err,
+        .plan_bytes = plan->arena.used,
         .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
         .user = x->ctx->session->user,
         .first_seq = kl__writer_first_seq(w),

@@ -5,6 +5,8 @@
 /* Written or looked at: more keep others waiting for tens of milliseconds. */
 #define LONG_ROWS 2000
 #define LONG_BYTES ((size_t)2 << 20)
+/* Evaluating this many bytes of a plan for one row counts as copying one byte. */
+#define PLAN_BYTES_PER_BYTE 128
 
 enum kl_rc kl__dml_check_length(const struct kl__writer *w, const struct kl_table *t, size_t rows, size_t bytes) {
     bool is_long = rows > LONG_ROWS || bytes > LONG_BYTES;
@@ -15,6 +17,7 @@ enum kl_rc kl__dml_check_stop(struct kl__dml *d, size_t i) {
     if (i % CHECK_EVERY != 0) {
         return KL_OK;
     }
-    KL_TRY(kl__dml_check_length(d->w, d->t, i, d->bytes));
+    size_t evaluated = (i + CHECK_EVERY) * (d->plan_bytes / PLAN_BYTES_PER_BYTE);
+    KL_TRY(kl__dml_check_length(d->w, d->t, i, d->bytes + evaluated));
     return kl_until_check(&d->cmd->ctx->until, d->err);
 }

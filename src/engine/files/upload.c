@@ -119,7 +119,8 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         KL_TRY(kl_engine_act_as(e, &session, target, x->arena, err));
         text = inner;
     }
-    const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .executor = e->o.executor};
+    struct kl_sql_budget budget = {.cpu_ns = e->o.statement_timeout_ms * 1000000, .charge = x->arena->charge};
+    const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .executor = e->o.executor, .budget = &budget};
     KL_TRY(kl_sql_bind(&ctx, text, x->params, x->n_params, x->arena, &b, err));
     enum kl_rc rc = check_target(b.plan, err);
     if (rc == KL_OK) {

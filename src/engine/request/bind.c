@@ -2,10 +2,13 @@
  *
  * Every statement is bound before the first one runs, so a mistake in the third is found before the first has had an
  * effect. One that rests on what an earlier DDL statement of the request will change is bound when its turn comes, and
- * so is one whose plan is older than the catalog by then. */
+ * so is one whose plan is older than the catalog by then.
+ *
+ * Binding starts on the loop, with a budget. If that is not enough, engine/exec.c repeats it in the query pool. */
 #include "engine/request/run.h"
 #include "engine/txn/open.h"
 #include "engine/users/users.h"
+#include "sql/plan/plan_cache.h"
 
 #define BIND_ON_LOOP_BYTES 32768 /* a longer text is bound in the pool */
 #define BIND_ON_LOOP_STMTS 16
@@ -183,12 +186,14 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         struct kl_err ignored;
         (void)kl_catalog_follow(catalog, &ignored);
     }
+    struct kl_sql_budget in_pool = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {
         .cache = own ? NULL : cache,
         .cat = keeps ? newest_catalog(r->l) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .executor = r->executor,
         .inferred = r->inferred,
+        .budget = cache == r->l->cache ? &r->binding : &in_pool,
     };
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
@@ -218,7 +223,31 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     return s->step != NULL ? make_given(r, s) : KL_OK;
 }
 
+enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
+    bool is_new = (size_t)(s - r->stmts) < r->bound_until;
+    if (s->is_bound && (is_new || s->bound.plan->catalog_version == kl_catalog_version(kl__run_catalog(r)))) {
+        return KL_OK;
+    }
+    return kl__run_bind(r, s, cache);
+}
+
 /* ---- all of them ---- */
+
+enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache) {
+    struct kl_slice ns = r->x->session.ns;
+    enum kl_rc rc = KL_OK;
+    for (size_t i = r->i; rc == KL_OK && i < r->bind_until; i++) {
+        struct kl__stmt *s = &r->stmts[i];
+        rc = kl__run_bind_if_stale(r, s, cache);
+        if (rc != KL_OK) {
+            r->i = i;
+        } else if (s->bound.plan->kind == KL_PLAN_USE) {
+            r->x->session.ns = s->bound.plan->name;
+        }
+    }
+    r->x->session.ns = ns;
+    return rc;
+}
 
 static bool changes_definitions(const struct kl_plan *p) {
     return kl_plan_is_write(p) && !kl__is_dml(p) && p->kind != KL_PLAN_UNDO;
@@ -227,6 +256,9 @@ static bool changes_definitions(const struct kl_plan *p) {
 /* Whether an earlier definition of the request may be what a statement lacks. A new one gives a name; one that alters
  * or drops gives other columns and types too. Inside a transaction any error can wait, as it takes all back. */
 static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
+    if (rc == KL_E_COSTLY || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+        return false;
+    }
     return inside || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
 }
 
@@ -308,6 +340,26 @@ enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, si
     return KL_OK;
 }
 
+/* The plans of a request while it is being prepared. Together they must fit into the user's memory. */
+struct plans {
+    uint64_t newest_id;
+    size_t charged;
+};
+
+/* Charges for a plan, unless it is older than one that has been counted: it then comes from a cache. */
+static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct kl_plan *p) {
+    if (r->x->charge == NULL || r->n == 1 || p->id <= all->newest_id) {
+        return KL_OK;
+    }
+    size_t bytes = kl_plan_bytes(p);
+    if (!kl_charge_add(r->x->charge, bytes)) {
+        return kl_charge_error(r->x->charge, r->err);
+    }
+    all->newest_id = p->id;
+    all->charged += bytes;
+    return KL_OK;
+}
+
 /* Everything before the first effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
@@ -316,6 +368,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) { /* Bind has counted them */
         KL_TRY(kl_sql_check_params(r->x->parts[i].sql, r->x->parts[i].n_params, r->err));
     }
+    struct plans plans = {0};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < r->n; i++) {
         struct kl__stmt *s = &r->stmts[i];
@@ -323,6 +376,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside || type_before || s->piece > 0)) {
             rc = KL_OK;
             continue;
+        }
+        if (rc == KL_OK) {
+            rc = charge_plan(r, &plans, s->bound.plan);
         }
         if (rc != KL_OK) {
             if (r->x->session.agent != NULL && r->x->n_parts > 1) { /* the answer of a tool has no position */
@@ -339,6 +395,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
                          s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
         type_before |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         inside = is_inside(inside, s->bound.plan);
+    }
+    if (plans.charged > 0) {
+        kl_charge_sub(r->x->charge, plans.charged);
     }
     r->x->session.ns = ns;
     return rc;

@@ -18,15 +18,16 @@
 #include "sql/exec/stages.h"
 
 #define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_PRICE_STORED_ENTRY)
-#define STORED_ROW 3         /* of a scan of the store, or of files */
-#define ARCHIVED_ENTRY 20    /* its row is in a block that may have to be read first */
-#define COUNTED_ROWS 128     /* a partition that is not in memory is counted up to here */
-#define UNCOUNTED_ROWS 20000 /* and is taken to have so many, unless its keys fill more of the disk */
-#define KEY_BYTES 12         /* there */
-#define GROUPED_ROWS 8000    /* from which on DuckDB is quicker to make groups */
-#define DUCKDB_GROUPS 8      /* it scans so many rows in memory while one is grouped natively */
-#define TIED_FACTOR 4        /* DuckDB answers a query for each outer row by hashing and sorting all rows */
-#define LEVELS_FACTOR 100    /* it reads the tables of a recursion again for each level */
+#define LOOP_PLAN_BYTES ((size_t)256 << 10) /* a larger plan has too many expressions to evaluate for each row */
+#define STORED_ROW 3                        /* of a scan of the store, or of files */
+#define ARCHIVED_ENTRY 20                   /* its row is in a block that may have to be read first */
+#define COUNTED_ROWS 128                    /* a partition that is not in memory is counted up to here */
+#define UNCOUNTED_ROWS 20000                /* and is taken to have so many, unless its keys fill more of the disk */
+#define KEY_BYTES 12                        /* there */
+#define GROUPED_ROWS 8000                   /* from which on DuckDB is quicker to make groups */
+#define DUCKDB_GROUPS 8                     /* it scans so many rows in memory while one is grouped natively */
+#define TIED_FACTOR 4     /* DuckDB answers a query for each outer row by hashing and sorting all rows */
+#define LEVELS_FACTOR 100 /* it reads the tables of a recursion again for each level */
 
 /* ---- prices ---- */
 
@@ -182,6 +183,9 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
 
 static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
+    if (p->arena.used > LOOP_PLAN_BYTES) {
+        return false;
+    }
     if (kl_plan_has_steps(p)) {
         return has_short_steps(r, p);
     }

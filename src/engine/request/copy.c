@@ -224,6 +224,7 @@ static enum kl_rc bind_again(struct kl__copy *c) {
     if (++c->retries > KL__STALE_RETRIES) {
         return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing, try again");
     }
+    r->binding = (struct kl_sql_budget){.cpu_ns = KL_SQL_LOOP_ONLY_NS};
     KL_TRY(kl__run_bind(r, s, r->l->cache));
     return kl__copy_columns_same(&c->text.columns, s->bound.plan)
                ? KL_OK

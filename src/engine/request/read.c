@@ -357,15 +357,20 @@ static enum kl_rc duck_call_catalog(
     return d->r->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
 }
 
-#define MANY_TABLES 32 /* for which no better order of joins is looked for */
-#define DEEP 64        /* where common subexpressions are not */
+#define MANY_TABLES 32    /* for which no better order of joins is looked for */
+#define MANY_RELATIONS 64 /* the same for relations of any kind */
+#define DEEP 64           /* where common subexpressions are not */
 
-static bool is_large(const struct kl_plan_duck *p) { return p->n_scans > MANY_TABLES || p->depth > DEEP; }
+static bool joins_many(const struct kl_plan_duck *p) {
+    return p->n_scans > MANY_TABLES || p->n_relations > MANY_RELATIONS;
+}
+
+static bool is_large(const struct kl_plan_duck *p) { return joins_many(p) || p->depth > DEEP; }
 
 /* An instance that can read files is another one than that for all other queries, which can read none. */
 static enum kl_rc worker_duck(
     struct kl__worker *w, bool files, const struct kl_plan_duck *p, struct kl_duck **ret, struct kl_err *err) {
-    bool many = p->n_scans > MANY_TABLES;
+    bool many = joins_many(p);
     struct kl_duck **d = many ? &w->duck_joins : is_large(p) ? &w->duck_deep : files ? &w->duck_files : &w->duck;
     KL_TRY(*d == NULL && d == &w->duck ? kl__spare_duck_take(w->engine, d, err) : KL_OK);
     if (*d == NULL) {

@@ -31,6 +31,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
     r->query.cancelled = &x->cancelled;
     r->executor = r->e->o.executor;
+    r->binding.cpu_ns = KL__TURN_NS;
     r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->e->o.statement_timeout_ms;
     r->timeout_given = x->sets_timeout;
     r->ctx = (struct kl__context){
@@ -51,6 +52,20 @@ static enum kl_rc name_refusal(struct kl__run *r, enum kl_rc rc) {
     return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
 }
 
+void kl__run_release_statements(struct kl__run *r) {
+    for (size_t i = 0; i < r->n; i++) {
+        struct kl__stmt *s = &r->stmts[i];
+        if (s->is_bound) {
+            kl_bound_release(&s->bound);
+            s->is_bound = false;
+        }
+        kl_table_unref(s->given);
+        kl__rows_free(s->rows);
+        s->given = NULL;
+        s->rows = NULL;
+    }
+}
+
 static void end_run(struct kl__run *r, enum kl_rc rc) {
     struct kl_exec *x = r->x;
     size_t plans = kl_plan_cache_size(r->l->cache);
@@ -64,17 +79,7 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     }
     rc = r->open != NULL ? kl__run_leave_open(r, rc) : rc;
     rc = rc != KL_OK && r->once != NULL ? kl__once_failed(r, rc) : rc;
-    for (size_t i = 0; i < r->n; i++) {
-        struct kl__stmt *s = &r->stmts[i];
-        if (s->is_bound) {
-            kl_bound_release(&s->bound);
-            s->is_bound = false;
-        }
-        kl_table_unref(s->given);
-        kl__rows_free(s->rows);
-        s->given = NULL;
-        s->rows = NULL;
-    }
+    kl__run_release_statements(r);
     kl__running_leave(r->e->queries, &r->query.running);
     x->rc = x->err.rc = rc;
     x->done(x);
@@ -259,4 +264,25 @@ enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->turn = (struct kl_turn){
         .task.run = run_step, .owner = kl_slice_hash(r->x->session.actor), .deadline_ns = r->ctx.until.deadline_ns};
     return r->e->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_turn(r->e->pool, &r->turn);
+}
+
+static void send_in_pool(struct kl__run *r) {
+    r->send(r);
+    kl__run_to_loop(r, r->sent);
+}
+
+void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
+    if (bytes > KL__HERE_BYTES) {
+        if (r->beside != NULL) { /* other writers must not wait for the pool */
+            kl__txn_hold_end(r->beside->hold);
+            r->beside->hold = NULL;
+        }
+        r->send = send;
+        r->sent = sent;
+        if (kl__run_to_pool(r, send_in_pool) == KL_OK) {
+            return;
+        }
+    }
+    send(r);
+    sent(r);
 }

@@ -8,6 +8,7 @@
 #include "engine/txn/txn.h"
 
 #define KL__LOOP_SCAN_ROWS 512 /* a scan longer than this leaves the loop */
+#define KL__TURN_NS 5000000    /* for which a request may bind, or run short statements, before it leaves the loop */
 #define KL__AT_ONCE UINT64_MAX
 
 struct kl__copy;
@@ -65,6 +66,10 @@ struct kl__run {
     struct kl_last_ids last_ids;       /* of a request that has no connection */
     struct kl__gathering *gathering;   /* of the statement in pieces that is under way, or NULL */
     int64_t txn_started_us;            /* while kl__txn_run is running: the value of now(); else 0 */
+    struct kl_sql_budget binding;      /* for the current turn on the loop */
+    size_t bind_until;                 /* the statements from i up to this one must be bound in the pool; 0: none */
+    size_t bound_until;                /* the same, once they have been: they are not bound again before they start */
+    void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* see kl__run_send */
     /* the statement under way */
     struct kl__context ctx;
     int64_t started_ns;
@@ -120,6 +125,9 @@ static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->go_
 /* Gives the run to the query pool, where its user takes turns with others. What does not end in time ends there
  * soon. */
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) KL_MUST_CHECK;
+/* Calls `send`, which writes rows of this size into the sink, and then `sent` on the loop. Large results are written in
+ * the query pool. Called on the loop. */
+void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r));
 /* Records a statement that changes nothing: SHOW, DESCRIBE, SUBSCRIBE, KILL LIVE QUERY, KILL JOB, and that it runs
  * inside EXECUTE AS USER. Call it once a statement, when it has been allowed. */
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s);
@@ -142,8 +150,19 @@ bool kl__binds_long(const struct kl__run *r);
 enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts);
 /* Splits the request and binds every statement: what is wrong with any is found before the first has an effect. */
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache);
-/* Binds a statement (again) against the newest catalog, in the request's namespace of the moment. */
+/* Binds a statement (again) against the newest catalog, in the request's namespace of the moment. On the loop it is
+ * charged to r->binding, and fails with KL_E_COSTLY when that is exhausted. */
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
+/* Binds the statement if it has no plan, or if the catalog has changed since it was bound. */
+enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
+/* Does the same for the statements from r->i up to r->bind_until. On an error, r->i is the statement that failed. */
+enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache);
+/* Releases the plans and rows of all statements. */
+void kl__run_release_statements(struct kl__run *r);
+/* Returns a budget for binding in the query pool, which ends with the statement's deadline. */
+static inline struct kl_sql_budget kl__run_pool_budget(const struct kl__run *r) {
+    return (struct kl_sql_budget){.until = r->ctx.until, .charge = r->x->charge};
+}
 /* That statements are bound against: the newest, or its transaction's own. */
 struct kl_catalog *kl__run_catalog(const struct kl__run *r);
 bool kl__is_dml(const struct kl_plan *p); /* INSERT, UPDATE, DELETE */

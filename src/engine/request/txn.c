@@ -212,19 +212,30 @@ static enum kl_rc post_short(struct kl__txn *x) {
 }
 
 /* It has committed: whatever goes wrong from here on must not look as if it had not. */
-static enum kl_rc send_results(struct kl__txn *x, struct kl_err *err) {
-    struct kl_charge *charge = x->run->ctx.charge;
+static void send_results(struct kl__run *r) {
+    struct kl__txn *x = r->txn;
+    struct kl_charge *charge = r->ctx.charge;
+    bool rolled_back = r->rc == KL_E_END;
     if (charge != NULL) {
         charge->forced = true;
     }
-    enum kl_rc rc = kl__answers_send(&x->answers, x->ws, err);
+    r->rc = kl__answers_send(&x->answers, x->ws, r->err);
     if (charge != NULL) {
         charge->forced = false;
     }
-    if (rc != KL_OK && !x->rollback) {
-        kl_err_prefix(err, "the transaction has committed, but its results cannot be sent");
+    if (r->rc == KL_OK) {
+        say_ended(x, rolled_back);
+    } else if (!x->rollback) {
+        kl_err_prefix(r->err, "the transaction has committed, but its results cannot be sent");
     }
-    return rc;
+}
+
+static void release_transaction(struct kl__run *r) {
+    struct kl__txn *x = r->txn;
+    kl__answers_clear(&x->answers);
+    kl__beside_end(r);
+    x->ws = NULL;
+    r->go_on(r);
 }
 
 /* With its code in r->rc; the next statement of the request follows. */
@@ -245,15 +256,13 @@ static void end_transaction(struct kl__run *r) {
         r->i = x->implicit ? x->to - 1 : x->to;
         r->x->change = x->change != 0 ? x->change : r->x->change;
         bool has_results = r->once != NULL && x->writes;
-        r->rc = has_results ? KL_OK : send_results(x, r->err);
-        if (!has_results && r->rc == KL_OK) {
-            say_ended(x, rolled_back);
+        if (!has_results) {
+            kl__run_send(r, kl__answers_bytes(&x->answers), send_results, release_transaction);
+            return;
         }
+        r->rc = KL_OK;
     }
-    kl__answers_clear(&x->answers);
-    kl__beside_end(r);
-    x->ws = NULL;
-    r->go_on(r);
+    release_transaction(r);
 }
 
 /* ---- the beginning ---- */

@@ -41,6 +41,7 @@ struct kl__txn {
     int64_t change;             /* the id of its commit in history; 0: none */
     uint64_t matched;           /* rows that its writes have changed, or found to be so already */
     int64_t read_ns;            /* SHORT: that its reads have taken */
+    uint64_t insert_steps;      /* SHORT: that the expressions of its INSERT statements have taken */
 };
 /* Binds the statements inside, and refuses what a transaction cannot have. run->i is the statement concerned. */
 enum kl_rc kl__txn_check(struct kl__txn *x);

@@ -175,9 +175,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
 
 static enum kl_rc bind_and_check(struct kl__txn *x, struct kl__stmt *s) {
     struct kl__run *r = x->run;
-    if (!s->is_bound || s->bound.plan->catalog_version != kl_catalog_version(kl__run_catalog(r))) {
-        KL_TRY(kl__run_bind(r, s, r->l->cache));
-    }
+    KL_TRY(kl__run_bind_if_stale(r, s, r->l->cache));
     KL_TRY(check_statement(x, s, r->err));
     if (s->bound.plan->kind == KL_PLAN_USE) {
         r->x->session.ns = kl_arena_dup(r->x->arena, s->bound.plan->name);
@@ -189,11 +187,17 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
     struct kl__run *r = x->run;
     struct kl_slice ns = r->x->session.ns;
     enum kl_rc rc = KL_OK;
+    size_t first = r->i;
     r->i = x->from;
     while (r->i < x->to && (rc = bind_and_check(x, &r->stmts[r->i])) == KL_OK) {
         r->i++;
     }
     r->x->session.ns = ns;
+    if (rc == KL_E_COSTLY) { /* engine/exec.c starts the transaction again when the pool has bound its statements */
+        r->i = first;
+        r->bind_until = x->to;
+        return rc;
+    }
     if (r->once != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
         kl_err_hint(r->err, "A request with an Idempotency-Key is one transaction.");
     } else if (r->once != NULL && x->writes) {

@@ -106,6 +106,13 @@ static void run_in_pool(struct kl__run *r) {
 
 /* ---- on the loop ---- */
 
+static void send_answers(struct kl__run *r) { r->rc = kl__answers_send(&r->txn->answers, r->txn->ws, r->err); }
+
+static void release_answers(struct kl__run *r) {
+    kl__answers_clear(&r->txn->answers);
+    r->go_on(r);
+}
+
 static void statement_done(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     struct kl__txn_entry *entry = &r->open->entry;
@@ -118,10 +125,10 @@ static void statement_done(struct kl__run *r) {
     } else {
         r->i = x->to - 1;
         entry->writes += x->entry.writes;
-        r->rc = kl__answers_send(&x->answers, x->ws, r->err);
+        kl__run_send(r, kl__answers_bytes(&x->answers), send_answers, release_answers);
+        return;
     }
-    kl__answers_clear(&x->answers);
-    r->go_on(r);
+    release_answers(r);
 }
 
 /* KL_OK: the pool has it. */

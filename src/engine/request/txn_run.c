@@ -6,7 +6,8 @@
 #include "engine/txn/open.h"
 #include "engine/undo/undo.h"
 
-#define MAX_BYTES ((size_t)100 << 20) /* what one transaction may write */
+#define SHORT_STEPS ((uint64_t)4 << 20) /* of the INSERT statements of a transaction on a writer */
+#define MAX_BYTES ((size_t)100 << 20)   /* what one transaction may write */
 
 /* ---- what the commit will depend on ---- */
 
@@ -172,13 +173,18 @@ static enum kl_rc run_timed(
     return rc;
 }
 
-/* On a writer, where others wait: KL_E_COSTLY when it looks at rows for too long. Rows of VALUES have to be written
- * there in any case. */
+/* On a writer, where others wait: KL_E_COSTLY when it looks at rows for too long. INSERT is limited by the bytes that
+ * the transaction has written and by the steps of its expressions, instead of by time. */
 static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl_err *err) {
     int64_t *deadline_ns = &x->run->ctx.until.deadline_ns;
     int64_t begun = kl_clock_mono_ns(), until = *deadline_ns;
     if (s->bound.plan->kind == KL_PLAN_INSERT) {
-        return run_timed(x, s, w, w->worker, err);
+        if (x->insert_steps + x->entry.bytes > SHORT_STEPS) {
+            return KL_E_COSTLY;
+        }
+        KL_TRY(run_timed(x, s, w, w->worker, err));
+        x->insert_steps += (uint64_t)(KL_BRIEF_STEPS - x->run->ctx.steps.left);
+        return KL_OK;
     }
     int64_t stop = begun + KL__TXN_READ_NS - x->read_ns;
     *deadline_ns = until > 0 ? KL_MIN(until, stop) : stop;
@@ -258,6 +264,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     kl__answers_clear(&x->answers);
     x->entry.writes = x->matched = 0;
     x->read_ns = x->unseen_seq = 0;
+    x->insert_steps = x->entry.bytes = 0;
     r->x->sink = &x->answers.sink;
     r->writer = w;
     enum kl_rc rc = run_all(x, w, q, err);

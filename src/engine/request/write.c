@@ -77,7 +77,7 @@ static void end_write(struct kl__run *r) {
     r->go_on(r);
 }
 
-static void answer_write(struct kl__run *r) {
+static void send_answer(struct kl__run *r) {
     struct kl_charge *charge = r->ctx.charge;
     if (charge != NULL) {
         charge->forced = true; /* it is committed, and must not look as if it were not */
@@ -88,7 +88,11 @@ static void answer_write(struct kl__run *r) {
     if (charge != NULL) {
         charge->forced = false;
     }
-    end_write(r);
+}
+
+static void answer_write(struct kl__run *r) {
+    const struct kl__rows *rows = r->write.returning;
+    kl__run_send(r, rows != NULL ? rows->arena.used : 0, send_answer, end_write);
 }
 
 static void find_notice(struct kl__run *r) {

@@ -265,6 +265,7 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     for (size_t i = 0; all->n_keys > 0 && i <= c->n_ors; i++) {
         const struct kl_arms *arms = i > 0 ? &c->ors[i - 1] : NULL;
         for (size_t k = 0; k < all->n_keys; k++) {
+            KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS * (arms ? arms->n : 1), c->err));
             add_candidate(c, all, &all->keys[k], arms);
         }
         if (arms) {

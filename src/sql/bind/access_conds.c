@@ -372,6 +372,7 @@ static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, stru
 
 /* At least one arm. */
 static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct kl_arms *ret) {
+    KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + e->n_args, c->err));
     if (e->kind == KL_EXPR_KIND_ROWS) {
         return arms_of_rows(c, e, ret);
     }

@@ -727,6 +727,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     if (!n) {
         return unsupported(b, -1, err, "this expression");
     }
+    KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
     if (b->column_type && n != b->examined && is_predicate(n)) { /* only the type is asked for */
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
     }

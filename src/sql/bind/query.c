@@ -10,6 +10,7 @@ enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
 }
 
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
+    KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + work, p->err));
     p->work += work;
     return p->work <= WORK_MAX && p->repeated <= REPEATED_MAX ? KL_OK : kl_planner__decline(p, "so large a statement");
 }

@@ -28,14 +28,15 @@ struct kl_sorter {
     size_t n, cap;
     bool in_order; /* they came so */
     uint64_t arrived;
-    struct kl_arena arena; /* has the rows if there is no bound */
+    struct kl_arena arena; /* has the rows if there is no bound; its charge pays for them in any case */
 };
 struct kl_sort_row {
     uint64_t seq;
     size_t size;          /* bytes of this allocation */
     struct kl_val vals[]; /* keys, then outputs; the bytes they borrow follow */
 };
-void kl_sorter__init(struct kl_sorter *s, const struct kl_select *sel, uint64_t bound, size_t max_bytes);
+void kl_sorter__init(
+    struct kl_sorter *s, const struct kl_select *sel, uint64_t bound, size_t max_bytes, struct kl_charge *charge);
 void kl_sorter__deinit(struct kl_sorter *s);
 /* A row with these keys arrives. False: it would not be kept, and its outputs need no evaluating;
  * true: kl_sorter__add is next. */

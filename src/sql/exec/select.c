@@ -143,7 +143,7 @@ static enum kl_rc project(struct run *r, struct kl_err *err) {
     for (size_t i = 0; i < r->sel->n_output; i++) {
         KL_TRY(kl_expr_eval(r->sel->output[i], r->ev, &r->out[i], err));
     }
-    return KL_OK;
+    return kl_eval_charge(r->ev, kl_row_steps(r->out, r->sel->n_output), err);
 }
 
 static enum kl_rc begin(struct run *r, struct kl_err *err) {
@@ -252,7 +252,7 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
 /* Also holds rows back when nothing is ordered: without keys the sorter keeps them as they come. */
 static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     struct kl_sorter s;
-    kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max_bytes(r));
+    kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max_bytes(r), r->ev->arena->charge);
     if (r->sorter != NULL && r->sel->stages == NULL) {
         *r->sorter = &s;
     }

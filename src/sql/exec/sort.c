@@ -11,7 +11,8 @@
 
 #include <stdlib.h>
 
-void kl_sorter__init(struct kl_sorter *s, const struct kl_select *sel, uint64_t bound, size_t max_bytes) {
+void kl_sorter__init(
+    struct kl_sorter *s, const struct kl_select *sel, uint64_t bound, size_t max_bytes, struct kl_charge *charge) {
     *s = (struct kl_sorter){
         .order = sel->order,
         .n_keys = sel->n_order,
@@ -21,11 +22,30 @@ void kl_sorter__init(struct kl_sorter *s, const struct kl_select *sel, uint64_t 
         .in_order = true,
     };
     kl_arena_init(&s->arena, SIZE_MAX); /* max_bytes is the limit */
+    s->arena.charge = charge;
+}
+
+/* Allocates a row of a sorter that has a bound. Returns NULL if the user has no memory left. */
+static struct kl_sort_row *new_bounded_row(struct kl_sorter *s, size_t size, size_t counted) {
+    struct kl_sort_row *row = malloc(size);
+    if (row != NULL && s->arena.charge != NULL && !kl_charge_add(s->arena.charge, counted)) {
+        free(row);
+        return NULL;
+    }
+    return row;
+}
+
+static void free_bounded_row(struct kl_sorter *s, struct kl_sort_row *row) {
+    if (s->arena.charge != NULL) {
+        kl_charge_sub(s->arena.charge, row->size);
+    }
+    s->used_bytes -= row->size;
+    free(row);
 }
 
 void kl_sorter__deinit(struct kl_sorter *s) {
     for (size_t i = 0; s->bound != UINT64_MAX && i < s->n; i++) {
-        free(s->rows[i]);
+        free_bounded_row(s, s->rows[i]);
     }
     kl_arena_deinit(&s->arena);
     free(s->rows);
@@ -70,9 +90,10 @@ static struct kl_sort_row *copy_row(
         size += kl_val_borrowed(&out[i]);
     }
     size_t charge = size + sizeof(void *) + 16; /* with its place in the list and the allocator's own */
-    struct kl_sort_row *row = s->used_bytes + charge > s->max_bytes ? NULL
-                              : s->bound == UINT64_MAX              ? kl_arena_alloc(&s->arena, size)
-                                                                    : malloc(size);
+    struct kl_sort_row *row = NULL;
+    if (s->used_bytes + charge <= s->max_bytes) {
+        row = s->bound == UINT64_MAX ? kl_arena_alloc(&s->arena, size) : new_bounded_row(s, size, charge);
+    }
     if (!row) {
         kl_fail(err, KL_E_TOO_LARGE, "the rows to sort do not fit in %zu bytes of memory", s->max_bytes);
         kl_err_hint(err, "Add a LIMIT or a WHERE clause.");
@@ -144,8 +165,7 @@ bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, si
 
 static enum kl_rc replace_last(
     struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err) {
-    s->used_bytes -= s->rows[0]->size;
-    free(s->rows[0]); /* first give back, so that the budget counts what is kept */
+    free_bounded_row(s, s->rows[0]); /* first give back, so that the budget counts what is kept */
     struct kl_sort_row *row = copy_row(s, keys, out, err);
     s->rows[0] = row ? row : s->rows[--s->n];
     s->in_order = false;

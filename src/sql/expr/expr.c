@@ -12,6 +12,10 @@
 #include "sql/expr/node.h"
 #include "types/pg_type.h"
 
+#define MAX_SIZE 1000000 /* nodes; forms that share an operand, such as a row before IN, multiply when nested */
+#define LARGE_SIZE 256   /* the cost of a smaller expression is covered by the limits on the number of rows */
+#define NODE_STEPS 8     /* for evaluating one node */
+
 struct kl_type kl_expr_type(const struct kl_expr *e) {
     return e->type;
 }
@@ -28,6 +32,7 @@ static enum kl_rc too_deep(struct kl_err *err) {
 
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
     struct kl_expr *const *args, size_t n, struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + n, err));
     struct kl_expr *e = KL_ARENA_NEW(b->arena, struct kl_expr);
     if (!e) {
         return kl_sql__no_room(err);
@@ -43,6 +48,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
         e->n_args = (uint32_t)n;
     }
     unsigned deepest = 0;
+    uint64_t size = 1;
     for (size_t i = 0; i < n; i++) {
         if (args[i]->type.id == KL_T_TEXT && kl_pg_is_array(args[i]->type)) { /* it would be taken for a text */
             return kl_fail(err, KL_E_UNSUPPORTED, "an array is not supported here");
@@ -50,7 +56,12 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
         e->args[i] = args[i];
         e->flags |= args[i]->flags;
         deepest = KL_MAX(deepest, args[i]->depth);
+        size += args[i]->size;
     }
+    if (size > MAX_SIZE) {
+        return kl_fail(err, KL_E_TOO_LARGE, "expression is too large: it expands to more than %d nodes", MAX_SIZE);
+    }
+    e->size = (uint32_t)size;
     /* A cast that we insert ourselves is not the author's nesting. */
     e->depth = (uint16_t)(deepest + (kind != KL_EXPR_KIND_CAST));
     if (e->depth > KL_EXPR_MAX_DEPTH || b->depth > KL_EXPR_MAX_DEPTH) {
@@ -190,7 +201,9 @@ bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
 static enum kl_rc eval_fixed_first(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (uint32_t i = 0; i < e->n_args; i++) {
-        if (varies(e->args[i]) || !kl_expr__is_strict(e, i)) {
+        /* A column of an outer query varied when e was built. Evaluating it here too would double the work of each
+         * level of a chain. */
+        if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_GIVEN || !kl_expr__is_strict(e, i)) {
             continue;
         }
         KL_TRY(e->args[i]->eval(e->args[i], ev, ret, err));
@@ -329,6 +342,9 @@ enum kl_rc kl_expr__no_operator(
 /* ---- evaluating ---- */
 
 enum kl_rc kl_expr_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    if (e->size > LARGE_SIZE) {
+        KL_TRY(kl_eval_charge(ev, (uint64_t)e->size * NODE_STEPS, err));
+    }
     return e->eval(e, ev, ret, err);
 }
 
@@ -338,7 +354,7 @@ enum kl_rc kl_expr_test_row(const struct kl_expr *e, struct kl_eval *ev, bool *r
         return KL_OK;
     }
     struct kl_val v;
-    KL_TRY(e->eval(e, ev, &v, err));
+    KL_TRY(kl_expr_eval(e, ev, &v, err));
     *ret = !v.null && v.b;
     return KL_OK;
 }

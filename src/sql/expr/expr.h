@@ -75,6 +75,15 @@ static inline enum kl_rc kl_eval_charge(struct kl_eval *ev, uint64_t n, struct k
     return kl_steps_charge(ev->steps, n, err);
 }
 
+/* Returns the steps for copying a row. */
+static inline uint64_t kl_row_steps(const struct kl_val *vals, size_t n) {
+    uint64_t steps = n * sizeof(*vals);
+    for (size_t i = 0; i < n; i++) {
+        steps += kl_val_borrowed(&vals[i]);
+    }
+    return steps;
+}
+
 struct kl_expr;                                       /* lives in the arena that it was built in */
 struct kl_type kl_expr_type(const struct kl_expr *e); /* KL_T_NULL: unknown literal or bare NULL */
 bool kl_expr_nullable(const struct kl_expr *e);       /* false: cannot be NULL as far as known */

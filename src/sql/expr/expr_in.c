@@ -182,6 +182,7 @@ enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *ar
     e->eval = eval_in;
     if (n >= SET_FROM && comparable(args, cmps, n)) {
         KL_TRY(use_set(b, e, err));
+        e->size = arg->size + SET_FROM;
     }
     *ret = kl_expr__finish(b, e);
     return KL_OK;

@@ -99,6 +99,7 @@ struct kl_expr {
     kl_expr_eval_fn *rest; /* called by eval after the NULL check, see kl_expr__finish */
     struct kl_expr **args;
     uint32_t n_args;
+    uint32_t size; /* nodes that one evaluation may visit; a shared node counts each time */
     uint16_t depth;
     uint8_t kind, flags;
     struct kl_type type;

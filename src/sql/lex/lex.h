@@ -7,6 +7,7 @@
 #ifndef KL_SQL_LEX_LEX_H
 #define KL_SQL_LEX_LEX_H
 
+#include "sql/lex/work.h"
 #include "types/types.h"
 
 enum kl_tok_kind {

@@ -89,8 +89,11 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
     struct kl_lexer s;
     struct kl_tok t;
     struct guard g = {0};
+    size_t tokens = 0;
     kl_sql__scan_init(&s, text);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
+        KL_TRY(kl_sql__work(t.text.len, err));
+        tokens++;
         if (t.kind == KL_TOK_WORD) {
             guard_word(&g, t.text);
         } else if (t.punct == '(' || t.punct == '[') {
@@ -112,5 +115,5 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
                 "statement is nested too deeply (at most %d levels)", KL_SQL_MAX_DEPTH);
         }
     }
-    return KL_OK;
+    return kl_sql__work_of_parser(tokens, err);
 }

@@ -312,7 +312,8 @@ struct kl_plan_duck {
     struct kl_slice sql; /* DuckDB's dialect; table n is kl_scan_n(); values are $1.. of bound->vals */
     struct kl_plan_scan *scans;
     size_t n_scans;
-    unsigned depth;                   /* of its queries and expressions inside each other */
+    unsigned depth;     /* of its queries and expressions inside each other */
+    size_t n_relations; /* that DuckDB may have to join: tables, functions, WITH queries and subqueries without FROM */
     const struct kl_plan_file *files; /* n is kl_file_n() */
     size_t n_files;
     unsigned limit,
@@ -533,6 +534,8 @@ struct kl_given {
     struct kl_table *table;
     const struct kl_plan *plan; /* of that step */
 };
+/* The CPU time for binding on an event loop, if the caller cannot move to the query pool. */
+#define KL_SQL_LOOP_ONLY_NS 50000000
 struct kl_sql_ctx {
     const struct kl_given *given;
     size_t n_given;
@@ -546,6 +549,7 @@ struct kl_sql_ctx {
     /* One for each parameter, or NULL. Those that are KL_T_NULL get the type that the parameter meets, if there is one.
      * The plan is not for running then. */
     struct kl_type *inferred;
+    struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
 };
 
 enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE, KL_EXPLAIN_POLICIES /* and ANALYZE */ };
@@ -566,8 +570,11 @@ struct kl_bound {
     int64_t as_of_us;          /* SELECT .. AS OF: the moment; 0: now */
     enum kl_explain explain;   /* EXPLAIN: the plan is that of the statement inside */
     struct kl_bound_live live; /* plan kind SUBSCRIBE */
+    struct kl_slice cache_key; /* of the plan, in the arena; empty if no cache was used */
 };
 void kl_bound_release(struct kl_bound *b);
+/* Adds a plan that another thread has bound to the calling thread's cache, if both have the same catalog version. */
+void kl_plan_cache_adopt(struct kl_plan_cache *c, const struct kl_bound *b);
 
 /* ---- making plans ---- */
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx); /* one reference */

@@ -11,18 +11,21 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-#define MAX_CHANGED 8 /* tables; with more no plan stays */
+#define MAX_CHANGED 8     /* tables; with more no plan stays */
+#define ENTRY_BYTES 16384 /* average size at which a full cache reaches its memory limit */
+#define MIN_BYTES ((size_t)16 << 20)
 
 struct entry {
     struct kl_cached content; /* first: what callers see */
     struct entry *newer, *older;
     char *key;
     size_t key_len;
+    size_t bytes; /* of the key and the plan */
 };
 struct kl_plan_cache {
     struct kl_map by_key;
     struct entry *newest, *oldest;
-    size_t max;
+    size_t max, bytes, max_bytes;
     uint64_t version;
     struct kl_cat *cat;            /* of that version, counted; NULL before the first statement */
     _Atomic uint64_t hits, misses; /* stored by the owner */
@@ -32,6 +35,7 @@ struct kl_plan_cache *kl_plan_cache_new(size_t max_plans) {
     struct kl_plan_cache *c = kl_xcalloc(1, sizeof(*c));
     kl_map_init(&c->by_key);
     c->max = max_plans;
+    c->max_bytes = KL_MAX(max_plans * ENTRY_BYTES, MIN_BYTES);
     return c;
 }
 
@@ -50,6 +54,7 @@ static void link_newest(struct kl_plan_cache *c, struct entry *e) {
 static void evict(struct kl_plan_cache *c, struct entry *e) {
     unlink_entry(c, e);
     kl_map_del(&c->by_key, kl_slice(e->key, e->key_len));
+    c->bytes -= e->bytes;
     kl_plan_unref(e->content.plan);
     free(e->key);
     free(e);
@@ -173,14 +178,30 @@ const struct kl_cached *kl_sql__cache_get(struct kl_plan_cache *c, uint64_t cata
     return e ? &e->content : NULL;
 }
 
+size_t kl_plan_bytes(const struct kl_plan *p) {
+    if (p == NULL) {
+        return 0;
+    }
+    return p->arena.used + kl_plan_bytes(p->query) + (p->write ? kl_plan_bytes(p->write->query) : 0);
+}
+
+void kl_plan_cache_adopt(struct kl_plan_cache *c, const struct kl_bound *b) {
+    if (b->cache_key.len > 0) {
+        kl_sql__cache_put(c, b->plan->catalog_version, b->cache_key, b->plan);
+    }
+}
+
 void kl_sql__cache_put(struct kl_plan_cache *c, uint64_t catalog_version, struct kl_slice key, struct kl_plan *plan) {
-    if (c->max == 0 || catalog_version != c->version || kl_map_get(&c->by_key, key)) {
+    size_t bytes = key.len + kl_plan_bytes(plan);
+    if (c->max == 0 || bytes > c->max_bytes / 4 || catalog_version != c->version || kl_map_get(&c->by_key, key)) {
         return;
     }
-    while (c->by_key.count >= c->max) {
+    while (c->by_key.count >= c->max || c->bytes + bytes > c->max_bytes) {
         evict(c, c->oldest);
     }
     struct entry *e = kl_xcalloc(1, sizeof(*e));
+    e->bytes = bytes;
+    c->bytes += bytes;
     if (plan) {
         kl_plan_ref(plan);
     }

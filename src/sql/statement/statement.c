@@ -73,6 +73,9 @@ enum kl_rc kl_sql__bind_query(
                         ? bind_statement(ctx, in, tree->stmts[0]->stmt, plan, err)
                         : kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     pg_query__parse_result__free_unpacked(tree, NULL);
+    if (rc == KL_OK) { /* with an exhausted budget, optional parts of the plan may be missing */
+        rc = kl_sql__work(0, err);
+    }
     if (rc == KL_OK && in->inferred) {
         struct kl_slice kept;
         rc = kl_sql__plan_dup(plan, kl_slice(in->inferred, in->n_types * sizeof(*in->inferred)), &kept, err);

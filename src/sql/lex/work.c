@@ -1,0 +1,109 @@
+/* The budget for parsing and binding: see work.h. */
+#include "sql/lex/work.h"
+#include "base/clock.h"
+#include "os/os.h"
+#include "sql/lex/lex.h"
+
+#define CHECK_STEPS 50000
+#define TOKEN_STEPS 1500 /* PostgreSQL's parser cannot be interrupted, so its cost is estimated beforehand */
+#define TOKEN_BYTES 200
+#define LARGE_BYTES ((size_t)2 << 20) /* of a tree, for which the memory of the process is checked */
+
+/* Sanitizers must not change which statements are accepted. */
+#if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
+#define SLOWDOWN 20
+#else
+#define SLOWDOWN 1
+#endif
+
+static __thread struct kl_sql_budget *current;
+
+/* Returns the error of an exhausted budget, or KL_OK. */
+static enum kl_rc budget_error(const struct kl_sql_budget *b, struct kl_err *err) {
+    switch (b->rc) {
+    case KL_OK:
+        return KL_OK;
+    case KL_E_COSTLY:
+        kl_fail(err, KL_E_COSTLY, "statement is too complex: planning exceeds its limit of %lld ms",
+            (long long)b->cpu_ns / 1000000);
+        kl_err_hint(err, "Use fewer tables, conditions or values.");
+        return KL_E_COSTLY;
+    case KL_E_TOO_LARGE:
+        return kl_sql__no_room(err);
+    case KL_E_MEMORY_LOW:
+        return kl_fail(err, b->rc, "the server has too little memory left for this statement; try again later");
+    default:
+        return kl_until_fail(b->rc, err);
+    }
+}
+
+struct kl_sql_budget *kl_sql__budget_enter(struct kl_sql_budget *b) {
+    struct kl_sql_budget *previous = current;
+    if (b != NULL) {
+        current = b;
+    }
+    return previous;
+}
+
+enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, struct kl_err *err) {
+    struct kl_sql_budget *b = current;
+    current = previous;
+    if (b == NULL) {
+        return rc;
+    }
+    if (b != previous && b->charged > 0) {
+        kl_charge_sub(b->charge, b->charged);
+        b->charged = 0;
+    }
+    if (b->rc != KL_OK) { /* the binder may have ignored the error, or failed later with a misleading one */
+        kl_err_clear(err);
+        return budget_error(b, err);
+    }
+    return rc;
+}
+
+/* Returns the reason why `steps` more do not fit into the budget, or KL_OK. */
+static enum kl_rc check(struct kl_sql_budget *b, uint64_t steps) {
+    KL_TRY(kl_until_over(&b->until));
+    if (b->cpu_ns == 0) {
+        return KL_OK;
+    }
+    int64_t now_ns = kl_clock_cpu_ns();
+    if (b->cpu_end_ns == 0) {
+        b->cpu_end_ns = now_ns + b->cpu_ns * SLOWDOWN;
+    }
+    return now_ns + (int64_t)steps * SLOWDOWN > b->cpu_end_ns ? KL_E_COSTLY : KL_OK;
+}
+
+enum kl_rc kl_sql__work(uint64_t steps, struct kl_err *err) {
+    struct kl_sql_budget *b = current;
+    if (b == NULL) {
+        return KL_OK;
+    }
+    b->steps += steps;
+    if (b->rc == KL_OK && b->steps >= CHECK_STEPS) {
+        b->steps = 0;
+        b->rc = check(b, steps);
+    }
+    return budget_error(b, err);
+}
+
+enum kl_rc kl_sql__work_of_parser(size_t tokens, struct kl_err *err) {
+    struct kl_sql_budget *b = current;
+    size_t bytes = tokens * TOKEN_BYTES;
+    KL_TRY(kl_sql__work(tokens * TOKEN_STEPS, err));
+    /* The parser has several forms of the tree at once, and exits the process if an allocation fails. */
+    if (b != NULL && bytes > LARGE_BYTES && !kl_process_may_grow(3 * bytes)) {
+        b->rc = KL_E_MEMORY_LOW;
+        return budget_error(b, err);
+    }
+    if (b == NULL || b->charge == NULL || bytes <= b->charged) { /* a tree is usually freed before the next is built */
+        return KL_OK;
+    }
+    if (kl_charge_add(b->charge, bytes - b->charged)) {
+        b->charged = bytes;
+    } else {
+        b->rc = KL_E_TOO_LARGE;
+    }
+    return budget_error(b, err);
+}

@@ -1,0 +1,39 @@
+/* The budget for parsing and binding (docs/adr/086).
+ *
+ * The parser and the binder report their work in steps of about a nanosecond. The steps only decide when to look at
+ * the clock, the deadline and the cancellation flag, so work that is underestimated is still bounded.
+ *
+ * Nearly every function of the binder takes part, and many have no access to the statement's context. The current
+ * budget is therefore a property of the thread, for the duration of kl_sql_bind. */
+#ifndef KL_SQL_LEX_WORK_H
+#define KL_SQL_LEX_WORK_H
+
+#include "base/budget.h"
+#include "base/until.h"
+
+#define KL_SQL_NODE_STEPS 200 /* for visiting one node of a tree */
+
+/* Belongs to one thread. Several statements may share it. */
+struct kl_sql_budget {
+    int64_t cpu_ns;           /* CPU time after which binding fails with KL_E_COSTLY; 0: no limit */
+    struct kl_until until;    /* deadline and cancellation */
+    struct kl_charge *charge; /* pays for parse trees; may be NULL */
+    enum kl_rc rc;            /* out: why the budget is exhausted, which is permanent; else KL_OK */
+    /* private */
+    uint64_t steps; /* since the last check */
+    int64_t cpu_end_ns;
+    size_t charged;
+};
+
+/* Makes b the thread's budget, and returns the previous one. If b is NULL, the previous one stays in effect. */
+struct kl_sql_budget *kl_sql__budget_enter(struct kl_sql_budget *b);
+/* Restores the previous budget. Returns the budget's error if it is exhausted, and otherwise rc. */
+enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, struct kl_err *err);
+
+/* Charges work that the caller is about to do. Fails if the work does not fit into the budget; so does every later
+ * call, which makes it safe to ignore the error where a result is optional. err may be NULL. */
+enum kl_rc kl_sql__work(uint64_t steps, struct kl_err *err);
+/* Charges the time and the memory for parsing a text with this many tokens. */
+enum kl_rc kl_sql__work_of_parser(size_t tokens, struct kl_err *err);
+
+#endif
