@@ -83,12 +83,18 @@ static enum kl_rc targets(struct kl_dp *p, PgQuery__SelectStmt *s) {
     }
     kl_dp__puts(p, s->n_target_list ? "" : "NULL");
     bool wide = kl_dp__star_is_wide(p, s);
+    p->scope->outputs = KL_ARENA_ARRAY(p->arena, struct kl_dp_count, s->n_target_list + 1);
+    if (!p->scope->outputs) {
+        return kl_dp__nomem(p);
+    }
     for (size_t i = 0; i < s->n_target_list; i++) {
         kl_dp__puts(p, i ? ", " : "");
         if (s->target_list[i]->node_case != PG_QUERY__NODE__NODE_RES_TARGET) {
             return kl_dp__refuse(p, -1, "this output column");
         }
+        struct kl_dp_count before = p->count;
         KL_TRY(target(p, s->target_list[i]->res_target, wide, kl_dp__is_untyped(p, s, i)));
+        KL_TRY(kl_dp__count_output(p, i, before));
     }
     return p->scope->numbered ? kl_dp__row_number(p, s) : KL_OK;
 }
@@ -157,7 +163,8 @@ static enum kl_rc values_lists(struct kl_dp *p, PgQuery__SelectStmt *s) {
     }
     kl_dp__puts(p, ")");
     p->told = cols;
-    return KL_OK;
+    p->scope->extent.width = cols->n;
+    return kl_dp__grow(p, cols->n, KL_DP_COLUMN_SIZE);
 }
 
 /* SELECT .. FROM .. WHERE .. GROUP BY .. HAVING .. WINDOW */
@@ -170,12 +177,16 @@ static enum kl_rc select_core(struct kl_dp *p, PgQuery__SelectStmt *s, bool want
     enum kl_rc rc = kl_dp__from(p, s->from_clause, s->n_from_clause);
     p->scope->in_from = false;
     p->out = out;
+    struct kl_dp_count before = p->count;
     if (rc == KL_OK) {
         kl_dp__puts(p, "SELECT ");
         rc = distinct(p, s);
     }
     if (rc == KL_OK) {
         rc = targets(p, s);
+    }
+    uint64_t outputs_size = kl_dp__count_since(p, before).size;
+    if (rc == KL_OK) {
         cols = want || (p->reads_catalog && !p->scope->outer) ? kl_dp__cols_of_targets(p, s) : NULL;
         if (!p->scope->outer) {
             kl_dp__flags_of_targets(p, s);
@@ -191,16 +202,23 @@ static enum kl_rc select_core(struct kl_dp *p, PgQuery__SelectStmt *s, bool want
         kl_dp__puts(p, " WHERE ");
         KL_TRY(kl_dp__rows_condition(p, s->where_clause, "WHERE"));
     }
+    p->scope->aggregates |= s->n_group_clause > 0 || s->having_clause;
     if (s->n_group_clause) {
         kl_dp__puts(p, " GROUP BY ");
+        before = p->count;
         KL_TRY(kl_dp__group_items(p, s->group_clause, s->n_group_clause, false));
         KL_TRY(kl_dp__group_dependents(p, s));
+        KL_TRY(kl_dp__count_grouping_sets(p, outputs_size + kl_dp__count_since(p, before).size));
     }
     if (s->having_clause) {
         kl_dp__puts(p, " HAVING ");
+        before = p->count;
         KL_TRY(kl_dp__condition(p, s->having_clause, "HAVING"));
+        KL_TRY(kl_dp__count_condition(p, before));
     }
+    before = p->count;
     KL_TRY(kl_dp__window_clause(p, s));
+    p->scope->window_size = kl_dp__count_since(p, before).size;
     p->told = cols;
     return KL_OK;
 }
@@ -295,10 +313,12 @@ static enum kl_rc set_operation(struct kl_dp *p, PgQuery__SelectStmt *s, bool wa
     p->want_cols = true;
     KL_TRY(kl_dp__operand(p, s->larg));
     const struct kl_dp_cols *left = p->told;
+    struct kl_dp_extent left_extent = p->extent;
     size_t op_at = p->out->len;
     unsigned asked = cte ? cte->asked : 0;
     if (cte) {
         cte->cols = kl_dp__cols_renamed(p, left, cte->def->aliascolnames, cte->def->n_aliascolnames);
+        cte->extent = left_extent;
     }
     kl_dp__puts(p, op);
     kl_dp__puts(p, s->all ? "ALL " : "");
@@ -306,6 +326,7 @@ static enum kl_rc set_operation(struct kl_dp *p, PgQuery__SelectStmt *s, bool wa
     p->want_cols = true;
     KL_TRY(kl_dp__operand(p, s->rarg));
     const struct kl_dp_cols *right = p->told;
+    p->scope->extent = kl_dp__extents_met(left_extent, p->extent);
     kl_dp__expect_outputs(p, s->larg, right);
     kl_dp__expect_outputs(p, s->rarg, left);
     bool counted = kl_dp__is_counted(left) && kl_dp__is_counted(right);
@@ -346,6 +367,8 @@ static enum kl_rc cte_query(struct kl_dp *p, PgQuery__CommonTableExpr *c, struct
     unsigned asked = cte->asked;
     kl_buf_init(&text, KL_DP_MAX_TEXT);
     p->out = &text;
+    struct kl_dp_count before = p->count;
+    uint64_t visits = p->visits;
     enum kl_rc rc = kl_dp__described(p, c->ctequery, &cols);
     p->out = out;
     cte->self = cte->asked > asked;
@@ -357,7 +380,10 @@ static enum kl_rc cte_query(struct kl_dp *p, PgQuery__CommonTableExpr *c, struct
     kl_buf_deinit(&text);
     KL_TRY(rc);
     cte->cols = kl_dp__cols_renamed(p, cols, c->aliascolnames, c->n_aliascolnames);
-    return KL_OK;
+    cte->extent = p->extent;
+    cte->visits = p->visits - visits;
+    cte->size = kl_dp__count_since(p, before).size;
+    return kl_dp__grow(p, 1, cte->size); /* DuckDB keeps the query twice */
 }
 
 /* DuckDB fails where a subquery reads a common table expression that looks outside, as it does itself. So such a one
@@ -395,10 +421,7 @@ static enum kl_rc print_cte(struct kl_dp *p, PgQuery__CommonTableExpr *c, struct
 
 /* ret_ctes: those of this clause, by position; for mark_ctes. */
 static enum kl_rc with_clause(struct kl_dp *p, PgQuery__WithClause *w, struct kl_dp_cte ***ret_ctes) {
-    if (w->n_ctes > KL_DP_MAX_CTES) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(w->location),
-            "WITH has too many queries: %zu (at most %d)", w->n_ctes, KL_DP_MAX_CTES);
-    }
+    KL_TRY(kl_dp__grow(p, w->n_ctes * w->n_ctes, KL_DP_COLUMN_SIZE)); /* DuckDB gives each item a copy of the list */
     struct kl_dp_cte **ctes = KL_ARENA_ARRAY(p->arena, struct kl_dp_cte *, w->n_ctes);
     kl_dp__puts(p, w->recursive ? "WITH RECURSIVE " : "WITH ");
     for (size_t i = 0; i < w->n_ctes; i++) {
@@ -473,7 +496,7 @@ static enum kl_rc select_in_scope(struct kl_dp *p, PgQuery__SelectStmt *s) {
     kl_dp__hide_origins(p, s, (struct kl_dp_cols *)told); /* made for this query */
     p->told = told;
     mark_ctes(p, ctes, ctes ? s->with_clause->n_ctes : 0);
-    return KL_OK;
+    return kl_dp__grow(p, p->scope->window_uses, p->scope->window_size);
 }
 
 /* What the printer knows of the statement's columns. */
@@ -506,6 +529,7 @@ static enum kl_rc finish(struct kl_dp *p, struct kl_buf *text, struct kl_plan *p
     memcpy(duck->scans, p->scans, p->n_scans * sizeof(*duck->scans));
     duck->n_scans = p->n_scans;
     duck->depth = p->deepest;
+    duck->n_relations = p->count.relations;
     if (p->n_files > 0) {
         struct kl_plan_file *files = KL_ARENA_ARRAY(&plan->arena, struct kl_plan_file, p->n_files);
         if (!files) {

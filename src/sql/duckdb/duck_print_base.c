@@ -17,7 +17,9 @@ enum kl_rc kl_dp__enter(struct kl_dp *p, int32_t location) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(location),
             "the statement is nested too deeply (at most %d levels)", KL_DP_MAX_DEPTH);
     }
-    return KL_OK;
+    p->count.weight++;
+    KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, p->err));
+    return kl_dp__grow(p, 1, 1);
 }
 
 enum kl_rc kl_dp__expr(struct kl_dp *p, PgQuery__Node *n) {
@@ -33,9 +35,17 @@ enum kl_rc kl_dp__expr(struct kl_dp *p, PgQuery__Node *n) {
     return KL_OK;
 }
 
+enum kl_rc kl_dp__repeated(struct kl_dp *p, PgQuery__Node *n, size_t times) {
+    struct kl_dp_count before = p->count;
+    KL_TRY(kl_dp__expr(p, n));
+    return kl_dp__count_copies(p, kl_dp__count_since(p, before), times - 1);
+}
+
 enum kl_rc kl_dp__select(struct kl_dp *p, PgQuery__SelectStmt *s) {
     KL_TRY(kl_dp__enter(p, -1));
+    KL_TRY(kl_dp__grow(p, 1, KL_DP_OPERATOR_SIZE));
     struct kl_dp_cte *ctes = p->ctes;
+    uint64_t weight = p->count.weight, visits = p->visits;
     struct kl_dp_scope scope = {.outer = p->scope, .level = p->scope ? p->scope->level + 1 : 1, .exists = p->exists};
     p->exists = false;
     p->scope = &scope;
@@ -43,8 +53,11 @@ enum kl_rc kl_dp__select(struct kl_dp *p, PgQuery__SelectStmt *s) {
     /* Also after a failure: printing that only tried to learn a type continues from here. */
     p->scope = scope.outer;
     p->ctes = ctes;
+    p->extent = scope.extent;
+    p->count.weight = weight;
     p->depth--;
     KL_TRY(rc);
+    KL_TRY(kl_dp__count_visits(p, visits, scope.aggregates + scope.windows + scope.unnests));
     return p->out->failed ? kl_dp__nomem(p) : KL_OK;
 }
 
@@ -192,7 +205,7 @@ static bool has(const ProtobufCMessage *m, struct sought what, unsigned depth) {
     if (!m) {
         return false;
     }
-    if (depth > MAX_WALK || what.is(m, what.arg)) {
+    if (depth > MAX_WALK || kl_sql__work(KL_SQL_NODE_STEPS, NULL) != KL_OK || what.is(m, what.arg)) {
         return true;
     }
     for (unsigned i = 0; i < m->descriptor->n_fields; i++) {

@@ -43,7 +43,9 @@ enum kl_rc kl_dp__want_args(struct kl_dp *p, PgQuery__FuncCall *f, size_t min, s
 
 static enum kl_rc over(struct kl_dp *p, PgQuery__WindowDef *w) {
     kl_dp__puts(p, " OVER ");
-    if (w->name && *w->name) {
+    bool named = w->name && *w->name;
+    p->scope->window_uses += named || (w->refname && *w->refname);
+    if (named) {
         kl_dp__ident(p, w->name);
         return KL_OK;
     }
@@ -51,6 +53,8 @@ static enum kl_rc over(struct kl_dp *p, PgQuery__WindowDef *w) {
 }
 
 enum kl_rc kl_dp__aggregate_tail(struct kl_dp *p, PgQuery__FuncCall *f) {
+    p->scope->windows |= f->over != NULL;
+    p->scope->aggregates |= f->over == NULL;
     if (f->agg_filter) {
         KL_TRY(kl_dp__print(p, " FILTER (WHERE %e)", f->agg_filter));
     }

@@ -58,6 +58,7 @@ enum kl_rc kl_dp__catalog_call(struct kl_dp *p, const struct kl_pg_function *fn,
     KL_TRY(kl_dp__check_plain(p, f));
     if (fn->columns) {
         p->plan->uses |= KL_USES_SETS;
+        p->scope->unnests = true;
         kl_dp__puts(p, "unnest(");
         KL_TRY(expand_bounded(p, fn, f));
         kl_dp__puts(p, ")");

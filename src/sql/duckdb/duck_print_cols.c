@@ -80,6 +80,7 @@ static void add_rel(struct kl_dp *p, struct kl_dp_cols *c, const struct kl_dp_re
             add(c, r->table->cols[i].name, kl_dp__table_column(r->table, i));
             c->cols[c->n - 1].enum_type = kl_dp__enum_at(r, i);
             c->cols[c->n - 1].origin = kl_dp__table_origin(p, r, i);
+            c->cols[c->n - 1].weight = r->extent.heaviest;
         }
         if (wide && r->table->type != KL_TABLE_SYSTEM && r->table->type != KL_TABLE_VIEW) {
             add(c, "_seq", KL_TYPE(BIGINT));
@@ -116,6 +117,7 @@ const struct kl_dp_cols *kl_dp__cols_of_targets(struct kl_dp *p, const PgQuery__
             c->cols[c->n - 1].untyped = kl_dp__is_untyped(p, s, i);
             c->cols[c->n - 1].enum_type = kl_sql__enum_of(&enums, t->val);
             c->cols[c->n - 1].origin = kl_dp__own_origin(p, t->val);
+            c->cols[c->n - 1].weight = p->scope->outputs[i].weight;
         }
     }
     return c;
@@ -188,6 +190,7 @@ const struct kl_dp_cols *kl_dp__cols_met(struct kl_dp *p, const struct kl_dp_col
         const struct kl_dp_col *x = &a->cols[i], *y = &b->cols[i];
         add(c, x->name, x->untyped ? y->type : y->untyped ? x->type : met(x->type, y->type));
         c->cols[i].untyped = x->untyped && y->untyped;
+        c->cols[i].weight = KL_MAX(x->weight, y->weight);
         c->cols[i].enum_type = x->enum_type ? x->enum_type : y->enum_type;
         c->cols[i].origin = c->cols[i].enum_type ? NULL : kl_dp__origins_met(p, c->cols[i].type, x->origin, y->origin);
     }
@@ -208,6 +211,7 @@ const struct kl_dp_cols *kl_dp__cols_renamed(
         add(c, name ? name : cols->cols[i].name, cols->cols[i].type);
         c->cols[i].enum_type = cols->cols[i].enum_type;
         c->cols[i].origin = cols->cols[i].origin;
+        c->cols[i].weight = cols->cols[i].weight;
     }
     return c;
 }

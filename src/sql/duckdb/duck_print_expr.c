@@ -17,6 +17,7 @@ enum kl_rc kl_dp__column_ref(struct kl_dp *p, PgQuery__ColumnRef *c) {
         return KL_OK;
     }
     KL_TRY(kl_dp__find_column(p, c, &rel));
+    KL_TRY(kl_dp__count_column(p, c));
     if (rel) {
         kl_dp__rel_name(p, rel);
         kl_dp__puts(p, ".");
@@ -90,7 +91,7 @@ static enum kl_rc case_plain(struct kl_dp *p, PgQuery__CaseExpr *c, struct kl_ty
     kl_dp__puts(p, "CASE");
     if (c->arg) {
         kl_dp__puts(p, " ");
-        KL_TRY(kl_dp__expr(p, c->arg));
+        KL_TRY(kl_dp__repeated(p, c->arg, c->n_args));
     }
     for (size_t i = 0; i < c->n_args; i++) {
         PgQuery__CaseWhen *w = c->args[i]->case_when;
@@ -110,6 +111,13 @@ static enum kl_rc wrapped_list(struct kl_dp *p, const char *open, PgQuery__Node 
     KL_TRY(kl_dp__list(p, items, n));
     kl_dp__puts(p, close);
     return KL_OK;
+}
+
+/* The type of a row contains the types of its fields, so their weight counts. */
+static enum kl_rc row_expr(struct kl_dp *p, PgQuery__RowExpr *r) {
+    struct kl_dp_count before = p->count;
+    KL_TRY(wrapped_list(p, "row(", r->args, r->n_args, ")"));
+    return kl_dp__grow(p, kl_dp__count_since(p, before).weight, KL_DP_COLUMN_SIZE);
 }
 
 static uint8_t value_function_uses(const PgQuery__SQLValueFunction *f) {
@@ -271,7 +279,7 @@ enum kl_rc kl_dp__node(struct kl_dp *p, PgQuery__Node *n) {
     case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
         return wrapped_list(p, "[", n->a_array_expr->elements, n->a_array_expr->n_elements, "]");
     case PG_QUERY__NODE__NODE_ROW_EXPR:
-        return wrapped_list(p, "row(", n->row_expr->args, n->row_expr->n_args, ")");
+        return row_expr(p, n->row_expr);
     case PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION:
         return value_function(p, n->sqlvalue_function);
     case PG_QUERY__NODE__NODE_A_INDIRECTION:

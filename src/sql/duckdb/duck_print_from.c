@@ -20,6 +20,10 @@ static enum kl_rc add_rel(
     rel->table = table;
     rel->cols = cols && a ? kl_dp__cols_renamed(p, cols, a->colnames, a->n_colnames) : cols;
     rel->optional = p->scope->optional > 0;
+    rel->extent.width = table ? table->n_cols + 2 : 1;
+    if (cols) {
+        rel->extent.width = cols->n;
+    }
     if (strcmp(rel->alias, "unnamed_subquery") != 0) {
         /* Tables of one name from two namespaces get along. */
         for (const struct kl_dp_rel *r = p->scope->rels; r; r = r->next) {
@@ -139,7 +143,10 @@ static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
         cte->asked++;
         print_cte_name(p, cte);
         print_alias(p, r->relname, r->alias);
-        return add_rel(p, r->relname, r->alias, NULL, kl_dp__cols_of_cte(p, cte));
+        KL_TRY(add_rel(p, r->relname, r->alias, NULL, kl_dp__cols_of_cte(p, cte)));
+        p->scope->rels->extent = cte->extent;
+        p->visits += cte->refs == 1 || cte->text.ptr ? cte->visits : 0; /* DuckDB inlines a query that is read once */
+        return kl_dp__grow(p, cte->text.ptr != NULL, cte->size);
     }
     struct kl_table *t;
     KL_TRY(find_table(p, r, &t));
@@ -150,6 +157,7 @@ static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
         KL_TRY(add_rel(p, r->relname, r->alias, t, NULL));
         p->scope->rels->enums = known.enums;
         p->scope->rels->origins = known.origins;
+        p->scope->rels->extent = p->extent;
         return KL_OK;
     }
     return scan_table(p, t, r->relname, r->alias, r->location);
@@ -168,7 +176,9 @@ static enum kl_rc range_subselect(struct kl_dp *p, PgQuery__RangeSubselect *r) {
     p->laterals -= r->lateral;
     p->scope->rels = rels;
     print_alias(p, "unnamed_subquery", r->alias);
-    return add_rel(p, "unnamed_subquery", r->alias, NULL, cols);
+    KL_TRY(add_rel(p, "unnamed_subquery", r->alias, NULL, cols));
+    p->scope->rels->extent = p->extent;
+    return KL_OK;
 }
 
 /* KL_T_NULL: not known. */
@@ -311,6 +321,7 @@ static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
     kl_dp__puts(p, ")");
     KL_TRY(add_rel(p, name, a, NULL, NULL));
     p->scope->rels->cols = kl_dp__cols_of(p, c.names, c.types, c.n);
+    p->scope->rels->extent.width = c.n;
     p->scope->rels->scalar = c.n == 1 && p->scope->rels->cols;
     return KL_OK;
 }
@@ -341,6 +352,9 @@ static size_t shared_columns(
     size_t n = r->next != before ? shared_columns(p, r->next, left, before) : 0;
     for (size_t i = 0; i < n_columns(r); i++) {
         const char *name = column_at(r, i);
+        if (kl_sql__work(n_columns(r) * KL_DP_COLUMN_SIZE + KL_SQL_NODE_STEPS, NULL) != KL_OK) {
+            break;
+        }
         if (has_column(p->scope->rels, left, name) && !has_column(r->next, before, name)) {
             kl_dp__puts(p, n++ ? ", " : " USING (");
             kl_dp__ident(p, name);
@@ -479,9 +493,12 @@ static enum kl_rc item_at_depth(struct kl_dp *p, PgQuery__Node *n, bool nested) 
 
 static enum kl_rc item(struct kl_dp *p, PgQuery__Node *n, bool nested) {
     KL_TRY(kl_dp__enter(p, -1));
+    uint64_t relations = p->count.relations;
     KL_TRY(item_at_depth(p, n, nested));
+    p->count.relations = KL_MAX(p->count.relations, relations + 1);
     p->depth--;
-    return KL_OK;
+    bool is_join = n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR;
+    return kl_dp__grow(p, 1, KL_DP_OPERATOR_SIZE + (is_join ? 0 : p->scope->rels->extent.width));
 }
 
 enum kl_rc kl_dp__from(struct kl_dp *p, PgQuery__Node **items, size_t n) {

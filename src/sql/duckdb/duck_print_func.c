@@ -113,6 +113,7 @@ enum kl_rc kl_dp__func(struct kl_dp *p, PgQuery__FuncCall *f) {
         if (f->n_args > 1 && strcmp(fn.name, "unnest") == 0) {
             return kl_dp__refuse(p, f->location, "unnest() of several arrays outside FROM");
         }
+        p->scope->unnests = true;
         kl_dp__puts(p, "unnest(");
         KL_TRY(kl_dp__expand(p, f, fn.print));
         kl_dp__puts(p, ")");
@@ -254,6 +255,7 @@ enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinal
 /* In a select list. DuckDB's function for that makes the list outside its memory limit and cannot be interrupted
  * meanwhile, the aggregate is held to both. */
 enum kl_rc kl_dp__call_generate_series(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
+    p->scope->unnests = true;
     kl_buf_printf(p->out, "unnest((SELECT list(%s) FROM generate_series(",
         kl_dp__is_int_series(p, f) ? "CAST(kl_i AS INTEGER)" : "kl_i");
     KL_TRY(series_args(p, f));

@@ -293,7 +293,7 @@ static enum kl_rc bind_for_type(
 struct kl_type kl_dp__infer(const struct kl_dp *p, const PgQuery__Node *n) {
     struct kl_type t = KL_TYPE(NULL);
     struct kl_err err = {0};
-    if (!n || *p->infer_budget <= INFER_BYTES) {
+    if (!n || *p->infer_budget <= INFER_BYTES || kl_sql__work(KL_SQL_NODE_STEPS, NULL) != KL_OK) {
         return t;
     }
     bool known = bind_for_type(p, n, false, &t, &err) == KL_OK && t.id != KL_T_NULL;

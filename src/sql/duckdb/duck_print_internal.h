@@ -12,8 +12,6 @@
 #define KL_DP_MAX_DEPTH 512 /* DuckDB's optimizer takes time by the square of it, and cannot be stopped */
 #define KL_DP_MAX_DOUBLED 3 /* macros inside each other that write an argument twice */
 #define KL_DP_LONG_CHAIN 32 /* operands of one associative operator that become a tree of little depth */
-#define KL_DP_MAX_CTES                                                                                                 \
-    200 /* of one WITH: when each reads the one before, DuckDB needs memory by the square of their number */
 #define KL_DP_MAX_SUBQUERIES                                                                                           \
     12                      /* inside each other, in expressions: DuckDB's planning time grows exponentially with them \
                              */
@@ -21,6 +19,22 @@
 #define KL_DP_MAX_TEXT ((size_t)4 << 20)
 /* Each operator on the way asks for the types below it. What is asked beyond this is not known. */
 #define KL_DP_INFER_BYTES ((size_t)128 << 20)
+
+/* The expanded size of a query (duck_print_size.c), in units of one node of an expression. */
+#define KL_DP_MAX_SIZE 1000000
+#define KL_DP_COLUMN_SIZE 10
+#define KL_DP_OPERATOR_SIZE 100 /* a SELECT, a relation, a join or a grouping set */
+struct kl_dp_count {
+    uint64_t size;
+    uint64_t weight;    /* nodes of expressions, with each column replaced by its definition; without subqueries */
+    uint64_t relations; /* see struct kl_plan_duck */
+};
+/* What a query or a relation contributes to the size of the query that reads it. */
+struct kl_dp_extent {
+    uint64_t width;    /* columns, at most */
+    uint64_t heaviest; /* the largest weight of a column */
+    uint64_t branches; /* of set operations inside it, each of which gets a copy of a condition; 0 counts as 1 */
+};
 
 /* A column, as a node of the graph that duck_print_origin.c describes. */
 struct kl_dp_origin {
@@ -46,6 +60,7 @@ struct kl_dp_cols {
         bool untyped;                    /* see kl_dp__is_untyped */
         const struct kl_enum *enum_type; /* or NULL */
         struct kl_dp_origin *origin;     /* NULL: rows below cannot be left out by its value */
+        uint64_t weight;                 /* of its definition: see struct kl_dp_count */
     } cols[];
 };
 static inline bool kl_dp__is_counted(const struct kl_dp_cols *cols) { return cols && cols->complete && cols->ordered; }
@@ -63,6 +78,8 @@ struct kl_dp_cte {
     unsigned reach;                /* see struct kl_dp */
     struct kl_slice text;          /* the query, when it stands where it is read */
     const struct kl_dp_cols *cols; /* NULL: not known, or not yet */
+    struct kl_dp_extent extent;
+    uint64_t size, visits; /* of its query */
 };
 /* A relation of the FROM clause in scope; table NULL: not a table, its columns have types unknown
  * here. */
@@ -80,6 +97,7 @@ struct kl_dp_rel {
     struct kl_dp_origin **origins; /* of a table or view: by column; NULL: none is known */
     size_t scan;                   /* 1-based number of its scan; 0: none */
     bool optional;                 /* an outer join may fill its columns up with NULLs */
+    struct kl_dp_extent extent;
 };
 static inline const struct kl_enum *kl_dp__enum_at(const struct kl_dp_rel *r, size_t col) {
     return r->enums ? r->enums[col] : r->table->cols[col].declared.enum_type;
@@ -109,6 +127,10 @@ struct kl_dp_scope {
     bool in_from;                      /* FROM is being printed */
     bool exists;                       /* only whether it has rows matters */
     bool numbered;                     /* its rows are: see duck_print_limit.c */
+    struct kl_dp_extent extent;        /* of its result */
+    struct kl_dp_count *outputs;       /* by position in the select list; zero until printed; NULL before the list */
+    uint64_t window_size, window_uses; /* of its WINDOW clause */
+    bool aggregates, windows, unnests; /* see kl_dp__count_visits */
 };
 
 /* The type of a scalar subquery, once it was asked for; KL_T_NULL: not known. */
@@ -143,6 +165,9 @@ struct kl_dp {
     bool want_cols;                 /* the next SELECT tells its columns */
     bool exists;                    /* the next SELECT is that of EXISTS */
     const struct kl_dp_cols *told;  /* by the last one that was asked; NULL: nothing is known */
+    struct kl_dp_extent extent;     /* of the SELECT that was printed last */
+    struct kl_dp_count count;       /* of all that has been printed */
+    uint64_t visits;                /* see kl_dp__count_visits */
     bool plain;                     /* literals stand in the text */
     bool reads_catalog, no_columns; /* see struct kl_plan_duck */
     bool trying;                    /* to learn a type: the text is thrown away */
@@ -171,12 +196,35 @@ static inline int kl_dp__pos(int32_t location) { return location >= 0 ? location
 
 /* From the ground up: a file calls only those before it. */
 
+/* ---- duck_print_size.c. Functions with a result fail with KL_E_TOO_LARGE above KL_DP_MAX_SIZE ---- */
+/* Adds n parts of this size to the size of the statement. */
+enum kl_rc kl_dp__grow(struct kl_dp *p, uint64_t n, uint64_t size);
+/* Returns the count of what has been printed since p->count was `before`. */
+struct kl_dp_count kl_dp__count_since(const struct kl_dp *p, struct kl_dp_count before);
+/* Counts n more copies of an expression. */
+enum kl_rc kl_dp__count_copies(struct kl_dp *p, struct kl_dp_count of, uint64_t n);
+/* Counts a reference to a column, or to an output of the SELECT by its alias. */
+enum kl_rc kl_dp__count_column(struct kl_dp *p, const PgQuery__ColumnRef *c);
+/* Counts the condition that has been printed since `before` as DuckDB pushes it down into the relations in scope. */
+enum kl_rc kl_dp__count_condition(struct kl_dp *p, struct kl_dp_count before);
+/* Counts item i of the select list, which has been printed since `before`. */
+enum kl_rc kl_dp__count_output(struct kl_dp *p, size_t i, struct kl_dp_count before);
+/* Counts the grouping sets of the SELECT in scope, whose keys and outputs have this size. */
+enum kl_rc kl_dp__count_grouping_sets(struct kl_dp *p, uint64_t size);
+/* DuckDB's filter pushdown visits the input of an aggregate, a window or an unnest twice. Counts an operator with this
+ * many such stages over the queries that have been printed since p->visits was `before`. */
+enum kl_rc kl_dp__count_visits(struct kl_dp *p, uint64_t before, unsigned stages);
+/* Returns the extent of a set operation over two queries. */
+struct kl_dp_extent kl_dp__extents_met(struct kl_dp_extent a, struct kl_dp_extent b);
+
 /* ---- duck_print_base.c ---- */
 /* A refusal: KL_E_UNSUPPORTED "<what> is not supported". */
 enum kl_rc kl_dp__refuse(struct kl_dp *p, int32_t location, const char *what);
 enum kl_rc kl_dp__nomem(struct kl_dp *p);
 enum kl_rc kl_dp__enter(struct kl_dp *p, int32_t location); /* depth; the caller decrements */
 enum kl_rc kl_dp__expr(struct kl_dp *p, PgQuery__Node *n);
+/* Prints an expression that DuckDB will copy, so that it has it `times` times. */
+enum kl_rc kl_dp__repeated(struct kl_dp *p, PgQuery__Node *n, size_t times);
 enum kl_rc kl_dp__list(struct kl_dp *p, PgQuery__Node **items, size_t n);  /* separated by commas */
 enum kl_rc kl_dp__as(struct kl_dp *p, PgQuery__Node *n, struct kl_type t); /* cast to t */
 void kl_dp__close_cast(struct kl_dp *p, struct kl_type t);                 /* AS type) */

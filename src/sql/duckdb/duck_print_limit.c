@@ -65,7 +65,7 @@ enum kl_rc kl_dp__numbered_start(struct kl_dp *p, const PgQuery__SelectStmt *s) 
         kl_err_hint(p->err, "write SELECT * FROM (..) AS q ORDER BY .. LIMIT .. around it");
         return KL_E_UNSUPPORTED;
     }
-    p->scope->numbered = true;
+    p->scope->numbered = p->scope->windows = true;
     kl_dp__puts(p, "SELECT * EXCLUDE (" NUMBER ") FROM (");
     return KL_OK;
 }

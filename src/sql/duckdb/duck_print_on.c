@@ -199,9 +199,11 @@ bool kl_dp__is_asked(const struct kl_dp *p, const void *what) { return asks(p->f
 enum kl_rc kl_dp__rows_condition(struct kl_dp *p, PgQuery__Node *n, const char *what) {
     const PgQuery__Node *outer = p->filter;
     p->filter = n;
+    struct kl_dp_count before = p->count;
     enum kl_rc rc = condition(p, n, what);
     p->filter = outer;
-    return rc;
+    KL_TRY(rc);
+    return kl_dp__count_condition(p, before);
 }
 
 enum kl_rc kl_dp__condition(struct kl_dp *p, PgQuery__Node *n, const char *what) {

@@ -536,7 +536,9 @@ static enum kl_rc in_values(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node **v
     if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x)) {
         return kl_dp__each(p, x, negate ? "<>" : "=", values, n, negate);
     }
-    KL_TRY(kl_dp__print(p, "(%e%s", x, negate ? " NOT IN (" : " IN ("));
+    kl_dp__puts(p, "(");
+    KL_TRY(kl_dp__repeated(p, x, n));
+    kl_dp__puts(p, negate ? " NOT IN (" : " IN (");
     for (size_t i = 0; i < n; i++) {
         kl_dp__puts(p, i ? ", " : "");
         KL_TRY(kl_dp__side(p, values[i], x));
@@ -561,7 +563,8 @@ static enum kl_rc between_pair(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node 
         kl_dp__puts(p, ")");
         return KL_OK;
     }
-    KL_TRY(kl_dp__print(p, "%e BETWEEN ", x));
+    KL_TRY(kl_dp__repeated(p, x, 2));
+    kl_dp__puts(p, " BETWEEN ");
     KL_TRY(kl_dp__side(p, lo, x));
     kl_dp__puts(p, " AND ");
     KL_TRY(kl_dp__side(p, hi, x));

@@ -280,6 +280,7 @@ enum kl_rc kl_dp__call_regexp_list(struct kl_dp *p, PgQuery__FuncCall *f, const 
     const char *native = rows                                ? ":regexp_matches"
                          : strcmp(name, "regexp_match") == 0 ? ":regexp_match"
                                                              : ":regexp_split";
+    p->scope->unnests |= rows || table;
     kl_dp__puts(p, rows || table ? "unnest(from_json(" : "from_json(");
     KL_TRY(kl_dp__native(p, native, f->args, f->n_args, f->location));
     kl_dp__puts(p, rows ? ", '[[\"VARCHAR\"]]'))" : table ? ", '[\"VARCHAR\"]'))" : ", '[\"VARCHAR\"]')");

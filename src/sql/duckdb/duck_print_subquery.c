@@ -5,6 +5,7 @@
  * such query that looks outside itself. So it becomes EXISTS: once for the rows that match and, where false and unknown
  * are not the same, for those that may, with a NULL in the query or in the row. Apart, the first is a join by hash and
  * the others are small. */
+#include "sql/bind/binder.h"
 #include "sql/duckdb/duck_print_internal.h"
 
 #include <stdio.h>
@@ -250,7 +251,11 @@ static enum kl_rc quantified(struct kl_dp *p, PgQuery__SubLink *s, bool all) {
     }
     struct kl_buf query;
     const struct kl_dp_cols *cols = NULL;
+    struct kl_dp_count before = p->count;
     enum kl_rc rc = print_aside(p, s, &query, &cols);
+    if (rc == KL_OK && kl_sql__is_row(s->testexpr) && (all || !kl_dp__is_asked(p, s))) { /* see test_rows */
+        rc = kl_dp__count_copies(p, kl_dp__count_since(p, before), 2);
+    }
     if (rc == KL_OK) {
         rc = compared(p, s, cmp, all, kl_buf_view(&query), cols);
     }
@@ -307,7 +312,9 @@ enum kl_rc kl_dp__sub_link(struct kl_dp *p, PgQuery__SubLink *s) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(s->location),
             "subqueries are nested too deeply (at most %d levels)", KL_DP_MAX_SUBQUERIES);
     }
+    uint64_t visits = p->visits, relations = p->count.relations;
     KL_TRY(sub_link_at_depth(p, s));
+    p->count.relations = KL_MAX(p->count.relations, relations + 1);
     p->subqueries--;
-    return KL_OK;
+    return kl_dp__count_visits(p, visits, 1); /* DuckDB puts an aggregate above it */
 }

@@ -23,7 +23,7 @@ static bool has_names(const struct kl_dp_rel *r) {
                 return false;
             }
         }
-        if (!name[0]) {
+        if (!name[0] || kl_sql__work(i * KL_DP_COLUMN_SIZE, NULL) != KL_OK) {
             return false;
         }
     }
@@ -120,6 +120,12 @@ enum kl_rc kl_dp__row(struct kl_dp *p, const struct kl_dp_rel *r, int32_t locati
         return KL_OK;
     }
     KL_TRY(kl_dp__row_start(p, r, location));
+    uint64_t weight = r->extent.width;
+    for (size_t i = 0; r->cols && i < r->cols->n; i++) {
+        weight += r->cols->cols[i].weight;
+    }
+    p->count.weight += weight;
+    KL_TRY(kl_dp__grow(p, weight, KL_DP_COLUMN_SIZE));
     bool names = has_names(r);
     kl_dp__puts(p, names ? "struct_pack(" : "row(");
     for (size_t i = 0; i < kl_dp__row_cols(r); i++) {
