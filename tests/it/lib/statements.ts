@@ -1,10 +1,12 @@
 // Random statements. Two sources are read from the repository, so that what is added there is covered by itself: every
 // function that func.def and duck_functions.def list, called with extremes, and the statements of tests/sql, in their
-// order, each followed by copies of it in which something was changed. The third are the rules of grammar.ts.
+// order, each followed by copies of it in which something was changed. The third are the rules of grammar.ts, and
+// the fourth the deep and wide statements of growth.ts.
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parse } from '../../sql/format.js';
 import { Grammar } from './grammar.js';
+import { Growth, growthRows, growthSetUp } from './growth.js';
 import type { Random } from './random.js';
 
 const root = resolve(import.meta.dirname, '../../..');
@@ -137,14 +139,16 @@ export class Statements {
   private readonly signatures = readSignatures();
   private readonly files = readFiles();
   private readonly grammar: Grammar;
+  private readonly growth: Growth;
   /** What an administrator sends to a new server, and then everybody who sends statements. */
   readonly setUp: string[];
   readonly rows: string[];
 
   constructor(private readonly random: Random) {
     this.grammar = new Grammar(random);
-    this.setUp = [...extremes, ...this.grammar.setUp];
-    this.rows = [extremeRows, ...this.grammar.rows];
+    this.growth = new Growth(random, 200_000);
+    this.setUp = [...extremes, ...this.grammar.setUp, ...growthSetUp];
+    this.rows = [extremeRows, ...this.grammar.rows, ...growthRows];
   }
 
   private text(): string {
@@ -252,6 +256,11 @@ export class Statements {
   /** Statements that belong together: those of a file, and others between them. */
   *episode(): Generator<Statement> {
     const { random } = this;
+    if (random.chance(0.2)) {
+      const live = random.chance(0.2);
+      yield { sql: live ? this.growth.read() : this.growth.request(), as: random.pick(['dba', 'user']), live };
+      return;
+    }
     if (random.chance(0.5)) {
       for (let n = 50; n > 0; n--) {
         yield this.grammar.statement();
