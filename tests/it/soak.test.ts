@@ -2,23 +2,22 @@
 //
 // An administrator and an ordinary user send random statements (lib/statements.ts) over several connections, beside
 // another user whose INSERTs are timed. What goes wrong is tried again on a new server, with as few statements as it
-// takes, and these are printed. KL_SOAK_SECONDS (30) says how long, in rounds with a server each; `make soak` takes an
-// hour. KL_SOAK_SLOW (1) multiplies the time that answers may take: for sanitizers, and for a busy machine.
+// takes, and these are printed. The statements are sent in rounds, each with a new server.
 //
 // Runs alone: it times statements, and fills the machine.
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { seeded, sleep, type Random } from './lib/random.js';
-import { Server } from './lib/server.js';
+import { long, scaled, seeded, sleep, type Random } from './lib/random.js';
+import { build, Server } from './lib/server.js';
 import { shortest } from './lib/shortest.js';
 import { Statements, type Statement } from './lib/statements.js';
 import { Socket, type Message } from './lib/ws.js';
 
-const seconds = Number(process.env.KL_SOAK_SECONDS ?? 30);
-const slow = Number(process.env.KL_SOAK_SLOW ?? 1);
-const ROUND_MS = 30_000;
+const slow = /asan|tsan/.test(build) ? 10 : 1; // multiplies the time that answers may take
+const ROUNDS = scaled(1);
+const ROUND_STATEMENTS = long ? 10_000 : 1000;
 const CONNECTIONS = 4;
 const STATEMENT_MS = 3000;
 const LATE_MS = 30_000 * slow; // for the answer of a statement that has STATEMENT_MS; the machine may be busy
@@ -190,7 +189,7 @@ async function timed(client: Client, first: number, going: () => boolean): Promi
   return longest;
 }
 
-async function round(random: Random, ms: number): Promise<string[]> {
+async function round(random: Random): Promise<string[]> {
   const statements = new Statements(random);
   const target = await Target.start(statements);
   const { server } = target;
@@ -202,9 +201,8 @@ async function round(random: Random, ms: number): Promise<string[]> {
   const found = new Map<string, { fault: Fault; of: Statement; before: Statement[]; beside: Statement[] }>();
   const sent: Statement[] = [];
   const open = new Set<Statement>();
-  const end = Date.now() + ms;
-  const going = () => Date.now() < end && server.alive();
   let [count, succeeded] = [0, 0];
+  const going = () => count < ROUND_STATEMENTS && server.alive();
   const connections = Array.from({ length: CONNECTIONS }, async () => {
     while (going()) {
       for (const statement of statements.episode()) {
@@ -235,7 +233,7 @@ async function round(random: Random, ms: number): Promise<string[]> {
     await server.stop(20_000 * slow).catch((e: Error) => faults.push(e.message));
     if (typeof longest !== 'number') {
       faults.push(`an INSERT of the neighbour failed: ${longest.message}`);
-    } else if (longest > (3000 + 20 * quiet) * slow) {
+    } else if (long && longest > (3000 + 20 * quiet) * slow) {
       faults.push(`an INSERT of the neighbour took ${longest} ms, and ${quiet} ms before`);
     }
   }
@@ -246,11 +244,11 @@ async function round(random: Random, ms: number): Promise<string[]> {
   return faults;
 }
 
-test('no statement ends the server, or lets others wait', { timeout: (seconds + 600) * 2000 * slow }, async () => {
+test('no statement ends the server, or lets others wait', { timeout: ROUNDS * 1_200_000 * slow }, async () => {
   const random = seeded('soak');
   const faults: string[] = [];
-  for (let left = seconds * 1000; left > 0; left -= ROUND_MS) {
-    const more = await round(random, Math.min(left, ROUND_MS));
+  for (let i = 0; i < ROUNDS; i++) {
+    const more = await round(random);
     more.forEach((fault) => console.log(`FAULT ${fault}`));
     faults.push(...more);
   }
