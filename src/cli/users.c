@@ -1,4 +1,4 @@
-/* Accounts: kalam show-users, show-storage and delete-user, and the translation between user ids and e-mail addresses.
+/* Translates between user ids and e-mail addresses.
  *
  * Only dba and system can read system.users. For other roles, only their own address is translated. */
 #include "cli/internal.h"
@@ -7,15 +7,6 @@
 
 #define EMAILS_MAX 10000 /* cached addresses */
 #define LOOKUP_MAX 500   /* ids in one query */
-
-#define USERS                                                                                                          \
-    "SELECT u.user_id, u.email, u.role, coalesce(s.rows, 0) AS rows, coalesce(s.bytes, 0) AS bytes, u.created_at, "    \
-    "u.last_login_at, u.deleted_at FROM system.users u LEFT JOIN (SELECT user_id, sum(rows)::BIGINT AS rows, "         \
-    "sum(hot_bytes + cold_bytes + upload_bytes)::BIGINT AS bytes FROM system.user_stats GROUP BY user_id) s "          \
-    "ON s.user_id = u.user_id ORDER BY u.user_id"
-#define STORAGE                                                                                                        \
-    "SELECT namespace_id AS namespace, table_name AS \"table\", rows, hot_bytes, cold_bytes, upload_bytes, "           \
-    "hot_bytes + cold_bytes + upload_bytes AS total_bytes FROM "
 
 /* Fetches the session's own account if necessary, and returns true if it can read system.users. */
 static bool is_admin(struct kl_cli *cli) {
@@ -152,35 +143,4 @@ void kl_cli__name_users(struct kl_cli *cli, const struct kl_reply *reply) {
         json_string_set(id, name);
     }
     json_decref(ids);
-}
-
-/* ---- the commands ---- */
-
-bool kl_cli__users(struct kl_cli *cli) {
-    const struct kl_users_options *o = &cli->o.users;
-    struct kl_buf sql = {0};
-    switch (o->command) {
-    case KL_USERS_SHOW:
-        kl_buf_puts(&sql, USERS);
-        break;
-    case KL_USERS_STORAGE:
-        kl_buf_puts(
-            &sql, o->user == NULL ? STORAGE "system.table_stats" : STORAGE "system.user_stats WHERE user_id = ");
-        if (o->user != NULL) {
-            kl_text_to_sql(kl_slice_str(o->user), &sql);
-        }
-        kl_buf_puts(&sql, " ORDER BY total_bytes DESC, 1, 2");
-        break;
-    case KL_USERS_DELETE:
-        kl_buf_puts(&sql, "DROP USER ");
-        kl_text_to_sql(kl_slice_str(o->user), &sql);
-        kl_buf_puts(&sql, o->immediately ? " IMMEDIATELY" : "");
-        break;
-    case KL_USERS_NOTHING:
-        KL_UNREACHABLE();
-    }
-    const struct kl_cli_source source = {.all = kl_buf_view(&sql), .is_command = true};
-    bool ok = kl_cli__run_sql(cli, source.all, &source, 0);
-    kl_buf_deinit(&sql);
-    return ok;
 }

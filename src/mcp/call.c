@@ -38,10 +38,13 @@ static const char *next_step(const struct kl_mcp__call *c) {
 /* Rewrites a KL_E_SCOPE to name the right tool if the token has the missing scope. The engine saw only the scopes of
  * the tool that was called. */
 static void name_right_tool(struct kl_mcp__call *c) {
-    const struct kl_mcp__tool *right = kl_mcp__tool_for_scope(c->err.detail & c->r->session.agent->scopes);
-    if (right != NULL) {
-        kl_fail(&c->err, KL_E_SCOPE, "The tool %s does not run this statement: use the tool %s", c->tool->name,
-            right->name);
+    unsigned scope = c->err.detail & c->r->session.agent->scopes;
+    for (size_t i = 0; i < c->n_tools; i++) {
+        if (c->tools[i].scopes & scope) {
+            kl_fail(&c->err, KL_E_SCOPE, "The tool %s does not run this statement: use the tool %s", c->tool->name,
+                c->tools[i].name);
+            return;
+        }
     }
 }
 

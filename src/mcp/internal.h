@@ -75,6 +75,8 @@ struct kl_mcp__call {
     void (*run_method)(struct kl_mcp__call *c); /* of a logged method that is not a tool, or NULL */
     struct kl_slice name;                       /* of the tool, the resource or that method */
     const struct kl_mcp__tool *tool;            /* NULL: there is none of that name */
+    const struct kl_mcp__tool *tools;           /* all tools, so that an error can name the right one */
+    size_t n_tools;
     bool is_resource;
     bool is_described; /* its rows describe tables, and do not count as read */
     struct kl_mcp__arguments args;
@@ -175,10 +177,9 @@ void kl_mcp__list_resources(struct kl_mcp__call *c);
 void kl_mcp__listen(struct kl_mcp__call *c);
 
 /* ==== tools.c: which tools there are, and their arguments ==== */
-const struct kl_mcp__tool *kl_mcp__find_tool(struct kl_slice name); /* NULL */
-void kl_mcp__put_tools(unsigned scopes, struct kl_buf *out);        /* as elements of a list */
-/* Returns the first tool whose statements run with this scope, or NULL. */
-const struct kl_mcp__tool *kl_mcp__tool_for_scope(unsigned scope);
+/* Sets c->tools, and sets c->tool if a tool has this name. */
+void kl_mcp__select_tool(struct kl_mcp__call *c, struct kl_slice name);
+void kl_mcp__put_tools(unsigned scopes, struct kl_buf *out); /* as elements of a list */
 enum kl_rc kl_mcp__read_arguments(struct kl_mcp__call *c, struct kl_slice json);
 
 #endif

@@ -100,7 +100,7 @@ static enum kl_rc check_scope(struct kl_mcp__call *c) {
 /* A call that is wrong is started too: its error waits in c->rc until it is logged. */
 static enum kl_mcp_need call_tool(struct kl_mcp__call *c) {
     c->start = kl_mcp__begin_call;
-    c->tool = kl_mcp__find_tool(c->name);
+    kl_mcp__select_tool(c, c->name);
     c->rc = c->tool != NULL ? check_scope(c)
                             : kl_fail(&c->err, KL_E_INVALID_INPUT, "There is no tool '%.*s': tools/list has them all",
                                   KL_FMT(kl_utf8_cut(c->name, 64)));
@@ -126,7 +126,7 @@ static enum kl_mcp_need list_templates(struct kl_mcp__call *c) {
 
 static enum kl_mcp_need read_resource(struct kl_mcp__call *c) {
     c->start = kl_mcp__begin_call;
-    c->tool = kl_mcp__find_tool(KL_S("watch"));
+    kl_mcp__select_tool(c, KL_S("watch"));
     c->is_resource = true;
     c->rc = kl_mcp__read_uri(c, c->name, &c->args.statement.sql, &c->args.since);
     return KL_MCP_READS;

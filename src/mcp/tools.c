@@ -84,22 +84,14 @@ static const struct kl_mcp__tool tools[] = {
             {"sql", STATEMENT, AT(statement.sql), false, 0, NULL})},
 };
 
-const struct kl_mcp__tool *kl_mcp__find_tool(struct kl_slice name) {
+void kl_mcp__select_tool(struct kl_mcp__call *c, struct kl_slice name) {
+    c->tools = tools;
+    c->n_tools = KL_LEN(tools);
     for (size_t i = 0; i < KL_LEN(tools); i++) {
         if (kl_slice_eq_str(name, tools[i].name)) {
-            return &tools[i];
+            c->tool = &tools[i];
         }
     }
-    return NULL;
-}
-
-const struct kl_mcp__tool *kl_mcp__tool_for_scope(unsigned scope) {
-    for (size_t i = 0; i < KL_LEN(tools); i++) {
-        if (tools[i].scopes & scope) {
-            return &tools[i];
-        }
-    }
-    return NULL;
 }
 
 /* ---- tools/list ---- */

@@ -109,19 +109,6 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
 
 /* ---- users who were erased since the backup: they stay so ---- */
 
-int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice user) {
-    return (int64_t)(intptr_t)kl_map_get(&run->erased, user);
-}
-
-bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slice user) {
-    int64_t erased_us = kl__restore_erased_us(run, user);
-    return erased_us != 0 && erased_us >= run->moment_us;
-}
-
-void kl__restore_erase(struct kl__restore_run *run, struct kl_slice user, int64_t until_us) {
-    kl_map_put(&run->erased, user, (void *)(intptr_t)KL_MAX(until_us, kl__restore_erased_us(run, user)));
-}
-
 static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
     struct kl__restore_run *run = ctx;
     if (x->done_us == 0 || x->done_us >= kl_backup_about(run->backup)->taken_us) {
@@ -287,13 +274,6 @@ enum kl_rc kl__restore_was_done(
 }
 
 /* ---- the job ---- */
-
-enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err) {
-    if (number > 0 && number <= kl_backup_n_files(run->backup)) { /* else verifying says what is wrong */
-        KL_TRY(kl__backup_fetch(run->engine, run->location, run->backup, number, run->stop, err));
-    }
-    return kl_backup_verify(run->backup, number, run->stop, err);
-}
 
 /* The job may have come here because the server with the backup is being restarted. */
 static void await_holder(const struct kl__restore_run *run, const struct kl_backup_rules *rules) {
