@@ -7,7 +7,7 @@ import { gunzipSync } from 'node:zlib';
 import { createClient, type KalamError } from '@kalamdb/client';
 import type { Browser } from 'playwright-core';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, long } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
@@ -182,7 +182,7 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await Promise.all(people.flatMap(({ page, client }) => [page.context().close(), client.disconnect()]));
 }
 
-for (const where of ['one server', 'a cluster']) {
+for (const where of long ? ['one server', 'a cluster'] : ['one server']) {
   test(`three people at ${where}`, async () => {
     const nodes = where === 'a cluster' ? await startCluster({ config }) : [await Server.start({ config })];
     await (nodes.length > 1 && findLeader(nodes));

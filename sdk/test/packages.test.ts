@@ -60,15 +60,14 @@ after(() => server.stop());
 
 test('each entry point gives the same to import and to require', async () => {
   const names = packages.flatMap((p) => p.entries);
-  const print = 'console.log(Object.keys(m).filter((n) => n !== "default" && n !== "module.exports").sort().join())';
-  for (const name of names) {
-    const evaluate = (type: string, code: string) =>
-      run(process.execPath, [`--input-type=${type}`, '-e', `${code}; ${print}`], { cwd: project });
-    const esm = await evaluate('module', `import * as m from '${name}'`);
-    const cjs = await evaluate('commonjs', `const m = require('${name}')`);
-    assert.notEqual(esm.stdout, '\n', name);
-    assert.equal(cjs.stdout, esm.stdout, name);
-  }
+  const keysOf = async (type: string, load: string) => {
+    const code = `for (const name of ${JSON.stringify(names)}) console.log(name + ': ' +
+      Object.keys(${load}(name)).filter((n) => n !== 'default' && n !== 'module.exports').sort())`;
+    return (await run(process.execPath, [`--input-type=${type}`, '-e', code], { cwd: project })).stdout;
+  };
+  const esm = await keysOf('module', 'await import');
+  assert.equal(esm.match(/: \w/g)?.length, names.length, esm);
+  assert.equal(await keysOf('commonjs', 'require'), esm);
 });
 
 test('kalam-link is @kalamdb/client by another name', async () => {

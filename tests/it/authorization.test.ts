@@ -16,7 +16,7 @@ import { reference, storedName, uploaded } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
-import { Server } from './lib/server.js';
+import { makeStorageDir, Server } from './lib/server.js';
 import { clientOf, granted } from './lib/signup.js';
 import { fieldsOf, PASSWORD, query, Wire, type WireError } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
@@ -198,7 +198,8 @@ const PROBES: Record<string, Probe[]> = {
     sql('CREATE_INDEX', 'CREATE INDEX ON app.notes (secret)'),
     sql('DROP_INDEX', 'DROP INDEX app.{n}_v', scratch),
     sql('CREATE_TABLE', 'CREATE SHARED TABLE app.{n} (id INT PRIMARY KEY, post BIGINT REFERENCES app.posts)'),
-    sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.notes'),
+    sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.plain'),
+    sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.notes', { fails: /cannot combine/ }),
     { wire: 'CREATE TEMPORARY TABLE {n} (id INT)' },
     sql('COMMENT', "COMMENT ON TABLE app.notes IS 'x'"),
     sql('CREATE_TYPE', "CREATE TYPE app.{n} AS ENUM ('a')"),
@@ -270,7 +271,7 @@ const PROBES: Record<string, Probe[]> = {
 
 // Routes without a probe: pages, health checks, logins (which have their own tests) and aliases. Agents send all their
 // statements to /mcp, and subscriptions use /v1/ws.
-const ROUTES_WITHOUT_PROBE = new RegExp('^/($|openapi|ui|health|oauth/|\\.well-known/|mcp$|(v1/)?ws$|api/' +
+const ROUTES_WITHOUT_PROBE = new RegExp('^/($|openapi|ui|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
   '|v1/api/(auth/|healthcheck$|cluster/health$))');
 
 const source = (path: string) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
@@ -304,7 +305,8 @@ class World {
 
   async start(canary: string, rows: number): Promise<void> {
     // The server trusts a forwarded address, so that requests do not count as local: /metrics is open to those.
-    this.server = await Server.start({ config: { 'auth.allow_anonymous': true, 'logging.level': 'debug',
+    this.server = await Server.start({ dir: makeStorageDir(), config: {
+      'auth.allow_anonymous': true, 'logging.level': 'debug',
       'security.trusted_proxy_ranges': ['127.0.0.1/32'] } });
     this.root = this.server.root();
     this.ids.dir = this.server.dir;

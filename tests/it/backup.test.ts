@@ -7,7 +7,7 @@ import { after, before, describe, test } from 'node:test';
 import { check, ended, flush } from './lib/cold.js';
 import { SmallDisk, withoutSmallDisks } from './lib/disks.js';
 import type { Client, Row } from './lib/http.js';
-import { eventually, scaled, seeded, sleep } from './lib/random.js';
+import { eventually, pace, scaled, seeded, sleep } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
 import { Socket, type Ack } from './lib/ws.js';
 
@@ -287,6 +287,7 @@ test('a backup is of one moment, whatever is written meanwhile', { timeout: 120_
     let moves = 0;
     const mover = async () => {
       while (on) {
+        await pace();
         const [from, to] = random.chance(0.5) ? ['a', 'b'] : ['b', 'a'];
         const amount = random.range(1, 50);
         await root.all(

@@ -11,7 +11,7 @@ import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import type { Client, Reply } from './lib/http.js';
 import { longTest } from './lib/long.js';
-import { assertTiming, eventually, scaled, sleep } from './lib/random.js';
+import { assertTiming, eventually, pace, scaled, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const rows = 60_000;
@@ -271,6 +271,7 @@ describe('cancelling', { concurrency: false }, () => {
     let answered = 0;
     const others = Array.from({ length: 3 }, async (_, k) => {
       while (!stop) {
+        await pace();
         assert.equal(
           await root.value(`SELECT v FROM c.t WHERE id = ${k + 1}`).then((v) => String(v).startsWith(`row ${k + 1}ab`)),
           true);

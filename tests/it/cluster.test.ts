@@ -5,7 +5,7 @@ import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { check } from './lib/cold.js';
 import { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, pace } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Change } from './lib/ws.js';
 
@@ -99,6 +99,7 @@ describe('a cluster of three', { concurrency: false }, () => {
     let next = 1000, done = false;
     const write = async () => {
       for (let at = 0; !done;) {
+        await pace();
         const id = next++;
         const reply = await nodes[at].root().sql(`INSERT INTO c.t VALUES (${id}, 'w')`).catch(() => undefined);
         if (reply?.http === 200) {

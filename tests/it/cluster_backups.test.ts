@@ -165,7 +165,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
-  test('WITH LOG keep the entries that they lack, but no erasure waiting', async () => {
+  longTest('WITH LOG keep the entries that they lack, but no erasure waiting', async () => {
     const from = await newest('logged'), bob = await nodes[0].createUser('bob');
     await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
     await change();

@@ -188,7 +188,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     await until(() => nodes.every((n) => !existsSync(join(n.dataDir, 'raft', 'out', String(id)))));
   });
 
-  test('when it is killed in the middle, and keeps the files that it has', async () => {
+  longTest('when it is killed in the middle, and keeps the files that it has', async () => {
     for (let round = 1; ; round++) { // again when the leader has compacted those files meanwhile
       const late = await fillHalf(), folder = join(late.dataDir, 'raft', 'in');
       while (existsSync(folder) && !readdirSync(folder).some((name) => name.endsWith('.sst'))) {
@@ -233,7 +233,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
   });
 
   const losses = ['node 1 has an empty disk, and founds no second cluster', 'it replaces a dead leader'];
-  for (const [index, what] of losses.entries()) {
+  for (const [index, what] of losses.slice(0, long ? 2 : 1).entries()) {
     test(`when ${what}`, async () => {
       const lost = nodes[index], filled = timesFilled(lost);
       await outrunLog(nodes); // a server that was started again has found all entries that its files still had

@@ -10,7 +10,7 @@ import { ended, flush } from './lib/cold.js';
 import { Copy } from './lib/copy.js';
 import { filesBelow, uploaded } from './lib/files.js';
 import { Client } from './lib/http.js';
-import { eventually } from './lib/random.js';
+import { eventually, pace } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
 
 const patience = 60_000;
@@ -104,6 +104,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     let done = false;
     const writes = (async () => {
       for (let i = 0; !done; i++) {
+        await pace();
         await at(nodes[1], stays.user).sql(`INSERT INTO e.notes VALUES ('${i}', 'other', NULL)`);
       }
     })();

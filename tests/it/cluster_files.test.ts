@@ -9,7 +9,7 @@ import { compact, ended, flush, jobOf, objectsIn } from './lib/cold.js';
 import { download, filesBelow, reference, storedName, upload, uploaded } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
-import { eventually, full, sleep } from './lib/random.js';
+import { eventually, full, pace, sleep } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
 import { TroubledStore } from './lib/trouble.js';
 import { unzip } from './lib/zip.js';
@@ -219,6 +219,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     let done = false, least = 0;
     const readers = nodes.map(async (node) => {
       while (!done) {
+        await pace();
         const expected = least, reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // it is dead
         if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
           failures.push(reply.error ?? 'too few rows');

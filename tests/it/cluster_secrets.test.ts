@@ -5,7 +5,7 @@ import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { freePort } from './lib/ports.js';
-import { eventually, sleep } from './lib/random.js';
+import { eventually, pace, sleep } from './lib/random.js';
 import { Server, type Config } from './lib/server.js';
 
 const [oldSecret, newSecret] = ['old', 'new'].map((word) => `${word} secret `.repeat(6));
@@ -58,6 +58,7 @@ test('the secret changes server by server, and no client notices', async () => {
   };
   const load = (async () => {
     while (!over) {
+      await pace();
       await (turn = useAll());
     }
   })();

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import { ended, jobOf } from './lib/cold.js';
-import { eventually, sleep } from './lib/random.js';
+import { eventually, pace, sleep } from './lib/random.js';
 import { build, serverBinary, type Server } from './lib/server.js';
 
 const oldProgram = serverBinary, newProgram = join(build, 'tests/kalamdb-server-next');
@@ -17,6 +17,7 @@ describe('a cluster that gets a new program', { concurrency: false }, () => {
 
   async function write(): Promise<void> {
     for (let at = 0; !done; at = (at + 1) % nodes.length) {
+      await pace();
       const id = next++;
       try {
         await nodes[at].root().ok(`INSERT INTO u.t VALUES (${id})`);

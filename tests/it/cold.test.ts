@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { check, compact, ended, flush, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
-import { eventually, scaled } from './lib/random.js';
+import { eventually, pace, scaled } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 let server: Server;
@@ -151,6 +151,7 @@ test('transactions while the rows that they read leave the cache', async () => {
     let done = false;
     const readers = ['s.a', 's.b', 's.c'].map(async (table) => {
       while (!done) {
+        await pace();
         assert.equal(Number(await owner.value(`SELECT count(t) FROM ${table}`)), 500);
       }
     });

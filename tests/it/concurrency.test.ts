@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { scaled, seeded, sleep } from './lib/random.js';
+import { pace, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Copy, canonical } from './lib/copy.js';
 
@@ -67,6 +67,7 @@ describe('concurrency', { concurrency: false }, () => {
       })();
       const readers = Array.from({ length: 4 }, async (_, i) => {
         while (!stop) {
+          await pace();
           const sql = i % 2 ? `SELECT id, v FROM c.whole_${type}` :
             `SELECT a.id, b.v FROM c.whole_${type} a JOIN c.whole_${type} b ON a.id = b.id`;
           const rows = await root.rows(sql);

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { Copy } from './lib/copy.js';
 import type { Client } from './lib/http.js';
-import { Server, cleanEnv, cliBinary, makeTempDir } from './lib/server.js';
+import { cleanEnv, cliBinary, makeStorageDir, Server } from './lib/server.js';
 import { Wire, copyData, copyDone, run, sync } from './lib/wire.js';
 import { Socket, type Change } from './lib/ws.js';
 
@@ -164,7 +164,7 @@ describe('inferred types keep every digit', () => {
   const long = '12345678901234567.891';
   const huge = `${'9'.repeat(40)}.5`;
   const nanoseconds = '2026-01-01 10:00:00.123456789';
-  const lake = makeTempDir();
+  const lake = makeStorageDir();
   const write = (name: string, text: string) => writeFileSync(join(lake, name), text);
   before(() => root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${lake}'`));
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { eventually, scaled, seeded, sleep } from './lib/random.js';
+import { eventually, pace, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const random = seeded('index build');
@@ -242,6 +242,7 @@ test('joins and transactions while the index that they read by goes', { timeout:
       [undefined, [[7]], [[7]], [[7]], undefined]);
   const readers = [join, join, transaction, transaction].map(async (read) => {
     while (!done) {
+      await pace();
       await read();
     }
   });

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { flush } from './lib/cold.js';
 import { Copy, canonical } from './lib/copy.js';
 import type { Client } from './lib/http.js';
-import { eventually, long, scaled, sleep } from './lib/random.js';
+import { eventually, long, pace, scaled, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket, type Change } from './lib/ws.js';
 
@@ -110,6 +110,7 @@ test('a large transaction is seen as a whole, by key and by scan', async () => {
   const faults: string[] = [];
   const scans = async () => {
     while (!done) {
+      await pace();
       const [row] = await root.rows('SELECT min(a.v), max(a.v), min(b.v), max(b.v) FROM w.x a JOIN w.y b USING (id)');
       if (new Set(row).size !== 1) {
         faults.push(`scan: ${row}`);
@@ -118,6 +119,7 @@ test('a large transaction is seen as a whole, by key and by scan', async () => {
   };
   const keys = async () => {
     for (let last = 0, i = 1; !done; i = i % rows + 1) {
+      await pace();
       for (const table of ['x', 'y']) {
         const v = Number(await root.value(`SELECT v FROM w.${table} WHERE id = ${i}`));
         if (v < last) {

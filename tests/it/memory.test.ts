@@ -131,7 +131,7 @@ test('who takes nothing is cut off, who reads slowly is not', { timeout: 60_000 
 
 // Inserts, edits, the newest of a conversation by index, now and then much at once, and flushes, with small caches:
 // what grows then is a leak.
-test('memory levels off under a mixed load, and the metrics say where it is', { timeout: 120_000 }, async () => {
+longTest('memory levels off under a mixed load, and the metrics say where it is', { timeout: 120_000 }, async () => {
   const small = await Server.start({
     config: {
       'storage.durability': 'async',

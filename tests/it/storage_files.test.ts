@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
-import { makeTempDir, Server } from './lib/server.js';
+import { makeStorageDir, Server } from './lib/server.js';
 
 const columns = `id BIGINT PRIMARY KEY, name TEXT, n INT, at TIMESTAMP, tz DATETIME, d DATE, tm TIME, j JSON, b BYTES,
   u UUID, dec DECIMAL(10,2), e EMBEDDING(3), f DOUBLE, ok BOOLEAN, ip INET`;
@@ -17,7 +17,7 @@ const names = 'id, name, n, at, tz, d, tm, j, b, u, dec, e, f, ok, ip';
 const all = (table: string) => `SELECT ${names} FROM ${table} ORDER BY id`;
 
 describe('files in storages', { concurrency: false }, () => {
-  const lake = join(makeTempDir(), 'lake');
+  const lake = join(makeStorageDir(), 'lake');
   let server: Server;
   let root: Client;
   before(async () => {

@@ -7,7 +7,7 @@ import {ended, flush, jobOf} from './lib/cold.js';
 import type {Client} from './lib/http.js';
 import {startS3, type ObjectStore} from './lib/objectstores.js';
 import {Random} from './lib/random.js';
-import {makeTempDir, Server} from './lib/server.js';
+import {makeStorageDir, Server} from './lib/server.js';
 
 const env = {
     KALAMDB_STORAGE_CREDENTIALS_SECRET : 'a-secret-of-at-least-32-bytes-for-tests'
@@ -16,7 +16,7 @@ const quote = (value: unknown) =>
     `'${(typeof value === 'string' ? value : JSON.stringify(value)).replaceAll("'", "''")}'`;
 
 describe('files in storages that are not what they should be', {concurrency : false}, () => {
-    const dir = makeTempDir();
+    const dir = makeStorageDir();
     const lake = join(dir, 'lake');
     let server: Server;
     let root: Client;

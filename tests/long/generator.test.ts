@@ -31,7 +31,7 @@ const neighbour = `
       const text = await reply.text();
       if (!reply.ok) throw new Error('an INSERT of the second user failed: ' + text);
       durations.push(performance.now() - start);
-      await new Promise((done) => setTimeout(done, 20));
+      await new Promise((done) => setTimeout(done, 20)); // sets the rate of the INSERTs
     }
     parentPort.postMessage(durations);
   })();`;

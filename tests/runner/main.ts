@@ -1,5 +1,6 @@
 // The test runner. scripts/test.sh starts it, and tests/README.md describes its use.
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, statfsSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { compile } from './compile.js';
@@ -8,6 +9,7 @@ import { runAll, runJob, type Outcome } from './queue.js';
 
 const DURATIONS = 'tests/runner/durations.json';
 const UNKNOWN_SECONDS = 10; // The assumed duration of a job that has not been recorded.
+const SCRATCH_BYTES = 4 * 2 ** 30;
 const SHOWN_BYTES = 8000; // The tail of a failed job's output that is printed.
 
 const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]
@@ -33,6 +35,17 @@ const { values: options, positionals: patterns } = parseArgs({
     help: { type: 'boolean' },
   },
 });
+
+// Returns the directory for the tests' data. Syncing files in memory takes far less processor time than on a disk.
+function scratchDirectory(): string {
+  const memory = '/dev/shm';
+  const isUsable = /^\S+ \/dev\/shm tmpfs rw(?!\S*noexec)/m.test(readFileSync('/proc/mounts', 'utf8'));
+  if (process.env.TMPDIR || options.long || !isUsable) {
+    return tmpdir();
+  }
+  const { bavail, bsize } = statfsSync(memory);
+  return bavail * bsize >= SCRATCH_BYTES ? memory : tmpdir();
+}
 
 function selectJobs(all: Job[]): Job[] {
   const expressions = patterns.map((pattern) => new RegExp(`^(?:${pattern})`));
@@ -100,6 +113,7 @@ if (options.long) {
 }
 const settings = {
   logs: join(build, 'tests/logs'),
+  scratch: scratchDirectory(),
   timeoutSeconds: Number(options.timeout ?? (options.long ? 14_400 : 600)),
 };
 const durations = JSON.parse(readFileSync(DURATIONS, 'utf8')) as Record<string, number>;

@@ -1,13 +1,13 @@
 // Runs jobs as child processes, as many at once as the processors can serve.
 import { spawn } from 'node:child_process';
 import { chmodSync, closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
-import { availableParallelism, cpus, tmpdir } from 'node:os';
+import { availableParallelism, cpus } from 'node:os';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Job } from './jobs.js';
 
 const SAMPLE_MS = 250;
-const JOBS_PER_CORE = 4;
+const JOBS_PER_CORE = 3;
 
 export interface Outcome {
   /** Why the process failed, if it did. */
@@ -20,6 +20,8 @@ export interface Outcome {
 export interface Settings {
   /** Receives NAME.log for each job. */
   logs: string;
+  /** Holds the temporary directory of each running job. */
+  scratch: string;
   timeoutSeconds: number;
 }
 
@@ -51,10 +53,10 @@ process.on('SIGINT', () => process.exit(130));
 process.on('SIGTERM', () => process.exit(143));
 
 /** Runs one job with a temporary directory of its own, and kills whatever it leaves running. */
-export async function runJob(job: Job, { logs, timeoutSeconds }: Settings): Promise<Outcome> {
+export async function runJob(job: Job, { logs, scratch, timeoutSeconds }: Settings): Promise<Outcome> {
   const log = join(logs, `${job.name}.log`);
   mkdirSync(dirname(log), { recursive: true });
-  const TMPDIR = mkdtempSync(join(tmpdir(), 'kalamdb-'));
+  const TMPDIR = mkdtempSync(join(scratch, 'kalamdb-'));
   chmodSync(TMPDIR, 0o755); // Some tests run a program as another user.
   const fd = openSync(log, 'w');
   const start = performance.now();

@@ -1,3 +1,4 @@
+file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/tmp)
 add_compile_definitions(KL_SOURCE_DIR="${CMAKE_SOURCE_DIR}" KL_TEST_TMP="${CMAKE_BINARY_DIR}/tmp")
 
 # kl_unit_program(NAME DIRECTORY...): links every DIRECTORY/test_*.c into one program; main.c selects a file to run.

@@ -26,7 +26,7 @@ async function write(page: Page, sql: string): Promise<void> {
 
 test('by mouse: first login, first table, live, and another client’s row lights up', async () => {
   const server = await startServer();
-  const { page, check } = await open(server, { address: 'sql' });
+  const { page, check } = await open(server, { address: 'sql', permissions: ['clipboard-write'] });
   await page.getByLabel('Your name').fill('alice');
   await page.getByLabel('Your password').fill('Long-Enough-7!');
   assert.match(await page.getByLabel('Password of root').inputValue(), /^(\w{5}-){3}\w{5}$/);

@@ -54,17 +54,27 @@ export function scaled(n: number): number {
 export function sleep(ms: number): Promise<void> {
   return new Promise((done) => setTimeout(done, ms));
 }
-// Waits until probe() no longer throws; then its value. The last failure when the time is over.
+
+/** Slows a loop that only generates background load. In `make test-long` such a loop runs at full speed. */
+export async function pace(): Promise<void> {
+  if (!long) {
+    await sleep(10); // leaves the processor to the operation under test
+  }
+}
+
+/** Calls `probe` until it does not throw, and returns its result. Rethrows its last error after `ms` milliseconds. */
 export async function eventually<T>(probe: () => Promise<T> | T, ms = 10_000): Promise<T> {
-  const end = Date.now() + ms;
-  for (let pause = 1; ; pause = Math.min(2 * pause, 20)) {
+  const start = Date.now();
+  for (let pause = 1; ; pause *= 2) {
     try {
       return await probe();
     } catch (e) {
-      if (Date.now() > end) {
+      if (Date.now() > start + ms) {
         throw e;
       }
     }
+    // Polling costs processor time, so a long wait polls less often.
+    pause = Math.min(pause, 20 + (Date.now() - start) / 20, 250);
     await sleep(pause);
   }
 }

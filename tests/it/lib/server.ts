@@ -92,11 +92,14 @@ if (inTestFile) {
 /** The thread sanitizer makes a second of DuckDB's work a minute, and takes many times the memory. */
 export const underTsan = /tsan/.test(process.env.KALAMDB_BUILD ?? '');
 
-export function makeTempDir(): string {
-  const dir = mkdtempSync(join(tmpdir(), 'kalamdb-it-'));
+export function makeTempDir(parent = tmpdir()): string {
+  const dir = mkdtempSync(join(parent, 'kalamdb-it-'));
   directories.add(dir);
   return dir;
 }
+
+/** Creates a directory whose files SQL may name. TMPDIR can be below /dev, where the server rejects such paths. */
+export const makeStorageDir = (): string => makeTempDir('/tmp');
 
 export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS.ProcessEnv {
   const env: NodeJS.ProcessEnv =

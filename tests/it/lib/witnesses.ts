@@ -4,7 +4,7 @@ import { after } from 'node:test';
 import { Auth, core, createClient, LogLevel, type ClientOptions, type KalamError } from '@kalamdb/client';
 import { Client, isNetworkError, type Reply } from './http.js';
 import { isLinearizable, type Call } from './linearizable.js';
-import { eventually, sleep, type Random } from './random.js';
+import { eventually, pace, sleep, type Random } from './random.js';
 import type { Server } from './server.js';
 
 export interface Witness {
@@ -26,6 +26,7 @@ export async function working(witnesses: Witness[], trouble: (isOver: () => bool
   let isOver = false;
   const work = witnesses.flatMap(({ steps }) => steps).map(async (step) => {
     while (!isOver) {
+      await pace();
       await step();
     }
   });
