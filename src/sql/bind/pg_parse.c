@@ -108,12 +108,13 @@ void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts) {
 
 /* Its positions count characters. */
 static int byte_position(const char *text, int chars) {
-    const char *p = text;
-    for (int i = 1; i < chars && *p; i++) {
-        size_t n = kl_utf8_char(kl_slice_str(p), NULL);
-        p += n > 0 ? n : 1;
+    const struct kl_slice all = kl_slice_str(text);
+    size_t at = 0;
+    for (int i = 1; i < chars && at < all.len; i++) {
+        size_t n = kl_utf8_char(kl_slice_from(all, at), NULL);
+        at += n > 0 ? n : 1;
     }
-    return (int)(p - text) + 1;
+    return (int)at + 1;
 }
 
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {

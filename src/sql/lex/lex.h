@@ -16,7 +16,7 @@ enum kl_tok_kind {
     KL_TOK_IDENT,  /* "x" or `x` */
     KL_TOK_STRING, /* 'x', E'x', $tag$x$tag$ */
     KL_TOK_BYTES,  /* X'DEAD' */
-    KL_TOK_OTHER,  /* B'01' N'x' U&'x' U&"x": left to PostgreSQL's parser */
+    KL_TOK_OTHER,  /* B'01' N'x' U&'x' U&"x", E'x' continued on another line: left to PostgreSQL's parser */
     KL_TOK_INT,
     KL_TOK_NUMBER, /* with a point or an exponent */
     KL_TOK_PARAM,  /* $1 */
@@ -40,10 +40,11 @@ struct kl_tok {
 };
 struct kl_lexer {
     const char *start, *cur, *end;
+    const char *signs, *signs_end; /* the + and - after the last operator, each of which is a token */
 };
 
 static inline void kl_sql__scan_init(struct kl_lexer *s, struct kl_slice text) {
-    s->start = s->cur = text.ptr;
+    s->start = s->cur = s->signs = s->signs_end = text.ptr;
     s->end = text.ptr ? text.ptr + text.len : text.ptr;
 }
 /* At the end KL_TOK_END, again and again. */
@@ -89,7 +90,8 @@ bool kl_sql__is_qualifier(const struct kl_lexer *s, const struct kl_tok *t);
 enum kl_rc kl_sql__user_id(const struct kl_tok *t, struct kl_arena *arena, struct kl_slice *ret);
 
 /* Nesting that a recursive parser would meet, estimated from tokens: what stands in front of
- * PostgreSQL's parser, whose tree is walked recursively. KL_E_INVALID_SQL past KL_SQL_MAX_DEPTH. */
+ * PostgreSQL's parser, whose tree is walked recursively. KL_E_INVALID_SQL past KL_SQL_MAX_DEPTH, and for a
+ * text that PostgreSQL's scanner would divide differently or would read in quadratic time. */
 #define KL_SQL_MAX_DEPTH 4096
 #define KL_SQL_STACK_BYTES ((size_t)64 << 20) /* that a thread needs for statements so deep */
 enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err);

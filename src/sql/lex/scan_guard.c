@@ -8,6 +8,8 @@
  * and cost nothing. */
 #include "sql/lex/lex.h"
 
+#define MAX_REREAD_BYTES 1000000 /* in addition to the length of the text */
+
 static bool one_of(struct kl_slice w, const char *const *list, size_t n) {
     for (size_t i = 0; i < n; i++) {
         if (kl_slice_ieq_str(w, list[i])) {
@@ -85,14 +87,62 @@ static void guard_word(struct guard *g, struct kl_slice w) {
     }
 }
 
+/* Rejects a token at which PostgreSQL's scanner could disagree about where quoted text begins, because the depth of
+ * the rest would not be counted. These are backticks, and dollar quotes with a very long tag or after a number. */
+static enum kl_rc check_token(const struct kl_lexer *s, const struct kl_tok *t, struct kl_err *err) {
+    bool ambiguous = t->text.ptr[0] == '`';
+    if (t->kind == KL_TOK_BAD && t->flags == 0) {
+        ambiguous = kl_slice_eq_str(t->text, "$") || memchr(t->text.ptr + 1, '$', t->text.len - 1) != NULL;
+    }
+    if (!ambiguous) {
+        return KL_OK;
+    }
+    kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__tok_pos(s, t), "syntax error at or near \"%.*s\"",
+        KL_FMT(kl_utf8_cut(t->text, 60)));
+    return kl_err_mark_syntax(err);
+}
+
+/* At each operator and each start of a comment, PostgreSQL's scanner reads all adjacent operator characters, and then
+ * returns those that it does not need. */
+struct rereading {
+    const char *run_end; /* of the operator characters that were read last */
+    uint64_t bytes;
+};
+
+static void reread_from(struct rereading *r, const char *p, const char *end) {
+    static const char operator_chars[] = "~!@#^&|`?+-*/%<>=";
+    r->run_end = KL_MAX(r->run_end, p);
+    while (r->run_end < end && memchr(operator_chars, *r->run_end, sizeof(operator_chars) - 1) != NULL) {
+        r->run_end++;
+    }
+    r->bytes += (uint64_t)(r->run_end - p);
+}
+
+/* Counts a token, and the comments between `from` and the token. */
+static void count_rereading(struct rereading *r, const struct kl_lexer *s, const char *from, const struct kl_tok *t) {
+    for (const char *p = from; t->text.ptr - p >= 2; p++) {
+        if (p[0] == '/' && p[1] == '*') {
+            reread_from(r, p, s->end);
+        }
+    }
+    if (t->kind == KL_TOK_OP) {
+        reread_from(r, t->text.ptr, s->end);
+    }
+}
+
 enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
     struct kl_lexer s;
     struct kl_tok t;
     struct guard g = {0};
+    struct rereading reread = {.run_end = text.ptr};
+    const char *last_end = text.ptr;
     size_t tokens = 0;
     kl_sql__scan_init(&s, text);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
         KL_TRY(kl_sql__work(t.text.len, err));
+        KL_TRY(check_token(&s, &t, err));
+        count_rereading(&reread, &s, last_end, &t);
+        last_end = t.kind == KL_TOK_BAD && t.flags & KL_TOK_OPEN_COMMENT ? t.text.ptr : s.cur;
         tokens++;
         if (t.kind == KL_TOK_WORD) {
             guard_word(&g, t.text);
@@ -114,6 +164,12 @@ enum kl_rc kl_sql__check_depth(struct kl_slice text, struct kl_err *err) {
             return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__tok_pos(&s, &t),
                 "statement is nested too deeply (at most %d levels)", KL_SQL_MAX_DEPTH);
         }
+    }
+    count_rereading(&reread, &s, last_end, &t);
+    if (reread.bytes > text.len + MAX_REREAD_BYTES) {
+        kl_fail(err, KL_E_INVALID_SQL, "statement has too many adjacent operators or comments");
+        kl_err_hint(err, "Separate them with spaces.");
+        return KL_E_INVALID_SQL;
     }
     return kl_sql__work_of_parser(tokens, err);
 }

@@ -132,6 +132,33 @@ static void quoted(
     bad(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
 }
 
+/* Returns the quote that continues the string before p, or NULL. Only white space and -- comments may come between
+ * the two parts, and they must include a line break. */
+static const char *find_continuation(const char *p, const char *end) {
+    bool has_break = false, in_comment = false;
+    for (; p < end; p++) {
+        if (*p == '\n' || *p == '\r') {
+            has_break = true;
+            in_comment = false;
+        } else if (end - p >= 2 && p[0] == '-' && p[1] == '-') {
+            in_comment = true;
+        } else if (!in_comment && class_of(p) != C_SPACE) {
+            return has_break && *p == '\'' ? p : NULL;
+        }
+    }
+    return NULL;
+}
+
+/* Reads E'...' with its continuations, in which a backslash also escapes a quote. */
+static void escape_string(struct kl_lexer *s, struct kl_tok *t) {
+    const char *from = s->cur, *open;
+    quoted(s, t, KL_TOK_STRING, from, from + 1, true);
+    while ((open = find_continuation(s->cur, s->end)) != NULL) {
+        quoted(s, t, KL_TOK_OTHER, from, open, true);
+        t->body_off = 2;
+    }
+}
+
 static void dollar(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from + 1;
     if (p < s->end && class_of(p) == C_DIGIT) {
@@ -199,7 +226,7 @@ static void word(struct kl_lexer *s, struct kl_tok *t) {
         switch (*from) {
         case 'e':
         case 'E':
-            quoted(s, t, KL_TOK_STRING, from, p, true);
+            escape_string(s, t);
             return;
         case 'x':
         case 'X':
@@ -225,18 +252,25 @@ static void word(struct kl_lexer *s, struct kl_tok *t) {
     make(s, t, KL_TOK_WORD, from, p);
 }
 
+/* Reads an operator. Remembers the signs that it leaves out, so that a long run of them is read only once. */
 static void operator_(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from;
     bool keeps_sign = false;
+    if (from >= s->signs && from < s->signs_end) {
+        make(s, t, KL_TOK_OP, from, from + 1);
+        return;
+    }
     for (; p < s->end && class_of(p) == C_OP; p++) {
         if (p > from && p + 1 < s->end && ((p[0] == '-' && p[1] == '-') || (p[0] == '/' && p[1] == '*'))) {
             break;
         }
         keeps_sign |= memchr("~!@#%^&|?", *p, 9) != NULL;
     }
+    s->signs_end = p;
     while (p - from > 1 && !keeps_sign && (p[-1] == '+' || p[-1] == '-')) {
         p--;
     }
+    s->signs = p;
     make(s, t, KL_TOK_OP, from, p);
 }
 

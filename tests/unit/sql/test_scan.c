@@ -179,6 +179,31 @@ static void flat(void **state) {
     assert_int_equal(depth_of("SELECT CASE", " WHEN a = 1 THEN b + 1", 20000, " END"), KL_OK);
 }
 
+/* PostgreSQL's scanner sees a deep expression where a simpler scanner would see quoted text. */
+static void depth_cannot_hide_in_quotes(void **state) {
+    char *tag = repeat("$", "a", 300, "$"), *long_tag = repeat("SELECT ", tag, 1, "'");
+    char *closed = repeat(long_tag, tag, 1, "");
+    const char *heads[] = {
+        "SELECT E'a'\n'\\''", "SELECT e'' -- ' \r\n '' \n'\\''", "SELECT 1 ` 1", "SELECT 1$a$'$a$", closed};
+    for (size_t i = 0; i < KL_LEN(heads); i++) {
+        assert_int_equal(depth_of(heads[i], "+1", KL_SQL_MAX_DEPTH + 100, "--'`"), KL_E_INVALID_SQL);
+    }
+    assert_int_equal(depth_of("SELECT E'a'\n'\\'", "+1", KL_SQL_MAX_DEPTH + 100, "'"), KL_OK);
+    free(tag);
+    free(long_tag);
+    free(closed);
+}
+
+static void adjacent_operators(void **state) {
+    assert_int_equal(depth_of("SELECT 1", "+-", 100, "1"), KL_OK);
+    assert_int_equal(depth_of("SELECT 1", "+-", 1000, "1"), KL_E_INVALID_SQL);
+    assert_int_equal(depth_of("SELECT 1", "/**/", 1000, ",1"), KL_E_INVALID_SQL);
+    assert_int_equal(depth_of("SELECT 1", "/**/", 1000, ""), KL_E_INVALID_SQL);
+    assert_int_equal(depth_of("SELECT 1", "/*", 2000, ""), KL_E_INVALID_SQL);
+    assert_int_equal(depth_of("SELECT 1", "/* a */ ", 20000, ""), KL_OK);
+    assert_int_equal(depth_of("SELECT 1 /", "*", 100000, "/"), KL_OK);
+}
+
 static int setup(void **state) {
     kl_arena_init(&arena, 0);
     return 0;
@@ -190,6 +215,7 @@ static int teardown(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(kinds), cmocka_unit_test(strings), cmocka_unit_test(numbers),
-        cmocka_unit_test(bytes), cmocka_unit_test(deep), cmocka_unit_test(flat)};
+        cmocka_unit_test(bytes), cmocka_unit_test(deep), cmocka_unit_test(flat),
+        cmocka_unit_test(depth_cannot_hide_in_quotes), cmocka_unit_test(adjacent_operators)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }
