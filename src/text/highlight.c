@@ -110,7 +110,10 @@ enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_sl
     if (m->most_words && h.words > m->most_words) {
         part = passage(text, best_window(q, &h, m->most_words), m->most_words);
     }
-    write_marked(&h, text, part, m, out);
+    enum kl_rc rc = kl_steps_charge(steps, h.n * (m->before.len + m->after.len), err);
+    if (rc == KL_OK) {
+        write_marked(&h, text, part, m, out);
+    }
     free(h.list);
-    return KL_OK;
+    return rc;
 }

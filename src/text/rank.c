@@ -26,6 +26,7 @@ enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice t
 /* ---- ts_rank ---- (every word has the weight D, 0.1) */
 
 #define WEIGHT 0.1f
+#define PAIR_STEPS 20
 
 /* Each further occurrence counts less: the sum of 1/i^2 has a limit. */
 static float rank_or(const struct kl_text_query *q) {
@@ -44,14 +45,15 @@ static double nearness(uint32_t distance) {
     return distance > 100 ? 1e-30 : 1.0 / (1.005 + 0.05 * exp((double)distance / 1.5 - 2));
 }
 
-/* Words near each other count for more. */
-static float rank_and(const struct kl_text_query *q) {
+/* Ranks words higher if they are near each other. Charges each pair of positions as it compares them. */
+static enum kl_rc rank_and(const struct kl_text_query *q, struct kl_steps *steps, float *ret, struct kl_err *err) {
     double rest = 1;
     bool any = false;
     for (uint32_t i = 0; i < q->n_terms; i++) {
         for (uint32_t k = 0; k < i; k++) {
             const struct kl_text__places *a = &q->terms[i].places, *b = &q->terms[k].places;
             for (uint32_t x = 0; x < a->n; x++) {
+                KL_TRY(kl_steps_charge(steps, PAIR_STEPS * (uint64_t)b->n, err));
                 for (uint32_t y = 0; y < b->n; y++) {
                     uint32_t distance = a->at[x] > b->at[y] ? a->at[x] - b->at[y] : b->at[y] - a->at[x];
                     if (distance) {
@@ -62,16 +64,8 @@ static float rank_and(const struct kl_text_query *q) {
             }
         }
     }
-    return any ? (float)(1 - rest) : 1e-20f;
-}
-
-static uint64_t pairs(const struct kl_text_query *q) {
-    uint64_t all = 0, n = 0;
-    for (uint32_t i = 0; i < q->n_terms; i++) {
-        n += all * q->terms[i].places.n;
-        all += q->terms[i].places.n;
-    }
-    return n;
+    *ret = any ? (float)(1 - rest) : 1e-20f;
+    return KL_OK;
 }
 
 static float normalize(const struct kl_text_query *q, float rank, int how) {
@@ -96,10 +90,13 @@ enum kl_rc kl_text_ts_rank(
     }
     uint8_t op = q->nodes[q->root].op;
     bool together = (op == KL_TEXT__AND || op == KL_TEXT__PHRASE) && q->n_terms > 1;
-    enum kl_rc rc = together ? kl_steps_charge(steps, 20 * pairs(q), err) : KL_OK;
-    if (rc == KL_OK) {
-        *ret = normalize(q, together ? rank_and(q) : rank_or(q), how);
+    enum kl_rc rc = KL_OK;
+    if (together) {
+        rc = rank_and(q, steps, ret, err);
+    } else {
+        *ret = rank_or(q);
     }
+    *ret = normalize(q, *ret, how);
     kl_text__end(q);
     return rc;
 }

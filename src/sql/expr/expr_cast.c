@@ -9,9 +9,18 @@
 
 /* ---- evaluating ---- */
 
+/* Evaluates the operand of a cast that reads all of it, and charges a long value by its length. */
+static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
+    if (ret->null || ret->len <= KL_LONG_BYTES) {
+        return KL_OK;
+    }
+    return kl_eval_charge(ev, ret->len, err);
+}
+
 static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
-    KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
+    KL_TRY(eval_operand(e, ev, &v, err));
     if (v.null) {
         *ret = kl_val_null(e->type.id);
         return KL_OK;
@@ -23,7 +32,7 @@ static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct 
 static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
     struct kl_err why = {0};
-    KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
+    KL_TRY(eval_operand(e, ev, &v, err));
     enum kl_rc rc = v.null ? KL_E_TYPE : kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, &why);
     if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
         return kl_sql__no_room(err);
@@ -66,7 +75,7 @@ static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct 
 
 static enum kl_rc eval_to_numeric(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
-    KL_TRY(e->args[0]->eval(e->args[0], ev, &v, err));
+    KL_TRY(eval_operand(e, ev, &v, err));
     if (v.null) {
         *ret = kl_val_null(KL_T_DECIMAL);
         return KL_OK;

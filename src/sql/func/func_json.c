@@ -247,6 +247,7 @@ static enum kl_rc has_keys(
     bool result = all;
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &keys, err));
     for (size_t i = 0; i < keys.n; i++) {
+        KL_TRY(kl_eval_charge(ev, args[0].len, err));
         bool has = kl_json_has(kl_val_slice(&args[0]), keys.steps[i]);
         result = all ? result && has : result || has;
     }
@@ -260,8 +261,9 @@ enum kl_rc kl_func__json_has_all(KL_FUNC_ARGS) { return has_keys(ev, args, true,
 
 enum kl_rc kl_func__json_has_any_of(KL_FUNC_ARGS) {
     bool result = false;
-    for (uint32_t i = 1; i < e->n_args; i++) {
-        result = result || kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&args[i]));
+    for (uint32_t i = 1; i < e->n_args && !result; i++) {
+        KL_TRY(kl_eval_charge(ev, args[0].len, err));
+        result = kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&args[i]));
     }
     *ret = kl_val_bool(result);
     return KL_OK;
@@ -269,8 +271,9 @@ enum kl_rc kl_func__json_has_any_of(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__json_has_all_of(KL_FUNC_ARGS) {
     bool result = true;
-    for (uint32_t i = 1; i < e->n_args; i++) {
-        result = result && kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&args[i]));
+    for (uint32_t i = 1; i < e->n_args && result; i++) {
+        KL_TRY(kl_eval_charge(ev, args[0].len, err));
+        result = kl_json_has(kl_val_slice(&args[0]), kl_val_slice(&args[i]));
     }
     *ret = kl_val_bool(result);
     return KL_OK;

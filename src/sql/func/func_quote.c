@@ -77,6 +77,8 @@ enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
 
 /* ---- format(pattern, arguments ..) ---- */
 
+#define DIRECTIVE_STEPS 100
+
 struct directive {
     int64_t position; /* 0: the next one */
     int64_t width;
@@ -211,11 +213,12 @@ static enum kl_rc put_directive(
     return rc;
 }
 
+/* Writes the result of format(). Each directive is charged, because any number of them can repeat one argument. */
 static enum kl_rc format_into(
-    const struct kl_expr *e, const struct kl_val *args, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, struct kl_buf *out, struct kl_err *err) {
     struct kl_slice s = kl_val_slice(&args[0]);
     int64_t next = 0;
-    for (size_t at = 0; at < s.len;) {
+    for (size_t at = 0; at < s.len && !out->failed;) {
         struct directive d;
         uint32_t i = 0;
         if (s.ptr[at] != '%') {
@@ -237,6 +240,7 @@ static enum kl_rc format_into(
         }
         KL_TRY(width_of(e, args, &next, &d, err));
         KL_TRY(argument(e, &next, d.position, &i, err));
+        KL_TRY(kl_eval_charge(ev, DIRECTIVE_STEPS + args[i].len + (uint64_t)d.width, err));
         KL_TRY(put_directive(&d, &args[i], out, err));
     }
     return KL_OK;
@@ -248,7 +252,7 @@ enum kl_rc kl_func__format(KL_FUNC_ARGS) {
         return KL_OK;
     }
     kl_buf_init(&out, 0);
-    enum kl_rc rc = format_into(e, args, &out, err);
+    enum kl_rc rc = format_into(e, ev, args, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);
         return rc;

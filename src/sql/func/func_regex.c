@@ -191,27 +191,32 @@ enum kl_rc kl_func__regexp_instr(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* \1 .. \9 and \& are parts of the match. */
-static void put_replacement(const struct search *s, struct kl_slice with, struct kl_buf *out) {
+/* Appends and charges the replacement of one match. \1 .. \9 and \& stand for parts of the match. */
+static enum kl_rc put_replacement(
+    const struct search *s, struct kl_slice with, struct kl_buf *out, struct kl_err *err) {
+    KL_TRY(kl_eval_charge(s->ev, with.len, err));
     for (size_t i = 0; i < with.len; i++) {
         char c = with.ptr[i], after = i + 1 < with.len ? with.ptr[i + 1] : '\0';
         if (c != '\\' || !after) {
             kl_buf_putc(out, c);
         } else if (after == '&' || (after >= '1' && after <= '9')) {
-            kl_buf_slice(out, capture(s, after == '&' ? 0 : (unsigned)(after - '0')));
+            struct kl_slice part = capture(s, after == '&' ? 0 : (unsigned)(after - '0'));
+            KL_TRY(kl_eval_charge(s->ev, part.len, err));
+            kl_buf_slice(out, part);
             i++;
         } else {
             kl_buf_putc(out, after == '\\' ? '\\' : c);
             i += after == '\\';
         }
     }
+    return KL_OK;
 }
 
 /* Replaces match `nth`, or every one from it on (0: all). */
 static enum kl_rc replace(
     struct search *s, struct kl_slice with, int64_t nth, bool all, struct kl_buf *out, struct kl_err *err) {
     size_t copied = 0;
-    for (int64_t i = 1;; i++) {
+    for (int64_t i = 1; !out->failed; i++) {
         bool found;
         KL_TRY(next(s, &found, err));
         if (!found) {
@@ -221,7 +226,7 @@ static enum kl_rc replace(
             continue;
         }
         kl_buf_append(out, s->text.ptr + copied, (size_t)s->m[0].from - copied);
-        put_replacement(s, with, out);
+        KL_TRY(put_replacement(s, with, out, err));
         copied = (size_t)s->m[0].to;
         if (!all) {
             break;

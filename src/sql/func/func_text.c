@@ -174,6 +174,7 @@ enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
     if (args[0].null) {
         return KL_OK;
     }
+    KL_TRY(kl_eval_charge(ev, (uint64_t)args[0].len * (e->n_args - 2), err)); /* the copies of the separator */
     struct kl_buf out;
     kl_buf_init(&out, 0);
     bool first = true;
