@@ -10,13 +10,14 @@
  *
  * The message is encoded once for each plan and kind, without the subscription's id, which the loop adds.
  *
- * The filters of one user get a fifth of the writer's time, and 25 ms at once (a leaky bucket). Past that his
- * subscriptions fall behind, and catch up in the query pool, where users take turns.
+ * The filters and messages of one user get a fifth of the writer's time, and 25 ms at once (a leaky bucket). Past that
+ * the user's subscriptions fall behind, and catch up in the query pool, where users take turns.
  *
  * The changes of one commit to one partition have a budget of steps, too. Past it all subscriptions of the partition
  * read the rest of the commit from storage, so that a large commit does not hold up the writer. */
 #include "live/registry.h"
 
+#define LONG_EVENT_BYTES 16384
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
 #define TEST_NS_MAX 1000000 /* charged for one row: more is a thread that did not run */
@@ -26,8 +27,10 @@ enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 
 /* ---- encoding, once for each plan and kind ---- */
 
+/* Encodes a message, or returns NULL if it is too large. A long one costs the group's user a nanosecond per byte. */
 static struct kl_frame *encode_event(
-    struct kl_live__registry *r, const struct kl_plan *p, const struct kl_live__versions *v, int kind) {
+    struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
+    const struct kl_plan *p = g->query->plan;
     kl_buf_clear(&r->text);
     if (kind == KIND_INSERT) {
         kl_live__encode_insert(&r->text, p, &v->new_row);
@@ -37,18 +40,23 @@ static struct kl_frame *encode_event(
         struct kl_live__row gone = {.vals = v->old.vals, .seq = v->change->seq, .prev_seq = v->change->prev_seq};
         kl_live__encode_delete(&r->text, p, &gone, false);
     }
+    if (r->text.len > LONG_EVENT_BYTES) {
+        int64_t *paid_until_ns = &r->paid_until_ns[g->lane], now_ns = kl_clock_mono_ns();
+        *paid_until_ns = KL_MAX(*paid_until_ns, now_ns) + TIME_SHARE * (int64_t)r->text.len;
+    }
     return kl_live__frame_of(&r->text);
 }
 
 /* Borrowed from r->encoded; NULL: the message is too large. */
 static struct kl_frame *find_event(
-    struct kl_live__registry *r, const struct kl_plan *p, const struct kl_live__versions *v, int kind) {
+    struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_live__versions *v, int kind) {
+    const struct kl_plan *p = g->query->plan;
     for (size_t i = 0; i < r->n_encoded; i++) {
         if (r->encoded[i].plan == p && r->encoded[i].kind == kind) {
             return r->encoded[i].event;
         }
     }
-    struct kl_frame *event = encode_event(r, p, v, kind);
+    struct kl_frame *event = encode_event(r, g, v, kind);
     if (event != NULL) {
         size_t at = r->n_encoded < KL_LEN(r->encoded) ? r->n_encoded++ : r->change_no % KL_LEN(r->encoded);
         kl_frame_unref(r->encoded[at].event);
@@ -123,7 +131,7 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     if (!is && !was) {
         return;
     }
-    struct kl_frame *event = find_event(r, g->query->plan, v, is ? (was ? KIND_UPDATE : KIND_INSERT) : KIND_DELETE);
+    struct kl_frame *event = find_event(r, g, v, is ? (was ? KIND_UPDATE : KIND_INSERT) : KIND_DELETE);
     if (event == NULL) {
         kl_live__batch_error(r, g, "SUBSCRIPTION_FAILED", "a change is too large for one message");
         return;

@@ -105,6 +105,19 @@ test('live queries read the rest of a large commit from storage', async () => {
   await socket.close();
 });
 
+test('the writer does not encode one large message after another for the same user', async () => {
+  await create('wide', "'USER'", '');
+  const socket = await Socket.open(await server.createUser('wide'));
+  for (const id of ['a', 'b']) {
+    socket.subscribe(id, `SELECT ${Array.from({ length: 300 }, (_, i) => `title AS ${id}${i}`)} FROM wide.t`);
+    await socket.take(1, id);
+  }
+  const before = await metric('live_catch_ups_total');
+  await root.ok("EXECUTE AS USER 'wide' (INSERT INTO wide.t VALUES (1, 1, repeat('x', 400000)))");
+  await eventually(async () => assert.ok((await metric('live_catch_ups_total')) > before));
+  socket.drop();
+});
+
 test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () => {
   await create('stream', "'STREAM', TTL_SECONDS = 600", '');
   const fill = () => ann.ok(`INSERT INTO stream.t SELECT i ${series(2500)}`);
