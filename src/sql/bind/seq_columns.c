@@ -718,18 +718,23 @@ static void find_view(struct pass *p, const struct scope *s, PgQuery__Node *n) {
     }
 }
 
+/* Returns true if the text contains the name _seq, or an identifier with Unicode escapes that could spell it. */
+static bool may_name_seq(const char *text) {
+    return strcasestr(text, "_seq") != NULL || strcasestr(text, "u&\"") != NULL;
+}
+
 /* Returns false if the statement cannot refer to a _seq, so that most statements skip the pass. */
 static bool may_use_seq(struct pass *p, const char *text, PgQuery__Node *statement) {
     if (p->ctx->live) { /* subscriptions read committed rows only */
         return false;
     }
-    if (p->ctx->n_given > 0 || strcasestr(text, "_seq") != NULL) {
+    if (p->ctx->n_given > 0 || may_name_seq(text)) {
         return true;
     }
     find_view(p, NULL, statement);
     for (size_t i = 0; p->names_view && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
-        if (t->type == KL_TABLE_VIEW && strcasestr(t->view_sql, "_seq") != NULL) {
+        if (t->type == KL_TABLE_VIEW && may_name_seq(t->view_sql)) {
             return true;
         }
     }

@@ -119,6 +119,11 @@ static enum kl_rc scan_table(
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(location), "a statement can name at most %d tables",
             KL_DUCK_MAX_SCANS);
     }
+    if (alias && alias->n_colnames > t->n_cols) { /* DuckDB would rename _seq, which then could not be tracked */
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(location),
+            "table \"%s\" has %zu columns available but %zu columns specified", alias->aliasname, (size_t)t->n_cols,
+            alias->n_colnames);
+    }
     KL_TRY(fill_scan(p, t, &p->scans[p->n_scans]));
     if (kl_table_is_pg_relation(t)) {
         kl_dp__catalog_scan(p, t, p->n_scans++);
