@@ -29,6 +29,7 @@ struct kl_topics {
     struct kl_map states;         /* topic id u32 -> struct kl_topic__state; guarded by state_lock */
     struct kl_map leases;         /* see leases.c; guarded by state_lock */
     size_t leases_swept;          /* how many were left then; the same */
+    struct kl_map conditions;     /* see conditions.c; guarded by state_lock */
     _Atomic uint64_t published, consumed, acknowledged; /* messages since the start */
 };
 
@@ -120,6 +121,23 @@ bool kl_topic__schema_of(
 /* Key and payload, written into `text`, which is empty. table: as kl_topic__schema has it, or NULL. */
 enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
     struct kl_arena *arena, struct kl_buf *text, struct kl_message *ret, struct kl_err *err);
+
+/* ---- conditions.c ---- */
+/* The condition of a source, bound to one version of its table. Immutable. */
+struct kl_topic__condition {
+    _Atomic unsigned refs;
+    struct kl_table *table; /* counted */
+    struct kl_arena arena;
+    struct kl_expr *expr;
+};
+/* Returns a shared condition or compiles a new one, counted. With `shares`, later calls find the new one. Returns NULL
+ * and sets err if the text does not fit the table. */
+struct kl_topic__condition *kl_topic__condition_get(
+    struct kl_topics *ts, struct kl_table *table, const char *text, bool shares, struct kl_err *err);
+/* Releases one reference. Accepts NULL. */
+void kl_topic__condition_unref(struct kl_topic__condition *c);
+/* Stops sharing all conditions. Those that are in use stay valid. */
+void kl_topic__conditions_clear(struct kl_topics *ts);
 
 /* ---- retention.c ---- */
 /* What a message's record begins with. KL_E_NOT_FOUND: it is gone. Without a lock. */

@@ -224,6 +224,7 @@ void kl_topics_close(struct kl_topics *ts) {
         kl_topic__state_unref(e->value);
     }
     kl_map_deinit(&ts->states);
+    kl_topic__conditions_clear(ts);
     pthread_mutex_destroy(&ts->publish_lock);
     pthread_mutex_destroy(&ts->state_lock);
     free(ts);

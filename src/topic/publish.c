@@ -17,8 +17,8 @@ struct route {
     struct kl_topic *topic; /* counted */
     struct kl_table *table; /* counted */
     const struct kl_topic_source *source;
-    struct kl_expr *filter;
-    uint64_t hash; /* of the condition and the table version that it is bound to */
+    struct kl_topic__condition *filter; /* counted; NULL: every row passes */
+    uint64_t hash;                      /* of the condition and the table version that it is bound to */
 };
 /* The results of conditions for one row. Equal hashes mean equal results, whichever catalog they were compiled from. */
 struct kl_verdicts {
@@ -30,7 +30,6 @@ struct kl_publisher {
     struct kl_topics *ts;
     struct route *routes; /* by table id */
     size_t n_routes, cap_routes;
-    struct kl_arena filters; /* of routes */
     struct kl_map loaded;    /* id and version of the tables of kl_publisher_load */
     struct kl_topic_op *ops; /* their texts are in `texts` */
     size_t n_ops, cap_ops;
@@ -46,7 +45,6 @@ struct kl_publisher {
 struct kl_publisher *kl_publisher_new(struct kl_topics *ts) {
     struct kl_publisher *p = kl_xcalloc(1, sizeof(*p));
     p->ts = ts;
-    kl_arena_init(&p->filters, 0);
     kl_arena_init(&p->texts, (size_t)256 << 20);
     kl_arena_init(&p->row, 0);
     kl_buf_init(&p->record, (size_t)64 << 20);
@@ -57,9 +55,9 @@ static void clear_routes(struct kl_publisher *p) {
     for (size_t i = 0; i < p->n_routes; i++) {
         kl_topic_unref(p->routes[i].topic);
         kl_table_unref(p->routes[i].table);
+        kl_topic__condition_unref(p->routes[i].filter);
     }
     p->n_routes = 0;
-    kl_arena_reset(&p->filters);
 }
 
 void kl_publisher_free(struct kl_publisher *p) {
@@ -70,7 +68,6 @@ void kl_publisher_free(struct kl_publisher *p) {
     kl_publisher_cut(p, 0);
     clear_routes(p);
     kl_map_deinit(&p->loaded);
-    kl_arena_deinit(&p->filters);
     kl_arena_deinit(&p->texts);
     kl_arena_deinit(&p->row);
     kl_buf_deinit(&p->record);
@@ -100,14 +97,12 @@ static void add_routes(struct kl_publisher *p, struct kl_cat *cat, const struct 
             struct kl_err err;
             if (s->filter) {
                 r.hash = XXH3_64bits_withSeed(s->filter, strlen(s->filter), table->version);
+                r.filter = kl_topic__condition_get(p->ts, table, s->filter, only == NULL, &err);
             }
-            if (s->filter && kl_sql_bind_check(table, kl_slice_str(s->filter), &p->filters, &r.filter, &err) != KL_OK) {
-                if (only == NULL) {
-                    kl_log_warn("topic",
-                        "the condition of a source of %.*s no longer fits table %.*s, every row becomes a message: %s",
-                        KL_FMT(t->qualified), KL_FMT(table->qualified), err.msg);
-                }
-                r.filter = NULL;
+            if (s->filter && r.filter == NULL && only == NULL) {
+                kl_log_warn("topic",
+                    "the condition of a source of %.*s no longer fits table %.*s, every row becomes a message: %s",
+                    KL_FMT(t->qualified), KL_FMT(table->qualified), err.msg);
             }
             kl_topic_ref(t);
             kl_table_ref(table);
@@ -123,6 +118,7 @@ static void add_routes(struct kl_publisher *p, struct kl_cat *cat, const struct 
 void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat) {
     clear_routes(p);
     kl_topic__wake_dropped(p->ts, cat);
+    kl_topic__conditions_clear(p->ts);
     add_routes(p, cat, NULL);
 }
 
@@ -175,7 +171,7 @@ static bool evaluate(struct kl_publisher *p, const struct route *r, const struct
         rc = kl_table_get(r->table, &view, (unsigned)i, &p->row, &vals[i]);
     }
     struct kl_eval ev = {.row = vals, .arena = &p->row, .now_us = kl_clock_wall_us(), .steps = steps};
-    return rc != KL_OK || kl_expr_test_row(r->filter, &ev, &chosen, &err) != KL_OK || chosen;
+    return rc != KL_OK || kl_expr_test_row(r->filter->expr, &ev, &chosen, &err) != KL_OK || chosen;
 }
 
 /* A STREAM row that replaces an older one of the same key counts as inserted. */

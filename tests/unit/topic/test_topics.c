@@ -1,7 +1,7 @@
 /* A topic from a table's rows to its consumers, over a real store: what is chosen, in which order, what a restart and a
  * dropped table leave. */
 #include "../catalog/helper.h"
-#include "topic/topic.h"
+#include "topic/internal.h"
 
 static struct kl_topics *topics;
 static struct kl_publisher *publisher;
@@ -173,6 +173,40 @@ static void a_row_becomes_a_message(void **state) {
         "0:2:1 delete bob 7 {\"id\":\"7\"}\n");
     assert_true(c.began);
     assert_int_equal(c.next_offset, 3);
+}
+
+static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **state) {
+    (void)state;
+    uint32_t id;
+    const char *text = "body <> 'no'";
+    make_ns("app");
+    make_table("app", "notes", &id);
+    make_topic("events", 1);
+    add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .filter = text});
+    struct kl_table *t = get_table("app", "notes");
+    struct kl_topic__condition *shared = kl_topic__condition_get(topics, t, text, false, &world.err);
+    unsigned refs = shared->refs;
+    struct kl_publisher *transaction = kl_publisher_new(topics);
+    struct kl_cat *cat = kl_catalog_acquire(world.catalog);
+    kl_publisher_load(transaction, cat, t);
+    kl_cat_release(cat);
+    assert_int_equal(shared->refs, refs + 1);
+    kl_topic__condition_unref(shared);
+
+    refresh_sources(); /* the transaction now has the only reference */
+    struct kl_buf bytes = {0};
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_change c = {.op = KL_CHANGE_INSERT, .table = t, .user = KL_S("ann"), .seq = ++next_seq};
+    c.new_row = row(t, 1, "no", &bytes);
+    OK(kl_publisher_test(transaction, &c, &arena, NULL, &world.err));
+    assert_non_null(c.verdicts);
+    commit_changes(&c, 1);
+    assert_int_equal(kl_topics_counts(topics).published, 0);
+    kl_publisher_free(transaction);
+    kl_arena_deinit(&arena);
+    kl_buf_deinit(&bytes);
+    kl_table_unref(t);
 }
 
 static void what_is_acknowledged_does_not_come_again(void **state) {
@@ -688,6 +722,7 @@ static void bad_input_is_an_error(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_row_becomes_a_message, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_transaction_reuses_the_conditions_that_a_writer_compiled, setup, teardown),
         cmocka_unit_test_setup_teardown(what_is_acknowledged_does_not_come_again, setup, teardown),
         cmocka_unit_test_setup_teardown(messages_outlive_their_table, setup, teardown),
         cmocka_unit_test_setup_teardown(one_users_messages_stay_in_order, setup, teardown),
