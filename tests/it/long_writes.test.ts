@@ -158,6 +158,8 @@ test('a STREAM table says that an expression takes too long', async () => {
   await root.fail(
     `DELETE FROM w.ev WHERE t <> '' RETURNING ${costly}`, undefined, /takes too long for a write to a STREAM table/);
   assert.equal(await root.value('SELECT COUNT(*) FROM w.ev'), '1');
+  const error = await root.fail(`DELETE FROM w.ev WHERE ${costly}`, undefined, /takes too long/);
+  assert.match(error.hint!, /WHERE/);
 });
 
 test('what was being written for a user who is erased does not reach the next one of that name', async () => {

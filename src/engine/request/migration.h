@@ -4,9 +4,9 @@
 
 #include "engine/request/run.h"
 
-/* Records how the statement uses USER tables in r->open, if that is not NULL. Returns KL_E_EXEC if this makes the
- * transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs and
- * while the workspace is paused. */
+/* Records how the statement uses USER tables in r->open, if that is not NULL. Returns KL_E_UNSUPPORTED if this makes
+ * the transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs
+ * and while the workspace is paused. */
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 
 /* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table. */

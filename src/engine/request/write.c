@@ -213,9 +213,9 @@ static void write_done(struct kl_task *t) {
     r->err->position = 0;
     if (r->rc == KL_E_COSTLY) {
         r->rc = kl_fail(r->err, KL_E_EXEC,
-            "an expression takes too long for a write to a STREAM table, where others wait for it; "
-            "simplify its CHECK, RETURNING or topic conditions, write shorter values, or let a query make them: INSERT "
-            ".. SELECT");
+            "an expression takes too long for a write to a STREAM table, because other writes wait for it");
+        kl_err_hint(r->err, "Simplify the WHERE, CHECK, RETURNING or topic conditions, use IN instead of many ORs, or "
+                            "compute the values with INSERT ... SELECT.");
     }
     end_write(r);
 }
