@@ -80,6 +80,9 @@ test('every kind of write is limited, and a rejected one writes nothing', async 
     await ann.fail(sql, QUOTA);
   }
   await root.fail(`EXECUTE AS USER 'ann' (${insert('notes', 2, 60)})`, QUOTA);
+  const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY notes FROM STDIN`,
+    { method: 'POST', headers: bearer(ann.token), body: `2\t${'x'.repeat(60_000)}\n` });
+  assert.match(await copied.text(), /QUOTA_EXCEEDED/);
   for (const into of ['docs', 'gallery']) {
     await refused(QUOTA, /quota/, ann, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(60_000) });
   }
@@ -98,6 +101,19 @@ test('an agent has the quota of its user, and its history counts', async () => {
   await agent.ok('write', write(1));
   const { structured } = await agent.call('write', write(2));
   assert.deepEqual([structured.error, await kb(amy, 'history_bytes')], [QUOTA, 30]);
+});
+
+test('UNDO may exceed the limit, but a loop of DELETE and UNDO is bounded', async () => {
+  const bea = await limited('bea');
+  const agent = await Agent.create(bea);
+  const remove = async () => (await agent.write('DELETE FROM notes WHERE id = 1', 'test')).change_id;
+  await bea.ok(insert('notes', 1, 90));
+  for (let round = 1; round <= 3; round++) {
+    await bea.ok(`UNDO ${await remove()}`);
+    assert.deepEqual([await kb(bea, 'row_bytes'), await kb(bea, 'history_bytes')], [90, 180 * round]);
+  }
+  await bea.fail(insert('notes', 2, 1), QUOTA);
+  await bea.fail(`UNDO ${await remove()}`, QUOTA);
 });
 
 test('concurrent writes cannot exceed the limit together', async () => {
@@ -168,11 +184,10 @@ test('usage follows DROP TABLE, a restore and an erasure', async () => {
   assert.equal(await bytes(await limited('finn')), 0);
 });
 
-test('history and SHARED rows count until they expire, and UNDO is limited too', async () => {
+test('history and SHARED rows count until they expire', async () => {
   const gus = await limited('gus');
   await gus.all(`${insert('drafts', 1, 30)}; ${insert('board', 3, 10)}; DELETE FROM drafts WHERE id = 1`);
   assert.deepEqual([await kb(gus, 'history_bytes'), await kb(gus, 'shared_bytes')], [60, 10]);
-  await gus.fail(`UNDO ${await gus.value('SELECT max(change_id) FROM system.changes')}`, QUOTA);
   const usedAfter = async (hours: number) => {
     clock.set(hours);
     return await kb(await server.login('gus'));

@@ -89,7 +89,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     size_t n_given = x->given != NULL ? x->given->n : x->bound->n_rows;
     KL_TRY(kl__dml_check_length(w, t, n_given, bytes_of_values(x->bound)));
     if (kl_table_is_stored(t)) {
-        KL_TRY(kl__quota_begin(w, x->ctx->session, adds, x->ctx->until.cancelled, err));
+        KL_TRY(
+            kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));
     }
     /* Rows of a STREAM table cannot be taken back, so they count first. Others count after their cascades. */
     struct kl_allowance *allowance = x->ctx->session->allowance;

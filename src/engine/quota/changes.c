@@ -6,7 +6,8 @@
 #include "engine/history/history.h"
 #include "engine/quota/ledger.h"
 
-#define MERGE_WINDOW 8 /* deltas that are searched for the same table; cascades alternate between a few */
+#define MERGE_WINDOW 8   /* deltas that are searched for the same table; cascades alternate between a few */
+#define UNDO_ALLOWANCE 2 /* times the limit */
 
 /* The net change of one user's usage in one table. */
 struct kl__quota_delta {
@@ -47,8 +48,14 @@ static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice use
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
 }
 
-enum kl_rc kl__quota_begin(
-    struct kl__writer *w, const struct kl_session *s, bool adds, const _Atomic bool *cancelled, struct kl_err *err) {
+/* Returns true if an UNDO may exceed the limit. A DELETE may too, and both add history, so repeating them would fill
+ * the disk without this bound. Rows that earlier undos have brought back do not use up the allowance. */
+static bool has_undo_allowance(const struct kl__usage *usage, uint64_t limit) {
+    return usage->undo_history <= UNDO_ALLOWANCE * limit + usage->rows + usage->shared;
+}
+
+enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enum kl__quota_write kind,
+    const _Atomic bool *cancelled, struct kl_err *err) {
     struct kl__quota_changes *q = &w->quota;
     struct account a;
     uint64_t stamp;
@@ -61,16 +68,18 @@ enum kl_rc kl__quota_begin(
     if (rc == KL_OK) {
         /* Restores, erasures and ALTER TABLE write as their user, but with the role system. */
         bool is_limited = a.limit > 0 && s->role != KL_ROLE_SYSTEM;
+        bool adds = is_limited && kind != KL__QUOTA_DELETE;
         struct kl__usage usage = {0};
         kl__ledger_sum(&a.own, &usage);
         kl__ledger_sum(&a.shared, &usage);
         q->is_tracked = a.limit > 0 || a.own.exists;
-        q->is_enforced = is_limited && adds;
+        q->is_undo = kind == KL__QUOTA_UNDO;
+        q->is_enforced = adds && !(q->is_undo && has_undo_allowance(&usage, a.limit));
         q->tombstone_space = is_limited ? (int64_t)a.limit - (int64_t)usage.deleted : INT64_MAX;
         if (!q->is_tracked) {
             *slot = stamp;
         }
-        if (q->is_enforced && kl__ledger_is_incomplete(&a.own, a.limit)) {
+        if (adds && kl__ledger_is_incomplete(&a.own, a.limit)) {
             rc = kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, s->user, cancelled, err) : KL_E_COSTLY;
         }
     }
@@ -112,7 +121,9 @@ enum kl_rc kl__quota_note_row(
         .is_shared = c->table->type == KL_TABLE_SHARED,
         .is_enforced = w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
         .bytes[KL__USAGE_ROWS] = after - before};
-    if (kl__keeps_history(c->table, s) && s->role != KL_ROLE_SYSTEM) {
+    if (w->quota.is_undo) { /* an undo keeps history in every table */
+        d.bytes[KL__USAGE_UNDO_HISTORY] = before + after;
+    } else if (kl__keeps_history(c->table, s) && s->role != KL_ROLE_SYSTEM) {
         d.bytes[s->agent != NULL ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY] = before + after;
     }
     return add_delta(w, &d, err);

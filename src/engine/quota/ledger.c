@@ -56,6 +56,7 @@ static int64_t lifetime_s(const struct kl__ledger *l, uint32_t table, enum kl__u
     case KL__USAGE_HISTORY:
         return t->options.history_seconds > 0 ? (int64_t)t->options.history_seconds : EXPIRED;
     case KL__USAGE_AGENT_HISTORY:
+    case KL__USAGE_UNDO_HISTORY:
         return KL_MAX((int64_t)t->options.history_seconds, (int64_t)KL__AGENT_HISTORY_SECONDS);
     case KL__USAGE_DELETED:
         return kl_table_retention_ms(t) / 1000;
@@ -99,10 +100,13 @@ void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage) {
         [KL__USAGE_HISTORY] = &usage->history,
         [KL__USAGE_AGENT_HISTORY] = &usage->history,
         [KL__USAGE_DELETED] = &usage->deleted,
+        [KL__USAGE_UNDO_HISTORY] = &usage->history,
     };
     for (size_t i = 0; i < l->n; i++) {
-        if (counts(l, &l->entries[i])) {
-            *sums[l->entries[i].kind] += l->entries[i].bytes;
+        const struct kl__ledger_entry *en = &l->entries[i];
+        if (counts(l, en)) {
+            *sums[en->kind] += en->bytes;
+            usage->undo_history += en->kind == KL__USAGE_UNDO_HISTORY ? en->bytes : 0;
         }
     }
 }

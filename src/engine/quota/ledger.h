@@ -15,6 +15,7 @@ enum kl__usage_kind {
     KL__USAGE_HISTORY,       /* expires with the table's HISTORY */
     KL__USAGE_AGENT_HISTORY, /* is kept for at least KL__AGENT_HISTORY_SECONDS */
     KL__USAGE_DELETED,       /* expires with the table's DELETED_RETENTION_HOURS */
+    KL__USAGE_UNDO_HISTORY,  /* is kept as long as KL__USAGE_AGENT_HISTORY */
     KL__USAGE_KINDS
 };
 /* Rows of a SHARED table do not record who wrote them, so another user's DELETE cannot release their bytes. */

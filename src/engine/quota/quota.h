@@ -26,6 +26,7 @@ uint64_t kl__quota_limit(const struct kl_engine *e, const struct kl_user *u);
 /* Bytes, by the columns of system.quotas. */
 struct kl__usage {
     uint64_t rows, shared, history, streams, files, deleted;
+    uint64_t undo_history; /* the part of `history` that UNDO has written */
 };
 /* Returns the bytes that count towards `limit`. Deleted rows count only beyond an allowance. */
 uint64_t kl__usage_total(const struct kl__usage *u, uint64_t limit);
@@ -39,10 +40,15 @@ enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err);
 
 /* ---- statements (changes.c); w is a writer, or that of a workspace ---- */
-/* Starts a statement that writes stored rows. If `adds` is false, the statement deletes, and is never rejected. On a
- * writer, returns KL_E_COSTLY if the user's rows have to be measured first, which a workspace does in this call. */
-enum kl_rc kl__quota_begin(
-    struct kl__writer *w, const struct kl_session *s, bool adds, const _Atomic bool *cancelled, struct kl_err *err);
+enum kl__quota_write {
+    KL__QUOTA_DELETE, /* is never rejected */
+    KL__QUOTA_ADD,    /* INSERT or UPDATE */
+    KL__QUOTA_UNDO    /* may exceed the limit, unless earlier undos have used up their allowance */
+};
+/* Starts a statement that writes stored rows. On a writer, returns KL_E_COSTLY if the user's rows have to be measured
+ * first, which a workspace does in this call. */
+enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enum kl__quota_write kind,
+    const _Atomic bool *cancelled, struct kl_err *err);
 /* Counts a changed row of that statement, with its history. */
 enum kl_rc kl__quota_note_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err);

@@ -83,7 +83,7 @@ struct kl__quota_changes {
     size_t n, cap;
     size_t n_saved; /* a savepoint depends on the first n_saved, so they no longer change */
     /* set for each statement by kl__quota_begin: */
-    bool is_tracked, is_enforced;
+    bool is_tracked, is_enforced, is_undo;
     int64_t tombstone_space; /* bytes of deleted rows that may still be kept whole */
 };
 struct kl__writer {

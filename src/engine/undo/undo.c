@@ -307,7 +307,7 @@ enum kl_rc kl__undo(
     kl_arena_init(&u.arena, ARENA_BYTES);
     u.arena.charge = w->scratch.charge;
     call->ctx->steps = kl_steps_until(call->ctx->until);
-    enum kl_rc rc = kl__quota_begin(w, call->ctx->session, true, call->ctx->until.cancelled, err);
+    enum kl_rc rc = kl__quota_begin(w, call->ctx->session, KL__QUOTA_UNDO, call->ctx->until.cancelled, err);
     rc = rc == KL_OK ? kl__undo_each_change(&u, gather_change) : rc;
     rc = rc == KL_OK ? decide_rows(&u) : rc;
     rc = rc == KL_OK ? kl__undo_write_rows(&u) : rc;
