@@ -184,6 +184,27 @@ test('usage follows DROP TABLE, a restore and an erasure', async () => {
   assert.equal(await bytes(await limited('finn')), 0);
 });
 
+test('restored rows, history and streams count, even if the user had nothing left in the tables', async () => {
+  const fay = await limited('fay');
+  const streams = new Streams(server, fay.token);
+  const usage = () => fay.rows('SELECT row_bytes, history_bytes, stream_bytes FROM system.quotas');
+  await root.all(`CREATE NAMESPACE kept; ${table('kept.a', "TYPE = 'USER', HISTORY = '1 day'")}`);
+  await fay.ok(insert('kept.a', 1, 30));
+  await streams.create('log', 'x'.repeat(20_000));
+  const expected = await usage();
+  await runJob("BACKUP USER 'fay' TO 'backups/fay'");
+  for (const restore of ['TABLE kept.a', "USER 'fay'"]) {
+    await root.ok('DROP TABLE kept.a');
+    await fay.all(`${insert('notes', 1, 1)}; DELETE FROM notes WHERE id = 1`);
+    if (restore.startsWith('USER')) {
+      await streams.expect(204, 'DELETE', 'log');
+    }
+    await runJob(`RESTORE ${restore} FROM 'backups/fay'`);
+    await fay.fail(insert('notes', 1, 30), QUOTA);
+    assert.deepEqual(await usage(), expected);
+  }
+});
+
 test('history and SHARED rows count until they expire', async () => {
   const gus = await limited('gus');
   await gus.all(`${insert('drafts', 1, 30)}; ${insert('board', 3, 10)}; DELETE FROM drafts WHERE id = 1`);

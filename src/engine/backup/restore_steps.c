@@ -5,6 +5,7 @@
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
 #include "engine/history/history.h"
+#include "engine/quota/quota.h"
 #include "engine/users/erasure.h"
 
 #include <stdio.h>
@@ -223,6 +224,44 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
 
 /* ---- show ---- */
 
+struct usage_reset {
+    const struct kl__restore_run *run;
+    struct kl__restore_out *out;
+};
+
+static enum kl_rc delete_ledger(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    const struct usage_reset *r = ctx;
+    struct kl_key key;
+    if (scope->kind != KL_SCOPE_USER || !kl__restore_has_user(r->run, scope->user)) {
+        return KL_OK;
+    }
+    kl__quota_ledger_key(scope, &key);
+    const struct kl_op op = {.kind = KL_OP_DELETE, .cf = KL_CF_DEAD, .key = kl_key_view(&key)};
+    KL_TRY(kl__restore_out_add(r->out, scope->shard, &op, err));
+    return kl__restore_out_is_full(r->out) ? kl__restore_out_commit(r->out, err) : KL_OK;
+}
+
+/* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error
+ * is only logged, because the tables are visible already. */
+static void reset_usage(const struct kl__restore_run *run) {
+    struct usage_reset r = {run, kl__restore_out_new(run->engine)};
+    struct kl_err err = {0};
+    if (kl__each_in(run->engine, KL_CF_DEAD, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
+        kl__restore_out_commit(r.out, &err) != KL_OK) {
+        kl_log_warn("backup", "storage quotas may not count the restored data: %s", err.msg);
+    }
+    kl__restore_out_free(r.out);
+}
+
+static bool shows_user_table(const struct kl__restore_run *run) {
+    for (size_t i = 0; i < run->n_tables; i++) {
+        if (run->tables[i].table->type == KL_TABLE_USER && !run->tables[i].in_place) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__restore_show(struct kl__restore_run *run, enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err),
     bool pause, struct kl_err *err) {
     if (!kl__job_last_step(run->job)) {
@@ -230,6 +269,9 @@ enum kl_rc kl__restore_show(struct kl__restore_run *run, enum kl_rc (*op)(struct
     }
     KL_TRY(change_catalog(run, op, pause, err));
     run->shown = true;
+    if (shows_user_table(run)) {
+        reset_usage(run);
+    }
     return KL_OK;
 }
 
@@ -349,6 +391,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     kl_arena_init(&run->arena, TEXT_BYTES);
     kl__backup_stage(e, kl__job_id(job), stage);
     enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
+    if (run->was_done) { /* the earlier run may have ended right after its commit */
+        reset_usage(run);
+    }
     if (rc == KL_OK && (!run->was_done || run->continues)) {
         rc = open_backup(run, stage, err);
         rc = rc == KL_OK ? steps(run, err) : rc;

@@ -111,25 +111,16 @@ void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage) {
     }
 }
 
-static bool is_of_dropped_table(const struct kl__ledger *l, const struct kl__ledger_entry *en) {
-    return en->bytes > 0 && kl_cat_table_by_id(l->cat, en->table) == NULL;
-}
-
-bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
-    for (size_t i = 0; i < l->n; i++) {
-        if (is_of_dropped_table(l, &l->entries[i])) {
-            return true;
-        }
-    }
-    return l->measured_for != limit;
-}
-
 /* ---- records ---- */
+
+void kl__quota_ledger_key(const struct kl_scope *scope, struct kl_key *ret) {
+    kl_key_pk(ret, scope, KL_USAGE_ID, KL_S("u"));
+}
 
 uint16_t kl__ledger_key(const struct kl__ledger *l, struct kl_key *ret) {
     if (!l->is_shared) {
         const struct kl_scope scope = kl__user_scope(l->engine, l->user);
-        kl_key_pk(ret, &scope, KL_USAGE_ID, KL_S("u"));
+        kl__quota_ledger_key(&scope, ret);
         return scope.shard;
     }
     unsigned char digest[SHA256_DIGEST_LENGTH]; /* an erasure does not scrub the keys of the shared scope */
@@ -198,8 +189,7 @@ void kl__ledger_write(const struct kl__ledger *l) {
     kl_buf_varint(&record, l->measured_for);
     for (size_t i = 0; i < l->n; i++) {
         const struct kl__ledger_entry *en = &l->entries[i];
-        /* The entry of a dropped USER table stays until the next measurement, which it triggers. */
-        if (counts(l, en) || (!l->is_shared && is_of_dropped_table(l, en))) {
+        if (counts(l, en)) {
             kl_buf_varint(&record, en->table);
             kl_buf_u8(&record, (uint8_t)en->kind);
             kl_buf_varint(&record, (uint64_t)en->first_s);

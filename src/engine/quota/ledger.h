@@ -55,9 +55,10 @@ void kl__ledger_write(const struct kl__ledger *l);
 void kl__ledger_add(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, int64_t bytes);
 /* Adds the entries that still count to `usage`. */
 void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage);
-/* Returns true if rows have to be measured: the limit has changed, or a table is gone, which a restore may have
- * replaced. */
-bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit);
+/* Returns true if the user's data has to be measured, because the ledger is new or the limit has changed. */
+static inline bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
+    return l->measured_for != limit;
+}
 
 /* Returns the bytes that a stored row or tombstone counts for; 0 for an empty slice. */
 int64_t kl__row_cost(struct kl_slice row);

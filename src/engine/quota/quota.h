@@ -30,14 +30,18 @@ struct kl__usage {
 };
 /* Returns the bytes that count towards `limit`. Deleted rows count only beyond an allowance. */
 uint64_t kl__usage_total(const struct kl__usage *u, uint64_t limit);
-/* Returns a user's committed usage, and measures what the ledger lacks. May block: not on a loop or a writer. `until`
- * may be NULL. */
+/* Returns a user's committed usage, which it measures if the ledger is incomplete. May block: not on a loop or a
+ * writer. `until` may be NULL. */
 enum kl_rc kl__quota_usage(
     struct kl_engine *e, struct kl_slice user, const struct kl_until *until, struct kl__usage *ret, struct kl_err *err);
-/* Measures and stores what the ledger of a limited user lacks, before a write that adds data. Waits for the writer: not
+/* Completes the ledger of a limited user by a measurement, before a write that adds data. Waits for the writer: not
  * on a loop or a writer. */
 enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err);
+
+/* Builds the key, in the dead family, of the ledger in a user's scope. A restore deletes that key, so that the user's
+ * data is measured again. */
+void kl__quota_ledger_key(const struct kl_scope *scope, struct kl_key *ret);
 
 /* ---- statements (changes.c); w is a writer, or that of a workspace ---- */
 enum kl__quota_write {

@@ -1,8 +1,9 @@
-/* Limits, totals, and the measurement of rows that were written while their user had no quota.
+/* Limits, totals, and the measurement of data that was restored, or written while its user had no quota.
  *
  * A measurement reads one user's partitions in the query pool, before that user's next write. It never delays other
  * users. Writes that add data wait for it, so only a concurrent DELETE can make its result too high. */
 #include "base/format.h"
+#include "engine/history/history.h"
 #include "engine/quota/ledger.h"
 #include "engine/scan/user_records.h"
 
@@ -10,7 +11,8 @@
 
 /* Deleted rows may take the limit plus this much before they count. Shortened tombstones use this part. */
 #define DELETED_MARGIN_BYTES ((uint64_t)64 << 20)
-#define CHECK_EVERY 1024 /* rows between two checks for cancellation */
+#define CHANGE_BYTES ((size_t)64 << 20) /* for the record of one change */
+#define CHECK_EVERY 1024                /* rows between two checks for cancellation */
 
 struct kl__quotas *kl__quotas_new(kl__stream_bytes *stream_bytes) {
     struct kl__quotas *q = kl_xcalloc(1, sizeof(*q));
@@ -108,45 +110,79 @@ static enum kl_rc measure_table(
     return kl_iter_end(it, rc, err);
 }
 
-static bool is_measurable(const struct kl__ledger_entry *en) {
-    return en->kind == KL__USAGE_ROWS || en->kind == KL__USAGE_FILES;
+struct history_sum {
+    struct kl__ledger *found;
+    const struct kl_until *until;
+    enum kl__usage_kind kind;
+};
+
+static enum kl_rc add_changed_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
+    const struct history_sum *sum = ctx;
+    kl__ledger_add(sum->found, row->table->id, sum->kind, kl__row_cost(row->before) + kl__row_cost(row->after));
+    return kl_until_check(sum->until, err);
 }
 
-static bool has_table(const struct kl__ledger *l, uint32_t table) {
-    for (size_t i = 0; i < l->n; i++) {
-        if (l->entries[i].table == table && l->entries[i].bytes > 0 && is_measurable(&l->entries[i])) {
-            return true;
-        }
+/* Adds the rows of one change to `found`, at the time of that change. */
+static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_reader *h,
+    const struct kl__change_record *c, const struct kl_until *until, struct kl_err *err) {
+    struct history_sum sum = {found, until, c->of_all_tables ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY};
+    int64_t now_s = found->now_s;
+    if (c->is_undo) {
+        sum.kind = KL__USAGE_UNDO_HISTORY;
     }
-    return false;
-}
-
-/* Measures into `found` the tables that `own` lacks, or all tables if the limit has changed. */
-static enum kl_rc measure_missing(const struct kl__ledger *own, uint64_t limit, const struct kl_until *until,
-    struct kl__ledger *found, struct kl_err *err) {
-    found->measured_for = limit;
-    for (size_t i = 0; i < kl_cat_n_tables(own->cat); i++) {
-        struct kl_table *t = kl_cat_table_at(own->cat, i);
-        if (t->type == KL_TABLE_USER && (own->measured_for != limit || !has_table(own, t->id))) {
-            KL_TRY(measure_table(found, t, until, err));
-        }
+    found->now_s = c->at_us / KL_US_PER_SEC;
+    enum kl_rc rc = kl__change_rows(h, c, add_changed_row, &sum, err);
+    found->now_s = now_s;
+    if (rc != KL_E_EXEC) {
+        return rc;
     }
+    kl_err_clear(err); /* a part of the change has expired */
     return KL_OK;
 }
 
-/* Completes `own` with a measurement, and clears its entries of dropped tables. */
-static void merge_measured(struct kl__ledger *own, const struct kl__ledger *found) {
-    for (size_t i = 0; i < own->n; i++) {
-        struct kl__ledger_entry *en = &own->entries[i];
-        bool is_replaced =
-            is_measurable(en) && (own->measured_for != found->measured_for || has_table(found, en->table));
-        if (is_replaced || kl_cat_table_by_id(own->cat, en->table) == NULL) {
-            en->bytes = 0;
+/* Adds the history of the user's USER tables to `found`. */
+static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_until *until, struct kl_err *err) {
+    struct kl_engine *e = found->engine;
+    struct kl__history_reader h = {
+        .engine = e, .cat = found->cat, .scope = kl__user_scope(e, found->user), .snap = kl_snapshot_take(e->o.store)};
+    struct kl__change_record c = {0};
+    struct kl_arena arena;
+    enum kl_rc rc = KL_OK;
+    kl_arena_init(&arena, CHANGE_BYTES);
+    while (rc == KL_OK && (rc = kl__change_next(&h, c.id, &arena, &c, err)) == KL_OK) {
+        rc = measure_change(found, &h, &c, until, err);
+        kl_arena_reset(&arena);
+    }
+    kl_arena_deinit(&arena);
+    kl__history_reader_deinit(&h);
+    kl_snapshot_release(e->o.store, h.snap);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Measures the rows, files and history of all USER tables into `found`. */
+static enum kl_rc measure_all(struct kl__ledger *found, const struct kl_until *until, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_tables(found->cat); i++) {
+        struct kl_table *t = kl_cat_table_at(found->cat, i);
+        if (t->type == KL_TABLE_USER) {
+            KL_TRY(measure_table(found, t, until, err));
         }
     }
-    for (size_t i = 0; i < found->n; i++) {
-        kl__ledger_add(own, found->entries[i].table, found->entries[i].kind, (int64_t)found->entries[i].bytes);
+    return measure_history(found, until, err);
+}
+
+/* Replaces the entries of `own` with a measurement, except those of deleted rows, which are not measured. */
+static void merge_measured(struct kl__ledger *own, const struct kl__ledger *found) {
+    size_t n = 0;
+    for (size_t i = 0; i < own->n; i++) {
+        if (own->entries[i].kind == KL__USAGE_DELETED) {
+            own->entries[n++] = own->entries[i];
+        }
     }
+    KL_GROW(own->entries, own->cap, n + found->n);
+    for (size_t i = 0; i < found->n; i++) {
+        own->entries[n++] = found->entries[i];
+    }
+    own->n = n;
     own->measured_for = found->measured_for;
 }
 
@@ -158,7 +194,7 @@ struct measurement {
     int64_t begun_ns;
 };
 
-/* Reads the ledger and measures what it lacks. The caller calls measurement_deinit, also after an error. */
+/* Reads the ledger, and measures if it is incomplete. The caller calls measurement_deinit, also after an error. */
 static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, struct kl_slice user,
     const struct kl_until *until, struct kl_err *err) {
     uint64_t limit;
@@ -170,7 +206,8 @@ static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, s
     if (limit == 0 || !kl__ledger_is_incomplete(&m->own, limit)) {
         return KL_OK;
     }
-    return measure_missing(&m->own, limit, until, &m->found, err);
+    m->found.measured_for = limit;
+    return measure_all(&m->found, until, err);
 }
 
 static void measurement_deinit(struct measurement *m) {
@@ -179,12 +216,23 @@ static void measurement_deinit(struct measurement *m) {
     kl_cat_release(m->cat);
 }
 
-/* Stores a measurement, unless a concurrent one has completed the ledger first. Runs on the writer. */
+/* Returns true if `now` has a USER table that the measurement has missed. A restore may have filled it. */
+static bool misses_table(const struct measurement *m, const struct kl_cat *now) {
+    for (size_t i = 0; i < kl_cat_n_tables(now); i++) {
+        const struct kl_table *t = kl_cat_table_at(now, i);
+        if (t->type == KL_TABLE_USER && kl_cat_table_by_id(m->cat, t->id) == NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Stores a measurement, unless it is out of date or a concurrent one was stored first. Runs on the writer. */
 static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct measurement *m = KL_CONTAINER_OF(c, struct measurement, awaited.cmd);
     struct kl__ledger own;
     (void)s;
-    if (kl__is_erased_since(w->engine, m->own.user, m->begun_ns)) {
+    if (kl__is_erased_since(w->engine, m->own.user, m->begun_ns) || misses_table(m, w->cat)) {
         return KL_OK;
     }
     kl__ledger_init(&own, w->engine, w->cat, m->own.user, false);
