@@ -38,6 +38,10 @@ test('the address of an account follows the newest token that has a verified one
   socket.drop();
 });
 
+test('an account that is created at its first login has the storage quota of a sign-up', async () => {
+  assert.deepEqual(await as('dora').rows('SELECT limit_bytes FROM system.quotas'), [[String(1 << 30)]]);
+});
+
 test('client_id is the audience of a token without aud, and of no other', async () => {
   const status = async (claims: object) =>
     (await as('ben', { aud: undefined, token_use: 'access', ...claims }).sql('SELECT 1')).http;

@@ -48,6 +48,7 @@ static enum kl_rc answer_provision(
     struct provision p = {
         .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
     struct kl_reader r;
+    p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS; /* as with a sign-up, anyone may cause such an account */
     kl_reader_init(&r, question);
     p.user.id = kl_read_lstr(&r);
     p.user.email = kl_read_lstr(&r);
