@@ -47,6 +47,38 @@ static void put_users(struct kl_dump *d) {
     }
 }
 
+static bool has_quotas(const struct kl_dump *d) {
+    size_t i;
+    json_t *row;
+    KL_DUMP_EACH_ROW(&d->tables, i, row) {
+        if (strcmp(kl_dump__text(&d->tables, row, "namespace_id"), "system") == 0 &&
+            strcmp(kl_dump__text(&d->tables, row, "table_name"), "quotas") == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Writes the storage limits, unless the server is too old to have any. A default limit is written too, because CREATE
+ * USER would give the account none. The limits follow the rows, because a user may be above the limit. */
+static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    size_t i;
+    json_t *row;
+    if (!has_quotas(d)) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_dump__ask(
+        d->cli, "SELECT user_id, limit_bytes::TEXT AS bytes FROM system.quotas ORDER BY user_id", &reply, err);
+    KL_DUMP_EACH_ROW(&reply, i, row) {
+        kl_buf_puts(&d->out, i == 0 ? "\nALTER USER " : "ALTER USER ");
+        kl_text_to_sql(kl_slice_str(kl_dump__text(&reply, row, "user_id")), &d->out);
+        kl_buf_printf(&d->out, " SET STORAGE LIMIT %s;\n", kl_dump__text(&reply, row, "bytes"));
+    }
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
 /* ---- rows ---- */
 
 static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type) {
@@ -345,6 +377,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
     KL_TRY(put_queries(d, err));
+    KL_TRY(put_storage_limits(d, err));
     return kl_dump__flush(d, err);
 }
 

@@ -38,7 +38,7 @@ test('a dump runs on an empty server, and that one has the same dump', async () 
     ALTER TOPIC d.work ADD SOURCE d.own ON INSERT WHERE word <> 'it''s' WITH (payload = 'key')`);
   const uma = await one.createUser('uma');
   await uma.all('INSERT INTO d.own SELECT n, $1 || n FROM generate_series(1, 1234) n', ["uma's "]);
-  await root.all("INSERT INTO d.own VALUES (7, 'mine')");
+  await root.all("INSERT INTO d.own VALUES (7, 'mine'); ALTER USER uma SET STORAGE LIMIT '1 kB'");
 
   kalam(one, 'dump', '-o', 'all.sql');
   const text = readFileSync(join(one.dir, 'all.sql'), 'utf8');
@@ -48,6 +48,7 @@ test('a dump runs on an empty server, and that one has the same dump', async () 
   await two.root().all("ALTER USER 'uma' SET PASSWORD 'Long-Enough-7!'");
   const again = await two.login('uma');
   assert.deepEqual(await again.rows('SELECT count(*), sum(n), min(word) FROM d.own'), [['1234', '761995', "uma's 1"]]);
+  assert.equal(await again.value('SELECT limit_bytes FROM system.quotas'), '1024');
   assert.deepEqual(await two.root().rows('SELECT * FROM d.a'), [[7]]);
   assert.equal(await two.root().value("SELECT messages FROM system.topics WHERE topic_id = 'd.work'"), '0');
 
