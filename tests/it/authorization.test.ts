@@ -75,6 +75,8 @@ const PROBES: Record<string, Probe[]> = {
     sql('DUCK', 'SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1'),
     sql('SUBSCRIBE', 'SUBSCRIBE TO app.notes'),
     sql('SHOW_STATS', 'SHOW STATS FOR TABLE app.archive'),
+    sql('SELECT', 'SELECT user_id, limit_bytes FROM system.quotas'),
+    sql('SELECT', `SELECT used_bytes FROM system.quotas WHERE user_id = '${VICTIM}'`),
   ],
   'Write own rows, and rows that policies allow': [
     sql('INSERT', `INSERT INTO app.notes (secret) VALUES (${GUESS} || '') ON CONFLICT DO NOTHING RETURNING id`),
@@ -238,6 +240,10 @@ const PROBES: Record<string, Probe[]> = {
   ],
   'Manage any account, session, live query, job or export': [
     sql('ALTER_USER', `ALTER USER '${VICTIM}' SET EMAIL '{n}@example.org'`),
+    sql('ALTER_USER', `ALTER USER '${VICTIM}' SET STORAGE LIMIT '2 GB'`),
+    sql('ALTER_USER', "ALTER USER 'acme-ann' SET STORAGE LIMIT NONE"),
+    sql('ALTER_USER', 'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE'),
+    sql('ALTER_USER', `ALTER USER CURRENT_USER STORAGE LIMIT NONE PASSWORD '${PASSWORD}' OLD PASSWORD '${PASSWORD}'`),
     sql('CREATE_USER', "CREATE USER 'acme-{n}' ROLE 'service'"),
     sql('RESTORE_USER', "RESTORE USER 'globex-{n}'", { given: `${account.given}; DROP USER 'globex-{n}'` }),
     sql('KILL_SESSION', "KILL SESSION '{session}'", { rejects: MISSING }),
@@ -258,7 +264,11 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', 'SHOW BACKUP SCHEDULES'),
     sql('RESTORE', "RESTORE DATABASE FROM '{dir}/missing'", { fails: MISSING }),
     sql('RESTORE_TABLE', `RESTORE TABLE app.notes FOR USER '${VICTIM}' FROM '{dir}/missing'`, { fails: MISSING }),
+    sql('RESTORE_TABLE', "RESTORE USER 'acme-%' FROM '{dir}/missing'", { fails: MISSING }),
+    sql('RESTORE_TABLE', "RESTORE USER '{me}' FROM '{dir}/missing'", { fails: MISSING }),
     sql('BACKUP', "BACKUP DATABASE TO '{dir}/{n}'"),
+    sql('BACKUP', "BACKUP USER 'acme-%' TO '{dir}/{n}'"),
+    sql('BACKUP', "BACKUP USER '{me}' TO '{dir}/{n}'"),
     sql('CLUSTER', 'CLUSTER SNAPSHOT'),
     sql('SELECT', 'EXPLAIN ANALYZE SELECT * FROM app.posts'),
     sql('SET', 'SET statement_timeout = 0'),
@@ -341,6 +351,7 @@ class World {
   /** Stores the canary in every kind of place that a user has. Only `rows` and `canary` differ between the worlds. */
   private async plant(canary: string, rows: number): Promise<void> {
     const victim = await this.server.createUser(VICTIM);
+    await this.root.ok(`ALTER USER '${VICTIM}' SET STORAGE LIMIT '1 GB'`);
     const series = `FROM generate_series(1, ${rows}) g(i)`;
     await victim.all(`INSERT INTO app.archive SELECT i, '${canary}' ${series};
       INSERT INTO app.posts (id, secret) SELECT i, '${canary}' ${series};
@@ -394,6 +405,7 @@ class World {
       ...['notes', 'archive', 'photos', 'typing'].map((table) => asVictim(`SELECT * FROM app.${table}`)),
       ...['posts', 'invoices'].map((table) => `SELECT * FROM app.${table} WHERE owner = '${VICTIM}'`),
       ...['streams', 'topic_queries'].map((table) => asVictim(`SELECT * FROM system.${table}`)),
+      asVictim('SELECT limit_bytes FROM system.quotas'),
       asVictim('SELECT session_id FROM system.sessions'),
       asVictim('SELECT token_id, max_writes FROM system.tokens'),
       `SELECT role, email, deleted_at FROM system.users WHERE user_id = '${VICTIM}'`,
