@@ -86,6 +86,18 @@ test('a tenant moves to another server without any data of others', async () => 
   await undoTidying(second, 'acme-2');
 });
 
+test('restoring an administrator ends the setup of a new server', async (t) => {
+  const fresh = await Server.start({ config: { 'auth.root_password': '' } });
+  t.after(() => fresh.stop());
+  const needsSetup = async () =>
+    (await (await fetch(`${fresh.url}/v1/api/auth/status`)).json() as { needs_setup: boolean }).needs_setup;
+  await first.createUser('admin', 'dba');
+  await run(first, `BACKUP USER 'admin' TO '${backups}/admin'`);
+  assert.equal(await needsSetup(), true);
+  await run(fresh, `RESTORE USER 'admin' FROM '${backups}/admin'`);
+  assert.equal(await needsSetup(), false);
+});
+
 test('a restore on another server brings back all of a user', async () => {
   await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
   assert.deepEqual(await stateOf(second, 'other'), backedUp.get('other'));

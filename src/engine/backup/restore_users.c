@@ -6,6 +6,7 @@
 #include "engine/backup/restore.h"
 #include "engine/ddl/ddl.h"
 #include "engine/users/erasure.h"
+#include "engine/users/users.h"
 
 #define CREATED KL_S("/") /* the part of the job that creates tables; no user has this name */
 
@@ -149,6 +150,8 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     KL_TRY(kl__restore_load(run, err));
     if (creates_missing(run)) {
         KL_TRY(kl__restore_show(run, op_create, true, err));
+        kl_tokens_touch(run->engine->o.tokens);
+        kl__admins_changed(run->engine);
     }
     for (size_t i = 0; i < run->users.n; i++) {
         what.user = run->users.items[i].name;
