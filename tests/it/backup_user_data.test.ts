@@ -162,6 +162,26 @@ test('a restore to a moment replays history, streams, calls and tokens', async (
   assert.deepEqual(await stateOf(second, 'late'), state);
 });
 
+test('a restore erases the rows and the history of an erased user in SHARED tables again', async () => {
+  await first.start();
+  const root = first.root();
+  await root.all(`CREATE NAMESPACE chat; CREATE USER gone;
+    CREATE TABLE chat.posts (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author', HISTORY = '1 day');
+    INSERT INTO chat.posts VALUES (1, 'gone'), (2, 'gone'), (3, 'other')`);
+  const moment = await root.value('SELECT clock_timestamp()::TEXT');
+  await root.ok('DELETE FROM chat.posts WHERE id = 2');
+  await run(first, `BACKUP DATABASE chat TO '${backups}/chat'`);
+  await run(first, 'DROP USER gone IMMEDIATELY');
+  for (const what of ['DATABASE chat', 'TABLE chat.posts']) {
+    await run(first, `RESTORE ${what} FROM '${backups}/chat'`);
+    for (const rest of ['', `AS OF '${moment}'`]) {
+      assert.deepEqual(await root.rows(`SELECT DISTINCT author FROM chat.posts ${rest}`), [['other']], what + rest);
+    }
+    assert.deepEqual(await root.rows("SELECT id FROM chat.posts WHERE _deleted = TRUE AND author = 'gone'"), []);
+  }
+  await first.stop();
+});
+
 test('an erased user stays erased, and both data directories are consistent', async () => {
   const root = second.root();
   await root.ok("DROP USER 'other' IMMEDIATELY");

@@ -381,6 +381,42 @@ static void run_deinit(struct kl__restore_run *run) {
     kl_arena_deinit(&run->arena);
 }
 
+/* Collects the ids that the restored SHARED tables have now. */
+static void find_shared_tables(struct kl__restore_run *run, struct kl_map *ret) {
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl_table *t = run->tables[i].table;
+        if (!run->shown) { /* its rows went into the table of the same name */
+            t = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
+        }
+        if (t != NULL && t->type == KL_TABLE_SHARED) {
+            kl_map_put(ret, kl_slice(&t->id, sizeof(t->id)), run);
+        }
+    }
+    kl_cat_release(cat);
+}
+
+/* Repeats the erasures since the restored moment in the restored SHARED tables. The load cannot leave those rows out,
+ * because ON_ERASE may change them instead, and foreign keys may cascade. */
+static enum kl_rc repeat_erasures(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl_map tables = {0};
+    const struct kl_map_entry *e;
+    enum kl_rc rc = KL_OK;
+    uint64_t rows = 0;
+    find_shared_tables(run, &tables);
+    for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased, &at)) != NULL;) {
+        struct kl_slice user = kl_slice(e->key, e->key_len);
+        if (kl__restore_skips_account(run, user)) {
+            rc = kl__erase_shared(run->engine, user, &tables, run->stop, &rows, err);
+        }
+    }
+    kl_map_deinit(&tables);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "restored the tables, but could not remove the rows of erased users from them");
+    }
+    return rc;
+}
+
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     char stage[KL_BACKUP_PATH_MAX];
@@ -397,6 +433,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && (!run->was_done || run->continues)) {
         rc = open_backup(run, stage, err);
         rc = rc == KL_OK ? steps(run, err) : rc;
+        rc = rc == KL_OK ? repeat_erasures(run, err) : rc;
     }
     run_deinit(run);
     kl_dir_remove(stage);

@@ -88,9 +88,10 @@ void kl__erasures_look(struct kl_engine *e);
 /* ---- rows in SHARED tables (erasure_shared.c) ---- */
 /* The user as a value of the table's owner column, which borrows. False: it has none, or the name is no UUID. */
 bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret);
-/* Does what ON_ERASE says, and removes files. Blocks. *rows: is raised by those that were deleted or changed. */
-enum kl_rc kl__erase_shared(
-    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, uint64_t *rows, struct kl_err *err);
+/* Applies ON_ERASE, removes files, and adds the number of deleted or changed rows to *rows. If `only` is not NULL, its
+ * keys are the ids of the tables to visit, and the records of changes keep the user's name. Blocks. */
+enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const struct kl_map *only,
+    const _Atomic bool *stop, uint64_t *rows, struct kl_err *err);
 
 /* ---- the job (erasure_job.c) ---- */
 extern const struct kl__job_kind kl__erasure_kind;

@@ -513,7 +513,7 @@ static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
     }
     KL_TRY(x->record.state != KL__ERASURE_LEFT ? stop_writes(x, err) : KL_OK);
     kl_err_clear(&why);
-    enum kl_rc shared = kl__erase_shared(x->engine, x->scope.user, kl__job_stop(x->job), &x->shared_rows, &why);
+    enum kl_rc shared = kl__erase_shared(x->engine, x->scope.user, NULL, kl__job_stop(x->job), &x->shared_rows, &why);
     KL_TRY(erase_own(x, err));
     if (shared != KL_OK) {
         *err = why;

@@ -29,6 +29,7 @@ struct seqs {
 struct erasing {
     struct kl_engine *engine;
     struct kl_slice user;
+    const struct kl_map *only; /* ids of the tables to visit; NULL: all */
     uint32_t table_id;
     struct kl_table *table; /* of the last reading; counted; NULL: it has nothing of his to lose */
     struct kl_session session;
@@ -298,6 +299,9 @@ static enum kl_rc each_table(struct erasing *x, const struct kl_cat *cat,
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         struct kl_err why;
+        if (x->only != NULL && kl_map_get(x->only, kl_slice(&t->id, sizeof(t->id))) == NULL) {
+            continue;
+        }
         kl_err_clear(&why);
         enum kl_rc one = step(x, t, &why);
         if (rc == KL_OK && one != KL_OK) {
@@ -309,10 +313,11 @@ static enum kl_rc each_table(struct erasing *x, const struct kl_cat *cat,
     return rc;
 }
 
-enum kl_rc kl__erase_shared(
-    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, uint64_t *rows, struct kl_err *err) {
+enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const struct kl_map *only,
+    const _Atomic bool *stop, uint64_t *rows, struct kl_err *err) {
     struct erasing x = {.engine = e,
         .user = user,
+        .only = only,
         .session = {.user = KL_S("root"), .role = KL_ROLE_SYSTEM, .actor = KL_S("root"), .actor_role = KL_ROLE_SYSTEM}};
     x.ctx = (struct kl__context){
         .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .erases = true};
@@ -323,7 +328,9 @@ enum kl_rc kl__erase_shared(
     enum kl_rc noted = kl__history_erase_noted(e, remove_tombstones, stop, rc == KL_OK ? err : &later);
     rc = each_table(&x, cat, erase_files, rc == KL_OK ? noted : rc, err);
     kl_cat_release(cat);
-    rc = rc == KL_OK ? kl__history_erase_actor(e, user, stop, err) : rc;
+    if (rc == KL_OK && only == NULL) {
+        rc = kl__history_erase_actor(e, user, stop, err);
+    }
     *rows += x.rows;
     kl_table_unref(x.table);
     kl_arena_deinit(&x.arena);
