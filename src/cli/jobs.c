@@ -312,7 +312,7 @@ bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply) {
 
 bool kl_cli__is_awaited(const struct kl_reply *reply) {
     const char *message = message_of(reply);
-    return strncmp(message, "Database backup started", 23) == 0 ||
+    return strncmp(message, "Database backup started", 23) == 0 || strncmp(message, "User backup started", 19) == 0 ||
            strncmp(message, "Database restore started", 24) == 0 ||
            strncmp(message, "Table restore started", 21) == 0 || strncmp(message, "User restore started", 20) == 0;
 }

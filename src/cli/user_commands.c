@@ -10,9 +10,33 @@
     "SELECT namespace_id AS namespace, table_name AS \"table\", rows, hot_bytes, cold_bytes, upload_bytes, "           \
     "hot_bytes + cold_bytes + upload_bytes AS total_bytes FROM "
 
+/* Returns true if the account exists. Otherwise reports an error, because an empty listing would suggest that the user
+ * stores nothing. */
+static bool check_account(struct kl_cli *cli, const char *id) {
+    struct kl_reply reply = {0};
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT user_id FROM system.users WHERE user_id = ");
+    kl_text_to_sql(kl_slice_str(id), &sql);
+    kl_buf_putc(&sql, '\0');
+    bool ok = kl_cli__fetch(cli, sql.data, &reply);
+    if (ok && json_array_size(json_object_get(json_array_get(reply.results, 0), "rows")) == 0) {
+        struct kl_err err = {0};
+        kl_fail(&err, KL_E_NOT_FOUND, "user \"%s\" does not exist", id);
+        kl_err_hint(&err, "kalam show-users lists the accounts.");
+        kl_cli__complain(cli, &err);
+        ok = false;
+    }
+    kl_reply_deinit(&reply);
+    kl_buf_deinit(&sql);
+    return ok;
+}
+
 bool kl_cli__users(struct kl_cli *cli) {
     const struct kl_users_options *o = &cli->o.users;
     struct kl_buf sql = {0};
+    if (o->command == KL_USERS_STORAGE && o->user != NULL && !check_account(cli, o->user)) {
+        return false;
+    }
     switch (o->command) {
     case KL_USERS_SHOW:
         kl_buf_puts(&sql, USERS);

@@ -41,9 +41,17 @@ test('show-users and show-storage', () => {
     .filter((row) => row.namespace === 'app').map((row) => [row.table, row.rows]);
   assert.deepEqual([tables(), tables('ann@example.org'), tables('bob')], [[['lists', '2']], [['lists', '2']], []]);
   assert.equal(run([...asAnn, 'show-users']).status, 1);
+  assert.match(run(['show-storage', 'missing@example.org']).stderr, /user "missing@example.org" does not exist/);
   for (const wrong of ['delete-user', 'delete-user a b', 'show-users a', 'show-users --immediately']) {
     assert.equal(run(wrong.split(' ')).status, 2, wrong);
   }
+});
+
+test('kalam waits for BACKUP USER, and fails if the backup fails', () => {
+  assert.match(kalam('-c', `BACKUP USER 'b%' TO '${server.dir}/tenant'`), /^Backed up /m);
+  const { status, stdout, stderr } = run(['-c', `BACKUP USER 'x%' TO '${server.dir}/empty'`]);
+  assert.equal(status, 1);
+  assert.match(stdout + stderr, /no user matches 'x%'/);
 });
 
 test('an address is accepted in place of an id', () => {
