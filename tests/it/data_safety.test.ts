@@ -54,7 +54,8 @@ describe('migrations of a USER table', () => {
       assert.match(hint!, /ALTER COLUMN .* USING/);
       assert.equal(await errorOf(...statements), '0A000', statements.join('; '));
     }
-    await root.fail('CREATE TABLE n AS SELECT * FROM t', undefined, /other users have rows/);
+    const { hint } = await root.fail('CREATE TABLE n AS SELECT * FROM t', undefined, /other users have rows/);
+    assert.match(hint!, /INSERT \.\.\. SELECT/);
     assert.deepEqual(await alice.rows('SELECT id, a FROM t'), [[1, 10]]);
   });
 
@@ -84,7 +85,7 @@ describe('migrations of a USER table', () => {
 
   test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async () => {
     assert.match(await root.message('UPDATE t SET b = 1 WHERE TRUE'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
-    assert.match((await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!, /Notice/);
+    assert.match((await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!, /Notice: .* user's rows$/);
     assert.deepEqual(await wire.ask('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
     assert.equal(await root.message('DELETE FROM other WHERE TRUE'), 'Deleted 0 row(s)');
     assert.equal(await alice.message('DELETE FROM t WHERE id = 9'), 'Deleted 0 row(s)');

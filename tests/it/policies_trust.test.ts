@@ -40,6 +40,11 @@ async function runJob(statement: string): Promise<void> {
     assert.match(String(await root.value(`SELECT status FROM system.jobs WHERE job_id = '${id}'`)), /completed/i));
 }
 
+test('the hint names a missing setting as a cause of a failed policy', async () => {
+  const { hint } = await eve.fail(await createTable('strict', "lower(tenant) = current_setting('app.tenant')"));
+  assert.match(hint!, /current_setting\(\)/);
+});
+
 test('a policy sees the settings of trusted logins only', async () => {
   await root.ok('CREATE TABLE t.tenants (name TEXT PRIMARY KEY)');
   await root.ok("INSERT INTO t.tenants VALUES ('acme'), ('globex')");

@@ -48,8 +48,11 @@ static enum kl_rc check_other_users(
         "be %s",
         ddl, use->kind == KL__USE_UPDATE ? "an update of" : "a copy from", t->qualified.ptr,
         use->kind == KL__USE_UPDATE ? "changed" : "copied");
-    kl_err_hint(c->err, "To convert every user's rows, use ALTER TABLE ... ALTER COLUMN name TYPE type USING "
-                        "expression. To affect only your own rows, run the statements in separate transactions.");
+    kl_err_hint(c->err,
+        "To convert every user's rows, use ALTER TABLE ... ALTER COLUMN name TYPE type USING expression. %s",
+        use->kind == KL__USE_UPDATE
+            ? "An update in a separate transaction would also skip other users' rows."
+            : "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.");
     return KL_E_UNSUPPORTED;
 }
 

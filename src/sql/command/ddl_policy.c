@@ -36,11 +36,11 @@ static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *
         return KL_E_INVALID_SQL;
     }
     if (!kl_table_is_shared(t)) {
-        kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table: row-level security is for rows that several own",
+        kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table: row-level security requires shared rows",
             t->qualified.ptr);
         kl_err_hint(p->err, t->type == KL_TABLE_VIEW
-                                ? "A view reads as its caller: the policies of its tables hold for it."
-                                : "Of a USER table everybody sees their own rows alone, without any policy.");
+                                ? "A view runs as its caller, so the policies of its tables apply."
+                                : "Each user sees only their own rows of a USER table, so it needs no policy.");
         return KL_E_INVALID_SQL;
     }
     if (kl_table_is_for_admins(t)) {

@@ -174,7 +174,8 @@ static enum kl_rc storage_limit(struct kl_parser *p) {
     }
     if (!parse_size(size, &u->storage_limit)) {
         kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "invalid storage limit: \"%.*s\"", KL_FMT(kl_utf8_cut(size, 40)));
-        kl_err_hint(p->err, "Use a size from 1 byte to 1024 TB, such as '200 MB', or NONE or DEFAULT.");
+        kl_err_hint(p->err, "Use NONE, DEFAULT, or a whole number of bytes, kB, MB, GB or TB from 1 byte to 1024 TB, "
+                            "such as '200 MB'.");
         return KL_E_INVALID_INPUT;
     }
     return KL_OK;

@@ -7,7 +7,9 @@ enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct k
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
         kl_err_clear(err);
         kl_fail(err, rc, "a policy cannot be evaluated for some row of table %s", t->qualified.ptr);
-        kl_err_hint(err, "An administrator sees the cause in a SELECT that has the policy's condition as its WHERE.");
+        kl_err_hint(err,
+            "If the policy calls current_setting(), a service account or a dba must set that setting first. "
+            "To see any other cause, run a SELECT as a dba with the policy's condition as its WHERE.");
     }
     return rc;
 }
