@@ -27,7 +27,7 @@ const float = () => finite(() => new Float32Array(bytes(4).buffer)[0]!);
 const pieces = ['"', '\\', '\n', "'", 'é', '😀', ' ', ',', '1.10', 'null', '{"a":1}', '12345678901234567890'];
 const text = () => list(random.int(4), () => random.pick([...pieces, `${double()}`])).join('');
 
-/** Integers from 2^53 to 1e21 are left out: in JSON they cannot be told from 64-bit ids, and are read as strings. */
+/** Integers from 2^53 to 1e21 are left out, because in JSON they look like 64-bit ids and are read as strings. */
 function json(depth = 2): unknown {
   const number = double();
   const scalars = [text(), random.chance(0.5), Math.abs(number) < 2 ** 53 || Math.abs(number) >= 1e21 ? number : 1];

@@ -138,7 +138,7 @@ struct kl_duck {
     uint64_t held_before;
     size_t charged;
     bool refused;          /* the query did not get memory */
-    bool starved;          /* since the process has too little left; it gets none any more */
+    bool starved;          /* the process is low on memory, so further allocations fail */
     struct {               /* planning.c, for the running query */
         int64_t bytes;     /* that the planner holds */
         int64_t unchecked; /* bytes allocated since the last check */

@@ -382,10 +382,10 @@ struct kl_live__group {
     } subs;          /* loop: members */
     uint32_t n_subs; /* loop */
     uint32_t holds;  /* loop: subscriptions, sync points and loads that point here */
-    uint32_t left;   /* loop: members that left since the writer was last told */
+    uint32_t left;   /* loop: members that left since the writer was last notified */
     bool leaving;    /* loop: the writer is asked whether it can forget the group */
     /* The compiler may read the next four fields with one load, so the loop must write nothing in their word. */
-    _Alignas(8) uint32_t joins; /* writer: members that joined, less those that left as far as it was told */
+    _Alignas(8) uint32_t joins; /* writer: members that joined, minus those that were reported to have left */
     bool lost;                  /* writer: the loop is too far behind; until the next sync point nothing more is sent */
     uint8_t lane;               /* constant: of the subscription that it was made for */
     uint16_t subquery;          /* constant. 0: it is a group; else a watcher, of this subquery of the plan, from 1 */

@@ -42,7 +42,7 @@ function cpuOf(prefix: string): number {
   }, 0);
 }
 
-// The same for the whole process, in steps of 10 ms. It includes the pool's threads that exit after a long task.
+// Returns the CPU time of the whole process, in steps of 10 ms, including pool threads that exit after a long task.
 function cpuOfProcess(): number {
   const fields = readFileSync(`/proc/${server.pid}/stat`, 'utf8').split(') ')[1].split(' ');
   return (Number(fields[11]) + Number(fields[12])) * 1e7;

@@ -180,7 +180,7 @@ describe('backups of a cluster', { concurrency: false }, () => {
     assert.deepEqual(await root().rows("SELECT user_id FROM system.users WHERE user_id = 'bob'"), []);
   });
 
-  longTest('WITH LOG begin anew when the server with the newest one stays away', async () => {
+  longTest('WITH LOG start a new backup if the server with the newest one stays down', async () => {
     await lead(3);
     const last = await another('logged', await newest('logged')), holder = nodes[2];
     assert.deepEqual(holders(last), [3]);

@@ -1,5 +1,5 @@
-// Large things through a follower: COPY, kalam import, long writes, restores. KL_IT_SCALE=100: over 1 GB, and then
-// nobody may be elected meanwhile or need much memory.
+// Large things through a follower: COPY, kalam import, long writes, restores. KL_IT_SCALE=100: over 1 GB, which
+// must not cause an election or use much memory.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';

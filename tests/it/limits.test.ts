@@ -166,7 +166,7 @@ describe('sizes', { concurrency: false }, () => {
       others++;
       await sleep(5); // leaves the processor to the slow statement
     }
-    assertTiming(others > 100, `only ${others} short statements in two seconds beside a slow one`);
+    assertTiming(others > 100, `only ${others} short statements in two seconds during a slow one`);
     await slow;
     assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
   });

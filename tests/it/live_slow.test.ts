@@ -144,10 +144,10 @@ test(`a reader of 1 KB/s beside ${changes} changes`, { timeout: 900_000 }, async
   };
   await run(false); // warms up
   const alone = await run(false);
-  const beside = await run(true);
-  assertTiming(beside.latency.p99 < 10 * alone.latency.p99 + 250, 'others wait for the slow reader');
+  const loaded = await run(true);
+  assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 250, 'others wait for the slow reader');
   // 2 KB a change would be 40 MiB
-  assert.ok(beside.grown < alone.grown + 16 * MiB, 'what the slow reader has not read is kept in memory');
+  assert.ok(loaded.grown < alone.grown + 16 * MiB, 'what the slow reader has not read is kept in memory');
 });
 
 test('a connection with a thousand subscriptions that all hear everything', { timeout: 300_000 }, async () => {
@@ -176,9 +176,9 @@ test('a connection with a thousand subscriptions that all hear everything', { ti
     return { latency, bytes };
   };
   const alone = await run(0);
-  const beside = await run(1000);
-  assert.ok(beside.bytes > scaled(50) * 1000 * 100, 'they were told');
-  assertTiming(beside.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
+  const loaded = await run(1000);
+  assert.ok(loaded.bytes > scaled(50) * 1000 * 100, 'the flooded subscriptions received too little');
+  assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
 });
 
 longTest('readers who never read are cut, and their memory is given back', { timeout: 120_000 }, async () => {

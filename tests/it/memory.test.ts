@@ -63,7 +63,7 @@ test('so do messages of WebSockets that have begun', { timeout: 20_000 }, async 
   await eventually(() => ana.ok(LARGE));
 });
 
-longTest('files that nobody reads too, and the next download is only slower', { timeout: 60_000 }, async () => {
+longTest('unread downloads are bounded too, and only slow down the next one', { timeout: 60_000 }, async () => {
   await server.root().all(`CREATE NAMESPACE files;
     CREATE TABLE files.f (id INT PRIMARY KEY, file FILE) WITH (TYPE = 'USER')`);
   await uploaded(ana, "INSERT INTO files.f VALUES (1, FILE('a'))", { a: Buffer.alloc(12 << 20, 'x') });

@@ -22,7 +22,7 @@
 #define KEEP_MS (30 * KL_US_PER_DAY / 1000)
 #define SAFE_MS (KL_US_PER_DAY / 1000)
 #define LOG_BYTES ((uint64_t)16 << 20)
-#define ROW_BYTES 256      /* that a call counts beside its record: its key, and its values in system.calls */
+#define ROW_BYTES 256      /* overhead charged for each call: its key, and its values in system.calls */
 #define EXCERPT_BYTES 8192 /* of the arguments of a call that is rejected as too large */
 #define ERROR_MAX 720
 #define DROP_AT_ONCE 1088

@@ -11,8 +11,8 @@
  *
  * Each file of the backup is verified before it is read; of a backup in a storage only those come here that are needed.
  *
- * RESTORE DATABASE (restore.c) shows tables in place of all that there is. RESTORE TABLE and RESTORE USER .. FROM
- * (restore_table.c) show one beside the others, or put its rows into the table that there is (restore_in_place.c).
+ * RESTORE DATABASE (restore.c) replaces the existing tables. RESTORE TABLE and RESTORE USER .. FROM
+ * (restore_table.c) add one table, or write its rows into the existing table (restore_in_place.c).
  * restore_users.c does both for the users of one tenant. restore_records.c adds history, calls and durable streams. */
 #ifndef KL_ENGINE_BACKUP_RESTORE_H
 #define KL_ENGINE_BACKUP_RESTORE_H

@@ -88,7 +88,7 @@ struct kl_durable_write {
     const char *path;
     const char *content_type; /* empty: not said */
     struct kl_slice body;
-    struct kl_slice messages;       /* the body as a JSON array; ptr NULL: it is no JSON, or was not looked at */
+    struct kl_slice messages;       /* the body as a JSON array; ptr is NULL if it is invalid or not parsed */
     const struct kl_column *column; /* below into/: the type and declaration of the target; else NULL */
     bool close;
     struct kl_slice seq; /* APPEND, like the next; empty: none */

@@ -24,7 +24,7 @@
 #define GAPS_MIN 64 /* so many empty entries are nothing to tidy up for */
 /* The share of a user in a shared stream is small, since every reader looks at all rows. */
 #define GUARDED_ROWS 1000   /* unless the table says otherwise */
-#define GUARDED_PARTS 64    /* of the memory of all streams, he gets one */
+#define GUARDED_PARTS 64    /* a user may hold one such part of the memory of all streams */
 #define GUARANTEED_PARTS 16 /* a user may always hold one such part of the memory of all streams */
 #define EXCESS_PARTS 8      /* until the eviction has caught up, the memory may be exceeded by one such part */
 

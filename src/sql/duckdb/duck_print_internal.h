@@ -29,7 +29,7 @@ struct kl_dp_count {
     uint64_t weight;    /* nodes of expressions, with each column replaced by its definition; without subqueries */
     uint64_t relations; /* see struct kl_plan_duck */
 };
-/* What a query or a relation contributes to the size of the query that reads it. */
+/* The contribution of a query or a relation to the size of the query that reads it. */
 struct kl_dp_extent {
     uint64_t width;    /* columns, at most */
     uint64_t heaviest; /* the largest weight of a column */
