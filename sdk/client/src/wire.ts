@@ -48,7 +48,7 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
         unread = undefined;
       }
       take(text);
-    }, () => lose('invalid gzip message'));
+    }, (error: Error) => lose(error.message));
   }
 
   async function start(): Promise<void> {
@@ -61,8 +61,9 @@ export function openWire(url: string, compressed: boolean, events: WireEvents): 
     socket.binaryType = 'arraybuffer';
     socket.onopen = () => void (isClosed || events.opened());
     socket.onmessage = (event: MessageEvent<string | ArrayBuffer>) => receive(event.data);
-    socket.onerror = () => lose('The connection was lost', 1006); // Node 22 fires no close event if connecting fails.
-    socket.onclose = ({ code, reason }) => lose(reason || 'The connection was lost', code);
+    // If connecting fails, Node 22 fires only an error event, which has no code.
+    socket.onerror = socket.onclose = ({ code = 1006, reason }: Partial<CloseEvent>) =>
+      lose(reason || 'The connection was lost', code);
   }
 
   start().catch((error: Error) => lose(error.message));
