@@ -111,7 +111,7 @@ static struct kl_slice some_bound(const struct listed *all) {
 
 static void compare_range(struct kl__entries *x, const struct listed *all, struct kl__key_range range) {
     struct kl__cursor forward = {0}, backward = {0};
-    const struct kl__entry *e;
+    const struct kl__entry *e = NULL;
     size_t from = 0, to;
     uint64_t count, most = pick(2) ? UINT64_MAX : (uint64_t)pick(300);
     while (from < all->n && kl_slice_cmp(all->entries[from].key, range.from) < 0) {
