@@ -7,7 +7,6 @@ import { findLeader } from './lib/cluster.js';
 import { low, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
 import { filesBelow } from './lib/files.js';
 import { Inserts } from './lib/inserts.js';
-import { longTest } from './lib/long.js';
 import { eventually, full, seeded } from './lib/random.js';
 import type { Server } from './lib/server.js';
 
@@ -140,7 +139,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     }
   });
 
-  longTest('disks that fill and empty at random, while the stores write their files', async () => {
+  test('disks that fill and empty at random, while the stores write their files', async () => {
     const random = seeded('cluster disks');
     await soon(() => nodes[0].root().ok(
       "CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));

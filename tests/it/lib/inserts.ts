@@ -1,7 +1,7 @@
 // Rows that are inserted through every server of a cluster while a test does something to it.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { eventually, pace, sleep } from './random.js';
+import { eventually, sleep } from './random.js';
 import type { Server } from './server.js';
 
 let nextId = 1;
@@ -21,7 +21,6 @@ export class Inserts {
 
   private async run(node: Server): Promise<void> {
     while (!this.over) {
-      await pace();
       const id = nextId++;
       const reply = await node.root()
         .sql(`INSERT INTO ${this.table} VALUES (${id}, '${randomBytes(this.bytes / 2).toString('hex')}')`)
