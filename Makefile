@@ -35,7 +35,7 @@ check: ## format, rules, types, folders' order and faults in what changed, witho
 	@scripts/build.sh release kalamdb-server kalam
 	@node_modules/.bin/tsx scripts/check.ts
 
-test: ## build, then run the checks and the tests, in ten minutes; ONLY='it/backup sql/' selects some
+test: ## build, then run the checks and the tests; ONLY='it/backup sql/' selects some
 	@scripts/setup.sh test check
 	@scripts/build.sh release
 	@scripts/test.sh $(ONLY)
