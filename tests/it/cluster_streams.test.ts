@@ -1,7 +1,7 @@
 // Rows of STREAM tables in a cluster: every server has them, and they outlive the one that led.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
+import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Links } from './lib/links.js';
 import { eventually, full } from './lib/random.js';
@@ -176,6 +176,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
   });
 
   test('no row is lost when the lead is handed over under load', { timeout: 120_000 }, async () => {
+    await untilWhole(nodes); // A handover waits only for connected followers, and the last test restarted one.
     await create('handed');
     const taken: number[] = [], text = 'z'.repeat(full ? 20_000 : 2000);
     let next = 0, done = false;

@@ -261,8 +261,10 @@ test('the server goes away, and comes back', async () => {
   const { page } = await enter(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
   await page.getByText('server.port', { exact: true }).waitFor();
   await server.stop();
+  const failed = page.waitForEvent('requestfailed', (request) => /\/assets\/.*\.js$/.test(request.url()));
   await page.keyboard.press('g');
   await page.keyboard.press('s');
+  await failed; // A poll can show the banner before the page has tried to load.
   await page.getByText('The server does not answer').waitFor();
   await server.start();
   await page.getByText('The server does not answer').waitFor({ state: 'detached' });
