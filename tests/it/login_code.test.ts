@@ -100,8 +100,9 @@ describe('kalam ui', () => {
     const address = readFileSync(opened, 'utf8').trim();
     assert.match(address, /^http:\/\/127\.0\.0\.1:\d+\/$/); // what `ps` shows
     if (process.getuid!() === 0) {
-      const ask = `fetch('${address}', { redirect: 'manual' }).then((r) => console.log(r.status))`;
-      const { stdout } = spawnSync(process.execPath, ['-e', ask], { uid: 65534, cwd: '/', encoding: 'utf8' });
+      // The other user cannot run the pinned Node if the repository is in a private directory.
+      const args = ['--silent', '--output', '/dev/null', '--write-out', '%{http_code}', address];
+      const { stdout } = spawnSync('curl', args, { uid: 65534, cwd: '/', encoding: 'utf8' });
       assert.equal(stdout.trim(), '403');
     }
     const answer = await fetch(address, { redirect: 'manual' });

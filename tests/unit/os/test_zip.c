@@ -47,9 +47,6 @@ static void check_archive(uint64_t zip64_from) {
     struct kl_err err;
     struct kl_buf text = {0};
     assert_int_equal(write_archive(zip64_from, &err), KL_OK);
-    if (system("command -v unzip >/dev/null") != 0) {
-        skip();
-    }
     assert_int_equal(system("cd " FOLDER " && unzip -q a.zip && cmp s* /proc/$PPID/exe"), 0);
     assert_int_equal(kl_file_read(FOLDER "/d/lines.txt", 1 << 24, &text, &err), KL_OK);
     assert_memory_equal(text.data, "line 0\nline 1\n", 14);
