@@ -4,9 +4,10 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
-import { Hostile, isSanitized, startTarget } from './lib/hostile.js';
+import { Hostile, startTarget } from './lib/hostile.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded } from './lib/random.js';
+import { isSanitized } from './lib/server.js';
 import type { Server } from './lib/server.js';
 import { bind, execute, parse, PASSWORD, query, sync, Wire } from './lib/wire.js';
 import { Socket, type Message } from './lib/ws.js';

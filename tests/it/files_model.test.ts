@@ -8,7 +8,7 @@ import { check, compact, flush } from './lib/cold.js';
 import { download, filesBelow, uploaded, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded, type Random } from './lib/random.js';
-import { build, Server } from './lib/server.js';
+import { isSanitized, Server } from './lib/server.js';
 
 type Column = 'a' | 'b';
 type Row = Record<Column, string | null>;
@@ -115,7 +115,7 @@ class Model {
   }
 }
 
-const skip = /asan|tsan/.test(build) && 'the clock is moved by a preload';
+const skip = isSanitized && 'the clock is moved by a preload';
 test('rows and their files, for days', { skip }, async () => {
   const random = seeded('files and a model');
   const clock = movedClock();

@@ -8,10 +8,9 @@ import { after, before, describe, test } from 'node:test';
 import { download, filesBelow, reference, refused, storedName, uploaded } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled } from './lib/random.js';
-import { build, Server } from './lib/server.js';
+import { isSanitized, Server } from './lib/server.js';
 
 const GB = 1 << 30;
-const sanitized = /asan|tsan/.test(build); // they keep what was freed
 const LARGE = scaled(256 << 20); // many times what the server may take for it
 let server: Server;
 let alice: Client;
@@ -83,7 +82,7 @@ describe('uploads', { concurrency: false }, () => {
       back.update(next.value);
     }
     assert.equal(back.digest('hex'), ref.sha256);
-    assert.ok(sanitized || peak() - before < 64 << 20, `${(peak() - before) >> 20} MB more`);
+    assert.ok(isSanitized || peak() - before < 64 << 20, `${(peak() - before) >> 20} MB more`);
   });
 
   test('chunks of any size, and a client that waits to be asked', async () => {

@@ -10,9 +10,8 @@ import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { assertTiming, eventually, sleep } from './lib/random.js';
-import { build, Server, underTsan } from './lib/server.js';
+import { isSanitized, Server, underTsan } from './lib/server.js';
 
-const isSanitized = /asan|tsan/.test(build);
 let server: Server;
 let root: Client;
 before(async () => {

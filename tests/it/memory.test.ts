@@ -7,7 +7,7 @@ import { encode, op, Raw } from './lib/frames.js';
 import type { Client } from './lib/http.js';
 import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
-import { build, Server } from './lib/server.js';
+import { isSanitized, Server } from './lib/server.js';
 import { announce, askWithoutReading, getWithoutReading } from './lib/unread.js';
 import { Socket } from './lib/ws.js';
 
@@ -73,7 +73,7 @@ longTest('unread downloads are bounded too, and only slow down the next one', { 
   const sockets = await Promise.all(Array.from({ length: 400 }, () => getWithoutReading(server.url + url)));
   const file = await (await fetch(server.url + url)).arrayBuffer();
   assert.equal(file.byteLength, 12 << 20);
-  assert.ok(/asan|tsan/.test(build) || rss() - before < 128, `${rss() - before} MB more`);
+  assert.ok(isSanitized || rss() - before < 128, `${rss() - before} MB more`);
   await bob.ok(LARGE);
   sockets.forEach((socket) => socket.destroy());
 });
@@ -85,7 +85,7 @@ test('what a text search keeps of a long text is little', async () => {
   for (let i = 0; i < 10; i++) {
     await ana.ok(`SELECT repeat('${'a'.repeat(20)} ', 100000) @@ to_tsquery('simple', '!b${i} & ${starts}')`);
   }
-  assert.ok(/asan|tsan/.test(build) || rss() - before < 40, `${rss() - before} MB more`);
+  assert.ok(isSanitized || rss() - before < 40, `${rss() - before} MB more`);
 });
 
 test('a request that needs more than a share is no matter of waiting', async () => {
@@ -171,8 +171,8 @@ longTest('memory levels off under a mixed load, and the metrics say where it is'
     for (let r = 0; r < 4; r++) {
       seen.push(Math.round(await round(r)));
     }
-    const sanitized = /asan|tsan/.test(build); // they keep what was freed
-    assert.ok(sanitized || (seen[3] < seen[1] + 25 && seen[3] < 150), `MiB unaccounted for after each round: ${seen}`);
+    assert.ok(isSanitized || (seen[3] < seen[1] + 25 && seen[3] < 150),
+      `MiB unaccounted for after each round: ${seen}`);
     console.log(`MiB unaccounted for: ${seen}`);
   } finally {
     await small.stop();

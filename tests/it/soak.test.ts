@@ -10,12 +10,12 @@ import { readFileSync, rmSync } from 'node:fs';
 import { test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { long, scaled, seeded, sleep, type Random } from './lib/random.js';
-import { build, Server } from './lib/server.js';
+import { isSanitized, Server } from './lib/server.js';
 import { shortest } from './lib/shortest.js';
 import { Statements, type Statement } from './lib/statements.js';
 import { Socket, type Message } from './lib/ws.js';
 
-const slow = /asan|tsan/.test(build) ? 10 : 1; // multiplies the time that answers may take
+const slow = isSanitized ? 10 : 1; // multiplies the time that answers may take
 const ROUNDS = scaled(1);
 const ROUND_STATEMENTS = long ? 10_000 : 1000;
 const CONNECTIONS = 4;

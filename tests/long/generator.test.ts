@@ -6,8 +6,9 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';
 import { Worker } from 'node:worker_threads';
-import { Hostile, isSanitized, startTarget } from '../it/lib/hostile.js';
+import { Hostile, startTarget } from '../it/lib/hostile.js';
 import { scaled, seeded } from '../it/lib/random.js';
+import { isSanitized } from '../it/lib/server.js';
 
 const RUN_MS = scaled(60_000);
 const CONNECTIONS = 3;

@@ -4,11 +4,10 @@ import { Growth, growthRows, growthSetUp } from './growth.js';
 import type { Client } from './http.js';
 import { Agent } from './mcp.js';
 import type { Random } from './random.js';
-import { build, Server, type Config } from './server.js';
+import { isSanitized, Server, type Config } from './server.js';
 import { bind, describe, execute, fieldsOf, parse, PASSWORD, query, sync, Wire } from './wire.js';
 
 /** Sanitizers reserve terabytes of address space, so their builds run without a memory limit. */
-export const isSanitized = /asan|tsan/.test(build);
 
 /** Starts a server that is limited to 1 GB and has the tables of growth.ts, and its user "hostile". */
 export async function startTarget(config: Config): Promise<{ server: Server; user: Client }> {

@@ -89,6 +89,9 @@ if (inTestFile) {
   }));
 }
 
+/** True under any sanitizer. Such a server is slow, and keeps freed memory. */
+export const isSanitized = /asan|tsan/.test(build);
+
 /** The thread sanitizer makes a second of DuckDB's work a minute, and takes many times the memory. */
 export const underTsan = /tsan/.test(process.env.KALAMDB_BUILD ?? '');
 
