@@ -366,7 +366,7 @@ void kl_engine_wait_for_streams(struct kl_engine *e) {
     (void)kl__relay_wait(e, &err);
 }
 
-void kl_engine_share_streams(struct kl_engine *e) { kl__relay_await_copies(e); }
+void kl_engine_share_streams(struct kl_engine *e) { kl__relay_await_copies(e, 0); }
 
 bool kl_engine_is_out(const struct kl_engine *e) { return e->out_of_cluster; }
 

@@ -10,12 +10,14 @@
 
 #include <stdlib.h>
 #include <time.h>
+#include <unistd.h>
 
 #define SESSIONS 9                      /* members of a cluster, at most */
 #define PIECE_BYTES ((size_t)1 << 20)   /* of an answer */
 #define SILENT_MS 10000                 /* of a follower, until its session ends */
 #define ASKS_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up has asked within it */
 #define COPIES_MS 3000
+#define COPIES_POLL_US 2000
 #define DRAIN_MS 500
 #define TERM_SHIFT 40 /* a number is the term, and a count within it */
 
@@ -186,10 +188,12 @@ static void take_piece(struct session *s, struct kl_buf *answer) {
 /* With the lock. */
 static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_t id) {
     int64_t end_ms = (s->asked_ms = kl_clock_mono_ms()) + KL__RELAY_POLL_MS;
+    bool was_whole = s->whole; /* kl__relay_await_copies resets it to get a new request */
     if (s->copied < o->engine->n_shards && queued(s) < PIECE_BYTES) {
         copy_more(o, s);
     }
-    for (int64_t left; o->leads && s->id == id && queued(s) == 0 && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+    for (int64_t left; o->leads && s->id == id && s->whole == was_whole && queued(s) == 0 &&
+                       (left = end_ms - kl_clock_mono_ms()) > 0;) {
         s->waits = true;
         kl__relay_wait_ms(&o->changed, &o->lock, left);
     }
@@ -252,32 +256,38 @@ void kl__relay_lead(struct kl_engine *e, uint64_t term) {
     kl__relay_again(e);
 }
 
-/* With the lock. */
-static bool lacks_copy(struct kl__relay_out *o, const struct kl_cluster_state *state) {
-    for (const struct kl_cluster_member *m = state->members + 1; m < state->members + state->n_members; m++) {
+/* Returns true if this node leads, and `target` or another possible successor has not confirmed a complete copy. */
+static bool lacks_copy(struct kl__relay_out *o, uint16_t target) {
+    struct kl_cluster_state state;
+    bool lacks = false;
+    kl_cluster_state(o->cluster, &state);
+    pthread_mutex_lock(&o->lock);
+    for (const struct kl_cluster_member *m = state.members + 1; o->leads && m < state.members + state.n_members; m++) {
         const struct session *s = place_of(o, m->node);
-        bool may_lead = m->votes && m->reachable && m->silent_ms < ASKS_MS && kl_cluster_progress(state, m) < 0;
-        if (may_lead && !(s->node == m->node && s->whole)) {
-            return true;
-        }
+        bool is_active = m->reachable && m->silent_ms < ASKS_MS && kl_cluster_progress(&state, m) < 0;
+        lacks |= m->votes && (is_active || m->node == target) && !(s->node == m->node && s->whole);
     }
-    return false;
+    pthread_mutex_unlock(&o->lock);
+    return lacks;
 }
 
-void kl__relay_await_copies(struct kl_engine *e) {
+void kl__relay_await_copies(struct kl_engine *e, uint16_t target) {
     struct kl__relay_out *o = e->relay_out;
-    struct kl_cluster_state state;
     int64_t end_ms = kl_clock_mono_ms() + COPIES_MS;
     if (o == NULL) {
         return;
     }
-    kl_cluster_state(o->cluster, &state);
-    kl_pool_wait_begin();
+    /* A follower may have restarted since its last request, so each one must confirm its copy again. */
     pthread_mutex_lock(&o->lock);
-    while (o->leads && lacks_copy(o, &state) && kl_clock_mono_ms() < end_ms) {
-        kl__relay_wait_ms(&o->changed, &o->lock, 5);
+    for (size_t i = 0; i < SESSIONS; i++) {
+        o->sessions[i].whole = false;
     }
     pthread_mutex_unlock(&o->lock);
+    pthread_cond_broadcast(&o->changed);
+    kl_pool_wait_begin();
+    while (lacks_copy(o, target) && kl_clock_mono_ms() < end_ms) {
+        usleep(COPIES_POLL_US);
+    }
     kl_pool_wait_end();
 }
 
