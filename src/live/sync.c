@@ -27,23 +27,28 @@ struct kl_live__sync {
     struct kl_live *live;
     unsigned n_questions;
     int64_t id, seq;
+    int64_t stream_seq;     /* in a cluster, STREAM rows have a cursor of their own */
     bool answered;          /* by every writer */
     _Atomic unsigned asked; /* writers that have not answered, and who asks them */
     struct kl_task reply;
     struct question questions[]; /* to each writer */
 };
 
-static bool has_told(const struct kl_live__sub *s, int64_t seq) {
-    if (kl_live__query_is_rerun(s->group->query)) {
-        return s->state == KL_LIVE__LIVE && (s->cursor >= seq || kl_live__rerun_is_current(s->group));
+/* Returns true if the subscription has sent everything that was committed before the request `y`. */
+static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y) {
+    const struct kl_live__group *g = s->group;
+    if (kl_live__query_is_rerun(g->query)) {
+        bool has_run_since = s->cursor >= y->seq && kl_live__rerun_stream_seq(g) >= y->stream_seq;
+        return s->state == KL_LIVE__LIVE && (has_run_since || kl_live__rerun_is_current(g));
     }
+    int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;
     return s->state == KL_LIVE__LIVE || (s->rest == NULL && s->cursor >= seq);
 }
 
 static bool is_done(const struct kl_live__sync *y) {
     const struct kl_live__map *subs = &y->client->subs;
     struct kl_live__map_link *s = NULL;
-    while (y->answered && (s = kl_live__map_next(subs, s)) != NULL && has_told(kl_live__sub_of(s), y->seq)) {
+    while (y->answered && (s = kl_live__map_next(subs, s)) != NULL && has_sent(kl_live__sub_of(s), y)) {
     }
     return y->answered && s == NULL;
 }
@@ -94,6 +99,7 @@ static void run_question(struct kl_shard_call *call) {
 }
 
 static void ask_writers(struct kl_live__sync *y) {
+    y->stream_seq = kl_engine_cursor(y->live->engine, KL_TABLE_STREAM);
     y->reply.run = run_reply;
     for (unsigned i = 0; i < y->n_questions; i++) {
         struct question *q = &y->questions[i];

@@ -1,10 +1,10 @@
 // Rows of STREAM tables in a cluster: every server has them, and they outlive the one that led.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.js';
+import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Links } from './lib/links.js';
-import { eventually, full } from './lib/random.js';
+import { eventually, full, scaled } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Ack, type Batch, type Change } from './lib/ws.js';
 
@@ -175,8 +175,22 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await allHave(n + 2);
   });
 
+  test('a follower that has just restarted gets all rows before it gets the leadership', async () => {
+    await create('restarted');
+    await at(nodes[0]).ok("INSERT INTO s.restarted VALUES (1, 'a'), (2, 'b')");
+    for (let round = 0; round < scaled(3); round++) {
+      const leader = await findLeader(nodes), index = (nodes.indexOf(leader) + 1) % 3;
+      await eventually(async () => assert.deepEqual(await ids(at(nodes[index]), 'restarted'), [1, 2]));
+      await nodes[index].kill();
+      await Promise.all([
+        nodes[index].start(),
+        eventually(() => leader.root().ok(`CLUSTER TRANSFER LEADER ${index + 1}`), 30_000),
+      ]);
+      assert.deepEqual(await eventually(() => ids(at(nodes[index]), 'restarted')), [1, 2]);
+    }
+  });
+
   test('no row is lost when the lead is handed over under load', { timeout: 120_000 }, async () => {
-    await untilWhole(nodes); // A handover waits only for connected followers, and the last test restarted one.
     await create('handed');
     const taken: number[] = [], text = 'z'.repeat(full ? 20_000 : 2000);
     let next = 0, done = false;
@@ -212,6 +226,24 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       assert.equal(copy.rows.size, id + 1);
     }
     await copy.socket.close();
+  });
+
+  test('synced waits for a query that runs again because of a STREAM row', async () => {
+    await create('counted');
+    const leader = await findLeader(nodes);
+    for (const node of [leader, nodes.find((x) => x !== leader)!]) {
+      const socket = await Socket.open(at(node));
+      socket.subscribe('s', 'SELECT max(v) AS v FROM s.counted', {});
+      await socket.find((m) => m.type === 'subscription_ack');
+      for (let id = 0; id < 3; id++) {
+        const v = `row ${Number(node !== leader)}${id}`;
+        await at(leader).ok('INSERT INTO s.counted VALUES ($1, $2)', [id, v]);
+        socket.send({ type: 'sync', id });
+        const synced = await socket.find((m) => m.type === 'synced' && m.id === id);
+        assert.ok(JSON.stringify(socket.messages.slice(0, socket.messages.indexOf(synced))).includes(v), v);
+      }
+      await socket.close();
+    }
   });
 
   test('live queries end with what the next leader has, also at the one that was cut off', async () => {
