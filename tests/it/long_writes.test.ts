@@ -28,7 +28,7 @@ test('whoever writes or listens to the same rows meanwhile misses nothing', asyn
   await root.message("CREATE TABLE w.t (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");
   const early = new Copy(root, 'early', 'SELECT * FROM w.t', 'pk');
   await early.connect();
-  const long = [root.ok(fill('t', 1)), root.ok(fill('t', 1 + rows))];
+  const large = [root.ok(fill('t', 1)), root.ok(fill('t', 1 + rows))];
   const short = [];
   const late: Copy[] = [];
   for (let i = 0; i < 20; i++) {
@@ -39,12 +39,14 @@ test('whoever writes or listens to the same rows meanwhile misses nothing', asyn
     }
     await sleep(10); // spread over the long ones
   }
-  await Promise.all([...long, ...short]);
+  await Promise.all([...large, ...short]);
   await root.ok('UPDATE w.t SET v = id WHERE id > 0');
   const fresh = canonical(await root.objects('SELECT * FROM w.t'));
   assert.equal(fresh.length, 2 * rows + 20);
   for (const copy of [early, ...late]) {
-    await eventually(() => assert.ok(isDeepStrictEqual(copy.snapshot(), fresh), 'the copy differs'), 30_000);
+    const isUpdated = () => [...copy.rows.values()].every(({ id, v }) => Number(id) < 0 || Number(id) === v);
+    await eventually(() => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), fresh), 'the copy differs'),
+      30_000);
     copy.disconnect();
   }
 });
@@ -158,8 +160,25 @@ test('a STREAM table says that an expression takes too long', async () => {
   await root.fail(
     `DELETE FROM w.ev WHERE t <> '' RETURNING ${costly}`, undefined, /takes too long for a write to a STREAM table/);
   assert.equal(await root.value('SELECT COUNT(*) FROM w.ev'), '1');
-  const error = await root.fail(`DELETE FROM w.ev WHERE ${costly}`, undefined, /takes too long/);
-  assert.match(error.hint!, /WHERE/);
+  assert.equal((await root.ok(`DELETE FROM w.ev WHERE ${costly}`)).row_count, 0);
+  assert.equal((await root.ok(`DELETE FROM w.ev WHERE NOT ${costly}`)).row_count, 1);
+});
+
+test('a slow filter of a DELETE from a STREAM table sees only the rows that the user may delete', async () => {
+  const root = server.root(), [una, val] = [await server.createUser('una'), await server.createUser('val')];
+  await root.all(`CREATE TABLE w.private (id INT, who TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
+    CREATE TABLE w.common (id INT, who TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600,
+      MAX_BUFFER = 10000);
+    CREATE POLICY mine ON w.common USING (who = CURRENT_USER())`);
+  const terms = Array.from({ length: 100 }, (_, i) => `id + 1 = ${2 * i + 2}`).join(' OR ');
+  for (const table of ['w.private', 'w.common']) {
+    await val.ok(`INSERT INTO ${table} VALUES (0, 'val'), (1, 'val')`); // The filter would fail on id 0.
+    await una.ok(`INSERT INTO ${table} SELECT g, 'una' FROM generate_series(1, 5000) AS a(g)`);
+    const deleted = await una.rows(`DELETE FROM ${table} WHERE 1 / id >= 0 AND (${terms}) RETURNING id`);
+    assert.deepEqual(deleted.flat(), Array.from({ length: 100 }, (_, i) => 2 * i + 1));
+    const count = `SELECT count(*) FROM ${table}`;
+    assert.deepEqual([await una.value(count), await val.value(count)], ['4900', '2']);
+  }
 });
 
 test('what was being written for a user who is erased does not reach the next one of that name', async () => {

@@ -48,7 +48,7 @@ static enum kl_rc choose_row(
     return KL_OK;
 }
 
-/* For rows that come from no scan: the guard, then the filter. */
+/* Adds a row that comes from no scan to `m` if it passes the policies and, unless it was given, the filter. */
 static enum kl_rc consider_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *given, struct matches *m) {
     struct kl_val *row = (struct kl_val *)d->ev.row;
@@ -60,7 +60,9 @@ static enum kl_rc consider_row(
     struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
     KL_TRY(kl_guard_test(d->cmd->bound->plan->guard, &d->ev, &hit, d->err));
-    KL_TRY(hit ? kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err) : KL_OK);
+    if (hit && given == NULL) {
+        KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
+    }
     kl_arena_rewind(&d->w->scratch, mark);
     return hit ? choose_row(d, bytes, seq, given, m) : KL_OK;
 }

@@ -164,9 +164,61 @@ static bool is_closed(const struct kl__cmd *c) {
     return kl__scope_is_closed(c->engine, &scope, t->id);
 }
 
-/* In the query pool, for a write that has given up on the writer. Once the command is posted the run belongs to the
- * writer again. */
-static void read_sets(struct kl__run *r) {
+/* Returns true for a DELETE whose WHERE clause has not yet been evaluated into x->given. */
+static bool has_pending_filter(const struct kl__write *x) {
+    const struct kl_plan *p = x->bound->plan;
+    return p->kind == KL_PLAN_DELETE && p->dml->filter != NULL && x->given == NULL;
+}
+
+/* Sends the _seq of each row of `src` that passes the filter of a DELETE to `to`. `row` is ev->row. */
+static enum kl_rc send_matching_seqs(const struct kl_plan *p, struct kl_source *src, struct kl_eval *ev,
+    struct kl_val *row, struct kl_sink *to, struct kl_err *err) {
+    const struct kl_sink_col col = {.name = KL_S("_seq"), .type = {.id = KL_T_BIGINT}};
+    enum kl_rc rc = to->begin(to, &col, 1, err);
+    while (rc == KL_OK) {
+        struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+        bool matches = false;
+        rc = src->next(src, row, err);
+        if (rc == KL_OK) {
+            rc = kl_expr_test_row(p->dml->filter, ev, &matches, err);
+        }
+        if (rc == KL_OK && matches) {
+            rc = to->row(to, &row[p->table->n_cols], err);
+        }
+        kl_arena_rewind(ev->arena, mark);
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Evaluates the filter of a DELETE from a STREAM table, and stores the _seq of the matching rows in r->write.given.
+ * Rows of a stream never change, so the writer need not evaluate it again. Runs in the query pool. */
+static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_guarding *g, struct kl_eval *ev) {
+    const struct kl_plan *p = r->write.bound->plan;
+    struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, p->dml->n_slots);
+    const struct kl_scan scan = {.table = p->table,
+        .user = kl_table_scope(p->table, r->ctx.session->user, r->e->user_shards).user,
+        .slots = p->dml->slots,
+        .n_slots = p->dml->n_slots,
+        .arena = ev->arena,
+        .until = &r->ctx.until,
+        .guard = p->guard,
+        .sees_all = p->guard == NULL,
+        .guarding = g};
+    struct kl_source *src;
+    if (row == NULL) {
+        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
+    }
+    ev->row = row;
+    r->write.given = kl__rows_new(r->ctx.charge);
+    KL_TRY(kl__open_path(r->e, &scan, &p->access, ev, NULL, &src, r->err));
+    enum kl_rc rc = send_matching_seqs(p, src, ev, row, &r->write.given->sink, r->err);
+    src->close(src);
+    return rc;
+}
+
+/* Does the slow parts of a write to a STREAM table in the query pool, and posts the command again. The run then
+ * belongs to the writer. */
+static void prepare_stream_write(struct kl__run *r) {
     struct kl__read_view view;
     struct kl_guarding g;
     struct kl_eval ev;
@@ -176,6 +228,9 @@ static void read_sets(struct kl__run *r) {
     g.moment = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
     enum kl_rc rc = kl__plan_holds_now(r->e, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
     rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
+    if (rc == KL_OK && has_pending_filter(&r->write)) {
+        rc = choose_stream_rows(r, &g, &ev);
+    }
     r->write.sets = kl_sets_ref(g.subqueries.sets);
     kl_guarding_deinit(&g);
     kl_snapshot_release(r->e->o.store, view.snap);
@@ -201,8 +256,9 @@ static void write_done(struct kl_task *t) {
         start_beside(r);
         return;
     }
-    if (takes_long && r->write.bound->plan->n_subqueries > 0 && r->write.sets == NULL) {
-        enum kl_rc rc = kl__run_to_pool(r, read_sets);
+    bool lacks_sets = r->write.bound->plan->n_subqueries > 0 && r->write.sets == NULL;
+    if (takes_long && (lacks_sets || has_pending_filter(&r->write))) {
+        enum kl_rc rc = kl__run_to_pool(r, prepare_stream_write);
         if (rc != KL_OK) {
             r->rc = rc;
             end_write(r);
@@ -214,8 +270,8 @@ static void write_done(struct kl_task *t) {
     if (r->rc == KL_E_COSTLY) {
         r->rc = kl_fail(r->err, KL_E_EXEC,
             "an expression takes too long for a write to a STREAM table, because other writes wait for it");
-        kl_err_hint(r->err, "Simplify the WHERE, CHECK, RETURNING or topic conditions, use IN instead of many ORs, or "
-                            "compute the values with INSERT ... SELECT.");
+        kl_err_hint(
+            r->err, "Simplify the CHECK, RETURNING or topic conditions, or compute the values with INSERT ... SELECT.");
     }
     end_write(r);
 }
