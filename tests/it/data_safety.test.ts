@@ -59,6 +59,20 @@ describe('migrations of a USER table', () => {
     assert.deepEqual(await alice.rows('SELECT id, a FROM t'), [[1, 10]]);
   });
 
+  test('do not drop data in a request without BEGIN', async () => {
+    await root.ok("CREATE TABLE u (id INT PRIMARY KEY, a INT, c INT) WITH (TYPE = 'USER')");
+    await alice.ok('INSERT INTO u VALUES (1, 10, 20)');
+    for (const sql of [
+      'ALTER TABLE u ADD COLUMN b INT; UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a',
+      'UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a, DROP COLUMN c',
+      'INSERT INTO other SELECT id, a FROM u; DROP TABLE u',
+    ]) {
+      assert.equal((await root.sql(sql)).error?.sqlstate, '0A000', sql);
+    }
+    assert.deepEqual(await alice.rows('SELECT a, c FROM u'), [[10, 20]]);
+    await root.all('DELETE FROM t WHERE TRUE; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE TRUE; DROP TABLE u');
+  });
+
   test('are allowed otherwise', async () => {
     for (const statements of [
       ['ALTER TABLE other ADD COLUMN b INT', 'UPDATE other SET b = a'],

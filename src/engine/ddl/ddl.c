@@ -136,6 +136,19 @@ static void run_in_open(struct kl__ddl *d) {
 
 /* ---- any ---- */
 
+/* Starts a DROP, outside a transaction, unless it would complete a migration that skipped other users' rows. */
+static void start_checked_drop(struct kl__ddl *d) {
+    enum kl_plan_kind kind = d->stmt->bound.plan->kind;
+    enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
+    if (rc != KL_OK) {
+        kl__ddl_answer(d, rc);
+    } else if (operation_of(kind) != NULL) {
+        kl__ddl_to_writer(d, operation_of(kind));
+    } else {
+        preparation_of(kind)(d);
+    }
+}
+
 void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     enum kl_plan_kind kind = s->bound.plan->kind;
     struct kl__ddl *d = kl__ddl_new(r, s);
@@ -144,6 +157,8 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     }
     if (r->open != NULL) {
         kl__ddl_to_pool(d, run_in_open);
+    } else if (kl__migration_spans_request(r, s)) {
+        kl__ddl_to_pool(d, start_checked_drop);
     } else if (operation_of(kind) != NULL) {
         kl__ddl_to_writer(d, operation_of(kind));
     } else if (preparation_of(kind) != NULL) {

@@ -10,10 +10,15 @@
  *     ALTER TABLE or DROP TABLE    with a write whose query reads the table
  *
  * So is filling a new table from it, because a later transaction usually drops the original. If no other user has rows,
- * the table is watched until the commit, which fails if a row arrives in the meantime. */
+ * the table is watched until the commit, which fails if a row arrives in the meantime.
+ *
+ * The statements of one request without BEGIN are separate transactions. Among them, only the statement that would drop
+ * the data is rejected. */
 #include "engine/request/migration.h"
 #include "engine/scan/scan.h"
 #include "engine/txn/open.h"
+
+#include <stdlib.h>
 
 /* Returns the committed definition of a USER table, or NULL if `t` is of another type or not yet committed. */
 static struct kl_table *committed_user_table(const struct kl_cat *cat, const struct kl_table *t) {
@@ -25,8 +30,9 @@ static struct kl_table *committed_user_table(const struct kl_cat *cat, const str
 
 struct check {
     struct kl__run *run;
-    const struct kl_cat *cat; /* committed definitions */
-    struct kl_slice user;     /* of the statement */
+    const struct kl_cat *cat;    /* committed definitions */
+    struct kl_slice user;        /* of the statement */
+    struct kl__table_uses *uses; /* of the earlier statements; NULL if nothing is recorded */
     struct kl_err *err;
 };
 
@@ -70,27 +76,27 @@ static enum kl_rc check_pair(
 
 /* Checks a use of a table against the transaction's earlier uses, and records it. */
 static enum kl_rc add_use(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
-    struct kl__open_txn *txn = c->run->open;
+    struct kl__table_uses *uses = c->uses;
     struct kl_table *t = committed_user_table(c->cat, table);
-    if (t == NULL || txn == NULL) {
+    if (t == NULL || uses == NULL) {
         return KL_OK;
     }
     struct kl__table_use use = {.table = t->id, .kind = kind};
     memcpy(use.user, c->user.ptr, c->user.len);
-    for (size_t i = 0; i < txn->n_uses; i++) {
-        const struct kl__table_use *earlier = &txn->uses[i];
+    for (size_t i = 0; i < uses->n; i++) {
+        const struct kl__table_use *earlier = &uses->list[i];
         if (earlier->table == use.table && earlier->kind == kind && strcmp(earlier->user, use.user) == 0) {
             return KL_OK;
         }
     }
-    for (size_t i = 0; i < txn->n_uses; i++) {
-        if (txn->uses[i].table == use.table) {
-            KL_TRY(check_pair(c, t, &use, &txn->uses[i]));
-            KL_TRY(check_pair(c, t, &txn->uses[i], &use));
+    for (size_t i = 0; i < uses->n; i++) {
+        if (uses->list[i].table == use.table) {
+            KL_TRY(check_pair(c, t, &use, &uses->list[i]));
+            KL_TRY(check_pair(c, t, &uses->list[i], &use));
         }
     }
-    KL_GROW(txn->uses, txn->cap_uses, txn->n_uses + 1);
-    txn->uses[txn->n_uses++] = use;
+    KL_GROW(uses->list, uses->cap, uses->n + 1);
+    uses->list[uses->n++] = use;
     return KL_OK;
 }
 
@@ -122,8 +128,8 @@ static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
     if (p->write->query == NULL || p->kind == KL_PLAN_DELETE) {
         return KL_OK;
     }
-    bool is_new =
-        kl_cat_table_by_id(c->cat, p->table->id) == NULL && kl_temporary_number(kl_slice_str(p->table->ns)) == 0;
+    bool is_new = c->run->open != NULL && kl_cat_table_by_id(c->cat, p->table->id) == NULL &&
+                  kl_temporary_number(kl_slice_str(p->table->ns)) == 0;
     return add_sources(c, p->write->query, is_new);
 }
 
@@ -162,12 +168,48 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     }
 }
 
+/* Returns true for a statement that deletes a column or a table from every partition. */
+static bool drops_data(const struct kl_plan *p) {
+    bool drops_column = p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL && p->alter->op == KL_ALTER_DROP;
+    return drops_column || p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE;
+}
+
+static bool is_bound_write(const struct kl__stmt *s) { return s->is_bound && kl__is_dml(s->bound.plan); }
+
+bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
+    bool is_own_transaction = r->open == NULL || s->n_pieces > 0;
+    for (const struct kl__stmt *x = r->stmts; is_own_transaction && drops_data(s->bound.plan) && x < s; x++) {
+        if (is_bound_write(x)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Checks `s` against the writes that precede it in the request. */
+static enum kl_rc check_request(
+    struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
+    struct kl__table_uses uses = {0};
+    enum kl_rc rc = KL_OK;
+    for (const struct kl__stmt *x = r->stmts; rc == KL_OK && x <= s; x++) {
+        if (x == s || is_bound_write(x)) {
+            rc = add_statement(&(struct check){r, cat, x->session.user, &uses, err}, x);
+        }
+    }
+    free(uses.list);
+    return rc;
+}
+
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
     if (!kl_plan_is_write(s->bound.plan)) {
         return KL_OK;
     }
     struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
-    enum kl_rc rc = add_statement(&(struct check){r, cat, s->session.user, err}, s);
+    struct kl__table_uses *uses = r->open != NULL ? &r->open->uses : NULL;
+    enum kl_rc rc = add_statement(&(struct check){r, cat, s->session.user, uses, err}, s);
+    if (rc == KL_OK && kl__migration_spans_request(r, s)) {
+        rc = check_request(r, cat, s, err);
+    }
     kl_cat_release(cat);
     return rc;
 }

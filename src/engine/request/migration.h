@@ -8,6 +8,9 @@
  * the transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs
  * and while the workspace is paused. */
 enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+/* Returns true if `s` drops data after writes in earlier transactions of its request. It then needs that check even
+ * though no transaction is open. */
+bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
 /* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table. */
 bool kl__write_may_need_notice(const struct kl__write *x);

@@ -46,7 +46,7 @@ void kl__open_drop_changes(struct kl__open_txn *t) {
 static void free_txn(struct kl__open_txn *t) {
     kl__running_leave(t->e->txns, &t->entry.running);
     kl__open_drop_changes(t);
-    free(t->uses);
+    free(t->uses.list);
     free(t->actor);
     free(t);
 }
@@ -257,7 +257,7 @@ enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, stru
     s->name = kl_xcalloc(1, name.len + 1);
     memcpy(s->name, name.ptr, name.len);
     s->at = kl__workspace_save(t->ws);
-    s->n_uses = t->n_uses;
+    s->n_uses = t->uses.n;
     s->below = t->savepoints;
     t->savepoints = s;
     return KL_OK;
@@ -280,7 +280,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
         kl__workspace_forget(t->ws, &s->at); /* in one step then: each costs a look at all changes */
     }
     kl__workspace_restore(t->ws, &to->at);
-    t->n_uses = to->n_uses;
+    t->uses.n = to->n_uses;
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
     t->state = KL__OPEN;

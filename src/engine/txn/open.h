@@ -28,6 +28,10 @@ struct kl__table_use {
     enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY } kind;
     char user[KL_USER_ID_MAX + 1];
 };
+struct kl__table_uses {
+    struct kl__table_use *list; /* owned */
+    size_t n, cap;
+};
 
 struct kl__open_savepoint {
     struct kl__open_savepoint *below;
@@ -57,8 +61,7 @@ struct kl__open_txn {
     struct kl__open_savepoint *savepoints;
     uint32_t dropped[32]; /* tables that are ON COMMIT DROP */
     size_t n_dropped;
-    struct kl__table_use *uses; /* owned */
-    size_t n_uses, cap_uses;
+    struct kl__table_uses uses;
     struct kl__txn_entry entry; /* in system.transactions */
 };
 
