@@ -220,7 +220,7 @@ const PROBES: Record<string, Probe[]> = {
   'Consume from tables with `FORCE ROW LEVEL SECURITY`': [
     consume('app.invoice_feed', '{me}/{n}'),
   ],
-  'Bypass or change `FORCE ROW LEVEL SECURITY`': [
+  'Bypass `FORCE ROW LEVEL SECURITY`, or alter a table that has it': [
     sql('INSERT', `INSERT INTO app.invoices VALUES (9, '${VICTIM}', 'forged')`),
     sql('ALTER_TABLE', "ALTER TABLE app.invoices ADD CHECK (secret <> 'x')"),
     sql('ALTER_TABLE', 'CREATE POLICY {n} ON app.plain USING (EXISTS (SELECT 1 FROM app.invoices))'),
