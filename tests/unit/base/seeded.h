@@ -1,8 +1,9 @@
-/* Random numbers of property tests: the seed is printed once, and KL_TEST_SEED repeats a run. One
+/* Random numbers of property tests: the seed is printed once, and KL_IT_SEED repeats a run. One
  * thread. */
 #ifndef KL_TEST_SEEDED_H
 #define KL_TEST_SEEDED_H
 
+#include "../seed.h"
 #include "base/base.h"
 
 #include <stdio.h>
@@ -12,10 +13,7 @@ static inline uint64_t seeded_u64(void) {
     static uint64_t state;
     static bool started;
     if (!started) {
-        const char *given = getenv("KL_TEST_SEED");
-        state = given ? strtoull(given, NULL, 0) : kl_random_u64();
-        printf("seed %llu\n", (unsigned long long)state);
-        fflush(stdout);
+        state = unit_seed();
         started = true;
     }
     uint64_t z = state += 0x9E3779B97F4A7C15ULL;

@@ -1,5 +1,6 @@
 /* A random sequence of DDL against a model that is too simple to be wrong, with restarts and
  * given-up changes. */
+#include "../seed.h"
 #include "helper.h"
 
 enum { NAMESPACES = 4, TABLES = 4, COLUMNS = 6, STEPS = 1500 };
@@ -115,9 +116,7 @@ static void give_up(int n, int i) {
 }
 
 static void random_ddl(void **state) {
-    unsigned seed = (unsigned)kl_random_u64();
-    print_message("seed %u\n", seed);
-    srand(seed);
+    srand(unit_seed());
     for (int step = 0; step < STEPS; step++) {
         int n = rand() % NAMESPACES, i = rand() % TABLES, dice = rand() % 100;
         if (dice < 10) {

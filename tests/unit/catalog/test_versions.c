@@ -1,4 +1,5 @@
 /* Rows written under any schema version read right under every later one. */
+#include "../seed.h"
 #include "helper.h"
 
 #define ROW_MAX 64
@@ -113,9 +114,7 @@ static void check_rows(const struct kl_table *t, const struct model_row *rows, s
 static void many_versions(void **state) {
     enum { CHANGES = 400, ROWS = CHANGES + 1 };
     static struct model_row rows[ROWS];
-    unsigned seed = (unsigned)kl_random_u64();
-    print_message("seed %u\n", seed);
-    srand(seed);
+    srand(unit_seed());
     struct kl_column_def first[] = {col("c0", KL_TYPE(BIGINT), 1)};
     assert_int_equal(make_table_of(KL_TABLE_USER, "default", "t", first, 1, NULL), KL_OK);
     size_t n_rows = 0;

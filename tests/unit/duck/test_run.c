@@ -1,5 +1,6 @@
 /* Queries through kl_duck_run: values there and back, prepared plans used by several callers,
  * limits, errors. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -188,8 +189,9 @@ static void fill_row(struct kl_val *v, int kind, uint64_t seed) {
 static void test_every_value_survives(void **state) {
     enum { ROWS = 5000 };
     struct kl_val *vals = kl_xcalloc((size_t)ROWS * N_TYPES, sizeof(*vals));
+    srand(unit_seed());
     for (int i = 0; i < ROWS; i++) {
-        fill_row(vals + (size_t)i * N_TYPES, i < 4 ? i : (int)(kl_random_u64() % 8), kl_random_u64());
+        fill_row(vals + (size_t)i * N_TYPES, i < 4 ? i : rand() % 8, (uint64_t)rand() * 0x9e3779b97f4a7c15);
     }
     struct mem_table t = {.cols = every_type, .n_cols = N_TYPES, .vals = vals, .n_rows = ROWS};
     struct kl_duck_scan scan = {every_type, N_TYPES};

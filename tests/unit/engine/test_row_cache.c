@@ -1,5 +1,6 @@
 /* Rows by key: whatever the cache gives is what was put last, under the stamp of the moment; nothing while a commit is
  * under way; never more memory than allowed. Keys whose hashes are equal are told apart. */
+#include "../seed.h"
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -114,9 +115,7 @@ static void test_equal_hashes(void **unused) {
 }
 
 int main(void) {
-    const char *seed = getenv("KL_TEST_SEED");
-    state = seed != NULL ? strtoull(seed, NULL, 10) : (uint64_t)time(NULL);
-    printf("KL_TEST_SEED=%llu\n", (unsigned long long)state);
+    state = unit_seed();
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_against_model),
         cmocka_unit_test(test_equal_hashes),

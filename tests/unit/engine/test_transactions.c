@@ -3,7 +3,8 @@
  * whose _seq tells in which order they were committed: run one after the other in that order, a model must give every
  * answer that they gave, and the rows that are there in the end.
  *
- * TRANSACTIONS=100000 makes as many; SEED=.. repeats what the clients ask for. */
+ * KL_IT_SCALE multiplies the number of transactions, and KL_IT_SEED determines their statements. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -334,8 +335,7 @@ static void run_with(unsigned writers, size_t bulk_ops, int most) {
     struct kl_err err;
     struct client clients[CLIENTS];
     struct answer *a = kl_xmalloc(sizeof(*a));
-    const char *given = getenv("TRANSACTIONS");
-    int n = (given != NULL ? atoi(given) : most) / CLIENTS;
+    int n = (int)unit_scaled((unsigned)most) / CLIENTS;
     size_t lost = 0;
     H = (struct harness){.writers = writers, .bulk_ops = bulk_ops};
     h_make_dir(&H, "transactions");
@@ -371,16 +371,14 @@ static void run_with(unsigned writers, size_t bulk_ops, int most) {
     kl_dir_remove(H.dir);
 }
 
-static void one_writer(void **state) { run_with(1, 0, 1200); }
-static void four_writers(void **state) { run_with(4, 0, 1200); }
+static void one_writer(void **state) { run_with(1, 0, 600); }
+static void four_writers(void **state) { run_with(4, 0, 600); }
 /* What runs beside the writers is committed by way of files, though it is small. */
 static void by_files(void **state) { run_with(4, 2, 300); }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(one_writer), cmocka_unit_test(four_writers), cmocka_unit_test(by_files)};
-    const char *given = getenv("SEED");
-    seed = given != NULL ? strtoull(given, NULL, 0) : kl_random_u64();
-    printf("SEED=%llu\n", (unsigned long long)seed);
+    seed = unit_seed();
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

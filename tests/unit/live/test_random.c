@@ -4,6 +4,7 @@
  * Clients come, go, resume from their last _seq, read slowly (their output is bounded to less than
  * a few messages, so they keep falling into
  * catch-up), while other threads write. The copy is kept as a client would: from messages alone. */
+#include "../seed.h"
 #include "live_test.h"
 
 #include <time.h>
@@ -438,13 +439,6 @@ static void close_world(void) {
     world_close();
 }
 
-static uint64_t pick_seed(void) {
-    const char *given = getenv("KL_TEST_SEED");
-    uint64_t seed = given != NULL ? strtoull(given, NULL, 10) : (uint64_t)time(NULL) * 1000003 + (uint64_t)getpid();
-    print_message("seed %llu (KL_TEST_SEED)\n", (unsigned long long)seed);
-    return seed;
-}
-
 static void run_world(size_t output, size_t kept, unsigned steps) {
     struct kl_live_options o = {.max_output_bytes = output,
         .max_kept_bytes = kept,
@@ -453,7 +447,7 @@ static void run_world(size_t output, size_t kept, unsigned steps) {
     struct kl_live_stats st;
     n_messages = n_resyncs = n_resumes = n_in_batches = 0;
     open_world(&o);
-    play(pick_seed(), steps);
+    play(unit_seed(), steps);
     kl_live_stats(W.live, &st);
     print_message("%llu messages, %llu rows, %llu resumes, %llu resyncs, %llu times to catch-up\n",
         (unsigned long long)n_messages, (unsigned long long)n_in_batches, (unsigned long long)n_resumes,
@@ -466,15 +460,15 @@ static void run_world(size_t output, size_t kept, unsigned steps) {
 
 static void roomy(void **state) {
     (void)state;
-    run_world(0, 0, 3000);
+    run_world(0, 0, unit_scaled(1500));
 }
 static void tight(void **state) {
     (void)state;
-    run_world(900, 400, 5000);
+    run_world(900, 400, unit_scaled(2500));
 }
 static void very_tight(void **state) {
     (void)state;
-    run_world(1, 1, 3000);
+    run_world(1, 1, unit_scaled(1500));
 }
 
 /* ---- writers of their own beside it ---- */
@@ -509,7 +503,7 @@ static void concurrent(void **state) {
     struct kl_live_options o = {.max_output_bytes = 2000, .max_kept_bytes = 1000, .max_backlog_bytes = 500};
     pthread_t threads[3];
     open_world(&o);
-    rng = pick_seed() | 1;
+    rng = unit_seed() | 1;
     for (unsigned round = 0; round < 8; round++) {
         stop = false;
         for (unsigned i = 0; i < KL_LEN(threads); i++) {

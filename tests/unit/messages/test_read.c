@@ -1,4 +1,5 @@
 /* Requests as JSON: what is accepted, what is bound, what is refused. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -190,13 +191,12 @@ static void every_prefix_is_bad(void **state) {
 
 /* Whatever text goes in as a parameter comes out again. */
 static void random_texts_round_trip(void **state) {
-    uint64_t seed = kl_random_u64();
-    print_message("seed %llu\n", (unsigned long long)seed);
+    srand(unit_seed());
     for (int round = 0; round < 2000; round++) {
         struct kl_buf want = {0}, text = {0};
-        size_t n = kl_random_below(40);
+        size_t n = (size_t)rand() % 40;
         for (size_t i = 0; i < n; i++) {
-            uint32_t c = (uint32_t)(1 + kl_random_below(kl_random_below(4) ? 0x7E : 0x10FFFE));
+            uint32_t c = (uint32_t)(1 + rand() % (rand() % 4 ? 0x7E : 0x10FFFE));
             kl_utf8_put(&want, c >= 0xD800 && c <= 0xDFFF ? 'x' : c);
         }
         kl_buf_puts(&text, "{\"sql\":\"s\",\"params\":[");

@@ -1,4 +1,5 @@
 /* Descriptions of columns: what they say, and that a remembered one is never that of other columns. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -51,9 +52,7 @@ static void never_mixed_up(void **state) {
     struct kl_schema_cache *c = kl_schema_cache_new();
     char name[4] = "abc";
     struct kl_sink_col cols[2] = {{kl_slice(name, 3), KL_TYPE(DECIMAL), 0}, {KL_S("second"), KL_TYPE(TEXT), 0}};
-    const char *given = getenv("KL_TEST_SEED");
-    unsigned seed = given ? (unsigned)strtoul(given, NULL, 10) : (unsigned)kl_clock_wall_us();
-    print_message("KL_TEST_SEED=%u\n", seed);
+    unsigned seed = unit_seed();
     for (int i = 0; i < 20000; i++) {
         unsigned v = (unsigned)rand_r(&seed);
         switch (v % 7) {

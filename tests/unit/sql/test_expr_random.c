@@ -1,6 +1,7 @@
 /* Random properties of expressions: trees against a slow model of their own, LIKE against the
  * textbook recursion, decimal arithmetic against long division, three-valued logic against its
  * tables. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -394,9 +395,8 @@ static void regular_expressions_hold_their_cache(void **state) {
 }
 
 int main(void) {
-    seed = getenv("KL_SEED") ? strtoull(getenv("KL_SEED"), NULL, 10) : (uint64_t)time(NULL);
+    seed = unit_seed();
     state_ = seed * 2654435761u + 88172645463325252ull;
-    printf("seed %llu\n", (unsigned long long)seed);
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(trees_agree_with_the_model),
         cmocka_unit_test(like_agrees_with_the_textbook),

@@ -1,5 +1,6 @@
 /* The plan cache: what shares a plan, what must not, how the cache stays small, what a hit costs.
  */
+#include "../seed.h"
 #include "test_plan_support.h"
 
 static void tables(void) {
@@ -260,9 +261,7 @@ static void text(struct kl_buf *b, int depth) {
 }
 
 static void one_meaning(void **state) {
-    const char *given = getenv("KL_TEST_SEED");
-    seed = given ? (unsigned)strtoul(given, NULL, 10) : (unsigned)kl_clock_wall_us();
-    print_message("KL_TEST_SEED=%u\n", seed);
+    seed = unit_seed();
     tables();
     RUN("INSERT INTO app.t VALUES (1, 'hello', 7, 1.25), (2, NULL, -3, NULL), (3, '', NULL, "
         "99.99)");

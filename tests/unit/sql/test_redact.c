@@ -1,4 +1,5 @@
 /* A statement for the log: what stays, what never does. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -103,9 +104,7 @@ static void random_literals(void **state) {
         "PASSWORD SECRET"};
     static const char *const rest[] = {
         "SELECT", "(", ")", ",", "=", "'", "\"", "`", "$$", "--", "/*", "*/", "\n", "a", "1", "::", "E", "$1", ";"};
-    unsigned seed = (unsigned)time(NULL);
-    print_message("seed %u\n", seed);
-    srand(seed);
+    srand(unit_seed());
     for (int round = 0; round < 20000; round++) {
         char sql[512] = "";
         size_t before = (size_t)rand() % 8;

@@ -1,5 +1,6 @@
 /* The native executor over rows in memory: its shapes against plain loops, its order against qsort,
  * its limits. */
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -500,9 +501,8 @@ static void aggregate_types(void **state) {
 }
 
 int main(void) {
-    seed = getenv("KL_SEED") ? strtoull(getenv("KL_SEED"), NULL, 10) : (uint64_t)time(NULL);
+    seed = unit_seed();
     state_ = seed * 2654435761u + 88172645463325252ull;
-    printf("seed %llu\n", (unsigned long long)seed);
 #define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
     const struct CMUnitTest tests[] = {
         T(streams_filters_projects),

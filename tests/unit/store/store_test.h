@@ -3,6 +3,7 @@
 #ifndef STORE_TEST_H
 #define STORE_TEST_H
 
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -19,7 +20,7 @@
 
 static uint64_t test_seed;
 
-/* splitmix64: the same seed gives the same run. STORE_TEST_SEED repeats one. */
+/* splitmix64: the same seed gives the same run. KL_IT_SEED repeats one. */
 static inline uint64_t rnd(void) {
     uint64_t z = (test_seed += 0x9e3779b97f4a7c15ull);
     z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9ull;
@@ -29,11 +30,7 @@ static inline uint64_t rnd(void) {
 
 static inline uint64_t below(uint64_t bound) { return rnd() % bound; }
 
-static inline void seed_from_env(void) {
-    const char *given = getenv("STORE_TEST_SEED");
-    test_seed = given ? strtoull(given, NULL, 0) : kl_random_u64();
-    printf("STORE_TEST_SEED=%llu\n", (unsigned long long)test_seed);
-}
+static inline void seed_from_env(void) { test_seed = unit_seed(); }
 
 static inline int64_t random_i64(void) {
     static const int64_t edges[] = {0, 1, -1, 127, -128, 255, 256, INT16_MIN, INT16_MAX, INT32_MIN, INT32_MAX,

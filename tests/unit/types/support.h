@@ -3,6 +3,7 @@
 #ifndef KL_TEST_TYPES_SUPPORT_H
 #define KL_TEST_TYPES_SUPPORT_H
 
+#include "../seed.h"
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -27,12 +28,8 @@ __attribute__((unused)) static uint64_t rnd(void) {
 
 __attribute__((unused)) static uint64_t below(uint64_t n) { return rnd() % n; }
 
-/* KL_TEST_SEED repeats a run. */
-__attribute__((unused)) static void seed_init(void) {
-    const char *given = getenv("KL_TEST_SEED");
-    seed = given ? strtoull(given, NULL, 0) : kl_random_u64();
-    print_message("KL_TEST_SEED=0x%llx\n", (unsigned long long)seed);
-}
+/* KL_IT_SEED repeats a run. */
+__attribute__((unused)) static void seed_init(void) { seed = unit_seed(); }
 
 __attribute__((unused)) static int setup(void **state) {
     kl_arena_init(&arena, 0);
