@@ -94,6 +94,7 @@ test('what was written without a connection is there once and in order, though t
   });
   assert.match(await first.evaluate(() => run("WITH b AS (SELECT 'INSERT INTO x') SELECT * FROM b")), /fetch/i);
   await first.waitForFunction(() => document.title === '22');
+  await first.goto('about:blank'); // Closing a page ends its offline mode first, so its script could still send.
   await first.close();
   assert.deepEqual(await bodies(), []);
   await context.setOffline(false);

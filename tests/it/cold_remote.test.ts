@@ -9,7 +9,7 @@ import { SmallDisk, withoutSmallDisks } from './lib/disks.js';
 import type { Gcs } from './lib/gcs.js';
 import type { Client } from './lib/http.js';
 import { namedS3, startAzure, startGcs, startS3, type ObjectStore } from './lib/objectstores.js';
-import { eventually } from './lib/random.js';
+import { eventually, long } from './lib/random.js';
 import { makeTempDir, Server, type Config } from './lib/server.js';
 import { TroubledStore } from './lib/trouble.js';
 
@@ -77,7 +77,7 @@ async function remote(start: () => Promise<ObjectStore>): Promise<Place> {
 const places: Record<string, () => Promise<Place>> = {
   'a second folder': folder,
   S3: () => remote(startS3),
-  Azure: () => remote(startAzure),
+  ...(long && { Azure: () => remote(startAzure) }), // Its emulator takes seconds to start.
   Google: () => remote(startGcs),
 };
 const named = namedS3();
@@ -142,24 +142,24 @@ describe('rows archived elsewhere', { concurrency: false }, () => {
   }
   test('are there after a restart, from the copies of their files', async () => {
     await server.restart();
-    const asked = open.map(({ place }) => place.proxy?.requests.length);
+    // Only reads count: a start repeats the deletion of merged files if the stop interrupted it.
+    const reads = open.map(({ place }) => place.proxy?.reads);
     for (const { table } of open) {
       await holds(table, true);
     }
-    assert.deepEqual(open.map(({ place }) => place.proxy?.requests.length), asked);
+    assert.deepEqual(open.map(({ place }) => place.proxy?.reads), reads);
   });
   test('and without copies: the newest ones for at most 3 requests', async () => {
     await server.stop();
     emptyCache(server);
     await server.start();
     for (const { name, table, place } of open) {
-      const before = place.proxy?.requests.length;
+      const before = place.proxy?.reads ?? 0;
       assert.deepEqual(await ann.rows(`SELECT room FROM ${table} WHERE n > 12000`), []);
       assert.equal((await ann.ok(`DELETE FROM ${table} WHERE n > 12000`)).row_count, 0);
-      assert.equal(place.proxy?.requests.length, before, `${name}: a file without such rows is not fetched`);
+      assert.equal(place.proxy?.reads ?? 0, before, `${name}: a file without such rows is not fetched`);
       assert.equal((await ann.rows(`SELECT id FROM ${table} ORDER BY _seq DESC LIMIT 50`)).length, 50);
-      const asked = place.proxy?.requests.slice(before) ?? [];
-      assert.ok(asked.length <= 3, `${name}: ${asked.join(', ')}`);
+      assert.ok((place.proxy?.reads ?? 0) - before <= 3, `${name}: ${place.proxy?.requests.slice(-10).join(', ')}`);
       await holds(table, true);
     }
   });
