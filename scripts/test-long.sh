@@ -3,7 +3,7 @@
 # failure and ends with one line for each stage. tests/README.md describes the stages.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-stages=(suite clients timing simulator models cluster fuzz fresh)
+stages=(suite clients scenarios simulator models cluster fuzz fresh)
 
 stage_suite() {
     scripts/test.sh --long sql/ it/ sdk/ ui/ unit/
@@ -11,7 +11,7 @@ stage_suite() {
 stage_clients() {
     scripts/setup-clients.sh && scripts/test.sh --long clients/
 }
-stage_timing() {
+stage_scenarios() {
     scripts/test.sh --long long/
 }
 stage_simulator() {
