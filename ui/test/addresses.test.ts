@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { enter, open, PASSWORD, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const ID = '0192f3a4-5b6c-7d8e-9f01-23456789abcd';
 const EMAIL = 'ann@example.org';
@@ -38,7 +39,7 @@ test('an administrator sees and types addresses, and sees foreign keys', async (
   check();
 });
 
-test('a user logs in with an address, and is shown by it', async () => {
+longTest('a user logs in with an address, and is shown by it', async () => {
   const { page } = await open(server);
   await page.getByLabel('Name').fill(EMAIL);
   await page.getByLabel('Password').fill(PASSWORD);

@@ -1,6 +1,7 @@
 // Agents: a user makes a token, sees what the agent does, and keeps or undoes it. And rows as they were.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { longTest } from '../../tests/it/lib/long.js';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { difference } from '../src/pages/agents/difference.js';
@@ -60,7 +61,7 @@ test('a user makes a token, watches the agent, and ends it', async () => {
   check();
 });
 
-test("an administrator undoes what another user's agent did, but for a row that was changed since", async () => {
+longTest("an administrator undoes what another user's agent did, but for a row that was changed since", async () => {
   await server.createUser('carol');
   await tidyUp(server, 'carol');
   await root.ok("EXECUTE AS USER 'carol' (UPDATE app.notes SET title = 'Lisbon is booked' WHERE id = 2)");
@@ -82,7 +83,7 @@ test("an administrator undoes what another user's agent did, but for a row that 
   check();
 });
 
-test('a table gets a history, and shows its rows as they were', async () => {
+longTest('a table gets a history, and shows its rows as they were', async () => {
   await root.all('CREATE NAMESPACE shop; CREATE TABLE shop.prices (id INT PRIMARY KEY, price TEXT)');
   const { page, check } = await enter(server, 'data/shop.prices/structure');
   await page.getByRole('button', { name: 'Change', exact: true }).click();

@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
 
@@ -62,7 +63,7 @@ test('a schedule makes a backup, of which a table that was lost comes back', asy
   check();
 });
 
-test('the first one is proposed where the server may write', async () => {
+longTest('the first one is proposed where the server may write', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
   const server = await startServer({ config: { 'storage.backups_path': `${folder}/` } });
   const { page, check } = await enter(server, 'backups');

@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader } from '../../tests/it/lib/cluster.js';
 import { assertAccessible, enter, startServers } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 
 const nodes = await startServers();
@@ -38,7 +39,7 @@ test('a server that dies is seen within two seconds, with what to do', async () 
   check();
 });
 
-test('another server is made the leader', async () => {
+longTest('another server is made the leader', async () => {
   const { page, check } = await enter(home, 'cluster');
   const old = await findLeader(nodes);
   const next = nodes.find((node) => node !== old)!;
@@ -53,7 +54,7 @@ test('another server is made the leader', async () => {
   check();
 });
 
-test('without a majority the page says how to go on', async () => {
+longTest('without a majority the page says how to go on', async () => {
   const { page } = await enter(home, 'cluster');
   await page.getByText('All 3 servers are well').waitFor();
   await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));

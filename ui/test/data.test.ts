@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
 import { uploaded } from '../../tests/it/lib/files.js';
+import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { cell, send, shown, write } from './lib/grid.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
@@ -52,7 +53,7 @@ test('an edit changes its cell and leaves every other value as it was', async ()
   check();
 });
 
-test('rows are found by any key, and values at the ends of their types are written as they are typed', async () => {
+longTest('rows are found by any key, and values at the ends of their types are written as they are typed', async () => {
   await make(`CREATE TABLE d.ends (a TEXT, b BIGINT, i BIGINT, f DOUBLE, m DECIMAL(38, 10), at TIMESTAMP, u UUID,
       ok BOOLEAN, raw BYTES, t TEXT, PRIMARY KEY (a, b));
     INSERT INTO d.ends VALUES ('it''s "a" \\ %_ ключ', -9223372036854775808, 9223372036854775807, 0.1,
@@ -87,7 +88,7 @@ test('rows are found by any key, and values at the ends of their types are writt
   check();
 });
 
-test('a new row is typed like a line, and begins where something is needed', async () => {
+longTest('a new row is typed like a line, and begins where something is needed', async () => {
   await make('CREATE TABLE d.line (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT NOT NULL, n INT)');
   const { page, check } = await enter(server, 'data/d.line');
   await page.getByText('No rows yet').waitFor();
@@ -103,7 +104,7 @@ test('a new row is typed like a line, and begins where something is needed', asy
   check();
 });
 
-test('a letter writes over the cell that is chosen, and is a key of the page when none is', async () => {
+longTest('a letter writes over the cell that is chosen, and is a key of the page when none is', async () => {
   await make(`CREATE TABLE d.keys (id INT PRIMARY KEY, t TEXT, ok BOOLEAN);
     INSERT INTO d.keys VALUES (1, 'old', TRUE)`);
   const { page, check } = await enter(server, 'data/d.keys');
@@ -151,7 +152,7 @@ test('rows are added and deleted in one transaction, or none of them is', async 
   check();
 });
 
-test('two editors of one row find out about each other', async () => {
+longTest('two editors of one row find out about each other', async () => {
   await make(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
     INSERT INTO d.shared VALUES (1, 'a', 'b', 0), (2, 'gone', 'b2', 0)`);
   const [one, two] = [await enter(server, 'data/d.shared'), await enter(server, 'data/d.shared', { user: 'carol' })];
@@ -188,7 +189,7 @@ test('two editors of one row find out about each other', async () => {
   [one, two].forEach(({ check }) => check());
 });
 
-test('a row that somebody else has changed is not deleted unseen', async () => {
+longTest('a row that somebody else has changed is not deleted unseen', async () => {
   await make(`CREATE TABLE d.doomed (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.doomed VALUES (1, 'old'), (2, 'old too')`);
   const { page, check } = await enter(server, 'data/d.doomed');
@@ -208,7 +209,7 @@ test('a row that somebody else has changed is not deleted unseen', async () => {
   check();
 });
 
-test('what somebody else writes into a cell while one types there is not overwritten', async () => {
+longTest('what somebody else writes into a cell while one types there is not overwritten', async () => {
   await make("CREATE TABLE d.typed (id INT PRIMARY KEY, t TEXT, n INT); INSERT INTO d.typed VALUES (1, 'old', 0)");
   const { page, check } = await enter(server, 'data/d.typed');
   await cell(page, 'old').dblclick();
@@ -222,7 +223,7 @@ test('what somebody else writes into a cell while one types there is not overwri
   check();
 });
 
-test('100,000 rows are scrolled through, and what is written meanwhile is lit', async () => {
+longTest('100,000 rows are scrolled through, and what is written meanwhile is lit', async () => {
   await make(`CREATE TABLE d.many (id BIGINT PRIMARY KEY, t TEXT, n INT);
     INSERT INTO d.many SELECT i, 'row ' || i, CASE WHEN i % 4 > 0 THEN i % 7 END
       FROM generate_series(1, 100000) AS g(i)`);
@@ -310,7 +311,7 @@ test('a table is made, changed and dropped by its forms', async () => {
   check();
 });
 
-test('a file of a spreadsheet becomes a table, and more of its rows go into it', async () => {
+longTest('a file of a spreadsheet becomes a table, and more of its rows go into it', async () => {
   await make('CREATE TABLE d.beside (a INT)');
   const { page, check } = await enter(server, 'data/d.beside');
   const dialog = page.getByRole('dialog');
@@ -350,7 +351,7 @@ test('a file of a spreadsheet becomes a table, and more of its rows go into it',
   check();
 });
 
-test('a row of a file without keys stays where it is when it is changed', async () => {
+longTest('a row of a file without keys stays where it is when it is changed', async () => {
   await make('CREATE TABLE d.before (a INT)');
   const { page, check } = await enter(server, 'data/d.before');
   await page.getByRole('button', { name: 'Import', exact: true }).click();
@@ -419,7 +420,7 @@ test('a file is a link, which opens by the cookie of the login', async () => {
   check();
 });
 
-test('files of another user open for those who may act as them', async () => {
+longTest('files of another user open for those who may act as them', async () => {
   await make("CREATE TABLE d.letters (id INT PRIMARY KEY, letter FILE) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve & co');
   await uploaded(eve, 'INSERT INTO d.letters VALUES (1, FILE("a"))', { a: new File(['dear all'], 'a.txt') });
@@ -437,7 +438,7 @@ test('files of another user open for those who may act as them', async () => {
   check();
 });
 
-test('a picture is seen where it is; rows like one are found by its embedding', async () => {
+longTest('a picture is seen where it is; rows like one are found by its embedding', async () => {
   await make(`CREATE TABLE d.memories (id INT PRIMARY KEY, body TEXT, meaning EMBEDDING(2), photo FILE);
     INSERT INTO d.memories (id, body, meaning) VALUES (1, 'tea', '[1, 0]'), (2, 'dogs', '[0, 1]'),
       (3, 'coffee', '[0.9, 0.1]')`);
@@ -486,7 +487,7 @@ test('rows of another user are looked at and written in their name', async () =>
   check();
 });
 
-test('administrators find who has rows in a USER table, and read those of one or of all', async () => {
+longTest('administrators find who has rows in a USER table, and read those of one or of all', async () => {
   const root = server.root();
   await root.all("CREATE NAMESPACE IF NOT EXISTS whose; CREATE TABLE whose.notes (id INT PRIMARY KEY, text TEXT) " +
     "WITH (TYPE = 'USER')");

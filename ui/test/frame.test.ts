@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 await server.root().all('CREATE NAMESPACE f; CREATE TABLE f.rooms (id INT PRIMARY KEY, name TEXT)');
@@ -39,7 +40,7 @@ test('Ctrl+K leads to tables, users and saved queries, and prepares statements',
   check();
 });
 
-test('the bar counts who listens now; Ctrl+K begins with what was chosen last, and finds jobs', async () => {
+longTest('the bar counts who listens now; Ctrl+K begins with what was chosen last, and finds jobs', async () => {
   const { page, check } = await enter(server, 'data/f.rooms');
   await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor(); // this page's own
   await server.root().all(`CREATE TABLE f.attic (id INT PRIMARY KEY); INSERT INTO f.attic VALUES (1);
@@ -52,7 +53,7 @@ test('the bar counts who listens now; Ctrl+K begins with what was chosen last, a
   check();
 });
 
-test('a page that does not follow says how old it is, and is loaded again by a key', async () => {
+longTest('a page that does not follow says how old it is, and is loaded again by a key', async () => {
   const { page, check } = await enter(server, 'data/f.rooms');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('.');
@@ -64,7 +65,7 @@ test('a page that does not follow says how old it is, and is loaded again by a k
   check();
 });
 
-test('a page without HTTPS, at an address that somebody has broken, does the same', async () => {
+longTest('a page without HTTPS, at an address that somebody has broken, does the same', async () => {
   const { page, check } = await enter(server, 'sql');
   await page.addInitScript({ content: `delete Crypto.prototype.randomUUID;
     Object.defineProperty(Navigator.prototype, 'clipboard', { value: undefined });` });
@@ -88,7 +89,7 @@ test('a page without HTTPS, at an address that somebody has broken, does the sam
   check();
 });
 
-test('a detail stands beside its list where there is room, and leaves the head of the page free', async () => {
+longTest('a detail stands beside its list where there is room, and leaves the head of the page free', async () => {
   const { page, check } = await enter(server, 'users/berta', { viewport: { width: 1200, height: 800 } });
   const detail = page.getByRole('complementary', { name: 'berta' });
   const boxOf = async (found: Locator) => (await found.boundingBox())!;

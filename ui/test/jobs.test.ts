@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { fill } from './lib/sample.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer({ config: { 'logging.slow_statement_ms': 1 } });
 await fill(server);
@@ -34,7 +35,7 @@ test('a flush and a backup are started by form, and end', async () => {
   check();
 });
 
-test('slow statements are in the log, and on the overview, which leads to their plans', async () => {
+longTest('slow statements are in the log, and on the overview, which leads to their plans', async () => {
   await server.root().sql('SELECT count(*) FROM shop.orders a, shop.orders b WHERE a.id < b.id AND a.id > 5');
   const { page, check } = await enter(server, 'logs');
   await page.getByRole('button', { name: 'Slow statements' }).click();

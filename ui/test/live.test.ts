@@ -1,6 +1,7 @@
 // Overview and live queries: what the pages say is what the server does.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { longTest } from '../../tests/it/lib/long.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { fill } from './lib/sample.js';
 import { enter, startServer } from './lib/ui.js';
@@ -35,7 +36,7 @@ test('a live query is listed with its listeners, and killed', async () => {
   check();
 });
 
-test('nobody listens: the page says how one would', async () => {
+longTest('nobody listens: the page says how one would', async () => {
   const { page, check } = await enter(server, 'live');
   await page.getByRole('heading', { name: 'No live queries' }).waitFor();
   check();
@@ -49,7 +50,7 @@ test('the overview draws figures, with their numbers', async () => {
   check();
 });
 
-test('a part of the time is looked at closely, in all charts and in the log', async () => {
+longTest('a part of the time is looked at closely, in all charts and in the log', async () => {
   const { page, check } = await enter(server, 'metrics');
   const chart = page.getByRole('slider', { name: 'Requests a second, moment' });
   const { x, y, width } = (await chart.boundingBox())!;

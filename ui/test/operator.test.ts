@@ -7,8 +7,9 @@ import { test } from 'node:test';
 import { movedClock } from '../../tests/it/lib/clock.js';
 import { SmallDisk, withoutSmallDisks } from '../../tests/it/lib/disks.js';
 import { enter, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
-test('a storage that is away is told by the job that needs it, until that has been done', async () => {
+longTest('a storage that is away is told by the job that needs it, until that has been done', async () => {
   const server = await startServer({ config: { 'jobs.max_retries': 0 } });
   const attic = join(server.dir, 'attic');
   await server.root().all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${attic}'; CREATE NAMESPACE o;
@@ -32,7 +33,7 @@ test('a storage that is away is told by the job that needs it, until that has be
   check();
 });
 
-test('a worker that is gone is told first, and leads to its group', async () => {
+longTest('a worker that is gone is told first, and leads to its group', async () => {
   const clock = movedClock();
   const server = await startServer({ env: clock.env });
   await server.root().all(`CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY); CREATE TOPIC o.events;
@@ -62,7 +63,7 @@ test('a request that failed is found, without its values', async () => {
   check();
 });
 
-test('a full disk stops writes, and needs no restart', { skip: withoutSmallDisks() }, async () => {
+longTest('a full disk stops writes, and needs no restart', { skip: withoutSmallDisks() }, async () => {
   const disk = new SmallDisk(64).path;
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
   const server = await startServer({ dataDir: join(disk, 'data'), config });
@@ -76,7 +77,7 @@ test('a full disk stops writes, and needs no restart', { skip: withoutSmallDisks
   check();
 });
 
-test('an import under way says how far it is, among the jobs', async () => {
+longTest('an import under way says how far it is, among the jobs', async () => {
   const server = await startServer();
   await server.root().all('CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY)');
   const sql = encodeURIComponent('COPY o.t FROM STDIN CSV');

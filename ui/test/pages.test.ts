@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { fill } from './lib/sample.js';
 import { assertAccessible, enter, startServer, type Ui } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
@@ -35,7 +36,7 @@ async function visitAll({ page, check }: Ui, what: string): Promise<void> {
   check();
 }
 
-test('an empty server, in light colours', async () => {
+longTest('an empty server, in light colours', async () => {
   await visitAll(await enter(server, '', { colorScheme: 'light' }), 'empty, light');
 });
 

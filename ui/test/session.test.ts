@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { assertAccessible, enter, open, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
-test('an account that `kalam` has made logs in before there is an administrator', async () => {
+longTest('an account that `kalam` has made logs in before there is an administrator', async () => {
   await server.root().ok("CREATE USER 'erin' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await open(server);
   await page.getByRole('button', { name: 'I have an account' }).click();
@@ -30,7 +31,7 @@ test('a reload and another tab need no login; logging out ends them all', async 
   check();
 });
 
-test('a wrong password is told as the server says it', async () => {
+longTest('a wrong password is told as the server says it', async () => {
   await server.createUser('carol', 'dba');
   const { page, check } = await open(server, { expected: /status of 401/ });
   await page.getByLabel('Name').fill('carol');

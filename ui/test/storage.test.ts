@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { uploaded } from '../../tests/it/lib/files.js';
 import { fill } from './lib/sample.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 await fill(server);
@@ -28,7 +29,7 @@ test('rows that are flushed appear as a file', async () => {
   check();
 });
 
-test('who uploads much is found by the size of it', async () => {
+longTest('who uploads much is found by the size of it', async () => {
   const scan = new File([Buffer.alloc(3_000_000, 'scan')], 'scan.txt');
   await server.root().ok("CREATE TABLE shop.scans (id INT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
   await uploaded(await server.createUser('zoe'), "INSERT INTO shop.scans VALUES (1, FILE('scan'))", { scan });
@@ -59,7 +60,7 @@ test('a storage is made, checked and dropped', async () => {
   check();
 });
 
-test('what differs from the default stands first, with the way to change it', async () => {
+longTest('what differs from the default stands first, with the way to change it', async () => {
   const { page, check } = await enter(server, 'settings');
   const settings = page.getByRole('table', { name: 'Settings of the server' });
   await settings.getByText(/^Changed: \d+ settings$/).waitFor();

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
 import { fill } from './lib/sample.js';
 import { assertAccessible, enter, open, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const editor = (page: Page) => page.getByRole('textbox', { name: 'SQL' });
 const cell = (page: Page, text: string) => page.getByRole('gridcell', { name: text, exact: true });
@@ -62,7 +63,7 @@ test('by mouse: first login, first table, live, and another client’s row light
   check();
 });
 
-test('by keyboard alone', async () => {
+longTest('by keyboard alone', async () => {
   const server = await startServer();
   const { page, check } = await open(server, { address: 'sql' });
   const { keyboard } = page;
@@ -146,7 +147,7 @@ test('errors are underlined; what a script will touch is counted; a plan, a long
   check();
 });
 
-test('what was run before comes back, and so does what was being written', async () => {
+longTest('what was run before comes back, and so does what was being written', async () => {
   const server = await startServer();
   const { page, check } = await enter(server, 'sql', { expected: /status of 400/ });
   const { keyboard } = page;
@@ -179,7 +180,7 @@ test('what was run before comes back, and so does what was being written', async
   check();
 });
 
-test('what runs again says nothing of the run that it ends', async () => {
+longTest('what runs again says nothing of the run that it ends', async () => {
   const server = await startServer();
   const { page, check } = await enter(server, 'sql');
   await write(page, 'SELECT count(*) FROM generate_series(1, 3000000000) AS g(i)');
@@ -193,7 +194,7 @@ test('what runs again says nothing of the run that it ends', async () => {
   check();
 });
 
-test('a click on a table shows its rows, unless something is written', async () => {
+longTest('a click on a table shows its rows, unless something is written', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql');
@@ -206,7 +207,7 @@ test('a click on a table shows its rows, unless something is written', async () 
   check();
 });
 
-test('functions are proposed, and columns of the tables that a statement names', async () => {
+longTest('functions are proposed, and columns of the tables that a statement names', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql');
@@ -231,7 +232,7 @@ test('functions are proposed, and columns of the tables that a statement names',
   check();
 });
 
-test('two windows write the same drafts; a file is called as what is in it', async () => {
+longTest('two windows write the same drafts; a file is called as what is in it', async () => {
   const server = await startServer();
   await fill(server);
   const { page, check } = await enter(server, 'sql');
@@ -256,7 +257,7 @@ test('two windows write the same drafts; a file is called as what is in it', asy
   check();
 });
 
-test('the server goes away, and comes back', async () => {
+longTest('the server goes away, and comes back', async () => {
   const server = await startServer();
   const { page } = await enter(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
   await page.getByText('server.port', { exact: true }).waitFor();

@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { movedClock } from '../../tests/it/lib/clock.js';
 import { fill } from './lib/sample.js';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 await fill(server);
@@ -49,7 +50,7 @@ test('from a new topic to a group that reads it once more', async () => {
   check();
 });
 
-test('what a group gave up is read where it went, and sent again', async () => {
+longTest('what a group gave up is read where it went, and sent again', async () => {
   const root = server.root();
   await root.all(`CREATE TOPIC shop.failed; CREATE TOPIC shop.events WITH (max_deliveries = 1,
     visibility_timeout_seconds = 1, dead_letter = 'shop.failed');
@@ -86,7 +87,7 @@ test('what a group gave up is read where it went, and sent again', async () => {
   check();
 });
 
-test('a group that is stuck: from the overview to the message, which is delivered again or skipped', async () => {
+longTest('a group that is stuck: from the overview to the message, which is delivered again or skipped', async () => {
   const clock = movedClock();
   const late = await startServer({ env: clock.env });
   const root = late.root();
@@ -116,7 +117,7 @@ test('a group that is stuck: from the overview to the message, which is delivere
   check();
 });
 
-test('a standing query is added to a topic, feeds it, and is dropped', async () => {
+longTest('a standing query is added to a topic, feeds it, and is dropped', async () => {
   const root = server.root();
   await root.ok('CREATE TOPIC shop.large');
   const { page, check } = await enter(server, 'topics/shop.large/sources');

@@ -1,6 +1,7 @@
 // What others do to the page: users who write what they like, servers that fall silent, clocks that are wrong.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { longTest } from '../../tests/it/lib/long.js';
 import type { Server } from '../../tests/it/lib/server.js';
 import { enter, startServer } from './lib/ui.js';
 
@@ -11,7 +12,7 @@ before(async () => {
 });
 after(async () => server.stop());
 
-test('more rows than anybody reads do not pile up in the page', async () => {
+longTest('more rows than anybody reads do not pile up in the page', async () => {
   await server.root().all(`CREATE TABLE e.flood (id BIGINT PRIMARY KEY, t TEXT);
     INSERT INTO e.flood VALUES (-1, 'first')`);
   const { page, check } = await enter(server, 'data/e.flood');
@@ -28,7 +29,7 @@ test('more rows than anybody reads do not pile up in the page', async () => {
   check();
 });
 
-test('a server that hangs is told from one that works', async () => {
+longTest('a server that hangs is told from one that works', async () => {
   const { page, check } = await enter(server, 'overview', { expected: /ERR_|Failed to load/ });
   process.kill(server.pid, 'SIGSTOP');
   try {
@@ -40,7 +41,7 @@ test('a server that hangs is told from one that works', async () => {
   check();
 });
 
-test('a clock that is days ahead costs no login for each request', async () => {
+longTest('a clock that is days ahead costs no login for each request', async () => {
   const { page, check } = await enter(server, 'settings');
   await page.addInitScript({ content: 'const now = Date.now; Date.now = () => now() + 9 * 86_400_000;' });
   let renewals = 0;
@@ -64,7 +65,7 @@ test('a statement is read as it runs, whatever a name does to the text', async (
   check();
 });
 
-test('an answer that makes no sense breaks one page, until the next one', async () => {
+longTest('an answer that makes no sense breaks one page, until the next one', async () => {
   const { page, check } = await enter(server, 'sql');
   const answer = { schema: [{ name: 'x', data_type: 'Later', index: 0 }], rows: [[{}]], row_count: 1 };
   await page.route('**/v1/api/sql', (route) => route.fulfill({ json: { status: 'success', results: [answer] } }));

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Page } from 'playwright-core';
+import { longTest } from '../../tests/it/lib/long.js';
 import type { Server } from '../../tests/it/lib/server.js';
 import { cell, send, shown, write } from './lib/grid.js';
 import { enter, startServer } from './lib/ui.js';
@@ -16,7 +17,7 @@ after(async () => server.stop());
 const make = (script: string) => server.root().all(script);
 const rowsOf = async (sql: string) => (await server.root().sql(sql)).results[0]!.rows!;
 
-test('ends of lines stay as they are where nothing was typed', async () => {
+longTest('ends of lines stay as they are where nothing was typed', async () => {
   await make(`CREATE TABLE d.lines (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.lines VALUES (1, E'a\\r\\nb\\nc\\r\\nd')`);
   const { page, check } = await enter(server, 'data/d.lines');
@@ -29,7 +30,7 @@ test('ends of lines stay as they are where nothing was typed', async () => {
   check();
 });
 
-test('a row without a key is one row, whoever has written it', async () => {
+longTest('a row without a key is one row, whoever has written it', async () => {
   await make("CREATE TABLE d.free (t TEXT, n INT); INSERT INTO d.free VALUES ('one', 1), ('two', 2)");
   const { page, check } = await enter(server, 'data/d.free');
   await cell(page, 'one').waitFor();
@@ -44,7 +45,7 @@ test('a row without a key is one row, whoever has written it', async () => {
   check();
 });
 
-test('a FLOAT is found by its value', async () => {
+longTest('a FLOAT is found by its value', async () => {
   await make("CREATE TABLE d.floats (f FLOAT PRIMARY KEY, t TEXT); INSERT INTO d.floats VALUES (0.1, 'a'), (0.2, 'b')");
   const { page, check } = await enter(server, 'data/d.floats?f=f:eq:0.1');
   await write(page, 'a', 'x');
@@ -96,7 +97,7 @@ test('what was meant for one user is not written for another, whatever their nam
   check();
 });
 
-test('rows of a stream are written one by one', async () => {
+longTest('rows of a stream are written one by one', async () => {
   await make("CREATE TABLE d.stream (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 1000)");
   const { page, check } = await enter(server, 'data/d.stream');
   for (const id of ['1', '2']) {
@@ -110,7 +111,7 @@ test('rows of a stream are written one by one', async () => {
   check();
 });
 
-test('what is typed into a row that goes meanwhile hits no other row', async () => {
+longTest('what is typed into a row that goes meanwhile hits no other row', async () => {
   await make(`CREATE TABLE d.going (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.going VALUES (1, 'a'), (2, 'b'), (3, 'c')`);
   const { page, check } = await enter(server, 'data/d.going');
@@ -133,7 +134,7 @@ test('what is typed into a row that goes meanwhile hits no other row', async () 
   check();
 });
 
-test('a reload does not lose what was not sent yet, unless one wants to', async () => {
+longTest('a reload does not lose what was not sent yet, unless one wants to', async () => {
   await make('CREATE TABLE d.kept (id INT PRIMARY KEY)');
   const { page, check } = await enter(server, 'data/d.kept');
   await page.getByRole('button', { name: 'New row' }).click();

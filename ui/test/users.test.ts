@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
@@ -53,7 +54,7 @@ test('an export is downloaded', async () => {
   check();
 });
 
-test('a session is ended from here', async () => {
+longTest('a session is ended from here', async () => {
   const gina = await server.createUser('gina');
   const { page, check } = await enter(server, 'users/gina');
   const sessions = page.getByRole('table', { name: 'Logged in' });

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { after } from 'node:test';
+import { after, afterEach } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
 import { openBrowser } from '../../../sdk/test/lib/browser.js';
@@ -41,6 +41,8 @@ export async function stopAll(): Promise<void> {
   await Promise.all(servers.map((server) => server.stop()));
 }
 if (inTestFile) {
+  // An open page keeps polling its server, which would slow down the remaining tests.
+  afterEach(async () => void await Promise.all((await browser)?.contexts().map((context) => context.close()) ?? []));
   after(stopAll);
 }
 

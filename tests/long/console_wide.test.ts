@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
-import { cell } from './lib/grid.js';
-import { enter, startServer } from './lib/ui.js';
-import { assertTiming } from '../../tests/it/lib/random.js';
+import { cell } from '../../ui/test/lib/grid.js';
+import { enter, startServer } from '../../ui/test/lib/ui.js';
+import { assertTiming } from '../it/lib/random.js';
 
 interface TraceEvent {
   name: string;

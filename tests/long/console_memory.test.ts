@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
-import { enter, startServer } from './lib/ui.js';
+import { enter, startServer } from '../../ui/test/lib/ui.js';
 
 const CHANGES = 10_800;
 const ROWS = 500;
