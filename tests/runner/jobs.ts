@@ -22,6 +22,9 @@ export interface Job {
   count(output: string): Counts;
 }
 
+// Most programs finish before V8's optimizing compiler has paid for itself, so it starts ten times later.
+const NODE = ['node', '--invocation-count-for-turbofan=30000', '--invocation-count-for-osr=5000'];
+
 const occurrences = (text: string, pattern: RegExp) => text.match(pattern)?.length ?? 0;
 
 function countSummaryLine(output: string): Counts {
@@ -61,7 +64,7 @@ function sqlJobs(bundles: string): Job[] {
   const source = 'tests/sql/run.ts';
   const program = bundlePath(bundles, source);
   const job = (name: string, argument: string): Job =>
-    ({ name: `sql/${name}`, source, command: ['node', program, argument], count: countSummaryLine });
+    ({ name: `sql/${name}`, source, command: [...NODE, program, argument], count: countSummaryLine });
   const files = filesIn('tests/sql', /\.(slt|test)$/);
   return [job('runner', '--self-test'), ...files.map((file) => job(file.replace(/\.\w+$/, ''), `tests/sql/${file}`))];
 }
@@ -72,7 +75,7 @@ function nodeJobs(bundles: string, suite: string, directory: string, long: boole
     return {
       name: `${suite}/${file.replace(/\.test\.tsx?$/, '')}`,
       source,
-      command: ['node', '--enable-source-maps', '--test-reporter=spec', bundlePath(bundles, source)],
+      command: [...NODE, '--enable-source-maps', '--test-reporter=spec', bundlePath(bundles, source)],
       alone: long && (basename(directory) === 'long' || /^\/\/ Runs alone/m.test(readFileSync(source, 'utf8'))),
       count: countNodeTests,
     };

@@ -11,6 +11,7 @@ const DURATIONS = 'tests/runner/durations.json';
 const UNKNOWN_SECONDS = 10; // The assumed duration of a job that has not been recorded.
 const SCRATCH_BYTES = 4 * 2 ** 30;
 const SHOWN_BYTES = 8000; // The tail of a failed job's output that is printed.
+const SUMMARY_LINES = 8;
 
 const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]
 
@@ -63,6 +64,12 @@ function selectJobs(all: Job[]): Job[] {
 const total = { passed: 0, failed: 0, skipped: 0, cpuSeconds: 0, jobs: 0 };
 const failures: string[] = [];
 
+// Returns the beginning of Node's report of failed tests, for a reader who sees only the end of the run.
+function firstError(output: string): string {
+  const lines = output.split('failing tests:')[1]?.split('\n').filter((line) => line.trim() !== '') ?? [];
+  return lines.slice(0, SUMMARY_LINES).map((line) => `\n    ${line.slice(0, 200)}`).join('');
+}
+
 // Adds a job to the totals and prints its line. A job that ends badly or runs no test counts as at least one failure.
 function report(job: Job, outcome: Outcome, jobCount: number): void {
   const counts = job.count(outcome.output);
@@ -87,7 +94,7 @@ function report(job: Job, outcome: Outcome, jobCount: number): void {
   const progress = `${total.jobs}/${jobCount}`.padStart(7);
   console.log(`${progress} ${problem ? 'FAIL' : 'ok  '} ${job.name.padEnd(32)} ${times}  ${notes.join(', ')}`);
   if (problem !== undefined) {
-    failures.push(`${job.name}: ${problem}`);
+    failures.push(`${job.name}: ${problem}${firstError(outcome.output)}`);
     console.log(outcome.output.slice(-SHOWN_BYTES));
   }
 }
