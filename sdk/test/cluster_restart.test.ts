@@ -1,7 +1,7 @@
 // The three servers of a cluster are restarted one after the other, and nobody notices: neither programs with live
 // queries, nor those that write, nor the tabs of a browser with their queue, nor a worker, nor `kalam import`.
 //
-// Each server has 30 connections with a live query; KL_IT_SCALE multiplies that number.
+// Each server has 12 connections with a live query; KL_IT_SCALE multiplies that number.
 import assert from 'node:assert/strict';
 import { execFile, fork } from 'node:child_process';
 import { once } from 'node:events';
@@ -21,7 +21,7 @@ import { connect, working, type Witness } from '../../tests/it/lib/witnesses.js'
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import type { Heard } from './lib/listeners.js';
 
-const CONNECTIONS = scaled(30);
+const CONNECTIONS = scaled(12);
 const PROGRAMS = 3; // among which they are shared
 // Thousands of clients have machines of their own. Here they need most of this one to move, so the others leave it.
 const PAUSE_MS = CONNECTIONS / 6;

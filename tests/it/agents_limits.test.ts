@@ -38,7 +38,7 @@ test('listing resources and listening to them are logged', async () => {
   const agent = await Agent.create(bob);
   const notifications = { resourceSubscriptions: ['kalam://live/default.docs'] };
   await agent.result('resources/list');
-  await (await agent.request('subscriptions/listen', { notifications })).body!.cancel();
+  await (await agent.listen(notifications)).body!.cancel();
   assert.deepEqual(await callsOf(bob),
     [['resources/list', '{}', 0, false], ['subscriptions/listen', JSON.stringify(notifications), 0, false]]);
 });

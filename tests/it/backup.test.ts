@@ -488,7 +488,7 @@ test('a server that is killed in the middle finishes at its next start', { timeo
       await sleep(random.int(restoreMs));
       await server.kill();
       await server.start();
-      for (let on = true; on; ) {
+      for (let on = true; on; await pace()) {
         const now = await state();
         assert.ok(now === spoilt || now === old, `${now}: neither ${spoilt} nor ${old}`);
         on = now !== old;

@@ -231,7 +231,7 @@ describe('cancelling', { concurrency: false }, () => {
     }
   });
 
-  test('CREATE INDEX', { timeout: 120_000 }, async () => {
+  longTest('CREATE INDEX', { timeout: 120_000 }, async () => {
     for (const unique of ['', 'UNIQUE ']) {
       const bytes = await leave(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
       await isCalm('CREATE INDEX');
@@ -256,7 +256,7 @@ describe('cancelling', { concurrency: false }, () => {
   });
 
   test('waiting requests of clients that left do not run', { timeout: 60_000 }, async () => {
-    const holder = leave(`SELECT COUNT(*) ${endless}`, 2500);
+    const holder = leave(`SELECT COUNT(*) ${endless}`, 1200);
     await sleep(100); // it has a thread by then, or leaves while it waits as they do
     const waiting = Array.from({ length: 30 },
       (_, i) =>

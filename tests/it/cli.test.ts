@@ -4,6 +4,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
 import { Server, cleanEnv, cliBinary } from './lib/server.js';
 
@@ -475,7 +476,7 @@ describe('jobs', { concurrency: false }, () => {
     renameSync(`${folder}-moved`, folder);
     await eventually(async () => assert.equal(await state(), 'completed'), 20_000);
   });
-  test('\\jobs: a bar for what runs, above what has ended', async () => {
+  longTest('\\jobs: a bar for what runs, above what has ended', async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
     for (let i = 0; i < 10 && !bar.test(shown); i++) { // it may be over before the list is made

@@ -208,7 +208,7 @@ describe('a server of three is filled', { timeout: 600_000 }, () => {
     }
   });
 
-  test('when the leader is lost in the middle', async () => {
+  longTest('when the leader is lost in the middle', async () => {
     const late = await fillHalf(), leader = await findLeader(nodes), filled = timesFilled(late);
     await load.kill(leader);
     gate.release();

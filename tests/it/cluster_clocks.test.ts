@@ -5,6 +5,7 @@ import { movedClock } from './lib/clock.js';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Inserts } from './lib/inserts.js';
+import { longTest } from './lib/long.js';
 import { eventually, full } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Ack, type Batch, type Change, type Message } from './lib/ws.js';
@@ -70,8 +71,8 @@ async function follow(node: Server, from: string | undefined, seen: Set<number>)
   }
 }
 
-for (const [name, hours] of [['ten seconds', 10 * second], ['a day', day]] as const) {
-  test(`${name} ahead while leaders are killed: no cursor skips a row, and it does not lead`, async () => {
+for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a day', day, longTest]] as const) {
+  declare(`${name} ahead while leaders are killed: no cursor skips a row, and it does not lead`, async () => {
     const seen = new Set<number>();
     clock.set(hours);
     await says(new RegExp(`^1: The clock of server 1 is ${Math.round(hours * 3600)}\\.`));

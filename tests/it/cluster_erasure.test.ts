@@ -2,13 +2,13 @@
 // stored.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { ended, flush } from './lib/cold.js';
 import { Copy } from './lib/copy.js';
-import { filesBelow, uploaded } from './lib/files.js';
+import { filesBelow, filesWith, uploaded } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { eventually, pace } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
@@ -27,15 +27,8 @@ class Canary {
 
   /** The files of a data directory that have it, in their content or their name, or are in a folder of the user. */
   foundAt(node: Server): string[] {
-    return filesBelow(node.dataDir).filter((path) => {
-      try {
-        const content = readFileSync(join(node.dataDir, path));
-        return path.includes(this.word) || path.includes(`/${this.id}/`) || content.includes(this.word) ||
-          content.includes(this.bytes.subarray(16, 48));
-      } catch {
-        return false; // gone meanwhile
-      }
-    });
+    return filesWith(node.dataDir, (content, path) => path.includes(this.word) || path.includes(`/${this.id}/`) ||
+      content.includes(this.word) || content.includes(this.bytes.subarray(16, 48)));
   }
 }
 

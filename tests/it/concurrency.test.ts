@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { pace, scaled, seeded, sleep } from './lib/random.js';
+import { long, pace, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Copy, canonical } from './lib/copy.js';
 
@@ -178,7 +178,7 @@ describe('concurrency', { concurrency: false }, () => {
   test('thousands of requests at once: answered or told to come back', { timeout: 60_000 }, async () => {
     await root.ok("CREATE TABLE c.burst (id BIGINT PRIMARY KEY) WITH (TYPE='SHARED')");
     const replies = await Promise.all(
-      Array.from({ length: 3000 }, async (_, i) => await root.sql(`INSERT INTO c.burst VALUES (${i})`)));
+      Array.from({ length: long ? 3000 : 1000 }, async (_, i) => await root.sql(`INSERT INTO c.burst VALUES (${i})`)));
     const ok = replies.filter((r) => r.status === 'success').length;
     for (const r of replies.filter((x) => x.status !== 'success')) {
       assert.equal(r.http, 503);

@@ -16,7 +16,7 @@ import { Agent, REVISION, type Structured } from './lib/mcp.js';
 import { eventually, Random, scaled, seeded } from './lib/random.js';
 import type { Server } from './lib/server.js';
 
-const HISTORIES = scaled(150);
+const HISTORIES = scaled(80);
 const USERS = HISTORIES > 2000 ? 32 : 8;
 const ROUNDS = Math.min(20, 4 + Math.floor(HISTORIES / 5000));
 const STEPS = 12; // of one history

@@ -9,6 +9,7 @@ import { Agent, request } from 'node:http';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
+import { longTest } from './lib/long.js';
 import { assertTiming, eventually, sleep } from './lib/random.js';
 import { isSanitized, Server, underTsan } from './lib/server.js';
 
@@ -155,7 +156,7 @@ describe('sizes', { concurrency: false }, () => {
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id IN (${list})`), '20000');
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id NOT IN (${list})`), '30000');
   });
-  test('a slow statement is ended, others go on meanwhile', { timeout: 60_000 }, async () => {
+  longTest('a slow statement is ended, others go on meanwhile', { timeout: 60_000 }, async () => {
     const started = Date.now();
     const slow =
       root.fail('SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = \'x\'', 'SQL_EXECUTION_ERROR', /time|cancel/i);

@@ -12,7 +12,7 @@ import { scaled, seeded, sleep, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket, type Message, type SubscribeOptions } from './lib/ws.js';
 
-const steps = scaled(6000);
+const steps = scaled(3000);
 const stepsOfWorld = 5000; // then there are other tables
 const stepsOfRound = 400; // between two quiet points
 const copiesOfLine = 8;

@@ -2,7 +2,7 @@
 // clients.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import type { Client } from './lib/http.js';
+import type { Client, HttpResponse } from './lib/http.js';
 import { Agent, REVISION } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -31,7 +31,7 @@ before(async () => {
 after(async () => await server.stop());
 
 const message = (method: string, params: unknown = {}) => ({ jsonrpc: '2.0', id: 1, method, params });
-async function refusal(reply: Response): Promise<[number, unknown]> {
+async function refusal(reply: HttpResponse): Promise<[number, unknown]> {
   return [reply.status, ((await reply.json()) as { error?: { code: unknown } }).error?.code];
 }
 const toolsOf = async (a: Agent) =>

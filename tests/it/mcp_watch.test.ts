@@ -210,7 +210,7 @@ test('tables and views are resources, which can be listened to', async () => {
 
   const notifications = { resourceSubscriptions: [tasks, open] };
   const asked = { ...notifications, toolsListChanged: true };
-  const next = eventsOf(await agent.request('subscriptions/listen', { notifications: asked }));
+  const next = eventsOf(await agent.listen(asked));
   const acknowledged = (await next())!;
   const { _meta } = acknowledged.params as Row;
   assert.deepEqual(acknowledged,
@@ -232,7 +232,7 @@ test('a server that stops ends those who wait, and their cursors hold afterwards
   const { cursor: since } = await agent.ok('watch', { sql, seconds: 0 });
   const watch = agent.call('watch', { sql, since, seconds: 50 });
   const notifications = { resourceSubscriptions: ['kalam://live/app.tasks'] };
-  const next = eventsOf(await agent.request('subscriptions/listen', { notifications }));
+  const next = eventsOf(await agent.listen(notifications));
   await next();
   await waiting(user, 2);
   await server.restart();

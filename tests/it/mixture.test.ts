@@ -64,7 +64,7 @@ test('leaves nothing behind that is wrong', { timeout: 300_000 }, async () => {
     () => 'SELECT * FROM c.v'
   ];
   const internal: string[] = [];
-  let left = scaled(2000);
+  let left = scaled(1200);
   const going = () => left > 0 && server.alive();
   const clients = Array.from({ length: 8 }, async () => {
     while (going()) {

@@ -257,7 +257,7 @@ test('a COMMIT with a key says whether its transaction was committed, also after
   const commit = async ({ id }: Open, key = id!, sql = 'COMMIT') => {
     const reply = await root.post('/v1/api/sql', { sql, transaction_id: id }, { 'idempotency-key': key });
     const { results, error } = (await reply.json()) as Answer;
-    return error ? error.sqlstate : [results[0].message, reply.headers.has('idempotent-replayed')];
+    return error ? error.sqlstate : [results[0].message, reply.headers.get('idempotent-replayed') !== null];
   };
   await root.ok("CREATE TABLE t.once (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   const [done, lost, other, mixed] =

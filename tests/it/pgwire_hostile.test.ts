@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, afterEach, before, test } from 'node:test';
+import { longTest } from './lib/long.js';
 import { scrape } from './lib/metrics.js';
 import { eventually, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -120,7 +121,7 @@ test('guessed cancel keys are limited as logins are', { skip: !remoteAddress && 
   wire.close();
 });
 
-test('10,000 starts that never end take little, and not for long', async () => {
+longTest('10,000 starts that never end take little, and not for long', async () => {
   const mostFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
   const resident = () => Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
   const beginnings = [Buffer.from([0]), int32(9000), sslRequest, startup({ user: 'alice' }),

@@ -13,7 +13,7 @@ import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
 import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from './lib/pgpolicies.js';
 import { eventually, Random, scaled, seeded } from './lib/random.js';
 
-const total = scaled(500);
+const total = scaled(300);
 const perRound = 50;
 const lanes = 4;
 

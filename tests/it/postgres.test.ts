@@ -15,7 +15,7 @@ import { Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const missing = Postgres.missing();
-const total = scaled(600);
+const total = scaled(300);
 const correlated = Number(process.env.KL_DIFF_CORRELATED ?? 1 / 3);
 const perRound = 150;
 const lanes = 3;

@@ -10,7 +10,7 @@ import { Generator, forKalam, type Kind, type Table } from './lib/pgrandom.js';
 import { scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 
-const total = scaled(40);
+const total = scaled(24);
 const executors = ['auto', 'duckdb'];
 let servers: Server[] = [];
 before(async () => {

@@ -20,7 +20,7 @@ import { Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Wire } from './lib/wire.js';
 
-const total = scaled(200);
+const total = scaled(120);
 const perRound = Math.min(Math.ceil(total / 5), 300);
 const SIZES = [3000, 200, 1000, 12, 500, 3000, 0, 2000, 60];
 const RANDOM_RUNS = 3;

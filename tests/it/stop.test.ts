@@ -87,6 +87,10 @@ test('whoever waits for an answer is told to come again', { timeout: 60_000 }, a
   const begun = Date.now();
   assert.match(String((await asked.poll)[1]), /shutting down/);
   assert.ok(Date.now() - begun < 8000, 'who only waits is not waited for');
+  // The server gives the others ten seconds, in which the endless statements would only use the processors.
+  process.kill(server.pid, 'SIGSTOP');
+  await sleep(9000); // most of that time
+  process.kill(server.pid, 'SIGCONT');
   await stopped;
   for (const [what, answer] of Object.entries(asked)) {
     const [status, text] = await answer;

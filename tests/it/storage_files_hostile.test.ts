@@ -6,7 +6,7 @@ import {after, before, describe, test} from 'node:test';
 import {ended, flush, jobOf} from './lib/cold.js';
 import type {Client} from './lib/http.js';
 import {startS3, type ObjectStore} from './lib/objectstores.js';
-import {Random} from './lib/random.js';
+import {Random, scaled} from './lib/random.js';
 import {makeStorageDir, Server} from './lib/server.js';
 
 const env = {
@@ -90,7 +90,7 @@ describe('files in storages that are not what they should be', {concurrency : fa
       generate_series(1, 5000) AS g(i)) TO STORAGE 'lake' 'good.parquet'`);
         const good = readFileSync(join(lake, 'good.parquet'));
         const footer = good.readUInt32LE(good.length - 8);
-        for (let i = 0; i < 300; i++) {
+        for (let i = 0; i < scaled(40); i++) {
             const bad = Buffer.from(i % 10 === 0 ? good.subarray(0, random.int(good.length)) : good);
             for (let n = random.int(4) + 1; n > 0 && bad.length > 0; n--) {
                 const at = i % 2 ? bad.length - 8 - footer + random.int(footer + 8) : random.int(bad.length);

@@ -5,6 +5,8 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { promisify } from 'node:util';
+import { filesWith } from './lib/files.js';
+import { longTest } from './lib/long.js';
 import { azureSas, startAzure, startGcs, startS3, type ObjectStore } from './lib/objectstores.js';
 import { ended, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
@@ -22,15 +24,15 @@ const check = async (client: Client, id: string): Promise<Row> =>
   (await client.objects(`STORAGE CHECK ${id} EXTENDED`))[0];
 
 // tests/unit/blob/test_store.c against this store
-async function runSuite(s: ObjectStore, credentials = s.credentials): Promise<void> {
+async function runSuite(s: ObjectStore, listsPages = false): Promise<void> {
   const env = {
     ...process.env,
     KALAMDB_TEST_STORAGE_TYPE: s.type,
     KALAMDB_TEST_STORAGE_BASE: `${s.bucket}/deep/folder`,
-    KALAMDB_TEST_STORAGE_CREDENTIALS: JSON.stringify(credentials),
+    KALAMDB_TEST_STORAGE_CREDENTIALS: JSON.stringify(s.credentials),
     KALAMDB_TEST_STORAGE_CONFIG: JSON.stringify(s.config),
-    // These two emulators need many seconds for a thousand objects.
-    ...(!long && s.type !== 'gcs' && { KALAMDB_TEST_STORAGE_SKIP: 'lists_more_than_a_page' }),
+    // The emulators need many seconds for a thousand objects.
+    ...(!long && !listsPages && { KALAMDB_TEST_STORAGE_SKIP: 'lists_more_than_a_page' }),
   };
   const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['blob/store'], { env, timeout: 300_000 })
     .catch(
@@ -39,18 +41,9 @@ async function runSuite(s: ObjectStore, credentials = s.credentials): Promise<vo
   assert.match(done.stdout + done.stderr, /PASSED/);
 }
 
-function* files(dir: string): Generator<string> {
-  for (const entry of readdirSync(dir, { withFileTypes: true, recursive: true })) {
-    if (entry.isFile()) {
-      yield join(entry.parentPath ?? entry.path, entry.name);
-    }
-  }
-}
-
 function assertNowhere(server: Server, text: string): void {
-  for (const file of [...files(server.dataDir), server.logFile]) {
-    assert.ok(!readFileSync(file).includes(text), `${file} holds a secret`);
-  }
+  assert.deepEqual(filesWith(server.dataDir, (content) => content.includes(text)), []);
+  assert.ok(!readFileSync(server.logFile).includes(text), 'the log contains a secret');
 }
 
 const kinds = { s3: startS3, azure: startAzure, gcs: startGcs };
@@ -120,7 +113,10 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.all('DROP NAMESPACE b; DROP STORAGE vault');
     });
 
-    it('takes backups on a schedule, and keeps the newest', async () => {
+    // Schedules use every kind of storage through the same interface.
+    const testSchedule = type === 'gcs' ? it : longTest;
+
+    testSchedule('takes backups on a schedule, and keeps the newest', async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.message("CREATE BACKUP SCHEDULE often TO STORAGE 'vault' 'all' EVERY '1 second' KEEP 1");
@@ -141,7 +137,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.all('DROP BACKUP SCHEDULE often; DROP STORAGE vault');
     });
 
-    it('takes the log between backups, too', async () => {
+    testSchedule('takes the log between backups, too', async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.all("CREATE NAMESPACE w; CREATE TABLE w.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); " +
@@ -163,6 +159,14 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.all('DROP BACKUP SCHEDULE always; DROP NAMESPACE w; DROP STORAGE vault');
     });
 
+    if (type === 'azure') {
+      it('accepts a shared access signature', async () => {
+        const credentials = { account_name: 'devstoreaccount1', sas_token: `?${azureSas()}` };
+        await server.root().ok(create('signed', store, credentials));
+        assert.equal((await check(server.root(), 'signed')).status, 'healthy');
+      });
+    }
+
     it('is refused with credentials or a bucket that do not work', async () => {
       const root = server.root();
       const wrong = await root.sql(create('bad', store, store.wrong));
@@ -177,19 +181,10 @@ for (const [type, start] of Object.entries(kinds)) {
 }
 
 describe('storages', () => {
-  it('takes a shared access signature for Azure', async () => {
-    const store = await startAzure();
-    const server = await Server.start({ env: secret });
-    await server.root().ok(create('cold', store, { account_name: 'devstoreaccount1', sas_token: `?${azureSas()}` }));
-    assert.equal((await check(server.root(), 'cold')).status, 'healthy');
-    await server.stop();
-    await store.stop();
-  });
-
   it('goes on with another token when Google withdraws one', async () => {
     const store = await startGcs();
     store.gcs.withdrawEvery = 500;
-    await runSuite(store);
+    await runSuite(store, true);
     assert.ok(store.gcs.tokensGiven > 4 && store.gcs.tokensGiven < 50, `${store.gcs.tokensGiven} tokens`);
     assert.equal(store.gcs.objects.size, 0);
     await store.stop();

@@ -80,12 +80,11 @@ export function filesBelow(folder: string): string[] {
     .filter((path) => statSync(join(folder, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
 }
 
-/** Names of the files below dir whose content is found. */
-export function filesWith(dir: string, found: (content: Buffer) => boolean): string[] {
-  const names = readdirSync(dir, { recursive: true }) as string[];
-  return names.filter((name) => {
+/** Returns the files below `dir` that `found` accepts. Skips the store's reserve, which is large and never written. */
+export function filesWith(dir: string, found: (content: Buffer, path: string) => boolean): string[] {
+  return filesBelow(dir).filter((path) => {
     try {
-      return statSync(join(dir, name)).isFile() && found(readFileSync(join(dir, name)));
+      return path !== 'rocksdb.reserve' && found(readFileSync(join(dir, path)), path);
     } catch {
       return false; // gone meanwhile
     }

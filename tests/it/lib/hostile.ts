@@ -77,7 +77,6 @@ export class Hostile {
   private async overHttp(sql: string): Promise<string | undefined> {
     const reply = await this.user.post('/v1/api/sql', { sql });
     if (reply.ok) {
-      await reply.body!.pipeTo(new WritableStream());
       return undefined;
     }
     const text = await reply.text();

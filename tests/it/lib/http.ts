@@ -43,15 +43,26 @@ const agent = new http.Agent({ keepAlive: true, timeout: 4000 });
 /** Closes the connections that the clients keep, for a test that is about to use up the server's limit. */
 export const closeConnections = (): void => agent.destroy();
 
+/** The part of a fetch() response that the tests use. The body has already arrived. */
+export interface HttpResponse {
+  status: number;
+  ok: boolean;
+  headers: Pick<Headers, 'get'>;
+  text(): Promise<string>;
+  json: Response['json'];
+}
+
 /** Sends a POST request with node:http, which needs a fraction of the processor time of fetch(). */
-export function postText(url: string, headers: Record<string, string>, body: string):
-  Promise<{ status: number; headers: http.IncomingHttpHeaders; text: string }> {
+export function postText(
+  url: string, headers: Record<string, string>, body: string, signal?: AbortSignal): Promise<HttpResponse> {
   return new Promise((done, fail) => {
-    const options = { method: 'POST', agent, headers: { 'user-agent': 'node', ...headers } };
+    const options = { method: 'POST', agent, signal, headers: { 'user-agent': 'node', ...headers } };
     const request = http.request(url, options, (reply) => {
-      const chunks: Buffer[] = [];
+      const chunks: Buffer[] = [], status = reply.statusCode!;
+      const text = async () => Buffer.concat(chunks).toString();
+      const get = (name: string) => reply.headers[name.toLowerCase()]?.toString() ?? null;
       reply.on('data', (chunk: Buffer) => chunks.push(chunk)).on('error', fail).on('end', () =>
-        done({ status: reply.statusCode!, headers: reply.headers, text: Buffer.concat(chunks).toString() }));
+        done({ status, ok: status < 300, headers: { get }, text, json: async () => JSON.parse(await text()) }));
     });
     request.on('error', fail).end(body);
   });
@@ -74,12 +85,10 @@ export class Client {
     return this.bearer();
   }
 
-  async post(path: string, body: unknown, headers: Record<string, string> = {}): Promise<Response> {
-    return await fetch(this.url + path, {
-      method: 'POST',
-      headers: { 'content-type': 'application/json', authorization: `Bearer ${this.token}`, ...headers },
-      body: typeof body === 'string' ? body : JSON.stringify(body),
-    });
+  async post(path: string, body: unknown, headers: Record<string, string> = {}): Promise<HttpResponse> {
+    return await postText(this.url + path,
+      { 'content-type': 'application/json', authorization: `Bearer ${this.token}`, ...headers },
+      typeof body === 'string' ? body : JSON.stringify(body));
   }
 
   async sql(sql: string, params?: unknown[], namespace?: string): Promise<Reply> {
@@ -90,9 +99,8 @@ export class Client {
     if (namespace !== undefined) {
       body.namespace_id = namespace;
     }
-    const headers = { 'content-type': 'application/json', authorization: `Bearer ${this.token}` };
-    const reply = await postText(`${this.url}/v1/api/sql`, headers, JSON.stringify(body));
-    const { text } = reply;
+    const reply = await this.post('/v1/api/sql', body);
+    const text = await reply.text();
     let json: Omit<Reply, 'http' | 'headers'>;
     try {
       json = JSON.parse(text);
@@ -101,8 +109,7 @@ export class Client {
         `the answer is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`);
     }
     assertAnswerDescribed('POST', '/v1/api/sql', reply.status, json);
-    const get = (name: string) => reply.headers[name.toLowerCase()]?.toString() ?? null;
-    return { http: reply.status, headers: { get }, ...json };
+    return { http: reply.status, headers: reply.headers, ...json };
   }
 
   // The results of a request that must succeed.

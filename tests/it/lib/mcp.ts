@@ -1,6 +1,6 @@
 // A small client of /mcp, in revision 2026-07-28: makes a token, calls tools. tests/clients tries the official ones.
 import assert from 'node:assert/strict';
-import type { Client, Row } from './http.js';
+import { postText, type Client, type HttpResponse, type Row } from './http.js';
 
 export const REVISION = '2026-07-28';
 
@@ -40,25 +40,35 @@ export class Agent {
     return new Agent(() => server.url, this.secret, this.id);
   }
 
-  async post(body: unknown, headers: Record<string, string> = {}, signal?: AbortSignal): Promise<Response> {
-    return await fetch(`${this.base()}/mcp`, {
-      method: 'POST',
-      headers: {
-        'content-type': 'application/json', accept: 'application/json, text/event-stream',
-        authorization: `Bearer ${this.secret}`, ...headers,
-      },
-      body: typeof body === 'string' ? body : JSON.stringify(body),
-      signal,
-    });
+  private headers(more: Record<string, string>): Record<string, string> {
+    return {
+      'content-type': 'application/json', accept: 'application/json, text/event-stream',
+      authorization: `Bearer ${this.secret}`, ...more,
+    };
   }
 
-  async request(method: string, params: Row = {}, signal?: AbortSignal): Promise<Response> {
+  /** Returns the body and the protocol headers of a request. */
+  private message(method: string, params: Row): [string, Record<string, string>] {
     const _meta =
       { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
     const name = params.name ?? params.uri;
-    return await this.post({ jsonrpc: '2.0', id: this.next++, method, params: { ...params, _meta } },
-      { 'mcp-protocol-version': REVISION, 'mcp-method': method, ...(name ? { 'mcp-name': String(name) } : {}) },
-      signal);
+    return [JSON.stringify({ jsonrpc: '2.0', id: this.next++, method, params: { ...params, _meta } }),
+      { 'mcp-protocol-version': REVISION, 'mcp-method': method, ...(name ? { 'mcp-name': String(name) } : {}) }];
+  }
+
+  async post(body: unknown, headers: Record<string, string> = {}, signal?: AbortSignal): Promise<HttpResponse> {
+    const text = typeof body === 'string' ? body : JSON.stringify(body);
+    return await postText(`${this.base()}/mcp`, this.headers(headers), text, signal);
+  }
+
+  async request(method: string, params: Row = {}, signal?: AbortSignal): Promise<HttpResponse> {
+    return await this.post(...this.message(method, params), signal);
+  }
+
+  /** Sends subscriptions/listen. The body of the response is a stream of events. */
+  async listen(notifications: Row): Promise<Response> {
+    const [body, headers] = this.message('subscriptions/listen', { notifications });
+    return await fetch(`${this.base()}/mcp`, { method: 'POST', headers: this.headers(headers), body });
   }
 
   /** The result of a request that must succeed. */

@@ -278,7 +278,7 @@ export class Server {
   async login(id: string, password = 'Long-Enough-7!'): Promise<Client> {
     const reply = await postText(`${this.url}/v1/api/auth/login`, { 'content-type': 'application/json' },
       JSON.stringify({ user: id, password }));
-    const { text } = reply;
+    const text = await reply.text();
     if (reply.status !== 200) {
       throw new Error(`login of ${id}: ${reply.status} ${text}`);
     }
