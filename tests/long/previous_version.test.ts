@@ -159,7 +159,7 @@ test('a cluster is upgraded one node at a time, and each node can lead and go ba
     await assertSameData(nodes);
     for (const node of nodes) {
       assert.deepEqual(await eventually(() => contents(node)), expected);
-      assert.deepEqual(await eventually(() => node.root().rows('SELECT id FROM app.typing')), [[1]]);
+      assert.deepEqual(await eventually(() => node.root().rows('SELECT id FROM app.typing')), [[1]], `round ${erased}`);
     }
   }
   for (const [i, binary] of [[0, serverBinary], [0, previous], [0, serverBinary], [1, serverBinary],
@@ -168,6 +168,12 @@ test('a cluster is upgraded one node at a time, and each node can lead and go ba
     nodes[i].binary = binary;
     await nodes[i].start();
     await untilWhole(nodes);
+    // The earlier program does not wait for a restarted node's copy of the STREAM rows before a transfer.
+    await eventually(async () => {
+      const body = { sql: 'SELECT id FROM app.typing', max_staleness_ms: -1 };
+      const local = await nodes[i].root().post('/v1/api/sql', body);
+      assert.deepEqual((await local.json()).results[0].rows, [[1]]);
+    });
     await exercise(nodes[i]);
     await exercise(nodes[(i + 1) % 3]);
   }
