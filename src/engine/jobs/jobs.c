@@ -152,11 +152,11 @@ enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl
         x.forget = k->kind->forget;
         x.end.subject = x.subject = kl_xstrdup(job->subject);
     }
-    if (has_ended(job)) {
-        drop_old(j, &x.gone);
-    }
     char id[KL__JOB_ID_BYTES];
     memcpy(id, job->id, sizeof(id));
+    if (has_ended(job)) {
+        drop_old(j, &x.gone); /* may free this job */
+    }
     set_index(j, id, UINT64_MAX);
     enum kl_rc rc = run_saving(j, &x, is_new, err);
     set_index(j, id, 0);
