@@ -277,7 +277,8 @@ bool kl_parse_double(struct kl_slice s, double *ret) {
 /* ---- time ---- */
 
 void kl_rfc3339(struct kl_buf *b, int64_t wall_us) {
-    int64_t days = kl_floor_div(wall_us, KL_US_PER_DAY), of_day = wall_us - days * KL_US_PER_DAY;
+    int64_t days = kl_floor_div(wall_us, KL_US_PER_DAY);
+    int64_t of_day = (wall_us % KL_US_PER_DAY + KL_US_PER_DAY) % KL_US_PER_DAY;
     unsigned second = (unsigned)(of_day / KL_US_PER_SEC), us = (unsigned)(of_day % KL_US_PER_SEC);
     int year, month, day;
     kl_date_to_ymd((int32_t)days, &year, &month, &day);
