@@ -301,9 +301,11 @@ static void words_of_conditions(void **state) {
         OK(make_table_of(KL_TABLE_USER, "app", "t", cols, 2, NULL));
         OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S(cases[i].expr)));
         OK(ALTER(.op = KL_ALTER_DROP, .column = S(cases[i].column)));
-        if (get_table("app", "t")->n_checks != !cases[i].uses) {
+        struct kl_table *t = get_table("app", "t");
+        if (t->n_checks != !cases[i].uses) {
             fail_msg("%s", cases[i].expr);
         }
+        kl_table_unref(t);
         OK(CHANGE(kl_cat_drop_table(world.catalog, S("app"), S("t"), &world.err)));
     }
 }

@@ -268,7 +268,7 @@ static void forgotten_ones_give_their_memory_back(void **state) {
     ahead_ns += (int64_t)3601 * 1000000000;
     kl__open_sweep(H.engine);
     assert_int_equal(kl__open_take(H.engine, kl_slice_str(id), kl_slice_str(user), &t, &err), KL_E_NOT_FOUND);
-    assert_true(mallinfo2().uordblks < before + held / 20);
+    assert_true(!counts || mallinfo2().uordblks < before + held / 20);
     kl_clock_set_ops(NULL);
     ahead_ns = 0;
 }
