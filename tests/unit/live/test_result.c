@@ -451,7 +451,7 @@ static void cost(void **state) {
                 best_take = KL_MIN(best_take, taken - start);
                 assert_int_equal(told, cases[i].told);
             }
-            assert_true(best < 100 * 1000 * 1000); /* nothing is quadratic */
+            assert_true(best < 50 * best_take); /* nothing is quadratic */
             print_message("%s, %s changes: %lld us to compare %d rows, %lld us to take them\n",
                 k ? "no key" : "row key", cases[i].what, (long long)best / 1000, BIG, (long long)best_take / 1000);
         }
