@@ -52,7 +52,8 @@ static void settle_job(
     bool goes_on = j->stopping || job->handed_over || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
     job->busy = job->last_step = false;
     if (job->handed_over) {
-        job->handed_over = job->stop = false;
+        job->handed_over = false;
+        job->stop = false;
     }
     job->crashes = 0;
     if (job->status == KL__JOB_CANCELLED) {

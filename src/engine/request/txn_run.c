@@ -264,7 +264,8 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     kl__answers_clear(&x->answers);
     x->entry.writes = x->matched = 0;
     x->read_ns = x->unseen_seq = 0;
-    x->insert_steps = x->entry.bytes = 0;
+    x->insert_steps = 0;
+    x->entry.bytes = 0;
     r->x->sink = &x->answers.sink;
     r->writer = w;
     enum kl_rc rc = run_all(x, w, q, err);
