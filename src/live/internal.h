@@ -451,8 +451,8 @@ void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live_
 void kl_live__rerun_catch_up(struct kl_live__sub *s);     /* BEHIND: sends the whole result if the client has room */
 void kl_live__rerun_invalidate(struct kl_live__group *g); /* something that the query reads has changed */
 bool kl_live__rerun_is_current(const struct kl_live__group *g); /* nothing has, since the last run that has ended */
-/* Returns the cursor of STREAM tables at the start of the last completed run. */
-int64_t kl_live__rerun_stream_seq(const struct kl_live__group *g);
+/* Returns the monotonic time at which the last completed run began. */
+int64_t kl_live__rerun_began_ns(const struct kl_live__group *g);
 void kl_live__reruns_free(struct kl_live__hub *h); /* at the end: no thread runs any more */
 
 /* ---- turns of re-run queries (rerun_turns.c); on the loop ---- */

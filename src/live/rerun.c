@@ -40,12 +40,12 @@ struct kl_live__rerun {
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
     struct kl_live__watches watches;
-    uint32_t n_asked;        /* watches whose writer has not replied */
-    enum run_state state;    /* move_run changes it */
-    bool dirty;              /* something that it reads has changed since the last run began */
-    bool over;               /* takes no subscribers any more */
-    int64_t sent_stream_seq; /* stream_seq of the last run that has ended */
-    int64_t ran_ms;          /* when the last run began */
+    uint32_t n_asked;      /* watches whose writer has not replied */
+    enum run_state state;  /* move_run changes it */
+    bool dirty;            /* something that it reads has changed since the last run began */
+    bool over;             /* takes no subscribers any more */
+    int64_t sent_began_ns; /* began_ns of the last completed run */
+    int64_t ran_ms;        /* when the last run began */
     struct kl_delayed timer;
     struct kl_delayed clock;        /* time may have changed the result */
     bool ticking;                   /* it is set */
@@ -57,10 +57,11 @@ struct kl_live__rerun {
     char *payer;                    /* his name */
     size_t paid;                    /* bytes */
     struct kl_live__frames changes; /* events that the run has found */
-    int64_t seq, stream_seq;        /* the engine's cursors when the run began */
-    int64_t run_us;                 /* how long it took */
-    int64_t turns_us;               /* as in struct kl_eval */
-    bool renewed;                   /* the differences cannot be told: everybody gets the whole result */
+    int64_t seq;
+    int64_t began_ns;
+    int64_t run_us;   /* how long it took */
+    int64_t turns_us; /* as in struct kl_eval */
+    bool renewed;     /* the differences cannot be told: everybody gets the whole result */
     enum kl_rc rc;
     struct kl_err err;
 };
@@ -200,10 +201,9 @@ static void run_query(struct kl_task *t) {
         .turns_us = &r->turns_us,
         .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
-    int64_t began_ns = kl_clock_mono_ns();
+    r->began_ns = kl_clock_mono_ns();
     KL_ASSERT(seq >= r->seq); /* equal where another server writes, and has not */
     r->seq = seq;
-    r->stream_seq = kl_engine_cursor(e, KL_TABLE_STREAM);
     r->turns_us = INT64_MAX;
     kl_err_clear(&r->err);
     kl_live__result_expect_seq(r->result, q->plan->has_row_seq);
@@ -215,11 +215,11 @@ static void run_query(struct kl_task *t) {
         } else if (kl_live__result_diff(r->result, keep_change, r, &r->err) != KL_OK) {
             r->renewed = true;
         }
-        kl_live__watches_want(&r->watches, &reads, began_ns);
+        kl_live__watches_want(&r->watches, &reads, r->began_ns);
         r->rc = charge_result(r);
     }
     kl_reads_deinit(&reads);
-    r->run_us = (kl_clock_mono_ns() - began_ns) / 1000;
+    r->run_us = (kl_clock_mono_ns() - r->began_ns) / 1000;
     r->task.run = run_back;
     kl_loop_post(r->group->hub->loop, &r->task);
 }
@@ -248,7 +248,7 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
 
 static void tell_subscribers(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
-    r->sent_stream_seq = r->stream_seq;
+    r->sent_began_ns = r->began_ns;
     for (uint32_t i = 0; i < g->n_subs; i++) {
         struct kl_live__sub *s = kl_live__group_sub(g, i);
         kl_count(&s->run_us, (uint64_t)r->run_us / g->n_subs);
@@ -494,7 +494,7 @@ void kl_live__rerun_invalidate(struct kl_live__group *g) {
     schedule_run(g->rerun);
 }
 
-int64_t kl_live__rerun_stream_seq(const struct kl_live__group *g) { return g->rerun->sent_stream_seq; }
+int64_t kl_live__rerun_began_ns(const struct kl_live__group *g) { return g->rerun->sent_began_ns; }
 
 bool kl_live__rerun_is_current(const struct kl_live__group *g) {
     return !g->rerun->dirty && g->rerun->state == IDLE && g->rerun->n_asked == 0;

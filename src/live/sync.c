@@ -28,6 +28,7 @@ struct kl_live__sync {
     unsigned n_questions;
     int64_t id, seq;
     int64_t stream_seq;     /* in a cluster, STREAM rows have a cursor of their own */
+    int64_t answered_ns;    /* when `answered` was set; every earlier change is visible from then on */
     bool answered;          /* by every writer */
     _Atomic unsigned asked; /* writers that have not answered, and who asks them */
     struct kl_task reply;
@@ -38,8 +39,8 @@ struct kl_live__sync {
 static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y) {
     const struct kl_live__group *g = s->group;
     if (kl_live__query_is_rerun(g->query)) {
-        bool has_run_since = s->cursor >= y->seq && kl_live__rerun_stream_seq(g) >= y->stream_seq;
-        return s->state == KL_LIVE__LIVE && (has_run_since || kl_live__rerun_is_current(g));
+        return s->state == KL_LIVE__LIVE &&
+               (kl_live__rerun_began_ns(g) > y->answered_ns || kl_live__rerun_is_current(g));
     }
     int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;
     return s->state == KL_LIVE__LIVE || (s->rest == NULL && s->cursor >= seq);
@@ -85,6 +86,7 @@ static void run_reply(struct kl_task *t) {
         return;
     }
     y->answered = true;
+    y->answered_ns = kl_clock_mono_ns();
     kl_live__hub_wake(y->client->hub, y->client);
 }
 
