@@ -9,9 +9,10 @@
  *
  * Rows of STREAM tables are in the writer's own memory, so nobody else can write them: a query inside is asked in the
  * query pool, and the writer gets its rows. So are the subqueries of policies, when the writer cannot look them up at
- * once. */
+ * once, and the slow filter of a DELETE. */
 #include "engine/request/answers.h"
 #include "engine/request/migration.h"
+#include "sql/expr/node.h"
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
@@ -206,7 +207,7 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_guarding *g, s
         .guarding = g};
     struct kl_source *src;
     if (row == NULL) {
-        return kl_fail(r->err, KL_E_NOMEM, "out of memory");
+        return kl_fail(r->err, KL_E_NOMEM, "out of memory while reading table %s", p->table->qualified.ptr);
     }
     ev->row = row;
     r->write.given = kl__rows_new(r->ctx.charge);
@@ -222,7 +223,11 @@ static void prepare_stream_write(struct kl__run *r) {
     struct kl__read_view view;
     struct kl_guarding g;
     struct kl_eval ev;
-    kl__eval_init(r, r->write.bound, r->x->arena, &ev);
+    struct kl_expr_set *in_lists = NULL;
+    struct kl_arena *scratch = &((struct kl__worker *)kl_pool_thread_state())->scratch;
+    struct kl_arena_mark mark = kl_arena_mark(scratch);
+    kl__eval_init(r, r->write.bound, scratch, &ev);
+    ev.sets = &in_lists;
     kl_guarding_init(&g, r->e, r->write.bound->plan, &ev);
     kl__read_view_take(r->e->o.store, &view);
     g.moment = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
@@ -233,6 +238,8 @@ static void prepare_stream_write(struct kl__run *r) {
     }
     r->write.sets = kl_sets_ref(g.subqueries.sets);
     kl_guarding_deinit(&g);
+    kl_expr__sets_free(in_lists);
+    kl_arena_rewind(scratch, mark);
     kl_snapshot_release(r->e->o.store, view.snap);
     kl_err_clear(&r->write.cmd.err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
