@@ -175,7 +175,7 @@ describe('concurrency', { concurrency: false }, () => {
     assert.deepEqual(await user.rows('SELECT id, v FROM c.again'), [[1, 'new']]);
   });
 
-  test('thousands of requests at once: answered or told to come back', { timeout: 60_000 }, async () => {
+  test('a burst of requests: answered or told to come back', { timeout: 60_000 }, async () => {
     await root.ok("CREATE TABLE c.burst (id BIGINT PRIMARY KEY) WITH (TYPE='SHARED')");
     const replies = await Promise.all(
       Array.from({ length: long ? 3000 : 1000 }, async (_, i) => await root.sql(`INSERT INTO c.burst VALUES (${i})`)));

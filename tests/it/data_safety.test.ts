@@ -59,17 +59,21 @@ describe('migrations of a USER table', () => {
     assert.deepEqual(await alice.rows('SELECT id, a FROM t'), [[1, 10]]);
   });
 
-  test('do not drop data in a request without BEGIN', async () => {
+  test('do not drop data in a later transaction of the same request', async () => {
     await root.ok("CREATE TABLE u (id INT PRIMARY KEY, a INT, c INT) WITH (TYPE = 'USER')");
     await alice.ok('INSERT INTO u VALUES (1, 10, 20)');
     for (const sql of [
       'ALTER TABLE u ADD COLUMN b INT; UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a',
       'UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a, DROP COLUMN c',
+      'UPDATE u SET b = a WHERE TRUE; BEGIN; ALTER TABLE u DROP COLUMN a; COMMIT',
+      'BEGIN; UPDATE u SET b = a WHERE TRUE; COMMIT; ALTER TABLE u DROP COLUMN a',
       'INSERT INTO other SELECT id, a FROM u; DROP TABLE u',
     ]) {
       assert.equal((await root.sql(sql)).error?.sqlstate, '0A000', sql);
     }
     assert.deepEqual(await alice.rows('SELECT a, c FROM u'), [[10, 20]]);
+    const update = 'UPDATE u SET b = 1 WHERE TRUE';
+    await root.all(`EXPLAIN ${update}; BEGIN; ${update}; ROLLBACK; ALTER TABLE u DROP COLUMN c`);
     await root.all('DELETE FROM t WHERE TRUE; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE TRUE; DROP TABLE u');
   });
 

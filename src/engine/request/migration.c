@@ -12,8 +12,8 @@
  * So is filling a new table from it, because a later transaction usually drops the original. If no other user has rows,
  * the table is watched until the commit, which fails if a row arrives in the meantime.
  *
- * The statements of one request without BEGIN are separate transactions. Among them, only the statement that would drop
- * the data is rejected. */
+ * One request can also contain several transactions. Across them, only the statement that would drop the data is
+ * rejected. */
 #include "engine/request/migration.h"
 #include "engine/scan/scan.h"
 #include "engine/txn/open.h"
@@ -33,6 +33,7 @@ struct check {
     const struct kl_cat *cat;    /* committed definitions */
     struct kl_slice user;        /* of the statement */
     struct kl__table_uses *uses; /* of the earlier statements; NULL if nothing is recorded */
+    bool spans_transactions;     /* the earlier statements are committed */
     struct kl_err *err;
 };
 
@@ -54,11 +55,14 @@ static enum kl_rc check_other_users(
         "be %s",
         ddl, use->kind == KL__USE_UPDATE ? "an update of" : "a copy from", t->qualified.ptr,
         use->kind == KL__USE_UPDATE ? "changed" : "copied");
+    const char *advice = "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.";
+    if (c->spans_transactions) {
+        advice = "The earlier statements are committed. To drop the data anyway, send the DROP in its own request.";
+    } else if (use->kind == KL__USE_UPDATE) {
+        advice = "An update in a separate transaction would also skip other users' rows.";
+    }
     kl_err_hint(c->err,
-        "To convert every user's rows, use ALTER TABLE ... ALTER COLUMN name TYPE type USING expression. %s",
-        use->kind == KL__USE_UPDATE
-            ? "An update in a separate transaction would also skip other users' rows."
-            : "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.");
+        "To convert every user's rows, use ALTER TABLE ... ALTER COLUMN name TYPE type USING expression. %s", advice);
     return KL_E_UNSUPPORTED;
 }
 
@@ -128,7 +132,7 @@ static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
     if (p->write->query == NULL || p->kind == KL_PLAN_DELETE) {
         return KL_OK;
     }
-    bool is_new = c->run->open != NULL && kl_cat_table_by_id(c->cat, p->table->id) == NULL &&
+    bool is_new = !c->spans_transactions && kl_cat_table_by_id(c->cat, p->table->id) == NULL &&
                   kl_temporary_number(kl_slice_str(p->table->ns)) == 0;
     return add_sources(c, p->write->query, is_new);
 }
@@ -174,27 +178,34 @@ static bool drops_data(const struct kl_plan *p) {
     return drops_column || p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE;
 }
 
-static bool is_bound_write(const struct kl__stmt *s) { return s->is_bound && kl__is_dml(s->bound.plan); }
-
-bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
-    bool is_own_transaction = r->open == NULL || s->n_pieces > 0;
-    for (const struct kl__stmt *x = r->stmts; is_own_transaction && drops_data(s->bound.plan) && x < s; x++) {
-        if (is_bound_write(x)) {
-            return true;
+/* Returns the last committed INSERT, UPDATE or DELETE of the request before `s`, or NULL. */
+static const struct kl__stmt *previous_write(const struct kl__run *r, const struct kl__stmt *s) {
+    bool is_rolled_back = false;
+    for (size_t i = KL_MIN((size_t)(s - r->stmts), r->n_final); i-- > 0;) {
+        const struct kl__stmt *x = &r->stmts[i];
+        if (!x->is_bound || x->bound.explain == KL_EXPLAIN_PLAN) {
+            continue;
+        }
+        enum kl_plan_kind kind = x->bound.plan->kind;
+        is_rolled_back = kind == KL_PLAN_ROLLBACK || (is_rolled_back && kind != KL_PLAN_BEGIN);
+        if (!is_rolled_back && kl__is_dml(x->bound.plan)) {
+            return x;
         }
     }
-    return false;
+    return NULL;
 }
 
-/* Checks `s` against the writes that precede it in the request. */
+bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
+    return drops_data(s->bound.plan) && previous_write(r, s) != NULL;
+}
+
+/* Checks `s` against the committed writes that precede it in the request. */
 static enum kl_rc check_request(
     struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
     struct kl__table_uses uses = {0};
     enum kl_rc rc = KL_OK;
-    for (const struct kl__stmt *x = r->stmts; rc == KL_OK && x <= s; x++) {
-        if (x == s || is_bound_write(x)) {
-            rc = add_statement(&(struct check){r, cat, x->session.user, &uses, err}, x);
-        }
+    for (const struct kl__stmt *x = s; rc == KL_OK && x != NULL; x = previous_write(r, x)) {
+        rc = add_statement(&(struct check){r, cat, x->session.user, &uses, true, err}, x);
     }
     free(uses.list);
     return rc;
@@ -206,7 +217,7 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     }
     struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
     struct kl__table_uses *uses = r->open != NULL ? &r->open->uses : NULL;
-    enum kl_rc rc = add_statement(&(struct check){r, cat, s->session.user, uses, err}, s);
+    enum kl_rc rc = add_statement(&(struct check){r, cat, s->session.user, uses, false, err}, s);
     if (rc == KL_OK && kl__migration_spans_request(r, s)) {
         rc = check_request(r, cat, s, err);
     }
