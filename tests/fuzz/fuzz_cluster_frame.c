@@ -16,9 +16,13 @@ static void greet(struct kl_slice in) {
     key = NULL;
     KL_ASSERT(kl__verdict_read(&keys, in, &key, NULL) != KL_OK || key);
     if (kl__hello_decode(in, &h, NULL) == KL_OK) {
-        kl_buf_clear(&verdict);
-        kl__hello_encode(&verdict, &h);
-        KL_ASSERT(kl_slice_starts_with(in, kl_buf_view(&verdict)));
+        struct kl_buf once = {0}, twice = {0}; /* the input itself may encode a flag or a length differently */
+        kl__hello_encode(&once, &h);
+        KL_ASSERT(kl__hello_decode(kl_buf_view(&once), &h, NULL) == KL_OK);
+        kl__hello_encode(&twice, &h);
+        KL_ASSERT(kl_slice_eq(kl_buf_view(&once), kl_buf_view(&twice)));
+        kl_buf_deinit(&once);
+        kl_buf_deinit(&twice);
     }
     kl_buf_deinit(&verdict);
 }

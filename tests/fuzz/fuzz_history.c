@@ -36,6 +36,9 @@ static void check_entry(struct kl_slice bytes) {
     if (kl__entry_decode(bytes, SEQ, &x, &err) == KL_OK && kl__entry_after(&x, &room, &after, &err) == KL_OK &&
         !x.is_erased && (after.len == 0 || kl_row_head(after, SEQ, &head) == KL_OK)) {
         kl__entry_encode(x.before, x.before_seq, after, SEQ, &value);
+        if (x.before_seq == 0 && x.origin_seq != SEQ) {
+            kl__entry_add_origin(after, SEQ, &value);
+        }
         KL_ASSERT(kl__entry_decode(kl_buf_view(&value), SEQ, &again, &err) == KL_OK);
         KL_ASSERT(kl__entry_after(&again, &room_again, &after_again, &err) == KL_OK);
         KL_ASSERT(kl_slice_eq(x.before, again.before) && kl_slice_eq(after, after_again));

@@ -34,11 +34,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_batch *batch = kl_batch_new(store);
     enum kl_rc rc = kl_entry_open(kl_slice(data, size), &e, &err);
     while (rc == KL_OK && (rc = kl_entry_section(&e, &err)) == KL_OK) {
-        size_t ops = kl_batch_count(batch), n = 0;
+        size_t ops = kl_batch_count(batch), n = 0, ranges = 0;
         while ((rc = kl_entry_op(&e, &op, &err)) == KL_OK && (rc = kl_entry_apply(&e, &op, batch, &err)) == KL_OK) {
             n++;
+            ranges += op.kind == KL_OP_RANGE; /* a batch omits empty ones */
         }
-        KL_ASSERT(kl_batch_count(batch) == ops + n);
+        KL_ASSERT(kl_batch_count(batch) <= ops + n && kl_batch_count(batch) >= ops + n - ranges);
         rc = rc == KL_E_END ? KL_OK : rc;
     }
     KL_ASSERT(rc == KL_E_END || rc == KL_E_CORRUPT || rc == KL_E_UNSUPPORTED);
