@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { canonical, Copy } from './lib/copy.js';
-import type { Client } from './lib/http.js';
+import type { Client, Row } from './lib/http.js';
 import { scaled, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Throttle } from './lib/throttle.js';
@@ -74,12 +74,13 @@ async function check(copies: Copy[], socket: Socket, answers: Map<number, () => 
     const seen = await root.rows('SELECT id, v FROM s.t');
     const sum = seen.reduce((n, [, v]) => n + Number(v), 0);
     const id = ++rounds;
-    await new Promise<void>((done) => {
-      answers.set(id, done);
+    // The rows are taken in the handler, because the next message may begin a resync, which empties a copy.
+    const held = await new Promise<Row[][]>((done) => {
+      answers.set(id, () => done(copies.map((copy) => [...copy.rows.values()])));
       socket.send({ type: 'sync', id });
     });
-    for (const copy of copies) {
-      const rows = [...copy.rows.values()];
+    for (const [i, copy] of copies.entries()) {
+      const rows = held[i];
       if (copy.id === 'sum') {
         assert.ok(Number(rows[0].n) >= sum, `sync ${id}: the sum is ${JSON.stringify(rows[0])}, was ${sum}`);
         continue;
