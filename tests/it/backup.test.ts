@@ -473,9 +473,9 @@ test('a server that is killed in the middle finishes at its next start', { timeo
     const [backupMs, restoreMs] =
       [await takes("BACKUP DATABASE TO 'whole'"), await takes("RESTORE DATABASE FROM 'whole'")];
     let interrupted = 0;
-    for (let i = 0; i < scaled(2); i++) {
+    for (let i = 0; i < scaled(2) || (interrupted === 0 && i < 10); i++) {
       const id = await start(root, `BACKUP DATABASE TO 'b${i}'`);
-      await sleep(i === 0 ? 0 : random.int(backupMs)); // the first one surely in the middle
+      await sleep(interrupted === 0 ? 0 : random.int(backupMs)); // at once, until one has been interrupted
       await server.kill();
       interrupted += existsSync(join(server.dir, `b${i}/backup.json`)) ? 0 : 1;
       await server.start();

@@ -278,7 +278,7 @@ describe('cancelling', { concurrency: false }, () => {
         answered++;
       }
     });
-    for (let round = 0; round < scaled(2); round++) {
+    for (let round = 0; round < scaled(2) || (answered <= 50 && round < 20); round++) {
       await Promise.all(
         works.map(([, sql], i) => leave(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
     }

@@ -160,7 +160,7 @@ for (const [name, config] of setups) {
     try {
       await Promise.all(
         Array.from({ length: 16 }, async () => {
-          for (let i = 0; i < scaled(20) && !over; i++) {
+          for (let i = 0; (i < scaled(20) || reads <= 50) && !over; i++) {
             await write(root);
           }
         }),

@@ -171,6 +171,7 @@ test(`${rounds} rounds of kill -9 with ${writers} writers`, { timeout: 600_000 }
       await c.connect();
     }
     const work = all.map((w) => w.run());
+    await eventually(() => assert.ok(all.reduce((n, w) => n + w.acked, 0) > round * 10), 30_000);
     await sleep(random.range(50, 350));
     await server.kill();
     await Promise.all(work);

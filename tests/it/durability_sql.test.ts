@@ -196,6 +196,7 @@ test(
     };
     for (let round = 1; round <= rounds; round++) {
       const work = [...writers.map((w) => w.run()), builder(round)];
+      await eventually(() => assert.ok(writers.reduce((n, w) => n + w.acked, 0) > round * 3), 30_000);
       await sleep(random.range(150, 700));
       await server.kill();
       await Promise.all(work);

@@ -288,6 +288,10 @@ describe('with a storage that cannot be reached', { concurrency: false }, () => 
     await proxy.calm();
     await makeStorage();
     await loses('cid');
+    const [name, object] = [...store.gcs.objects].find(([key]) => key.endsWith('.parquet'))!;
+    for (let i = 0; i < 100; i++) { // enough that concurrent deletions cannot finish first
+      store.gcs.objects.set(name.replace(/\d+\.parquet$/, `${1000 + i}.parquet`), object);
+    }
     await root.ok('DROP TABLE e.away');
     const seen = proxy.requests.length;
     await proxy.make({ kind: 'delay', ms: 300 });

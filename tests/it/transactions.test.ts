@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
 import type { Client, Reply } from './lib/http.js';
-import { scaled, seeded, sleep } from './lib/random.js';
+import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { type Change, Socket } from './lib/ws.js';
 
@@ -241,6 +241,7 @@ test('kill -9: both tables have the transaction, or neither', async () => {
         }
       }
     });
+    await eventually(() => assert.ok(acked.size > 40 * (round + 1)), 30_000);
     await sleep(random.range(50, 400));
     await server.kill();
     alive = false;
