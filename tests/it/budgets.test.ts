@@ -2,7 +2,7 @@
 //
 // Where a test asks which thread did the work, it compares the threads' CPU times, which do not depend on the load.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { Hostile, startTarget } from './lib/hostile.js';
 import type { Client } from './lib/http.js';
@@ -30,19 +30,6 @@ const nested = (n: number, form: string, core: string): string =>
   n === 0 ? core : form.split('@').join(nested(n - 1, form, core));
 const connect = () => Wire.connect(server, { user: 'hostile', password: PASSWORD });
 
-// The CPU time, in nanoseconds, of the server's threads whose name starts with `prefix`.
-function cpuOf(prefix: string): number {
-  const tasks = readdirSync(`/proc/${server.pid}/task`).map((id) => `/proc/${server.pid}/task/${id}`);
-  return tasks.reduce((sum, task) => {
-    try {
-      const matches = readFileSync(`${task}/comm`, 'utf8').startsWith(prefix);
-      return sum + (matches ? parseInt(readFileSync(`${task}/schedstat`, 'utf8')) : 0);
-    } catch {
-      return sum; // the thread has exited
-    }
-  }, 0);
-}
-
 // Returns the CPU time of the whole process, in steps of 10 ms, including pool threads that exit after a long task.
 function cpuOfProcess(): number {
   const fields = readFileSync(`/proc/${server.pid}/stat`, 'utf8').split(') ')[1].split(' ');
@@ -52,7 +39,8 @@ function cpuOfProcess(): number {
 // Checks that loops and writers do less of the work of `action` than the query pool. Sanitizer builds have larger
 // budgets, so for them it only runs the action.
 async function assertInPool(action: () => Promise<unknown>): Promise<void> {
-  const measure = () => [cpuOf('loop') + cpuOf('writer'), cpuOf('query'), cpuOfProcess()];
+  const measure = () => [server.threadCpuNs('loop') + server.threadCpuNs('writer'), server.threadCpuNs('query'),
+    cpuOfProcess()];
   const start = measure();
   await action();
   const [shared, pool, all] = measure().map((ns, i) => ns - start[i]);

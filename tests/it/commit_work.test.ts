@@ -1,6 +1,6 @@
 // Work that a commit causes is bounded: standing queries, conditions of topic sources, live queries and STREAM tables.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { scrape } from './lib/metrics.js';
@@ -31,10 +31,8 @@ async function create(ns: string, type: string, topic: string): Promise<Listener
 
 /** Returns the processor time of the writers and of the whole server. */
 function cpuMs(): number[] {
-  const read = (path: string) => readFileSync(`/proc/${server.pid}/${path}`, 'utf8');
-  const msOf = (path: string) => read(path).split(') ')[1].split(' ').slice(11, 13).reduce((ms, n) => ms + 10 * +n, 0);
-  const writers = readdirSync(`/proc/${server.pid}/task`).filter((id) => read(`task/${id}/comm`).startsWith('writer'));
-  return [writers.reduce((ms, id) => ms + msOf(`task/${id}/stat`), 0), msOf('stat')];
+  const ticks = readFileSync(`/proc/${server.pid}/stat`, 'utf8').split(') ')[1].split(' ').slice(11, 13);
+  return [server.threadCpuNs('writer') / 1e6, ticks.reduce((ms, n) => ms + 10 * Number(n), 0)];
 }
 
 /** Returns how many commits an action causes. */

@@ -258,13 +258,18 @@ test(`${HISTORIES} random histories`, async () => {
     await (round + 1 < ROUNDS ? interrupt(round) : undefined);
   }
 
+  // Concurrent users make the outcomes vary between runs, so the rare ones may need more steps.
+  const missing = () => ['AS OF', 'restored: back to', 'removed', 'returned', 'skipped: duplicate', 'skipped: rows of']
+    .filter((outcome) => !Object.keys(counts).some((what) => what.startsWith(outcome)));
+  for (let extra = 0; extra < 30 && missing().length > 0; extra++) {
+    await Promise.all(users.map((user) => user.run(2 * STEPS)));
+  }
+
   await Promise.all(copies.map((copy) => copy.connect()));
   await assertCopies(copies);
   await Promise.all(users.map((user) => user.compareChanges()));
   console.log(`${histories} histories`, counts);
-  for (const seen of ['AS OF', 'restored: back to', 'removed', 'returned', 'skipped: duplicate', 'skipped: rows of']) {
-    assert.ok(Object.keys(counts).some((what) => what.startsWith(seen)), `no history had '${seen}'`);
-  }
+  assert.deepEqual(missing(), [], 'no history had these outcomes');
   await (nodes.length > 1 ? assertSameData(nodes) : undefined);
   await stopAll();
   assert.match(check(nodes[0].dataDir), /all is well/);

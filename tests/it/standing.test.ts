@@ -260,10 +260,7 @@ test("a user's costly queries fall behind and catch up, and the writer is not he
 
 test("a writer does not bind a user's queries: not when they come, fail or fall behind", async () => {
   await make('bind', '', 'WITH (user_queries = 5)');
-  const tasks = `/proc/${server.pid}/task`;
-  const spent = () => readdirSync(tasks).map((id) => ({ name: readFileSync(`${tasks}/${id}/comm`, 'utf8'),
-    ns: parseInt(readFileSync(`${tasks}/${id}/schedstat`, 'utf8')) }))
-    .reduce(([writers, all], { name, ns }) => [writers + (/writ/.test(name) ? ns : 0), all + ns], [0, 0]);
+  const spent = () => [server.threadCpuNs('writer'), server.threadCpuNs()];
   const before = spent();
   for (let i = 0; i < 5; i++) {
     const costly = Array(200 - i).fill("title = md5(repeat('a', 900000))").join(' OR ');

@@ -4,7 +4,9 @@
 // temporary directory, so that the local root token is found there. The binary is the one with fault
 // injection, $KALAMDB_BUILD/tests/kalamdb-server; KALAMDB_BUILD defaults to build/release.
 import { spawn, type ChildProcess } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempSync, openSync, closeSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  closeSync, existsSync, mkdirSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync,
+} from 'node:fs';
 import type { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -201,6 +203,19 @@ export class Server {
 
   log(): string {
     return existsSync(this.logFile) ? readFileSync(this.logFile, 'utf8').slice(-8000) : '';
+  }
+
+  /** Returns the processor time, in nanoseconds, of the running threads whose name starts with `prefix`. */
+  threadCpuNs(prefix = ''): number {
+    const tasks = `/proc/${this.pid}/task`;
+    return readdirSync(tasks).reduce((sum, id) => {
+      try {
+        const matches = readFileSync(`${tasks}/${id}/comm`, 'utf8').startsWith(prefix);
+        return sum + (matches ? parseInt(readFileSync(`${tasks}/${id}/schedstat`, 'utf8')) : 0);
+      } catch {
+        return sum; // The thread has exited.
+      }
+    }, 0);
   }
 
   alive(): boolean {
