@@ -30,17 +30,11 @@ const nested = (n: number, form: string, core: string): string =>
   n === 0 ? core : form.split('@').join(nested(n - 1, form, core));
 const connect = () => Wire.connect(server, { user: 'hostile', password: PASSWORD });
 
-// Returns the CPU time of the whole process, in steps of 10 ms, including pool threads that exit after a long task.
-function cpuOfProcess(): number {
-  const fields = readFileSync(`/proc/${server.pid}/stat`, 'utf8').split(') ')[1].split(' ');
-  return (Number(fields[11]) + Number(fields[12])) * 1e7;
-}
-
 // Checks that loops and writers do less of the work of `action` than the query pool. Sanitizer builds have larger
 // budgets, so for them it only runs the action.
 async function assertInPool(action: () => Promise<unknown>): Promise<void> {
   const measure = () => [server.threadCpuNs('loop') + server.threadCpuNs('writer'), server.threadCpuNs('query'),
-    cpuOfProcess()];
+    server.cpuMs() * 1e6];
   const start = measure();
   await action();
   const [shared, pool, all] = measure().map((ns, i) => ns - start[i]);
@@ -109,9 +103,9 @@ describe("DuckDB's planner", () => {
 
   test('stops when the statement is cancelled', async () => {
     const wire = await connect();
-    const start = cpuOfProcess();
+    const start = server.cpuMs() * 1e6;
     const result = assert.rejects(wire.rows(slow), /user request/);
-    await eventually(() => assert.ok(cpuOfProcess() - start > 2e8), 60_000);
+    await eventually(() => assert.ok(server.cpuMs() * 1e6 - start > 2e8), 60_000);
     await wire.cancel(server);
     await result;
     wire.close();

@@ -6,7 +6,6 @@
 //
 // Runs alone: it measures how soon work ends.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import type { Client, Reply } from './lib/http.js';
@@ -46,16 +45,11 @@ after(async () => {
   await server.stop();
 });
 
-// Milliseconds of processor time so far.
-function cpu(): number {
-  const fields = readFileSync(`/proc/${server.pid}/stat`, 'utf8').replace(/^.*\) /, '').split(' ');
-  return (Number(fields[11]) + Number(fields[12])) * 10;
-}
 async function isCalm(what: string): Promise<void> {
   await eventually(async () => {
-    const begin = cpu();
+    const begin = server.cpuMs();
     await sleep(200); // what is measured
-    assert.ok(cpu() - begin < 80, `${what}: still ${cpu() - begin} ms of processor time in 200 ms`);
+    assert.ok(server.cpuMs() - begin < 80, `${what}: still ${server.cpuMs() - begin} ms of processor time in 200 ms`);
   }, 6000);
 }
 

@@ -1,6 +1,5 @@
 // Work that a commit causes is bounded: standing queries, conditions of topic sources, live queries and STREAM tables.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { scrape } from './lib/metrics.js';
@@ -31,8 +30,7 @@ async function create(ns: string, type: string, topic: string): Promise<Listener
 
 /** Returns the processor time of the writers and of the whole server. */
 function cpuMs(): number[] {
-  const ticks = readFileSync(`/proc/${server.pid}/stat`, 'utf8').split(') ')[1].split(' ').slice(11, 13);
-  return [server.threadCpuNs('writer') / 1e6, ticks.reduce((ms, n) => ms + 10 * Number(n), 0)];
+  return [server.threadCpuNs('writer') / 1e6, server.cpuMs()];
 }
 
 /** Returns how many commits an action causes. */

@@ -205,6 +205,12 @@ export class Server {
     return existsSync(this.logFile) ? readFileSync(this.logFile, 'utf8').slice(-8000) : '';
   }
 
+  /** Returns the processor time of the process in milliseconds, including threads that have exited. */
+  cpuMs(): number {
+    const fields = readFileSync(`/proc/${this.pid}/stat`, 'utf8').replace(/^.*\) /, '').split(' ');
+    return (Number(fields[11]) + Number(fields[12])) * 10;
+  }
+
   /** Returns the processor time, in nanoseconds, of the running threads whose name starts with `prefix`. */
   threadCpuNs(prefix = ''): number {
     const tasks = `/proc/${this.pid}/task`;
