@@ -14,6 +14,7 @@ const backups = makeTempDir();
 const USERS = ['acme-1', 'acme-2', 'other'];
 const agents = new Map<string, Agent>();
 const backedUp = new Map<string, unknown>();
+const env = { KALAMDB_FAULT: '' };
 let first: Server, second: Server;
 
 async function run(server: Server, sql: string, status = 'completed'): Promise<string> {
@@ -21,6 +22,24 @@ async function run(server: Server, sql: string, status = 'completed'): Promise<s
   assert.equal(job.status, status, JSON.stringify(job));
   return JSON.stringify(job);
 }
+
+/** Restarts the server with a fault point, and runs a statement whose job reaches it. */
+async function crashDuring(server: Server, sql: string, fault: string): Promise<void> {
+  env.KALAMDB_FAULT = fault;
+  await server.restart();
+  env.KALAMDB_FAULT = '';
+  await server.root().sql(sql).catch(() => undefined); // the crash may precede the response
+  assert.equal((await server.wait()).signal, 'SIGKILL');
+}
+
+/** Starts the server, and waits until its latest restore has completed. */
+async function resumeRestore(server: Server): Promise<void> {
+  await server.start();
+  const job = await server.root().value(
+    "SELECT job_id FROM system.jobs WHERE job_type LIKE 'restore%' ORDER BY created_at DESC LIMIT 1");
+  assert.equal((await ended(server.root(), String(job))).status, 'completed');
+}
+
 const streamsOf = (server: Server, user: Client) => new Streams(server, user.token!);
 const notesOf = (user: Client) => user.rows('SELECT id, body FROM app.notes ORDER BY id');
 
@@ -44,7 +63,7 @@ async function stateOf(server: Server, name: string): Promise<unknown> {
 }
 
 before(async () => {
-  [first, second] = await Promise.all([Server.start(), Server.start()]);
+  [first, second] = await Promise.all([Server.start({ env }), Server.start()]);
   await first.root().all(`CREATE NAMESPACE app;
     CREATE TABLE app.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER', HISTORY = '30 days');
     CREATE TABLE app.tags (note INT REFERENCES app.notes ON DELETE CASCADE) WITH (TYPE = 'USER');
@@ -84,6 +103,19 @@ test('a tenant moves to another server without any data of others', async () => 
     [['acme-1'], ['acme-2']]);
   assert.deepEqual(await stateOf(second, 'acme-2'), backedUp.get('acme-2'));
   await undoTidying(second, 'acme-2');
+});
+
+test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
+  const fresh = await Server.start({ env });
+  t.after(() => fresh.stop());
+  for (const restore of [`RESTORE USER 'acme-%' FROM '${backups}/acme'`, `RESTORE DATABASE FROM '${backups}/all'`]) {
+    await crashDuring(fresh, restore, 'restore.activity:2!');
+    // With this fault point, the server crashes again if the resumed job restores more than the remaining users.
+    env.KALAMDB_FAULT = `restore.activity:${restore.includes('acme') ? 2 : USERS.length + 1}!`;
+    await resumeRestore(fresh);
+    assert.deepEqual(await stateOf(fresh, 'acme-2'), backedUp.get('acme-2'));
+  }
+  env.KALAMDB_FAULT = '';
 });
 
 test('restoring an administrator ends the setup of a new server', async (t) => {
@@ -172,12 +204,20 @@ test('a restore erases the rows and the history of an erased user in SHARED tabl
   await root.ok('DELETE FROM chat.posts WHERE id = 2');
   await run(first, `BACKUP DATABASE chat TO '${backups}/chat'`);
   await run(first, 'DROP USER gone IMMEDIATELY');
-  for (const what of ['DATABASE chat', 'TABLE chat.posts']) {
-    await run(first, `RESTORE ${what} FROM '${backups}/chat'`);
+  const assertErased = async (what: string) => {
     for (const rest of ['', `AS OF '${moment}'`]) {
       assert.deepEqual(await root.rows(`SELECT DISTINCT author FROM chat.posts ${rest}`), [['other']], what + rest);
     }
     assert.deepEqual(await root.rows("SELECT id FROM chat.posts WHERE _deleted = TRUE AND author = 'gone'"), []);
+  };
+  for (const what of ['DATABASE chat', 'TABLE chat.posts']) {
+    const restore = `RESTORE ${what} FROM '${backups}/chat'`;
+    await run(first, restore);
+    await assertErased(what);
+
+    await crashDuring(first, restore, 'restore.erase:1!');
+    await resumeRestore(first);
+    await assertErased(`${what} after a crash`);
   }
   await first.stop();
 });

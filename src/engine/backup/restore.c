@@ -19,8 +19,12 @@ struct job {
 
 /* ---- definitions ---- */
 
+static bool is_in_namespace(const struct kl__restore_run *run, const struct kl_table *t) {
+    return kl__backup_wants(KL_CONTAINER_OF(run, const struct job, run)->ns, t->ns);
+}
+
 static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
-    return !run->was_done && kl__backup_wants(KL_CONTAINER_OF(run, const struct job, run)->ns, t->ns);
+    return !run->was_done && is_in_namespace(run, t);
 }
 
 static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
@@ -257,8 +261,9 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     if (!run->was_done) {
         KL_TRY(switch_tables(j, err));
     }
+    KL_TRY(kl__restore_repeat_erasures(run, is_in_namespace, err));
     for (size_t i = 0; i < run->users.n; i++) {
-        KL_TRY(kl__restore_activity(run, run->users.items[i].name, err));
+        KL_TRY(kl__restore_activity(run, run->users.items[i].name, i, err));
     }
     if (run->was_done) {
         kl__job_say(run->job, "Restored before the server ended");

@@ -32,6 +32,7 @@ struct kl__restore_table {
 struct kl__restore_list {
     struct kl__restore_item {
         struct kl_slice name, record;
+        size_t position; /* in the list as it was read from the backup */
     } * items;
     size_t n, cap;
 };
@@ -64,7 +65,8 @@ struct kl__restore_run {
     uint64_t files;             /* of segments so far */
     uint64_t partitions;        /* that were loaded */
     bool begun, shown;
-    bool was_done; /* an earlier run of the job has committed its mark */
+    bool was_done;        /* an earlier run of the job has committed its mark */
+    size_t activity_done; /* earlier runs have restored the streams and calls of the users below this position */
 };
 /* Returns true if the restore includes the user, or the shared scope if the name is empty. */
 static inline bool kl__restore_has_user(const struct kl__restore_run *run, struct kl_slice user) {
@@ -102,6 +104,11 @@ void kl__restore_erase(struct kl__restore_run *run, struct kl_slice user, int64_
 enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err);
 /* Fails if another user was erased since then. Called in the last step, while no erasure can begin. */
 enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err);
+/* Repeats the erasures since the restored moment in the SHARED tables of the current catalog that `is_restored`
+ * accepts. The load cannot leave those rows out, because ON_ERASE may change them instead, and foreign keys may
+ * cascade. It is idempotent, and follows the last step directly, also in a job that resumes. */
+enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
+    bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err);
 /* Notes that the last step creates this account of the backup, which allows its tokens to be restored. */
 void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u);
 /* Puts the tokens of those accounts, after the accounts. Other accounts keep the tokens that they have: a token that
@@ -109,13 +116,15 @@ void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *
 enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err);
 /* What was restored is marked in the commit that shows it.
  * Key: KL_META_MARK u8 | "restored " | id of the job | '.' and a table or user, when it may restore several.
- * Value: u8 1, or 2 when files came that are in no log. */
+ * Value: u8 1, or 2 when files came that are in no log. The part "/activity" has u64 activity_done instead. */
 #define KL__RESTORED_KEY KL_S("\x0drestored ")
 #define KL__RESTORED_FILES KL_S("\x02")
 void kl__restore_mark(
     const struct kl__restore_run *run, struct kl_batch *batch, struct kl_slice table, bool with_files);
 enum kl_rc kl__restore_was_done(
     const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err);
+/* Records that the streams and calls of the users below this position are restored. */
+void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position);
 /* The file is here, and what was written. */
 enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
 
@@ -156,8 +165,9 @@ enum kl_rc kl__restore_record(
 /* Adds the loaded changes to the history of their scopes: once before the tables are shown, and once with `is_final`
  * when the job ends, whatever its outcome. */
 enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struct kl_err *err);
-/* Replaces the user's durable streams and adds the missing calls, in one commit. May be repeated. */
-enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, struct kl_err *err);
+/* Replaces the user's durable streams and adds the missing calls, in one commit, unless an earlier run of the job has.
+ * `position` is that of the user in the backup; a job must pass ascending positions. */
+enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, size_t position, struct kl_err *err);
 
 /* ---- in place (restore_in_place.c) ---- */
 struct kl__in_place {

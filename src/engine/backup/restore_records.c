@@ -12,6 +12,7 @@
  *             already gains the new tables, and in the end loses those that are not in the catalog
  *   calls     afterwards. They are added: a restore must not erase what agents have done since the backup
  *   streams   in the same commit. They replace those of the user */
+#include "base/fault.h"
 #include "engine/agents/call_log.h"
 #include "engine/backup/restore.h"
 #include "engine/durable/internal.h"
@@ -319,6 +320,7 @@ struct activity {
     struct kl__awaited awaited;
     const struct kl__restore_run *run;
     struct kl__durable_scope streams;
+    size_t position; /* of the user */
 };
 
 /* Copies the staged records of KL_CALLS_ID or KL_STREAMS_ID. */
@@ -343,20 +345,25 @@ static enum kl_rc apply_activity(struct kl__cmd *cmd, struct kl__writer *w, stru
     if (kl__is_erased(w->engine, user)) {
         return KL_OK;
     }
+    if (kl_fault("restore.activity")) {
+        return kl_fail(&cmd->err, KL_E_IO, "fault point restore.activity");
+    }
     a->streams.batch = s->batch;
+    kl__restore_mark_activity(a->run, s->batch, a->position + 1);
     KL_TRY(kl__durable_erase_all(&a->streams, &cmd->err));
     KL_TRY(copy_staged(a, KL_STREAMS_ID, w, s, &cmd->err));
     return copy_staged(a, KL_CALLS_ID, w, s, &cmd->err);
 }
 
-enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, struct kl_err *err) {
-    if (!has_activity(run) || kl__restore_skips_account(run, user)) {
+enum kl_rc kl__restore_activity(
+    struct kl__restore_run *run, struct kl_slice user, size_t position, struct kl_err *err) {
+    if (!has_activity(run) || position < run->activity_done || kl__restore_skips_account(run, user)) {
         return KL_OK;
     }
     if (*run->stop) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
-    struct activity a = {.run = run, .streams = kl__durable_scope(run->engine, user)};
+    struct activity a = {.run = run, .streams = kl__durable_scope(run->engine, user), .position = position};
     kl__awaited_init(&a.awaited, run->engine, a.streams.scope.shard, apply_activity);
     kl__cmd_post_always(&a.awaited.cmd);
     enum kl_rc rc = kl__awaited_end(&a.awaited, KL_OK, err);

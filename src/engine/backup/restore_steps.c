@@ -1,4 +1,5 @@
 /* What restores have in common: restore.h. */
+#include "base/fault.h"
 #include "base/format.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/replay.h"
@@ -17,6 +18,7 @@
 #define ASK_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
 #define MARK_BYTES 256
+#define ACTIVITY_PART KL_S("/activity") /* no user or table has this name */
 
 /* ---- a change of the catalog that the job waits for ---- */
 
@@ -61,7 +63,7 @@ struct finding {
 
 enum kl_rc kl__restore_keep(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err) {
-    struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record)};
+    struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n};
     if (x.name.ptr == NULL || x.record.ptr == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the definitions of the backup need more than %zu MiB", TEXT_BYTES >> 20);
     }
@@ -315,6 +317,28 @@ enum kl_rc kl__restore_was_done(
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position) {
+    char key[MARK_BYTES], bytes[sizeof(uint64_t) + 1];
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_le64(&value, position);
+    kl_batch_put(batch, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), kl_buf_view(&value));
+}
+
+/* Sets run->activity_done from the mark of an earlier run, if there is one. */
+static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl_pinned found;
+    struct kl_reader r;
+    char key[MARK_BYTES];
+    enum kl_rc rc =
+        kl_store_get(run->engine->o.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
+    if (rc == KL_OK) {
+        kl_reader_init(&r, found.value);
+        run->activity_done = kl_read_le64(&r);
+        kl_pinned_release(&found);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 /* ---- the job ---- */
 
 /* The job may have come here because the server with the backup is being restarted. */
@@ -381,29 +405,20 @@ static void run_deinit(struct kl__restore_run *run) {
     kl_arena_deinit(&run->arena);
 }
 
-/* Collects the ids that the restored SHARED tables have now. */
-static void find_shared_tables(struct kl__restore_run *run, struct kl_map *ret) {
+enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
+    bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err) {
+    struct kl_map tables = {0};
+    const struct kl_map_entry *e;
+    enum kl_rc rc = kl_fault("restore.erase") ? kl_fail(err, KL_E_IO, "fault point restore.erase") : KL_OK;
+    uint64_t rows = 0;
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
-    for (size_t i = 0; i < run->n_tables; i++) {
-        const struct kl_table *t = run->tables[i].table;
-        if (!run->shown) { /* its rows went into the table of the same name */
-            t = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
-        }
-        if (t != NULL && t->type == KL_TABLE_SHARED) {
-            kl_map_put(ret, kl_slice(&t->id, sizeof(t->id)), run);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->type == KL_TABLE_SHARED && is_restored(run, t)) {
+            kl_map_put(&tables, kl_slice(&t->id, sizeof(t->id)), run);
         }
     }
     kl_cat_release(cat);
-}
-
-/* Repeats the erasures since the restored moment in the restored SHARED tables. The load cannot leave those rows out,
- * because ON_ERASE may change them instead, and foreign keys may cascade. */
-static enum kl_rc repeat_erasures(struct kl__restore_run *run, struct kl_err *err) {
-    struct kl_map tables = {0};
-    const struct kl_map_entry *e;
-    enum kl_rc rc = KL_OK;
-    uint64_t rows = 0;
-    find_shared_tables(run, &tables);
     for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased, &at)) != NULL;) {
         struct kl_slice user = kl_slice(e->key, e->key_len);
         if (kl__restore_skips_account(run, user)) {
@@ -431,9 +446,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         reset_usage(run);
     }
     if (rc == KL_OK && (!run->was_done || run->continues)) {
-        rc = open_backup(run, stage, err);
+        rc = read_activity_mark(run, err);
+        rc = rc == KL_OK ? open_backup(run, stage, err) : rc;
         rc = rc == KL_OK ? steps(run, err) : rc;
-        rc = rc == KL_OK ? repeat_erasures(run, err) : rc;
     }
     run_deinit(run);
     kl_dir_remove(stage);

@@ -182,7 +182,7 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
         KL_TRY(kl__restore_in_place(&j->run, &what, &n, err));
         rows += n;
     }
-    KL_TRY(kl__restore_activity(&j->run, j->run.user, err));
+    KL_TRY(kl__restore_activity(&j->run, j->run.user, 0, err));
     if (j->name.len > 0) {
         kl__job_say(j->run.job, "Restored %llu row(s) of %s", rows, j->run.tables[0].table->qualified.ptr);
     } else {
@@ -201,8 +201,21 @@ static bool names_pattern(struct kl__restore_run *run) {
            kl_user_get(run->engine->o.store, run->user, &run->arena, &u, NULL) == KL_E_NOT_FOUND;
 }
 
+static bool is_target(const struct kl__restore_run *run, const struct kl_table *t) {
+    const struct job *j = KL_CONTAINER_OF(run, const struct job, run);
+    if (j->into_name.len > 0) {
+        return kl_slice_ieq_str(j->into_ns, t->ns) && kl_slice_ieq_str(j->into_name, t->name);
+    }
+    return is_wanted(run, t);
+}
+
+/* Runs the steps of the job. If an earlier run has restored the table, only the erasures remain to be repeated. */
 static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF(run, struct job, run);
+    if (run->was_done) {
+        KL_TRY(kl__restore_find_erased(run, err));
+        return kl__restore_repeat_erasures(run, is_target, err);
+    }
     if (j->name.len == 0) {
         run->with_activity = true;
         run->is_pattern = names_pattern(run);
@@ -215,12 +228,14 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     run->tables[0].with_history = j->into_name.len == 0 && !is_in_place(j);
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(check_loaded(j, err));
-    return is_in_place(j) ? put_in_place(j, err) : put_beside(j, err);
+    KL_TRY(is_in_place(j) ? put_in_place(j, err) : put_beside(j, err));
+    return kl__restore_repeat_erasures(run, is_target, err);
 }
 
 static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {0};
     read_subject(&j, kl__job_subject(job));
+    j.run.continues = j.run.user.ptr == NULL; /* the table may be a SHARED one */
     return kl__restore_job(e, job, &j.run, restore_table, err);
 }
 

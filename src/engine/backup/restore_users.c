@@ -8,7 +8,9 @@
 #include "engine/users/erasure.h"
 #include "engine/users/users.h"
 
-#define CREATED KL_S("/") /* the part of the job that creates tables; no user has this name */
+#include <stdio.h>
+
+#define PART_BYTES 200
 
 static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_about(run->backup)->users != NULL; }
 
@@ -39,10 +41,17 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
 
 /* ---- what is missing ---- */
 
+/* Returns the name under which the job marks that it has created a table. No user has such a name. */
+static struct kl_slice created_part(const struct kl_table *t, char part[PART_BYTES]) {
+    snprintf(part, PART_BYTES, "/%s", t->qualified.ptr);
+    return kl_slice_str(part);
+}
+
 /* Creates the tables that are not restored in place, and the namespaces that they or their types may need. */
 static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_change *c, struct kl_err *err) {
     struct kl_catalog *catalog = c->engine->o.catalog;
     struct kl__restore_table *t, *end = run->tables + run->n_tables;
+    char part[PART_BYTES];
     for (t = run->tables; t < end && t->in_place; t++) {
     }
     if (t == end) {
@@ -57,6 +66,7 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
     for (t = run->tables; t < end; t++) {
         if (!t->in_place) {
             KL_TRY(kl__restore_put(c, t, NULL, err));
+            kl__restore_mark(run, c->batch, created_part(t->table, part), run->files > 0);
         }
     }
     for (t = run->tables; t < end; t++) {
@@ -64,7 +74,6 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
             KL_TRY(kl_cat_copy_foreign_keys(catalog, t->table, KL_SLICE_NONE, err));
         }
     }
-    kl__restore_mark(run, c->batch, CREATED, run->files > 0);
     return kl_cat_check_enums(kl_catalog_draft(catalog), err);
 }
 
@@ -117,7 +126,8 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
 }
 
 /* Restores the rows of what->user in the tables that exist, and then the user's streams and calls. */
-static enum kl_rc restore_user(struct kl__restore_run *run, const struct kl__in_place *what, struct kl_err *err) {
+static enum kl_rc restore_user(
+    struct kl__restore_run *run, const struct kl__in_place *what, size_t position, struct kl_err *err) {
     uint64_t rows;
     bool done;
     KL_TRY(kl__restore_was_done(run, what->user, &done, err));
@@ -125,7 +135,7 @@ static enum kl_rc restore_user(struct kl__restore_run *run, const struct kl__in_
     if (!done && what->n > 0) {
         KL_TRY(kl__restore_in_place(run, what, &rows, err));
     }
-    return kl__restore_activity(run, what->user, err);
+    return kl__restore_activity(run, what->user, position, err);
 }
 
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
@@ -139,10 +149,12 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
-        bool is_user;
+        char part[PART_BYTES];
+        bool is_user, was_created; /* by an earlier run of the job, so users may have written to it since */
+        KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
         t->in_place = !creates_missing(run) || exists_now(run, t->table, &is_user);
         t->with_history = !t->in_place;
-        if (t->in_place) {
+        if (t->in_place && !was_created) {
             existing[what.n++] = t->table;
         }
     }
@@ -158,7 +170,7 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         if (run->is_pattern && kl__is_dropped(run->engine, what.user)) {
             n_dropped++;
         } else {
-            KL_TRY(restore_user(run, &what, err));
+            KL_TRY(restore_user(run, &what, run->users.items[i].position, err));
         }
     }
     kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
