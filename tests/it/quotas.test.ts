@@ -140,6 +140,18 @@ test('existing rows count once a limit is set, archived ones too, and deleting r
   await cem.ok(insert('notes', 5, 90));
 });
 
+test('a dropped column stops counting after a rejected write', async () => {
+  const dana = await limited('dana');
+  await root.ok("CREATE TABLE wide (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
+  await dana.ok(insert('wide', 1, 90));
+  await root.ok('ALTER TABLE wide DROP COLUMN body');
+  await flush(root, 'default.wide');
+  await dana.ok('DELETE FROM wide WHERE TRUE');
+  await dana.fail(insert('notes', 1, 50), QUOTA);
+  await dana.ok(insert('notes', 1, 50));
+  assert.equal(await kb(dana), 50);
+});
+
 test('inserting and deleting in a loop retains a bounded amount', async () => {
   const dora = await limited('dora');
   for (let id = 0; id < 5; id++) {

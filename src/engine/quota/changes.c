@@ -164,6 +164,7 @@ enum kl_rc kl__quota_note_file(struct kl__writer *w, const struct kl_scope *scop
 /* ---- commits ---- */
 
 static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t more, struct kl_err *err) {
+    kl__ledger_doubt(&a->own);
     kl_fail(err, KL_E_QUOTA,
         "storage quota of user \"%.*s\" exceeded: the limit is %llu bytes, %llu are used, and this write adds %llu",
         KL_FMT(a->own.user), (unsigned long long)a->limit, (unsigned long long)used, (unsigned long long)more);

@@ -21,6 +21,7 @@
 #define FILE_OVERHEAD 512 /* for the file's records */
 #define FOREVER 0
 #define EXPIRED (-1)
+#define DOUBT_PAUSE_S 600
 
 int64_t kl__row_cost(struct kl_slice row) {
     struct kl_row_head head;
@@ -41,6 +42,34 @@ void kl__ledger_init(
 }
 
 void kl__ledger_deinit(struct kl__ledger *l) { free(l->entries); }
+
+/* ---- the need for a measurement ---- */
+
+static struct kl__doubt *doubt_of(const struct kl__ledger *l) {
+    return &l->engine->quotas->doubts[kl_slice_hash(l->user) % KL__DOUBT_SLOTS];
+}
+
+bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
+    return l->measured_for != limit || doubt_of(l)->user_hash == kl_slice_hash(l->user);
+}
+
+void kl__ledger_doubt(const struct kl__ledger *l) {
+    struct kl__doubt *d = doubt_of(l);
+    bool has_altered_table = false;
+    for (size_t i = 0; i < l->n; i++) {
+        const struct kl_table *t = kl_cat_table_by_id(l->cat, l->entries[i].table);
+        has_altered_table |= t != NULL && t->n_versions > 1;
+    }
+    if (has_altered_table && llabs(l->now_s - d->requested_s) >= DOUBT_PAUSE_S) {
+        d->requested_s = l->now_s;
+        d->user_hash = kl_slice_hash(l->user);
+    }
+}
+
+void kl__ledger_trust(const struct kl__ledger *l) {
+    uint64_t hash = kl_slice_hash(l->user);
+    atomic_compare_exchange_strong(&doubt_of(l)->user_hash, &hash, 0);
+}
 
 /* ---- entries ---- */
 

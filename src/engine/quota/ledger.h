@@ -55,10 +55,15 @@ void kl__ledger_write(const struct kl__ledger *l);
 void kl__ledger_add(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, int64_t bytes);
 /* Adds the entries that still count to `usage`. */
 void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage);
-/* Returns true if the user's data has to be measured, because the ledger is new or the limit has changed. */
-static inline bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
-    return l->measured_for != limit;
-}
+/* Returns true if the user's data has to be measured, because the ledger is new, the limit has changed, or
+ * kl__ledger_doubt was called. */
+bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit);
+/* Requests a new measurement after a rejected write, if the ledger may be too high: a flush removes the values of
+ * dropped columns, so deleting those rows releases less than they were counted with. Has an effect at most once in ten
+ * minutes for a user. Any thread. */
+void kl__ledger_doubt(const struct kl__ledger *l);
+/* Withdraws that request, because a measurement has been stored. */
+void kl__ledger_trust(const struct kl__ledger *l);
 
 /* Returns the bytes that a stored row or tombstone counts for; 0 for an empty slice. */
 int64_t kl__row_cost(struct kl_slice row);
@@ -73,11 +78,17 @@ enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *
     struct kl__usage *ret, struct kl_err *err);
 
 #define KL__UNTRACKED_SLOTS 4096
+#define KL__DOUBT_SLOTS 256
 struct kl__quotas {
     kl__stream_bytes *stream_bytes;
     /* A cache of the users who have neither a limit nor a ledger, which saves two reads per statement. Each slot holds
      * the hash of a name plus kl_tokens_generation, which rises when an account changes. Any thread. */
     _Atomic uint64_t untracked[KL__UNTRACKED_SLOTS];
+    /* The requests of kl__ledger_doubt, by the hash of a name. A collision only postpones a measurement. */
+    struct kl__doubt {
+        _Atomic uint64_t user_hash; /* 0: no request */
+        _Atomic int64_t requested_s;
+    } doubts[KL__DOUBT_SLOTS];
 };
 
 #endif

@@ -240,6 +240,7 @@ static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, str
     if (rc == KL_OK && kl__ledger_is_incomplete(&own, m->found.measured_for)) {
         merge_measured(&own, &m->found);
         kl__ledger_write(&own);
+        kl__ledger_trust(&own);
     }
     kl__ledger_deinit(&own);
     return rc;
