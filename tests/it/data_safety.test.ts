@@ -67,6 +67,7 @@ describe('migrations of a USER table', () => {
       'UPDATE u SET b = a WHERE TRUE; ALTER TABLE u DROP COLUMN a, DROP COLUMN c',
       'UPDATE u SET b = a WHERE TRUE; BEGIN; ALTER TABLE u DROP COLUMN a; COMMIT',
       'BEGIN; UPDATE u SET b = a WHERE TRUE; COMMIT; ALTER TABLE u DROP COLUMN a',
+      'UPDATE u SET b = a WHERE TRUE; ALTER TABLE u ALTER COLUMN a TYPE INT USING b',
       'INSERT INTO other SELECT id, a FROM u; DROP TABLE u',
     ]) {
       assert.equal((await root.sql(sql)).error?.sqlstate, '0A000', sql);

@@ -57,7 +57,7 @@ static enum kl_rc check_other_users(
         use->kind == KL__USE_UPDATE ? "changed" : "copied");
     const char *advice = "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.";
     if (c->spans_transactions) {
-        advice = "The earlier statements are committed. To drop the data anyway, send the DROP in its own request.";
+        advice = "The earlier statements are committed. To proceed anyway, send this statement in its own request.";
     } else if (use->kind == KL__USE_UPDATE) {
         advice = "An update in a separate transaction would also skip other users' rows.";
     }
@@ -172,10 +172,13 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     }
 }
 
-/* Returns true for a statement that deletes a column or a table from every partition. */
+/* Returns true for a statement that deletes a table, or deletes or overwrites a column, in every partition. */
 static bool drops_data(const struct kl_plan *p) {
-    bool drops_column = p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL && p->alter->op == KL_ALTER_DROP;
-    return drops_column || p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE;
+    if (p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL) {
+        bool has_using = p->alter->op == KL_ALTER_TYPE && p->text.len > 0;
+        return has_using || p->alter->op == KL_ALTER_DROP;
+    }
+    return p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE;
 }
 
 /* Returns the last committed INSERT, UPDATE or DELETE of the request before `s`, or NULL. */
