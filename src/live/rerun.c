@@ -51,11 +51,11 @@ struct kl_live__rerun {
     bool ticking;                   /* it is set */
     struct kl_live__turn turn;      /* while QUEUED or RUNNING */
     struct kl_live__query *rebound; /* the same text, bound to a newer catalog: this is what runs. NULL: the group's */
+    struct kl_charge charge;        /* the memory of the result is charged to one of the subscribers */
+    char *payer;                    /* that subscriber's name */
+    size_t paid;                    /* bytes */
     /* whoever runs it, loop or pool */
     struct kl_live__result *result;
-    struct kl_charge charge;        /* the memory of the result is paid by who asked first */
-    char *payer;                    /* his name */
-    size_t paid;                    /* bytes */
     struct kl_live__frames changes; /* events that the run has found */
     int64_t seq;
     int64_t began_ns;
@@ -175,19 +175,6 @@ static void keep_change(void *ctx, struct kl_slice event) {
 
 static void run_back(struct kl_task *t);
 
-/* Charges the memory of the result and its reads to its payer. */
-static enum kl_rc charge_result(struct kl_live__rerun *r) {
-    size_t bytes = kl_live__result_bytes(r->result) + kl_live__watches_bytes(&r->watches);
-    if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
-        return kl_charge_error(&r->charge, &r->err);
-    }
-    if (bytes < r->paid) {
-        kl_charge_sub(&r->charge, r->paid - bytes);
-    }
-    r->paid = bytes;
-    return KL_OK;
-}
-
 static void run_query(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
     const struct kl_live__query *q = query_of(r);
@@ -216,12 +203,82 @@ static void run_query(struct kl_task *t) {
             r->renewed = true;
         }
         kl_live__watches_want(&r->watches, &reads, r->began_ns);
-        r->rc = charge_result(r);
     }
     kl_reads_deinit(&reads);
     r->run_us = (kl_clock_mono_ns() - r->began_ns) / 1000;
     r->task.run = run_back;
     kl_loop_post(r->group->hub->loop, &r->task);
+}
+
+/* ---- memory ---- */
+
+/* Releases the charge of the result, and makes `user` the payer of the next one. */
+static void set_payer(struct kl_live__rerun *r, struct kl_slice user) {
+    kl_charge_end(&r->charge);
+    free(r->payer);
+    r->payer = kl_xprintf("%.*s", KL_FMT(user));
+    r->paid = 0;
+    kl_charge_begin(&r->charge, r->group->hub->live->o.budget, kl_slice_str(r->payer));
+}
+
+static bool belongs_to_payer(const struct kl_live__rerun *r, const struct kl_live__sub *s) {
+    return kl_slice_eq_str(kl_live__client_user(s->client), r->payer);
+}
+
+static bool payer_is_subscribed(const struct kl_live__rerun *r) {
+    for (uint32_t i = 0; i < r->group->n_subs; i++) {
+        if (belongs_to_payer(r, kl_live__group_sub(r->group, i))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Charges the memory of the result and its reads to the payer. Returns false if the budget rejects it. */
+static bool charge_payer(struct kl_live__rerun *r) {
+    size_t bytes = kl_live__result_bytes(r->result) + kl_live__watches_bytes(&r->watches);
+    if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
+        return false;
+    }
+    if (bytes < r->paid) {
+        kl_charge_sub(&r->charge, r->paid - bytes);
+    }
+    r->paid = bytes;
+    return true;
+}
+
+/* Charges the result to its payer, or to another subscriber if the payer has left or has no memory available. A
+ * subscription ends only if the budget rejects its own user, so that one user cannot end those of others. */
+static void charge_result(struct kl_live__rerun *r) {
+    struct kl_live__group *g = r->group;
+    if (payer_is_subscribed(r) && charge_payer(r)) {
+        return;
+    }
+    while (g->n_subs > 0) {
+        struct kl_live__sub *s = kl_live__group_sub(g, g->n_subs - 1);
+        struct kl_err err = {0};
+        set_payer(r, kl_live__client_user(s->client));
+        if (charge_payer(r)) {
+            return;
+        }
+        kl_charge_error(&r->charge, &err);
+        kl_live__sub_fail(s, &err);
+    }
+}
+
+/* Ends the subscriptions of a payer whom the budget evicts, and charges the result to a remaining subscriber. */
+static void evict_payer(struct kl_live__rerun *r) {
+    struct kl_live__group *g = r->group;
+    kl_live__group_hold(g);
+    for (uint32_t i = g->n_subs; i > 0; i--) { /* backwards, because the last subscriber takes a freed position */
+        struct kl_live__sub *s = kl_live__group_sub(g, i - 1);
+        if (belongs_to_payer(r, s)) {
+            kl_live__sub_end(s, "SUBSCRIPTION_FAILED", KL_S(KL_BUDGET_EVICTED));
+        }
+    }
+    charge_result(r);
+    r->over |= g->n_subs == 0;
+    kl_live__group_unhold(g);
 }
 
 /* ---- after a run ---- */
@@ -335,8 +392,8 @@ static void start_queued(struct kl_live__hub *h) {
 
 static void watch_memory(struct kl_live__hub *h);
 
-/* Ends the subscribers of one group whose result the memory budget evicts. Groups may be freed meanwhile, so the search
- * begins again after each. Returns false if there is none; then *ret_any says whether any result is charged. */
+/* Evicts the payer of one group, if the memory budget requires it. Groups may be freed meanwhile, so the search begins
+ * again after each. Returns false if there is none; then *ret_any is true if any result is charged. */
 static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
     *ret_any = false;
     for (struct kl_live__map_link *at = kl_live__map_next(&h->reruns, NULL); at != NULL;
@@ -348,10 +405,7 @@ static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
         }
         *ret_any |= r->charge.taken > 0;
         if (kl_charge_is_evicted(&r->charge)) {
-            r->over = true;
-            kl_live__group_hold(g);
-            end_subscribers(r, "SUBSCRIPTION_FAILED", KL_BUDGET_EVICTED);
-            kl_live__group_unhold(g);
+            evict_payer(r);
             return true;
         }
     }
@@ -425,12 +479,10 @@ static void run_back(struct kl_task *t) {
     struct kl_live__hub *h = r->group->hub;
     kl_live__hub_begin(h);
     kl_live__turn_end(h, &r->turn);
-    if (r->charge.taken > 0) {
-        watch_memory(h);
-    }
     kl_count(&h->runs, 1);
     move_run(r, IDLE);
     if (r->rc == KL_OK) {
+        charge_result(r);
         ask_writers(r);
         tell_subscribers(r);
         set_clock(r);
@@ -439,6 +491,9 @@ static void run_back(struct kl_task *t) {
     } else {
         kl_log_if_internal("live", "rerun", r->rc, &r->err);
         end_subscribers(r, kl_live__error_code(r->rc), r->err.msg);
+    }
+    if (r->charge.taken > 0) {
+        watch_memory(h);
     }
     kl_live__frames_clear(&r->changes);
     start_queued(h); /* before this one may run again */
@@ -551,8 +606,7 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     struct kl_live__rerun *r = g->rerun = kl_xcalloc(1, sizeof(*r));
     const struct kl_plan *p = g->query->plan;
     r->group = g;
-    r->payer = kl_xprintf("%.*s", KL_FMT(payer));
-    kl_charge_begin(&r->charge, h->live->o.budget, kl_slice_str(r->payer));
+    set_payer(r, payer);
     r->result = kl_live__result_new(p->row_key, p->n_row_key, h->live->o.max_result_bytes);
     g->unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);

@@ -21,6 +21,15 @@ after(() => server.kill()); // the last test leaves endless queries behind
 
 const metric = async (name: string) => (await scrape(server.url)).get(name);
 
+/** Declares cursors until the session's user has no memory left. */
+async function fillMemory(wire: Wire): Promise<void> {
+  for (let n = 0, rows = 16; rows >= 1; n++) {
+    const reply = await wire.ask(
+      `DECLARE c${n} CURSOR WITH HOLD FOR SELECT repeat('a', 60000) FROM generate_series(1, ${rows})`);
+    rows /= reply[0] === 'C DECLARE CURSOR' ? 1 : 4;
+  }
+}
+
 test('a full STREAM memory accepts small users, and evicts the oldest rows of the largest', async () => {
   await root.all(`CREATE TABLE typing (id INT, b TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600);
     CREATE TABLE cursors (id INT, b TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)`);
@@ -43,16 +52,29 @@ test('idle cursors are evicted when they hold the memory that other users need',
     await server.createUser(`idle${i}`);
     const wire = await Wire.connect(server, { user: `idle${i}` });
     wires.push(wire);
-    for (let n = 0, rows = 16; rows >= 1; n++) {
-      const reply = await wire.ask(
-        `DECLARE c${n} CURSOR WITH HOLD FOR SELECT repeat('a', 60000) FROM generate_series(1, ${rows})`);
-      rows /= reply[0] === 'C DECLARE CURSOR' ? 1 : 4;
-    }
+    await fillMemory(wire);
   }
   assert.ok((await metric('users_memory_refused_total')) > 0);
   await eventually(() => ben.ok("SELECT repeat('b', 50000) FROM generate_series(1, 30)"), 30_000);
   assert.deepEqual((await wires[0].until('none')).map(brief), ['E 53200']);
   wires.forEach((wire) => wire.close());
+});
+
+test('a user without memory does not end the subscriptions of others who share a live query', async () => {
+  await root.all('CREATE TABLE board (id INT PRIMARY KEY, b TEXT); CREATE POLICY everyone ON board USING (TRUE)');
+  const [first, second] = [await Socket.open(eve), await Socket.open(ben)];
+  for (const socket of [first, second]) {
+    socket.subscribe('b', 'SELECT id, b FROM board ORDER BY id LIMIT 100');
+    await socket.take(1, 'b');
+  }
+  const wire = await Wire.connect(server, { user: 'eve' });
+  await fillMemory(wire);
+  await root.ok("INSERT INTO board SELECT i, repeat('a', 20000) FROM generate_series(1, 20) g(i)");
+  const received = await second.find((m) => m.type === 'change' || m.type === 'error');
+  assert.equal(received.type, 'change', JSON.stringify(received).slice(0, 300));
+  wire.close();
+  first.drop();
+  second.drop();
 });
 
 test("slow live queries of one user do not stall another user's", async () => {
