@@ -13,8 +13,9 @@
 
 #include <stdio.h>
 
-/* A default is stored in every row that any user writes later, and counts toward the row's size limit. */
+/* A default is stored in every row that any user writes later, and counts toward the row's size limit and the quota. */
 #define DEFAULT_BYTES_MAX 256
+#define TABLE_DEFAULT_BYTES_MAX 2048
 
 static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     bool is_shared = kl_table_is_shared(p->table);
@@ -83,14 +84,24 @@ static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_pl
     return rc;
 }
 
-/* Returns true if every row can take the default of a new column. */
-static bool has_harmless_default(const struct kl_column_def *c) {
+/* Returns an upper bound for the bytes that a constant default occupies in a row, or 0 for any other default. */
+static size_t default_bytes(const struct kl_default *def) {
+    const size_t fixed_bytes_max = 16;
+    return def->kind == KL_DEFAULT_LITERAL && !def->value.null ? fixed_bytes_max + kl_val_borrowed(&def->value) : 0;
+}
+
+/* Returns true if every row of the table can take the default of a new column. */
+static bool has_harmless_default(const struct kl_table *t, const struct kl_column_def *c) {
     struct kl_val value = c->def.value;
     if (c->def.kind == KL_DEFAULT_NONE || (c->def.kind == KL_DEFAULT_LITERAL && value.null)) {
         return c->nullable;
     }
+    size_t total = default_bytes(&c->def);
+    for (size_t i = 0; i < t->n_cols; i++) {
+        total += default_bytes(&t->cols[i].def);
+    }
     /* A reference to a file is valid only for the user who owns the file. */
-    return c->def.kind == KL_DEFAULT_LITERAL && c->type.id != KL_T_FILE &&
+    return c->def.kind == KL_DEFAULT_LITERAL && c->type.id != KL_T_FILE && total <= TABLE_DEFAULT_BYTES_MAX &&
            kl_val_borrowed(&value) <= DEFAULT_BYTES_MAX && kl_declared_fit(&c->declared, &value, NULL) == KL_OK;
 }
 
@@ -102,7 +113,7 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
     }
     if (p->kind == KL_PLAN_CREATE_INDEX) {
         KL_TRY(check_new_index(s, p, err));
-    } else if (p->alter->op != KL_ALTER_ADD || p->text.len > 0 || !has_harmless_default(&p->alter->add)) {
+    } else if (p->alter->op != KL_ALTER_ADD || p->text.len > 0 || !has_harmless_default(t, &p->alter->add)) {
         return kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a short constant as default,", err);
     }
     KL_TRY(kl_auth_may_query(s, t) ? KL_OK : kl_auth_may_read(s->role, t, err));

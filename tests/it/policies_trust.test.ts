@@ -178,6 +178,11 @@ test("an agent's DDL does not make other users' writes fail", async () => {
     'CREATE INDEX ON t.notes USING text (body)', 'CREATE USER TABLE t.child (note INT REFERENCES t.notes)']) {
     await agent.ok('define', { sql });
   }
+  const addDefault = (i: number) => ({ sql: `ALTER TABLE t.child ADD COLUMN c${i} TEXT DEFAULT '${'x'.repeat(240)}'` });
+  for (let i = 0; i < 8; i++) {
+    await agent.ok('define', addDefault(i));
+  }
+  assert.match(await agent.fails('define', addDefault(8)), /short constant/);
   await eve.all(`INSERT INTO t.notes (id, body, a) VALUES (1, repeat('x', 5000), repeat('😀', 250));
     TRUNCATE t.notes`);
   await (await server.login('tenant')).fail("CREATE TOKEN 'a' WITH (SCOPE = 'read, define')", 'PERMISSION_DENIED');
