@@ -149,8 +149,9 @@ struct kl_mail_token {
     unsigned char secret_hash[32]; /* set by kl_mail_token_check, for kl_mail_token_remove */
     bool is_old_format;            /* also set by kl_mail_token_check */
 };
-/* Stores a new token and appends its text; earlier tokens stay valid. Returns KL_E_RATE_LIMIT if an equivalent token
- * was stored less than KL_MAIL_PAUSE_S ago. */
+/* Stores a new token and appends its text; earlier tokens stay valid. Returns KL_E_RATE_LIMIT if no mail may be
+ * sent: if an equivalent token was stored less than KL_MAIL_PAUSE_S ago, or if too many anonymous users have signed up
+ * with the address in that period. In the second case kl_mail_token_requested still finds the request. */
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
 /* Fills t, whose purpose is given. KL_E_NOT_FOUND, without a text: the token is wrong, used or expired. */

@@ -10,9 +10,13 @@
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
  *     | u8 the user exists | i64 sent | i64 expires
  *
+ * The sign-up of an anonymous user also writes it under a third key, which limits such mails to one address:
+ *
+ *   's' | u8 slot below ANONYMOUS_MAILS                the latest mail that has used this slot
+ *
  * A token's account is the existing one that it is bound to, with its token epoch, or none. A request is therefore only
- * dropped if an equivalent token has just been mailed, and it never invalidates a token. Using a token removes both
- * records.
+ * dropped if an equivalent token has just been mailed, and it never invalidates a token. Using a token removes the
+ * first two records.
  *
  * Before format 4 both keys end after the digest, so there is one record, and a new token replaces the previous one.
  * Such records are still read. Any thread may read; the owner of the batch writes. */
@@ -24,6 +28,7 @@
 
 #define SECRET_BYTES 16
 #define SUFFIX_HASH_BYTES 16
+#define ANONYMOUS_MAILS 5 /* to one address within KL_MAIL_PAUSE_S */
 
 /* Builds the key of format 3, which is the prefix of the newer ones. */
 static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
@@ -95,16 +100,39 @@ static enum kl_rc read_token(struct kl_store *s, struct kl_batch *b, struct kl_s
     return kept.ptr != NULL ? decode_token(kept, ret, ret_hash, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
+/* Returns KL_E_RATE_LIMIT if the record under `key` is less than KL_MAIL_PAUSE_S older than `now_us`. */
+static enum kl_rc check_pause(
+    struct kl_batch *b, const struct kl_auth__key *key, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_mail_token before;
+    struct kl_slice hash;
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &hash, err);
+    if (rc == KL_OK && now_us >= before.sent_us && now_us - before.sent_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "This address has just got such a mail");
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Stores the record of an anonymous user's sign-up in a free slot of its address. Returns KL_E_RATE_LIMIT if all slots
+ * were used within the pause. */
+static enum kl_rc take_slot(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice record,
+    struct kl_arena *arena, struct kl_err *err) {
+    enum kl_rc rc = KL_E_RATE_LIMIT;
+    for (char slot = 0; rc == KL_E_RATE_LIMIT && slot < ANONYMOUS_MAILS; slot++) {
+        struct kl_auth__key key = address_key_of(t);
+        key.data[key.len++] = 's';
+        key.data[key.len++] = slot;
+        rc = check_pause(b, &key, t->sent_us, arena, err);
+        if (rc == KL_OK) {
+            kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), record);
+        }
+    }
+    return rc;
+}
+
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
-    struct kl_mail_token before;
-    struct kl_slice hash_before;
-    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(&key), arena, &before, &hash_before, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    if (rc == KL_OK && t->sent_us >= before.sent_us && t->sent_us - before.sent_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC) {
-        return kl_fail(err, KL_E_RATE_LIMIT, "This address has just got such a mail");
-    }
+    KL_TRY(check_pause(b, &key, t->sent_us, arena, err));
     unsigned char secret[SECRET_BYTES], hash[SHA256_DIGEST_LENGTH];
     struct kl_buf record = {0};
     kl_random_bytes(secret, sizeof(secret));
@@ -121,16 +149,22 @@ enum kl_rc kl_mail_token_put(
     kl_buf_le64(&record, (uint64_t)t->expires_us);
     KL_ASSERT(!record.failed); /* every field has a small limit */
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    enum kl_rc rc = KL_OK;
     if (kl_format() >= KL_FORMAT_LIMITS) {
         const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
         kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
+        if (t->user_exists) {
+            rc = take_slot(b, t, kl_buf_view(&record), arena, err);
+        }
     }
     kl_buf_deinit(&record);
     kl_hex_encode(out, kl_slice(key.data + 2, KL_AUTH_EMAIL_DIGEST));
     kl_hex_encode(out, kl_slice(secret, sizeof(secret)));
     OPENSSL_cleanse(secret, sizeof(secret));
-    kl_err_clear(err);
-    return KL_OK;
+    if (rc == KL_OK) {
+        kl_err_clear(err);
+    }
+    return rc;
 }
 
 enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,

@@ -119,6 +119,19 @@ describe('where addresses are confirmed', () => {
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
   });
 
+  test('many anonymous accounts can neither flood a mailbox nor block its owner', async () => {
+    const email = 'flooded@example.org';
+    let owner!: Session;
+    for (let i = 0; i < 7; i++) {
+      owner = await granted(server, 'anonymous');
+      await granted(server, 'signup', { email }, bearer(owner.access_token));
+    }
+    const mails = await mailsTo(server, email);
+    assert.equal(mails.length, 5);
+    const { user } = await granted(server, 'confirm', { token: mails[0].token, password }, bearer(owner.access_token));
+    assert.equal(user.id, owner.user.id);
+  });
+
   test('what is no address, a weak password and a role are refused', async () => {
     const wrong = ['', 'ann', '@example.org', 'ann@', 'a@b@c', 'a b@c.org', 'a@b.org\r\nBcc: c@d.org', '<a@b.org>',
       'a,b@c.org', 'a..b@c.org', 'ä@b.org', `${'a'.repeat(65)}@b.org`];
