@@ -112,6 +112,8 @@ test('parseJson keeps every double a number, and returns a string for a number t
     assert.equal(parseJson(wide), wide);
     assert.deepEqual(parseJson(`{"a\\"":${wide}}`), { 'a"': wide });
   }
+  const huge = `1${'0'.repeat(2_000_000)}1`; // a quadratic step would take hours
+  assert.ok(parseJson(huge) === huge);
 });
 
 test('random values of every type are read back unchanged, by a query and by a watch', async () => {

@@ -7,8 +7,11 @@ const WIDE = /(^|[[,:\s])-?(9\d{15}|[\d.]{17}|[\d.]+e.?\d{3})/i;
 /** Returns the significant digits of a number in any notation. */
 const digitsOf = (text: string) => text.replace(/^[-0.]+|\.|[0.]*(e.*)?$/gi, '');
 
-/** Tests whether a JSON number keeps its digits. An integer must also be safe, so that its neighbors are distinct. */
-const isExact = (token: string) =>
+/**
+ * Tests whether a JSON number keeps its digits. An integer must also be safe, so that its neighbors are distinct. The
+ * length is tested first, because digitsOf takes quadratic time and no double is written with that many characters.
+ */
+const isExact = (token: string) => token.length < 400 &&
   digitsOf(String(+token)) === digitsOf(token) && (/[.e]/i.test(token) || Number.isSafeInteger(+token));
 
 /** Parses like JSON.parse, but returns a string for each number that it would round. */
