@@ -100,7 +100,7 @@ const PROBES: Record<string, Probe[]> = {
   '`DESCRIBE` and `SHOW` accessible tables': [
     sql('DESCRIBE', 'DESCRIBE app.notes'),
     sql('DESCRIBE_HISTORY', 'DESCRIBE app.posts HISTORY'),
-    ...['TABLES', 'TABLES IN app', 'NAMESPACES', 'INDEXES', 'POLICIES', 'MANIFEST', 'EXPORT']
+    ...['TABLES', 'TABLES IN app', 'NAMESPACES', 'INDEXES', 'POLICIES', 'MANIFEST', 'EXPORT', 'STORAGES']
       .map((listing) => sql('SELECT', `SHOW ${listing}`)),
   ],
   'Own durable streams': [
@@ -251,7 +251,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('KILL_JOB', "KILL JOB 'none'", { fails: MISSING }),
     route('GET', `/v1/exports/${VICTIM}/{export}`),
   ],
-  'Storages, backups, the cluster, `EXPLAIN`, `SET` over HTTP, administrative tables': [
+  'Manage storages; backups, the cluster, `EXPLAIN`, `SET` over HTTP, administrative tables': [
     sql('CREATE_STORAGE', storage.given),
     sql('ALTER_STORAGE', "ALTER STORAGE {n} SET DESCRIPTION 'x'", storage),
     sql('DROP_STORAGE', 'DROP STORAGE {n}', storage),
