@@ -86,6 +86,8 @@ uint64_t kl_duck__memory_held(void);
 void kl_duck__memory_trim(void);
 
 /* ---- planning.c: limits for DuckDB's planner ---- */
+/* Finds the functions of the library that planning.c must recognize. Called once, when the library is loaded. */
+enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err);
 /* Enclose a call that plans d->query on this thread. The second returns false if the planner was stopped; the
  * reason is then in d->failure. */
 void kl_duck__planning_begin(struct kl_duck *d);

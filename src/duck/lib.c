@@ -42,6 +42,7 @@ static enum kl_rc load_once(struct kl_err *err) {
     KL_DK_FUNCTIONS(X)
 #undef X
     KL_TRY(kl_duck__memory_init(handle, err));
+    KL_TRY(kl_duck__planning_init(handle, err));
     kl_dk = table;
     loaded = true;
     return KL_OK;

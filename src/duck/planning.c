@@ -5,19 +5,22 @@
  * allows a program to do. While a thread is planning, they count its bytes, and now and then check whether the query
  * may continue. If it may not, one allocation throws std::bad_alloc, which DuckDB reports as an error of the query.
  *
- * Only DuckDB's own calls ever throw for this reason: RocksDB, which scans call on the same thread, could not recover.
- * For all other threads, the operators are malloc and free. */
+ * An allocation throws for this reason only where DuckDB can recover, which the call stack shows. For all other
+ * threads, the operators are malloc and free. */
+#include "base/fault.h"
 #include "duck/internal.h"
 
 #include <dlfcn.h>
 #include <malloc.h>
 #include <stdlib.h>
+#include <unwind.h>
 
-#define CHECK_BYTES ((int64_t)4 << 20) /* allocated between two checks */
-#define LEAST_BYTES ((size_t)1 << 10)  /* that an allocation counts as, so that slow loops are checked too */
-#define GRACE_BYTES (4 * CHECK_BYTES)  /* for DuckDB to report a failure */
-#define CHARGE_BYTES ((size_t)1 << 20) /* a plan is charged in steps of at least this size */
-#define LARGE_BYTES ((size_t)8 << 20)  /* a smaller plan may use the reserve of the process */
+#define CHECK_BYTES ((int64_t)4 << 20)  /* allocated between two checks */
+#define LEAST_BYTES ((size_t)1 << 10)   /* that an allocation counts as, so that slow loops are checked too */
+#define RETRY_BYTES ((int64_t)61 << 10) /* after an allocation that could not fail; a prime, to avoid a loop's period */
+#define GRACE_BYTES (4 * CHECK_BYTES)   /* for DuckDB to report a failure */
+#define CHARGE_BYTES ((size_t)1 << 20)  /* a plan is charged in steps of at least this size */
+#define LARGE_BYTES ((size_t)8 << 20)   /* a smaller plan may use the reserve of the process */
 
 /* CMakeLists.txt exports them. The definitions are weak, because the runtime of a fuzzer brings its own. */
 #define OPERATOR(symbol) __asm__(symbol) __attribute__((weak, used, visibility("default")))
@@ -37,10 +40,81 @@ static void throw_bad_alloc(void) {
     throw_it();
 }
 
-static bool is_in_duckdb(const void *code) {
-    Dl_info caller, library;
-    return dladdr(code, &caller) != 0 && dladdr((const void *)kl_dk.prepare, &library) != 0 &&
-           caller.dli_fbase == library.dli_fbase;
+/* The innermost of these functions on the stack decides whether an allocation may fail. Outside all of them it may not:
+ * DuckDB's C interface, its commit and the start of its executor do not survive an exception. */
+static struct phase {
+    bool may_fail;
+    const char *symbol;
+    void *start;
+} phases[] = {
+    {.may_fail = true,
+        .symbol = "_ZN6duckdb6Parser10ParseQueryERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEE"},
+    {.may_fail = true,
+        .symbol = "_ZN6duckdb13ClientContext31CreatePreparedStatementInternalERNS_17ClientContextLockERKNSt7__cxx1112ba"
+                  "sic_stringIcSt11char_traitsIcESaIcEEENS_10unique_ptrINS_12SQLStatementESt14default_deleteISC_ELb1EEE"
+                  "NS_12optional_ptrISt13unordered_mapIS8_NS_18BoundParameterDataENS_33CaseInsensitiveStringHashFunctio"
+                  "nENS_29CaseInsensitiveStringEqualityESaISt4pairIS9_SI_EEELb1EEE"},
+    {.may_fail = true, .symbol = "_ZN6duckdb12MetaPipeline5BuildERNS_16PhysicalOperatorE"},
+    {.may_fail = false, .symbol = "_ZN6duckdb15MetaTransaction14GetTransactionERNS_16AttachedDatabaseE"},
+};
+
+enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err) {
+    for (size_t i = 0; i < KL_LEN(phases); i++) {
+        phases[i].start = dlsym(library, phases[i].symbol);
+        if (phases[i].start == NULL) {
+            kl_fail(err, KL_E_INTERNAL, "the analytical engine has no function %s", phases[i].symbol);
+            kl_err_hint(err, "this libduckdb.so is not the pinned version: run scripts/setup.sh");
+            return KL_E_INTERNAL;
+        }
+    }
+    return KL_OK;
+}
+
+struct stack_walk {
+    const void *caller; /* of operator new */
+    enum { OWN_FRAMES, ALLOCATOR, PHASE } part;
+    bool may_fail;
+};
+
+static bool has_prefix(const char *symbol, const char *const *prefixes) {
+    while (*prefixes != NULL && !kl_slice_starts_with(kl_slice_str(symbol), kl_slice_str(*prefixes))) {
+        prefixes++;
+    }
+    return *prefixes != NULL;
+}
+
+/* Visits the frames from the innermost one. The first function outside the standard library must be one that DuckDB
+ * exports, because RocksDB and the libraries inside DuckDB, such as RE2, are not written for exceptions. */
+static _Unwind_Reason_Code visit_frame(struct _Unwind_Context *frame, void *ctx) {
+    static const char *const standard[] = {"_ZNSt", "_ZNKSt", "_ZSt", NULL};
+    static const char *const duckdb[] = {"_ZN6duckdb", "_ZNK6duckdb", NULL};
+    struct stack_walk *w = ctx;
+    const char *next = (const char *)_Unwind_GetIP(frame);
+    Dl_info info;
+    if (w->part == OWN_FRAMES && next != w->caller) {
+        return _URC_NO_REASON;
+    }
+    if (w->part != PHASE) {
+        const char *symbol = dladdr(next - 1, &info) != 0 && info.dli_sname != NULL ? info.dli_sname : "";
+        w->part = has_prefix(symbol, duckdb) ? PHASE : ALLOCATOR;
+        if (w->part == ALLOCATOR) {
+            return has_prefix(symbol, standard) ? _URC_NO_REASON : _URC_END_OF_STACK;
+        }
+    }
+    for (size_t i = 0; i < KL_LEN(phases); i++) {
+        if (_Unwind_GetRegionStart(frame) == (uintptr_t)phases[i].start) {
+            w->may_fail = phases[i].may_fail;
+            return _URC_END_OF_STACK;
+        }
+    }
+    return _URC_NO_REASON;
+}
+
+/* Returns true if DuckDB can recover from an exception in the allocation by the code at `caller`. */
+static bool can_recover(const void *caller) {
+    struct stack_walk w = {.caller = caller};
+    _Unwind_Backtrace(visit_frame, &w);
+    return w.may_fail;
 }
 
 /* Checks whether the planner may continue and take `size` more bytes, and charges the user for them. */
@@ -64,15 +138,14 @@ static enum kl_rc check(struct kl_duck *d, size_t size, struct kl_err *err) {
 /* Returns whether an allocation by the code at `caller` must fail. The reason is then in d->failure. */
 static bool must_fail(struct kl_duck *d, size_t size, const void *caller) {
     d->planner.unchecked += (int64_t)KL_MAX(size, LEAST_BYTES);
-    if (d->planner.unchecked < CHECK_BYTES) {
+    bool is_fault = kl_fault("duck.allocate");
+    if (d->planner.unchecked < CHECK_BYTES && !is_fault) {
         return false;
     }
     struct kl_err err = {0};
-    if (check(d, size, &err) != KL_OK && !is_in_duckdb(caller)) {
-        return false; /* the next allocation checks again */
-    }
-    d->planner.unchecked = 0;
-    if (err.rc == KL_OK) {
+    enum kl_rc rc = is_fault ? kl_fail(&err, KL_E_TOO_LARGE, "fault point duck.allocate") : check(d, size, &err);
+    if (rc == KL_OK || !can_recover(caller)) {
+        d->planner.unchecked = rc == KL_OK ? 0 : CHECK_BYTES - RETRY_BYTES;
         return false;
     }
     d->failure = err;

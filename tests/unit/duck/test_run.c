@@ -7,6 +7,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "base/fault.h"
 #include "fixture.h"
 #include <math.h>
 #include <malloc.h>
@@ -278,6 +279,47 @@ static void test_a_plan_serves_many_callers(void **state) {
         expect(q, sql, NULL, "10|1|y\n");
     }
     assert_int_equal(t1.live + t2.live, 0);
+}
+
+/* Runs a query, and stops its planner at the n-th allocation. Returns whether the query succeeded nevertheless. */
+static bool survives_allocation(const char *sql, unsigned n) {
+    struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x"))}, param = kl_val_i64(1);
+    struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 1};
+    struct kl_duck_scan scan = {ab, 2};
+    struct kl_duck_query q = SCAN1(t, scan);
+    struct text_sink sink;
+    struct kl_err err = {0};
+    kl_autofree char *fault = kl_xprintf("duck.allocate:%u", n);
+    q.sql = kl_slice_str(sql);
+    q.params = &param;
+    q.n_params = 1;
+    kl_fault_set(fault);
+    enum kl_rc rc = run_with(&q, &sink, &err);
+    kl_fault_set(NULL);
+    assert_true(rc == KL_OK || rc == KL_E_TOO_LARGE);
+    assert_int_equal(t.live, 0);
+    text_sink_deinit(&sink);
+    return rc == KL_OK;
+}
+
+/* DuckDB binds both queries again when they start, because the type of $1 is unknown. */
+static void test_planner_stops_safely(void **state) {
+    const char *small = "SELECT $1, count(*) FROM kl_scan_0() GROUP BY b ORDER BY 2";
+    const char *large =
+        "WITH c AS MATERIALIZED (SELECT * FROM kl_scan_0()) SELECT $1, rank() OVER (ORDER BY x.a), "
+        "(SELECT max(a) FROM c WHERE a > x.a), regexp_matches(x.b, 'a+(b|c)'), date_trunc('day', now()) "
+        "FROM c x LEFT JOIN c y ON x.a = y.a WHERE y.b LIKE 'x%' ORDER BY 2 LIMIT 3";
+    /* The search ends at the last allocation that can fail, where DuckDB is closest to running its first task. */
+    unsigned failed = 0, succeeded = 1 << 12, n_stopped = 0;
+    assert_true(survives_allocation(small, succeeded));
+    while (succeeded - failed > 1) {
+        unsigned n = (failed + succeeded) / 2;
+        *(survives_allocation(small, n) ? &succeeded : &failed) = n;
+    }
+    for (unsigned i = 0, n = (unsigned)unit_scaled(20); i < n; i++) {
+        n_stopped += !survives_allocation(large, 1 + i * 6000 / n);
+    }
+    assert_true(n_stopped > 0);
 }
 
 static void test_projection_reaches_the_source(void **state) {
@@ -636,6 +678,7 @@ int main(void) {
         cmocka_unit_test(test_every_parameter_survives),
         cmocka_unit_test(test_result_types),
         cmocka_unit_test(test_a_plan_serves_many_callers),
+        cmocka_unit_test(test_planner_stops_safely),
         cmocka_unit_test(test_projection_reaches_the_source),
         cmocka_unit_test(test_recursive_query_reads_the_table_again),
         cmocka_unit_test(test_cache_forgets_the_oldest),
