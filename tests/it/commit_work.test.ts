@@ -114,6 +114,11 @@ test('the writer does not encode one large message after another for the same us
   socket.drop();
 });
 
+test('an INSERT that exceeds the buffer of a STREAM table is rejected before its rows are processed', async () => {
+  await root.ok("CREATE TABLE ring (id INT NOT NULL) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 10)");
+  await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit into the buffer/);
+});
+
 test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () => {
   await create('stream', "'STREAM', TTL_SECONDS = 600", '');
   const fill = () => ann.ok(`INSERT INTO stream.t SELECT i ${series(2500)}`);

@@ -306,9 +306,12 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more than one batch can hold");
     }
+    struct kl__stream_rows rows = {d->t, d->scope, in.stream, n, d->guarding != NULL, &d->cmd->ctx->steps};
+    if (stream) {
+        KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
+    }
     d->max_key = max_key_of(d, n);
     KL_TRY(d->cmd->given != NULL ? insert_given(&in) : insert_values(&in));
-    const struct kl__stream_rows rows = {
-        d->t, d->scope, in.stream, in.n_stream, d->guarding != NULL, &d->cmd->ctx->steps};
+    rows.n = in.n_stream;
     return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->w, &rows, d->err) : KL_OK;
 }

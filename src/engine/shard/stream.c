@@ -418,15 +418,28 @@ struct bounds {
     uint64_t all_bytes; /* of the whole server, for this write */
 };
 
+static uint64_t max_rows_of(const struct kl__streams *s, const struct kl__stream_rows *x) {
+    uint64_t rows = s->engine->o.stream_max_rows > 0 ? s->engine->o.stream_max_rows : UINT64_MAX;
+    rows = x->is_guarded ? KL_MIN(rows, GUARDED_ROWS) : rows;
+    return x->table->options.max_buffer > 0 ? x->table->options.max_buffer : rows;
+}
+
+static enum kl_rc fail_buffer(const struct kl__streams *s, const struct kl__stream_rows *x, struct kl_err *err) {
+    return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit into the buffer of stream table %s (%llu rows)", x->n,
+        x->table->qualified.ptr, (unsigned long long)max_rows_of(s, x));
+}
+
+enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__stream_rows *x, struct kl_err *err) {
+    return x->n > max_rows_of(s, x) ? fail_buffer(s, x, err) : KL_OK;
+}
+
 /* Returns the bounds for appending these rows, which have `bytes`. */
 static struct bounds bounds_of(const struct kl__streams *s, const struct kl__stream_rows *x, uint64_t bytes) {
     const struct kl_engine *e = s->engine;
     struct kl_slice user = x->rows[0].writer.len > 0 ? x->rows[0].writer : x->scope.user;
     uint64_t all = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
-    uint64_t rows = e->o.stream_max_rows > 0 ? e->o.stream_max_rows : UINT64_MAX;
-    rows = x->is_guarded ? KL_MIN(rows, GUARDED_ROWS) : rows;
     bool is_guaranteed = all != UINT64_MAX && kl__stream_held(s, user) + bytes <= all / GUARANTEED_PARTS;
-    return (struct bounds){.rows = x->table->options.max_buffer > 0 ? x->table->options.max_buffer : rows,
+    return (struct bounds){.rows = max_rows_of(s, x),
         .bytes = x->is_guarded ? all / GUARDED_PARTS : all,
         .all_bytes = is_guaranteed ? all + all / EXCESS_PARTS : all};
 }
@@ -462,8 +475,7 @@ static enum kl_rc check_bounds(
     const struct kl_engine *e = s->engine;
     const struct share own = share_of(kl__ring_find(s, x->table->id, x->scope.user), x->rows[0].writer);
     if (x->n > most.rows || bytes > most.all_bytes) {
-        return kl_fail(err, KL_E_TOO_LARGE, "%zu rows do not fit into the buffer of stream table %s (%llu rows)", x->n,
-            x->table->qualified.ptr, (unsigned long long)most.rows);
+        return fail_buffer(s, x, err);
     }
     if (bytes > most.bytes) {
         return kl_fail(err, KL_E_TOO_LARGE,

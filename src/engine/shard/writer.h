@@ -417,6 +417,9 @@ struct kl__stream_rows {
     bool is_guarded;        /* policies bind that writer */
     struct kl_steps *steps; /* of the statement, for the conditions of topic sources */
 };
+/* Returns KL_E_TOO_LARGE if x->n rows exceed the table's buffer. It does not read x->rows, so a statement can call it
+ * before it spends the writer's time on them. */
+enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__stream_rows *x, struct kl_err *err);
 /* Appends rows (copied), tells of them, and evicts those with the same keys and what is over the bounds: all of it or,
  * after an error, nothing. On the writer. */
 enum kl_rc kl__stream_append(
