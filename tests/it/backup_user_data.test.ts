@@ -105,6 +105,17 @@ test('a tenant moves to another server without any data of others', async () => 
   await undoTidying(second, 'acme-2');
 });
 
+test('a tenant does not move to a table that lacks one of its columns', async (t) => {
+  const fresh = await Server.start();
+  t.after(() => fresh.stop());
+  const restore = `RESTORE USER 'acme-%' FROM '${backups}/acme'`;
+  await fresh.root().all("CREATE NAMESPACE app; CREATE TABLE app.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+  assert.match(await run(fresh, restore, 'failed'), /body.* does not exist in table app.notes/);
+  await fresh.root().ok('ALTER TABLE app.notes ADD COLUMN body TEXT');
+  await run(fresh, restore);
+  assert.deepEqual(await notesOf(await fresh.login('acme-1')), [[2, 'two']]);
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const fresh = await Server.start({ env });
   t.after(() => fresh.stop());

@@ -85,6 +85,18 @@ static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struc
                   : KL_OK;
 }
 
+/* Fails if the table lacks a column of the backup. A tenant that moves to another server would lose those values. */
+static enum kl_rc check_has_columns(const struct kl_table *t, const struct kl_table *loaded, struct kl_err *err) {
+    for (size_t i = 0; i < loaded->n_cols; i++) {
+        if (kl_table_col(t, kl_slice_str(loaded->cols[i].name)) < 0) {
+            return kl_fail(err, KL_E_EXEC,
+                "column \"%s\" of the backup does not exist in table %s: add the column, and repeat the restore",
+                loaded->cols[i].name, t->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_err *err) {
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(r->loaded->ns), kl_slice_str(r->loaded->name));
     struct kl_slice insert;
@@ -96,6 +108,9 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
             kl_table_type_name(t->type), kl_table_type_name(r->loaded->type));
     }
     r->table = is_grown_from(t, r->loaded) ? t : r->loaded;
+    if (r->table != t && kl_backup_about(r->run->backup)->users != NULL) {
+        KL_TRY(check_has_columns(t, r->loaded, err));
+    }
     KL_TRY(insert_text(r, t, &insert, err));
     const char *remove = kl_arena_printf(&r->arena, "DELETE FROM \"%s\".\"%s\" WHERE TRUE", t->ns, t->name);
     if (remove == NULL) {
