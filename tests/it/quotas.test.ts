@@ -163,6 +163,17 @@ test('inserting and deleting in a loop retains a bounded amount', async () => {
     [[0, 90_000], [1, null]]);
 });
 
+test('deleted rows count although an UNDO has exceeded the limit', async () => {
+  const undine = await limited('undine');
+  await undine.all(`${insert('drafts', 1, 1)}; DELETE FROM drafts WHERE id = 1`);
+  const change = await undine.value('SELECT max(change_id) FROM system.changes');
+  await undine.ok(insert('notes', 1, 97));
+  await undine.ok(`UNDO ${change}`);
+  assert.ok(await bytes(undine) > 100_000);
+  await undine.ok('DELETE FROM notes WHERE TRUE');
+  assert.ok(await kb(undine, 'deleted_bytes') > 90);
+});
+
 test('streams and files share the limit with rows', async () => {
   const eve = await limited('eve');
   const streams = new Streams(server, eve.token);

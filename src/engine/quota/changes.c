@@ -168,7 +168,8 @@ static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t mo
     kl_fail(err, KL_E_QUOTA,
         "storage quota of user \"%.*s\" exceeded: the limit is %llu bytes, %llu are used, and this write adds %llu",
         KL_FMT(a->own.user), (unsigned long long)a->limit, (unsigned long long)used, (unsigned long long)more);
-    kl_err_hint(err, "Delete data, or ask an administrator to raise the limit. system.quotas shows the usage.");
+    kl_err_hint(err, "Delete data, or ask an administrator to raise the limit. system.quotas shows the usage; its "
+                     "history_bytes are released only when the history expires.");
     return KL_E_QUOTA;
 }
 
@@ -184,13 +185,17 @@ static enum kl_rc apply_deltas(
     }
     KL_TRY(kl__usage_sum(&a->own, &a->shared, w, &usage, err));
     uint64_t before = kl__usage_total(&usage, a->limit);
-    /* A user who was given a limit below the existing data must be able to get under it by deleting. */
-    bool waives_deleted = !is_enforced && (before > a->limit || a->own.measured_for != a->limit);
+    /* A user who was given a limit below the existing data must be able to get under it by deleting. Only the excess
+     * is waived, because UNDO lets any user exceed the limit a little. */
+    int64_t waived = 0;
+    if (!is_enforced) {
+        waived = a->own.measured_for != a->limit ? INT64_MAX : (int64_t)(before - KL_MIN(before, a->limit));
+    }
     for (const struct kl__quota_delta *d = deltas; d < deltas + n; d++) {
         for (enum kl__usage_kind kind = 0; kind < KL__USAGE_KINDS; kind++) {
-            if (kind != KL__USAGE_DELETED || !waives_deleted) {
-                kl__ledger_add(d->is_shared ? &a->shared : &a->own, d->table, kind, d->bytes[kind]);
-            }
+            int64_t free_bytes = kind == KL__USAGE_DELETED ? KL_MIN(d->bytes[kind], waived) : 0;
+            waived -= free_bytes;
+            kl__ledger_add(d->is_shared ? &a->shared : &a->own, d->table, kind, d->bytes[kind] - free_bytes);
         }
     }
     usage = (struct kl__usage){.streams = usage.streams};
