@@ -202,6 +202,12 @@ describe('execution', () => {
     }
   });
 
+  test('function calls are charged for short arguments too', async () => {
+    const calls = list(40, (i) => `length(to_char(a + ${i}, b))`);
+    const insert = "INSERT INTO big.events VALUES (-2, repeat('z', 990))";
+    await user.fail(`${insert} RETURNING ${calls}`, undefined, /too long for a write to a STREAM table/);
+  });
+
   test('a wide RETURNING of a STREAM table is rejected, and nothing is written', async () => {
     const insert = "INSERT INTO big.events VALUES (-1, repeat('x', 100000))";
     await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined, /too long for a write to a STREAM table/);
@@ -254,7 +260,8 @@ describe('the output of a PostgreSQL session', () => {
 test('deep, wide and repeated statements get a result or a clean error', async () => {
   server.configure({ 'execution.statement_timeout_ms': 200 });
   await server.restart();
-  const hostile = await Hostile.connect(server, user, seeded('budgets', 1), 60_000);
+  // Connecting creates a token, and the short timeout also applies to that statement.
+  const hostile = await eventually(() => Hostile.connect(server, user, seeded('budgets', 1), 60_000));
   for (let n = scaled(30); n > 0; n--) {
     const { protocol, sql } = hostile.next();
     await hostile.send(protocol, sql);

@@ -235,6 +235,7 @@ enum kl_func_flag {
     KL_FUNC_REGEX = 16,   /* the second argument is a regular expression */
     KL_FUNC_SESSION = 32, /* with STABLE: of the session, else of the clock */
     KL_FUNC_CLAIMS = 64,  /* with SESSION: the claims of its token */
+    KL_FUNC_SLOW = 128,   /* takes tens of nanoseconds or more for each byte of its arguments */
 };
 /* Evaluates with arguments that are, unless CALLED_ON_NULL, not NULL. ret comes preset to NULL of
  * the result's type. */

@@ -21,6 +21,7 @@ const size_t kl_func__count = KL_LEN(kl_func__table);
 
 #define MAX_ARGS 100
 #define LOCAL_ARGS 4
+#define SLOW_BYTE_STEPS 50 /* for each byte of the arguments of a KL_FUNC_SLOW function; other functions take 1 */
 
 /* ---- evaluating ---- */
 
@@ -37,7 +38,7 @@ static enum kl_rc call_with(
     if (null && !(e->func->flags & KL_FUNC_CALLED_ON_NULL)) {
         return KL_OK;
     }
-    KL_TRY(bytes > KL_LONG_BYTES ? kl_eval_charge(ev, bytes, err) : KL_OK);
+    KL_TRY(kl_eval_charge(ev, e->func->flags & KL_FUNC_SLOW ? SLOW_BYTE_STEPS * bytes : bytes, err));
     return e->func->fn(e, ev, vals, ret, err);
 }
 
