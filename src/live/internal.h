@@ -99,6 +99,9 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
 void kl_live__query_free(struct kl_live__query *q); /* accepts NULL */
+/* Returns an estimate of the memory that a subscription holds for the query, or 0 for a small query, which the limit on
+ * the number of subscriptions covers. */
+size_t kl_live__query_bytes(const struct kl_live__query *q);
 struct kl_session kl_live__session_of(
     struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims);
 bool kl_live__query_uses_session(const struct kl_live__query *q);         /* only then it has the claims */
@@ -299,7 +302,7 @@ struct kl_live__sub {
     uint32_t created_cs;                  /* times are hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
     _Atomic uint32_t runs; /* of its re-run query, since it has joined */
-    uint32_t sets_kb;      /* that count against its user's limit */
+    uint32_t held_kb;      /* that count against its user's limit */
     _Atomic uint8_t state; /* enum kl_live__state; kl_live__sub_move changes it */
     uint8_t flags;         /* KL_LIVE__SUB_... */
     uint8_t tasks;         /* that refer to it: sync points, loads, waiting for a slot */
@@ -333,8 +336,9 @@ void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f); /* a change;
 void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ack);
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g);
 bool kl_live__sub_count(struct kl_live__sub *s); /* false: its user has as many as allowed */
-/* Its sets have this size now. KL_E_TOO_LARGE: with those of its user's other subscriptions, they are too large. */
-enum kl_rc kl_live__sub_count_sets(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
+/* Records the size of the subscription's query and sets. Returns KL_E_TOO_LARGE if the user's subscriptions would hold
+ * too much together. */
+enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
 void kl_live__sub_watch_flushes(struct kl_live__sub *s); /* it hears when rows move to a storage: flush_events.c */
 void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice text); /* code NULL: without a word */
 void kl_live__sub_fail(struct kl_live__sub *s, const struct kl_err *err);
@@ -582,7 +586,7 @@ struct kl_live {
     pthread_mutex_t lock;
     struct kl_live__hub *_Atomic hubs; /* newest first; added under lock, never removed */
     struct kl_map per_user;            /* guarded by lock: user -> number of subscriptions */
-    struct kl_map sets_kb;             /* guarded by lock: user -> size of the sets of these */
+    struct kl_map held_kb;             /* guarded by lock: user -> size of the sets of these */
 };
 static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->started_ns) / 10000000);

@@ -17,7 +17,7 @@ struct kl_live *kl_live_new(const struct kl_live_options *o) {
     l->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&l->lock, NULL);
     kl_map_init(&l->per_user);
-    kl_map_init(&l->sets_kb);
+    kl_map_init(&l->held_kb);
     if (o->engine != NULL) {
         kl_live_attach(l, o->engine);
     }
@@ -89,7 +89,7 @@ void kl_live_free(struct kl_live *l) {
     }
     free(l->registries);
     kl_map_deinit(&l->per_user);
-    kl_map_deinit(&l->sets_kb);
+    kl_map_deinit(&l->held_kb);
     pthread_mutex_destroy(&l->lock);
     free(l);
 }

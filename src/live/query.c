@@ -4,12 +4,15 @@
  * without a lock. One allocation holds the values, the texts that they borrow, and the user and the claims if the
  * result depends on them. */
 #include "live/registry.h"
+#include "sql/plan/plan_cache.h"
 
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
-#define RANGE_VALUES_MAX 4096 /* of a set, under each of which the writer would file the group */
-#define FILTER_STEPS 200000   /* of kl_eval_charge, for one row */
+#define RANGE_VALUES_MAX 4096     /* of a set, under each of which the writer would file the group */
+#define INDEX_BYTES ((size_t)128) /* for the entry of one value in the writer's index */
+#define SMALL_BYTES ((size_t)32 << 10)
+#define FILTER_STEPS 200000 /* of kl_eval_charge, for one row */
 
 /* ---- life ---- */
 
@@ -128,6 +131,11 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
 }
 
 /* ---- what it is ---- */
+
+size_t kl_live__query_bytes(const struct kl_live__query *q) {
+    size_t bytes = kl_plan_bytes(q->plan) + (size_t)(behind_values(q) - (const char *)q) + q->n_vals * INDEX_BYTES;
+    return bytes > SMALL_BYTES ? bytes : 0;
+}
 
 struct kl_slice kl_live__query_user(const struct kl_live__query *q) {
     return q->user_len > 0 ? kl_slice(behind_values(q), q->user_len) : KL_SLICE_NONE;

@@ -29,7 +29,7 @@ static void run_back(struct kl_task *t) {
     struct kl_live__sync_point *p = &r->point;
     kl_live__hub_begin(p->hub);
     if (p->rc == KL_OK && p->sub->state != KL_LIVE__ENDED) {
-        p->rc = kl_live__sub_count_sets(p->sub, p->sets->bytes, &r->err);
+        p->rc = kl_live__sub_count_bytes(p->sub, kl_live__query_bytes(p->group->query) + p->sets->bytes, &r->err);
     }
     r->done(p, &r->err);
     kl_live__sub_release(p->sub);

@@ -94,7 +94,7 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
     }
     if (last_rows && kl_live__query_is_rerun(q) && !q->plan->has_row_seq) {
         return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
-            "last_rows is for rows of one table; use ORDER BY .. DESC LIMIT n in this query");
+            "last_rows is for rows of one table, without LIMIT; use ORDER BY .. DESC LIMIT n in this query");
     }
     if (!kl_live__sub_count(s)) {
         return refuse_request(
@@ -163,6 +163,11 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
     }
     kl_live__sub_set_group(s, kl_live__group_new(s, q));
     add_to_client(s);
+    struct kl_err err = {0};
+    if (kl_live__sub_count_bytes(s, kl_live__query_bytes(q), &err) != KL_OK) {
+        kl_live__sub_fail(s, &err);
+        return;
+    }
     if (req->flushes) {
         kl_live__sub_watch_flushes(s);
     }

@@ -14,7 +14,7 @@
 
 #include <stdlib.h>
 
-#define USER_SETS_MB 128
+#define USER_HELD_MB 128
 
 /* ---- states ---- */
 
@@ -88,34 +88,34 @@ bool kl_live__sub_count(struct kl_live__sub *s) {
     return ok;
 }
 
-enum kl_rc kl_live__sub_count_sets(struct kl_live__sub *s, size_t bytes, struct kl_err *err) {
+enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err) {
     struct kl_live *l = s->client->hub->live;
     struct kl_slice user = s->as_len > 0 ? kl_live__sub_as(s) : kl_live__client_user(s->client);
     uintptr_t kb = bytes >> 10;
-    if (kb == s->sets_kb) {
+    if (kb == s->held_kb) {
         return KL_OK;
     }
     pthread_mutex_lock(&l->lock);
-    uintptr_t all = (uintptr_t)kl_map_get(&l->sets_kb, user) - s->sets_kb + kb;
-    bool fits = all <= USER_SETS_MB << 10;
+    uintptr_t all = (uintptr_t)kl_map_get(&l->held_kb, user) - s->held_kb + kb;
+    bool fits = all <= USER_HELD_MB << 10;
     if (all == 0) {
-        kl_map_del(&l->sets_kb, user);
+        kl_map_del(&l->held_kb, user);
     } else if (fits) {
-        kl_map_put(&l->sets_kb, user, (void *)all);
+        kl_map_put(&l->held_kb, user, (void *)all);
     }
     pthread_mutex_unlock(&l->lock);
-    s->sets_kb = fits ? (uint32_t)kb : s->sets_kb;
+    s->held_kb = fits ? (uint32_t)kb : s->held_kb;
     return fits ? KL_OK
                 : kl_fail(err, KL_E_TOO_LARGE,
-                      "what the subqueries of policies find for the subscriptions of one user may take %d MB: end some "
+                      "the queries and policy subqueries of one user's subscriptions may take %d MB: end some "
                       "subscriptions",
-                      USER_SETS_MB);
+                      USER_HELD_MB);
 }
 
 static void uncount_sub(struct kl_live__sub *s) {
     struct kl_live *l = s->client->hub->live;
     struct kl_slice user = kl_live__client_user(s->client);
-    (void)kl_live__sub_count_sets(s, 0, NULL);
+    (void)kl_live__sub_count_bytes(s, 0, NULL);
     if (!(s->flags & KL_LIVE__SUB_COUNTED)) {
         return;
     }

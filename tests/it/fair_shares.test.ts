@@ -77,6 +77,19 @@ test('a user without memory does not end the subscriptions of others who share a
   second.drop();
 });
 
+test("the queries of one user's subscriptions have a memory limit", async () => {
+  await root.ok("CREATE TABLE listed (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+  const socket = await Socket.open(eve);
+  for (let i = 0, rejected = false; !rejected; i++) {
+    assert.ok(i < 200, 'no subscription was rejected');
+    socket.subscribe(`l${i}`, `SELECT id FROM listed WHERE id IN (${i}${',3'.repeat(6000)})`);
+    const reply = await socket.find((m) => m.subscription_id === `l${i}`);
+    rejected = JSON.stringify(reply).includes('may take 128 MB');
+  }
+  socket.drop();
+  await eventually(async () => assert.equal(await metric('live_subscriptions'), 0));
+});
+
 test("slow live queries of one user do not stall another user's", async () => {
   await root.ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
   await eve.ok('INSERT INTO t SELECT i FROM generate_series(1, 1000) g(i)');
