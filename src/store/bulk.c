@@ -34,7 +34,8 @@
 #include <xxhash.h>
 
 #define FOLDER "bulk"
-#define FEW 20 /* this part of a large batch is too little for a file of one table and family */
+#define LARGE_BYTES ((size_t)16 << 20) /* a batch of this size is large however few rows it has */
+#define FEW 20                         /* this part of a large batch is too little for a file of one table and family */
 #define TABLE_BYTES ((uint64_t)32 << 20)
 #define PIECE_BYTES ((size_t)1 << 20)
 #define PIECE_MAX ((size_t)64 << 20) /* one operation may be large */
@@ -188,12 +189,24 @@ static const struct kl_batch__op *end_of_run(
     return op;
 }
 
+/* Returns true if these operations of one family and table deserve a file of their own. */
+static bool is_large_run(const struct kl_store *s, const struct kl_batch__op *op, const struct kl_batch__op *end) {
+    size_t bytes = 0, n = (size_t)(end - op);
+    if (op->cf == KL_CF_META || op->cf == KL_CF_LOG) {
+        return false;
+    }
+    for (; op < end; op++) {
+        bytes += op->value_len;
+    }
+    return n >= s->bulk_ops / FEW || bytes >= LARGE_BYTES / FEW;
+}
+
 static enum kl_rc write_runs(struct writing *w, struct kl_err *err) {
     size_t n;
     const struct kl_batch__op *op = kl_batch__ops(w->from, &n), *end = op + n;
     while (op < end) {
         const struct kl_batch__op *next = end_of_run(w->from, op, end);
-        if ((size_t)(next - op) >= w->bulk->store->bulk_ops / FEW && op->cf != KL_CF_META && op->cf != KL_CF_LOG) {
+        if (is_large_run(w->bulk->store, op, next)) {
             KL_TRY(write_run(w, op, next, err));
             op = next;
         }
@@ -275,12 +288,12 @@ void kl_store__forget_bulks(struct kl_store *s, uint64_t before, uint64_t most) 
 bool kl_batch_is_large(const struct kl_batch *b) {
     size_t n, rows = 0, min = kl_batch__store(b)->bulk_ops;
     const struct kl_batch__op *ops = kl_batch__ops(b, &n);
-    bool ranges = false;
-    for (size_t i = 0; i < n && n >= min / 2; i++) {
+    bool ranges = false, is_wide = min != SIZE_MAX && kl_batch_bytes(b) >= LARGE_BYTES;
+    for (size_t i = 0; i < n && (is_wide || n >= min / 2); i++) {
         rows += ops[i].cf == KL_CF_ROW;
         ranges |= ops[i].range; /* no file can say what is before and what after it */
     }
-    return 2 * rows >= min && !ranges;
+    return (is_wide || 2 * rows >= min) && !ranges;
 }
 
 enum kl_rc kl_bulk_new(

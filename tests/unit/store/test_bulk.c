@@ -395,6 +395,27 @@ static void test_numbers_are_new(void **state) {
     }
 }
 
+static void test_few_wide_values_are_large(void **state) {
+    static char wide[1 << 20];
+    const struct kl_scope scope = scope_of("ann");
+    struct kl_store *s = open_store(folder);
+    struct kl_batch *b = kl_batch_new(s);
+    struct kl_pinned found;
+    struct kl_key key;
+    for (char i = 0; i < 16; i++) {
+        assert_false(kl_batch_is_large(b));
+        kl_key_pk(&key, &scope, 7, kl_slice(&i, 1));
+        kl_batch_put(b, KL_CF_PK, kl_key_view(&key), kl_slice(wide, sizeof(wide)));
+    }
+    kl_batch_sort(b);
+    commit_bulk(s, b, &(struct kl_snowflake_block){0}, true);
+    assert_ok(kl_store_get(s, NULL, KL_CF_PK, kl_key_view(&key), &found, NULL));
+    assert_int_equal(found.value.len, sizeof(wide));
+    kl_pinned_release(&found);
+    kl_batch_free(b);
+    kl_store_close(s);
+}
+
 /* ---- what fails ---- */
 
 static void test_failures(void **state) {
@@ -444,6 +465,7 @@ int main(int argc, char **argv) {
         cmocka_unit_test_teardown(test_readers_see_all_or_nothing, clean_up),
         cmocka_unit_test_teardown(test_killed, clean_up),
         cmocka_unit_test_teardown(test_numbers_are_new, clean_up),
+        cmocka_unit_test_teardown(test_few_wide_values_are_large, clean_up),
         cmocka_unit_test_teardown(test_failures, clean_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
