@@ -37,15 +37,20 @@ const neighbour = `
     parentPort.postMessage(durations);
   })();`;
 
-test('no statement ends the server or delays another user', { timeout: RUN_MS + 5 * LATE_MS }, async () => {
+test('no statement ends the server or delays another user', { timeout: RUN_MS + 5 * LATE_MS }, async (t) => {
   const random = seeded('generator');
   const { server, user } = await startTarget({
     'execution.statement_timeout_ms': STATEMENT_MS,
     'logging.slow_statement_ms': 0,
   });
   const { url, token } = await server.createUser('neighbour');
-  const end = Date.now() + RUN_MS;
-  const timed = once(new Worker(neighbour, { eval: true, workerData: { url, token, end } }), 'message');
+  let end = Date.now() + RUN_MS;
+  const worker = new Worker(neighbour, { eval: true, workerData: { url, token, end } });
+  const timed = once(worker, 'message');
+  t.after(async () => { // After a failure, the other clients stop too.
+    end = 0;
+    await Promise.all([worker.terminate(), server.kill()]);
+  });
 
   let [sent, succeeded] = [0, 0];
   const attack = async () => {

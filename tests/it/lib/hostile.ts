@@ -7,9 +7,10 @@ import type { Random } from './random.js';
 import { isSanitized, Server, type Config } from './server.js';
 import { bind, describe, execute, fieldsOf, parse, PASSWORD, query, sync, Wire } from './wire.js';
 
-/** Sanitizers reserve terabytes of address space, so their builds run without a memory limit. */
-
-/** Starts a server that is limited to 1 GB and has the tables of growth.ts, and its user "hostile". */
+/**
+ * Starts a server that is limited to 1 GB and has the tables of growth.ts, and its user "hostile". Sanitizers reserve
+ * terabytes of address space, so their builds run without the limit.
+ */
 export async function startTarget(config: Config): Promise<{ server: Server; user: Client }> {
   const server = await Server.start({ config, wrapper: isSanitized ? [] : ['prlimit', `--data=${2 ** 30}`] });
   await server.root().all(['SET statement_timeout = 0', ...growthSetUp].join(';'));
@@ -27,16 +28,17 @@ export class Hostile {
     private readonly random: Random,
     maxBytes: number,
     private readonly user: Client,
-    private readonly wire: Wire,
+    private readonly connectWire: () => Promise<Wire>,
+    private wire: Wire,
     private readonly agent: Agent,
   ) {
     this.growth = new Growth(random, maxBytes);
   }
 
   static async connect(server: Server, user: Client, random: Random, maxBytes: number): Promise<Hostile> {
-    const wire = await Wire.connect(server, { user: user.user, password: PASSWORD });
+    const connectWire = () => Wire.connect(server, { user: user.user, password: PASSWORD });
     const agent = await Agent.create(user, `agent${random.int(1e9)}`);
-    return new Hostile(random, maxBytes, user, wire, agent);
+    return new Hostile(random, maxBytes, user, connectWire, await connectWire(), agent);
   }
 
   next(): { protocol: Protocol; sql: string } {
@@ -53,7 +55,7 @@ export class Hostile {
     return { protocol, sql };
   }
 
-  /** Returns the error message, or undefined on success. Throws on an internal error or a lost connection. */
+  /** Returns the error message, or undefined on success. Throws on an internal error or a crash. */
   async send(protocol: Protocol, sql: string): Promise<string | undefined> {
     try {
       switch (protocol) {
@@ -88,7 +90,11 @@ export class Hostile {
     let error: Record<string, string> | undefined;
     this.wire.send(...messages);
     for (let m = await this.wire.next(); m?.letter !== 'Z'; m = await this.wire.next()) {
-      assert.ok(m, `the connection was closed: ${error?.M}`);
+      if (m === undefined) { // A message that exceeds the user's memory ends its session.
+        assert.equal(error?.C, '53200', `the connection was closed: ${error?.M}`);
+        this.wire = await this.connectWire();
+        return error.M;
+      }
       error = m.letter === 'E' ? fieldsOf(m) : error;
     }
     await this.wire.ask('ROLLBACK');
