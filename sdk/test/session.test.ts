@@ -38,7 +38,7 @@ async function follow(provide: () => AuthCredentials) {
   const client = createClient({
     url: server.url,
     authProvider: async () => (seen.asked++, provide()),
-    pingIntervalMs: 50,
+    pingIntervalMs: 400, // the client disconnects after six unanswered pings, which must outlast a pause
     onDisconnect: () => seen.disconnected++,
     logLevel: 5,
   });
@@ -48,13 +48,13 @@ async function follow(provide: () => AuthCredentials) {
 }
 
 test('a token is renewed on the open connection before it ends', async () => {
-  const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 3)));
+  const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 4)));
   const begin = Date.now();
   await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // longer than the first token
+  await eventually(() => assert.ok(seen.asked >= 3, `asked ${seen.asked} times`));
   await client.query('INSERT INTO s.t VALUES (1)');
   await eventually(() => assert.equal(ids(), '1'));
   assert.equal(seen.disconnected, 0);
-  assert.ok(seen.asked >= 3, `asked ${seen.asked} times`);
   await client.query('DELETE FROM s.t WHERE id = 1');
   await client.disconnect();
 });

@@ -73,14 +73,15 @@ describe('wrong passwords', () => {
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
     let answered = 0;
     const gone = new AbortController();
-    const storm = Array.from({ length: 90 }, async (_, i) => {
+    // The server keeps hashing while this process is paused, so half of the storm must take several seconds to hash.
+    const storm = Array.from({ length: 240 }, async (_, i) => {
       await ask('POST', '/v1/api/auth/login', { user: `stranger${i}`, password: 'x' }, {}, `127.0.1.${1 + (i % 6)}`,
         server.url, gone.signal);
       answered++;
     });
     assert.equal((await login('otto')).status, 200);
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
-    assert.ok(answered < 45, `the owner came in after ${answered} strangers`);
+    assert.ok(answered < storm.length / 2, `the owner came in after ${answered} strangers`);
     gone.abort(); // nobody hashes for who has gone
     await Promise.allSettled(storm);
     const before = Date.now();
@@ -149,9 +150,11 @@ describe('addresses', () => {
     const s = await Server.start({ config: { 'rate_limit.max_requests_per_ip_per_sec': 20 } });
     try {
       const get = async (path: string) => await ask('GET', path, undefined, {}, '127.0.0.2', s.url);
+      const start = performance.now();
       const replies = await Promise.all(Array.from({ length: 200 }, () => get('/v1/api/auth/status')));
       const refused = replies.filter((r) => r.status === 429);
-      assert.ok(refused.length > 100, String(refused.length));
+      const refilled = 20 * Math.floor((performance.now() - start) / 1000);
+      assert.ok(refused.length > 100 - refilled, String(refused.length));
       assert.equal(refused[0].headers['retry-after'], '1');
       assert.equal((await get('/health')).status, 200);
       await new Promise((later) => setTimeout(later, 1000)); // what Retry-After says

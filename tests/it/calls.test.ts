@@ -155,13 +155,13 @@ describe('one server', () => {
 
     clock.set(30 * 24 + 2);
     assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
-    await server.restart();
     await eventually(async () => {
       clock.set(30 * 24 + 2);
+      await server.restart(); // Each attempt needs a new sweep, because a late one sees the earlier time.
       await sleep(1200); // the sweep runs a second after the start, and has to see that time
       clock.set(27); // rows that were only hidden would be back
       assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
-    });
+    }, 30_000);
   });
 });
 

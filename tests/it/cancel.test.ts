@@ -54,7 +54,8 @@ async function isCalm(what: string): Promise<void> {
 }
 
 const endless = "FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'";
-const slowly = "v ~ '(b|ab)*(a|ba)*(ab|b)*x$'"; // some microseconds a row, natively
+// A native scan with this condition must take many seconds, or it could commit while this process is paused.
+const slowly = `v ~ '${'(b|ab)*(a|ba)*(ab|b)*'.repeat(3)}x$'`;
 const works: [name: string, sql: string][] = [
   ['cross join', `SELECT COUNT(*) ${endless}`],
   ['cross join that delivers rows', "SELECT a.id FROM c.t a, c.t b WHERE a.v || b.v = 'x'"],

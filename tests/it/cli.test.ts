@@ -212,25 +212,29 @@ describe('who and where', () => {
 });
 
 describe('live', () => {
-  test('last rows, then changes, until the time is over', async () => {
-    const child = spawn(cliBinary,
-      [
-        '-p', String(server.port), '-c', 'SUBSCRIBE TO c.t WHERE id < 50 OPTIONS (last_rows = 20)',
-        '--subscription-timeout', '3'
-      ],
+  test('last rows, then changes, until the time is over', async (t) => {
+    const subscribe = ['-c', 'SUBSCRIBE TO c.t WHERE id < 50 OPTIONS (last_rows = 20)', '--subscription-timeout'];
+    const child = spawn(cliBinary, ['-p', String(server.port), ...subscribe, '60'],
       { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    t.after(() => child.kill());
     let out = '';
     child.stdout.on('data', (d) => (out += d));
-    const ended = new Promise<number | null>((done) => child.once('exit', done));
+    const ended = new Promise((done) => child.once('close', done));
     await eventually(() => assert.match(out, /2 rows/));
     const root = server.root();
     await root.ok("INSERT INTO c.t (id, body) VALUES (10, 'fresh')");
     await root.ok("UPDATE c.t SET body = 'changed' WHERE id = 10");
     await root.ok("INSERT INTO c.t (id, body) VALUES (60, 'unseen')");
     await root.ok('DELETE FROM c.t WHERE id >= 10');
-    await eventually(() => assert.match(out, /\+ .*fresh[^]*~ .*changed[^]*- .*/), 2500);
-    assert.equal(await ended, 0);
+    await eventually(() => assert.match(out, /\+ .*fresh[^]*~ .*changed[^]*- .*/));
+    child.kill('SIGINT');
+    await ended;
     assert.doesNotMatch(out, /unseen/);
+
+    // The timeout has its own run, because it could expire before the changes arrive.
+    const start = performance.now();
+    assert.equal(kalam([...subscribe, '1']).status, 0);
+    assert.ok(performance.now() - start > 990, 'the subscription ended before its timeout');
   });
   test('on a terminal: what changed in a long text, and a word for who types', { timeout: 30_000 }, async (t) => {
     const root = server.root();
@@ -332,7 +336,7 @@ describe('live', () => {
     const child = spawn(cliBinary,
       [
         '-p', String(fixed.port), '--user', 'uma', '--password', 'Long-Enough-7!', '--json', '--subscribe',
-        'SELECT * FROM c.t', '--subscription-timeout', '12'
+        'SELECT * FROM c.t', '--subscription-timeout', '30'
       ],
       { env: cleanEnv(fixed.dir), stdio: ['ignore', 'pipe', 'pipe'] });
     let out = '';
@@ -362,10 +366,18 @@ describe('live', () => {
     const code = await new Promise((done) => child.once('exit', done));
     assert.ok(code === 130 || code === 0, String(code));
   });
-  test('a column that only sorts is not in JSON', async () => {
+  test('a column that only sorts is not in JSON', async (t) => {
     await server.root().ok("INSERT INTO c.t (id, body) VALUES (94, 'x'), (95, 'y')");
     const sql = 'SELECT id FROM c.t WHERE id > 90 ORDER BY body DESC LIMIT 2';
-    const { out } = kalam(['--jsonl', '--subscription-timeout', '1', 'subscribe', sql]);
+    const child = spawn(cliBinary, ['-p', String(server.port), '--jsonl', 'subscribe', sql],
+      { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
+    t.after(() => child.kill());
+    let out = '';
+    child.stdout.on('data', (d) => (out += d));
+    const ended = new Promise((done) => child.once('close', done));
+    await eventually(() => assert.match(out, /.\n+.+\n/));
+    child.kill('SIGINT');
+    await ended;
     await server.root().ok('DELETE FROM c.t WHERE id > 90');
     const [schema, first] = lines(out).map((line) => JSON.parse(line) as { columns?: object[]; rows?: object[] });
     assert.equal(schema!.columns!.length, 1);

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
+import { sleep } from './lib/random.js';
 import type { Server } from './lib/server.js';
 
 const HEARTBEAT_MS = 600;
@@ -10,6 +11,16 @@ let nodes: Server[];
 async function roles(): Promise<{ leader: Server; others: Server[] }> {
   const leader = await findLeader(nodes);
   return { leader, others: nodes.filter((n) => n !== leader) };
+}
+
+/** Waits for `pending`, and returns how many 50 ms probes all nodes responded to meanwhile. A pause adds only one. */
+async function countProbesDuring(pending: Promise<unknown>): Promise<number> {
+  const settled = pending.then(() => true, () => true);
+  let probes = 0;
+  for (; !(await Promise.race([settled, sleep(50)])); probes++) { // the interval between two probes
+    await Promise.all(nodes.map(async (node) => await (await fetch(`${node.url}/health`)).text()));
+  }
+  return probes;
 }
 
 describe('beside the log', { concurrency: false }, () => {
@@ -29,8 +40,10 @@ describe('beside the log', { concurrency: false }, () => {
     for (let id = 0; id < 150; id++) {
       await leader.root().ok(`INSERT INTO default.fresh VALUES (${id})`);
       const begun = performance.now();
-      assert.deepEqual(await others[id % 2].root().rows(`SELECT id FROM default.fresh WHERE id = ${id}`), [[id]]);
-      slow += performance.now() - begun > HEARTBEAT_MS / 2 ? 1 : 0;
+      const read = others[id % 2].root().rows(`SELECT id FROM default.fresh WHERE id = ${id}`);
+      const probes = await countProbesDuring(read);
+      assert.deepEqual(await read, [[id]]);
+      slow += performance.now() - begun > HEARTBEAT_MS / 2 && probes >= 4 ? 1 : 0;
     }
     assert.ok(slow < 2, `${slow} of 150 reads were slow`);
   });

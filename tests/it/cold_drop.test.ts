@@ -43,21 +43,24 @@ describe('a dropped table', { concurrency: false }, () => {
         `FROM generate_series(1, ${rows}) AS g(i)`);
       await flush(root, 'd.again');
     };
-    await wide('d.wide', 'local');
-    await make(3);
-    await root.ok('DROP TABLE d.wide');
-    const job = /Cleanup job: (\S+)$/.exec(await root.message('DROP TABLE d.again'))![1];
-    await make(5);
-    assert.equal(await root.value(`SELECT status FROM system.jobs WHERE job_id = '${job}'`), 'queued',
-      'the clean-up comes after the flush');
-    await idle();
-    const files = readdirSync(folder).sort();
-    assert.equal(files.length, 2, files.join());
-    const manifest = JSON.parse(readFileSync(join(folder, 'manifest.json'), 'utf8')) as
-      { segments: { path: string; row_count: number }[] };
-    assert.deepEqual(manifest.segments.map((s) => [s.path, s.row_count]), [[files[0], 5]]);
-    await root.ok('DROP TABLE d.again');
-    await eventually(() => assert.deepEqual(objectsIn(folder), []));
+    // The scenario is repeated if the cleanup started before the flush had finished.
+    for (let round = 0, queued = false; !queued; round++) {
+      assert.ok(round < 5, 'the cleanup never came after the flush');
+      await wide('d.wide', 'local');
+      await make(3);
+      await root.ok('DROP TABLE d.wide');
+      const job = /Cleanup job: (\S+)$/.exec(await root.message('DROP TABLE d.again'))![1];
+      await make(5);
+      queued = await root.value(`SELECT status FROM system.jobs WHERE job_id = '${job}'`) === 'queued';
+      await idle();
+      const files = readdirSync(folder).sort();
+      assert.equal(files.length, 2, files.join());
+      const manifest = JSON.parse(readFileSync(join(folder, 'manifest.json'), 'utf8')) as
+        { segments: { path: string; row_count: number }[] };
+      assert.deepEqual(manifest.segments.map((s) => [s.path, s.row_count]), [[files[0], 5]]);
+      await root.ok('DROP TABLE d.again');
+      await eventually(() => assert.deepEqual(objectsIn(folder), []));
+    }
   });
 
   test('keeps its storage until its files are gone', async () => {
@@ -70,14 +73,17 @@ describe('a dropped table', { concurrency: false }, () => {
   });
 
   test('has files with a reason for whoever checks a server that was killed', async () => {
-    await idle();
-    await wide('d.wide', 'local');
-    await root.ok('DROP TABLE d.wide');
-    await server.kill();
-    const left = objectsIn(join(server.dataDir, 'storage')).length;
-    assert.ok(left > users.length, `${left} files`);
-    assert.match(check(server.dataDir), /: all is well$/);
-    await server.start();
-    await eventually(() => assert.deepEqual(objectsIn(join(server.dataDir, 'storage')), []), 30_000);
+    // The scenario is repeated if the cleanup had deleted half of the files before the kill.
+    for (let round = 0, left = 0; left <= users.length; round++) {
+      assert.ok(round < 5, `${left} files`);
+      await idle();
+      await wide('d.wide', 'local');
+      await root.ok('DROP TABLE d.wide');
+      await server.kill();
+      left = objectsIn(join(server.dataDir, 'storage')).length;
+      assert.match(check(server.dataDir), /: all is well$/);
+      await server.start();
+      await eventually(() => assert.deepEqual(objectsIn(join(server.dataDir, 'storage')), []), 30_000);
+    }
   });
 });

@@ -55,7 +55,7 @@ describe('concurrency', { concurrency: false }, () => {
       let stop = false;
       let reads = 0;
       const writer = (async () => {
-        for (let i = 0; i < scaled(60); i++) {
+        for (let i = 0; (i < scaled(60) || reads <= 10) && !stop; i++) {
           await root.ok(`INSERT INTO c.whole_${type} VALUES ` +
             Array.from({ length: 50 }, (_, k) => `(${i * 50 + k}, 0)`).join(', '));
           await root.ok(`UPDATE c.whole_${type} SET v = ${i} WHERE TRUE`);
@@ -76,7 +76,7 @@ describe('concurrency', { concurrency: false }, () => {
           reads++;
         }
       });
-      await Promise.all([writer, ...readers]);
+      await Promise.all([writer, ...readers]).finally(() => (stop = true));
       assert.ok(reads > 10);
     });
   }

@@ -261,10 +261,19 @@ test('live queries and topics get the rows, and others write meanwhile', async (
         for (; busy; written++)
             await ann.ok('INSERT INTO c.other VALUES (1)');
     })();
-    assert.equal((await copied(root, 'COPY c.seen FROM STDIN CSV', lines(30_000))).rows, 30_000);
-    busy = false;
+    // The import stays open until the other user has written several rows after its first commit.
+    const {request, answer} = begin(root, 'COPY c.seen FROM STDIN CSV');
+    try {
+        request.write(lines(29_000));
+        await eventually(async () => assert.notEqual(await root.value('SELECT count(*) FROM c.seen'), '0'));
+        const earlier = written;
+        await eventually(() => assert.ok(written - earlier > 3, `${written - earlier} rows of others`));
+    } finally {
+        request.end(lines(1000, 29_000));
+        await answer.finally(() => (busy = false));
+    }
     await others;
-    assert.ok(written > 3, `${written} rows of others`);
+    assert.match(await answer, /"row_count":30000\b/);
     await eventually(() => assert.equal(rows.rows.size, 1000));
     assert.deepEqual(rows.anomalies, []);
     rows.socket?.close();

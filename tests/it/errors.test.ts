@@ -8,7 +8,7 @@ import { Agent, request } from 'node:http';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { eventually } from './lib/random.js';
-import type { Client, Reply } from './lib/http.js';
+import { postText, type Client, type Reply } from './lib/http.js';
 import { Agent as McpAgent } from './lib/mcp.js';
 import { Server, type StartOptions } from './lib/server.js';
 
@@ -272,12 +272,9 @@ const catalogue: Record<string, Provoked> = {
   ],
   async TIMEOUT({ isolated }) {
     await isolated({ config: { 'execution.statement_timeout_ms': 1000 } }, async (s) => {
-      await s.root().all('CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY)');
-      for (let from = 0; from < 20_000; from += 1000) { // the timeout is for these too
-        await s.root().ok(
-          `INSERT INTO e.t VALUES ${Array.from({ length: 1000 }, (_, i) => `(${from + i})`).join(',')}`);
-      }
-      const sql = "SELECT count(*) FROM e.t a, e.t b, e.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'";
+      // The query reads no table, because the timeout would also apply to the statements that fill it.
+      const sql = 'SELECT count(*) FROM generate_series(1, 1000000) a(i), generate_series(1, 1000000) b(i) ' +
+        "WHERE (a.i + b.i)::TEXT = 'x'";
       check('TIMEOUT', await s.root().sql(sql), { sql, message: /time/i });
     });
   },
@@ -363,14 +360,14 @@ const catalogue: Record<string, Provoked> = {
     });
   },
   async SHUTTING_DOWN({ isolated }) {
-    await isolated({ config: { 'execution.statement_timeout_ms': 2000 } }, async (s) => {
+    await isolated({}, async (s) => {
       await s.root().all('CREATE NAMESPACE e; CREATE TABLE e.t (id INT PRIMARY KEY)');
       await s.root().ok(`INSERT INTO e.t VALUES ${Array.from({ length: 20_000 }, (_, i) => `(${i})`).join(',')}`);
       const agent = new Agent({ keepAlive: true, maxSockets: 1 });
       const token = s.root().token;
+      const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' };
       const ask = () =>
         new Promise<Reply>((done, fail) => {
-          const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' };
           const r = request(`${s.url}/v1/api/sql`, { method: 'POST', agent, headers }, (res) => {
             let text = '';
             const got = new Headers(res.headers as Record<string, string>);
@@ -381,17 +378,20 @@ const catalogue: Record<string, Provoked> = {
           r.end('{"sql":"SELECT 1"}');
         });
       assert.equal((await ask()).http, 200);
-      const slow = s.root().sql("SELECT count(*) FROM e.t a, e.t b, e.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'")
+      const sql = "SELECT count(*) FROM e.t a, e.t b, e.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'";
+      const leave = new AbortController();
+      const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), leave.signal)
         .catch(() => undefined);
       const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'"; // but not this one
       await eventually(async () => assert.equal(await s.root().value(running), '1'));
       const stopping = s.stop();
       // what comes on an open connection while the slow statement is waited for
       let reply = await ask();
-      for (let i = 0; i < 50 && reply.http === 200; i++) {
+      while (reply.http === 200) {
         reply = await ask();
       }
       agent.destroy();
+      leave.abort();
       check('SHUTTING_DOWN', reply, { ...request1, message: /^the server is shutting down$/i });
       await slow;
       await stopping;

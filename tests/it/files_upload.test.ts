@@ -16,7 +16,7 @@ let server: Server;
 let alice: Client;
 
 before(async () => {
-  server = await Server.start({ config: { 'files.max_size_bytes': 2 * GB, 'performance.keepalive_timeout': 2 } });
+  server = await Server.start({ config: { 'files.max_size_bytes': 2 * GB } });
   await server.root().message('CREATE NAMESPACE f');
   await server.root().message("CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) WITH (TYPE='USER')");
   alice = await server.createUser('alice');
@@ -126,28 +126,42 @@ describe('uploads', { concurrency: false }, () => {
     await small.stop();
   });
 
+  const left = () => [...filesBelow(join(server.dataDir, 'storage')), ...filesBelow(join(server.dataDir, 'tmp'))];
+  const large = `Content-Length: ${4 * GB}`;
+  async function assertRejected(bytes: string, status: number, code: string): Promise<void> {
+    const socket = await open();
+    const reply = answer(socket);
+    await write(socket, bytes);
+    const { status: got, json } = await reply;
+    assert.deepEqual([got, json.error?.code], [status, code], JSON.stringify(json));
+    socket.destroy();
+  }
+
   test('an upload that is refused hears why, and leaves nothing', async () => {
-    const left = () => [...filesBelow(join(server.dataDir, 'storage')), ...filesBelow(join(server.dataDir, 'tmp'))];
     const before = left();
-    const large = `Content-Length: ${4 * GB}`;
+    const piece = 'x'.repeat(300_000); // the server parses a body after each 256 KiB
     const cases: [string, string, number, string][] = [
       [head(large, 'forged'), start(3), 401, 'INVALID_CREDENTIALS'],
-      [head(large), '--XX\r\n\r\n' + 'x'.repeat(100_000), 400, 'INVALID_INPUT'],
+      [head(large), '--XX\r\n\r\n' + piece, 400, 'INVALID_INPUT'],
       [head('Transfer-Encoding: chunked'), 'zz\r\n', 400, 'INVALID_INPUT'],
-      [head(large), start(3), 400, 'SQL_EXECUTION_ERROR'], // and then next to nothing
     ];
     for (const [first, second, status, code] of cases) {
-      const socket = await open();
-      const reply = answer(socket);
-      await write(socket, first + second);
-      const { status: got, json } = await reply;
-      assert.deepEqual([got, json.error?.code], [status, code], JSON.stringify(json));
-      socket.destroy();
+      await assertRejected(first + second, status, code);
     }
     const gone = await open();
-    await write(gone, head(large) + start(4) + 'x'.repeat(200_000));
+    await write(gone, head(large) + start(4) + piece);
     await eventually(() => assert.equal(left().length, before.length + 1));
     gone.destroy();
+    await eventually(() => assert.deepEqual(left(), before));
+    assert.deepEqual(await alice.rows('SELECT id FROM f.docs WHERE id > 2'), []);
+  });
+
+  // This test is last, because its short timeout would also close the other tests' connections during a pause.
+  test('an upload that stalls times out, and leaves nothing', async () => {
+    server.configure({ 'performance.keepalive_timeout': 2 });
+    await server.restart();
+    const before = left();
+    await assertRejected(head(large) + start(3), 400, 'SQL_EXECUTION_ERROR');
     await eventually(() => assert.deepEqual(left(), before));
     assert.deepEqual(await alice.rows('SELECT id FROM f.docs WHERE id > 2'), []);
   });

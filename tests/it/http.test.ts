@@ -219,9 +219,11 @@ describe('errors of /v1/api/sql', () => {
     const slow = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 5 } });
     try {
       const r = slow.root();
+      const start = performance.now();
       const replies = await Promise.all(Array.from({ length: 40 }, () => r.sql('SELECT 1')));
+      const refilled = 5 * Math.floor((performance.now() - start) / 1000);
       const refused = replies.filter((x) => x.http === 429);
-      assert.ok(refused.length >= 25 && refused.length < 40, `${refused.length} of 40 refused`);
+      assert.ok(refused.length >= 25 - refilled && refused.length < 40, `${refused.length} of 40 refused`);
       assert.equal(refused[0].error!.code, 'RATE_LIMIT_EXCEEDED');
     } finally {
       await slow.stop();
@@ -709,13 +711,15 @@ describe('auth routes', () => {
   test('auth rate', async () => {
     const s = await Server.start({ config: { 'rate_limit.max_auth_requests_per_ip_per_sec': 3 } });
     try {
+      const start = performance.now();
       const replies = await Promise.all(
         Array.from({ length: 15 },
           () => fetch(`${s.url}/v1/api/auth/login`,
             { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"user":"x","password":"y"}' })),
       );
       const limited = replies.filter((r) => r.status === 429);
-      assert.ok(limited.length >= 6, String(limited.length));
+      const refilled = 3 * Math.floor((performance.now() - start) / 1000);
+      assert.ok(limited.length >= 6 - refilled, String(limited.length));
       assert.equal(((await limited[0].json()) as any).error, 'rate_limited');
     } finally {
       await s.stop();

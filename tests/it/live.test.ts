@@ -505,9 +505,13 @@ describe('messages', { concurrency: false }, () => {
     const ring = new Copy(alice, 'ring', 'SELECT * FROM l.ring', '_seq');
     await ttl.connect();
     await ring.connect();
+    ttl.keepHistory = true; // the rows can expire before the test reads the copy
+    const begun = performance.now();
     await alice.ok("INSERT INTO l.ttl VALUES (1, 'a'), (2, 'b')");
-    await eventually(() => assert.equal(ttl.rows.size, 2), 800);
+    const inserted = () => (ttl.history as Change[]).filter((m) => m.change_type === 'insert').flatMap((m) => m.rows!);
+    await eventually(() => assert.deepEqual(inserted().map((row) => row.id), [1, 2]));
     await eventually(() => assert.equal(ttl.rows.size, 0), 4000);
+    assert.ok(performance.now() - begun > 900, 'the rows expired early');
     assert.equal(await alice.value('SELECT COUNT(*) FROM l.ttl'), '0');
     for (let i = 0; i < 8; i++) {
       await alice.ok(`INSERT INTO l.ring VALUES (${i})`);

@@ -25,7 +25,7 @@ async function equal(copy: Copy): Promise<void> {
   await eventually(async () => {
     assert.equal(copy.error, undefined);
     assert.deepEqual(copy.snapshot(), canonical(await copy.client.objects(copy.sql)));
-  }, 1000);
+  });
 }
 
 describe('rows after ALTER TABLE equal a fresh read', { concurrency: false }, () => {

@@ -220,7 +220,7 @@ test(`${rounds} rounds of kill -9 with 50 subscribers and 8 writers`, { timeout:
     const work = Promise.all(writers.map((w) => w.run()));
     await connected;
     const enough = acked() + random.range(20, 250);
-    for (const end = Date.now() + 5000; acked() < enough && Date.now() < end; ) {
+    for (const end = Date.now() + 30_000; acked() < enough && Date.now() < end; ) {
       await sleep(5); // between two looks
     }
     await server.kill();

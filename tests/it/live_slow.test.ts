@@ -169,15 +169,18 @@ test('a connection with a thousand subscriptions that all hear everything', { ti
       await watchers.write();
     }
     const latency = await watchers.close();
+    if (flooded > 0) {
+      await eventually(
+        () => assert.ok(bytes > scaled(50) * 1000 * 100, 'the flooded subscriptions received too little'));
+    }
     clearInterval(alive);
     socket.drop();
     console.log(`beside ${flooded} flooded subscriptions: ${JSON.stringify(latency)} ms; they got ` +
       `${(bytes / MiB).toFixed(0)} MiB`);
-    return { latency, bytes };
+    return { latency };
   };
   const alone = await run(0);
   const loaded = await run(1000);
-  assert.ok(loaded.bytes > scaled(50) * 1000 * 100, 'the flooded subscriptions received too little');
   assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
 });
 

@@ -235,16 +235,18 @@ describe('what is counted', { concurrency: false }, () => {
 
 describe('when the server is busy', () => {
   test('the page comes while the query pool is full, and shows it', async () => {
-    let ended = 0;
-    const queries = Array.from({ length: 6 }, () => busy().finally(() => ended++));
-    const m = await eventually(async () => {
-      const now = await scrape(server.url);
-      assert.ok(now.get('query_queue_length') > 0, 'nothing waits');
-      return now;
-    });
-    assert.ok(ended < 6, 'the queries were over before the page came');
+    let m: Metrics | undefined;
+    for (let round = 0; round < 3 && m === undefined; round++) { // the queries can time out while the test is paused
+      let ended = 0;
+      const queries = Array.from({ length: 6 }, () => busy().finally(() => ended++));
+      while (m === undefined && ended < 6) {
+        const now: Metrics = await scrape(server.url);
+        m = now.get('query_queue_length') > 0 && ended < 6 ? now : undefined;
+      }
+      await Promise.all(queries);
+    }
+    assert.ok(m !== undefined, 'no page arrived while queries were queued');
     assert.ok(m.get('http_requests_in_progress') > 1);
-    await Promise.all(queries);
     const idle = await scrape(server.url);
     assert.equal(idle.get('query_queue_length'), 0);
     assert.equal(idle.get('writer_queue_length{writer="0"}'), 0);

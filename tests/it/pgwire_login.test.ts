@@ -6,6 +6,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { TLSSocket } from 'node:tls';
+import { movedClock } from './lib/clock.js';
 import { SECRET } from './lib/cluster.js';
 import { eventually } from './lib/random.js';
 import { Server, makeTempDir } from './lib/server.js';
@@ -20,11 +21,12 @@ const certify = (name: string) => execFileSync('openssl', ['req', '-x509', '-new
 const PSQL = '/usr/lib/postgresql/15/bin/psql';
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
 
+const clock = movedClock();
 let server: Server;
 before(async () => {
   certify('first');
   server = await Server.start({ config: { 'postgres.tls_cert': cert, 'postgres.tls_key': key, 'auth.jwt_secret': SECRET,
-    'postgres.max_connections_per_user': 8 } });
+    'postgres.max_connections_per_user': 8 }, env: clock.env });
   await server.createUser('alice');
 });
 after(() => server.stop());
@@ -151,7 +153,7 @@ test('a session ends with its user, password, login and token', async () => {
   const [, , leaving] = await Promise.all(['dropped', 'changed', 'leaving'].map((id) => server.createUser(id)));
   const now = Math.floor(Date.now() / 1000);
   const signed = [{ alg: 'HS256', typ: 'JWT' },
-    { sub: 'alice', iss: 'kalamdb', exp: now + 3, iat: now, role: 'user', token_type: 'access' }]
+    { sub: 'alice', iss: 'kalamdb', exp: now + 60, iat: now, role: 'user', token_type: 'access' }]
     .map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
   const short = `${signed}.${createHmac('sha256', SECRET).update(signed).digest('base64url')}`;
   const [stays, ...doomed] = await Promise.all([{ user: 'leaving' }, { user: 'dropped' }, { user: 'changed' },
@@ -160,6 +162,7 @@ test('a session ends with its user, password, login and token', async () => {
   await server.root().all("DROP USER 'dropped'; ALTER USER 'changed' SET PASSWORD 'Another-One-8!'");
   assert.deepEqual(await doomed[1].ask('SELECT 1'), ['E 28000']);
   await leaving.post('/v1/api/auth/logout', {});
+  clock.set(1 / 60); // the short token expires
   assert.deepEqual(await Promise.all(doomed.map(ending)), [['E 28000'], [], ['E 28000'], ['E 28000']]);
   assert.equal(await stays.value('SELECT 1'), '1');
   stays.close();

@@ -195,14 +195,10 @@ describe('life', () => {
     await s.root().ok('SELECT 1');
     const status = readFileSync(`/proc/${s.pid}/status`, 'utf8');
     const own = Number(/RssAnon:\s+(\d+)/.exec(status)![1]); // without the pages of programs and libraries
-    const ticks = () => readFileSync(`/proc/${s.pid}/stat`, 'utf8')
-      .split(') ')[1]
-      .split(' ')
-      .slice(11, 13)
-      .reduce((a, b) => a + Number(b), 0);
-    const before = ticks();
+    const before = s.cpuMs();
     await sleep(2000); // what is measured
-    assert.ok(ticks() - before <= 2, `${ticks() - before} ticks in two idle seconds`);
+    const usedMs = s.cpuMs() - before;
+    assert.ok(usedMs <= 20, `${usedMs} ms of processor time in two idle seconds`);
     if (!/asan|tsan|debug/.test(serverBinary)) {
       assert.ok(own < 8 * 1024, `${own} KB`);
     }

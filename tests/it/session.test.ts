@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { after, before, test } from 'node:test';
+import { movedClock } from './lib/clock.js';
 import { op, Raw } from './lib/frames.js';
 import { Client } from './lib/http.js';
 import { eventually, sleep } from './lib/random.js';
@@ -11,10 +12,14 @@ import type { Message } from './lib/ws.js';
 
 const secret = 'a-secret-that-only-this-test-knows-0123456789';
 const password = 'Long-Enough-7!';
+const clock = movedClock();
+let aheadSeconds = 0;
+const advance = (seconds: number) => clock.set((aheadSeconds += seconds) / 3600);
 let server: Server;
 let root: Client;
 before(async () => {
   server = await Server.start({
+    env: clock.env,
     config: {
       'auth.jwt_secret': secret,
       'websocket.auth_timeout_secs': 3,
@@ -31,7 +36,7 @@ after(async () => {
 
 // A token as the server makes them, that lives for some seconds.
 function token(user: string, seconds: number, more: Record<string, unknown> = {}): string {
-  const now = Math.floor(Date.now() / 1000);
+  const now = Math.floor(Date.now() / 1000) + aheadSeconds;
   const part = (x: unknown) => Buffer.from(JSON.stringify(x)).toString('base64url');
   const text = `${part({ alg: 'HS256', typ: 'JWT' })}.` +
     part({ sub: user, iss: 'kalamdb', exp: now + seconds, iat: now, role: 'user', token_type: 'access', ...more });
@@ -65,8 +70,9 @@ async function authenticate(raw: Raw, bearer: string): Promise<Message> {
 
 test('an expired token ends the connection and says so', async () => {
   const client = await server.createUser('ella');
-  const raw = await open(token('ella', 3));
+  const raw = await open(token('ella', 60));
   await works(raw, client);
+  advance(60);
   assert.equal((await raw.message((m) => m.type === 'error', 6000)).code, 'TOKEN_EXPIRED');
   assert.match(await raw.closes([1008]), /expired/i);
   const late = await Raw.open(server.port, { Authorization: `Bearer ${token('ella', -1)}` });
@@ -86,11 +92,12 @@ test('little is taken before a login, and all after it', async () => {
 
 test('a newer token of the same user prolongs the session', async () => {
   const client = await server.createUser('nora');
-  const raw = await open(token('nora', 3));
+  const raw = await open(token('nora', 60));
   raw.json({ type: 'subscribe', subscription: { id: 'kept', sql: 'SELECT * FROM s.t' } });
   await raw.message((m) => m.type === 'subscription_ack');
   assert.equal((await authenticate(raw, token('nora', 3600))).user, 'nora');
-  await sleep(4500); // the first token ends meanwhile
+  advance(60); // the first token expires
+  await sleep(2500); // the server checks the session at every heartbeat
   assert.ok(isOpen(raw), 'the first token has expired');
   await client.ok('INSERT INTO s.t VALUES (7)');
   await raw.message((m) => m.type === 'change' && m.subscription_id === 'kept');

@@ -87,13 +87,18 @@ test('rows that are there, archived ones too, are told when a query is made', as
 
 test('a row falls due on time, with nobody writing', async () => {
   const heard = await make('c', 'SELECT id, due FROM tasks WHERE due < now() AND NOT done');
-  await ann.ok("INSERT INTO c.tasks (id, due) VALUES (1, now() + interval '300 milliseconds')");
-  await heard.expect('insert 1');
-  const reply = await root.post('/v1/api/topics/consume', { topic_id: 'c.t', group_id: 'g', start: 'Earliest' });
-  const [m] = ((await reply.json()) as { messages: { timestamp_ms: number; types: object }[] }).messages;
-  const late = m!.timestamp_ms - Math.floor(Number(heard.answer('t', 'ann').get('1')!.due) / 1000);
-  assert.ok(late >= 0 && late < 2000, `${late} ms late`);
-  assert.deepEqual(m!.types, { due: 'Timestamp' });
+  let late = Infinity;
+  for (let id = 1; id <= 3 && late >= 2000; id++) { // a pause delays one row, but a late timer delays every row
+    await ann.ok(`INSERT INTO c.tasks (id, due) VALUES (${id}, now() + interval '300 milliseconds')`);
+    await heard.expect(`insert ${id}`);
+    const reply = await root.post('/v1/api/topics/consume',
+      { topic_id: 'c.t', group_id: `g${id}`, start: 'Earliest', limit: 10 });
+    const m = ((await reply.json()) as { messages: { timestamp_ms: number; types: object }[] }).messages.at(-1)!;
+    late = m.timestamp_ms - Math.floor(Number(heard.answer('t', 'ann').get(String(id))!.due) / 1000);
+    assert.ok(late >= 0, `${-late} ms early`);
+    assert.deepEqual(m.types, { due: 'Timestamp' });
+  }
+  assert.ok(late < 2000, `${late} ms late`);
 });
 
 test('time: archived rows, a restart, a clock that jumps back, a write that overtakes the timer', async () => {
@@ -247,11 +252,16 @@ test("a user's costly queries fall behind and catch up, and the writer is not he
   const heard = await make('k', '', 'WITH (user_queries = 1)');
   await ann.ok(`ALTER TOPIC k.t ADD QUERY slow
     (SELECT id FROM k.tasks WHERE length(md5(repeat(title, 20000))) = 32 AND id % 100 = 0)`);
-  await ann.ok("INSERT INTO k.tasks (id, title) SELECT i, 'x' || i % 10 FROM generate_series(1, 1500) AS g(i)");
-  assert.ok((await heard.news()).length < 15, 'not all in the commit');
-  await untilCurrent(root);
-  await heard.news();
-  assert.equal(heard.answer('slow', 'ann').size, 15);
+  let fellBehind = false;
+  for (let round = 0; round < 3 && !fellBehind; round++) { // the query can catch up while the test is paused
+    await ann.ok(`INSERT INTO k.tasks (id, title)
+      SELECT i + ${1500 * round}, 'x' || i % 10 FROM generate_series(1, 1500) AS g(i)`);
+    fellBehind = (await heard.news()).length < 15;
+    await untilCurrent(root);
+    await heard.news();
+    assert.equal(heard.answer('slow', 'ann').size, 15 * (round + 1));
+  }
+  assert.ok(fellBehind, 'not all in the commit');
   await bob.all(`ALTER TOPIC k.t ADD QUERY large (SELECT repeat(title, 70000) FROM k.tasks);
     INSERT INTO k.tasks (id, title) VALUES (1, 'x')`);
   await untilCurrent(root);

@@ -207,21 +207,24 @@ describe('what happens', { concurrency: false }, () => {
 
   test('transactions that run', { timeout: 60_000 }, async () => {
     assert.deepEqual(await root.rows('SELECT * FROM system.transactions'), []);
-    const running = [
-      ann.sql(`BEGIN; INSERT INTO s.own VALUES (1), (2); SELECT COUNT(*) FROM s.own; ${slow('x', 80)}; ROLLBACK`),
-      root.sql(`BEGIN READ ONLY; ${slow('x', 80)}; COMMIT`),
-    ];
     const seen = new Map<unknown, Record<string, unknown>>();
-    let ended = false;
-    void Promise.allSettled(running).then(() => (ended = true));
-    while (!ended) {
-      for (const row of await root.objects('SELECT * FROM system.transactions')) {
-        seen.set(row.state, row);
+    // The transactions can finish while the test is paused.
+    for (let round = 0; round < 3 && seen.get('open_read')?.touched_tables_count !== '1'; round++) {
+      const running = [
+        ann.sql(`BEGIN; INSERT INTO s.own VALUES (1), (2); SELECT COUNT(*) FROM s.own; ${slow('x', 80)}; ROLLBACK`),
+        root.sql(`BEGIN READ ONLY; ${slow('x', 80)}; COMMIT`),
+      ];
+      let ended = false;
+      void Promise.allSettled(running).then(() => (ended = true));
+      while (!ended) {
+        for (const row of await root.objects('SELECT * FROM system.transactions')) {
+          seen.set(row.state, row);
+        }
+        await sleep(10); // between two looks
       }
-      await sleep(10); // between two looks
-    }
-    for (const reply of await Promise.all(running)) {
-      assert.equal(reply.status, 'success', reply.error?.message);
+      for (const reply of await Promise.all(running)) {
+        assert.equal(reply.status, 'success', reply.error?.message);
+      }
     }
     const read = seen.get('open_read')!;
     assert.equal(read.origin, 'SqlBatch');
@@ -251,11 +254,16 @@ describe('what happens', { concurrency: false }, () => {
   });
 
   test('one that fails is logged too, and quick ones are not', { timeout: 60_000 }, async () => {
+    const begun = performance.now();
+    await root.ok('SELECT 1 AS quick_statement');
+    const wasQuick = performance.now() - begun < 300;
     await root.fail(`SET statement_timeout = 400; ${slow('y', 3000)}`);
     const texts =
       (await root.rows("SELECT message FROM system.server_logs WHERE target = 'slow'")).map(([m]) => m as string);
     assert.ok(texts.some((m) => /rows 0, .*: SELECT COUNT/.test(m) && !/ ok: /.test(m)), texts.join('\n'));
-    assert.ok(!texts.some((m) => m.includes('CREATE') || m.includes('INSERT')));
+    // Any statement can be slow on a loaded machine, so its duration decides whether it belongs in the log.
+    assert.deepEqual(texts.filter((m) => Number(/^statement took (\d+) ms/.exec(m)?.[1]) < 300), []);
+    assert.ok(!wasQuick || !texts.some((m) => m.includes('quick_statement')), texts.join('\n'));
   });
 });
 
@@ -333,6 +341,7 @@ describe('samples of dba.stats', () => {
         'INSERT INTO dba.stats (id, node_id, metric_name, metric_value, sampled_at) VALUES ' +
           [0, 1, 5000_000].map((ms) => `('${old + ms}-x', '1', 'x', 1, NOW())`).join(','),
       );
+      await sampling.restart(); // the first sample may have preceded the INSERT, and the next one is 30 seconds later
       await eventually(async () => {
         assert.ok(Number(await admin.value(
           "SELECT count(*) FROM dba.stats WHERE metric_name = 'jobs_running' AND metric_value = 0")) >= 1);

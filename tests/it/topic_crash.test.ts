@@ -142,7 +142,9 @@ async function check(): Promise<void> {
 }
 
 test(`${kills} kills`, { timeout: 900_000 }, async () => {
-  for (let kill = 1; kill <= kills; kill++) {
+  // A kill can come before any write has committed, so the required number of messages may need more rounds.
+  const tooFew = () => next.reduce((a, b) => a + b) <= 20 * kills;
+  for (let kill = 1; kill <= kills || (tooFew() && kill <= kills + 20); kill++) {
     const work = [
       clear(),
       ...users.flatMap((u) => [write(u), write(u)]),

@@ -46,8 +46,12 @@ test('CLEAR, retention and DROP give the disk space back', async () => {
   for (const topic of ['s.cleared', 's.limited', 's.dropped']) {
     await write(topic, 16);
   }
-  const full = diskMB();
-  assert.ok(full > 25, `${full} MB, and the rest in memory`);
+  let full = 0;
+  await eventually(() => { // memtables are flushed in the background
+    const previous = full;
+    full = diskMB();
+    assert.ok(full > 25 && full === previous, `${full} MB, and the rest in memory`);
+  }, 20_000);
   await root.ok('CLEAR TOPIC s.cleared');
   await eventually(() => assert.ok(diskMB() < full - 10, `${diskMB()} of ${full} MB after CLEAR`), 20_000);
   await root.ok(`ALTER TOPIC s.limited SET (retention_bytes = ${2 * MB})`);

@@ -124,13 +124,14 @@ test('what a group has given up is a dead letter, also when nobody consumes any 
   await root.all(`CREATE TOPIC chat.dead; CREATE TOPIC chat.fragile
     WITH (visibility_timeout_seconds = 1, max_deliveries = 1, dead_letter = 'chat.dead');
     PUBLISH TO chat.fragile KEY 'k' VALUE '{"n":1}'`);
+  const begun = performance.now();
   assert.equal((await root.objects("CONSUME FROM chat.fragile GROUP 'g' FROM EARLIEST")).length, 1);
-  assert.deepEqual(await root.objects('CONSUME FROM chat.dead FROM EARLIEST'), [], 'somebody may be working on it');
   const [dead] = await eventually(async () => {
     const found = await root.objects('CONSUME FROM chat.dead FROM EARLIEST');
     assert.equal(found.length, 1);
     return found;
   });
+  assert.ok(performance.now() - begun >= 1000, 'the message became a dead letter before its lease expired');
   assert.equal(dead.key, 'k');
   assert.deepEqual(JSON.parse(dead.payload as string), {
     topic_id: 'chat.fragile', partition_id: 0, offset: 0, group_id: 'g', deliveries: 1,
@@ -279,13 +280,25 @@ test('who goes on renewing a message keeps it, also when the server starts anew'
   const renew = async (messages = held) => (await call('renew', { ...who, messages })).body;
   const none = { visibility_timeout_seconds: 1, lost: [] };
   assert.equal((await call('consume', { ...who, start: 'Earliest' })).body.messages.length, 3);
-  for (const begun = Date.now(); Date.now() - begun < 1500;) { // past the first lease
+  // Renews the leases and checks that the other consumer receives nothing. If a pause outlasted the renewed leases,
+  // consumes the messages again and returns false.
+  const keep = async (): Promise<boolean> => {
+    const begun = performance.now();
     assert.deepEqual(await renew(), none);
-    assert.deepEqual((await call('consume', other)).body.messages, []);
+    const { messages } = (await call('consume', other)).body;
+    if (messages.length > 0 && performance.now() - begun >= 1000) {
+      assert.equal((await call('consume', { ...who, timeout_seconds: 15 })).body.messages.length, 3);
+      return false;
+    }
+    assert.deepEqual(messages, []);
+    return true;
+  };
+  for (let since = Date.now(); Date.now() - since < 1500;) { // past the first lease
+    since = (await keep()) ? since : Date.now();
   }
-  await server.restart();
-  assert.deepEqual(await renew(), none);
-  assert.deepEqual((await call('consume', other)).body.messages, []);
+  do {
+    await server.restart();
+  } while (!(await keep()));
   await server.restart();
   assert.deepEqual((await call('ack', { ...who, offset: 1 })).status, 200, 'its work was not in vain');
   assert.equal((await call('consume', { ...other, limit: 1 })).body.messages[0].offset, 0);

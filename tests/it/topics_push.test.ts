@@ -59,7 +59,8 @@ const publish = (topic: string, ...values: string[]) =>
 const rest = (ms = 150) => new Promise((done) => setTimeout(done, ms)); // nothing is to come
 
 test('two workers of a group share the messages, and what one held goes to the other when it is killed', async () => {
-  await root.message('CREATE TOPIC work.shared PARTITIONS 4');
+  // The leases outlast the test, so only the disconnection can release the messages.
+  await root.message('CREATE TOPIC work.shared PARTITIONS 4 WITH (visibility_timeout_seconds = 3600)');
   const workers = [await Worker.start('work.shared', { max_in_flight: 30 }),
     await Worker.start('work.shared', { max_in_flight: 30 })] as const;
   const values = Array.from({ length: 50 }, (_, i) => `m${i}`);
@@ -72,13 +73,11 @@ test('two workers of a group share the messages, and what one held goes to the o
   const [dead, alive] = workers;
   const lost = dead.got.map(text);
   assert.ok(lost.length >= 20, 'the other one may hold 30');
-  const begun = Date.now();
   dead.socket.drop();
   for (const m of [...alive.got]) {
     await alive.ack(m, { offset: m.offset });
   }
   await alive.has(50);
-  assert.ok(Date.now() - begun < 5000, 'long before the leases end');
   assert.deepEqual(alive.got.slice(50 - lost.length).map(text).sort(), lost.sort());
   assert.ok(alive.got.slice(50 - lost.length).every((m) => m.delivery_count === 2));
   await alive.socket.close();

@@ -206,13 +206,13 @@ describe('C: documents, sensors, privacy, SaaS', { concurrency: false }, () => {
     copy.disconnect();
     await root.ok("SUBSCRIBE TO docs.content WHERE doc_id = 'project-proposal' OPTIONS (last_rows=1);");
 
+    const begun = performance.now();
     await root.message(
       "INSERT INTO docs.presence (doc_id, user_id, cursor_position) VALUES ('project-proposal', 'alice', 7)");
-    const written = Date.now();
     assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '1');
-    await sleep(4000 - (Date.now() - written));
-    assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '1', 'alive after four seconds');
+    await sleep(Math.max(0, 4000 - (performance.now() - begun)));
     await eventually(async () => assert.equal(await root.value('SELECT COUNT(*) FROM docs.presence'), '0'));
+    assert.ok(performance.now() - begun > 4900, 'the row expired before its five seconds');
   });
 
   test('sensors', async () => {

@@ -14,7 +14,6 @@ let user: Client;
 before(async () => {
   server = await Server.start({
     config: {
-      'websocket.auth_timeout_secs': 1,
       'websocket.client_timeout_secs': 4,
       'websocket.heartbeat_interval_secs': 1,
       'security.max_ws_message_size': 4096
@@ -113,12 +112,17 @@ describe('authentication', () => {
     }
   });
   test('timeout', async () => {
-    const started = Date.now();
-    const raw = await Raw.open(server.port);
-    raw.json({ type: 'ping' });
-    await raw.closes([1008], 5000);
-    assert.ok(Date.now() - started >= 900, 'not at once');
-    assert.ok(raw.messages().some((m) => m.type === 'auth_error'));
+    const s = await Server.start({ config: { 'websocket.auth_timeout_secs': 1 } });
+    try {
+      const started = Date.now();
+      const raw = await Raw.open(s.port);
+      raw.json({ type: 'ping' });
+      await raw.closes([1008], 5000);
+      assert.ok(Date.now() - started >= 900, 'not at once');
+      assert.ok(raw.messages().some((m) => m.type === 'auth_error'));
+    } finally {
+      await s.stop();
+    }
   });
   test('subscribe before it', async () => {
     const raw = await Raw.open(server.port);

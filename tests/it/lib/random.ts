@@ -66,10 +66,11 @@ export async function pace(): Promise<void> {
 export async function eventually<T>(probe: () => Promise<T> | T, ms = 10_000): Promise<T> {
   const start = Date.now();
   for (let pause = 1; ; pause *= 2) {
+    const isLast = Date.now() > start + ms; // a probe that a pause has interrupted is not the last one
     try {
       return await probe();
     } catch (e) {
-      if (Date.now() > start + ms) {
+      if (isLast) {
         throw e;
       }
     }
