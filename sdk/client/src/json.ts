@@ -4,18 +4,17 @@
 /** Matches the start of a number that may not survive parsing. Most texts have none, and are parsed directly. */
 const WIDE = /(^|[[,:\s])-?(9\d{15}|[\d.]{17}|[\d.]+e.?\d{3})/i;
 
-/** Returns the significant digits of a number in any notation. */
-const digitsOf = (text: string) => text.replace(/^[-0.]+|\.|[0.]*(e.*)?$/gi, '');
+/** Returns the significant digits of a number in any notation, or undefined for zero. Takes linear time. */
+const digitsOf = (text: string) => text.replace(/\.|e.*/gi, '').match(/[1-9](.*[1-9])?/)?.[0];
 
 /**
- * Tests whether a JSON number keeps its digits. An integer must also be safe, so that its neighbors are distinct. The
- * length is tested first, because digitsOf takes quadratic time and no double is written with that many characters.
+ * Parses like JSON.parse, but returns a string for each number that would lose digits. An integer must also be safe, so
+ * that its neighbors are distinct.
  */
-const isExact = (token: string) => token.length < 400 &&
-  digitsOf(String(+token)) === digitsOf(token) && (/[.e]/i.test(token) || Number.isSafeInteger(+token));
-
-/** Parses like JSON.parse, but returns a string for each number that it would round. */
 export const parseJson = (text: string): any => JSON.parse(WIDE.test(text)
   ? text.replace(/"[^"\\]*(\\.[^"\\]*)*"|-?\d[-+\d.e]*/gi, (token) =>
-    token[0] === '"' || isExact(token) ? token : `"${token}"`)
+    token[0] === '"' ||
+    (digitsOf(String(+token)) === digitsOf(token) && (/[.e]/i.test(token) || Number.isSafeInteger(+token)))
+      ? token
+      : `"${token}"`)
   : text);
