@@ -59,7 +59,9 @@ test('no statement ends the server or delays another user', { timeout: RUN_MS + 
       const { protocol, sql } = hostile.next();
       const start = Date.now();
       const error = await hostile.send(protocol, sql);
-      assert.ok(Date.now() - start < LATE_MS, `${Date.now() - start} ms over ${protocol}: ${sql.slice(0, 2000)}`);
+      // As in PostgreSQL, each statement of a simple Query message has its own timeout.
+      const lateMs = LATE_MS + (protocol === 'query' ? STATEMENT_MS * (sql.split(';').length - 1) : 0);
+      assert.ok(Date.now() - start < lateMs, `${Date.now() - start} ms over ${protocol}: ${sql.slice(0, 2000)}`);
       sent++;
       succeeded += error === undefined ? 1 : 0;
     }
