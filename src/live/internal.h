@@ -586,7 +586,7 @@ struct kl_live {
     pthread_mutex_t lock;
     struct kl_live__hub *_Atomic hubs; /* newest first; added under lock, never removed */
     struct kl_map per_user;            /* guarded by lock: user -> number of subscriptions */
-    struct kl_map held_kb;             /* guarded by lock: user -> size of the sets of these */
+    struct kl_map held_kb;             /* guarded by lock: user -> size of their queries and sets */
 };
 static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->started_ns) / 10000000);
