@@ -71,7 +71,7 @@ enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err) {
 }
 
 struct stack_walk {
-    const void *caller; /* of operator new */
+    const void *caller; /* the return address of operator new */
     enum { OWN_FRAMES, ALLOCATOR, PHASE } part;
     bool may_fail;
 };

@@ -9,10 +9,10 @@
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
-#define RANGE_VALUES_MAX 4096     /* of a set, under each of which the writer would file the group */
+#define RANGE_VALUES_MAX 4096     /* the most values of a set under which the writer indexes a group */
 #define INDEX_BYTES ((size_t)128) /* for the entry of one value in the writer's index */
 #define SMALL_BYTES ((size_t)32 << 10)
-#define FILTER_STEPS 200000 /* of kl_eval_charge, for one row */
+#define FILTER_STEPS 200000 /* the budget for filtering one row */
 
 /* ---- life ---- */
 

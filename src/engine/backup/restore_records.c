@@ -320,7 +320,7 @@ struct activity {
     struct kl__awaited awaited;
     const struct kl__restore_run *run;
     struct kl__durable_scope streams;
-    size_t position; /* of the user */
+    size_t position; /* the position of the user in the backup */
 };
 
 /* Copies the staged records of KL_CALLS_ID or KL_STREAMS_ID. */
