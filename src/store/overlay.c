@@ -71,12 +71,21 @@ static void step_base(struct kl_overlay *o) {
     }
 }
 
+/* Returns true if the iterator over the store ended with an error, and so may have keys that were not returned. */
+static bool base_failed(const struct kl_overlay *o) {
+    char *error = NULL;
+    rocksdb_iter_get_error(o->base, &error);
+    bool failed = error != NULL;
+    rocksdb_free(error);
+    return failed;
+}
+
 /* Both halves stand right: which one is the current key? */
 static void settle(struct kl_overlay *o) {
     for (;;) {
         bool base = rocksdb_iter_valid(o->base), batch = batch_valid(o);
         int c = base && batch ? kl_slice_cmp(base_key(o), kl_batch__key(o->batch, batch_op(o))) : 0;
-        o->valid = base || batch;
+        o->valid = base || (batch && !base_failed(o));
         o->same = base && batch && c == 0;
         o->on_batch = batch && (!base || (o->backward ? c <= 0 : c >= 0));
         if (!o->valid || !o->on_batch || !batch_op(o)->del) {
@@ -90,6 +99,9 @@ static void settle(struct kl_overlay *o) {
 }
 
 static void advance(struct kl_overlay *o) {
+    if (!o->valid) { /* changing the direction failed */
+        return;
+    }
     if (o->on_batch) {
         if (o->same) {
             step_base(o);

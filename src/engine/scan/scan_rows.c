@@ -22,7 +22,7 @@ void kl__iter_before(struct kl_iter *it, struct kl_slice key) {
     kl_iter_seek(it, key);
     if (kl_iter_valid(it)) {
         kl_iter_prev(it);
-    } else {
+    } else if (kl_iter_status(it, NULL) == KL_OK) { /* another seek would clear the error */
         kl_iter_seek_last(it);
     }
 }

@@ -439,6 +439,7 @@ static void test_iterator_that_passes_over_few(void **state) {
     assert_ok(kl_store_commit(store, &b, 1, false, NULL));
     kl_batch_clear(b);
     put(KL_CF_ROW, "b", "new");
+    kl_batch_put(b, KL_CF_ROW, KL_S("c"), KL_S("new")); /* must not be returned in place of "b" */
     struct kl_iter_options options = {.cf = KL_CF_ROW};
     for (options.max_deleted = 0; options.max_deleted <= 1000; options.max_deleted += 200) {
         bool finds = options.max_deleted == 0 || options.max_deleted >= 600; /* the old value counts, too */
