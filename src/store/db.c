@@ -18,8 +18,8 @@ enum kl_rc kl_store__error(char *rocks_error, const char *doing, struct kl_err *
         rc = KL_E_DISK_FULL;
     } else if (strncmp(rocks_error, "Invalid argument", 16) == 0 || strncmp(rocks_error, "Not implemented", 15) == 0) {
         rc = KL_E_INTERNAL;
-    } else if (strncmp(rocks_error, "Result incomplete", 17) == 0) {
-        rc = KL_E_COSTLY; /* max_deleted of an iterator */
+    } else if (strncmp(rocks_error, "Result incomplete", 17) == 0 || strncmp(rocks_error, "Operation timed", 15) == 0) {
+        rc = KL_E_COSTLY; /* see kl_iter_options.max_deleted */
     }
     kl_fail(err, rc, "%s: %s", doing, rocks_error);
     rocksdb_free(rocks_error);

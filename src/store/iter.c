@@ -7,6 +7,9 @@
  * An iterator belongs to one thread. */
 #include "store/internal.h"
 #include <stdlib.h>
+#include <sys/time.h>
+
+#define BRIEF_US 20000 /* time after which an iterator over rows with max_deleted reads no further block of a file */
 
 struct kl_iter {
     struct kl_store *store;
@@ -66,6 +69,12 @@ struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *o
         rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
     }
     rocksdb_readoptions_set_max_skippable_internal_keys(it->read, options->max_deleted);
+    if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
+        /* A single step can decompress many large rows, including deleted ones that the caller never sees. */
+        struct timeval now; /* RocksDB uses this clock */
+        gettimeofday(&now, NULL);
+        rocksdb_readoptions_set_deadline(it->read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);
+    }
     it->store = s;
     if (options->snap) {
         open_at(it, s, options->cf, options->snap);

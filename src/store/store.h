@@ -198,7 +198,9 @@ struct kl_iter_options {
     struct kl_snapshot *snap; /* NULL: latest */
     struct kl_slice from;     /* copied; no key below it is wanted, so that a walk backward does not go through what was
                                  deleted there. Empty: none such */
-    uint64_t max_deleted; /* where others wait: KL_E_COSTLY in place of a step over more deleted keys. 0: any number */
+    /* Limits the work of a caller on a loop or a writer; 0 means no limit. The iterator ends with KL_E_COSTLY if one
+     * step would skip more deleted keys than this, or if it still has to read rows from a file after 20 ms. */
+    uint64_t max_deleted;
 };
 struct kl_iter *kl_iter_new(struct kl_store *s, const struct kl_iter_options *options);
 void kl_iter_free(struct kl_iter *it);

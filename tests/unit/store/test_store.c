@@ -2,6 +2,7 @@
  * deletion, failures. */
 #include "store_test.h"
 #include <rocksdb/c.h>
+#include <unistd.h>
 
 static const char *folder;
 static struct kl_store *store;
@@ -454,6 +455,21 @@ static void test_iterator_that_passes_over_few(void **state) {
     kl_batch_free(b);
 }
 
+static void test_limited_iterator_stops_reading_files(void **state) {
+    struct kl_err err;
+    put(KL_CF_ROW, "a", "row");
+    assert_ok(kl_store_write_out(store, KL_CF_ROW, &err));
+    struct kl_iter *limited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = 1000});
+    struct kl_iter *unlimited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
+    usleep(25000); /* past the deadline */
+    kl_iter_seek_first(limited);
+    assert_false(kl_iter_valid(limited));
+    assert_int_equal(kl_iter_end(limited, KL_OK, &err), KL_E_COSTLY);
+    kl_iter_seek_first(unlimited);
+    assert_true(kl_iter_valid(unlimited));
+    assert_ok(kl_iter_end(unlimited, KL_OK, &err));
+}
+
 #define STORE_TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 
 int main(void) {
@@ -466,6 +482,7 @@ int main(void) {
         STORE_TEST(test_snapshot_stays),
         STORE_TEST(test_iterator_keeps_to_its_prefix),
         STORE_TEST(test_iterator_that_passes_over_few),
+        STORE_TEST(test_limited_iterator_stops_reading_files),
         STORE_TEST(test_delete_range),
         STORE_TEST(test_delete_spans),
         STORE_TEST(test_second_opener_is_refused),
