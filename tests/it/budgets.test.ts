@@ -208,6 +208,12 @@ describe('execution', () => {
     await user.fail(`${insert} RETURNING ${calls}`, undefined, /too long for a write to a STREAM table/);
   });
 
+  test('casts are charged for short values too', async () => {
+    const casts = list(1500, () => 'b::JSONB IS NULL', ' OR ');
+    const insert = "INSERT INTO big.events VALUES (-3, '[' || repeat('1,', 450) || '1]')";
+    await user.fail(`${insert} RETURNING ${casts}`, undefined, /too long for a write to a STREAM table/);
+  });
+
   test('a wide RETURNING of a STREAM table is rejected, and nothing is written', async () => {
     const insert = "INSERT INTO big.events VALUES (-1, repeat('x', 100000))";
     await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined, /too long for a write to a STREAM table/);

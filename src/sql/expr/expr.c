@@ -363,7 +363,7 @@ enum kl_rc kl_expr__text_room(struct kl_eval *ev, size_t len, char **ret, struct
     if (len > UINT32_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "requested length too large");
     }
-    KL_TRY(len > KL_LONG_BYTES ? kl_eval_charge(ev, len, err) : KL_OK);
+    KL_TRY(kl_eval_charge(ev, len, err));
     *ret = kl_arena_alloc(ev->arena, len);
     return *ret ? KL_OK : kl_sql__no_room(err);
 }

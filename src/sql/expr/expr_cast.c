@@ -9,13 +9,10 @@
 
 /* ---- evaluating ---- */
 
-/* Evaluates the operand of a cast that reads all of it, and charges a long value by its length. */
+/* Evaluates the operand of a cast that reads all of it, and charges it by its length. */
 static enum kl_rc eval_operand(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
-    if (ret->null || ret->len <= KL_LONG_BYTES) {
-        return KL_OK;
-    }
-    return kl_eval_charge(ev, ret->len, err);
+    return ret->null ? KL_OK : kl_eval_charge(ev, ret->len, err);
 }
 
 static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {

@@ -87,8 +87,6 @@ enum kl_expr_opcode {
     KL_OP_JSON_DELETE_PATH,
 };
 
-#define KL_LONG_BYTES 1000 /* values longer than this are charged by their length (struct kl_steps) */
-
 typedef enum kl_rc kl_expr_eval_fn(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
 typedef int kl_expr_cmp_fn(const struct kl_val *a, const struct kl_val *b); /* both non-NULL */
 
