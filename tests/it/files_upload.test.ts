@@ -11,7 +11,7 @@ import { eventually, scaled } from './lib/random.js';
 import { isSanitized, Server } from './lib/server.js';
 
 const GB = 1 << 30;
-const LARGE = scaled(256 << 20); // many times what the server may take for it
+const LARGE = Math.min(scaled(256 << 20), GB); // many times the memory that the server may use for it
 let server: Server;
 let alice: Client;
 
