@@ -140,18 +140,22 @@ static bool find_either(
 static bool find_pair(const struct kl_text_query *q, const struct kl_text__node *n, struct places *ret) {
     struct places l = {0}, r = {0};
     bool has_l = find(q, n->left, &l), has_r = (has_l || n->op == KL_TEXT__OR) && find(q, n->right, &r);
+    bool possible = n->op == KL_TEXT__OR ? has_l || has_r : has_l && has_r;
+    if (!possible) {
+        free(l.own);
+        free(r.own);
+        return false;
+    }
+    /* An alternative that does not occur must not shift the positions of the other one. */
+    l.width = has_l ? l.width : 0;
+    r.width = has_r ? r.width : 0;
     uint32_t width = KL_MAX(l.width, r.width), l_shift = width - l.width, r_shift = width - r.width;
-    bool is = false;
     if (n->op == KL_TEXT__PHRASE) {
         width = n->distance + l.width + r.width;
         l_shift = n->distance + r.width;
         r_shift = 0;
     }
-    if (n->op == KL_TEXT__OR) {
-        is = (has_l || has_r) && find_either(&l, &r, l_shift, r_shift, ret);
-    } else {
-        is = has_l && has_r && find_both(&l, &r, l_shift, r_shift, ret);
-    }
+    bool is = (n->op == KL_TEXT__OR ? find_either : find_both)(&l, &r, l_shift, r_shift, ret);
     ret->width = width;
     free(l.own);
     free(r.own);

@@ -26,6 +26,14 @@ function formula(r: Random, depth = 0): string {
   const not = () => r.pick(['', '', '', '!']);
   return `${not()}(${formula(r, depth + 1)}) ${op} ${not()}(${formula(r, depth + 1)})`;
 }
+/** Returns a query over so few words that most of its phrases occur, or nearly occur, in a short text. */
+function densePhrase(r: Random, depth = 0): string {
+  if (depth > 3 || r.chance(0.25)) {
+    return r.pick([...'bcdex']);
+  }
+  const operand = () => `${r.pick(['', '', '!'])}(${densePhrase(r, depth + 1)})`;
+  return `${operand()} ${r.pick(['&', '|', '<->', '<->', '<2>', '<0>'])} ${operand()}`;
+}
 const quoted = (s: string) => `'${s.replace(/'/g, "''")}'`;
 
 function expressions(r: Random): string[] {
@@ -70,6 +78,18 @@ describe('as PostgreSQL answers', { skip: Postgres.missing() }, () => {
           assert.ok(numeric || String(value) === wanted[at], `${e}\n  is ${value}\n not ${wanted[at]}`);
         });
       }
+    }
+  });
+
+  test('phrases that contain alternatives and negations', async () => {
+    const r = seeded('phrases');
+    const words = () => Array.from({ length: r.int(8) }, () => r.pick([...'bcde'])).join(' ');
+    for (let i = 0; i < scaled(30); i++) {
+      const list = Array.from({ length: 100 },
+        () => `to_tsvector('simple', '${words()}') @@ to_tsquery('simple', '${densePhrase(r)}')`);
+      const wanted = (await reference.ok(`SELECT ${list}`)).rows[0]!;
+      const got = (await servers[0]!.root().ok(`SELECT ${list}`)).rows![0]!;
+      assert.deepEqual(list.filter((_, at) => got[at] !== (wanted[at] === 't')), []);
     }
   });
 });
