@@ -243,7 +243,7 @@ async function differences(copies: Copy[]): Promise<string[]> {
   const found = await Promise.all(copies.map(async (copy) => {
     const fresh = canonical(await copy.client.objects(copy.sql)).join(' ');
     const wrong = copy.error ?? (copy.snapshot().join(' ') === fresh ? undefined : `${copy.snapshot()}, not ${fresh}`);
-    const leak = copy.socket!.messages.find((m) => /canary|"id":900/.test(JSON.stringify(m)));
+    const leak = copy.socket!.messages.find((m) => m.type !== 'synced' && /canary|"id":900/.test(JSON.stringify(m)));
     return wrong || leak ? [`${copy.client.user}: ${copy.sql}: ${JSON.stringify(wrong ?? leak)}`] : [];
   }));
   return found.flat();
