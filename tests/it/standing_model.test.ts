@@ -8,7 +8,7 @@ import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import type { Client } from './lib/http.js';
 import { eventually, type Random, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { Listener, runJob, untilCurrent } from './lib/standing.js';
+import { Listener, runJob, untilCurrent, untilJobsDone } from './lib/standing.js';
 
 const USERS = ['ann', 'bob', 'cy'];
 const COLUMNS = '(id INT PRIMARY KEY, tag TEXT, n INT, price DECIMAL(10, 2), due TIMESTAMP)';
@@ -103,6 +103,7 @@ async function play(
     queries = [...queries.slice(gone.length), ...fresh];
     await heard.news();
     await compare(server.root(), heard, queries);
+    await untilJobsDone(server.root()); // A job fails if five crashes in a row interrupt it.
   }
 }
 

@@ -75,9 +75,15 @@ export async function untilCurrent(root: Client): Promise<void> {
   await eventually(async () => assert.deepEqual(await root.rows(sql), []), 60_000);
 }
 
-/** Runs a statement that starts a job, and waits until none is under way. */
+/** Waits until every job has completed or was skipped. */
+export async function untilJobsDone(root: Client): Promise<void> {
+  const open = `SELECT job_type, status, message, exception_trace FROM system.jobs
+    WHERE lower(status) NOT IN ('completed', 'skipped')`;
+  await eventually(async () => assert.deepEqual(await root.rows(open), []), 60_000);
+}
+
+/** Runs a statement that starts a job, and waits for all jobs. */
 export async function runJob(root: Client, sql: string): Promise<void> {
   await root.ok(sql);
-  const open = "SELECT job_type, status, message FROM system.jobs WHERE lower(status) NOT IN ('completed', 'skipped')";
-  await eventually(async () => assert.deepEqual(await root.rows(open), []), 60_000);
+  await untilJobsDone(root);
 }
