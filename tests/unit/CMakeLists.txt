@@ -22,7 +22,7 @@ function(kl_unit_program program)
     file(GENERATE OUTPUT ${program}.def CONTENT "${entries}")
     set_source_files_properties(main.c PROPERTIES INCLUDE_DIRECTORIES ${CMAKE_CURRENT_BINARY_DIR})
     target_compile_definitions(${program} PRIVATE FILES_DEF="${program}.def")
-    target_link_libraries(${program} PRIVATE cmocka)
+    target_link_libraries(${program} PRIVATE kl_os cmocka)
 endfunction()
 
 kl_unit_program(unit base websocket http blob types copy text messages store cluster log file catalog auth duck cold sql

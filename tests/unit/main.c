@@ -2,8 +2,12 @@
  *
  * The build renames the main() of each file and lists the files in FILES_DEF. A test receives its own name as argv[0],
  * and can start a copy of itself by executing /proc/self/exe with that name. */
+#include "os/os.h"
+
+#include <glob.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #define UNIT_FILE(name, function) int function(int argc, char **argv);
 #include FILES_DEF
@@ -17,12 +21,33 @@ static const struct {
 #include FILES_DEF
 };
 
+/* Removes the files and directories in KL_TEST_TMP that are named after this process, such as a store's reserve file.
+ * A later run has another process ID and would never reuse them. */
+static void remove_temporary_files(void) {
+    static const char *const endings[] = {"", "[.-]*"};
+    for (size_t i = 0; i < KL_LEN(endings); i++) {
+        kl_autofree char *pattern = kl_xprintf("%s/*-%d%s", KL_TEST_TMP, (int)getpid(), endings[i]);
+        glob_t found = {0};
+        glob(pattern, 0, NULL, &found);
+        for (size_t k = 0; k < found.gl_pathc; k++) {
+            if (unlink(found.gl_pathv[k]) != 0) {
+                kl_dir_remove(found.gl_pathv[k]);
+            }
+        }
+        globfree(&found);
+    }
+}
+
 int main(int argc, char **argv) {
     size_t n_files = sizeof files / sizeof files[0];
     for (int arg = 0; arg < argc && arg < 2; arg++) {
         for (size_t i = 0; i < n_files; i++) {
             if (strcmp(argv[arg], files[i].name) == 0) {
-                return files[i].run(argc - arg, argv + arg);
+                int status = files[i].run(argc - arg, argv + arg);
+                if (status == 0) {
+                    remove_temporary_files();
+                }
+                return status;
             }
         }
     }
