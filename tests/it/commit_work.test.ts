@@ -119,6 +119,20 @@ test('an INSERT that exceeds the buffer of a STREAM table is rejected before its
   await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit into the buffer/);
 });
 
+test('a STREAM partition that is too large for a query can be measured and reduced', async () => {
+  await root.ok("CREATE TABLE wide (id INT NOT NULL, v TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
+  for (let id = 0; id < 140; id++) {
+    await ann.ok('INSERT INTO wide VALUES ($1, $2)', [id, 'x'.repeat(500_000)]);
+  }
+  const { error } = await ann.sql('SELECT count(*) FROM wide');
+  assert.equal(error?.sqlstate, '54000');
+  assert.match(error.hint!, /MAX_BUFFER/);
+  assert.equal((await ann.objects('SHOW STATS FOR TABLE wide'))[0].logical_rows, '140');
+  await ann.ok('DELETE FROM wide WHERE id >= 60');
+  assert.equal(await ann.value('SELECT count(*) FROM wide'), '60');
+  await root.ok('DROP TABLE wide');
+});
+
 test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () => {
   await create('stream', "'STREAM', TTL_SECONDS = 600", '');
   const fill = () => ann.ok(`INSERT INTO stream.t SELECT i ${series(2500)}`);

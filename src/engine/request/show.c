@@ -59,8 +59,8 @@ static enum kl_rc measure_stream(struct kl__run *r, struct kl_table *t, struct k
     struct kl__stream_row *rows;
     size_t n;
     const struct kl_scope scope = kl_table_scope(t, user, r->e->user_shards);
-    KL_TRY(
-        kl__stream_read(kl__shard(r->e, scope.shard)->streams, t->id, scope.user, 0, 0, r->x->arena, &rows, &n, err));
+    KL_TRY(kl__stream_read(
+        kl__shard(r->e, scope.shard)->streams, t->id, scope.user, 0, 0, true, r->x->arena, &rows, &n, err));
     *ret_rows = n;
     for (size_t i = 0; i < n; i++) {
         *ret_bytes += rows[i].bytes.len;

@@ -45,7 +45,7 @@ static enum kl_rc open_stream_scan(
     struct kl__stream_row *rows;
     size_t n;
     KL_TRY(kl__stream_read(kl__shard(e, scope.shard)->streams, scan->table->id, scope.user, scan->after_seq,
-        scan->upto_seq, scan->arena, &rows, &n, err));
+        scan->upto_seq, false, scan->arena, &rows, &n, err));
     while (n > 0 && is_of_later_schema(scan->table, &rows[n - 1])) {
         n--;
     }

@@ -548,7 +548,7 @@ bool kl__stream_find(
 }
 
 enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t after, int64_t upto,
-    struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err) {
+    bool borrow, struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err) {
     int64_t now = kl_clock_mono_ns();
     size_t n = 0;
     struct kl__stream_row *out = NULL;
@@ -561,15 +561,18 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
         if (r->bytes == NULL || r->seq <= after || r->deadline_ns <= now || (upto > 0 && r->seq > upto)) {
             continue;
         }
+        struct kl_slice bytes = kl_slice(r->bytes, r->len);
         out[n] = (struct kl__stream_row){
-            .seq = r->seq, .deadline_ns = r->deadline_ns, .bytes = kl_arena_dup(arena, kl_slice(r->bytes, r->len))};
+            .seq = r->seq, .deadline_ns = r->deadline_ns, .bytes = borrow ? bytes : kl_arena_dup(arena, bytes)};
         if (out[n++].bytes.ptr == NULL) {
             out = NULL;
         }
     }
     pthread_rwlock_unlock(&s->lock);
     if (out == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the stream partition is larger than the memory of one query");
+        kl_fail(err, KL_E_TOO_LARGE, "the stream partition is larger than the memory of one query");
+        kl_err_hint(err, "A query can read 64 MB of one partition. Lower MAX_BUFFER or TTL_SECONDS of the table.");
+        return KL_E_TOO_LARGE;
     }
     *ret = out;
     *ret_n = n;

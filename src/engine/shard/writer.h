@@ -427,9 +427,10 @@ enum kl_rc kl__stream_append(
 /* The live row with this encoded primary key, borrowed until the partition changes. False: none. On the writer. */
 bool kl__stream_find(
     struct kl__streams *s, uint32_t table, struct kl_slice user, struct kl_slice key, struct kl__stream_row *ret);
-/* Copies the live rows with after < _seq <= upto (0: no bound) into the arena, ascending. Any thread. */
+/* Lists the live rows with after < _seq <= upto (0: no bound) in the arena, ascending. Any thread. With `borrow` their
+ * bytes are not copied, so only the writer may read them, and only until the partition changes. */
 enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t after, int64_t upto,
-    struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
+    bool borrow, struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
 /* Removes one row, unless it is gone already. On the writer. */
 void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t seq);
 /* Removes all rows of a large partition in one step, and notifies the listener with one KL_CHANGE_MANY. Returns the
