@@ -50,10 +50,11 @@ enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *
 struct kl_cluster *kl_engine_cluster(const struct kl_engine *e); /* NULL: a server by itself */
 /* The signal by which it asks its own process to start again, since a checkpoint waits for kl_cluster_install. */
 #define KL_ENGINE_RESTART SIGRTMIN
-/* Rows of STREAM tables come beside the log: whether this server has those that were written before the last
- * kl_cluster_when_read began. The second waits for them in the query pool, a second at most. */
+/* Returns true if this server has the STREAM rows that were written before the last kl_cluster_when_read began. They
+ * are replicated outside the log. */
 bool kl_engine_has_streams(const struct kl_engine *e);
-void kl_engine_wait_for_streams(struct kl_engine *e);
+/* Waits up to a second for those rows, and returns false on timeout. Call it in the query pool. */
+bool kl_engine_wait_for_streams(struct kl_engine *e);
 void kl_engine_share_streams(struct kl_engine *e); /* before it hands over the lead; waits some seconds at most */
 /* It has asked its own process to end, since it is no part of the cluster any more: no clean end. */
 bool kl_engine_is_out(const struct kl_engine *e);

@@ -361,12 +361,17 @@ enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *
 
 bool kl_engine_has_streams(const struct kl_engine *e) { return kl__relay_is_current(e); }
 
-void kl_engine_wait_for_streams(struct kl_engine *e) {
+bool kl_engine_wait_for_streams(struct kl_engine *e) {
     struct kl_err err;
-    (void)kl__relay_wait(e, &err);
+    return kl__relay_wait(e, &err) == KL_OK;
 }
 
-void kl_engine_share_streams(struct kl_engine *e) { kl__relay_await_copies(e, 0); }
+void kl_engine_share_streams(struct kl_engine *e) {
+    struct kl_err err;
+    if (kl__relay_await_copies(e, 0, &err) != KL_OK) {
+        kl_log_warn("cluster", "STREAM rows may be lost when this server stops: %s", err.msg);
+    }
+}
 
 bool kl_engine_is_out(const struct kl_engine *e) { return e->out_of_cluster; }
 

@@ -129,11 +129,32 @@ static bool reads_stream(const struct kl_live_client *c) {
     return false;
 }
 
-/* In the query pool of a server that does not lead. */
+static void start(struct kl_task *t);
+
+/* Waits for the leader's STREAM rows, in the query pool of a follower. After a timeout it starts again on the loop,
+ * which knows whether the client is still connected. */
 static void wait_for_streams(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
-    kl_engine_wait_for_streams(y->live->engine);
-    ask_writers(y);
+    if (kl_engine_wait_for_streams(y->live->engine)) {
+        ask_writers(y);
+    } else {
+        t->run = start;
+        kl_loop_post(y->loop, t);
+    }
+}
+
+/* Queries the writers, after waiting for STREAM rows if necessary. Runs on the loop. */
+static void start(struct kl_task *t) {
+    struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
+    struct kl_engine *e = y->live->engine;
+    if (y->client == NULL) {
+        free(y);
+        return;
+    }
+    t->run = wait_for_streams;
+    if (kl_engine_has_streams(e) || !reads_stream(y->client) || kl_engine_pool_post(e, t) != KL_OK) {
+        ask_writers(y);
+    }
 }
 
 void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
@@ -156,8 +177,5 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
     y->live = l;
     y->n_questions = n;
     y->asked = n + 1;
-    y->reply.run = wait_for_streams;
-    if (kl_engine_has_streams(l->engine) || !reads_stream(c) || kl_engine_pool_post(l->engine, &y->reply) != KL_OK) {
-        ask_writers(y);
-    }
+    start(&y->reply);
 }

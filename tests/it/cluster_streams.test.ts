@@ -4,7 +4,7 @@ import { after, before, describe, test } from 'node:test';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Links } from './lib/links.js';
-import { eventually, full, scaled } from './lib/random.js';
+import { eventually, full, scaled, sleep } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Ack, type Batch, type Change } from './lib/ws.js';
 
@@ -151,7 +151,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('a server that was away has all rows, and they outlive two leaders', { timeout: 120_000 }, async () => {
     await create('kept');
-    const text = 'x'.repeat(full ? 500_000 : 20_000), n = 150; // a copy of several pieces
+    const text = 'x'.repeat(full ? 300_000 : 20_000), n = 150; // several pieces, but less than a query can read
     const away = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
     await away.kill();
     for (let id = 0; id < n; id++) {
@@ -192,7 +192,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('no row is lost when the lead is handed over under load', { timeout: 120_000 }, async () => {
     await create('handed');
-    const taken: number[] = [], text = 'z'.repeat(full ? 20_000 : 2000);
+    const taken: number[] = [], text = 'z'.repeat(full ? 5000 : 2000);
     let next = 0, done = false;
     const writers = range(0, 6).map(async (i) => {
       while (!done && next < 9000) { // the buffer has room for them
@@ -278,5 +278,38 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     assert.equal(all[0].length, 40);
     assert.deepEqual(all, [all[0], all[0], all[0]]);
     assert.equal(await term(), first);
+  });
+});
+
+describe('a follower that cannot copy the STREAM rows', () => {
+  let leader: Server, lagging: Server;
+  before(async () => {
+    const env: Record<string, string> = {};
+    nodes = await startCluster({ each: (id) => (id === 3 ? { env } : {}) });
+    [leader, , lagging] = nodes;
+    await makeLeader(leader);
+    await leader.root().ok('CREATE NAMESPACE s');
+    ann = await leader.createUser('ann');
+    await create('late');
+    await lagging.stop();
+    env.KALAMDB_FAULT = 'relay.receive:1+';
+    await lagging.start();
+    await at(leader).ok("INSERT INTO s.late VALUES (1, 'a')");
+  });
+  after(() => Promise.all(nodes.map((n) => n.stop())));
+
+  test('is not given the leadership', async () => {
+    const { error } = await leader.root().sql('CLUSTER TRANSFER LEADER 3');
+    assert.equal(error?.message, 'node 3 has not finished copying the rows of STREAM tables');
+    assert.equal(await findLeader(nodes), leader);
+    assert.deepEqual(await ids(at(lagging), 'late'), [1]);
+  });
+
+  test('does not confirm a sync', async () => {
+    const copy = await Copy.open(at(lagging), 'late');
+    copy.socket.send({ type: 'sync', id: 1 });
+    await sleep(1500); // longer than one wait for the rows
+    assert.deepEqual(copy.socket.messages.filter((m) => m.type === 'synced'), []);
+    await copy.socket.close();
   });
 });

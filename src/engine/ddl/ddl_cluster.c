@@ -179,7 +179,7 @@ static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err
     if (e->cluster == NULL && node != own_node(e)) {
         return fail_alone(err);
     }
-    kl__relay_await_copies(e, node);
+    KL_TRY(kl__relay_await_copies(e, node, err));
     KL_TRY(e->cluster != NULL ? kl_cluster_hand_over(e->cluster, node, &o.node, err) : KL_OK);
     return answer_outcomes(d, &o, 1, err);
 }
@@ -202,7 +202,7 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
 /* A leader hands over, and asks the next one to remove it. */
 static enum kl_rc remove_self(struct kl_engine *e, struct kl_err *err) {
     struct outcome next = {0};
-    kl__relay_await_copies(e, 0);
+    KL_TRY(kl__relay_await_copies(e, 0, err));
     KL_TRY(kl_cluster_hand_over(e->cluster, 0, &next.node, err));
     return ask(e, "remove", &next, err);
 }

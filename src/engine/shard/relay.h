@@ -50,9 +50,10 @@ void kl__relay_out_free(struct kl__relay_out *o);        /* after the cluster ha
 void kl__relay_lead(struct kl_engine *e, uint64_t term); /* 0: this server follows. On the writer */
 /* Gives a change to the followers. Of a shard's rows: on the writer; else (KL_SHARD_META) on any thread. */
 void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body);
-/* Waits up to three seconds, before a leadership transfer, until every active voter has a complete copy. Also waits for
- * node `target` (0 if there is none), which may become active only during the transfer. Not on a loop or the writer. */
-void kl__relay_await_copies(struct kl_engine *e, uint16_t target);
+/* Waits up to three seconds, before a leadership transfer, until the next leader has a complete copy. That is node
+ * `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the transfer could lose STREAM rows. Not on a
+ * loop or the writer. */
+enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct kl_err *err);
 /* Before the cluster is stopped: waits a moment until the followers have applied all that was told. */
 void kl__relay_drain(struct kl_engine *e);
 

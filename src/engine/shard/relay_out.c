@@ -256,26 +256,32 @@ void kl__relay_lead(struct kl_engine *e, uint64_t term) {
     kl__relay_again(e);
 }
 
-/* Returns true if this node leads, and `target` or another possible successor has not confirmed a complete copy. */
-static bool lacks_copy(struct kl__relay_out *o, uint16_t target) {
+/* Finds a possible successor of this leader that has not confirmed a complete copy. Returns false if there is none. */
+static bool find_lacking(struct kl__relay_out *o, uint16_t target, struct kl_cluster_member *ret) {
     struct kl_cluster_state state;
-    bool lacks = false;
+    bool found = false;
     kl_cluster_state(o->cluster, &state);
     pthread_mutex_lock(&o->lock);
     for (const struct kl_cluster_member *m = state.members + 1; o->leads && m < state.members + state.n_members; m++) {
         const struct session *s = place_of(o, m->node);
         bool is_active = m->reachable && m->silent_ms < ASKS_MS && kl_cluster_progress(&state, m) < 0;
-        lacks |= m->votes && (is_active || m->node == target) && !(s->node == m->node && s->whole);
+        bool may_lead = m->votes && (target != 0 ? m->node == target : is_active);
+        if (may_lead && !(s->node == m->node && s->whole)) {
+            *ret = *m;
+            found = true;
+        }
     }
     pthread_mutex_unlock(&o->lock);
-    return lacks;
+    return found;
 }
 
-void kl__relay_await_copies(struct kl_engine *e, uint16_t target) {
+enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct kl_err *err) {
     struct kl__relay_out *o = e->relay_out;
     int64_t end_ms = kl_clock_mono_ms() + COPIES_MS;
+    struct kl_cluster_member lacking;
+    bool found;
     if (o == NULL) {
-        return;
+        return KL_OK;
     }
     /* A follower may have restarted since its last request, so each one must confirm its copy again. */
     pthread_mutex_lock(&o->lock);
@@ -285,10 +291,16 @@ void kl__relay_await_copies(struct kl_engine *e, uint16_t target) {
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
     kl_pool_wait_begin();
-    while (lacks_copy(o, target) && kl_clock_mono_ms() < end_ms) {
+    while ((found = find_lacking(o, target, &lacking)) && kl_clock_mono_ms() < end_ms) {
         usleep(COPIES_POLL_US);
     }
     kl_pool_wait_end();
+    if (!found || e->stream_rows == 0 || !lacking.reachable) { /* the transfer itself rejects an unreachable node */
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_TIMEOUT, "node %u has not finished copying the rows of STREAM tables", lacking.node);
+    kl_err_hint(err, "The leader is unchanged. Try again in a few seconds.");
+    return KL_E_TIMEOUT;
 }
 
 static bool is_drained(const struct kl__relay_out *o) {
