@@ -66,8 +66,13 @@ describe('large things through a follower', { concurrency: false }, () => {
   }
 
   before(async () => {
-    nodes = await startCluster(
-      { config: { 'cluster.election_timeout_ms': full ? 500 : 1000, 'execution.statement_timeout_ms': patience } });
+    nodes = await startCluster({
+      config: {
+        'cluster.election_timeout_ms': full ? 500 : 1000,
+        'execution.statement_timeout_ms': patience,
+        'storage.resident_bytes': 64 << 20, // The default depends on the machine, and would dominate the peak memory.
+      },
+    });
     await lead(2);
     await root().all('CREATE NAMESPACE l; ' +
       "CREATE TABLE l.copied (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC'); " +
