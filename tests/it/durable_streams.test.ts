@@ -1,4 +1,4 @@
-// /v1/streams/: what is KalamDB's own. The protocol is judged by its conformance suite, in tests/clients.
+// /v1/streams/: what is KalamDB's own. See durable_protocol.test.ts for the protocol itself.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';

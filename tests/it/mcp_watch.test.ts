@@ -198,6 +198,8 @@ test('tables and views are resources, which can be listened to', async () => {
   const [tasks, open] = ['kalam://live/app.tasks', 'kalam://live/app.open'];
   const { resources } = await agent.result<{ resources: { uri: string }[] }>('resources/list');
   assert.deepEqual(resources.map((r) => r.uri).filter((uri) => /tasks|open|system/.test(uri)), [open, tasks]);
+  const templates = await agent.result<{ resourceTemplates: { uriTemplate: string }[] }>('resources/templates/list');
+  assert.deepEqual(templates.resourceTemplates.map((t) => t.uriTemplate), ['kalam://live/{table}{?since}']);
   const read = async (uri: string): Promise<Structured> =>
     JSON.parse((await agent.result<{ contents: { text: string }[] }>('resources/read', { uri })).contents[0].text);
   const empty = await read(tasks);

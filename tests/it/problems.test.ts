@@ -56,10 +56,20 @@ test('a storage that is away, and the job that fails for it', async () => {
   writeFileSync(attic, 'no folder');
   await root.ok('STORAGE CHECK attic');
   await eventually(async () => assert.match(String((await only('storage_away'))?.message), /attic cannot be reached/));
+  await root.all('INSERT INTO p.old VALUES (2); STORAGE FLUSH TABLE p.old');
+  const first = await eventually(async () => (await only('job_failed')) ?? assert.fail('the flush has not failed'));
+  assert.match(String(first.message), /^Job flush.* failed: ./);
+  await root.ok('STORAGE FLUSH TABLE p.old');
+  await eventually(async () => { // The second failure replaces the first one, and keeps its time.
+    const failures = (await problems()).filter(({ problem }) => problem === 'job_failed');
+    assert.deepEqual(failures.map(({ subject, since }) => [subject === first.subject, since]), [[false, first.since]]);
+  });
   rmSync(attic);
   renameSync(`${attic}-away`, attic);
   await root.ok('STORAGE CHECK attic');
   await eventually(async () => assert.equal(await only('storage_away'), undefined));
+  await root.ok('STORAGE FLUSH TABLE p.old');
+  await eventually(async () => assert.equal(await only('job_failed'), undefined));
 });
 
 test('a schedule whose backup fails, with the reason', async () => {

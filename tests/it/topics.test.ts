@@ -385,3 +385,35 @@ test('the server starts with all its timers', async () => {
   const other = await Server.start({ config: { 'retention.enable_dba_stats': true } });
   await other.stop();
 });
+
+test('DROP SOURCE removes one operation, or all operations of the table', async () => {
+  await root.all(`CREATE TABLE chat.sourced (id INT PRIMARY KEY, n INT); CREATE TOPIC chat.sources`);
+  for (const op of ['INSERT', 'UPDATE', 'DELETE']) {
+    await root.ok(`ALTER TOPIC chat.sources ADD SOURCE chat.sourced ON ${op}`);
+  }
+  const write = () => root.all(`INSERT INTO chat.sourced VALUES (1, 1); UPDATE chat.sourced SET n = 2 WHERE id = 1;
+    DELETE FROM chat.sourced WHERE id = 1`);
+  const operations = async () => (await root.objects('CONSUME FROM chat.sources FROM EARLIEST')).map(({ op }) => op);
+  await root.ok('ALTER TOPIC chat.sources DROP SOURCE chat.sourced ON UPDATE');
+  await write();
+  assert.deepEqual(await operations(), ['insert', 'delete']);
+  await root.ok('ALTER TOPIC chat.sources DROP SOURCE chat.sourced');
+  await write();
+  assert.deepEqual(await operations(), ['insert', 'delete']);
+  await root.fail('ALTER TOPIC chat.sources DROP SOURCE chat.sourced', undefined, /source/);
+});
+
+test('a topic with an invalid option is not created', async () => {
+  await root.fail('CREATE TOPIC chat.invalid WITH (colour = 1)', undefined, /no option 'colour'/);
+  await root.fail('CREATE TOPIC chat.invalid WITH (visibility_timeout_seconds = 86401)', undefined, /from 1 to 86400/);
+  assert.match(await root.message('DROP TOPIC IF EXISTS chat.invalid'), /does not exist/);
+});
+
+test('SKIP OFFSET acknowledges one message that a consumer holds', async () => {
+  await root.all(`CREATE TABLE chat.skipped (id INT PRIMARY KEY); CREATE TOPIC chat.skips;
+    ALTER TOPIC chat.skips ADD SOURCE chat.skipped ON INSERT; INSERT INTO chat.skipped VALUES (1), (2);
+    CONSUME FROM chat.skips GROUP 'g' FROM EARLIEST LIMIT 1`);
+  await root.ok("ALTER TOPIC chat.skips SET GROUP 'g' SKIP OFFSET 0");
+  await root.fail("ALTER TOPIC chat.skips SET GROUP 'g' SKIP OFFSET 1", undefined, /not handed out yet/);
+  assert.deepEqual((await root.objects("CONSUME FROM chat.skips GROUP 'g'")).map(({ offset }) => offset), ['1']);
+});
