@@ -176,7 +176,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
   });
 
   test('a follower that has just restarted gets all rows before it gets the leadership', async () => {
-    await create('restarted');
+    await create('restarted', 'TTL_SECONDS = 86400'); // The full test takes more than ten minutes.
     await at(nodes[0]).ok("INSERT INTO s.restarted VALUES (1, 'a'), (2, 'b')");
     for (let round = 0; round < scaled(3); round++) {
       const leader = await findLeader(nodes), index = (nodes.indexOf(leader) + 1) % 3;
