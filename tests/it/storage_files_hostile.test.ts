@@ -61,13 +61,20 @@ describe('files in storages that are not what they should be', {concurrency : fa
         const places: [ string, string ][] =
             [ [ 'local', segment ], [ 'local', 'user/ann/new.parquet' ], [ 'local', 'user/x.csv' ] ];
         for (const [id, base] of [[ 'data', server.dataDir ], [ 'above', join(server.dataDir, '..') ],
-                 [ 'inner', join(storage, 'user/ann') ], [ 'system', '/' ]]) {
+                 [ 'inner', join(storage, 'user/ann') ]]) {
             await root.ok(`CREATE STORAGE ${id} TYPE filesystem BASE_DIRECTORY '${base}'`);
-            const path = join(storage, segment).slice(id === 'system' ? 1 : base.length + 1);
-            places.push([ id, path ]);
+            places.push([ id, join(storage, segment).slice(base.length + 1) ]);
         }
-        places.push([ 'data', 'exports/x.csv' ], [ 'data', 'rocksdb/x.csv' ], [ 'system', 'etc/x.csv' ],
-            [ 'system', 'proc/self/x.csv' ], [ 'lake', 'user/u/n/t/batch-1.parquet' ], [ 'lake', 'x/batch-1.parquet' ]);
+        const system = "CREATE STORAGE system TYPE filesystem BASE_DIRECTORY '/'";
+        if (process.getuid!() === 0) {
+            await root.ok(system);
+            places.push([ 'system', join(storage, segment).slice(1) ], [ 'system', 'etc/x.csv' ],
+                [ 'system', 'proc/self/x.csv' ]);
+        } else { // A storage must be writable.
+            await root.fail(system, undefined, /cannot write/);
+        }
+        places.push([ 'data', 'exports/x.csv' ], [ 'data', 'rocksdb/x.csv' ], [ 'lake', 'user/u/n/t/batch-1.parquet' ],
+            [ 'lake', 'x/batch-1.parquet' ]);
         for (const [id, path] of places) {
             const reader = path.endsWith('.csv') ? 'read_csv' : 'read_parquet';
             await root.fail(`SELECT * FROM ${reader}(STORAGE '${id}', '${path}')`, 'INVALID_INPUT', /server's own/);
