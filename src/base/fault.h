@@ -6,7 +6,7 @@
 #ifndef KL_BASE_FAULT_H
 #define KL_BASE_FAULT_H
 
-#include "base/assert.h"
+#include "base/err.h"
 
 #include <stdatomic.h>
 
@@ -24,6 +24,11 @@ bool kl_fault__pass(const char *name);
 /* Returns true if the operation at the named point must fail. Costs one load if no point is armed. Any thread. */
 static inline bool kl_fault(const char *name) {
     return atomic_load_explicit(&kl_fault__armed, memory_order_relaxed) && kl_fault__pass(name);
+}
+
+/* Returns KL_E_IO and sets err if the operation at the named point must fail, and KL_OK otherwise. Any thread. */
+static inline enum kl_rc kl_fault_check(const char *name, struct kl_err *err) {
+    return kl_fault(name) ? kl_fail(err, KL_E_IO, "fault point %s", name) : KL_OK;
 }
 
 #endif

@@ -175,7 +175,7 @@ static enum kl_rc fetch_file(struct kl__fill *f, const struct file *file, struct
     kl_autofree char *name = kl_xprintf("checkpoint/%u/%" PRIu64 "/%s", f->cluster->self.node, a->number, file->name);
     const struct kl_until until = {.cancelled = &f->cancelled};
     uint64_t before = atomic_load(&f->bytes);
-    KL_TRY(kl_fault("fill.file") ? kl_fail(err, KL_E_IO, "fault point fill.file") : KL_OK);
+    KL_TRY(kl_fault_check("fill.file", err));
     KL_TRY(kl_peer_fetch(f->cluster, &(struct kl_peer_fetch){a->giver, name, path, &until, &f->bytes}, err));
     if (atomic_load(&f->bytes) - before != file->bytes) {
         unlink(path);

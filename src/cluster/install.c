@@ -132,7 +132,7 @@ static enum kl_rc replace_log(const char *folder, const struct kl__raft_log_foun
     struct kl__raft_log_found old;
     struct kl__raft_log *l;
     KL_TRY(remove_segments(folder, err));
-    KL_TRY(kl_fault("fill.log") ? kl_fail(err, KL_E_IO, "fault point fill.log") : KL_OK);
+    KL_TRY(kl_fault_check("fill.log", err));
     KL_TRY(kl__raft_log_open(&o, &old, &l, err));
     kl_buf_deinit(&old.base.members);
     enum kl_rc rc = kl__raft_log_replay(l, ignore_entry, NULL, err);

@@ -372,7 +372,7 @@ static enum kl_rc take_family(
 
 static enum kl_rc take_families(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     for (int i = 0; i < KL_CF_COUNT; i++) {
-        KL_TRY(kl_fault("bulk.take") ? kl_fail(err, KL_E_IO, "fault point bulk.take") : KL_OK);
+        KL_TRY(kl_fault_check("bulk.take", err));
         KL_TRY(take_family(s, i, batches, n, err));
     }
     return KL_OK;
@@ -404,7 +404,7 @@ static enum kl_rc remove_record(struct kl_store *s, struct kl_slice name, struct
 static enum kl_rc end_bulk(struct kl_store *s, struct kl_bulk *b, bool taken, struct kl_err *err) {
     struct kl_slice name = kl_slice_str(b->name);
     KL_TRY(taken ? KL_OK : write_ops(s, kl_slice_from(name, sizeof(KL_STORE__BULK) - 1), err));
-    KL_TRY(kl_fault("bulk.end") ? kl_fail(err, KL_E_IO, "fault point bulk.end") : KL_OK);
+    KL_TRY(kl_fault_check("bulk.end", err));
     KL_TRY(remove_record(s, name, err));
     b->state = COMMITTED;
     return KL_OK;

@@ -112,8 +112,7 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     if (ranges && s->no_log) {
         count_ranges(s, batches, n);
     }
-    return kl_fault("store.committed") ? kl_fail(err, KL_E_IO, "nobody knows whether it is committed: fault point")
-                                       : KL_OK;
+    return kl_fault_check("store.committed", err);
 }
 
 /* Alone, and seen when it is whole. After a failure that leaves open how much of it is there, nobody sees any of it. */

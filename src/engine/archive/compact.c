@@ -74,7 +74,7 @@ static enum kl_rc commit_empty(struct merging *g, struct kl_err *err) {
     kl_buf_clear(&g->m.record);
     kl_buf_slice(&g->m.record, KL__NO_SEGMENT);
     g->m.segment.path = NULL;
-    KL_TRY(kl__failed_at("compact.empty", err));
+    KL_TRY(kl_fault_check("compact.empty", err));
     KL_TRY(kl__segment_build_step(&g->m, apply_merge, err));
     kl__segment_build_manifest(&g->m);
     return KL_OK;
@@ -92,7 +92,7 @@ static enum kl_rc apply_marks(struct kl__cmd *c, struct kl__writer *w, struct kl
 }
 
 static enum kl_rc delete_marks(struct merging *g, struct kl_err *err) {
-    KL_TRY(kl__failed_at("compact.marks", err));
+    KL_TRY(kl_fault_check("compact.marks", err));
     enum kl_rc rc = kl__segment_build_step(&g->m, apply_marks, err);
     g->n_marks = 0;
     return rc;

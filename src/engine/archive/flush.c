@@ -146,7 +146,7 @@ static enum kl_rc delete_few(struct flush *f, const int64_t *seqs, size_t n, str
     for (size_t at = 0; at < n; at += COPIES) {
         f->few = seqs + at;
         f->n_few = KL_MIN(n - at, (size_t)COPIES);
-        KL_TRY(kl__failed_at("flush.copies", err));
+        KL_TRY(kl_fault_check("flush.copies", err));
         KL_TRY(kl__segment_build_step(&f->m, apply_few, err));
     }
     return KL_OK;
@@ -181,7 +181,7 @@ static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
         return rc != KL_OK ? rc : delete_few(f, seqs, n, err);
     }
     f->first_copy = seqs[0];
-    KL_TRY(kl__failed_at("flush.copies", err));
+    KL_TRY(kl_fault_check("flush.copies", err));
     return kl__segment_build_step(&f->m, apply_many, err);
 }
 
@@ -205,7 +205,7 @@ static enum kl_rc flush_once(struct flush *f, struct kl_err *err) {
             &f->watermark, err));
         KL_TRY(delete_copies(f, err));
     }
-    KL_TRY(kl__failed_at("flush.begin", err));
+    KL_TRY(kl_fault_check("flush.begin", err));
     KL_TRY(kl__segment_build_step(&f->m, apply_begin, err));
     kl_arena_init(&values, VALUES_BYTES);
     struct kl_snapshot *snap = kl_snapshot_take(f->m.engine->o.store);

@@ -109,15 +109,15 @@ static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct
 /* What fails from here on leaves a file that garbage.c removes, unless it is named after all. */
 static enum kl_rc put_and_name(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *file, struct kl_err *err) {
-    KL_TRY(kl__failed_at("segment.announce", err));
+    KL_TRY(kl_fault_check("segment.announce", err));
     KL_TRY(kl__segment_build_step(m, apply_announce, err));
-    KL_TRY(kl__failed_at("segment.put", err));
+    KL_TRY(kl_fault_check("segment.put", err));
     KL_TRY(kl_blob_move_file(kl__archive_blob(o), m->segment.path, file, &m->until, err));
     KL_TRY(kl__replicas_make(m->engine, o, m->segment.path, m->stop, err));
     m->segment.created_us = kl_clock_wall_us();
     kl_buf_clear(&m->record);
     kl_segment_encode(&m->segment, &m->record);
-    KL_TRY(kl__failed_at("segment.commit", err));
+    KL_TRY(kl_fault_check("segment.commit", err));
     return kl__segment_build_step(m, m->commit, err);
 }
 
@@ -211,7 +211,7 @@ static enum kl_rc put_manifest(
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     kl__manifest_beside(newest.path, path);
-    KL_TRY(kl__failed_at("segment.manifest", err));
+    KL_TRY(kl_fault_check("segment.manifest", err));
     KL_TRY(kl__archive_open(p->engine, newest.storage_id, &o, err));
     enum kl_rc rc = KL_OK;
     if (!only_folder || kl__archive_is_folder(o)) {

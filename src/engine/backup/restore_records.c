@@ -345,9 +345,7 @@ static enum kl_rc apply_activity(struct kl__cmd *cmd, struct kl__writer *w, stru
     if (kl__is_erased(w->engine, user)) {
         return KL_OK;
     }
-    if (kl_fault("restore.activity")) {
-        return kl_fail(&cmd->err, KL_E_IO, "fault point restore.activity");
-    }
+    KL_TRY(kl_fault_check("restore.activity", &cmd->err));
     a->streams.batch = s->batch;
     kl__restore_mark_activity(a->run, s->batch, a->position + 1);
     KL_TRY(kl__durable_erase_all(&a->streams, &cmd->err));

@@ -409,7 +409,7 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err) {
     struct kl_map tables = {0};
     const struct kl_map_entry *e;
-    enum kl_rc rc = kl_fault("restore.erase") ? kl_fail(err, KL_E_IO, "fault point restore.erase") : KL_OK;
+    enum kl_rc rc = kl_fault_check("restore.erase", err);
     uint64_t rows = 0;
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {

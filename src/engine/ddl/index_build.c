@@ -318,7 +318,7 @@ static void run_build(struct kl_task *t) {
     } else {
         kl_table_ref(b->t);
         kl__visit_partition *visit = b->ix->method == KL_INDEX_HNSW ? build_graph : build_partition;
-        b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl__failed_at("index.fill", &b->err);
+        b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl_fault_check("index.fill", &b->err);
         if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) { /* that grows as it is used */
             b->rc = kl__each_partition(b->engine, b->table, visit, b, &b->err);
         }

@@ -224,7 +224,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     if (kl_store_failed(e->o.store)) { /* nobody knows what its last commit has named */
         return kl_fail(err, KL_E_IO, "the store takes no writes");
     }
-    KL_TRY(kl__failed_at("garbage.remove", err));
+    KL_TRY(kl_fault_check("garbage.remove", err));
     rc = kl__archive_open(e, f->storage_id, &o, err);
     if (rc == KL_OK) {
         rc = kl_blob_delete(kl__archive_blob(o), f->path, &until, err);
@@ -239,7 +239,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         !note_removed(s, f->key, kl__replicas_remove(e, &s->peers, f->storage_id, f->path))) {
         return KL_OK;
     }
-    KL_TRY(kl__failed_at("garbage.forget", err));
+    KL_TRY(kl_fault_check("garbage.forget", err));
     struct forget x = {.key = f->key};
     kl__awaited_init(&x.awaited, e, (uint16_t)((uint8_t)f->key.ptr[1] << 8 | (uint8_t)f->key.ptr[2]), apply_forget);
     return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);

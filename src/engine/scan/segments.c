@@ -158,7 +158,7 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
     if (!waits) {
         return kl_fail(err, KL_E_ARCHIVED, "archived rows have to be fetched first");
     }
-    KL_TRY(kl__failed_at("segment.read", err));
+    KL_TRY(kl_fault_check("segment.read", err));
     kl__rows_missed(p, KL__COST_BLOCK);
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {

@@ -85,11 +85,6 @@ void kl__rows_missed(const struct kl__partition *p, uint64_t cost);
 void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost);
 void kl__load_cache(struct kl_task *task); /* what they post: load_cache.c */
 
-/* A fault point (base/fault.h) where something far away would fail. */
-static inline enum kl_rc kl__failed_at(const char *point, struct kl_err *err) {
-    return kl_fault(point) ? kl_fail(err, KL_E_IO, "fault point %s", point) : KL_OK;
-}
-
 /* ---- segments (segments.c) ---- */
 /* The record of a range of which no row is left: it keeps the watermark. As a segment it has no rows, no row groups and
  * no file. */

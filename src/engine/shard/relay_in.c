@@ -192,9 +192,7 @@ static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
     kl_buf_le64(&text, (uint64_t)s->in->engine->stream_seq);
     const struct kl_until until = {kl_clock_mono_ns() + ANSWER_MS * INT64_C(1000000), &s->in->stopped};
     const struct kl_peer_question q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
-    if (kl_fault("relay.receive")) {
-        return kl_fail(&s->err, KL_E_IO, "fault point relay.receive");
-    }
+    KL_TRY(kl_fault_check("relay.receive", &s->err));
     kl_buf_clear(answer);
     KL_TRY(kl_peer_ask(s->in->cluster, &q, answer, &s->err));
     kl_reader_init(&r, kl_buf_view(answer));

@@ -263,9 +263,7 @@ static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl_
     if (b->lead != w->engine->first_id || kl__is_erased_since(w->engine, b->scope.user, b->begun_ns)) {
         return kl_fail(&c->err, KL_E_CANCELLED, "the leader has changed, or the user was dropped");
     }
-    if (kl_fault("standing.backlog")) {
-        return kl_fail(&c->err, KL_E_IO, "fault point standing.backlog");
-    }
+    KL_TRY(kl_fault_check("standing.backlog", &c->err));
     b->has_worked = own->steps > 0;
     for (struct kl__standing_deferred *d = b->first; d != NULL && own->steps > 0; d = d->next) {
         struct kl__standing_work *x = &d->matching.work;
