@@ -24,17 +24,15 @@ async function newUser(): Promise<[Client, Agent]> {
   const user = await server.createUser(`user${users++}`);
   return [user, await Agent.create(user, 'assistant', "NAMESPACE = 'app'")];
 }
-/** Until the user has so many live queries. */
-async function waiting(user: Client, n: number, admin = root): Promise<void> {
-  await eventually(async () =>
-    assert.equal(await admin.value('SELECT count(*) FROM system.live WHERE user_id = $1', [user.user]), String(n)));
+/** Waits until the user has exactly `n` live queries, and all of them have read their initial rows. */
+async function waiting(user: Client, n: number): Promise<void> {
+  const statuses = () => root.rows('SELECT status FROM system.live WHERE user_id = $1', [user.user]);
+  await eventually(async () => assert.deepEqual(await statuses(), Array(n).fill(['active'])));
 }
-/** The answer of a watch that has begun to wait before the change. */
+/** Starts a watch, executes `change` once the watch is waiting, and returns the result of the watch. */
 async function during(user: Client, agent: Agent, args: Row, change: string): Promise<Structured> {
   const answer = agent.ok('watch', args);
   await waiting(user, 1);
-  // A query that is listed may not have read its rows yet. One that is asked for later has waited its turn behind it.
-  await agent.ok('watch', { ...args, seconds: 0 });
   await user.all(change);
   return await answer;
 }
