@@ -28,6 +28,16 @@ async function deleteOne(node: Server): Promise<void> {
   assert.deepEqual(await soon(() => node.root().rows(`SELECT id FROM default.t WHERE id = ${id}`)), []);
 }
 
+/** Fills all disks while the nodes are paused, so that the filler cannot take a reserve that a node releases. */
+async function fillWhilePaused(): Promise<void> {
+  nodes.forEach((node) => process.kill(node.pid, 'SIGSTOP'));
+  try {
+    await Promise.all(disks.map((disk) => disk.fill()));
+  } finally {
+    nodes.forEach((node) => process.kill(node.pid, 'SIGCONT'));
+  }
+}
+
 async function isRefused(node: Server, sql = "UPDATE default.t SET v = 'no' WHERE id = 0"): Promise<string> {
   const { http, error } = await node.root().sql(sql);
   assert.deepEqual([http, error?.code, error?.retryable], [507, 'DISK_FULL', true], JSON.stringify(error));
@@ -115,7 +125,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await soon(() => assert.ok(nodes.every((n) => reserve(n) > 16 * mib)));
     inserts = new Inserts(nodes, 'default.t', 2000);
     await inserts.goOn();
-    await Promise.all(disks.map((disk) => disk.fill()));
+    await fillWhilePaused();
     await soon(() => assert.ok(inserts!.refused.size > 0));
     await inserts.check();
     for (const node of nodes) {
