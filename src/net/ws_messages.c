@@ -383,6 +383,9 @@ static void on_ack(struct kl_net__ws *ws, const struct incoming *in) {
             ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "ack: give either \"upto_offset\" or \"offset\"");
         return;
     }
+    if (!is_authenticated(ws, m.id)) {
+        return;
+    }
     kl_net__ws_ack(ws, m.id,
         &(struct kl_topic_request){.what = KL_TOPIC_DO_ACK,
             .partition = partition_of(&m.partition_id, m.upto_offset.given ? -1 : 0),
@@ -396,6 +399,9 @@ static void on_nack(struct kl_net__ws *ws, const struct incoming *in) {
     enum kl_rc rc = read_message(in, kl_msg_shape_nack(), &m, &err);
     if (rc != KL_OK || !m.offset.given) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "nack: \"offset\" is missing");
+        return;
+    }
+    if (!is_authenticated(ws, m.id)) {
         return;
     }
     kl_net__ws_ack(ws, m.id,

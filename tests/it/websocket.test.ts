@@ -2,6 +2,7 @@
 // rfc6455.test.ts.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
+import { readMessages } from '../../scripts/messages.js';
 import { op, Raw } from './lib/frames.js';
 import type { Client } from './lib/http.js';
 import { eventually, sleep } from './lib/random.js';
@@ -122,6 +123,22 @@ describe('authentication', () => {
       assert.ok(raw.messages().some((m) => m.type === 'auth_error'));
     } finally {
       await s.stop();
+    }
+  });
+  test('every message that needs a user is rejected before authentication', async () => {
+    const messages: Record<string, object> = {
+      Subscribe: { type: 'subscribe', subscription: { id: 's', sql: 'SELECT * FROM w.t' } },
+      Sync: { type: 'sync', id: 1 },
+      Consume: { type: 'consume', consume: { id: 'c', topic_id: 'w.events', group_id: 'g' } },
+      Ack: { type: 'ack', id: 'c', offset: 0 },
+      Nack: { type: 'nack', id: 'c', offset: 0 },
+    };
+    const withoutUser = ['Authenticate', 'Unsubscribe', 'NextBatch', 'Ping'];
+    assert.deepEqual([...Object.keys(messages), ...withoutUser].sort(), readMessages().fromClient.sort());
+    for (const [name, message] of Object.entries(messages)) {
+      const raw = await Raw.open(server.port);
+      raw.json(message);
+      assert.equal((await raw.message((m) => m.type === 'error')).code, 'AUTH_REQUIRED', name);
     }
   });
   test('subscribe before it', async () => {
