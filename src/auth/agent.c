@@ -1,4 +1,4 @@
-/* Records and secrets of agents' tokens: see agent.h.
+/* Records and secrets of agent tokens (see agent.h).
  *
  *   secret   "kalam_" | id, 16 hex digits | 32 random bytes in hex
  *   key 1c | u8 1 | id             -> user id
@@ -6,8 +6,9 @@
  *       | u64 max reads | u64 max writes | i64 expires | i64 created | i64 used | i64 kept
  *       | s name | s namespace | s created by
  *
- * Integers are little-endian, times are microseconds since 1970. A use writes nothing: it is noted in memory under the
- * token's id, as that of a login is under its session, and the same sweep writes it down (login.c). */
+ * Integers are little-endian, `s` is a length-prefixed string, and times are microseconds since 1970. Using a token
+ * does not write to the store. The time of use is recorded in memory under the token's id, as it is for login sessions,
+ * and the sweep in login.c stores it later. */
 #include "auth/agent.h"
 #include "auth/internal.h"
 
@@ -18,13 +19,14 @@
 #define BY_ID 1
 #define BY_USER 2
 #define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
-#define ENDED_KEPT_US (7 * KL_US_PER_DAY) /* as long as its changes can be undone */
+#define ENDED_KEPT_US (7 * KL_US_PER_DAY) /* an expired token is retained for as long as its changes can be undone */
 
 struct key {
     char data[2 + KL_USER_ID_MAX + 1 + KL_AGENT_ID_BYTES];
 };
 
-/* The key of a record; with parts left empty, the prefix of several. */
+/* Builds the key of a record in `k` and returns it. If `id`, or both `user` and `id`, are empty, the result is a key
+ * prefix. */
 static struct kl_slice make_key(struct key *k, char by, struct kl_slice user, struct kl_slice id) {
     size_t n = 2;
     KL_ASSERT(user.len <= KL_USER_ID_MAX && id.len <= KL_AGENT_ID_BYTES);
@@ -33,7 +35,7 @@ static struct kl_slice make_key(struct key *k, char by, struct kl_slice user, st
     if (user.len > 0) {
         memcpy(k->data + n, user.ptr, user.len);
         n += user.len;
-        k->data[n++] = '\0'; /* no user's id has one */
+        k->data[n++] = '\0'; /* user ids never contain a NUL */
     }
     if (id.len > 0) {
         memcpy(k->data + n, id.ptr, id.len);
@@ -60,7 +62,7 @@ void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t) {
     kl_buf_lstr(&record, kl_slice_str(a->name));
     kl_buf_lstr(&record, t->ns);
     kl_buf_lstr(&record, t->created_by);
-    KL_ASSERT(!record.failed && t->user.len > 0); /* every field has a small limit */
+    KL_ASSERT(!record.failed && t->user.len > 0); /* cannot fail, because every field has a small size limit */
     kl_batch_put(b, KL_CF_META, make_key(&key, BY_USER, t->user, kl_slice_str(a->id)), kl_buf_view(&record));
     kl_batch_put(b, KL_CF_META, make_key(&key, BY_ID, KL_SLICE_NONE, kl_slice_str(a->id)), t->user);
     kl_buf_deinit(&record);
@@ -166,7 +168,7 @@ void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SEC
     SHA256((const unsigned char *)ret_secret, KL_AGENT_SECRET_BYTES, t->hash);
 }
 
-/* ---- whether one holds ---- */
+/* ---- validation ---- */
 
 static enum kl_rc fail_invalid(struct kl_err *err) {
     return kl_fail(err, KL_E_INVALID_CREDENTIALS,
@@ -188,7 +190,8 @@ static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t
                : rc;
 }
 
-/* Those of the user in person, and "token_id", by which a policy can tell an agent. */
+/* Builds the agent's claims: those of its user with the role user, plus "token_id", by which a policy can recognize an
+ * agent. */
 static enum kl_rc make_claims(
     struct kl_user u, const struct kl_agent *a, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
     struct kl_slice own;
@@ -234,14 +237,15 @@ enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, str
     return rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc;
 }
 
-/* ---- many ---- */
+/* ---- iterating over tokens ---- */
 
 static int64_t last_use_us(const struct kl_map *in_use, const struct kl_agent_token *t) {
     int64_t used_s = (int64_t)(intptr_t)kl_map_get(in_use, kl_slice_str(t->agent.id));
     return used_s > 0 ? KL_MAX(KL_MAX(used_s * KL_US_PER_SEC, t->created_us), t->used_us) : t->used_us;
 }
 
-/* A token that a change of its user has ended counts as expired since the user's last change. */
+/* If a change to the user has invalidated the token, sets the token's expires_us to the time of the user's last change,
+ * unless the token had expired earlier. */
 static enum kl_rc note_end(struct kl_store *s, struct kl_batch *b, struct kl_agent_token *t, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_user u;
@@ -296,7 +300,7 @@ enum kl_rc kl_agent_tokens_forget(struct kl_batch *b, struct kl_slice user, stru
     return rc;
 }
 
-/* ---- the sweep ---- */
+/* ---- sweep ---- */
 
 enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
     struct kl_slice record, int64_t *ret_used_us, struct kl_err *err) {

@@ -1,5 +1,6 @@
-/* Who may do what: users, passwords, tokens, role decisions. A library without threads or sockets: user changes are
- * put into a batch that the metadata shard's writer commits; reads go to the store. */
+/* Authentication and authorization: users, passwords, tokens and role checks. The library has no threads or sockets of
+ * its own. Changes to users are added to a batch that the metadata shard's writer thread commits; reads go to the
+ * store. */
 #ifndef KL_AUTH_H
 #define KL_AUTH_H
 
@@ -11,150 +12,179 @@ enum kl_role {
     KL_ROLE_SERVICE,
     KL_ROLE_DBA,
     KL_ROLE_SYSTEM
-};                                        /* weakest first; on disk */
-const char *kl_role_name(enum kl_role r); /* "dba" */
-/* With SQL's aliases (admin, developer, viewer ...). */
+}; /* ordered from least to most privileged; the values are stored on disk */
+/* Returns the role's lowercase name, such as "dba", as a static string. */
+const char *kl_role_name(enum kl_role r);
+/* Parses a role name, ignoring case and accepting the SQL aliases (admin, developer, viewer and others). Returns false
+ * for an unknown name and for "anonymous". */
 bool kl_role_parse(struct kl_slice s, enum kl_role *ret);
+/* Returns true for the administrator roles, dba and system. */
 static inline bool kl_role_is_admin(enum kl_role r) { return r >= KL_ROLE_DBA; }
 
-/* The ids that sequences have given to a client last, for currval() and lastval(). The newest comes first. */
+/* The values that sequences most recently generated for a client, newest first, for currval() and lastval(). */
 struct kl_last_ids {
     struct kl_last_id {
-        uint32_t table, column; /* table 0: none */
+        uint32_t table, column; /* the sequence's table and column; a table of 0 marks an unused entry */
         int64_t value;
     } of[16];
 };
 
-/* A connection that speaks PostgreSQL's protocol. It outlives its requests, and changes only between them. */
+/* State of a PostgreSQL protocol connection. It outlives the connection's requests and changes only between them. */
 struct kl_connection {
-    int32_t id;                   /* what pg_backend_pid() gives */
-    struct kl_slice database;     /* the name that the client asked for */
-    struct kl_settings *settings; /* sql/settings/settings.h; its statements may change them */
-    _Atomic uint64_t temporary;   /* the engine's: number of the namespace of its temporary tables; 0: none */
-    struct kl_last_ids last_ids;  /* the engine's: the request under way writes it */
+    int32_t id;               /* the value that pg_backend_pid() returns */
+    struct kl_slice database; /* database name that the client requested */
+    /* session settings (sql/settings/settings.h), which the connection's statements may change */
+    struct kl_settings *settings;
+    /* number of the namespace for the connection's temporary tables, or 0 if it has none; set by the engine */
+    _Atomic uint64_t temporary;
+    struct kl_last_ids last_ids; /* latest sequence values; written by the engine during the current request */
 };
 
-/* What the token of an agent allows. Bits, on disk. */
+/* Permissions of an agent token. These bit values are stored on disk. */
 enum kl_agent_scope {
-    KL_AGENT_READ = 1,         /* what its user may read */
-    KL_AGENT_WRITE = 2,        /* its user's own partitions */
-    KL_AGENT_WRITE_SHARED = 4, /* what others can read too */
-    KL_AGENT_DEFINE = 8,       /* tables, indexes and views, as far as its user may */
-    KL_AGENT_TOPIC = 16,       /* publishing and consuming, as far as its user may */
+    KL_AGENT_READ = 1,         /* read all data that the token's user may read */
+    KL_AGENT_WRITE = 2,        /* write to the user's own partitions */
+    KL_AGENT_WRITE_SHARED = 4, /* write to tables that other users can read too */
+    KL_AGENT_DEFINE = 8,       /* define tables, indexes and views, if the user may */
+    KL_AGENT_TOPIC = 16,       /* publish to and consume from topics, if the user may */
 };
-#define KL_AGENT_ID_BYTES 16 /* hex digits */
-#define KL_AGENT_NAME_MAX 64 /* bytes */
-/* The token by which a program works for one user (agent.h). */
+#define KL_AGENT_ID_BYTES 16 /* length of a token id in hex digits */
+#define KL_AGENT_NAME_MAX 64 /* maximum length of a token name in bytes */
+/* An agent token, with which a program acts for one user (see agent.h). */
 struct kl_agent {
     char id[KL_AGENT_ID_BYTES + 1];
     char name[KL_AGENT_NAME_MAX + 1];
-    unsigned scopes;                /* enum kl_agent_scope */
-    uint64_t max_reads, max_writes; /* rows an hour; 0: no limit */
-    int64_t expires_us;             /* 0: never */
-    enum kl_role user_role;         /* counts for KL_AGENT_DEFINE and KL_AGENT_TOPIC alone */
-    bool acts_for_all;              /* kl_user_acts_for_all of its user; counts where user_role does */
+    unsigned scopes;                /* bit mask of enum kl_agent_scope */
+    uint64_t max_reads, max_writes; /* limits in rows per hour; 0 means no limit */
+    int64_t expires_us;             /* expiration time; 0 means that the token never expires */
+    enum kl_role user_role;         /* role of the token's user; used only for KL_AGENT_DEFINE and KL_AGENT_TOPIC */
+    bool acts_for_all; /* result of kl_user_acts_for_all for the token's user; used together with user_role */
 };
-#define KL_REASON_MAX 500 /* bytes of kl_session.reason */
+#define KL_REASON_MAX 500 /* maximum length of kl_session.reason in bytes */
 
-/* The caller of a statement. Slices are borrowed for the life of the request. */
+/* Identifies the caller of a statement. The slices are borrowed and stay valid until the request ends. */
 struct kl_session {
-    struct kl_slice user;  /* effective: of EXECUTE AS USER inside it */
-    enum kl_role role;     /* effective */
-    struct kl_slice actor; /* who authenticated */
+    struct kl_slice user;  /* effective user; inside EXECUTE AS USER, the target user */
+    enum kl_role role;     /* role of the effective user */
+    struct kl_slice actor; /* the user who authenticated */
     enum kl_role actor_role;
-    struct kl_slice ns; /* default namespace of unqualified names */
+    struct kl_slice ns; /* default namespace for unqualified names */
     struct kl_slice request_id, client_ip;
-    struct kl_slice claims; /* of `user`, as a JSON object: what auth.jwt() gives. Empty: none are known */
-    bool acts_for_all;      /* a service account that is known not to be bound to names */
-    const struct kl_connection *connection; /* NULL: over HTTP or a WebSocket */
-    bool in_view;                           /* names are those of a view's text, which never mean temporary tables */
-    struct kl_sequence_calls *sequences;    /* of the request that the statement is part of; NULL: of none */
-    const struct kl_agent *agent;           /* NULL: the user asks in person. Else both roles are KL_ROLE_USER */
-    struct kl_slice reason;                 /* why it writes, for system.changes; empty: not said */
-    struct kl_allowance *allowance;         /* counts the rows that an agent's call writes; NULL: nothing does */
+    /* the effective user's claims as a JSON object, which auth.jwt() returns; empty if unknown */
+    struct kl_slice claims;
+    bool acts_for_all; /* true for a service account that is known not to be restricted to certain users */
+    const struct kl_connection *connection; /* the PostgreSQL connection, or NULL for HTTP and WebSocket requests */
+    bool in_view; /* true while resolving names in a view's definition, which never refer to temporary tables */
+    /* sequence calls of the request that contains the statement; NULL outside a request */
+    struct kl_sequence_calls *sequences;
+    /* the agent token, or NULL if the user calls directly; with an agent, both roles are KL_ROLE_USER */
+    const struct kl_agent *agent;
+    struct kl_slice reason;         /* the caller's stated reason for writing, shown in system.changes; may be empty */
+    struct kl_allowance *allowance; /* counts the rows that an agent's call writes; NULL if they are not counted */
 };
 
+/* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a
+ * view. */
 static inline uint64_t kl_session_temporary(const struct kl_session *s) {
     return s->connection != NULL && !s->in_view ? s->connection->temporary : 0;
 }
 
 /* ---- users ---- */
-#define KL_EMAIL_MAX 254 /* bytes */
+#define KL_EMAIL_MAX 254 /* maximum length of an email address in bytes */
 enum kl_auth_type { KL_AUTH_PASSWORD = 1, KL_AUTH_OAUTH = 2, KL_AUTH_INTERNAL = 3, KL_AUTH_ANONYMOUS = 4 };
 struct kl_user {
     struct kl_slice id;
     enum kl_role role;
     enum kl_auth_type auth_type;
-    struct kl_slice password_hash; /* "$2b$...", perhaps with a SCRAM verifier; empty: cannot log in with a password */
-    struct kl_slice email;         /* empty: none */
-    struct kl_slice auth_data;     /* JSON, empty: none */
-    struct kl_slice storage_id;    /* where archived rows of tables with USE_USER_STORAGE go; empty: to the table's */
-    struct kl_slice acts_for;      /* as whom a service account may act: a name, % is any text; empty: as every user */
-    int64_t last_login_us, created_us, updated_us, deleted_us; /* 0: never */
-    uint32_t token_epoch;                                      /* raised when every token of the user must die */
-    bool create_role; /* CREATEROLE: a service account may create and drop those in acts_for that have the role user */
-    bool signed_up;   /* created by a sign-up or as an anonymous user, in format 4 or later: it has a default quota */
+    /* bcrypt hash ("$2b$..."), optionally followed by a SCRAM verifier; empty if password login is not possible */
+    struct kl_slice password_hash;
+    struct kl_slice email;     /* email address; empty if the user has none */
+    struct kl_slice auth_data; /* JSON data for the authentication type; may be empty */
+    /* storage for the user's archived rows in tables with USE_USER_STORAGE; if empty, the table's storage is used */
+    struct kl_slice storage_id;
+    /* pattern of the user ids that a service account may act as, where % matches any string; empty means all users */
+    struct kl_slice acts_for;
+    int64_t last_login_us, created_us, updated_us, deleted_us; /* times of these events; 0 means never */
+    uint32_t token_epoch;                                      /* incremented to invalidate all of the user's tokens */
+    /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
+    bool create_role;
+    /* created by a sign-up or as an anonymous user, in format 4 or later; such accounts have a default quota */
+    bool signed_up;
     bool has_storage_limit; /* an administrator has set storage_limit, which replaces the default */
-    uint64_t storage_limit; /* bytes; 0: no limit */
+    uint64_t storage_limit; /* storage quota in bytes; 0 means no limit */
 };
 
-enum kl_rc kl_user_id_check(
-    struct kl_slice id, struct kl_err *err); /* 1..128 bytes, valid UTF-8, no "..", / \ NUL or control */
-/* KL_E_NOT_FOUND. Deleted users are found (deleted_us != 0). Slices from `arena`. */
+/* Validates a user id: 1 to 128 bytes of valid UTF-8, without "..", slashes, backslashes, NUL or other control
+ * characters. Returns KL_E_INVALID_INPUT otherwise. */
+enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err);
+/* Reads a user's record from the store, allocating its strings in `arena`. Dropped users are returned too, with a
+ * nonzero deleted_us. Returns KL_E_NOT_FOUND if there is no record. */
 enum kl_rc kl_user_get(
     struct kl_store *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
+/* Reads a user's record like kl_user_get, but through the batch, so that uncommitted changes are visible. */
 enum kl_rc kl_user_get_in_batch(
     struct kl_batch *b, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
-/* The record alone. What may change the address, the type or whether it is dropped calls kl_user_change. */
+/* Adds the user's record to the batch without updating the email index. Use kl_user_change instead if the address, the
+ * authentication type or the dropped state may have changed. */
 void kl_user_put(struct kl_batch *b, const struct kl_user *u);
-/* A record of the meta family; what comes back borrows from both. KL_E_CORRUPT. */
+/* Decodes a user record of the meta column family. The strings in *ret point into `id` and `record`. Returns
+ * KL_E_CORRUPT if the record is malformed. */
 enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice record, struct kl_user *ret, struct kl_err *err);
-void kl_user_remove(struct kl_batch *b, struct kl_slice id); /* the record; a dropped user keeps it */
-/* In id order; stops at the first code that is not KL_OK, which is returned. */
+/* Deletes the user's record, in the batch. Merely dropping a user keeps the record. */
+void kl_user_remove(struct kl_batch *b, struct kl_slice id);
+/* Calls `visit` for each user in id order. Stops at the first result other than KL_OK and returns it. */
 enum kl_rc kl_user_each(
     struct kl_store *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err);
 
-/* ---- e-mail addresses ---- (email.c) Where a function takes a store and a batch, it reads through the batch, or from
- * the store when that is NULL. */
-/* Whether mail can be sent there: name@domain in ASCII, without anything that means something in a header. */
+/* ---- email addresses (email.c) ----
+ * A function that takes both a store and a batch reads through the batch, or from the store if the batch is NULL. */
+/* Validates an email address: it must have the form name@domain, in ASCII, without characters that are special in a
+ * mail header. Returns KL_E_INVALID_INPUT otherwise. */
 enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err);
-struct kl_slice kl_email_lower(struct kl_slice email, struct kl_arena *arena); /* ptr NULL: the arena is full */
-/* Returns true if an identity provider's token, issued at that time, should change the account's address to `email`.
- * A token that was issued before the account's last change does not. */
+/* Returns a lowercase copy of the address in the arena. The result's ptr is NULL if the arena is full. */
+struct kl_slice kl_email_lower(struct kl_slice email, struct kl_arena *arena);
+/* Returns true if an identity provider's token, issued at issued_us, should change the account's address to `email`. A
+ * token issued before the account's last change never changes the address. */
 bool kl_email_is_newer(const struct kl_user *u, struct kl_slice email, int64_t issued_us);
-/* Whatever its case. Finds neither dropped users nor those of other issuers. KL_E_NOT_FOUND. */
+/* Looks up an account by email address, ignoring case. Dropped users and users of external identity providers are not
+ * found. Returns KL_E_NOT_FOUND if no account matches. */
 enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_user *ret, struct kl_err *err);
-enum kl_email_conflict { /* when another account has the address */
-    KL_EMAIL_REFUSE,     /* KL_E_EXISTS, and nothing is put */
-    KL_EMAIL_TAKE_OVER,  /* the other one is not found by it any more */
+enum kl_email_conflict { /* how to proceed if another account already has the address */
+    KL_EMAIL_REFUSE,     /* return KL_E_EXISTS and leave the batch unchanged */
+    KL_EMAIL_TAKE_OVER,  /* point the index at this account, so that the address no longer finds the other one */
 };
-/* kl_user_put, and the index of addresses with it. */
+/* Adds the user's record to the batch like kl_user_put, and also updates the email index. `conflict` selects the
+ * behavior if another account has the address. */
 enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_email_conflict conflict,
     struct kl_arena *arena, struct kl_err *err);
-/* Makes the index where the store has none. ret_n: entries that were put. */
+/* Builds the email index in the batch if the store has no index entries. Sets *ret_n to the number of entries added. */
 enum kl_rc kl_emails_fill(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
 
-/* ---- tokens that are sent by mail ---- (mail_token.c) */
-#define KL_MAIL_PAUSE_S 60 /* between two for the same address, purpose and account */
-enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2 }; /* on disk */
+/* ---- tokens sent by email (mail_token.c) ---- */
+#define KL_MAIL_PAUSE_S 60 /* minimum time between two emails with the same address, purpose and account */
+enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2 }; /* the values are stored on disk */
 struct kl_mail_token {
     enum kl_mail_purpose purpose;
     struct kl_slice email;
-    struct kl_slice user;          /* empty: no mail was sent, and the token opens nothing */
-    struct kl_slice password_hash; /* CONFIRM: of the sign-up; empty if it had no password */
-    bool user_exists;              /* CONFIRM: an anonymous one; else it is made then */
-    uint32_t token_epoch;          /* RESET: of the user */
+    struct kl_slice user;          /* the account's id; if empty, no email was sent and the token is never accepted */
+    struct kl_slice password_hash; /* CONFIRM: hash of the password given at sign-up; empty if there was none */
+    /* CONFIRM: true if `user` is an existing anonymous account; otherwise the confirmation creates the account */
+    bool user_exists;
+    uint32_t token_epoch; /* RESET: the user's token_epoch when the token was created */
     int64_t sent_us, expires_us;
-    unsigned char secret_hash[32]; /* set by kl_mail_token_check, for kl_mail_token_remove */
-    bool is_old_format;            /* also set by kl_mail_token_check */
+    /* SHA-256 of the token's secret; set by kl_mail_token_check for use by kl_mail_token_remove */
+    unsigned char secret_hash[32];
+    bool is_old_format; /* true if the record uses the key layout from before format 4; set by kl_mail_token_check */
 };
-/* Stores a new token and appends its text; earlier tokens stay valid. Returns KL_E_RATE_LIMIT if no mail may be
- * sent: if an equivalent token was stored less than KL_MAIL_PAUSE_S ago, or if too many anonymous users have signed up
- * with the address in that period. In the second case kl_mail_token_requested still finds the request. */
+/* Adds a new token to the batch and appends the token string to `out`. Earlier tokens stay valid. Returns
+ * KL_E_RATE_LIMIT if no email may be sent, either because an equivalent token was stored less than KL_MAIL_PAUSE_S ago,
+ * or because too many anonymous users have signed up with the address in that period. In the second case,
+ * kl_mail_token_requested still finds the request. */
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
-/* Fills t, whose purpose is given. KL_E_NOT_FOUND, without a text: the token is wrong, used or expired. */
+/* Verifies a token for the purpose that the caller has set in `t`, and sets the other fields of `t`, with strings in
+ * the arena. Returns KL_E_NOT_FOUND, without setting a message, if the token is wrong, used or expired. */
 enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
     struct kl_mail_token *t, struct kl_err *err);
 /* Returns KL_OK if a token with the purpose, address and existing user of `t` is pending, or else KL_E_NOT_FOUND. */
@@ -166,9 +196,10 @@ void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t);
 enum kl_rc kl_mail_tokens_sweep(
     struct kl_store *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err);
 
-/* ---- claims ---- (claims.c) */
-#define KL_CLAIMS_MAX 8192 /* bytes of kl_session.claims */
-/* Those of a session of this user that has no token of another issuer; from the arena. */
+/* ---- claims (claims.c) ---- */
+#define KL_CLAIMS_MAX 8192 /* maximum size of kl_session.claims in bytes */
+/* Builds the claims of a session from the user's record alone, as a JSON object in the arena. Used for sessions that
+ * have no token from another issuer. */
 enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
 struct kl_token_claims;
 /* Builds the claims of a session that logged in with this token, in the arena. The claims of a trusted issuer take
@@ -179,168 +210,220 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
 bool kl_claims_are_foreign(struct kl_slice claims);
 /* Returns false if the claim `email_verified` is present and is not true. */
 bool kl_claims_email_is_verified(struct kl_slice claims);
-/* Whether two differ at most in what is new in every token: exp, iat, nbf and jti. */
+/* Returns true if two sets of claims are equal apart from exp, iat, nbf and jti, which differ in every token. */
 bool kl_claims_same(struct kl_slice a, struct kl_slice b);
 
-/* ---- passwords ---- (slow by design: never on a loop) */
+/* ---- passwords (hashing is deliberately slow, so never do it on an event loop) ---- */
 struct kl_password_policy {
-    unsigned min_len, max_len; /* bytes; bcrypt reads at most 72 */
-    bool complexity;           /* upper, lower, digit and special */
-    int bcrypt_cost;           /* 4..16 */
-    bool takes_short;          /* CREATE and ALTER USER take a shorter one, with a notice */
+    unsigned min_len, max_len; /* length limits in bytes; bcrypt reads at most 72 */
+    bool complexity;           /* require an uppercase letter, a lowercase letter, a digit and a special character */
+    int bcrypt_cost;           /* bcrypt work factor, from 4 to 16 */
+    bool takes_short;          /* CREATE USER and ALTER USER accept a password below min_len, with a notice */
 };
+/* Checks a new password against the policy and the list of common passwords. Returns KL_E_INVALID_INPUT, with the
+ * reason, if the password is not acceptable. */
 enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice password, struct kl_err *err);
-#define KL_PASSWORD_HASH_MAX 192 /* bytes, with its NUL */
+#define KL_PASSWORD_HASH_MAX 192 /* buffer size for a password hash, including the terminating NUL */
+/* Hashes a password with bcrypt and a random salt, adds a SCRAM verifier, and writes the result to `ret` as a C string.
+ * Returns KL_E_INVALID_INPUT if the cost is out of range, or if the password exceeds 72 bytes or contains a NUL. */
 enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASSWORD_HASH_MAX], struct kl_err *err);
-/* Constant time in the comparison; false for an empty or malformed hash after the same work as a real one. */
+/* Returns true if the password matches the hash, comparing in constant time. For an empty or malformed hash, runs
+ * bcrypt with cost_if_no_hash and then returns false, so that timing does not reveal whether the account has a
+ * password. */
 bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost_if_no_hash);
 
-/* ---- SCRAM-SHA-256 ---- (scram.c; any thread) */
+/* ---- SCRAM-SHA-256 (scram.c; any thread) ---- */
 #define KL_SCRAM_ITERATIONS 4096
 struct kl_scram {
     uint8_t salt[16], stored_key[32], server_key[32];
 };
-/* Appends a verifier to a bcrypt hash that has none; kl_password_hash does so itself. Takes some milliseconds. */
+/* Appends a SCRAM verifier to a bcrypt hash that has none. kl_password_hash already calls this function. Takes a few
+ * milliseconds. */
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]);
-bool kl_scram_of(struct kl_slice hash, struct kl_scram *ret); /* false: it has none */
-/* Returns true if the hash of this password has a verifier that was computed without SASLprep, and differs for that
- * reason. Takes some milliseconds. */
+/* Extracts the SCRAM verifier from a stored password hash. Returns false if the hash has none. */
+bool kl_scram_of(struct kl_slice hash, struct kl_scram *ret);
+/* Returns true if the hash has a SCRAM verifier that was computed without SASLprep and therefore differs from the
+ * verifier that this password yields now. Takes a few milliseconds. */
 bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password);
-/* One that no password opens. Its salt is the same for a name at all times and servers, as that of a real one is. */
 struct kl_tokens;
+/* Creates a mock verifier that no password matches. Like a real salt, its salt is the same for a user name at all times
+ * and on all nodes, so it does not reveal whether the user exists. */
 void kl_scram_mock(struct kl_tokens *t, struct kl_slice user, struct kl_scram *ret);
-/* exchange: the AuthMessage of RFC 5802. The signature proves the server to the client. */
+/* Returns true if the client's proof matches the verifier. `exchange` is the AuthMessage of RFC 5802. Writes the server
+ * signature, which authenticates the server to the client, to ret_signature. */
 bool kl_scram_verify(
     const struct kl_scram *v, struct kl_slice exchange, const uint8_t proof[32], uint8_t ret_signature[32]);
 
-/* ---- wrong passwords ---- (guesses.c; any thread) address: of whom limits are for, or empty for who has logged in;
- * account: as it was given */
+/* ---- throttling of failed logins (throttle.c; any thread) ----
+ * `address` is the client address to which the limits apply, or empty for a caller who is already logged in. `account`
+ * is the account name as the client sent it. */
 struct kl_guesses;
+/* Creates an empty throttle. The caller frees it with kl_throttle_free. */
 struct kl_guesses *kl_guesses_new(void);
-void kl_guesses_free(struct kl_guesses *g); /* accepts NULL */
-/* Seconds until another password is looked at, 0: now. */
+/* Frees the throttle. Accepts NULL. */
+void kl_guesses_free(struct kl_guesses *g);
+/* Returns the number of seconds until this address may try another password for the account, or 0 if it may do so
+ * now. */
 unsigned kl_guesses_wait(struct kl_guesses *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
+/* Records a wrong password, both for the account at this address and for the address as a whole. */
 void kl_guesses_wrong(struct kl_guesses *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
+/* Records a successful login, which clears the account's failures at this address and marks the pair as known. */
 void kl_guesses_right(struct kl_guesses *g, struct kl_slice address, struct kl_slice account);
-uint64_t kl_guesses_address(
-    const struct kl_guesses *g, struct kl_slice address); /* a number for it, until the process ends */
-/* The account was logged in to from there since the start. */
+/* Returns a nonzero hash of the address, which is stable until the process exits. */
+uint64_t kl_guesses_address(const struct kl_guesses *g, struct kl_slice address);
+/* Returns true if the throttle remembers a successful login to the account from this address since the server
+ * started. */
 bool kl_guesses_known(struct kl_guesses *g, struct kl_slice address, struct kl_slice account);
 
-/* ---- codes for one login within a minute ---- (login_code.c; any thread) */
-#define KL_LOGIN_CODE_BYTES 32 /* hex digits */
+/* ---- single-use login codes, valid for one minute (login_code.c; any thread) ---- */
+#define KL_LOGIN_CODE_BYTES 32 /* length of a code in hex digits */
 #define KL_LOGIN_CODE_S 60
 struct kl_login_codes;
+/* Creates an empty set of login codes. The caller frees it with kl_login_codes_free. */
 struct kl_login_codes *kl_login_codes_new(void);
-void kl_login_codes_free(struct kl_login_codes *c); /* accepts NULL */
+/* Wipes and frees the set of login codes. Accepts NULL. */
+void kl_login_codes_free(struct kl_login_codes *c);
+/* Generates a code and writes it to `ret` as a C string. If the set is full, the new code replaces the oldest one. */
 void kl_login_code_make(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LOGIN_CODE_BYTES + 1]);
-/* True once for each code. */
+/* Consumes a login code. Returns false if the code is unknown, expired or already used. */
 bool kl_login_code_use(struct kl_login_codes *c, struct kl_slice code, int64_t now_ns);
 
 /* ---- tokens: JWT, HS256 ---- */
 enum kl_token_kind { KL_TOKEN_ACCESS, KL_TOKEN_REFRESH };
 struct kl_token_claims {
-    struct kl_slice subject, email; /* from the arena */
-    struct kl_slice issuer_claims;  /* the JSON of a token from one of trusted_issuers, from the arena; else empty */
+    struct kl_slice subject, email; /* user id and email address, allocated in the arena */
+    /* all claims as JSON, in the arena, if the token comes from one of trusted_issuers; otherwise empty */
+    struct kl_slice issuer_claims;
     enum kl_role role;
     enum kl_token_kind kind;
-    char id[33];      /* jti, 32 hex digits */
-    char session[33]; /* sid, the same: a login and all that was refreshed from it */
-    uint32_t epoch;   /* token_epoch of the user when it was issued */
+    char id[33]; /* token id (the jti claim), as 32 hex digits */
+    /* session id (the sid claim), as 32 hex digits; shared by a login's tokens and all tokens refreshed from them */
+    char session[33];
+    uint32_t epoch; /* the user's token_epoch when the token was issued */
     int64_t issued_s, expires_s;
 };
-/* Puts root and a signing secret into the batch, as far as they are missing: every data directory begins with them. */
+/* Adds the root user and a generated signing secret to the batch, unless they exist already. Every data directory
+ * starts with both. */
 enum kl_rc kl_auth_init_store(struct kl_batch *b, struct kl_err *err);
-struct kl_tokens; /* the signing key and the revocation list; any thread */
+struct kl_tokens; /* holds the signing key and the revocation list; may be used from any thread */
 struct kl_tokens_options {
-    struct kl_slice secret;          /* empty: the generated one */
-    struct kl_slice previous_secret; /* what it signed is accepted until it expires; empty: none */
-    struct kl_slice trusted_issuers; /* comma list; "kalamdb" always */
-    uint32_t access_hours;           /* refresh tokens live 7 times as long */
+    struct kl_slice secret; /* signing secret; if empty, the generated secret in the store is used */
+    /* tokens signed with this earlier secret are accepted until they expire; may be empty */
+    struct kl_slice previous_secret;
+    struct kl_slice trusted_issuers; /* comma-separated list of accepted issuers; "kalamdb" is always accepted */
+    uint32_t access_hours;           /* lifetime of access tokens; refresh tokens last 7 times as long */
 };
+/* Creates the token state, loading the revocation list and, unless one is configured, the signing secret from the
+ * store. The caller frees *ret with kl_tokens_free. Returns KL_E_INVALID_INPUT unless the lifetime is between 1 hour
+ * and 10 years. */
 enum kl_rc kl_tokens_new(
     struct kl_store *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err);
+/* Frees the token state. Accepts NULL. */
 void kl_tokens_free(struct kl_tokens *t);
-/* A key of 32 bytes for another use of the same secret; and one of the previous secret, or the first again. */
+/* Derives a 32-byte key for the purpose named by `use` from the signing secret. ret_previous receives the key derived
+ * from the previous secret, or the same key if there is no previous secret. */
 void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]);
-void kl_token_id_new(char ret[33]); /* for a token or session */
-/* Fills id, issued_s, expires_s of `claims`, and a new session when there is none; appends the compact JWT. */
+/* Generates a random id for a token or session, as a C string of 32 hex digits. */
+void kl_token_id_new(char ret[33]);
+/* Issues a token and appends it to `out` as a compact JWT. Sets id, issued_s and expires_s in `claims`, and starts a
+ * new session if `claims` has none. Returns KL_E_INTERNAL if the token cannot be built or signed. */
 enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, struct kl_buf *out);
-/* The same for what a refresh token that was used at `used_s` is exchanged for: done again, it is the same token. */
+/* Issues a token like kl_tokens_issue, in exchange for the refresh token `used`, which was first used at `used_s`. The
+ * result is deterministic, so repeating the exchange produces the same token. */
 enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims *used, int64_t used_s,
     struct kl_token_claims *claims, struct kl_buf *out);
-/* Uses a refresh token. It works once, and again for a minute, with the time of the first use; after that its
- * session ends with KL_E_INVALID_CREDENTIALS, which is in the batch too. */
+/* Marks a refresh token as used and sets *ret_used_s to the time of its first use. The token may be used again within a
+ * minute of that time. A later use revokes its session in the batch and returns KL_E_INVALID_CREDENTIALS. */
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,
     int64_t *ret_used_s, struct kl_err *err);
-/* Signature, times (60 s leeway), issuer, revocation. KL_E_INVALID_CREDENTIALS or KL_E_TOKEN_EXPIRED. Not the user's
- * state. */
+/* Verifies a JWT's signature, issuer, timestamps (with 60 seconds of leeway) and revocation status, and returns its
+ * claims. Does not check the user's record. Returns KL_E_INVALID_CREDENTIALS or KL_E_TOKEN_EXPIRED on failure. */
 enum kl_rc kl_tokens_verify(
     struct kl_tokens *t, struct kl_slice jwt, struct kl_arena *arena, struct kl_token_claims *ret, struct kl_err *err);
-/* Ends the token's session: all its tokens. Puts that into the batch; counts at once in memory. Entries past their
- * expiry are dropped. */
+/* Revokes the token's session, and with it all tokens of that session. The revocation is added to the batch and takes
+ * effect in memory immediately. Also purges expired entries from the revocation list. */
 void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims);
-/* Rises with each revocation and each kl_tokens_touch (call it when a user changed): what was cached before is
- * stale. */
+/* Returns a counter that every revocation and every call of kl_tokens_touch increments. Authentication results that
+ * were cached under an earlier value are stale. */
 uint64_t kl_tokens_generation(const struct kl_tokens *t);
-/* Another server has written this record of the meta family, of a revoked token or a secret: it counts here too. value:
- * ptr NULL: it was removed. On the metadata writer. */
+/* Updates the in-memory state from a revocation record or signing secret that another node has written to the meta
+ * column family. value.ptr is NULL if the record was deleted. Runs on the metadata writer thread. */
 enum kl_rc kl_tokens_follow(struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err);
+/* Increments the counter that kl_tokens_generation returns, which invalidates cached authentication results. Call it
+ * after changing a user. */
 void kl_tokens_touch(struct kl_tokens *t);
-/* verify + the user exists, is not deleted, has the same role and epoch; kind must match. The whole check of a
- * request. */
+/* Authenticates a request by its JWT. In addition to the checks of kl_tokens_verify, the token must be of the given
+ * kind, and its user must exist, not be dropped, and still have the token's role and epoch. Returns the claims and the
+ * user's record, with strings in the arena. */
 enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slice jwt, enum kl_token_kind kind,
     struct kl_arena *arena, struct kl_token_claims *ret_claims, struct kl_user *ret_user, struct kl_err *err);
 
-/* What a connection that stays open keeps of its token: enough to tell later whether it still holds. */
+/* The part of a token that a long-lived connection keeps, so that it can check later whether the token is still
+ * valid. */
 struct kl_grant {
     uint8_t session[16];
     uint32_t epoch;
-    uint8_t role;      /* enum kl_role */
-    bool acts_for_all; /* as in kl_session; whoever has read the account sets it */
+    uint8_t role;      /* an enum kl_role value */
+    bool acts_for_all; /* see kl_session.acts_for_all; set by the caller that has read the account */
 };
+/* Returns the grant for a token's claims, with acts_for_all set to false. */
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims);
 enum kl_grant_state {
     KL_GRANT_HOLDS,
-    KL_GRANT_STALE, /* the user's role or password was changed: a new token is needed */
-    KL_GRANT_ENDED, /* the token was revoked, or the user is gone, or cannot be read */
+    KL_GRANT_STALE, /* the user's role or password has changed, so a new token is needed */
+    KL_GRANT_ENDED, /* the token was revoked, or the user was dropped or cannot be read */
 };
+/* Returns whether the grant is still valid, according to the revocation list and the user's record in the store. */
 enum kl_grant_state kl_grant_check(
     struct kl_tokens *t, struct kl_store *s, struct kl_slice user, const struct kl_grant *g);
 
-/* ---- logins that have not ended ---- (login.c) */
+/* ---- active login sessions (login.c) ---- */
 struct kl_login {
     struct kl_slice user;
-    struct kl_grant grant; /* its session */
+    struct kl_grant grant; /* identifies the session, with the role and epoch of its tokens */
     int64_t opened_us, used_us, expires_us;
-    struct kl_slice address, agent; /* where it was refreshed last; empty: not known */
+    struct kl_slice address, agent; /* client address and user agent of the latest login or refresh; empty if unknown */
 };
-/* After a login or refresh. Of a session that is known opened_us stays; expires_us is worked out. */
+/* Adds a session's record to the batch after a login or refresh. Keeps opened_us if the session already has a record,
+ * and computes expires_us from used_us. */
 enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl_login *now, struct kl_err *err);
-/* A request came with the session's token. Any thread; once a minute is enough. */
+/* Records in memory that a request has used the session. May be called from any thread; one call per minute is
+ * enough. */
 void kl_login_used(struct kl_tokens *t, const struct kl_grant *g);
-/* At a server that does not sweep: appends the sessions that were used since the last call, and forgets old ones. */
+/* Appends the ids of the sessions used since the previous call to `out`, and drops old entries from memory. Called on
+ * followers, which do not run the sweep themselves. */
 void kl_logins_put_used(struct kl_tokens *t, struct kl_buf *out);
-void kl_logins_take_used(struct kl_tokens *t, struct kl_slice used); /* of that, at the one that does */
-/* Of a user, or (empty) of all; texts are borrowed for the call. Stops at the first code that is not KL_OK. */
+/* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, which runs the
+ * sweep. */
+void kl_logins_take_used(struct kl_tokens *t, struct kl_slice used);
+/* Calls `visit` for each active session of `user`, or of all users if `user` is empty. The strings are valid only
+ * during the callback. Stops at the first result other than KL_OK and returns it. */
 enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     enum kl_rc (*visit)(void *ctx, const struct kl_login *l), void *ctx, struct kl_err *err);
-/* Removes what has ended and writes down when the others were used: `commit` has the metadata writer call
- * kl_logins_change with what it is given. */
+/* Callback that commits a set of changes from kl_logins_sweep. It must have the metadata writer thread pass `changes`
+ * to kl_logins_apply_changes. */
 typedef enum kl_rc kl_logins_commit(void *ctx, struct kl_slice changes, struct kl_err *err);
+/* Deletes the records of ended sessions and agent tokens, and stores the time of last use in the other records. Passes
+ * the changes to `commit` in chunks, and returns the first error. */
 enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err);
+/* Applies a chunk of changes from kl_logins_sweep to the batch. Runs on the metadata writer thread. */
 void kl_logins_change(struct kl_batch *b, struct kl_slice changes);
-/* All of a user who is erased. */
+/* Deletes all session records of a user who is being erased, in the batch. */
 enum kl_rc kl_logins_forget(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 
-/* The local root token: a file readable by the server's own OS user only. $XDG_RUNTIME_DIR/kalamdb/<port>.token, else
- * ~/.kalam/run/<port>.token; mode 0600; written at start, removed at exit. It is a bearer secret (not a JWT), 64 hex
- * digits. */
+/* Appends the path of the local root token file to `out`, creating its directory if create_dir is true. The path is
+ * $XDG_RUNTIME_DIR/kalamdb/<port>.token, or else ~/.kalam/run/<port>.token. Returns KL_E_IO if neither can be used.
+ *
+ * The token is a bearer secret of 64 hex digits, not a JWT. The file has mode 0600, so that only the server's OS user
+ * can read it. It is written at startup and removed at exit. */
 enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool make_folder, struct kl_err *err);
+/* Generates a new root token, writes it to the token file, and copies it to ret_token as a C string. Returns KL_E_IO if
+ * the file cannot be written. */
 enum kl_rc kl_root_token_write(int port, char ret_token[65], struct kl_err *err);
+/* Removes the root token file for this port, ignoring errors. */
 void kl_root_token_remove(int port);
 
-/* ---- role decisions: deny by default ---- */
+/* ---- role checks: deny by default ---- */
 enum kl_action {
     KL_MAY_NAMESPACE_DDL,
     KL_MAY_STORAGE_DDL,
@@ -360,44 +443,69 @@ enum kl_action {
     KL_MAY_SHOW_TOPICS,
     KL_MAY_KILL_LIVE,
     KL_MAY_READ_SYSTEM,
-    KL_MAY_STORAGE_FILES, /* read_parquet(STORAGE ..), COPY .. TO STORAGE */
+    KL_MAY_STORAGE_FILES, /* access files in a storage, with read_parquet(STORAGE ...) or COPY ... TO STORAGE */
 };
-/* KL_E_PERMISSION_DENIED with the contract's sentence: Admin privileges (DBA or System role) required for <area>. */
+/* Checks that the role may perform the action. Otherwise returns KL_E_PERMISSION_DENIED, for most actions with the
+ * message that clients expect: "Admin privileges (DBA or System role) required for <area>". */
 enum kl_rc kl_auth_may(enum kl_role role, enum kl_action what, struct kl_err *err);
-/* DDL on tables is for service, dba and system (DROP and the dba level: dba and system). */
+/* Returns KL_E_PERMISSION_DENIED unless the role may create such a table. The service, dba and system roles may create
+ * tables, but a SHARED table with access level DBA requires dba or system. */
 enum kl_rc kl_auth_may_create(enum kl_role role, enum kl_table_type type, enum kl_access access, struct kl_err *err);
-/* Tables in the namespace `dba` are made by dba and system only. */
+/* Returns KL_E_PERMISSION_DENIED if the namespace is "dba" and the role is neither dba nor system. Only those roles may
+ * create tables there. */
 enum kl_rc kl_auth_may_use_namespace(enum kl_role role, struct kl_slice ns, struct kl_err *err);
+/* Returns KL_E_PERMISSION_DENIED unless the role may alter the table. Views and administrator-only tables require dba,
+ * other tables require service, and system tables cannot be altered. */
 enum kl_rc kl_auth_may_alter(enum kl_role role, const struct kl_table *t, struct kl_err *err);
+/* Returns KL_E_PERMISSION_DENIED unless the role is dba or system. System tables cannot be dropped. */
 enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct kl_err *err);
-/* Every row of the caller's partition, whatever policies say. */
+/* Returns KL_E_PERMISSION_DENIED unless the role alone allows reading every row of the caller's partition. Access
+ * granted by policies is not considered. */
 enum kl_rc kl_auth_may_read(enum kl_role role, const struct kl_table *t, struct kl_err *err);
+/* Returns KL_E_PERMISSION_DENIED unless the role alone allows writing to the table, or KL_E_UNSUPPORTED for a view.
+ * Access granted by policies is not considered. */
 enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct kl_err *err);
-/* Row-level security (policy.c). A guarded caller may name the table, and has the rows that its policies give. */
-bool kl_auth_passes_policies(const struct kl_session *s); /* of tables without FORCE ROW LEVEL SECURITY */
-/* Returns true if the caller bypasses the policies of this table. With FORCE only dba and system do. */
+/* ---- row-level security (policy.c) ---- */
+/* Returns true if the caller bypasses the policies of tables without FORCE ROW LEVEL SECURITY. */
+bool kl_auth_passes_policies(const struct kl_session *s);
+/* Returns true if the caller bypasses the policies of this table. With FORCE ROW LEVEL SECURITY, only the dba and
+ * system roles do. */
 bool kl_auth_passes_policies_of(const struct kl_session *s, const struct kl_table *t);
+/* Returns true if the table's policies filter the caller's rows. Such a caller may use the table, but has access only
+ * to the rows that the policies allow. */
 bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
-/* The role to ask kl_auth_may_read, _write and _alter with: at a table that has policies, or whose row security was
- * enabled or disabled, a service account that does not bypass its policies is a user. */
+/* Returns the role to pass to kl_auth_may_read, kl_auth_may_write and kl_auth_may_alter for this table. If the table
+ * has policies, or its row-level security was explicitly enabled or disabled, a service account that does not bypass
+ * the policies is treated as the role user. */
 enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
-bool kl_user_acts_for_all(const struct kl_user *u); /* kl_session.acts_for_all of its sessions */
-/* Returns true if policies may read the settings of this session's connection. The login decides, not SET ROLE. */
+/* Returns true for a service account that may act for every user. This is the value of kl_session.acts_for_all in the
+ * account's sessions. */
+bool kl_user_acts_for_all(const struct kl_user *u);
+/* Returns true if policies may read the settings of this session's connection. This depends on the role that logged in,
+ * not on SET ROLE. */
 bool kl_auth_trusts_settings(const struct kl_session *s);
 /* Returns true for a service account that FOR restricts to some users. Inside EXECUTE AS USER it returns false. */
 bool kl_auth_is_bound(const struct kl_session *s);
-/* Fails with KL_E_PERMISSION_DENIED for such an account. `action` names an operation that concerns all users. */
+/* Returns KL_E_PERMISSION_DENIED if the caller is a service account that FOR restricts to some users. `action` names an
+ * operation that concerns all users. */
 enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err);
-/* It may read all rows, or those that policies open. */
+/* Returns true if the caller may query the table, either all of its rows or those that its policies allow. */
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t);
-/* Returns true if listings of the catalog show this namespace to the caller. Tables follow kl_auth_may_query. */
+/* Returns true if catalog listings show this namespace to the caller. For tables, kl_auth_may_query decides
+ * visibility. */
 bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns);
+/* Returns true if the policy covers the command (a bit such as KL_POLICY_SELECT) and the caller's role. */
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);
-/* kl_user.acts_for of the caller, from the arena; empty when it is no service account. */
+/* Reads the caller's kl_user.acts_for pattern into the arena. The result is empty if the caller is not a service
+ * account. */
 enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err);
+/* Returns true if the user id matches the acts_for pattern, in which % matches any string. An empty pattern matches
+ * every user. */
 bool kl_acts_for_user(struct kl_slice acts_for, struct kl_slice user);
-/* EXECUTE AS USER: system -> anyone, dba -> dba service user, service -> user in acts_for, user -> self. */
+/* Returns KL_E_PERMISSION_DENIED unless the actor may run EXECUTE AS USER for the target. The system role may act as
+ * any account, a dba as any account up to the role dba, and a service account as the ordinary users that match
+ * acts_for. Every authenticated user may act as themselves. */
 enum kl_rc kl_auth_may_act_as(struct kl_slice actor, enum kl_role actor_role, struct kl_slice acts_for,
     struct kl_slice target, enum kl_role target_role, struct kl_err *err);
 

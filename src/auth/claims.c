@@ -1,8 +1,8 @@
-/* Claims: what a session knows of its user, as the JSON object that auth.jwt() gives.
+/* Builds a session's claims, the JSON object about its user that auth.jwt() returns.
  *
- * The claims of a local account are made from its record, not from its token, so a password and EXECUTE AS USER have
- * the same ones. Names and values are Supabase's, so that policies written for it run. A token from
- * auth.jwt_trusted_issuers adds its own claims to these. Any thread. */
+ * The claims of a local account come from its record rather than its token, so they are the same for a password login
+ * and for EXECUTE AS USER. Names and values follow Supabase, so that policies written for Supabase work unchanged. A
+ * token from auth.jwt_trusted_issuers adds its own claims. All functions may be called from any thread. */
 #include "auth/internal.h"
 #include "base/json.h"
 
@@ -30,7 +30,7 @@ bool kl_claims_email_is_verified(struct kl_slice claims) {
     return !verified.ptr || kl_json_kind(verified) == KL_JSON_TRUE || kl_json_string_is(verified, KL_S("true"));
 }
 
-/* Appends a member to an object that is still open. `name` is quoted. */
+/* Appends a member to an unterminated JSON object. `name` already includes its quotes. */
 static void put_claim(struct kl_buf *json, struct kl_slice name, struct kl_slice value) {
     kl_buf_printf(json, "%s%.*s:%.*s", json->len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
 }
@@ -45,7 +45,7 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
     struct kl_buf json;
     struct kl_json_walk w;
     struct kl_slice name, value;
-    bool takes_email = kl_claims_email_is_verified(given); /* policies treat an address as proof of identity */
+    bool takes_email = kl_claims_email_is_verified(given); /* policies treat an email address as proof of identity */
     kl_buf_init(&json, KL_CLAIMS_MAX);
     kl_buf_putc(&json, '{');
     for (bool is_object = kl_json_walk(&w, given, true); is_object && kl_json_next(&w, &name, &value);) {
@@ -54,7 +54,8 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
         }
     }
     for (bool is_object = kl_json_walk(&w, *ret, true); is_object && kl_json_next(&w, &name, &value);) {
-        struct kl_slice plain = kl_slice(name.ptr + 1, name.len - 2); /* the account's names contain no escapes */
+        /* the names of the account's claims contain no escape sequences */
+        struct kl_slice plain = kl_slice(name.ptr + 1, name.len - 2);
         if (kl_json_member(given, plain).ptr == NULL || (!takes_email && kl_slice_eq_str(plain, "email"))) {
             put_claim(&json, name, value);
         }
@@ -65,7 +66,7 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
     return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* The next claim that says something of the user; the others are new in every token. */
+/* Advances to the next claim, skipping those that differ in every token. Returns false at the end of the object. */
 static bool next_lasting(struct kl_json_walk *w, struct kl_slice *ret_name, struct kl_slice *ret_value) {
     static const char *const passing[] = {"exp", "iat", "nbf", "jti"};
     while (kl_json_next(w, ret_name, ret_value)) {

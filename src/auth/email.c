@@ -1,12 +1,12 @@
-/* E-mail addresses, and the index that finds an account by its address.
+/* Email addresses, and the index that maps an address to its account.
  *
- * index entry, key 1a | first 16 bytes of SHA-256 of the address in lower case
- *   the user's id
+ *   key 1a | first 16 bytes of SHA-256 of the lowercase address   -> user id
  *
- * An account is in the index while it is not dropped and belongs to no other issuer: what a provider says of an address
- * opens no account here. An entry counts only while the record agrees with it. The index is derived from the records,
- * so backups do not have it: a restore makes the entries again. Any thread for reading; who owns the batch for
- * writing. */
+ * An account is indexed unless it is dropped or belongs to an external identity provider, so an address asserted by a
+ * provider never gives access to a local account. An entry is valid only while the user's record has the same address.
+ * The index is derived from the records, so backups omit it and a restore rebuilds it.
+ *
+ * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
 
 #include <openssl/sha.h>
@@ -17,7 +17,8 @@
 
 static char lower(char c) { return c >= 'A' && c <= 'Z' ? (char)(c + ('a' - 'A')) : c; }
 
-/* Words of letters, digits and `others`, with one dot between each two. */
+/* Returns true if `s` consists of one or more words separated by single dots, where a word contains only letters,
+ * digits and characters from `others`. */
 static bool is_dotted(struct kl_slice s, const char *others) {
     for (size_t i = 0; i < s.len; i++) {
         char c = lower(s.ptr[i]);
@@ -67,7 +68,7 @@ void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]
     memcpy(ret, digest, KL_AUTH_EMAIL_DIGEST);
 }
 
-/* ---- the index ---- */
+/* ---- email index ---- */
 
 static struct kl_slice index_key(struct kl_slice email, struct kl_auth__key *k) {
     char digest[KL_AUTH_EMAIL_DIGEST];
@@ -76,7 +77,7 @@ static struct kl_slice index_key(struct kl_slice email, struct kl_auth__key *k) 
     return kl_auth__key_view(k);
 }
 
-/* Empty: the account has no entry. */
+/* Returns the address under which the account should be indexed, or an empty slice if it should have no entry. */
 static struct kl_slice login_email(const struct kl_user *u) {
     bool has = u->deleted_us == 0 && u->auth_type != KL_AUTH_OAUTH && u->email.len <= KL_EMAIL_MAX;
     return has ? u->email : KL_SLICE_NONE;
@@ -114,7 +115,7 @@ enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_sl
     return KL_OK;
 }
 
-/* The id of the account that is found by this address; empty: none is. */
+/* Sets *ret to the id of the account that is indexed under this address, or to an empty slice if there is none. */
 static enum kl_rc find_holder(
     struct kl_batch *b, struct kl_slice email, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
     struct kl_user holder;
@@ -148,7 +149,7 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
     return KL_OK;
 }
 
-/* ---- accounts that are older than the index ---- */
+/* ---- building the index for accounts that predate it ---- */
 
 struct filling {
     struct kl_batch *batch;

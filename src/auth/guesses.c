@@ -1,11 +1,13 @@
-/* How often somebody was wrong about a password, so that who guesses is slowed and the owner is not.
+/* Throttles failed logins, so that password guessing is slowed down without locking out the account's owner.
  *
- * Wrong passwords are counted for an account as one address sees it, and for the address over all accounts. Each is a
- * debt that time pays off; who owes too much waits, and whoever comes from elsewhere does not. An account that nobody
- * has is counted like any other, so that the answer tells nothing. A right password clears the debt of its account
- * there, and is remembered: where somebody has logged in before he goes before strangers.
+ * Failures are counted per pair of address and account, and per address across all accounts. Each counter is a leaky
+ * bucket that drains over time. A client whose bucket is full must wait, while clients at other addresses are
+ * unaffected. Nonexistent accounts are counted like any other, so the response does not reveal which accounts exist. A
+ * correct password empties the bucket of that address and account and marks the pair as known, which gives its later
+ * logins priority over unknown clients.
  *
- * Memory is fixed: sets of four, of which the one with the smallest debt gives way, a login before it. Any thread. */
+ * Memory use is fixed, because the table is 4-way set-associative. A new key evicts the emptiest bucket of its set,
+ * preferring entries without a successful login. All functions may be called from any thread. */
 #include "auth/auth.h"
 
 #include <pthread.h>
@@ -17,12 +19,12 @@
 #define SECOND_NS 1000000000LL
 
 struct place {
-    uint64_t key;    /* 0: free */
-    int64_t paid_ns; /* when what it owes will be paid off */
-    bool known;      /* somebody has logged in */
+    uint64_t key;    /* hash of the address and account; 0 marks a free slot */
+    int64_t paid_ns; /* time at which the bucket will be empty */
+    bool known;      /* true after a successful login */
 };
 
-/* So many wrong passwords at once, then one in so many seconds. */
+/* A rate limit: a burst of failures is allowed, and after that one failure per interval. */
 struct rate {
     int64_t free, each_ns;
 };
@@ -30,7 +32,7 @@ static const struct rate of_account = {5, 20 * SECOND_NS}, of_address = {100, 2 
 
 struct kl_guesses {
     uint64_t seed;
-    pthread_mutex_t lock; /* guards places */
+    pthread_mutex_t lock; /* protects the slots */
     struct place places[SETS * WAYS];
 };
 

@@ -1,21 +1,22 @@
-/* Logins that have not ended: what system.sessions shows.
+/* Records of active login sessions, which system.sessions shows.
  *
- * key 15 user, 0, session (16 bytes)
- *   u8 format 1 | u8 role | u32 token epoch | i64 opened | i64 used | i64 expires | s address | s agent
+ *   key 15 user, 0, session (16 bytes)
+ *     u8 format 1 | u8 role | u32 token epoch | i64 opened | i64 used | i64 expires | s address | s agent
  *
- * Times are microseconds since 1970. Role and epoch are those of the session's newest tokens. A record does not make a
- * session good, its tokens do; so one that is missing comes back with the next refresh, and one whose session has ended
- * in another way (a new password, another role) is not shown any more, and swept.
+ * Times are microseconds since 1970. The role and epoch are those of the session's newest tokens. A session's validity
+ * depends on its tokens, not on its record. The next refresh therefore recreates a missing record, and the record of a
+ * session that was invalidated (by a new password or role) is hidden and later removed by the sweep.
  *
- * A request uses its session, but writes nothing: that is noted in memory, and the next sweep puts it into the record.
+ * A request does not write to the store when it uses a session. The time of use is kept in memory, and the next sweep
+ * stores it in the record.
  *
- * Threads: who owns the batch writes; the rest is for any. */
+ * Only the owner of the batch may write; the other functions may be called from any thread. */
 #include "auth/internal.h"
 
 #define FORMAT 1
 #define SESSION_BYTES 16
-#define KEEP_USED_S 3600 /* by then the sweep of another server has written it down */
-#define AT_ONCE 1000     /* changes in a batch: others wait for the writer */
+#define KEEP_USED_S 3600 /* after this time, the leader's sweep has stored the time of use */
+#define AT_ONCE 1000     /* maximum changes per batch, so that the sweep does not hold up the writer thread */
 
 _Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "in_use has the ids of tokens of agents beside those of sessions");
 
@@ -26,12 +27,12 @@ struct key {
 
 static struct kl_slice view(const struct key *k) { return kl_slice(k->data, k->len); }
 
-/* Of all sessions of the user; without one, of all sessions. */
+/* Builds the key prefix of all sessions of `user`, or of all sessions if `user` is empty. */
 static void make_prefix(struct key *k, struct kl_slice user) {
     KL_ASSERT(user.len <= KL_USER_ID_MAX);
     k->data[0] = KL_META_LOGIN;
     memcpy(k->data + 1, user.ptr ? user.ptr : "", user.len);
-    k->data[1 + user.len] = '\0'; /* no id has one */
+    k->data[1 + user.len] = '\0'; /* user ids never contain a NUL */
     k->len = user.len ? user.len + 2 : 1;
 }
 
@@ -55,7 +56,7 @@ static void put(struct kl_batch *b, struct kl_slice key, const struct kl_login *
     kl_buf_deinit(&out);
 }
 
-/* Borrows from both. */
+/* Decodes a session record. The strings in *ret point into `key` and `rec`. */
 static enum kl_rc decode(struct kl_slice key, struct kl_slice rec, struct kl_login *ret, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, rec);
@@ -111,7 +112,7 @@ enum kl_rc kl_logins_forget(struct kl_tokens *t, struct kl_batch *b, struct kl_s
     return kl_iter_end(it, KL_OK, err);
 }
 
-/* ---- when they were used ---- */
+/* ---- time of last use ---- */
 
 void kl_login_used(struct kl_tokens *t, const struct kl_grant *g) {
     struct kl_slice session = kl_slice(g->session, SESSION_BYTES);
@@ -171,9 +172,10 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- the sweep ---- */
+/* ---- sweep ---- */
 
-/* A change is: i64 when it was used, 0: it has ended | s key. Tokens of agents are swept in the same way. */
+/* Each change is encoded as: i64 time of last use, or 0 to delete the record | s key. The key belongs to a session or
+ * to an agent token. */
 void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
     struct kl_reader r;
     struct kl_buf bytes = {0};
@@ -182,7 +184,8 @@ void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
         int64_t used = (int64_t)kl_read_le64(&r);
         struct kl_slice key = kl_read_lstr(&r);
         KL_ASSERT(!r.failed);
-        if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) != KL_OK) { /* it has ended meanwhile */
+        if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) != KL_OK) {
+            /* the record has been deleted since the sweep read it */
             continue;
         }
         if (key.ptr[0] == KL_META_AGENT_TOKEN) {
@@ -197,10 +200,12 @@ void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
     kl_buf_deinit(&bytes);
 }
 
-/* *ret_used_us: as in a change. KL_E_UNCHANGED: the record stays as it is. */
+/* Determines how the sweep changes the record at the iterator. Sets *ret_used_us to the time of last use to store, or
+ * to 0 if the record should be deleted. Returns KL_E_UNCHANGED if the record needs no change. */
 static enum kl_rc sweep_record(
     struct kl_tokens *t, const struct kl_map *in_use, struct kl_iter *it, int64_t *ret_used_us, struct kl_err *err) {
-    int64_t gone_us = kl_clock_wall_us() - 2 * KL_AUTH_LEEWAY_S * 1000000LL; /* nothing can refresh them any more */
+    /* sessions that expired before this time can no longer be refreshed */
+    int64_t gone_us = kl_clock_wall_us() - 2 * KL_AUTH_LEEWAY_S * 1000000LL;
     struct kl_login l;
     if (kl_iter_key(it).ptr[0] == KL_META_AGENT_TOKEN) {
         return kl_auth__agent_swept(t->store, in_use, kl_iter_key(it), kl_iter_value(it), ret_used_us, err);
@@ -211,6 +216,8 @@ static enum kl_rc sweep_record(
     return *ret_used_us != l.used_us ? KL_OK : KL_E_UNCHANGED;
 }
 
+/* Sweeps all records of one kind (sessions or agent tokens), and passes the changes to `commit` in chunks of
+ * CHANGES_PER_BATCH. */
 static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map *in_use, kl_logins_commit *commit,
     void *ctx, struct kl_err *err) {
     struct kl_iter *it =
@@ -242,7 +249,7 @@ static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map
 
 enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
     pthread_mutex_lock(&t->lock);
-    struct kl_map in_use = t->in_use; /* those without a record are forgotten */
+    struct kl_map in_use = t->in_use; /* entries that have no record are discarded */
     kl_map_init(&t->in_use);
     pthread_mutex_unlock(&t->lock);
     enum kl_rc rc = sweep_kind(t, KL_META_LOGIN, &in_use, commit, ctx, err);

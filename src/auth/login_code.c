@@ -1,7 +1,8 @@
-/* Codes for one login each: `kalam ui` gets one with the local root token and hands it to a browser.
+/* Single-use login codes. `kalam ui` obtains a code with the local root token and passes it to the browser.
  *
- * 128 random bits, compared in constant time; a code is gone once it was used, or after a minute. Few are open at a
- * time: a new one takes the place of the oldest. They are kept in memory only. Any thread. */
+ * A code has 128 random bits and is compared in constant time. It expires on first use or after a minute. Only a few
+ * codes can be outstanding, and a new one replaces the oldest. Codes are kept only in memory. All functions may be
+ * called from any thread. */
 #include "auth/auth.h"
 
 #include <openssl/crypto.h>
@@ -12,11 +13,11 @@
 
 struct code {
     char text[KL_LOGIN_CODE_BYTES];
-    int64_t ends_ns; /* 0: none */
+    int64_t ends_ns; /* expiration time; 0 marks a free slot */
 };
 
 struct kl_login_codes {
-    pthread_mutex_t lock; /* guards open */
+    pthread_mutex_t lock; /* protects the array of outstanding codes */
     struct code open[OPEN_MAX];
 };
 
@@ -58,7 +59,8 @@ bool kl_login_code_use(struct kl_login_codes *c, struct kl_slice code, int64_t n
         return false;
     }
     pthread_mutex_lock(&c->lock);
-    for (size_t i = 0; i < OPEN_MAX; i++) { /* all of them, whichever it is */
+    for (size_t i = 0; i < OPEN_MAX; i++) {
+        /* compare every slot, so that timing does not depend on which one matches */
         struct code *o = &c->open[i];
         if (CRYPTO_memcmp(o->text, code.ptr, sizeof o->text) == 0 && o->ends_ns != 0) {
             good = now_ns < o->ends_ns;

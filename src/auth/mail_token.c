@@ -1,25 +1,25 @@
-/* Tokens that are sent by mail. Presenting one proves access to the mailbox.
+/* Tokens that are sent by email. Presenting one proves access to the mailbox.
  *
  *   token     hex(digest of the address, 16 bytes) hex(secret, 16 random bytes)
  *
- * Each mail writes the same value under two keys, which begin with 1b | u8 purpose | digest of the address:
+ * Each email writes the same value under two keys, which begin with 1b | u8 purpose | digest of the address:
  *
  *   't' | first 16 bytes of SHA-256 of the secret      the token
- *   'r' | first 16 bytes of SHA-256 of its account     the latest request, which enforces the pause between two mails
+ *   'r' | first 16 bytes of SHA-256 of its account     the latest request, which enforces the pause between emails
  *
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
  *     | u8 the user exists | i64 sent | i64 expires
  *
- * The sign-up of an anonymous user also writes it under a third key, which limits such mails to one address:
+ * The sign-up of an anonymous user also writes the value under a third key, which limits such emails per address:
  *
- *   's' | u8 slot below ANONYMOUS_MAILS                the latest mail that has used this slot
+ *   's' | u8 slot below ANONYMOUS_MAILS                the latest email that has used this slot
  *
- * A token's account is the existing one that it is bound to, with its token epoch, or none. A request is therefore only
- * dropped if an equivalent token has just been mailed, and it never invalidates a token. Using a token removes the
- * first two records.
+ * A token's account is the existing account that it is bound to, together with the token epoch, or none. A request is
+ * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
+ * token removes the first two records.
  *
- * Before format 4 both keys end after the digest, so there is one record, and a new token replaces the previous one.
- * Such records are still read. Any thread may read; the owner of the batch writes. */
+ * Before format 4, both keys end after the digest, so there is one record, and a new token replaces the previous one.
+ * Such records are still read. Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
 #include "base/format.h"
 
@@ -28,9 +28,9 @@
 
 #define SECRET_BYTES 16
 #define SUFFIX_HASH_BYTES 16
-#define ANONYMOUS_MAILS 5 /* to one address within KL_MAIL_PAUSE_S */
+#define ANONYMOUS_MAILS 5 /* maximum sign-up emails for anonymous users to one address within KL_MAIL_PAUSE_S */
 
-/* Builds the key of format 3, which is the prefix of the newer ones. */
+/* Builds the key used by format 3, which is also the prefix of the newer keys. */
 static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
     char rest[1 + KL_AUTH_EMAIL_DIGEST] = {(char)purpose};
     memcpy(rest + 1, digest, KL_AUTH_EMAIL_DIGEST);
@@ -68,7 +68,7 @@ static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     return with_suffix(address_key_of(t), 'r', hash);
 }
 
-/* Borrows from the record. */
+/* Decodes a token record. The strings in *ret and the secret's hash in *ret_hash point into `record`. */
 static enum kl_rc decode_token(
     struct kl_slice record, struct kl_mail_token *ret, struct kl_slice *ret_hash, struct kl_err *err) {
     struct kl_reader r;
@@ -89,7 +89,8 @@ static enum kl_rc decode_token(
     return KL_OK;
 }
 
-/* Texts from the arena. KL_E_NOT_FOUND. */
+/* Reads and decodes the token record under `key`, allocating its strings in the arena. Returns KL_E_NOT_FOUND if there
+ * is none. */
 static enum kl_rc read_token(struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
     struct kl_mail_token *ret, struct kl_slice *ret_hash, struct kl_err *err) {
     struct kl_buf record = {0};
@@ -139,7 +140,7 @@ enum kl_rc kl_mail_token_put(
     SHA256(secret, sizeof(secret), hash);
     kl_buf_u8(&record, KL_AUTH_RECORD_FORMAT);
     kl_buf_append(&record, hash, sizeof(hash));
-    /* Of an address without an account only the digest is kept. */
+    /* If the address has no account, only its digest (in the key) is stored. */
     kl_buf_lstr(&record, t->user.len > 0 ? t->email : KL_SLICE_NONE);
     kl_buf_lstr(&record, t->user);
     kl_buf_lstr(&record, t->password_hash);
@@ -147,7 +148,7 @@ enum kl_rc kl_mail_token_put(
     kl_buf_u8(&record, t->user_exists);
     kl_buf_le64(&record, (uint64_t)t->sent_us);
     kl_buf_le64(&record, (uint64_t)t->expires_us);
-    KL_ASSERT(!record.failed); /* every field has a small limit */
+    KL_ASSERT(!record.failed); /* cannot fail, because every field has a small size limit */
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
     enum kl_rc rc = KL_OK;
     if (kl_format() >= KL_FORMAT_LIMITS) {
@@ -224,7 +225,8 @@ enum kl_rc kl_mail_tokens_sweep(
         struct kl_slice hash;
         rc = decode_token(kl_iter_value(it), &t, &hash, err);
         bool goes = rc == KL_OK && (now_us >= t.expires_us || concerns(&t, erased));
-        if (goes && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) { /* else it is being replaced */
+        if (goes && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
+            /* a key that is already in the batch is being replaced */
             kl_batch_del(b, KL_CF_META, kl_iter_key(it));
         }
     }

@@ -1,8 +1,8 @@
-/* Passwords: policy, bcrypt, and a check whose time says nothing about the account. Any thread;
- * slow by design.
+/* Password policy, bcrypt hashing, and verification whose duration reveals nothing about the account. The functions may
+ * be called from any thread and are deliberately slow.
  *
- * bcrypt reads 72 bytes and stops at a NUL. Longer passwords and those with a NUL are refused
- * rather than cut: two different ones would otherwise open the same account. */
+ * bcrypt reads at most 72 bytes and stops at a NUL. Passwords that are longer or contain a NUL are rejected rather than
+ * truncated, because two different passwords would otherwise match the same hash. */
 #include "auth/internal.h"
 #include <crypt.h>
 #include <openssl/crypto.h>
@@ -12,7 +12,7 @@
 #define BCRYPT_BYTES_MAX 72
 #define BCRYPT_COST_MIN 4
 #define BCRYPT_COST_MAX 16
-#define BCRYPT_HASH_LEN 60 /* $2b$NN$ and 53 characters */
+#define BCRYPT_HASH_LEN 60 /* "$2b$NN$" followed by 53 characters */
 
 static const char *const common_passwords[] = {
 #define KL_COMMON_PASSWORD(text) text,
@@ -50,7 +50,8 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
     if (password.len < p->min_len) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Password is too short (minimum %u characters)", p->min_len);
     }
-    if (kl_slice_starts_with(password, KL_S("SCRAM-SHA-256$"))) { /* what psql's \password sends */
+    if (kl_slice_starts_with(password, KL_S("SCRAM-SHA-256$"))) {
+        /* psql's \password command sends a verifier in this form */
         kl_fail(err, KL_E_INVALID_INPUT, "Password is hashed already");
         kl_err_hint(err, "Give the password itself: ALTER USER alice WITH PASSWORD '..'.");
         return KL_E_INVALID_INPUT;
@@ -72,7 +73,8 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
     return KL_OK;
 }
 
-/* crypt_r on heap memory that is wiped. `setting`: a hash or what crypt_gensalt gave. */
+/* Hashes the password with crypt_r, using heap memory that is wiped afterward. `setting` is an existing hash or the
+ * output of crypt_gensalt. Returns false on failure. */
 static bool bcrypt(const char *setting, struct kl_slice password, char ret[64]) {
     char text[BCRYPT_BYTES_MAX + 1];
     if (password.len) {
@@ -110,13 +112,14 @@ enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASS
     if (!gensalt(cost, setting) || !bcrypt(setting, password, ret)) {
         return kl_fail(err, KL_E_INTERNAL, "The password could not be hashed");
     }
-    if (!kl_fault("auth.no_verifier")) { /* as releases did that had none */
+    if (!kl_fault("auth.no_verifier")) { /* the fault point simulates older releases, which stored no SCRAM verifier */
         kl_scram_add(password, ret);
     }
     return KL_OK;
 }
 
-/* "$2a$", "$2b$" or "$2y$", a cost that ends within seconds, and the right length. */
+/* Returns true if `h` has the length of a bcrypt hash, starts with "$2a$", "$2b$" or "$2y$", and has a cost that can be
+ * computed within seconds. */
 static bool is_bcrypt_hash(struct kl_slice h) {
     if (h.len != BCRYPT_HASH_LEN || memcmp(h.ptr, "$2", 2) != 0 || !strchr("aby", h.ptr[2]) || h.ptr[3] != '$' ||
         h.ptr[6] != '$' || memchr(h.ptr, 0, h.len)) {

@@ -1,11 +1,12 @@
-/* Whom the policies of a table bind. Any thread, no state. */
+/* Decides which callers are subject to a table's row-level security policies. The functions are stateless and may be
+ * called from any thread. */
 #include "auth/internal.h"
 
 bool kl_user_acts_for_all(const struct kl_user *u) {
     return u->role == KL_ROLE_SERVICE && (u->acts_for.len == 0 || kl_slice_eq_str(u->acts_for, "%"));
 }
 
-/* A session of which nobody has said for whom it acts does not pass. */
+/* A service session bypasses policies only if acts_for_all was explicitly set, so the default is safe. */
 bool kl_auth_passes_policies(const struct kl_session *s) {
     return s->role > KL_ROLE_SERVICE || (s->role == KL_ROLE_SERVICE && s->acts_for_all);
 }
@@ -51,7 +52,7 @@ bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *
     unsigned role = KL_POLICY_TO_USER;
     if (s->role == KL_ROLE_ANONYMOUS) {
         role = KL_POLICY_TO_ANONYMOUS;
-    } else if (kl_auth_passes_policies(s)) { /* on a table with FORCE */
+    } else if (kl_auth_passes_policies(s)) { /* such a caller is subject to policies only on a table with FORCE */
         role = KL_POLICY_TO_SERVICE;
     }
     return p->commands & command && p->roles & role;

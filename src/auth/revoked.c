@@ -1,19 +1,19 @@
-/* What tells a valid signature that its token is no good any more: sessions that were ended, and refresh tokens that
- * were used. In memory by id, and in the meta family for the next start.
+/* The revocation list: revoked sessions and used refresh tokens, which invalidate a token even though its signature is
+ * correct. The list is kept in memory, indexed by id, and in the meta column family so that it survives a restart.
  *
- * key 06 id (32 hex digits): u8 1 | i64 expiry              an ended session, all of whose tokens are dead
- *                            u8 2 | i64 expiry | i64 used   a refresh token and when it was used; times in seconds
- *                                                           since 1970
+ *   key 06 id (32 hex digits)
+ *     u8 1 | i64 expiry              a revoked session, all of whose tokens are invalid
+ *     u8 2 | i64 expiry | i64 used   a refresh token and the time of its first use
  *
- * An entry is needed until its tokens would be refused as expired anyway, so the list is bounded
- * by what can be issued in one refresh lifetime. Entries past that are dropped with a later
- * one, at most once a minute.
+ * Times are seconds since 1970. An entry is needed only until its tokens have expired, so the list is bounded by the
+ * number of tokens that can be issued in one refresh lifetime. Expired entries are purged when a new entry is added, at
+ * most once a minute.
  *
- * A refresh token works once. It may come again within a minute, from a second tab or because the answer got lost:
- * then the same new tokens are made again. Later somebody has a copy that he should not have, and nobody can tell who:
- * the session ends.
+ * A refresh token is single-use. It may be presented again within a minute, for example from a second browser tab or
+ * because the response was lost, and then yields the same new tokens. A later reuse means that the token was copied.
+ * The server cannot tell the legitimate client from the attacker, so it revokes the session.
  *
- * Threads: revoke and use by whoever owns the batch; the rest by any. */
+ * Only the owner of the batch may revoke or use a token; the other functions may be called from any thread. */
 #include "auth/internal.h"
 #include "auth/single_use.h"
 
@@ -26,7 +26,8 @@ static int64_t now_s(void) { return kl_clock_wall_us() / 1000000; }
 
 static bool is_past(int64_t expires_s, int64_t now) { return expires_s < now - KL_AUTH_LEEWAY_S; }
 
-/* The value is the number itself; a token always expires after 1970, so it is never NULL. */
+/* Adds an id to the in-memory list for its format. The map stores the expiration time in place of a pointer; the time
+ * is positive, so the value is never NULL. */
 static void remember(struct kl_tokens *t, uint8_t format, struct kl_slice id, int64_t expires_s) {
     kl_map_put(format == FORMAT_USED ? &t->used : &t->revoked, id, (void *)(intptr_t)KL_MAX(expires_s, 1));
     atomic_store_explicit(&t->n_revoked, t->revoked.count, memory_order_release);
@@ -121,7 +122,8 @@ bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session) {
     return found;
 }
 
-/* Under the lock. The map may not change while it is walked, so the ids are gathered first. */
+/* Removes expired entries from the map and deletes their records in the batch. The caller holds the lock. The ids are
+ * collected first, because the map must not change during iteration. */
 static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
     struct kl_buf past = {0};
     struct kl_map_entry *e;
@@ -140,7 +142,7 @@ static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
 
 static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, const struct record *rec) {
     int64_t now = now_s();
-    KL_ASSERT(is_token_id(id)); /* verify and issue give every token one */
+    KL_ASSERT(is_token_id(id)); /* kl_tokens_verify and kl_tokens_issue give every token such an id */
     pthread_mutex_lock(&t->lock);
     if (now >= t->next_purge_s) {
         t->next_purge_s = now + PURGE_EVERY_S;
@@ -153,7 +155,7 @@ static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, con
 }
 
 void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims) {
-    /* Any token of the session may have been issued until now. */
+    /* The session may have tokens that were issued just now, so keep the entry for a full refresh lifetime. */
     struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(claims->expires_s, now_s() + t->refresh_s)};
     add(t, b, kl_slice_str(claims->session), &rec);
     kl_auth__login_remove(b, claims->subject, claims->session);

@@ -1,4 +1,5 @@
-/* Role decisions, deny by default: who is not named may not. Any thread, no state.
+/* Role checks. Access is denied by default: a role has only the permissions listed here. The functions are stateless
+ * and may be called from any thread.
  *
  *   action                                   anonymous  user  service  dba  system
  *   read PUBLIC shared                           x        x      x      x     x
@@ -7,7 +8,7 @@
  *   read, write a STREAM of shared scope                         x      x     x
  *   read, write SHARED of level DBA                                     x     x
  *   own rows of USER and STREAM                           x      x      x     x
- *   read a view (its query then reads as the caller)      x      x      x     x
+ *   read a view (its query runs as the caller)            x      x      x     x
  *   information_schema, pg_catalog               x        x      x      x     x
  *   system.namespaces                                     x      x      x     x
  *   other system.*, every table of `dba`                                x     x
@@ -15,13 +16,14 @@
  *   DROP TABLE, views, administration                                   x     x
  *   flush, compact, consume                                      x      x     x
  *
- * DDL is closed to role user: tables are shared by all users, so one tenant could drop everyone's
- * column. For the same reason a service account that is bound with FOR has none of the rights to create, alter, flush
- * or compact (sql/command/bound_account.c). */
+ * The role user may not run DDL, because all users share the table definitions, and one tenant could otherwise drop a
+ * column for all tenants. For the same reason, a service account that is restricted with FOR may not create, alter,
+ * flush or compact tables (sql/command/bound_account.c). */
 #include "auth/internal.h"
 
 static const char *const names[] = {"anonymous", "user", "service", "dba", "system"};
-static const char *const titles[] = {"Anonymous", "User", "Service", "Dba", "System"}; /* as error texts write them */
+/* role names as they appear in error messages */
+static const char *const titles[] = {"Anonymous", "User", "Service", "Dba", "System"};
 
 const char *kl_role_name(enum kl_role r) {
     KL_ASSERT(r >= KL_ROLE_ANONYMOUS && r <= KL_ROLE_SYSTEM);
@@ -44,7 +46,7 @@ bool kl_auth__role_exact(struct kl_slice s, enum kl_role *ret) {
 }
 
 bool kl_role_parse(struct kl_slice s, enum kl_role *ret) {
-    /* `anonymous` is the absence of an account, so no account can have it. */
+    /* "anonymous" denotes the absence of an account, so it cannot be assigned to one. */
     static const struct {
         const char *name;
         enum kl_role role;
@@ -63,8 +65,8 @@ bool kl_role_parse(struct kl_slice s, enum kl_role *ret) {
 enum kl_rc kl_auth_may(enum kl_role role, enum kl_action what, struct kl_err *err) {
     static const struct {
         enum kl_role least;
-        const char *area; /* of the administrators' sentence, or NULL */
-        const char *text; /* a sentence of its own */
+        const char *area; /* completes the standard "Admin privileges" message, or NULL */
+        const char *text; /* the complete error message, used if `area` is NULL */
     } rules[] = {
         [KL_MAY_NAMESPACE_DDL] = {KL_ROLE_DBA, "namespace operations", NULL},
         [KL_MAY_STORAGE_DDL] = {KL_ROLE_DBA, "storage operations", NULL},
@@ -131,6 +133,8 @@ enum kl_rc kl_auth_may_drop(enum kl_role role, const struct kl_table *t, struct 
         t->type == KL_TABLE_VIEW ? "view" : "table");
 }
 
+/* Sets the error for denied access to a table and returns KL_E_PERMISSION_DENIED. For a shared table, the message
+ * includes `verb` ("read" or "write"), and a hint may explain how to grant access. */
 static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *verb, struct kl_err *err) {
     if (kl_table_is_shared(t)) {
         kl_fail(err, KL_E_PERMISSION_DENIED,
@@ -150,7 +154,8 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
         "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'", title(role), t->ns, t->name);
 }
 
-/* Who is no administrator finds only what is his own in most of them. */
+/* Returns true for the system tables that the role user may read. Most of them show a non-administrator only that
+ * user's own rows. */
 static bool is_for_everyone(uint32_t relation) {
     return relation == KL_SYS_TOKENS || relation == KL_SYS_NAMESPACES || relation == KL_SYS_QUERIES ||
            relation == KL_SYS_SESSIONS || relation == KL_SYS_USER_STATS || relation == KL_SYS_REQUESTS ||
@@ -158,6 +163,7 @@ static bool is_for_everyone(uint32_t relation) {
            relation == KL_SYS_CHANGES || relation == KL_SYS_TOPIC_QUERIES || relation == KL_SYS_QUOTAS;
 }
 
+/* Returns the least privileged role that may read the table without the help of a policy. */
 static enum kl_role least_to_read(const struct kl_table *t) {
     if (kl_table_is_for_admins(t)) {
         return KL_ROLE_DBA;
@@ -213,8 +219,8 @@ enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct
     return role >= least ? KL_OK : deny(role, t, "write", err);
 }
 
-/* After a mismatch the last % takes one byte more. No other character is special: _ stands in many names, and must not
- * match more than itself. */
+/* Matches with backtracking: after a mismatch, the most recent % consumes one more byte. No other character is special.
+ * In particular, _ occurs in many user ids and must match only itself. */
 bool kl_acts_for_user(struct kl_slice acts_for, struct kl_slice user) {
     size_t at = 0, i = 0, percent = acts_for.len, taken = 0;
     while (i < user.len && acts_for.len > 0) {

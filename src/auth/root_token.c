@@ -1,11 +1,11 @@
-/* The local root token: 64 hex digits in a file that only the server's own OS user can read.
- * Whoever can read it may act as root, as the database superuser of the same machine does
- * elsewhere; it is new with every start.
+/* The local root token: 64 hex digits in a file that only the server's OS user can read. Any process that can read the
+ * file may act as root, like the local superuser in other databases. A new token is generated at every startup.
  *
- * $XDG_RUNTIME_DIR/kalamdb/<port>.token when that folder is there, else
- * ~/.kalam/run/<port>.token. The file is written under another name and renamed, so that a reader
- * never sees half of it; folders must belong to us and be closed to the writing of others, or a
- * neighbour could have put a link there. Thread: whoever starts and stops the server. */
+ * The file is $XDG_RUNTIME_DIR/kalamdb/<port>.token if the runtime directory exists, and otherwise
+ * ~/.kalam/run/<port>.token. It is written under a temporary name and then renamed, so that a reader never sees a
+ * partial file. Its directories must belong to the server's OS user and must not be writable by others, because another
+ * local user could otherwise plant a symbolic link there. The file is written and removed by the thread that starts and
+ * stops the server. */
 #include "auth/internal.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -70,7 +70,8 @@ static enum kl_rc make_folders(const char *base, const char *const *steps, size_
     return KL_OK;
 }
 
-/* The path with its closing NUL counted, so that data is a C string. */
+/* Stores the path of the token file in `out`, including a terminating NUL so that out->data is a C string. Creates the
+ * file's directories if create_dir is true. */
 static enum kl_rc find_path(int port, struct kl_buf *out, bool make_folder, struct kl_err *err) {
     static const char *const runtime_steps[] = {"kalamdb"}, *const home_steps[] = {".kalam", ".kalam/run"};
     const char *runtime = runtime_folder();
@@ -81,8 +82,7 @@ static enum kl_rc find_path(int port, struct kl_buf *out, bool make_folder, stru
     }
     if (runtime) {
         put_path(out, runtime, "kalamdb", port);
-        /* A reader may have another environment than the server had: it takes the file that is
-         * there. */
+        /* A reader's environment may differ from the server's, so use whichever of the two files exists. */
         bool elsewhere = !make_folder && has_home && access(out->data, F_OK) != 0;
         if (!elsewhere) {
             return make_folder ? make_folders(runtime, runtime_steps, KL_LEN(runtime_steps), err) : KL_OK;
@@ -111,6 +111,7 @@ enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool make_folder, st
     return rc;
 }
 
+/* Writes the token to a temporary file with mode 0600 and renames that file to `path`. */
 static enum kl_rc write_file(const char *path, const char *token, struct kl_err *err) {
     char temporary[PATH_MAX_BYTES * 2 + 32];
     snprintf(temporary, sizeof(temporary), "%s.%ld.new", path, (long)getpid());

@@ -1,7 +1,9 @@
-/* Scopes of agents' tokens: their names, and the errors that name them. Any thread, no state. */
+/* Names of agent token scopes, and the errors for missing scopes. The functions are stateless and may be called from
+ * any thread. */
 #include "auth/agent.h"
 
-static const char *const names[] = {"read", "write", "write:shared", "define", "topic"}; /* by bit */
+/* indexed by bit position in enum kl_agent_scope */
+static const char *const names[] = {"read", "write", "write:shared", "define", "topic"};
 
 enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_err *err) {
     unsigned scopes = 0;
@@ -21,7 +23,7 @@ enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_
         }
         scopes |= word.len > 0 ? 1u << i : 0;
     }
-    if (!(scopes & KL_AGENT_READ)) { /* conditions, RETURNING and errors of a write show rows as well */
+    if (!(scopes & KL_AGENT_READ)) { /* a write can also reveal rows, through its conditions, RETURNING or errors */
         return kl_fail(err, KL_E_INVALID_INPUT, "Every token can read, so its scopes must include 'read'");
     }
     *ret = scopes | (scopes & KL_AGENT_WRITE_SHARED ? KL_AGENT_WRITE : 0);

@@ -1,10 +1,10 @@
-/* Verifiers of SCRAM-SHA-256 (RFC 5802, RFC 7677), with which PostgreSQL's clients log in.
+/* SCRAM-SHA-256 verifiers (RFC 5802, RFC 7677), which PostgreSQL clients use to log in.
  *
- * A verifier stands behind the bcrypt hash in a user's password_hash, so that it goes wherever the hash goes:
+ * The verifier is appended to the bcrypt hash in the user's password_hash, so the two are always copied together:
  *
  *     $2b$12$<53 characters> " scram:4096:" base64(salt 16 | StoredKey 32 | ServerKey 32)
  *
- * The verifier is computed from the password after SASLprep (RFC 4013), as PostgreSQL and its clients do. Verifiers
+ * The verifier is computed from the password after SASLprep (RFC 4013), as in PostgreSQL and its clients. Verifiers
  * written by earlier versions used the password's bytes unchanged; they stay valid until the password is set again. */
 #include "auth/internal.h"
 #include "base/format.h"
@@ -16,7 +16,7 @@
 #include <stringprep.h>
 
 #define MARK " scram:4096:"
-#define PREPARED_MAX 1024 /* bytes; NFKC expands a password of 72 bytes at most elevenfold */
+#define PREPARED_MAX 1024 /* buffer size in bytes; NFKC expands a 72-byte password at most elevenfold */
 _Static_assert(KL_SCRAM_ITERATIONS == 4096 && sizeof(struct kl_scram) == 80, "the stored form");
 
 static void hmac(const uint8_t key[32], struct kl_slice text, uint8_t ret[32]) {
@@ -65,7 +65,8 @@ bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password) {
 
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
     struct kl_scram v;
-    if (kl_format() < KL_FORMAT_POSTGRES) { /* an older program would refuse the right password */
+    if (kl_format() < KL_FORMAT_POSTGRES) {
+        /* an older server cannot parse the verifier and would reject the correct password */
         return;
     }
     kl_random_bytes(v.salt, sizeof v.salt);

@@ -1,7 +1,7 @@
-/* What a data directory begins with: the user root, and the signing secret of a server that was given none, 32 random
- * bytes. It is kept, so that tokens survive a restart.
+/* Creates the initial records of a data directory: the root user, and a signing secret of 32 random bytes that is used
+ * if none is configured. The secret is stored so that tokens stay valid across restarts.
  *
- * secret, key 09 "jwt": u8 format 1 | string (LEB128 length, bytes) of 32 bytes */
+ *   key 09 "jwt"   -> u8 format 1 | the 32-byte secret, preceded by its LEB128 length */
 #include "auth/internal.h"
 #include <openssl/crypto.h>
 
@@ -47,7 +47,7 @@ static void put_secret(struct kl_batch *b, struct kl_slice key) {
     kl_buf_deinit(&rec);
 }
 
-/* Without a password: reachable through the local token file only. */
+/* Adds the root user to the batch. It has no password, so initially only the local token file gives access to it. */
 static void put_root(struct kl_batch *b) {
     int64_t now = kl_clock_wall_us();
     kl_user_put(b, &(struct kl_user){.id = KL_S("root"),

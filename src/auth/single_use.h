@@ -1,10 +1,12 @@
-/* Secrets that are signed and not stored, and still work only once: the list of used refresh tokens has them too. */
+/* Single-use enforcement for secrets that are signed but not stored. Their ids are kept in the list of used refresh
+ * tokens. */
 #ifndef KL_AUTH_SINGLE_USE_H
 #define KL_AUTH_SINGLE_USE_H
 
 #include "auth/auth.h"
 
-/* id: of kl_token_id_new. It is remembered until expires_s. KL_E_EXISTS, without a text: it was used before. */
+/* Marks an id from kl_token_id_new as used until expires_s, in memory and in the batch. Returns KL_E_EXISTS, without
+ * setting a message, if the id was already used. */
 enum kl_rc kl_tokens_use_once(
     struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, int64_t expires_s, struct kl_err *err);
 

@@ -1,23 +1,23 @@
-/* Tokens: JWT (RFC 7519) signed with HMAC-SHA-256, and nothing else.
+/* Issues and verifies JSON Web Tokens (RFC 7519). HMAC-SHA-256 is the only supported algorithm.
  *
  *   token   base64url(header) "." base64url(claims) "." base64url(mac)
  *   header  {"alg":"HS256","typ":"JWT"}
- *   claims  sub user id | iss "kalamdb" | exp, iat seconds | email or null | role
- *           | token_type access, refresh | jti 32 hex digits | sid the session, from login to logout:
- *           32 hex digits | epoch the user's token_epoch at issue
- *   mac     HMAC-SHA-256(secret, all before the last dot)
+ *   claims  sub: user id | iss: "kalamdb" | exp, iat: seconds | email, or null | role
+ *           | token_type: access or refresh | jti: 32 hex digits
+ *           | sid: id of the session from login to logout, 32 hex digits | epoch: the user's token_epoch at issue
+ *   mac     HMAC-SHA-256(secret, everything before the last dot)
  *
- * Verification makes the signature's text itself and compares it in constant time before anything
- * is parsed: so bytes that reach the JSON parser come from somebody who holds the secret, and the
- * unused bits of the last base64 digit are as binding as the others. Then `alg` must be HS256,
- * `crit` absent, the issuer trusted, the times right (60 s leeway).
+ * Verification computes the encoded signature and compares it in constant time before parsing anything. The JSON parser
+ * therefore sees only input from a holder of the secret, and even the unused bits of the last base64 digit must match.
+ * After that, `alg` must be HS256, `crit` must be absent, the issuer must be trusted, and the timestamps must be valid,
+ * with 60 seconds of leeway.
  *
- * A token of another program that shares the secret may lack jti and epoch. Without a jti of our
- * form it gets one: the first 128 bits of SHA-256 over what was signed, so that it can be revoked
- * like any other. Without a session it is one of its own. Without an epoch it counts as 0, that is, it works until the
- * user's tokens are invalidated for the first time.
+ * A token issued by another program that shares the secret may lack jti, sid and epoch. If it has no jti of 32 hex
+ * digits, its id is the first 128 bits of the SHA-256 of the signed text, so that it can be revoked like any other
+ * token. Without a sid, the token forms a session of its own. A missing epoch counts as 0, so the token is valid until
+ * the user's tokens are first invalidated.
  *
- * Any thread: the keyed MAC context is never used itself, each call works on a copy. */
+ * All functions may be called from any thread, because each call works on a copy of the keyed MAC context. */
 #include "auth/internal.h"
 #include "base/json.h"
 #include <openssl/core_names.h>
@@ -27,14 +27,14 @@
 #include <stdlib.h>
 
 #define MAC_BYTES 32
-#define MAC_TEXT 43 /* base64url of MAC_BYTES */
+#define MAC_TEXT 43 /* length of MAC_BYTES in base64url */
 #define ISSUER "kalamdb"
 #define HEADER "{\"alg\":\"HS256\",\"typ\":\"JWT\"}"
-#define SECONDS_MAX (1LL << 53) /* what a JSON number holds exactly in every language */
+#define SECONDS_MAX (1LL << 53) /* limit of the integers that JSON parsers in all languages represent exactly */
 
 static enum kl_rc invalid(struct kl_err *err) { return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials"); }
 
-/* ---- life ---- */
+/* ---- creation and destruction ---- */
 
 static EVP_MAC_CTX *keyed_mac(struct kl_slice secret) {
     EVP_MAC *mac = EVP_MAC_fetch(NULL, "HMAC", NULL);
@@ -49,6 +49,8 @@ static EVP_MAC_CTX *keyed_mac(struct kl_slice secret) {
     return ctx;
 }
 
+/* Creates the HMAC contexts for the signing secret (the configured one, or else the stored one) and for the previous
+ * secret, if there is one. */
 static enum kl_rc set_keys(
     struct kl_tokens *t, struct kl_slice configured, struct kl_slice previous, struct kl_err *err) {
     struct kl_buf secret = {0};
@@ -118,7 +120,7 @@ void kl_tokens_free(struct kl_tokens *t) {
     free(t);
 }
 
-/* ---- records of another server ---- */
+/* ---- records replicated from another node ---- */
 
 static enum kl_rc follow_secret(struct kl_tokens *t, struct kl_slice record, struct kl_err *err) {
     struct kl_buf secret = {0};
@@ -146,7 +148,7 @@ enum kl_rc kl_tokens_follow(struct kl_tokens *t, struct kl_slice key, struct kl_
     return rc;
 }
 
-/* ---- what was cached ---- */
+/* ---- cache invalidation ---- */
 
 uint64_t kl_tokens_generation(const struct kl_tokens *t) {
     return atomic_load_explicit(&t->generation, memory_order_acquire);
@@ -189,6 +191,7 @@ static void hex_id(const unsigned char bytes[16], char ret[33]) {
     ret[32] = 0;
 }
 
+/* Appends the claims to `out` as the JSON payload of a token. */
 static void put_claims(struct kl_buf *out, const struct kl_token_claims *c) {
     kl_buf_puts(out, "{\"sub\":");
     kl_json_str(out, c->subject);
@@ -206,6 +209,8 @@ static void put_claims(struct kl_buf *out, const struct kl_token_claims *c) {
         kl_role_name(c->role), c->kind == KL_TOKEN_ACCESS ? "access" : "refresh", c->id, c->session, c->epoch);
 }
 
+/* Sets claims->expires_s, and then encodes and signs the token and appends it to `out`. Returns KL_E_INTERNAL if the
+ * token is too large or cannot be signed. */
 static enum kl_rc write_token(struct kl_tokens *t, struct kl_token_claims *claims, struct kl_buf *out) {
     claims->expires_s = claims->issued_s + (claims->kind == KL_TOKEN_ACCESS ? t->access_s : t->refresh_s);
     struct kl_buf json = {0}, text = {0};
@@ -244,7 +249,7 @@ enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, 
 enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims *used, int64_t used_s,
     struct kl_token_claims *claims, struct kl_buf *out) {
     unsigned char mac[MAC_BYTES];
-    char text[48]; /* no token is signed with such a text: they begin with their header */
+    char text[48]; /* cannot collide with the signed text of a token, which starts with the encoded header */
     int len =
         snprintf(text, sizeof(text), "%s after %s", claims->kind == KL_TOKEN_ACCESS ? "access" : "refresh", used->id);
     if (!make_mac(t->mac, kl_slice(text, (size_t)len), mac)) {
@@ -256,7 +261,7 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
     return write_token(t, claims, out);
 }
 
-/* No token's text is such a word. */
+/* `use` never equals the signed text of a token, so a derived key is never a valid token signature. */
 void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]) {
     KL_ASSERT(make_mac(t->mac, kl_slice_str(use), ret));
     KL_ASSERT(make_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));
@@ -265,7 +270,7 @@ void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uin
 /* ---- verification ---- */
 
 struct parts {
-    struct kl_slice header, claims, mac, text; /* text: what was signed */
+    struct kl_slice header, claims, mac, text; /* `text` is the signed part: the header and the claims */
 };
 
 static bool split(struct kl_slice jwt, struct parts *ret) {
@@ -282,7 +287,7 @@ static bool split(struct kl_slice jwt, struct parts *ret) {
     return true;
 }
 
-/* The JSON object in a part; ptr NULL when there is none. */
+/* Decodes a base64url part of a token into the arena. The result's ptr is NULL if the part is not valid JSON. */
 static struct kl_slice decode_part(struct kl_slice part, struct kl_arena *arena) {
     struct kl_buf text = {0};
     struct kl_slice object = KL_SLICE_NONE;
@@ -299,6 +304,7 @@ static bool header_valid(struct kl_slice part, struct kl_arena *arena) {
            !kl_json_member(header, KL_S("crit")).ptr;
 }
 
+/* Returns true if `name` is "kalamdb" or appears in the list of trusted issuers. */
 static bool issuer_trusted(const struct kl_tokens *t, struct kl_slice name) {
     if (name.len == 0) {
         return false;
@@ -331,7 +337,7 @@ static bool has_claim(struct kl_slice claims, const char *name) {
     return kl_json_member(claims, kl_slice_str(name)).ptr != NULL;
 }
 
-/* exp is required; nbf and iat are checked when they are there. */
+/* Validates the token's timestamps and stores them in *ret. exp is required; nbf and iat are checked if present. */
 static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *ret, struct kl_err *err) {
     int64_t now = kl_clock_wall_us() / 1000000, not_before = 0;
     ret->issued_s = 0;
@@ -366,7 +372,8 @@ static bool kind_of(struct kl_slice name, enum kl_token_kind *ret) {
     return *ret == KL_TOKEN_ACCESS || kl_slice_eq_str(name, "refresh");
 }
 
-/* The signature is good, so the caller holds the secret and may learn which claims are missing or wrong. */
+/* Extracts the required claims into *ret. The signature has been verified, so the token's issuer holds the secret, and
+ * the error may safely name the missing or invalid claims. */
 static enum kl_rc take_claims(struct kl_slice claims, struct kl_slice signed_text, struct kl_arena *arena,
     struct kl_token_claims *ret, struct kl_err *err) {
     int64_t epoch = 0;
@@ -401,7 +408,7 @@ static enum kl_rc read_claims(struct kl_tokens *t, const struct parts *p, struct
     return check_times(claims, ret, err);
 }
 
-/* Signed by the secret, or by the one before it. */
+/* Returns KL_OK if the token was signed with the current or the previous secret. */
 static enum kl_rc check_signature(struct kl_tokens *t, const struct parts *p, struct kl_err *err) {
     const EVP_MAC_CTX *keys[] = {t->mac, t->previous_mac};
     for (size_t i = 0; i < KL_LEN(keys) && keys[i]; i++) {
@@ -435,7 +442,7 @@ enum kl_rc kl_tokens_verify(
     return KL_OK;
 }
 
-/* Nothing of the user has changed since the token was issued. */
+/* Returns true if the user has not been dropped and still has the role and epoch with which the token was issued. */
 static bool user_is(const struct kl_user *user, enum kl_role role, uint32_t epoch) {
     return user->deleted_us == 0 && user->role == role && user->token_epoch == epoch;
 }
@@ -452,7 +459,7 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
     }
     enum kl_rc rc = kl_user_get(s, claims.subject, arena, &user, err);
     if (rc == KL_E_NOT_FOUND) {
-        return invalid(err); /* who asks must not learn which users exist */
+        return invalid(err); /* the client must not learn which users exist */
     }
     if (rc != KL_OK) {
         return rc;

@@ -1,14 +1,14 @@
-/* User records in the meta family. Integers are little-endian, `s` is a string (LEB128 length,
- * bytes). Any thread for reading; who owns the batch for writing.
+/* User records in the meta column family. Any thread may read; only the owner of the batch may write.
  *
- * user, key 05 id
- *   u8 format 1 | u8 role | u8 auth type | s password hash | s email | s auth data
- *   u32 flags: bit 31 CREATEROLE, bit 30 signed up, bit 29 has a storage limit, the others ignored
- *   | u64 storage limit, ignored without bit 29
- *   | i64 last login | i64 created | i64 updated | i64 deleted
- *   | u32 token epoch | s storage | s acts for: the last two only up to the last one that is not empty
+ *   key 05 id
+ *     u8 format 1 | u8 role | u8 auth type | s password hash | s email | s auth data
+ *     | u32 flags: bit 31 CREATEROLE, bit 30 signed up, bit 29 has a storage limit; other bits are ignored
+ *     | u64 storage limit, ignored unless bit 29 is set
+ *     | i64 last login | i64 created | i64 updated | i64 deleted
+ *     | u32 token epoch | s storage | s acts for
  *
- * Times are microseconds since 1970, 0 for never. */
+ * Integers are little-endian, and `s` is a string (LEB128 length, then bytes). The last two strings are omitted if they
+ * are empty and no later field follows. Times are microseconds since 1970, with 0 meaning never. */
 #include "auth/internal.h"
 
 #define CREATE_ROLE (UINT32_C(1) << 31)
@@ -28,7 +28,7 @@ enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_INPUT, "User id is not valid UTF-8");
     }
     for (size_t i = 0; i < id.len; i++) {
-        /* Ids become folder names in cold storage. */
+        /* User ids become directory names in archive storage, so they must be safe path components. */
         if (is_bad_byte((unsigned char)id.ptr[i]) || (id.ptr[i] == '.' && i + 1 < id.len && id.ptr[i + 1] == '.')) {
             return kl_fail(err, KL_E_INVALID_INPUT, "User id must not contain '..', '/', '\\' or control characters");
         }
@@ -45,6 +45,7 @@ void kl_auth__key(struct kl_auth__key *k, enum kl_meta_kind kind, struct kl_slic
     k->len = 1 + id.len;
 }
 
+/* Appends the user's record to `out`, in the format described at the top of this file. */
 static void encode(struct kl_buf *out, const struct kl_user *u) {
     kl_buf_u8(out, KL_AUTH_RECORD_FORMAT);
     kl_buf_u8(out, (uint8_t)u->role);
@@ -132,7 +133,7 @@ enum kl_rc kl_user_get(
     struct kl_store *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
     struct kl_auth__key key;
     struct kl_pinned pinned;
-    /* An id that cannot exist is one that does not. */
+    /* Report an invalid id as a user that does not exist. */
     if (kl_user_id_check(id, NULL) != KL_OK) {
         return not_found(id, err);
     }
@@ -184,7 +185,7 @@ void kl_user_put(struct kl_batch *b, const struct kl_user *u) {
     kl_auth__key(&key, KL_META_USER, u->id);
     struct kl_buf rec = {0};
     encode(&rec, u);
-    /* Every field came in one request, which is far smaller than a buffer may grow. */
+    /* Encoding cannot fail: all fields came from one request, which is far smaller than the buffer's size limit. */
     KL_ASSERT(!rec.failed);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&rec));
     kl_buf_deinit(&rec);
