@@ -1,17 +1,18 @@
-/* An arena is a list of chunks, newest first; allocations bump `cur` towards `end` of the newest.
- * Chunks double from 4 KiB to 1 MiB. An allocation that is large beside the next chunk becomes a
- * block of its own ("big"), so that it does not waste the rest of the current chunk. A big block
- * hangs off the chunk that was newest and remembers where `cur` stood; one step of `cur` is spent
- * on it, so that a mark taken before it and one taken after it differ.
+/* An arena is a list of chunks, newest first. An allocation advances `cur` toward `end` in the newest chunk. Chunk
+ * sizes double from 4 KiB to 1 MiB.
  *
- * Rewinding frees the chunks added since the mark except the oldest of them, which stays as the
- * newest chunk, emptied: a loop that crosses the end of a chunk in each round would otherwise pay
- * for a chunk in each round.
+ * An allocation that is large relative to the next chunk gets a separate "big block", so that the rest of the current
+ * chunk is not wasted. A big block is linked to the chunk that was newest at the time, and records the value of `cur`.
+ * It also advances `cur` by one step, so that marks taken before and after it differ.
  *
- * Invariants: `used` is the sum of all chunks and big blocks with their headers and never exceeds
- * the limit; `cur` and `end` are 16-aligned and belong to `head`, or are NULL when there is no
- * chunk. Under AddressSanitizer everything that is not handed out is poisoned, so that a use after
- * a rewind is found. One owner at a time. */
+ * Rewinding frees the chunks that were added since the mark, except the oldest of them, which is emptied and becomes
+ * the newest chunk. Otherwise a loop that crosses the end of a chunk in each iteration would allocate a chunk each
+ * time.
+ *
+ * Invariants: `used` is the total size of all chunks and big blocks including their headers, and never exceeds the
+ * limit. `cur` and `end` are 16-byte aligned and point into `head`, or are NULL if there is no chunk. Under
+ * AddressSanitizer, all unallocated memory is poisoned, so that a use after a rewind is detected. An arena has one
+ * owner at a time. */
 #include "base/mem.h"
 
 #include <stdint.h>
@@ -35,16 +36,16 @@
 
 struct big_block {
     struct big_block *older;
-    size_t size;   /* with this header */
-    char *made_at; /* `cur` of the owning chunk when it was made */
-    void *unused_; /* keeps the payload 16-aligned */
+    size_t size;   /* size in bytes, including this header */
+    char *made_at; /* the arena's `cur` at the time this block was allocated */
+    void *unused_; /* keeps the payload 16-byte aligned */
 };
 
 struct kl_arena_chunk {
     struct kl_arena_chunk *older;
-    struct big_block *bigs; /* newest first */
-    size_t size;            /* with this header */
-    size_t unused_;         /* keeps the payload 16-aligned */
+    struct big_block *bigs; /* big blocks linked to this chunk, newest first */
+    size_t size;            /* size in bytes, including this header */
+    size_t unused_;         /* keeps the payload 16-byte aligned */
 };
 
 _Static_assert(sizeof(struct big_block) % 16 == 0, "payload alignment");
@@ -57,7 +58,7 @@ static size_t budget_left(const struct kl_arena *a) {
     return limit > a->used ? limit - a->used : 0;
 }
 
-/* malloc within the budget of whoever pays. */
+/* Allocates memory and adds it to the arena's charge. Returns NULL if the budget or malloc rejects the request. */
 static void *take_memory(struct kl_arena *a, size_t size) {
     if (a->charge && !kl_charge_add(a->charge, size)) {
         return NULL;
@@ -93,7 +94,8 @@ static void use_chunk(struct kl_arena *a, struct kl_arena_chunk *c) {
     POISON(a->cur, (size_t)(a->end - a->cur));
 }
 
-/* A chunk with room for `size`, smaller than usual when the budget is nearly spent. */
+/* Adds a chunk with space for `size` bytes. The chunk is smaller than usual if the arena is close to its limit. Returns
+ * false on failure. */
 static bool add_chunk(struct kl_arena *a, size_t size) {
     size_t want = next_chunk_size(a);
     size_t left = budget_left(a) / STEP * STEP;
@@ -110,6 +112,7 @@ static bool add_chunk(struct kl_arena *a, size_t size) {
     return true;
 }
 
+/* Allocates a separate block for a large request, and links it to the newest chunk. Returns NULL on failure. */
 static void *alloc_big(struct kl_arena *a, size_t size) {
     if ((size_t)(a->end - a->cur) < STEP && !add_chunk(a, STEP)) {
         return NULL;
@@ -130,7 +133,7 @@ static void *alloc_big(struct kl_arena *a, size_t size) {
     return big + 1;
 }
 
-/* Frees the big blocks of a chunk that were made at or after `since`. */
+/* Frees the big blocks of a chunk that were allocated at or after the position `since`. */
 static void free_bigs(struct kl_arena *a, struct kl_arena_chunk *c, const char *since) {
     while (c->bigs && c->bigs->made_at >= since) {
         struct big_block *big = c->bigs;

@@ -1,6 +1,6 @@
-/* The end of a process whose invariants no longer hold: say where on standard error, then abort so
- * that a core file shows the rest. Takes no lock and allocates nothing, because the broken
- * invariant may be about either. Any thread. */
+/* Terminates the process after a violated invariant. It prints the location to standard error, and aborts so that a
+ * core file is written. It takes no lock and allocates no memory, because the failure may involve either. Any
+ * thread. */
 #include "base/assert.h"
 
 #include <stdio.h>

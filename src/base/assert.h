@@ -1,4 +1,5 @@
-/* Assertions stay on in release builds: a broken invariant stops the process before it spreads to disk. */
+/* Assertions and small utility macros. Assertions stay enabled in release builds, so that a violated invariant stops
+ * the process before corrupt data reaches the disk. */
 #ifndef KL_BASE_ASSERT_H
 #define KL_BASE_ASSERT_H
 
@@ -6,6 +7,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/* Prints the source location and a message to standard error, and aborts the process. Any thread. */
 _Noreturn void kl_panic(const char *file, int line, const char *what);
 
 #define KL_ASSERT(cond) ((cond) ? (void)0 : kl_panic(__FILE__, __LINE__, #cond))

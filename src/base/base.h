@@ -1,8 +1,9 @@
-/* The ground floor: no I/O policy, no database. Everything else may include it.
+/* The lowest layer of the code: utilities that contain no I/O policy and no database logic. Any module may use it.
  *
- * One header per concept, this one gathers them. Naming used everywhere: init/deinit in place, new/free on the
- * heap, ref/unref shared; outputs come last as ret_x and are written only on success; a function that can fail for
- * an operating reason returns enum kl_rc and must be checked. */
+ * Each concept has its own header, and this file includes them. The whole project follows these conventions: init and
+ * deinit work on memory that the caller provides, new and free on the heap, and ref and unref on shared objects. Output
+ * parameters come last, are named ret_x, and are written only on success. A function that can fail at run time returns
+ * enum kl_rc, which the caller must check. */
 #ifndef KL_BASE_H
 #define KL_BASE_H
 

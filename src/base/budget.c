@@ -1,7 +1,7 @@
-/* The budget: a counter for each user who holds something, and their sum, under one lock.
+/* The memory budget: a counter for each user who holds memory, and the sum of these counters, all under one lock.
  *
- * Charges take from it in steps, and keep one in hand when they shrink: a scan that takes and gives back
- * a little for each row does not meet the lock each time. */
+ * A charge takes memory from the budget in large steps, and keeps one spare step when it shrinks. A scan that allocates
+ * and frees a little for each row therefore does not take the lock each time. */
 #include "base/budget.h"
 #include "base/clock.h"
 #include "base/map.h"
@@ -12,32 +12,33 @@
 
 #define FREE_BYTES ((int64_t)64 << 10)
 #define STEP_BYTES ((size_t)256 << 10)
-#define MINIMUM_PARTS 32 /* a user's guaranteed minimum is one such part of the budget */
-#define RESERVE_PARTS 8  /* one such part is kept for requests within the minimum */
-#define HELD_MS 1000     /* memory that was taken more recently is not idle */
-#define RECENT_MS 2000 /* for so long a refusal counts; also the length of a period in which idle charges are summed */
-#define SEARCH_MS 100  /* between two searches for the largest idle holder */
+#define MINIMUM_PARTS 32 /* a user's guaranteed minimum is the budget divided by this */
+#define RESERVE_PARTS 8  /* the reserve for requests within the minimum is the budget divided by this */
+#define HELD_MS 1000     /* memory that has been held for less than this is never evicted */
+/* How long a rejection can trigger evictions. Also the length of the periods in which idle charges are summed. */
+#define RECENT_MS 2000
+#define SEARCH_MS 100 /* minimum time between two searches for the largest idle holder */
 
 struct kl_holder {
     size_t bytes;
     unsigned charges;
-    int64_t period;           /* in which one of its charges was last seen idle */
-    size_t idle, idle_before; /* bytes of the charges seen idle in that period, and in the one before it */
+    int64_t period;           /* last period in which one of this user's charges was idle */
+    size_t idle, idle_before; /* bytes of the charges that were idle in that period and in the one before */
     size_t name_len;
     char name[];
 };
 
 struct kl_budget {
-    size_t most, user_most; /* constant */
-    pthread_mutex_t lock;   /* guards what follows */
+    size_t most, user_most; /* total and per-user limits in bytes; constant */
+    pthread_mutex_t lock;   /* protects the following fields */
     size_t bytes;
-    size_t evicted_bytes; /* of them, about to be released */
-    size_t wanted;        /* by the user who was last refused because of others, in all */
+    size_t evicted_bytes; /* bytes of evicted charges, which are about to be released */
+    size_t wanted;        /* total bytes needed by the user who was last rejected because of other users */
     int64_t wanted_until_ms;
-    size_t largest_idle, all_idle; /* idle bytes of one holder, and of all */
-    int64_t search_ms;             /* when to determine these two again */
+    size_t largest_idle, all_idle; /* idle bytes of the largest holder, and of all holders together */
+    int64_t search_ms;             /* time at which largest_idle and all_idle are next recomputed */
     uint64_t refused;
-    struct kl_map holders; /* by name */
+    struct kl_map holders; /* maps user names to struct kl_holder */
 };
 
 struct kl_budget *kl_budget_new(size_t bytes, size_t user_bytes) {
@@ -67,7 +68,7 @@ void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice u
     *c = (struct kl_charge){.budget = b, .user = user};
 }
 
-/* With the lock. */
+/* Returns the holder for a user, creating it if necessary. The caller holds the lock. */
 static struct kl_holder *holder_of(struct kl_budget *b, struct kl_slice user) {
     struct kl_holder *h = kl_map_get(&b->holders, user);
     if (!h) {
@@ -81,7 +82,7 @@ static struct kl_holder *holder_of(struct kl_budget *b, struct kl_slice user) {
     return h;
 }
 
-/* With the lock. */
+/* Removes and frees a holder if it has no charges. The caller holds the lock. */
 static void leave(struct kl_budget *b, struct kl_holder *h) {
     if (h->charges == 0) {
         kl_map_del(&b->holders, kl_slice(h->name, h->name_len));
@@ -89,12 +90,12 @@ static void leave(struct kl_budget *b, struct kl_holder *h) {
     }
 }
 
-/* Returns how much must stay free for a user to hold `bytes`. */
+/* Returns how many bytes of the budget must stay free if a user holds `bytes`. */
 static size_t headroom_for(const struct kl_budget *b, size_t bytes) {
     return bytes <= b->most / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->most / RESERVE_PARTS);
 }
 
-/* Takes more from the budget. Returns false if that exceeds the user's share. */
+/* Takes `bytes` more from the budget for a charge. Returns false if that exceeds the user's share. */
 static bool take(struct kl_charge *c, size_t bytes) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
@@ -167,7 +168,7 @@ void kl_charge_sub(struct kl_charge *c, size_t bytes) {
     }
 }
 
-/* ---- eviction; with the lock ---- */
+/* ---- eviction (the static functions require the lock) ---- */
 
 static size_t idle_bytes(const struct kl_holder *h, int64_t period) {
     if (h->period < period - 1) {
@@ -187,7 +188,7 @@ static void count_idle(struct kl_charge *c, int64_t period) {
     c->idle_period = period;
 }
 
-/* Returns whether memory is so short that a holder of `idle` bytes would have to release them. */
+/* Returns true if memory is so low that a user with `idle` idle bytes would have to release them. */
 static bool is_short(const struct kl_budget *b, size_t idle, int64_t now_ms) {
     size_t bytes = b->bytes - b->evicted_bytes;
     if (bytes + b->most / RESERVE_PARTS > b->most) {
@@ -197,7 +198,7 @@ static bool is_short(const struct kl_budget *b, size_t idle, int64_t now_ms) {
            bytes + b->wanted + headroom_for(b, b->wanted) > b->most;
 }
 
-/* Returns whether no holder has more idle bytes, and enough memory is idle for evictions to help. */
+/* Returns true if no user has more than `idle` idle bytes, and enough memory is idle overall for evictions to help. */
 static bool is_largest(struct kl_budget *b, size_t idle, int64_t now_ms) {
     const struct kl_map_entry *e;
     if (now_ms >= b->search_ms) {

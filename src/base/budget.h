@@ -1,56 +1,64 @@
-/* Memory that users make the server hold: results, answers that wait for their readers, rows between two steps.
+/* Accounting for memory that the server holds on behalf of users: results, responses that a client has not read yet,
+ * and intermediate rows.
  *
- * One budget bounds all of it. Each user has a share, and may never hold more than what is still free: however many
- * others are at their limit, whoever holds little gets some. What would pass that is refused, to the one who asks for
- * it.
+ * One budget limits all of this memory. Each user is limited to a share, and may never hold more than the amount that
+ * is still free. A user who holds little can therefore allocate even if many others are at their limit. An allocation
+ * that would exceed these limits fails, and only the request that made it is affected.
  *
- * Every user also has a guaranteed minimum. A reserve is kept free for requests within it. When the reserve is in use,
- * or a request was refused because of other users, the largest idle holder is evicted: see kl_charge_is_evicted.
+ * Every user also has a guaranteed minimum. A reserve is kept free for requests within that minimum. If the reserve is
+ * in use, or a request was rejected because of other users, the user with the most idle memory is evicted: see
+ * kl_charge_is_evicted.
  *
- * A charge belongs to one holder of memory, a request say, and is used by one thread at a time. Its first 64 KiB are
- * free, so that short requests touch nothing that others share. Attached to a kl_buf or a kl_arena it follows their
- * size. */
+ * A charge tracks the memory of one owner, such as a request, and is used by one thread at a time. Its first 64 KiB are
+ * not counted, so that short requests touch no shared state. A charge that is attached to a kl_buf or a kl_arena
+ * follows their size automatically. */
 #ifndef KL_BASE_BUDGET_H
 #define KL_BASE_BUDGET_H
 
 #include "base/err.h"
 #include "base/slice.h"
 
-struct kl_budget; /* any thread */
+struct kl_budget; /* a budget may be used from any thread */
+/* Creates a budget of `bytes` in total, of which one user may hold at most `user_bytes`. */
 struct kl_budget *kl_budget_new(size_t bytes, size_t user_bytes);
-void kl_budget_free(struct kl_budget *b); /* no charge is used any more; accepts NULL */
+void kl_budget_free(struct kl_budget *b); /* Frees the budget. Its charges must no longer be in use. Accepts NULL. */
 
-struct kl_charge { /* all zero: counts nothing, refuses nothing */
+struct kl_charge { /* a zeroed charge has no budget and never rejects an allocation */
     struct kl_budget *budget;
-    struct kl_slice user;     /* who is charged; borrowed until the charge ends */
-    struct kl_holder *holder; /* NULL: nothing is taken from the budget */
-    int64_t bytes;            /* in use */
-    size_t taken;             /* from the budget, in large steps */
-    bool forced;              /* counts, but refuses nothing: what must be answered has happened already */
-    size_t refused;           /* what it would have come to when it was refused more; 0: never */
-    bool by_others;           /* that refusal was due to the memory of other users */
-    int64_t taken_ms;         /* since when it has taken from the budget without a break */
-    int64_t idle_period;      /* in which it was last counted as idle */
-    bool is_evicted;          /* its owner is releasing its memory */
+    struct kl_slice user;     /* the user who is charged; borrowed until the charge ends */
+    struct kl_holder *holder; /* the user's totals, or NULL if nothing is taken from the budget */
+    int64_t bytes;            /* number of bytes in use */
+    size_t taken;             /* bytes taken from the budget, rounded up to large steps */
+    /* If set, memory is counted but never rejected. Used to report the result of work that is already done. */
+    bool forced;
+    size_t refused; /* size that the charge would have reached when an allocation was last rejected, or 0 if none was */
+    bool by_others; /* the last rejection was caused by the memory of other users */
+    int64_t taken_ms;    /* monotonic time at which `taken` last became nonzero */
+    int64_t idle_period; /* number of the period in which this charge was last counted as idle */
+    bool is_evicted;     /* the charge was evicted, and its owner is releasing the memory */
 };
+/* Starts a charge for `user` against the budget `b`. The charge must be zeroed or ended. */
 void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice user);
-void kl_charge_end(struct kl_charge *c); /* gives everything back */
-/* False: past the user's share, and nothing has changed. */
+void kl_charge_end(struct kl_charge *c); /* Returns all memory of the charge to the budget, and zeroes the charge. */
+/* Adds `bytes` to the charge. Returns false and adds nothing if that would exceed the user's share. */
 bool kl_charge_add(struct kl_charge *c, size_t bytes);
+/* Subtracts `bytes` from the charge after the owner has freed them. */
 void kl_charge_sub(struct kl_charge *c, size_t bytes);
-/* Returns whether the owner must release the memory of this charge, by ending its connection or transaction with the
- * message KL_BUDGET_EVICTED. An owner that keeps memory for a client between requests calls it at least once a second
- * during that time, and so marks the user as idle. */
+/* Returns true if the owner must release the memory of this charge, by closing its connection or transaction with the
+ * message KL_BUDGET_EVICTED. An owner that keeps memory for a client between requests calls this function at least once
+ * a second during that time, which marks the memory as idle. */
 bool kl_charge_is_evicted(struct kl_charge *c);
 #define KL_BUDGET_EVICTED "the server is short of memory, and this user holds the most while idle"
-/* The error of whoever was refused: KL_E_OVERLOADED, or KL_E_TOO_LARGE when it would never fit. */
+/* Sets err after a rejected allocation. Returns KL_E_TOO_LARGE if the request alone exceeds the per-user limit, and
+ * KL_E_OVERLOADED otherwise. */
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err);
 
 struct kl_budget_stats {
-    uint64_t bytes, most_bytes; /* now; that are allowed */
-    uint64_t user_bytes;        /* of the user who holds the most */
-    uint64_t refused;           /* since the start */
+    uint64_t bytes, most_bytes; /* bytes currently in use, and the total limit */
+    uint64_t user_bytes;        /* bytes held by the user who holds the most */
+    uint64_t refused;           /* number of rejected allocations since startup */
 };
+/* Reads the current metrics of the budget. */
 void kl_budget_stats(struct kl_budget *b, struct kl_budget_stats *ret);
 
 #endif

@@ -1,9 +1,8 @@
-/* Growable bytes with a maximum, and the reader of what was written to them.
+/* The growable byte buffer, and the reader for its binary encodings.
  *
- * Memory doubles and never passes the limit. One byte more than `cap` is allocated, which lets
- * vsnprintf put its NUL behind text that fills the buffer exactly; it is not part of the contents.
- * On failure `cap` is lowered to `len`, so that the inline fast path of kl_buf_putc() fails too.
- * One owner at a time. */
+ * The capacity doubles and never exceeds the limit. One byte more than `cap` is allocated, so that vsnprintf can write
+ * its NUL after text that fills the buffer exactly. That byte is not part of the contents. On failure, `cap` is reduced
+ * to `len`, so that the inline fast path of kl_buf_putc() also fails. A buffer has one owner at a time. */
 #include "base/buf.h"
 #include "base/mem.h"
 
@@ -120,6 +119,7 @@ static const char digit_pairs[] = "0001020304050607080910111213141516171819"
                                   "6061626364656667686970717273747576777879"
                                   "8081828384858687888990919293949596979899";
 
+/* Appends v in decimal, preceded by a minus sign if `negative` is set. */
 static void put_decimal(struct kl_buf *b, uint64_t v, bool negative) {
     char text[24];
     char *p = text + sizeof text;
@@ -231,7 +231,7 @@ uint32_t kl_read_be32(struct kl_reader *r) { return (uint32_t)read_be(r, 4); }
 
 uint64_t kl_read_be64(struct kl_reader *r) { return read_be(r, 8); }
 
-/* One spelling a number: a padded encoding is refused, as is one that does not fit 64 bits. */
+/* Rejects padded encodings and values that exceed 64 bits, so each number has exactly one valid encoding. */
 uint64_t kl_read_varint(struct kl_reader *r) {
     uint64_t v = 0;
     for (int shift = 0; shift < 64; shift += 7) {

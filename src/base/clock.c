@@ -1,5 +1,5 @@
-/* The system's clocks behind replaceable operations. The pointer is atomic so that a test that
- * replaces the clock after a thread has started is merely late, not a data race. Any thread. */
+/* The system clocks, which tests can replace. The pointer to the replacement is atomic, so replacing the clocks after a
+ * thread has started is not a data race. Any thread. */
 #include "base/clock.h"
 
 #include <stdatomic.h>
@@ -35,8 +35,8 @@ void kl_clock_set_ops(const struct kl_clock_ops *ops) {
 
 /* ---- dates ----
  *
- * Both directions count in eras of 400 years with years that begin in March, so that the leap day is the last day of
- * its year and months have a closed form. */
+ * Both conversions use eras of 400 years, and years that begin in March. The leap day is then the last day of its year,
+ * and the start of each month has a closed formula. */
 
 #define DAYS_PER_ERA 146097
 #define EPOCH_FROM_MARCH_0000 719468 /* days from 0000-03-01 to 1970-01-01 */

@@ -1,6 +1,6 @@
 #include "base/count.h"
 
-/* The count is made from the buckets: so it is their sum, whatever is observed meanwhile. */
+/* Derives the count from the buckets, so that it equals their sum even if values are recorded concurrently. */
 void kl_histogram_add(const struct kl_histogram *h, struct kl_histogram_sum *to) {
     to->sum += atomic_load_explicit(&h->sum, memory_order_relaxed);
     for (size_t i = 0; i <= KL_HISTOGRAM_BOUNDS; i++) {

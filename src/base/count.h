@@ -1,50 +1,55 @@
-/* Counters and histograms that one thread keeps and any thread reads.
+/* Counters and histograms that one thread writes and any thread reads.
  *
- * Whoever counts owns the counter and is the only one that writes it: a plain load, an addition and a plain store, no
- * lock, no locked instruction. Each loop and each writer has counters of its own, among other things of that thread;
- * who asks adds them up. What is read while somebody counts may be a moment old and never falls.
+ * Because a counter has a single writer, an update is a plain load, addition and store, without a lock or a locked
+ * instruction. Each event loop and each writer thread has its own counters, next to its other data, and readers add
+ * them up. A value that is read during an update may be slightly stale, but it never decreases.
  *
- * A histogram counts in buckets whose upper bounds double from the first to the last; one more holds what is larger. */
+ * The upper bounds of a histogram's buckets double from one bucket to the next. One extra bucket counts larger
+ * values. */
 #ifndef KL_BASE_COUNT_H
 #define KL_BASE_COUNT_H
 
 #include "base/assert.h"
 #include <stdatomic.h>
 
+/* Adds `by` to a counter. Only the thread that owns the counter may call this. */
 static inline void kl_count(_Atomic uint64_t *n, uint64_t by) {
     uint64_t now = atomic_load_explicit(n, memory_order_relaxed);
     atomic_store_explicit(n, now + by, memory_order_relaxed);
 }
 
 #define KL_HISTOGRAM_BOUNDS 23
-#define KL_HISTOGRAM_FIRST_NS 10000 /* of durations: 10 us, 20 us ... 42 s; of sizes: 1, 2, 4 ... */
+/* Upper bound of the first bucket for durations. The bounds are 10 us, 20 us, ... 42 s for durations, and 1, 2, 4, ...
+ * for sizes. */
+#define KL_HISTOGRAM_FIRST_NS 10000
 
-struct kl_histogram { /* all zero: nothing observed */
+struct kl_histogram { /* a zeroed histogram is empty */
     _Atomic uint64_t sum;
     _Atomic uint64_t buckets[KL_HISTOGRAM_BOUNDS + 1];
 };
 
-/* `above`: how many whole first bounds lie below the value. */
+/* Records a value. `above` is the number of whole multiples of the first bucket's bound that are below the value. */
 static inline void kl_histogram_put_(struct kl_histogram *h, uint64_t above, uint64_t value) {
     unsigned i = above == 0 ? 0 : 64 - (unsigned)__builtin_clzll(above);
     kl_count(&h->buckets[KL_MIN(i, KL_HISTOGRAM_BOUNDS)], 1);
     kl_count(&h->sum, value);
 }
-/* A duration; below 0 counts as 0. */
+/* Records a duration in nanoseconds. A negative duration counts as 0. */
 static inline void kl_histogram_ns(struct kl_histogram *h, int64_t ns) {
     uint64_t v = ns > 0 ? (uint64_t)ns : 0;
     kl_histogram_put_(h, v > 0 ? (v - 1) / KL_HISTOGRAM_FIRST_NS : 0, v);
 }
 /* Records a duration in a histogram that several threads write. It is slow, so use it only for rare events. */
 void kl_histogram_ns_shared(struct kl_histogram *h, int64_t ns);
-/* A size. */
+/* Records a size. */
 static inline void kl_histogram_size(struct kl_histogram *h, uint64_t n) { kl_histogram_put_(h, n > 0 ? n - 1 : 0, n); }
 
-/* What one or several histograms of the same kind have observed. */
+/* The totals of one or more histograms of the same kind. */
 struct kl_histogram_sum {
     uint64_t count, sum;
-    uint64_t buckets[KL_HISTOGRAM_BOUNDS + 1]; /* each by itself, not cumulated */
+    uint64_t buckets[KL_HISTOGRAM_BOUNDS + 1]; /* count per bucket; not cumulative */
 };
-void kl_histogram_add(const struct kl_histogram *h, struct kl_histogram_sum *to); /* any thread */
+/* Adds the counts of `h` to `to`. Any thread. */
+void kl_histogram_add(const struct kl_histogram *h, struct kl_histogram_sum *to);
 
 #endif

@@ -1,9 +1,8 @@
-/* Error texts, and the table of result codes generated from api/errors.def.
+/* Error messages, and the table of result codes that is generated from api/errors.def.
  *
- * Every text is formatted into a scratch buffer first, so that an error may quote its own former
- * text: kl_fail(err, rc, "open: %s", err->msg) is fine. Texts that do not fit are cut at a
- * character boundary: they go to clients as JSON and must stay valid UTF-8. No shared state, any
- * thread. */
+ * Every message is first formatted into a scratch buffer, so it may include the error's previous message, as in
+ * kl_fail(err, rc, "open: %s", err->msg). A message that does not fit is truncated at a character boundary, because it
+ * is sent to clients as JSON and must remain valid UTF-8. There is no shared state. Any thread. */
 #include "base/err.h"
 #include "base/internal.h"
 #include "base/text.h"
@@ -47,7 +46,7 @@ static const struct {
 };
 
 const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc) {
-    /* Who passes on another's message has no words of its own. */
+    /* Match against the format string, unless it only forwards a message from elsewhere. */
     bool own = err->cause && strncmp(err->cause, "%s", 2) != 0 && strncmp(err->cause, "%.*s", 4) != 0;
     const char *said = own ? err->cause : err->msg;
     for (size_t i = 0; i < KL_LEN(causes) && kl_rc_http_status(rc) == 400; i++) {

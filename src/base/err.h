@@ -1,7 +1,7 @@
-/* Result codes and error texts. Codes live once in api/errors.def.
+/* Result codes and error messages. The codes are defined in api/errors.def.
  *
- * enum kl_rc says which kind of failure; struct kl_err carries the text for people, the place in the statement and a
- * hint. A layer that adds context prefixes. `err` may be NULL wherever it is a parameter. */
+ * enum kl_rc identifies the kind of failure. struct kl_err holds the human-readable message, the position in the
+ * statement and a hint. A layer adds context by prefixing the message. A parameter named `err` may be NULL. */
 #ifndef KL_BASE_ERR_H
 #define KL_BASE_ERR_H
 
@@ -18,32 +18,38 @@ enum kl_rc {
 struct kl_err {
     enum kl_rc rc;
     int position;      /* 1-based byte offset in the statement text, 0 when unknown */
-    unsigned detail;   /* for programs; KL_E_SCOPE: the missing enum kl_agent_scope. 0 when there is none */
-    char msg[480];     /* UTF-8, cut at a character boundary */
-    char hint[224];    /* empty when there is none */
+    unsigned detail;   /* machine-readable detail, or 0; for KL_E_SCOPE, the missing enum kl_agent_scope */
+    char msg[480];     /* UTF-8, truncated at a character boundary */
+    char hint[224];    /* advice for the user; empty if there is none */
     bool is_syntax;    /* the statement could not be parsed; see kl_err_mark_syntax */
-    const char *cause; /* the message as it was worded, before values came into it; a literal, or NULL */
+    const char *cause; /* format string of the message (a string literal), or NULL */
 };
 
-const char *kl_rc_wire(enum kl_rc rc); /* "SQL_EXECUTION_ERROR" */
-const char *kl_rc_name(enum kl_rc rc); /* "CONSTRAINT" */
+const char *kl_rc_wire(enum kl_rc rc); /* Returns the code that clients receive, such as "SQL_EXECUTION_ERROR". */
+const char *kl_rc_name(enum kl_rc rc); /* Returns the internal name of the code, such as "CONSTRAINT". */
+/* Returns the HTTP status for a result code. */
 int kl_rc_http_status(enum kl_rc rc);
+/* Returns true if a client may retry a request that failed with this code. */
 bool kl_rc_retryable(enum kl_rc rc);
-/* PostgreSQL's five characters: of the cause where it is known, else of the code. */
+/* Returns the five-character SQLSTATE of an error. A state that api/sqlstates.def assigns to the message takes
+ * precedence over the default state of the result code. */
 const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc);
 
-/* Sets everything, clears position, detail and hint; returns rc so that `return kl_fail(err, ...)` reads well. fmt
- * is a literal: the error keeps it. */
+/* Sets the code and message of err, and clears its position, detail and hint. Returns rc, so that callers can write
+ * `return kl_fail(err, ...)`. fmt must be a string literal, because the error keeps a pointer to it. */
 enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) KL_PRINTF(3, 4);
+/* Works like kl_fail, and also records a position (1-based byte offset) in the statement text. */
 enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, ...) KL_PRINTF(4, 5);
 /* Marks the error that was just set as a syntax error, and returns KL_E_INVALID_SQL. */
 enum kl_rc kl_err_mark_syntax(struct kl_err *err);
+/* Sets the hint of err. Call it after kl_fail, which clears the hint. */
 void kl_err_hint(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);
-/* "prefix: text"; a prefix that ends in a space brings its own separator. */
+/* Prepends a prefix and ": " to the message. If the prefix ends in a space, no separator is added. */
 void kl_err_prefix(struct kl_err *err, const char *fmt, ...) KL_PRINTF(2, 3);
+/* Resets err to the state without an error. */
 void kl_err_clear(struct kl_err *err);
 
-/* if (expr fails) return its code */
+/* Evaluates expr, and returns its result code from the enclosing function unless it is KL_OK. */
 #define KL_TRY(expr)                                                                                                   \
     do {                                                                                                               \
         enum kl_rc kl_try_rc_ = (expr);                                                                                \

@@ -14,14 +14,14 @@
 
 struct point {
     char name[64];
-    uint64_t passage; /* the one that fails, counted from 1 */
+    uint64_t passage; /* number of the pass that fails, counted from 1 */
     uint64_t passed;
     bool and_later, kills;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static struct point points[MOST_POINTS]; /* guarded by lock */
-static size_t point_count;               /* guarded by lock */
+static struct point points[MOST_POINTS]; /* protected by lock */
+static size_t point_count;               /* protected by lock */
 _Atomic bool kl_fault__armed;
 
 static void parse_point(struct kl_slice text, struct point *ret) {

@@ -1,8 +1,8 @@
-/* Formats so far:
+/* Format versions:
  *
- *   1   the first one of clusters
+ *   1   the first version that supported clusters
  *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
- *   3   tokens of agents and their calls; history of rows; durable streams; standing queries
+ *   3   agent tokens and agent call logs; row history; durable streams; standing queries
  *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user */
 #include "base/format.h"
 

@@ -1,9 +1,9 @@
-/* The format: one number for the forms of all that servers of a cluster give each other, which are entries of the log,
- * frames, records, rows and checkpoints.
+/* The format version: one number that covers the encoding of everything that the nodes of a cluster exchange, namely
+ * log entries, frames, records, rows and checkpoints.
  *
- * A program reads every format up to its newest, and writes the one in use. A single server uses the newest. A cluster
- * stays with the one it has until CLUSTER UPGRADE, so that until then each server can go back to the program before.
- * docs/howto.md says how a form is changed. Any thread. */
+ * A binary reads every version up to its newest, and writes the version in use. A single server uses the newest
+ * version. A cluster keeps its current version until CLUSTER UPGRADE, so until then each node can be downgraded to the
+ * previous binary. docs/howto.md describes how to change an encoding. Any thread. */
 #ifndef KL_BASE_FORMAT_H
 #define KL_BASE_FORMAT_H
 
@@ -14,10 +14,13 @@
 #define KL_FORMAT_AGENTS 3
 #define KL_FORMAT_LIMITS 4
 
-unsigned kl_format_newest(void); /* that this program knows */
-unsigned kl_format(void);        /* in use in this process; it rises while the server runs */
+unsigned kl_format_newest(void); /* Returns the newest format version that this binary supports. */
+/* Returns the format version that this process writes. It can increase while the server runs. */
+unsigned kl_format(void);
+/* Sets the format version that this process writes. */
 void kl_format_use(unsigned format);
-/* KL_E_UNSUPPORTED while an older format is in use. feature: "A token". */
+/* Returns KL_E_UNSUPPORTED if the version in use is older than `format`. `feature` names the feature that needs the
+ * version, and becomes the subject of the error message. */
 enum kl_rc kl_format_need(unsigned format, const char *feature, struct kl_err *err);
 
 #endif

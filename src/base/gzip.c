@@ -1,16 +1,16 @@
-/* gzip in memory: written by libdeflate, read by zlib, which needs no guess at the size. The limit
- * of the output buffer is the guard against a small input that inflates without end. On failure the
- * output is as long as it was.
+/* In-memory gzip. Compression uses libdeflate. Decompression uses zlib, which does not need to know the output size in
+ * advance. The limit of the output buffer protects against decompression bombs. On failure, the output keeps its
+ * original length.
  *
- * Reading: when the buffer is full the next byte goes to a spare one: only a byte that really comes makes
- * the buffer grow, so that output of exactly the limit succeeds. No state, any thread. */
+ * If the buffer is full during decompression, zlib writes the next byte to a spare byte. The buffer grows only if that
+ * byte is actually produced, so output that is exactly as large as the limit succeeds. No state; any thread. */
 #include "base/text.h"
 
 #include <libdeflate.h>
 #include <stdlib.h>
 #include <zlib.h>
 
-#define GZIP_WINDOW (15 + 16) /* largest window, gzip wrapper */
+#define GZIP_WINDOW (15 + 16) /* zlib's windowBits: the largest window, with a gzip wrapper */
 #define LARGEST_STEP ((size_t)1 << 30)
 
 struct output {
@@ -45,14 +45,16 @@ static void give_input(struct kl_slice *in, z_stream *z) {
     }
 }
 
-/* Twice to nine times as fast as zlib, most of all on short texts, where zlib spends its time on preparing itself. */
+/* Uses libdeflate, which is two to nine times as fast as zlib. The gain is largest for short inputs, where zlib's setup
+ * dominates. */
 enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
     if (out->failed) {
         return KL_E_TOO_LARGE;
     }
     struct libdeflate_compressor *c = libdeflate_alloc_compressor(1);
     size_t room = libdeflate_gzip_compress_bound(c, in.len), start = out->len;
-    char *packed = c ? malloc(room) : NULL; /* the bound is several times what is needed */
+    /* use a temporary buffer, because the bound is several times the actual size */
+    char *packed = c ? malloc(room) : NULL;
     if (packed) {
         kl_buf_append(out, packed, libdeflate_gzip_compress(c, in.ptr, in.len, packed, room));
     }
@@ -65,7 +67,7 @@ enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
     return KL_OK;
 }
 
-/* gzip allows members one after the other; their contents are joined. */
+/* Decompresses all members of a gzip stream, and concatenates their contents. */
 static enum kl_rc inflate_all(z_stream *z, struct kl_slice in, struct kl_buf *out) {
     struct output o = {.buf = out};
     for (;;) {

@@ -1,13 +1,13 @@
-/* Shared inside base/ only. */
+/* Declarations that are private to base/. */
 #ifndef KL_BASE_INTERNAL_H
 #define KL_BASE_INTERNAL_H
 
 #include "base/slice.h"
 #include <locale.h>
 
-/* The length of s without a character at its end that was cut in the middle. */
+/* Returns the length of s, excluding a truncated UTF-8 character at its end. */
 size_t kl_base__whole_chars(struct kl_slice s);
-/* The locale in which numbers look as they do in SQL and JSON, whatever the program has set. */
+/* Returns the "C" locale, which formats numbers as SQL and JSON require regardless of the process's locale. */
 locale_t kl_base__c_locale(void);
 
 #endif

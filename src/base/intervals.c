@@ -1,6 +1,7 @@
-/* Intervals, each of an owner, sorted by (lower end, owner) in blocks of at most 1024. A list holds the lowest lower
- * end and the highest upper end of each block, so a search reads only blocks that can have a match. Among a million
- * intervals that do not overlap it bisects one block, and a list that fits into the processor's cache. */
+/* Intervals are sorted by (lower bound, owner) and stored in blocks of at most 1024. A list holds the smallest lower
+ * bound and the largest upper bound of each block, so a search reads only the blocks that can contain a match. With a
+ * million disjoint intervals, a search scans a list that fits in the CPU cache and does a binary search in one
+ * block. */
 #include "base/intervals.h"
 
 #include <stdlib.h>
@@ -16,8 +17,8 @@ struct block {
     struct interval at[];
 };
 struct kl_interval_block {
-    uint64_t lo, max; /* lo: of its first interval */
-    uint64_t widest;  /* no interval that begins further below a number contains it */
+    uint64_t lo, max; /* smallest lower bound and largest upper bound in the block */
+    uint64_t widest;  /* largest hi - lo in the block; limits how far back a search must start */
     struct block *block;
 };
 
@@ -33,7 +34,7 @@ static bool is_before(uint64_t lo, const void *owner, const struct interval *r) 
     return lo != r->lo ? lo < r->lo : (uintptr_t)owner < (uintptr_t)r->owner;
 }
 
-/* The last block that begins at or before (lo, owner); else the first. */
+/* Returns the index of the last block that starts at or before (lo, owner), or 0 if there is none. */
 static uint32_t find_block(const struct kl_intervals *t, uint64_t lo, const void *owner) {
     uint32_t from = 0, to = t->n_blocks;
     while (to - from > 1) {
@@ -43,7 +44,7 @@ static uint32_t find_block(const struct kl_intervals *t, uint64_t lo, const void
     return from;
 }
 
-/* How many intervals of the block are before (lo, owner). */
+/* Returns the number of intervals in the block that sort before (lo, owner). */
 static uint32_t find_place(const struct block *b, uint64_t lo, const void *owner) {
     uint32_t from = 0, to = b->n;
     while (from < to) {
@@ -84,8 +85,8 @@ static void insert_block(struct kl_intervals *t, uint32_t i) {
     t->blocks[i].block->n = 0;
 }
 
-/* Moves half of a full block into a new one behind it. Nothing is moved when the new interval comes last of all, since
- * they often arrive in order. */
+/* Inserts a new block after the full block i, and moves half of the intervals into it. If the new interval sorts after
+ * all others (`last`), nothing is moved, because intervals often arrive in order. */
 static void split_block(struct kl_intervals *t, uint32_t i, bool last) {
     insert_block(t, i + 1);
     struct block *a = t->blocks[i].block, *b = t->blocks[i + 1].block;

@@ -1,9 +1,9 @@
-/* JSON out: strings and numbers, written straight into a buffer.
+/* Writes JSON strings and numbers directly into a buffer.
  *
- * Strings: runs of plain characters are copied whole; eight bytes are looked at together. Numbers:
- * the fewest digits that read back as the same value, always with a point or an exponent, so that a
- * reader that tells floats from integers keeps them apart. What JSON cannot say (NaN, infinities)
- * is a string. Independent of the locale. */
+ * Strings are examined eight bytes at a time, and runs of characters that need no escaping are copied in one piece.
+ * Numbers use the fewest digits that parse back to the same value. They always have a decimal point or an exponent, so
+ * that a parser can distinguish floats from integers. NaN and infinities, which JSON cannot represent, are written as
+ * strings. The output does not depend on the locale. */
 #include "base/text.h"
 #include "base/internal.h"
 
@@ -15,11 +15,12 @@
 #define ONES 0x0101010101010101ULL
 #define HIGHS 0x8080808080808080ULL
 
-/* Whether one of eight bytes is below n (n <= 0x80) and itself ASCII. */
+/* Returns nonzero if any of the eight bytes in v is an ASCII byte less than n. n must not exceed 0x80. */
 static uint64_t any_below(uint64_t v, unsigned n) { return (v - ONES * n) & ~v & HIGHS; }
 
 static uint64_t any_equal(uint64_t v, unsigned char c) { return any_below(v ^ (ONES * c), 1); }
 
+/* Returns the number of leading bytes that are ASCII and need no escaping in a JSON string. */
 static size_t plain_run(const char *p, size_t len) {
     size_t n = 0;
     for (; len - n >= 8; n += 8) {
@@ -80,7 +81,7 @@ void kl_json_str(struct kl_buf *b, struct kl_slice s) {
     kl_buf_putc(b, '"');
 }
 
-/* True when v is neither NaN nor infinite; else its name is written. */
+/* Returns true if v is finite. Otherwise writes NaN or the infinity as a JSON string, and returns false. */
 static bool put_special(struct kl_buf *b, double v) {
     if (isnan(v)) {
         kl_buf_puts(b, "\"NaN\"");
@@ -92,9 +93,9 @@ static bool put_special(struct kl_buf *b, double v) {
     return false;
 }
 
-/* Prints with the fewest digits that read back the same, as a float or a double. Numbers of full
- * precision keep every digit of a decimal of 6 or 15 digits, and %g drops zeros, so the search
- * starts there; subnormal ones keep fewer. */
+/* Writes v with the fewest digits that parse back to the same float (if `single`) or double. Normal numbers preserve
+ * any decimal of 6 or 15 digits, respectively, and %g drops trailing zeros, so the search starts at that precision.
+ * Subnormal numbers preserve fewer digits, so their search starts at 1. */
 static void put_shortest(struct kl_buf *b, double v, bool single) {
     char text[40];
     bool subnormal = fabs(v) < (single ? (double)FLT_MIN : DBL_MIN);
@@ -129,9 +130,9 @@ static void put_fixed(struct kl_buf *b, bool negative, int64_t scaled, int place
     kl_buf_append(b, fraction, places ? (size_t)places + 1 : 2);
 }
 
-/* Numbers with at most six decimals and fifteen digits, which is most of them, without printf: a
- * quotient of two exact doubles is rounded as strtod rounds the same decimal, so equality proves
- * that the text reads back. */
+/* Writes v without printf if it has at most six decimal places and fifteen digits, as most numbers do. Returns false
+ * otherwise. The quotient of two exact doubles is rounded in the same way as strtod rounds the same decimal, so
+ * equality proves that the text parses back to v. */
 static bool put_short_decimal(struct kl_buf *b, double v) {
     static const double powers[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6};
     double size = fabs(v);

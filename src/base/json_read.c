@@ -1,8 +1,8 @@
-/* Reads JSON by name and index straight out of its text: one pass, no tree, no recursion. */
+/* Looks up JSON members and elements directly in the text, in one pass, without a tree or recursion. */
 #include "base/json.h"
 #include "base/text.h"
 
-/* An absent value has ptr NULL, to which not even 0 may be added. */
+/* Returns the end of a slice. An absent value has a NULL ptr, and adding even 0 to NULL is undefined behavior. */
 static const char *end_of(struct kl_slice s) { return s.len > 0 ? s.ptr + s.len : s.ptr; }
 
 static void skip_space(struct kl_json_walk *c) {
@@ -29,7 +29,7 @@ static bool is_plain(char ch) {
            ch != '"' && ch != '{' && ch != '[';
 }
 
-/* Past one value; ret: its text. */
+/* Advances past one value, and stores its text in *ret. Returns false if the value is missing or unterminated. */
 static bool skip_value(struct kl_json_walk *c, struct kl_slice *ret) {
     skip_space(c);
     const char *start = c->at;
@@ -48,7 +48,7 @@ static bool skip_value(struct kl_json_walk *c, struct kl_slice *ret) {
         *ret = kl_slice(start, (size_t)(c->at - start));
         return c->at > start;
     }
-    size_t depth = 0; /* of brackets and braces alike: in valid JSON they match */
+    size_t depth = 0; /* counts both brackets and braces, which always match in valid JSON */
     while (c->at < c->end) {
         char ch = *c->at;
         if (ch == '"') {
@@ -106,8 +106,8 @@ static int hex4(const char *p, const char *end) {
     return v;
 }
 
-/* One \u escape at p (after the u), a surrogate pair taken together. NULL: it is none, or half a pair or NUL, which no
- * text can hold. */
+/* Decodes the \u escape whose digits start at p, combining a surrogate pair. Returns the position after it, or NULL if
+ * it is malformed, an unpaired surrogate, or NUL, which a TEXT value cannot contain. */
 static const char *unicode_escape(const char *p, const char *end, uint32_t *ret) {
     int v = hex4(p, end);
     if (v <= 0 || (v >= 0xDC00 && v < 0xE000)) {
@@ -123,8 +123,8 @@ static const char *unicode_escape(const char *p, const char *end, uint32_t *ret)
     return p;
 }
 
-/* Decodes the characters between the quotes; false for an escape that is none. No escape grows, so in.len bytes are
- * enough room. */
+/* Decodes the contents of a JSON string, given without quotes. Returns false for an invalid escape. Decoding never
+ * makes the string longer, so in.len bytes of output are enough. */
 static bool decode_string(struct kl_slice in, struct kl_buf *out) {
     const char *p = in.ptr, *end = end_of(in);
     while (p < end) {
@@ -183,7 +183,7 @@ bool kl_json_string_is(struct kl_slice quoted, struct kl_slice text) {
     if (in.len == 0 || !memchr(in.ptr, '\\', in.len)) {
         return kl_slice_eq(in, text);
     }
-    char room[4097]; /* a longer name with escapes is nobody's */
+    char room[4097]; /* longer strings with escapes are treated as not matching */
     if (in.len >= sizeof(room) || in.len < text.len) {
         return false;
     }
@@ -191,7 +191,7 @@ bool kl_json_string_is(struct kl_slice quoted, struct kl_slice text) {
     return decode_string(in, &out) && kl_slice_eq(kl_buf_view(&out), text);
 }
 
-/* ---- walking ---- */
+/* ---- iteration ---- */
 
 bool kl_json_walk(struct kl_json_walk *w, struct kl_slice json, bool object) {
     *w = (struct kl_json_walk){.at = json.ptr, .end = end_of(json), .object = object, .first = true};
@@ -297,7 +297,7 @@ bool kl_json_has(struct kl_slice json, struct kl_slice text) {
 
 /* ---- documents ---- */
 
-#define DOCUMENT_MEMBERS 256 /* each is looked up once, in proportion to the text */
+#define DOCUMENT_MEMBERS 256 /* limits the duplicate check, which scans the whole text once per member */
 
 bool kl_json_is_document(struct kl_slice json) {
     struct kl_json_walk w;

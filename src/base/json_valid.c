@@ -1,5 +1,5 @@
-/* Whether a text is JSON by RFC 8259: one pass, and one bit of memory for each open bracket. A scan
- * that fails stops at the first invalid byte, so a text is only incomplete if the scan has reached its end. */
+/* Validates JSON according to RFC 8259, in one pass and with one bit of memory per open bracket. A failed scan stops at
+ * the first invalid byte, so the input is merely incomplete only if the scan has reached its end. */
 #include "base/json.h"
 #include "base/text.h"
 
@@ -7,7 +7,7 @@
 
 struct scan {
     const unsigned char *p, *end;
-    uint64_t is_object[DEPTH_MAX / 64 + 1]; /* bit per open bracket: '{' or '[' */
+    uint64_t is_object[DEPTH_MAX / 64 + 1]; /* one bit per open bracket: 1 for '{', 0 for '[' */
     int depth;
 };
 
@@ -65,6 +65,7 @@ static bool digits(struct scan *s) {
     return s->p > start;
 }
 
+/* Consumes a JSON number. Returns false if it is malformed. */
 static bool number(struct scan *s) {
     take(s, '-');
     if (!take(s, '0') && !digits(s)) {
@@ -96,7 +97,7 @@ static bool push(struct scan *s, bool object) {
         return false;
     }
     uint64_t bit = UINT64_C(1) << (s->depth % 64), *slot = &s->is_object[s->depth / 64];
-    uint64_t below = bit > 1 ? *slot & (bit - 1) : 0; /* what stood above is over, or was never written */
+    uint64_t below = bit > 1 ? *slot & (bit - 1) : 0; /* the higher bits are stale or uninitialized */
     *slot = object ? below | bit : below;
     s->depth++;
     return true;
@@ -113,8 +114,8 @@ static bool key(struct scan *s) {
     return take(s, ':');
 }
 
-/* A scalar, or the opening of a container down to its first scalar or its end. `ret_open`: a value
- * is still to come. */
+/* Consumes a scalar, an empty container, or the start of a container up to its first value. In the last case, sets
+ * *ret_open because a value must follow. Returns false on invalid input. */
 static bool value(struct scan *s, bool *ret_open) {
     *ret_open = false;
     skip_spaces(s);
@@ -150,8 +151,8 @@ static bool value(struct scan *s, bool *ret_open) {
     }
 }
 
-/* Behind a complete value: closes what closes; `ret_more` when a comma says that another value
- * follows. */
+/* Consumes the closing brackets after a complete value. Sets *ret_more if a comma shows that another value follows.
+ * Returns false on invalid input. */
 static bool after_value(struct scan *s, bool *ret_more) {
     *ret_more = false;
     while (s->depth > 0) {
@@ -170,7 +171,7 @@ static bool after_value(struct scan *s, bool *ret_more) {
     return s->p == s->end;
 }
 
-/* Scans a whole text, and returns true if it is one complete value. */
+/* Scans the whole input, and returns true if it is one complete JSON value. */
 static bool document(struct scan *s, struct kl_slice text) {
     s->p = (const unsigned char *)text.ptr;
     s->end = text.len > 0 ? s->p + text.len : s->p;

@@ -1,4 +1,4 @@
-/* Upper and lower case beyond ASCII, by the C library's tables for C.UTF-8. */
+/* Case conversion of Unicode characters, using the C library's tables for the C.UTF-8 locale. */
 #include "base/text.h"
 
 #include <pthread.h>

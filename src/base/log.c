@@ -1,14 +1,13 @@
-/* The log: formats a line into a buffer of its own, then writes it with one write(2) per
- * destination under a lock, so that lines of different threads never mix and a reconfiguration
- * never pulls the file away under a writer.
+/* The server log. Each line is formatted into its own buffer, and then written under a lock with one write(2) per
+ * destination. Lines from different threads therefore never interleave, and reconfiguration never closes the file
+ * during a write.
  *
- * compact: 2026-01-01T10:00:00.123Z INFO target message
- * json:    {"timestamp":"…","level":"INFO","target":"…","thread":"…","message":"…"}
+ *   compact: 2026-01-01T10:00:00.123Z INFO target message
+ *   json:    {"timestamp":"…","level":"INFO","target":"…","thread":"…","message":"…"}
  *
- * A line is one event whatever the message holds: control characters are escaped in both formats. A
- * message longer than LONGEST_MESSAGE is cut. The level is an atomic read without the lock, so a
- * disabled call costs a load and a branch. A destination that cannot be written is passed over:
- * there is nowhere left to complain to. */
+ * Control characters are escaped in both formats, so an event is always one line. A message longer than LONGEST_MESSAGE
+ * is truncated. The level is read atomically without the lock, so a disabled call costs one load and one branch. Write
+ * errors are ignored, because there is nowhere to report them. */
 #include "base/log.h"
 #include "base/clock.h"
 #include "base/internal.h"
@@ -24,15 +23,15 @@
 #include <unistd.h>
 
 #define LONGEST_MESSAGE ((size_t)16 << 10)
-#define LONGEST_LINE (LONGEST_MESSAGE * 6 + 1024) /* \u0000 is the longest escape of a byte */
+#define LONGEST_LINE (LONGEST_MESSAGE * 6 + 1024) /* escaping expands a byte to at most six, as in \u0000 */
 _Static_assert(LONGEST_LINE < KL_LOG_RECENT_BYTES / 4, "half of the lines that are kept have room for one more");
 
 static _Atomic int current_level = KL_LOG_INFO;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static bool to_console = true; /* guarded by lock */
-static int file_fd = -1;       /* guarded by lock */
+static bool to_console = true; /* protected by lock */
+static int file_fd = -1;       /* protected by lock */
 static _Atomic bool json;
-static char recent[KL_LOG_RECENT_BYTES]; /* whole lines; guarded by lock */
+static char recent[KL_LOG_RECENT_BYTES]; /* the most recent complete lines; protected by lock */
 static size_t recent_len;
 
 enum kl_rc kl_log_configure(const struct kl_log_config *config, struct kl_err *err) {
@@ -74,7 +73,8 @@ static void write_all(int fd, const char *p, size_t n) {
     }
 }
 
-/* Keeps a line in memory. Where there is no room the older half goes, up to the end of a line. */
+/* Appends a line to the in-memory buffer of recent lines. If it is full, drops the older half, up to a line
+ * boundary. */
 static void keep(struct kl_slice line) {
     if (recent_len + line.len > sizeof recent) {
         const char *half = recent + recent_len / 2;
@@ -97,7 +97,7 @@ static void put_timestamp(struct kl_buf *b) {
     struct kl_buf text;
     kl_buf_init(&text, 64);
     kl_rfc3339(&text, ms / 1000 * 1000000);
-    /* the part before the offset, which is +00:00 by construction */
+    /* Copy the text without its UTC offset, which is always +00:00. */
     kl_buf_append(b, text.data, text.len - strlen("+00:00"));
     kl_buf_deinit(&text);
     kl_buf_printf(b, ".%03dZ", (int)(ms % 1000));
@@ -139,7 +139,7 @@ static void put_json(
     kl_buf_puts(b, "}\n");
 }
 
-/* What fits of the message, cut where a character begins. */
+/* Formats a message into `text` and returns it, truncated at a character boundary if it does not fit. */
 static struct kl_slice format_message(char *text, size_t size, const char *fmt, va_list ap) {
     int n = vsnprintf(text, size, fmt, ap);
     if (n < 0) {
@@ -151,6 +151,7 @@ static struct kl_slice format_message(char *text, size_t size, const char *fmt, 
     return kl_slice(text, kl_base__whole_chars(kl_slice(text, size - 1)));
 }
 
+/* Formats one event, and writes it to the configured destinations. Preserves errno. */
 static void write_event(
     enum kl_log_level level, const char *target, struct kl_slice members, const char *fmt, va_list ap) {
     static const char *const names[] = {"ERROR", "WARN", "INFO", "DEBUG", "TRACE"};

@@ -1,5 +1,5 @@
-/* The server's log: one line an event, to standard error and optionally a file. Libraries do not log errors, they
- * return them; the edge that handles one logs it once. Thread-safe. Secrets never come here. */
+/* The server log. Each event is one line, written to standard error and optionally to a file. Libraries return errors
+ * instead of logging them, and the code that finally handles an error logs it once. Never log secrets. Thread-safe. */
 #ifndef KL_BASE_LOG_H
 #define KL_BASE_LOG_H
 
@@ -10,14 +10,18 @@ enum kl_log_level { KL_LOG_ERROR, KL_LOG_WARN, KL_LOG_INFO, KL_LOG_DEBUG, KL_LOG
 
 struct kl_log_config {
     enum kl_log_level level;
-    bool to_console; /* standard error */
+    bool to_console; /* write to standard error */
     bool json;
     const char *path; /* file to append to, NULL for none */
 };
+/* Applies a configuration. If the file cannot be opened, returns KL_E_IO and keeps the previous configuration. */
 enum kl_rc kl_log_configure(const struct kl_log_config *config, struct kl_err *err);
+/* Returns true if messages of this level are logged. */
 bool kl_log_enabled(enum kl_log_level level);
+/* Logs a printf-style message if its level is enabled. `target` names the component that logs it. */
 void kl_log(enum kl_log_level level, const char *target, const char *fmt, ...) KL_PRINTF(3, 4);
-/* The same with more than a text: `members` of a JSON object, each with a comma before it, for a log in JSON. */
+/* Works like kl_log, and adds structured fields if the log format is JSON. `members` contains JSON object members, each
+ * preceded by a comma. */
 void kl_log_event(enum kl_log_level level, const char *target, struct kl_slice members, const char *fmt, ...)
     KL_PRINTF(4, 5);
 /* Logs the error if it is the server's fault (HTTP status 500), and ignores every other result. `during` names the

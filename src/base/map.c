@@ -1,8 +1,8 @@
-/* Hash map: open addressing with linear probing over a power of two of slots.
+/* A hash map with open addressing and linear probing. The number of slots is a power of two.
  *
- * `used` counts live and removed slots and stays at or below three quarters of `cap`, so that every
- * probe ends at a slot never used. A table that fills up is rebuilt for twice its live entries:
- * removed slots vanish then, and a map that has shrunk gets smaller. Not thread-safe. */
+ * `used` counts live entries and tombstones, and never exceeds three quarters of `cap`, so every probe ends at a slot
+ * that was never used. A full table is rebuilt with space for twice its live entries. This removes the tombstones, and
+ * shrinks the table if many entries were deleted. Not thread-safe. */
 #include "base/map.h"
 #include "base/mem.h"
 
@@ -43,7 +43,7 @@ static struct kl_map_entry *find(const struct kl_map *m, struct kl_slice key, ui
     }
 }
 
-/* The first slot of the probe sequence that holds no entry. */
+/* Returns the first slot in the probe sequence that has no live entry. */
 static struct kl_map_entry *free_slot(struct kl_map_entry *slots, size_t cap, uint64_t hash) {
     size_t i = hash & (cap - 1);
     while (is_live(&slots[i])) {
@@ -52,6 +52,7 @@ static struct kl_map_entry *free_slot(struct kl_map_entry *slots, size_t cap, ui
     return &slots[i];
 }
 
+/* Rehashes the live entries into a new table that is at most half full, dropping the tombstones. */
 static void rebuild(struct kl_map *m) {
     size_t cap = FIRST_CAP;
     while (cap < (m->count + 1) * 2) {

@@ -1,4 +1,5 @@
-/* Hash map from bytes to a pointer: open addressing, keys copied. Not thread-safe. Values are not owned. */
+/* A hash map from byte strings to pointers, with open addressing. It copies keys and does not own values. Not
+ * thread-safe. */
 #ifndef KL_BASE_MAP_H
 #define KL_BASE_MAP_H
 
@@ -8,7 +9,8 @@ extern char kl_map_tomb_[];
 #define KL_MAP_TOMB kl_map_tomb_
 
 struct kl_map_entry {
-    char *key; /* followed by a NUL that is not counted. NULL: never used; KL_MAP_TOMB: removed */
+    /* NUL-terminated copy of the key; NULL if the slot was never used, KL_MAP_TOMB if its entry was removed */
+    char *key;
     size_t key_len;
     uint64_t hash;
     void *value;
@@ -18,13 +20,21 @@ struct kl_map {
     size_t cap, count, used;
 };
 
+/* Initializes an empty map. A zeroed map is also valid. */
 void kl_map_init(struct kl_map *m);
+/* Frees the keys and the table, but not the values. */
 void kl_map_deinit(struct kl_map *m);
+/* Removes all entries, without freeing the values. */
 void kl_map_clear(struct kl_map *m);
-void *kl_map_get(const struct kl_map *m, struct kl_slice key);        /* NULL when absent */
-void *kl_map_put(struct kl_map *m, struct kl_slice key, void *value); /* returns the value replaced, or NULL */
-void *kl_map_del(struct kl_map *m, struct kl_slice key);              /* returns the value removed, or NULL */
-/* for (size_t it = 0; (e = kl_map_next(m, &it));) — meanwhile entries may be deleted, and none added */
+/* Returns the value for `key`, or NULL if there is none. */
+void *kl_map_get(const struct kl_map *m, struct kl_slice key);
+/* Inserts or replaces an entry. Returns the previous value, or NULL. */
+void *kl_map_put(struct kl_map *m, struct kl_slice key, void *value);
+/* Removes an entry. Returns its value, or NULL if there was none. */
+void *kl_map_del(struct kl_map *m, struct kl_slice key);
+/* Returns the next entry, or NULL at the end. During iteration, entries may be deleted but not added. Usage:
+ *
+ *     for (size_t it = 0; (e = kl_map_next(m, &it));) */
 struct kl_map_entry *kl_map_next(const struct kl_map *m, size_t *iter);
 
 #endif

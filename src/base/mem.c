@@ -1,4 +1,4 @@
-/* Heap memory that is never NULL: the process ends when there is none. */
+/* Heap allocation functions that abort the process instead of returning NULL. */
 #include "base/mem.h"
 
 #include <stdarg.h>

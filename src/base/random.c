@@ -1,6 +1,5 @@
-/* Randomness: the operating system's for secrets, a generator of each thread's own (xoshiro256**,
- * seeded from the operating system) for everything that must be fast and need not be secret. Any
- * thread. */
+/* Random numbers. Secrets come from the operating system. Values that must be fast and need not be secret come from a
+ * per-thread xoshiro256** generator, which the operating system seeds. Any thread. */
 #include "base/random.h"
 
 #include <errno.h>
@@ -26,8 +25,7 @@ static _Thread_local uint64_t state[4];
 static uint64_t rotate(uint64_t v, int n) { return v << n | v >> (64 - n); }
 
 uint64_t kl_random_u64(void) {
-    /* all zeros is the one state that xoshiro never leaves, hence the mark of a thread not yet
-     * seeded */
+    /* An all-zero state is invalid for xoshiro, so it marks a thread that has not been seeded yet. */
     while (!(state[0] | state[1] | state[2] | state[3])) {
         kl_random_bytes(state, sizeof state);
     }
@@ -44,8 +42,8 @@ uint64_t kl_random_u64(void) {
 
 uint64_t kl_random_below(uint64_t bound) {
     KL_ASSERT(bound > 0);
-    /* the high half of a 128-bit product; the low half tells the draws that would favour some
-     * values */
+    /* The result is the high half of a 128-bit product. The low half identifies the samples that would bias the result,
+     * and these are rejected. */
     uint64_t reject_below = (0 - bound) % bound;
     for (;;) {
         unsigned __int128 product = (unsigned __int128)kl_random_u64() * bound;

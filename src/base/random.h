@@ -3,11 +3,13 @@
 
 #include "base/assert.h"
 
-/* From the operating system; for secrets. Stops the process when there is no entropy source. */
+/* Fills `out` with random bytes from the operating system, suitable for secrets. Aborts if there is no entropy
+ * source. */
 void kl_random_bytes(void *out, size_t n);
-/* Per-thread xoshiro256**, seeded from the operating system; never for secrets. */
+/* Returns a random number from a per-thread xoshiro256** generator that the operating system seeds. Never use it for
+ * secrets. */
 uint64_t kl_random_u64(void);
-/* Uniform in [0, bound); bound > 0. */
+/* Returns a uniformly distributed number in [0, bound). `bound` must be positive. */
 uint64_t kl_random_below(uint64_t bound);
 
 #endif

@@ -1,4 +1,4 @@
-/* Comparing and cutting borrowed bytes. No state, any thread. */
+/* Comparison, trimming and hashing of slices. Any thread. */
 #include "base/slice.h"
 
 #include "base/random.h"
@@ -47,7 +47,8 @@ struct kl_slice kl_slice_trim(struct kl_slice s) {
     return s;
 }
 
-/* Nobody can choose keys that collide, which would make every table slow. Written once, before main. */
+/* A random hash key, so that an attacker cannot choose colliding keys to slow down hash tables. Written once, before
+ * main. */
 static unsigned char hash_secret[192];
 
 __attribute__((constructor)) static void draw_hash_secret(void) { kl_random_bytes(hash_secret, sizeof(hash_secret)); }
@@ -56,7 +57,7 @@ uint64_t kl_slice_hash(struct kl_slice s) {
     return XXH3_64bits_withSecret(s.len ? s.ptr : "", s.len, hash_secret, sizeof(hash_secret));
 }
 
-/* Swapped neighbours count as one edit: "titel" is one slip of the fingers. */
+/* Counts a swap of adjacent bytes as one edit, because "titel" for "title" is a single typo. */
 size_t kl_slice_distance(struct kl_slice a, struct kl_slice b) {
     size_t rows[3][KL_SLICE_FAR];
     if (a.len >= KL_SLICE_FAR || b.len >= KL_SLICE_FAR) {

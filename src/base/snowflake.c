@@ -1,8 +1,8 @@
-/* Ids: snowflakes, UUIDs, ULIDs.
+/* Generates snowflake IDs, UUIDs and ULIDs.
  *
- * The snowflake state is milliseconds << 12 | counter, so that "the next id" is the larger of the
- * clock and state + 1: a counter that overflows carries into the milliseconds, and a clock that
- * steps back changes nothing. Invariant: the state never falls. Any thread. */
+ * The generator's state is milliseconds << 12 | counter, and the next state is the larger of the clock and state + 1. A
+ * counter overflow therefore carries into the milliseconds, and a clock that jumps backward has no effect. Invariant:
+ * the state never decreases. Any thread. */
 #include "base/snowflake.h"
 #include "base/clock.h"
 #include "base/random.h"
@@ -10,8 +10,8 @@
 
 #define COUNTER_BITS 12
 #define COUNTER_MASK ((1ULL << COUNTER_BITS) - 1)
-#define STATE_BITS 53 /* 41 of milliseconds, 12 of counter */
-#define PER_MS 64     /* ids that others take at most before a block that lies ahead of them counts */
+#define STATE_BITS 53 /* 41 bits of milliseconds and 12 bits of counter */
+#define PER_MS 64     /* assumed maximum of IDs issued per millisecond while a proposed block is unclaimed */
 
 void kl_snowflake_init(struct kl_snowflake *g, unsigned node) {
     KL_ASSERT(node <= KL_SNOWFLAKE_MAX_NODE);
@@ -28,7 +28,7 @@ static int64_t id_of(uint64_t state, uint64_t node) {
     return (int64_t)(state >> COUNTER_BITS << 22 | node | (state & COUNTER_MASK));
 }
 
-/* Returns the first of the next n states. */
+/* Allocates n consecutive states, none of them less than `now`, and returns the first. */
 static uint64_t take_states(struct kl_snowflake *g, uint64_t now, uint32_t n) {
     uint64_t old = atomic_load_explicit(&g->state, memory_order_relaxed);
     uint64_t first;
@@ -51,7 +51,8 @@ struct kl_snowflake_block kl_snowflake_block(struct kl_snowflake *g, uint32_t n)
 struct kl_snowflake_block kl_snowflake_ahead(const struct kl_snowflake *g, uint32_t n, int64_t ms) {
     KL_ASSERT(n > 0);
     uint64_t last = atomic_load_explicit(&g->state, memory_order_relaxed);
-    /* A generator that is ahead of its clock gives out one after the other: then the time says nothing. */
+    /* A generator that is ahead of the clock issues consecutive IDs regardless of the time, so also leave a gap after
+     * the last ID. */
     uint64_t first = KL_MAX(clock_state() + ((uint64_t)ms << COUNTER_BITS), last + (uint64_t)ms * PER_MS);
     return (struct kl_snowflake_block){.first = first, .node = g->node, .n = n};
 }
@@ -79,7 +80,7 @@ void kl_snowflake_observe(struct kl_snowflake *g, int64_t id) {
     }
     uint64_t seen = (uint64_t)id >> 22 << COUNTER_BITS;
     uint64_t node = (uint64_t)id & ((uint64_t)KL_SNOWFLAKE_MAX_NODE << COUNTER_BITS);
-    /* an id of a higher node is above every id that this node can give in the same millisecond */
+    /* An ID from a higher node number is greater than every ID that this node can issue in the same millisecond. */
     seen |= node > g->node ? COUNTER_MASK : (uint64_t)id & COUNTER_MASK;
     uint64_t old = atomic_load_explicit(&g->state, memory_order_relaxed);
     while (old < seen &&
@@ -93,7 +94,7 @@ static void put_be48(uint8_t *out, uint64_t v) {
     }
 }
 
-/* What orders the other ids: milliseconds since 1970 << 12 | counter, rising with every call. */
+/* Returns the ordered part of a UUID or ULID: milliseconds since 1970 << 12 | counter. It increases with every call. */
 static uint64_t next_moment(struct kl_snowflake *g) {
     int64_t id = kl_snowflake_next(g);
     return (uint64_t)kl_snowflake_ms(id) << COUNTER_BITS | ((uint64_t)id & COUNTER_MASK);
@@ -121,7 +122,7 @@ void kl_uuid_format(const uint8_t uuid[16], char out[37]) {
     *p = '\0';
 }
 
-/* As PostgreSQL reads it: either case, optional braces, a hyphen optional after any group of four
+/* Accepts the same input as PostgreSQL: either case, optional braces, and an optional hyphen after any group of four
  * digits. */
 bool kl_uuid_parse(struct kl_slice s, uint8_t out[16]) {
     if (s.len >= 2 && s.ptr[0] == '{' && s.ptr[s.len - 1] == '}') {

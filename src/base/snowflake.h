@@ -1,9 +1,10 @@
-/* Ids. A snowflake is 41 bits of milliseconds since 2024-01-01 UTC, 10 bits of node, 12 bits of counter.
+/* ID generation. A snowflake ID consists of 41 bits of milliseconds since 2024-01-01 UTC, a 10-bit node number and a
+ * 12-bit counter.
  *
- * One generator serves the whole node: `_seq` of every shard and SNOWFLAKE_ID() come from it, so both are strictly
- * increasing on the node. When the clock steps back, or more than 4,096 ids are taken in one millisecond, the
- * generator runs ahead of the clock rather than wait or repeat. After a restart kl_snowflake_observe() with the
- * highest id on disk keeps the order. Lock-free, any thread. */
+ * One generator serves the whole node. It produces both the `_seq` values of every shard and the results of
+ * SNOWFLAKE_ID(), so these are strictly increasing on the node. If the clock jumps backward, or more than 4,096 IDs are
+ * needed in one millisecond, the generator runs ahead of the clock instead of waiting or repeating an ID. After a
+ * restart, call kl_snowflake_observe() with the highest ID on disk to preserve the order. Lock-free; any thread. */
 #ifndef KL_BASE_SNOWFLAKE_H
 #define KL_BASE_SNOWFLAKE_H
 
@@ -14,42 +15,50 @@
 #define KL_SNOWFLAKE_MAX_NODE 1023
 
 struct kl_snowflake {
-    _Atomic uint64_t state; /* milliseconds << 12 | counter of the last id given out */
-    uint64_t node;          /* already shifted */
+    _Atomic uint64_t state; /* the last ID issued, as milliseconds << 12 | counter */
+    uint64_t node;          /* node number, shifted to its position in an ID */
 };
+/* Initializes a generator for a node number of at most KL_SNOWFLAKE_MAX_NODE. */
 void kl_snowflake_init(struct kl_snowflake *g, unsigned node);
+/* Returns a new ID that is greater than all previous ones. */
 int64_t kl_snowflake_next(struct kl_snowflake *g);
-/* The same without a look at the clock, for further ids of one statement: their time may be a little behind. */
+/* Returns a new ID without reading the clock, so its timestamp may lag slightly. Use it for the second and later IDs of
+ * a statement. */
 int64_t kl_snowflake_more(struct kl_snowflake *g);
+/* Advances the generator so that all future IDs are greater than `id`. Negative IDs are ignored. */
 void kl_snowflake_observe(struct kl_snowflake *g, int64_t id);
-/* Ids in a row, of which nobody else gets one. */
+/* A range of consecutive IDs for the exclusive use of one caller. */
 struct kl_snowflake_block {
-    uint64_t first; /* state of the first */
+    uint64_t first; /* generator state that corresponds to the first ID */
     uint64_t node;
     uint32_t n;
 };
-/* The next n ids. */
+/* Allocates the next n IDs. */
 struct kl_snowflake_block kl_snowflake_block(struct kl_snowflake *g, uint32_t n);
-/* n ids that lie ahead of all that are given out in the next ms milliseconds, for work that has to know its ids before
- * they count. They are the caller's once kl_snowflake_skip has agreed. */
+/* Proposes a block of n IDs beyond those that the generator is expected to issue in the next `ms` milliseconds. This is
+ * for work that needs its IDs before it commits. The IDs belong to the caller only after kl_snowflake_claim
+ * succeeds. */
 struct kl_snowflake_block kl_snowflake_ahead(const struct kl_snowflake *g, uint32_t n, int64_t ms);
-/* All later ids lie behind the block. False: one that is not before it was given out already. */
+/* Claims a proposed block by advancing the generator past it. Returns false if the generator has already reached the
+ * block. */
 bool kl_snowflake_skip(struct kl_snowflake *g, const struct kl_snowflake_block *b);
-/* The block's id number i, from 0. */
+/* Returns the ID at the zero-based index i of a block. */
 int64_t kl_snowflake_at(const struct kl_snowflake_block *b, uint32_t i);
-/* Milliseconds since 1970 of an id. */
+/* Returns the timestamp of an ID in milliseconds since 1970. */
 static inline int64_t kl_snowflake_ms(int64_t id) { return (id >> 22) + KL_SNOWFLAKE_EPOCH_MS; }
-/* The smallest id of a millisecond (clamped to 0). */
+/* Returns the smallest ID for a time in milliseconds since 1970, or 0 for a time before the snowflake epoch. */
 static inline int64_t kl_snowflake_floor(int64_t ms) {
     return ms <= KL_SNOWFLAKE_EPOCH_MS ? 0 : (ms - KL_SNOWFLAKE_EPOCH_MS) << 22;
 }
 
-/* Version 7. The generator gives time and order, the rest is random: ids rise with every call, whatever the clock
- * does. */
+/* Generates a version 7 UUID. The generator supplies the timestamp and a counter, and the other bits are random. Each
+ * UUID is greater than the previous one, even if the clock jumps backward. */
 void kl_uuid_v7(struct kl_snowflake *g, uint8_t out[16]);
+/* Writes a UUID as a NUL-terminated string in lowercase with hyphens. */
 void kl_uuid_format(const uint8_t uuid[16], char out[37]);
+/* Parses a UUID in any form that PostgreSQL accepts. Returns false if it is invalid. */
 bool kl_uuid_parse(struct kl_slice s, uint8_t out[16]);
-/* Crockford base 32, in the order of the calls as kl_uuid_v7(). */
+/* Generates a ULID as a NUL-terminated string in Crockford base 32. Each ULID is greater than the previous one. */
 void kl_ulid(struct kl_snowflake *g, char out[27]);
 
 #endif

@@ -1,7 +1,9 @@
-/* What a computation may cost. Whatever takes more than a moment for each byte it reads, or reads long values, charges
- * steps of about a nanosecond. A brief budget belongs to a thread that others wait for: past it the answer is
- * KL_E_COSTLY, and the same is computed elsewhere. Any other budget is renewed when it is used up, unless the deadline
- * has passed or the computation was cancelled. */
+/* A CPU budget for computations. Code that does significant work per input byte, or reads long values, charges steps of
+ * about one nanosecond each.
+ *
+ * A brief budget is for a thread that other requests wait for. When it is exhausted, the computation fails with
+ * KL_E_COSTLY and is repeated on another thread. Any other budget is renewed when it is exhausted, unless the deadline
+ * has passed or the computation was canceled. */
 #ifndef KL_BASE_STEPS_H
 #define KL_BASE_STEPS_H
 
@@ -13,13 +15,16 @@ struct kl_steps {
     struct kl_until until;
 };
 #define KL_BRIEF_STEPS 1000000
+/* Returns a brief budget of about one millisecond, which is not renewed. */
 static inline struct kl_steps kl_steps_brief(void) { return (struct kl_steps){.left = KL_BRIEF_STEPS, .brief = true}; }
+/* Returns a budget that is renewed until the deadline passes or the computation is canceled. */
 static inline struct kl_steps kl_steps_until(struct kl_until until) {
     return (struct kl_steps){.left = KL_BRIEF_STEPS, .until = until};
 }
-/* What kl_steps_charge does at the end of a budget. */
+/* Handles an exhausted budget for kl_steps_charge: renews it, or returns the error that stops the computation. */
 enum kl_rc kl_steps_renew(struct kl_steps *s, struct kl_err *err);
-/* s NULL: nothing is counted. KL_E_COSTLY, KL_E_CANCELLED, KL_E_TIMEOUT. */
+/* Charges n steps. Returns KL_E_COSTLY, KL_E_CANCELLED or KL_E_TIMEOUT if the computation must stop. If s is NULL,
+ * nothing is counted. */
 static inline enum kl_rc kl_steps_charge(struct kl_steps *s, uint64_t n, struct kl_err *err) {
     return s == NULL || (s->left -= (int64_t)n) >= 0 ? KL_OK : kl_steps_renew(s, err);
 }

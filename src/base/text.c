@@ -1,7 +1,7 @@
-/* Encodings of text and bytes: UTF-8, hexadecimal, base64, numbers, times.
+/* Encodings of text and bytes: UTF-8, hexadecimal, base64, numbers and timestamps.
  *
- * Decoders accept exactly one spelling where the format has one (no overlong UTF-8, no stray bits
- * at the end of base64) and leave the output as it was when they refuse. No state, any thread. */
+ * If a format has a canonical encoding, the decoder accepts only that one (no overlong UTF-8, no stray bits at the end
+ * of base64). A decoder that rejects its input leaves the output unchanged. No state; any thread. */
 #include "base/text.h"
 #include "base/clock.h"
 #include "base/internal.h"
@@ -11,7 +11,7 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#define LONGEST_NUMBER 4096 /* characters of a decimal number that is worth reading */
+#define LONGEST_NUMBER 4096 /* maximum length of a decimal number that is parsed, in characters */
 
 void kl_utf8_put(struct kl_buf *b, uint32_t code) {
     if (code > 0x10FFFF || (code >= 0xD800 && code <= 0xDFFF)) {
@@ -28,7 +28,7 @@ void kl_utf8_put(struct kl_buf *b, uint32_t code) {
     kl_buf_append(b, p, n);
 }
 
-/* ---- addresses ---- */
+/* ---- URLs ---- */
 
 void kl_percent_encode(struct kl_buf *b, struct kl_slice s, const char *more) {
     for (size_t i = 0; i < s.len; i++) {
@@ -54,7 +54,7 @@ void kl_hex_encode(struct kl_buf *b, struct kl_slice s) {
     }
 }
 
-/* The verdict of a decoder: on refusal the output is what it was. */
+/* Returns the result of a decoder. If the input was invalid, restores the output to its original length `start`. */
 static bool finish(struct kl_buf *b, size_t start, bool ok) {
     if (b->failed) {
         return false;
@@ -200,7 +200,7 @@ static size_t skip_digits(struct kl_slice s, size_t i) {
     return i;
 }
 
-/* digits [. digits] [e [sign] digits], with digits on at least one side of the point */
+/* Returns true if s has the form digits [. digits] [e [sign] digits], with digits on at least one side of the point. */
 static bool is_decimal(struct kl_slice s) {
     size_t i = skip_digits(s, 0);
     size_t digits = i;
@@ -239,7 +239,8 @@ locale_t kl_base__c_locale(void) {
     return c_locale;
 }
 
-/* A text known to be decimal, wherever the locale puts its point. */
+/* Converts a string that has passed is_decimal, independently of the locale. Returns false if it is too long or out of
+ * range. */
 static bool read_decimal(struct kl_slice s, double *ret) {
     char text[LONGEST_NUMBER + 1];
     if (s.len > LONGEST_NUMBER) {

@@ -1,4 +1,4 @@
-/* Encodings of text and bytes. */
+/* Encodings of text and bytes: UTF-8, hexadecimal, base64, URLs, numbers, gzip and timestamps. */
 #ifndef KL_BASE_TEXT_H
 #define KL_BASE_TEXT_H
 
@@ -7,39 +7,56 @@
 
 #include <locale.h>
 
+/* Returns true if s is valid UTF-8. */
 bool kl_utf8_valid(struct kl_slice s);
-/* Number of characters of valid UTF-8. */
+/* Returns the number of characters in s, which must be valid UTF-8. */
 size_t kl_utf8_len(struct kl_slice s);
-/* Bytes of the character that starts at s (1..4), 1 for an invalid byte, 0 at the end. */
+/* Decodes the first character of s, and returns its length in bytes (1 to 4), or 0 if s is empty. An invalid byte has
+ * length 1 and the code U+FFFD. ret_code may be NULL. */
 size_t kl_utf8_char(struct kl_slice s, uint32_t *ret_code);
-/* At most so many bytes of a text, and no half character. */
+/* Returns the longest prefix of s that has at most `max_bytes` bytes and does not split a character. */
 struct kl_slice kl_utf8_cut(struct kl_slice s, size_t most);
+/* Appends a code point as UTF-8. An invalid code point is replaced with U+FFFD. */
 void kl_utf8_put(struct kl_buf *b, uint32_t code);
-/* The letter in the other case; the code itself when there is none. Only ASCII without kl_utf8_locale. */
+/* Returns the lowercase form of a code point, or the code point itself if it has none. Only ASCII is converted if
+ * kl_utf8_locale is unavailable. */
 uint32_t kl_utf8_lower(uint32_t code);
+/* Returns the uppercase form of a code point, with the same rules as kl_utf8_lower. */
 uint32_t kl_utf8_upper(uint32_t code);
-locale_t kl_utf8_locale(void); /* (locale_t)0 when the system has none */
+locale_t kl_utf8_locale(void); /* Returns the C.UTF-8 locale, or (locale_t)0 if the system does not have it. */
 
-static inline int kl_hex_value(char c) { /* -1: it is no digit */
+/* Returns the value of a hexadecimal digit, or -1 for any other character. */
+static inline int kl_hex_value(char c) {
     return c >= '0' && c <= '9' ? c - '0' : (c | 32) >= 'a' && (c | 32) <= 'f' ? (c | 32) - 'a' + 10 : -1;
 }
-void kl_hex_encode(struct kl_buf *b, struct kl_slice s); /* lower case */
+void kl_hex_encode(struct kl_buf *b, struct kl_slice s); /* Appends the bytes of s as lowercase hexadecimal digits. */
+/* Decodes hexadecimal digits and appends the bytes. Returns false if the input is invalid or the buffer is full. */
 bool kl_hex_decode(struct kl_buf *b, struct kl_slice s);
+/* Appends s in base64. If `url_no_pad` is set, uses the URL-safe alphabet and no padding. */
 void kl_base64_encode(struct kl_buf *b, struct kl_slice s, bool url_no_pad);
-bool kl_base64_decode(struct kl_buf *b, struct kl_slice s, bool url); /* padding optional for url, required else */
+/* Decodes base64 and appends the bytes. `url` selects the URL-safe alphabet and makes padding optional. Returns false
+ * if the input is invalid or the buffer is full. */
+bool kl_base64_decode(struct kl_buf *b, struct kl_slice s, bool url);
 
-/* As a part of an address: all but letters, digits, "-._~" and `more` becomes %2E. */
+/* Appends s percent-encoded for use in a URL. Letters, digits, "-._~" and the characters in `more` are not encoded. */
 void kl_percent_encode(struct kl_buf *b, struct kl_slice s, const char *more);
 
-/* Whole slice must be a number. */
+/* Parses a decimal integer with an optional sign. Returns false unless the whole slice is a number in range. */
 bool kl_parse_i64(struct kl_slice s, int64_t *ret);
+/* Parses an unsigned decimal integer. Returns false unless the whole slice is a number in range. */
 bool kl_parse_u64(struct kl_slice s, uint64_t *ret);
+/* Parses a floating-point number, NaN or Infinity, independently of the locale. Returns false unless the whole slice is
+ * a number in range. */
 bool kl_parse_double(struct kl_slice s, double *ret);
 
-enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out); /* one gzip member, level 1 */
+/* Compresses `in` at level 1, and appends it to `out` as one gzip member. Returns KL_E_TOO_LARGE if it does not fit. */
+enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out);
+/* Decompresses gzip data and appends it to `out`. Returns KL_E_TOO_LARGE if it exceeds the buffer's limit, and
+ * KL_E_INVALID_INPUT if the data is corrupt. */
 enum kl_rc kl_gunzip(struct kl_slice in, struct kl_buf *out);
 
-/* RFC 3339 with numeric offset: 2026-01-01T10:00:00.123456+00:00 (fraction only when not zero). */
+/* Appends a timestamp in RFC 3339 format with a numeric offset, such as 2026-01-01T10:00:00.123456+00:00. A zero
+ * fraction is omitted. */
 void kl_rfc3339(struct kl_buf *b, int64_t wall_us);
 
 #endif

@@ -1,17 +1,18 @@
-/* When to give up: whatever takes long looks at this now and then. */
+/* A deadline combined with a cancellation flag. Long-running work checks it periodically. */
 #ifndef KL_BASE_UNTIL_H
 #define KL_BASE_UNTIL_H
 
 #include "base/err.h"
 
 struct kl_until {
-    int64_t deadline_ns;           /* kl_clock_mono_ns; 0: none */
-    const _Atomic bool *cancelled; /* NULL: cannot be */
+    int64_t deadline_ns;           /* deadline on the kl_clock_mono_ns clock, or 0 for none */
+    const _Atomic bool *cancelled; /* cancellation flag, or NULL if the work cannot be canceled */
 };
-/* KL_E_CANCELLED, KL_E_TIMEOUT, or KL_OK to go on. u may be NULL: always. */
+/* Returns KL_E_CANCELLED or KL_E_TIMEOUT if the work must stop, and KL_OK otherwise or if u is NULL. */
 enum kl_rc kl_until_over(const struct kl_until *u) KL_MUST_CHECK;
-/* The same for a statement, with PostgreSQL's message. */
+/* Works like kl_deadline_status, and also sets PostgreSQL's message for a canceled or timed-out statement. */
 enum kl_rc kl_until_check(const struct kl_until *u, struct kl_err *err) KL_MUST_CHECK;
-enum kl_rc kl_until_fail(enum kl_rc rc, struct kl_err *err); /* that message alone */
+/* Sets PostgreSQL's message for rc, which must be KL_E_CANCELLED or KL_E_TIMEOUT. Returns rc. */
+enum kl_rc kl_until_fail(enum kl_rc rc, struct kl_err *err);
 
 #endif

@@ -1,4 +1,4 @@
-/* Characters of UTF-8. Overlong forms, surrogates and what is past U+10FFFF are not valid. */
+/* UTF-8 decoding and validation. Overlong encodings, surrogates and code points above U+10FFFF are invalid. */
 #include "base/internal.h"
 #include "base/text.h"
 
@@ -37,7 +37,7 @@ size_t kl_utf8_char(struct kl_slice s, uint32_t *ret_code) {
     return width;
 }
 
-/* Where ASCII ends at or after i. */
+/* Returns the offset of the first non-ASCII byte at or after i, or s.len if there is none. */
 static size_t skip_ascii(struct kl_slice s, size_t i) {
     const uint64_t high = 0x8080808080808080ULL;
     uint64_t w[4];
