@@ -1,12 +1,12 @@
-/* The ceiling of what a server can deliver here: each event goes to each subscriber with one plain
- * write, and nothing else is done. It speaks as much WebSocket as kl_fanout needs, so that the same
- * bytes go to the same client.
+/* Baseline for fan-out: the highest delivery rate that a server can reach on this machine. It sends each event to each
+ * subscriber with one plain write, and does nothing else. It implements just enough of WebSocket for kl_fanout, so that
+ * the same client receives the same bytes as from KalamDB.
  *
- * --threads of them share the subscribers. A publisher sends an event as a line of JSON; it is put
- * into a ring that every thread follows and acknowledged at once with an empty line, while the
- * writes are under way. The ring is bounded: a publisher that is too fast waits.
+ * The subscribers are divided among --threads threads. A publisher sends each event as a line of JSON. The event is
+ * added to a ring buffer that all threads read, and is acknowledged immediately with an empty line while the deliveries
+ * proceed. The ring is bounded, so a publisher that is too fast has to wait.
  *
- * It prints "port=N" and serves until it is killed. */
+ * The program prints "port=N" and runs until it is killed. */
 #include "options.h"
 #include "ws.h"
 #include <arpa/inet.h>
@@ -29,7 +29,7 @@
 
 struct thread {
     int ep, wake;
-    _Atomic uint64_t sent; /* events that all of its subscribers have got */
+    _Atomic uint64_t sent; /* number of events delivered to all of this thread's subscribers */
     unsigned n_subscribers;
     int *subscribers;
 };
@@ -47,7 +47,7 @@ static struct {
 } ring[RING];
 static _Atomic uint64_t published;
 
-/* An unmasked text frame, as a server sends them. */
+/* Writes an unmasked text frame, as a server sends it, and returns its size. */
 static size_t put_frame(char *out, const char *text, size_t len) {
     size_t at = 2;
     if (len > EVENT_MAX - 4) {
@@ -77,6 +77,8 @@ static void deliver(struct thread *t) {
     }
 }
 
+/* Adds an event to the ring, waiting for a free slot if necessary. Then wakes the other threads, acknowledges the
+ * event, and delivers it to the calling thread's subscribers. */
 static void publish(struct thread *own, struct conn *c, const char *text, size_t len) {
     uint64_t n = published, one = 1;
     for (unsigned i = 0; i < n_threads; i++) {
@@ -99,7 +101,8 @@ static void publish(struct thread *own, struct conn *c, const char *text, size_t
     deliver(own);
 }
 
-/* What kl_fanout sends is small and comes whole: it waits for each answer. */
+/* Handles an event to publish, an upgrade request or a subscription. Assumes that each read returns exactly one
+ * message, because kl_fanout sends small messages and waits for each response. */
 static void on_message(struct thread *t, struct conn *c, const char *in, size_t len) {
     if (in[0] == '{' && in[len - 1] == '\n') {
         publish(t, c, in, len - 1);
@@ -130,6 +133,7 @@ static void on_close(struct thread *t, struct conn *c) {
     free(c);
 }
 
+/* Thread function: handles messages from the thread's connections, and delivers new events when woken. */
 static void *run(void *arg) {
     struct thread *t = arg;
     struct epoll_event events[256];

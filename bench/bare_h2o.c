@@ -1,9 +1,8 @@
-/* The ceiling of what an HTTP server can do here: h2o alone. It reads each request's whole body and
- * answers with the content of one file, so that its responses can be those of KalamDB, byte for
- * byte.
+/* Baseline for HTTP: the highest request rate that h2o alone can reach on this machine. It reads the whole body of each
+ * request and responds with the contents of one file, so that its responses can match KalamDB's byte for byte.
  *
- * Like the server it has a thread per loop and a listener each (SO_REUSEPORT). It prints "port=N"
- * and serves until it is killed. */
+ * Like the server, it runs one thread per event loop, each with its own listener (SO_REUSEPORT). It prints "port=N" and
+ * runs until it is killed. */
 #include "options.h"
 #include <arpa/inet.h>
 #include <errno.h>
@@ -22,7 +21,7 @@ struct bare_loop {
 };
 
 static h2o_globalconf_t config;
-static char *answer; /* set before the loops run */
+static char *answer; /* body of every response; set before the event loops start */
 static size_t answer_len;
 
 static int on_request(h2o_handler_t *self, h2o_req_t *req) {

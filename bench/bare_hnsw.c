@@ -1,10 +1,10 @@
-/* The ceiling of a vector index: usearch alone, with the distance function that the server gives it. Fills a graph and
- * searches it with one thread, nothing else around it.
+/* Baseline for the vector index: usearch alone, with the server's distance function. It builds a graph and searches it
+ * on one thread.
  *
  *   --rows N --dim N --m N --ef N
  *
- * Vectors are mixtures of 32 directions and some noise, as the embeddings of a model fill only a part of their space.
- * Prints add_us, search_us (medians) and recall, of the nearest ten. */
+ * Each vector is a combination of 32 directions plus noise, because real embeddings occupy only a part of their space.
+ * The program prints the medians add_us and search_us, and the recall of the ten nearest neighbors. */
 #include "engine/index/usearch.h"
 #include "options.h"
 #include "types/types.h"
@@ -42,7 +42,8 @@ static void must(const char *why) {
     }
 }
 
-/* How many of the found are among the nearest: rows that are no farther than the last of these. */
+/* Returns how many of the `n` search results are true nearest neighbors. A result counts if it is at least as close to
+ * the query as the tenth nearest vector, which an exhaustive search determines. */
 static size_t hits(const float *all, const float *query, const float *distances, size_t n) {
     float best[NEAREST];
     size_t have = 0, found = 0;

@@ -1,5 +1,5 @@
-/* The floor of every durable write: what the disk alone takes. As many bytes as KalamDB logs for an
- * event go to the end of a file and are synced, at the pace of kl_live_bench. */
+/* Baseline for durable writes: the latency of the disk alone. It appends as many bytes as KalamDB logs for one event to
+ * a file and syncs it, at the same pace as kl_live_bench. */
 #include "options.h"
 #include "pace.h"
 #include <errno.h>

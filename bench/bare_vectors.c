@@ -1,9 +1,10 @@
-/* The floor of an exact search: reads as many vectors as a partition has, as fast as the machine can, and measures each
- * against a query with the function that the server uses.
+/* Baseline for exact vector search. It scans as many vectors as a partition holds at the machine's full speed, and
+ * computes the distance of each to a query with the server's function.
  *
  *   --rows N --dim N --runs N
  *
- * Prints the median of the runs: scan_us, of a sum over all floats; distance_us, of cosine distances. */
+ * It prints two medians over the runs: scan_us for summing all floats, and distance_us for computing the cosine
+ * distances. */
 #include "options.h"
 #include "types/types.h"
 

@@ -1,5 +1,5 @@
-/* Words come as often as their place in the list says (Zipf's law); some are made of syllables, as
- * names and rare words are. */
+/* Generates chat text. The frequency of a word is inversely proportional to its rank in the list (Zipf's law). Some
+ * words are assembled from syllables, to imitate names and rare words. */
 #include "chat.h"
 #include <math.h>
 #include <stdio.h>
@@ -69,7 +69,8 @@ static uint64_t next(uint64_t *state) { /* splitmix64 */
     return z ^ (z >> 31);
 }
 
-/* WORDS^u for u of 0 .. 1 falls on the nth word about 1/n as often as on the first. */
+/* Returns the index of a random word. For u uniform in 0..1, WORDS^u selects the nth word about 1/n as often as the
+ * first. */
 static size_t pick(uint64_t random) {
     static _Thread_local uint16_t table[4096];
     if (table[4095] == 0) {
@@ -80,6 +81,7 @@ static size_t pick(uint64_t random) {
     return table[random % 4096];
 }
 
+/* Writes a word chosen by the random bits `r`, and returns its length. One word in 32 is assembled from syllables. */
 static size_t put_word(char *at, uint64_t r) {
     size_t len = 0;
     if (r % 32 != 0) {
@@ -98,7 +100,7 @@ static size_t put_word(char *at, uint64_t r) {
 }
 
 static void put_text(char *text, uint64_t *state) {
-    /* Most are short, some are long: the sum of two. */
+    /* The length is the sum of two random numbers, so that few messages are very short or very long. */
     size_t want = 10 + next(state) % (MEAN_LEN - 10) + next(state) % (MEAN_LEN - 10), len = 0;
     while (len < want) {
         uint64_t r = next(state);

@@ -1,7 +1,7 @@
-// Three servers that are one database beside a single server, in the same run. All share this machine's cores and its
-// disk, and a cluster does each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
+// Compares a three-node cluster with a standalone server in the same run. All servers share this machine's cores and
+// disk, and the cluster performs each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
 //
-//   cluster.ts SECONDS ROUNDS KILLS CUTS    0 leaves out what it counts
+//   cluster.ts SECONDS ROUNDS KILLS CUTS    a count of 0 skips that part
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,13 +13,13 @@ import { eventually } from '../tests/it/lib/random.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 
 const [seconds, rounds, kills, cuts] = process.argv.slice(2).map(Number) as [number, number, number, number];
-const CLIENTS = 20; // with a live query each, at the server that is cut off
+const CLIENTS = 20; // clients connected to the partitioned server, each with one live query
 const table = "CREATE TABLE default.w (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')";
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) =>
   (await promisify(execFile)(join(build, 'bench', program), args)).stdout.trim();
 
-/** A server's load generator, with users and rows of its own. */
+/** Generates load for one server, using its own users and rows. */
 class Target {
   private constructor(readonly name: string, private readonly tokens: string, public server: Server) {}
 
@@ -29,7 +29,7 @@ class Target {
     writeFileSync(root, server.rootToken());
     await run('kl_bench_setup', '--port', `${server.port}`, '--root-token', root, '--users', '64', '--rows', '20000',
       '--tokens', target.tokens);
-    await target.load('select', 64); // so that the rows are in memory
+    await target.load('select', 64); // warm the caches
     return target;
   }
   at(server: Server): Target {
@@ -69,7 +69,7 @@ async function compare(nodes: Server[]): Promise<void> {
   await alone.stop();
 }
 
-/** All take part. */
+/** Waits until all three nodes are active. */
 const whole = (nodes: Server[]) => eventually(async () => {
   const [[active]] = await (await findLeader(nodes)).root().rows(
     "SELECT COUNT(*) FROM system.cluster WHERE status = 'active'") as [[string]];
@@ -79,7 +79,7 @@ const whole = (nodes: Server[]) => eventually(async () => {
 }, 60_000);
 
 let last = 0;
-/** A new row, which the first of the servers takes that can. */
+/** Inserts a new row, trying the servers in turn until one succeeds, and returns the row's id. */
 async function write(nodes: Server[]): Promise<number> {
   for (let i = 0; ; i++) {
     const reply = await nodes[i % nodes.length]!.root().sql(`INSERT INTO default.w VALUES (${++last})`)

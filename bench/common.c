@@ -1,4 +1,4 @@
-/* See common.h. */
+/* Implements the shared benchmark helpers declared in common.h. */
 #include "common.h"
 #include <errno.h>
 #include <stdarg.h>

@@ -1,19 +1,21 @@
-/* DuckDB by itself: the GROUP BY of the benchmark over a table of its own in memory, or over files.
+/* Baseline for analytical queries: DuckDB alone runs the benchmark's GROUP BY over an in-memory table or over Parquet
+ * files.
  *
  *   --rows N --kinds N --threads N --runs N --sql TEXT
  *   --files LIST --table NAME --threads N --runs N --sql TEXT
  *
- * The table is bench.facts (id, kind, n, amount) with the same values as in the server, or with
- * --files bench.NAME, which is what is in these Parquet files ("'a', 'b'"); --sql is the statement
- * that the server is asked. Prepared once; a run ends when every cell of its result was read. Prints
- * what kl_load prints. */
+ * The first form creates bench.facts (id, kind, n, amount) with the same values as in the server. The second creates
+ * the view bench.NAME over the listed files ("'a', 'b'"). --sql is the statement that the server also runs. It is
+ * prepared once, and a run ends when every cell of the result has been read. The output has the same format as that of
+ * kl_load. */
 #include "options.h"
 #include <dlfcn.h>
 #include <duckdb.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* The functions used, loaded at run time: the library is not on the linker's path. */
+/* The DuckDB functions that this program uses. They are loaded at run time, because the library is not on the linker's
+ * path. */
 #define FUNCTIONS(X)                                                                                                   \
     X(duckdb_create_config)                                                                                            \
     X(duckdb_set_config)                                                                                               \
@@ -88,7 +90,7 @@ static void make_table(duckdb_connection c, uint64_t rows, uint64_t kinds) {
     run_sql(c, sql);
 }
 
-/* Returns the number of rows of the answer. */
+/* Runs the statement, reads every cell of the result, and returns the number of rows. */
 static uint64_t run_once(duckdb_prepared_statement s, volatile uint64_t *touched) {
     duckdb_result r;
     duckdb_data_chunk chunk;

@@ -1,8 +1,10 @@
-// What HISTORY costs a write, beside PostgreSQL with a trigger that keeps the same, and how long UNDO and AS OF take.
-// All parts take turns; medians of several rounds.
+// Measures the write overhead of HISTORY, compared with a PostgreSQL trigger that records the same data, and the time
+// of UNDO and AS OF. The variants run in alternation, and the results are medians over several rounds.
 //
-//   make bench NAME=history    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5,
-//                         KL_BENCH_ROWS=100000 of the large tables
+//   make bench NAME=history
+//
+// KL_BENCH_SECONDS (2) is the duration of each variant in a round, KL_BENCH_ROUNDS (5) the number of rounds, and
+// KL_BENCH_ROWS (100000) the size of the large tables.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
@@ -16,7 +18,7 @@ import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 2);
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
 const large = Number(process.env.KL_BENCH_ROWS ?? 100_000);
-const [USERS, ROWS] = [64, 1000]; // rows of each user
+const [USERS, ROWS] = [64, 1000]; // ROWS is the number of rows per user
 const TEXT = 'The quick brown fox jumps over the lazy dog while the database keeps every word it was told.';
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) => (await promisify(execFile)(program, args)).stdout;
@@ -27,7 +29,7 @@ function file(name: string, lines: string[]): string {
   return join(dir, name);
 }
 
-/** Each part gives microseconds. The first is what the others are compared with. */
+/** Runs each variant, which returns microseconds, and prints its median and the ratio to the first variant. */
 async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {
   const times = Object.values(parts).map((): number[] => []);
   for (let round = 0; round < rounds; round++) {
@@ -72,7 +74,7 @@ const person = await server.createUser('person');
 const agent = await Agent.create(person, 'assistant', 'MAX_WRITES = NULL');
 await person.ok(fill('t.plain'));
 
-/** Until the last byte of the answer. */
+/** Runs a statement, checks its row count, and returns the microseconds until the last byte of the response. */
 async function timed(sql: string, rows = ROWS, who = person): Promise<number> {
   const begun = performance.now();
   const text = await (await who.post('/v1/api/sql', { sql })).text();
@@ -92,7 +94,7 @@ await compare(`UNDO of ${ROWS} changed rows (wanted: at most 50,000 us)`, {
   },
 });
 
-// ---- writing ----
+// ---- writes ----
 
 const everybody = file('tokens', people.map((user) => user.token));
 let firstId = 0;

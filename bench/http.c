@@ -1,4 +1,4 @@
-/* See http.h. */
+/* Implements the minimal HTTP client declared in http.h. */
 #include "http.h"
 #include <arpa/inet.h>
 #include <errno.h>
@@ -13,7 +13,7 @@
 
 #define RESPONSE_MAX (64 * 1024 * 1024)
 #define ANSWER_MAX 8192
-#define CONNECTIONS_AN_ADDRESS 8000 /* beyond, the kernel searches long for a free port */
+#define CONNECTIONS_AN_ADDRESS 8000 /* with more, the kernel takes a long time to find a free port */
 
 int kl_bench_connect_nth(int port, unsigned n) {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -72,6 +72,7 @@ char *kl_bench_http_post(const char *path, const char *token, const char *body, 
     return request;
 }
 
+/* Parses the status and Content-Length from the headers between `in` and `end`. Exits if either is missing. */
 static void parse_head(const char *in, const char *end, struct kl_bench_response *ret) {
     if (end - in < 12 || memcmp(in, "HTTP/1.1 ", 9) != 0) {
         kl_bench_die("not an HTTP/1.1 response: %.40s", in);
@@ -100,6 +101,7 @@ bool kl_bench_http_parse(const char *in, size_t len, struct kl_bench_response *r
     return ret->body_len <= len - ret->head_len;
 }
 
+/* Reads one response from a blocking socket, and returns its NUL-terminated body. The caller frees it. */
 static char *read_response(int fd, int *ret_status) {
     size_t len = 0, size = 1 << 16;
     char *in = kl_bench_alloc(size);

@@ -1,46 +1,48 @@
-/* A minimal HTTP/1.1 client on loopback: enough to measure a server with little work of its own.
- * One thread. */
+/* A minimal HTTP/1.1 client for loopback connections, which adds little overhead to a measurement. It is meant for
+ * single-threaded use. */
 #ifndef KL_BENCH_HTTP_H
 #define KL_BENCH_HTTP_H
 
 #include "common.h"
 
-/* Connected to 127.0.0.1:port, TCP_NODELAY, blocking. */
+/* Returns a blocking socket that is connected to 127.0.0.1:port, with TCP_NODELAY set. */
 int kl_bench_connect(int port);
-/* The same for the nth of very many connections, which need more ports than one address has. */
+/* Like kl_bench_connect, but selects the source address by the connection number `n`, because a large number of
+ * connections needs more ports than one address has. */
 int kl_bench_connect_nth(int port, unsigned n);
+/* Puts the socket into nonblocking mode. */
 void kl_bench_set_nonblocking(int fd);
-/* Sends all of it, also on a non-blocking socket. */
+/* Sends all `len` bytes, waiting if necessary even on a nonblocking socket. */
 void kl_bench_send(int fd, const char *data, size_t len);
 
-/* POST with a JSON body over keep-alive. `token` may be NULL. The caller frees. */
+/* Builds a keep-alive POST request with a JSON body. `token` may be NULL. The caller frees the result. */
 char *kl_bench_http_post(const char *path, const char *token, const char *body, size_t body_len, size_t *ret_len);
 
-/* The same for one SQL text. */
+/* Builds a POST request that runs `sql`. The caller frees the result. */
 char *kl_bench_http_sql(const char *token, const char *sql, size_t *ret_len);
 
 struct kl_bench_response {
     int status;
-    size_t head_len; /* with its empty line */
+    size_t head_len; /* length of the headers, including the empty line after them */
     size_t body_len;
 };
-/* False: `in` does not hold a whole response yet. Only bodies with Content-Length are known. */
+/* Parses the response at the start of `in`. Returns false if it is incomplete. Exits if it has no Content-Length. */
 bool kl_bench_http_parse(const char *in, size_t len, struct kl_bench_response *ret);
 
-/* The length of the answer at the front of `in`; 0: not all of it is here. Any status but 200 is
- * fatal. */
+/* Returns the length of the response at the start of `in`, or 0 if it is incomplete. Exits if the status is not 200. */
 size_t kl_bench_http_take(const char *in, size_t len);
 
-/* One SQL text over a connection of its own, blocking. Returns the response body (the caller
- * frees); `ret_status` may be NULL, then anything but 200 is fatal. */
+/* Runs `sql` on a new connection and waits for the response. Returns the response body, which the caller frees. If
+ * `ret_status` is NULL, exits on any status other than 200. */
 char *kl_bench_sql(int port, const char *token, const char *sql, int *ret_status);
-/* The same for any path and body. */
+/* Like kl_bench_sql, but posts an arbitrary body to an arbitrary path. */
 char *kl_bench_post(int port, const char *path, const char *token, const char *body, int *ret_status);
 
-/* A request over a connection that stays open, blocking; anything but 200 is fatal. */
+/* Sends a request on an open connection and waits for the response, which is discarded. Exits if the status is not
+ * 200. */
 void kl_bench_ask(int fd, const char *request, size_t len);
 
-/* {"sql":"..."}; the caller frees. */
+/* Returns the JSON body {"sql":"..."} for a statement. The caller frees it. */
 char *kl_bench_sql_body(const char *sql);
 
 #endif

@@ -1,9 +1,9 @@
-/* What the measurements need in a fresh server: namespace, tables, users with their tokens, rows to
- * look up.
+/* Prepares a new server for the benchmarks: creates the namespace, the tables, the users with their tokens, and the
+ * rows for lookups.
  *
  *   --port N --root-token FILE --users N --tokens OUT --rows N
  *
- * Tokens come one a line; the rows to look up (bench.lookup) belong to the first user. */
+ * The tokens are written to OUT, one per line. The rows for lookups (bench.lookup) belong to the first user. */
 #include "http.h"
 #include "options.h"
 #include <stdlib.h>
@@ -42,6 +42,8 @@ static char *log_in(int port, const char *user, const char *password) {
     return token;
 }
 
+/* Creates the users, logs each one in, and writes their tokens to the file `out`. Stores the first token in
+ * *ret_first. */
 static void make_users(int port, const char *root, unsigned users, const char *out, char **ret_first) {
     FILE *f = fopen(out, "we");
     if (f == NULL) {
@@ -88,7 +90,7 @@ int main(int argc, char **argv) {
     const char *out = NULL;
     char *root = NULL, *first = NULL;
     const struct kl_bench_option options[] = {KL_BENCH_PORT(&port), KL_BENCH_LINE("root-token", &root, .needed = true),
-        KL_BENCH_TEXT("tokens", &out, .needed = true), /* written */
+        KL_BENCH_TEXT("tokens", &out, .needed = true), /* output file */
         KL_BENCH_INT("users", &users, 1, 100000), KL_BENCH_NUMBER("rows", &rows, 0, 100000000), {0}};
     kl_bench_options(argc, argv, options);
     make_tables(port, root);

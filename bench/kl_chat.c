@@ -1,10 +1,10 @@
-/* Puts the chat messages of chat.h into a table of KalamDB, or prints them for PostgreSQL's COPY.
+/* Inserts the chat messages of chat.h into a KalamDB table, or prints them in the format of PostgreSQL's COPY.
  *
  *   --rows N --first-id ID --port N --tokens FILE --table NAME
- *   --rows N --first-id ID                                       to standard output
+ *   --rows N --first-id ID                                       prints to standard output
  *
- * Each token has a connection and an equal share of the rows, 1,000 in a statement. The table has the
- * columns id, conversation, sender, content, sent_at. */
+ * Each token gets its own connection and an equal share of the rows, which are inserted 1,000 per statement. The table
+ * must have the columns id, conversation, sender, content and sent_at. */
 #include "chat.h"
 #include "http.h"
 #include "options.h"
@@ -38,6 +38,7 @@ static size_t put_row(char *at, const char *format, uint64_t id) {
         (unsigned long long)m.sender, m.text, time_text, (int)(m.sent_us % 1000000));
 }
 
+/* Thread function: inserts one token's share of the rows over its own connection. */
 static void *insert_share(void *arg) {
     const struct share *s = arg;
     char *sql = kl_bench_alloc(512 + (size_t)ROWS_A_STATEMENT * ROW_MAX);

@@ -1,16 +1,15 @@
-/* One table, many subscribers: how many events a second reach them, and how long one takes until
- * the last has it. Beside KalamDB the same program measures a bare socket server (bare_fanout) and
- * Redis pub/sub, with the same events.
+/* Measures fan-out from one table to many subscribers: the deliveries per second, and the time until an event has
+ * reached the last subscriber. With the same events, it can also measure a bare socket server (bare_fanout) and Redis
+ * pub/sub.
  *
  *   --server kalamdb | bare | redis
- *   --duration-ms N     one publisher, which waits for each acknowledgement, publishes so long;
+ *   --duration-ms N     one publisher, which waits for each acknowledgment, publishes for this long;
  *                       the run ends with the last delivery
- *   --one-by-one N      N events; each is published when everybody has the last
+ *   --one-by-one N      publishes N events, each after all subscribers have received the previous one
  *
- * An event is JSON of --bytes: what KalamDB sends for an inserted row. The client is one thread
- * with one large read a wake-up. It counts messages and parses none, but the length of each and the
- * row of every 64th on each connection must be right, and in the end every connection must have
- * had every event. */
+ * An event is --bytes of JSON, in the form that KalamDB sends for an inserted row. The client uses one thread and one
+ * large read per wakeup. It counts messages without parsing them, but checks the length of every message and the row of
+ * every 64th on each connection. At the end, every connection must have received every event. */
 #include "live.h"
 #include "options.h"
 #include <stdlib.h>
@@ -34,7 +33,7 @@ struct config {
     const char *table, *json;
 };
 
-/* How to subscribe, publish and read an acknowledgement. */
+/* Functions for subscribing, publishing and reading an acknowledgment on one kind of server. */
 struct server {
     const char *name;
     void (*subscribe)(void);
@@ -47,11 +46,13 @@ static struct config cfg = {
 static struct kl_bench_live live;
 static struct kl_bench_conn publisher;
 static uint64_t first_id, published, acknowledged, delivered;
-static size_t body_len = PROBE_BODY, event_len; /* event_len 0: the first event will tell */
+static size_t body_len = PROBE_BODY, event_len; /* event_len is 0 until the first event arrives */
 static char body[BODY_MAX + 1];
 
 /* ---- deliveries ---- */
 
+/* Counts one delivery to the subscriber whose counter is *count. Checks the event's length, and periodically its
+ * row. */
 static void on_event(uint64_t *count, const char *text, size_t len) {
     if (event_len == 0) {
         event_len = len;
@@ -109,7 +110,7 @@ static size_t take_http(struct kl_bench_conn *c, const char *in, size_t len) {
     return used;
 }
 
-/* The event as KalamDB writes it. */
+/* Formats an event exactly as KalamDB sends it, and returns its length. */
 static size_t event_text(char *out, size_t size, uint64_t id) {
     return (size_t)snprintf(out, size,
         "{\"type\":\"change\",\"subscription_id\":\"s1\",\"change_type\":\"insert\",\"rows\":[{"
@@ -133,14 +134,15 @@ static size_t take_line(struct kl_bench_conn *c, const char *in, size_t len) {
 /* ---- Redis pub/sub ---- */
 
 struct redis_sub {
-    struct kl_bench_conn conn; /* first */
+    struct kl_bench_conn conn; /* must be the first field */
     bool subscribed;
     uint64_t count;
 };
 static struct redis_sub *redis_subs;
 static unsigned redis_subscribed;
 
-/* One message: head, length, text. Returns the size of it all; 0: there is more to come. */
+/* Parses one pub/sub message and returns its total size, or 0 if it is incomplete. Stores its payload in *ret_text and
+ * *ret_len. */
 static size_t parse_redis(const char *in, size_t len, const char **ret_text, size_t *ret_len) {
     static const char head[] = "*3\r\n$7\r\nmessage\r\n$5\r\n" CHANNEL "\r\n$";
     const size_t digits = sizeof(head) - 1;
@@ -157,6 +159,8 @@ static size_t parse_redis(const char *in, size_t len, const char **ret_text, siz
     return size <= len ? size : 0;
 }
 
+/* Consumes a Redis subscriber's input: first the confirmation of SUBSCRIBE, then events. Returns the number of bytes
+ * consumed. */
 static size_t take_redis(struct kl_bench_conn *c, const char *in, size_t len) {
     static const char ack[] = "*3\r\n$9\r\nsubscribe\r\n$5\r\n" CHANNEL "\r\n:1\r\n";
     struct redis_sub *s = (struct redis_sub *)c;
@@ -226,7 +230,7 @@ static void publish(void) {
     kl_bench_send(publisher.fd, text, len);
 }
 
-/* Until everybody has every event. Returns when the last came. */
+/* Waits until every subscriber has received every event, and returns the time of the last delivery. */
 static uint64_t drain(void) {
     uint64_t last = delivered, last_ns = kl_bench_now_ns();
     while (acknowledged < published || delivered < published * cfg.subscribers) {
@@ -253,7 +257,8 @@ static void publish_for(uint64_t ms) {
     }
 }
 
-/* Makes events as long as they are to be: what KalamDB puts around a body, it knows best. */
+/* Sizes the row's body so that an event is exactly --bytes long. Publishes one probe event to measure how much the
+ * server adds to the body. */
 static void fit_events(void) {
     memset(body, 'x', BODY_MAX);
     publish();
@@ -276,6 +281,8 @@ static void check_counts(void) {
     }
 }
 
+/* Warms up, publishes for the configured duration, and reports the delivery rate and the server's CPU time per
+ * delivery. */
 static void measure_throughput(struct kl_bench_results *r) {
     publish_for(cfg.warmup_ms);
     drain();
@@ -299,7 +306,7 @@ static void measure_last(struct kl_bench_results *r) {
         uint64_t start = kl_bench_now_ns();
         publish();
         uint64_t last = drain();
-        if (i >= 2) { /* the first warm up */
+        if (i >= 2) { /* the first two events are a warmup */
             kl_bench_samples_add(&samples, last - start);
         }
     }

@@ -1,9 +1,9 @@
-/* What connections cost that do nothing: --connections of them, each authenticated and with one
- * live query on a USER table, the users of --tokens in turn. Reported are the server's (--pid)
- * memory for each and its processor time while nothing happens.
+/* Measures the cost of idle connections. It opens --connections of them, using the users of --tokens in round-robin
+ * order, each with one live query on a USER table. It reports the memory per connection and the idle CPU usage of the
+ * server (--pid).
  *
- * At the end one row is written for the first user. Each of that user's connections must hear of
- * it and no other may: an idle connection that is dead costs nothing. One thread. */
+ * At the end, it inserts one row for the first user. All of that user's connections, and no others, must receive it.
+ * This proves that the connections are alive, because dead ones would cost nothing. The program is single-threaded. */
 #include "live.h"
 #include "options.h"
 #include <stdlib.h>
@@ -31,7 +31,8 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
     heard++;
 }
 
-/* Returns how long it took until the last of the first user's connections had heard. */
+/* Inserts a row for the first user, and returns the milliseconds until all of that user's connections have received
+ * it. */
 static double check_alive(struct kl_bench_live *l) {
     uint64_t start = kl_bench_now_ns();
     uint64_t own = (cfg.connections + cfg.n_tokens - 1) / cfg.n_tokens;
@@ -48,10 +49,12 @@ static double check_alive(struct kl_bench_live *l) {
         }
     }
     double ms = (double)(kl_bench_now_ns() - start) / 1e6;
-    kl_bench_loop_run(&l->loop, 100); /* whoever hears of it without being asked */
+    kl_bench_loop_run(&l->loop, 100); /* detect deliveries to other connections */
     return ms;
 }
 
+/* Opens and subscribes the connections, and reports the server's memory growth and its CPU usage while they are
+ * idle. */
 static void measure(struct kl_bench_results *r) {
     struct kl_bench_live live = {.port = cfg.port, .on_message = on_message};
     char sql[256];

@@ -1,9 +1,8 @@
-/* The time from a write until a subscriber holds its change event, one write at a time or at --rate
- * writes a second (see pace.h). The write is on disk before the event is sent (storage.durability =
- * sync).
+/* Measures the time from a write until a subscriber receives its change event. Writes are sent one at a time, or at
+ * --rate per second (see pace.h). Each write is on disk before its event is sent (storage.durability = sync).
  *
- * One subscriber, and writers over HTTP that take turns: as many as there are writes under way. One
- * thread. */
+ * There is one subscriber and a pool of HTTP connections for writing, each with at most one write in progress. The
+ * program is single-threaded. */
 #include "live.h"
 #include "options.h"
 #include "pace.h"
@@ -21,7 +20,7 @@ struct config {
 };
 
 struct writer {
-    struct kl_bench_conn conn; /* first */
+    struct kl_bench_conn conn; /* must be the first field */
     struct writer *next_free;
     uint64_t write;
 };
@@ -53,6 +52,7 @@ static size_t take_answer(struct kl_bench_conn *c, const char *in, size_t len) {
     return used;
 }
 
+/* Sends the INSERT for write `i` on an idle connection. Returns false if all connections are busy. */
 static bool send_write(uint64_t i) {
     struct writer *w = free_writers;
     char sql[512];

@@ -1,16 +1,15 @@
-/* Load over HTTP/1.1 keep-alive: n connections, one thread, one request under way on each.
+/* HTTP/1.1 load generator. It uses one thread and several keep-alive connections, with one request in flight on each.
  *
- * Requests are built once; between two of them only digits change in place. A response counts when
- * its status is 200 and it holds --expect; anything else makes the whole run worthless, so there is
- * no report then.
+ * Each request is built once, and only its digits are rewritten in place between sends. A response counts if its status
+ * is 200 and it contains --expect. Any other response invalidates the run, and no report is printed.
  *
- *   --mode insert   single-row INSERTs of about 120 bytes of data, ids ascending
- *   --mode select   SELECT by primary key with a random id of --first-id .. + --rows - 1
- *   --mode sql      --sql with the placeholders of template.h; --row and --repeat append rows to it. {n}
- *                   begins at --first-id, for each further connection --stride later
- *   --mode raw      --body to --path as it is
+ *   --mode insert   single-row INSERTs of about 120 bytes of data, with ascending ids
+ *   --mode select   SELECT by primary key, with a random id among the --rows ids from --first-id
+ *   --mode sql      --sql with the placeholders of template.h; --row and --repeat append rows to it;
+ *                   {n} starts at --first-id, plus --stride for each further connection
+ *   --mode raw      posts --body to --path unchanged
  *
- * It runs for --duration-ms, until each connection has sent --requests, or while the process --while lives. */
+ * The run lasts for --duration-ms, until each connection has sent --requests, or until the process --while exits. */
 #include "http.h"
 #include "options.h"
 #include "template.h"
@@ -26,17 +25,17 @@
 
 #define IN_SIZE (1024 * 1024)
 #define EVENTS 256
-/* 92 bytes of text make a row of about 120 with its numbers and times. */
+/* With the numbers and the timestamp, these 92 bytes of text give a row of about 120 bytes. */
 #define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it was told."
 
 enum mode { MODE_INSERT, MODE_SELECT, MODE_SQL, MODE_RAW };
 
 struct config {
     enum mode mode;
-    int port, pid, beside; /* beside: of the process that ends the run with its own end */
+    int port, pid, beside; /* while_pid is the process whose exit ends the run, or 0 */
     unsigned connections, repeat;
     uint64_t duration_ms, warmup_ms, rows, first_id, seed;
-    uint64_t stride, requests; /* requests: 0, then time ends the run */
+    uint64_t stride, requests; /* requests is the limit per connection, or 0 for a timed run */
     char **tokens;
     size_t n_tokens;
     const char *table, *sql, *row, *body, *path, *expect, *save, *json;
@@ -62,10 +61,10 @@ static uint64_t random_state;
 static struct kl_bench_samples samples;
 static uint64_t measure_from_ns, errors, answered;
 static size_t last_body_len, last_head_len;
-static unsigned busy; /* connections that still send */
+static unsigned busy; /* number of connections that have not finished their requests */
 
 static uint64_t next_random(void) {
-    /* xorshift64*: cheap, and good enough to spread ids. */
+    /* xorshift64*, which is fast and random enough for choosing ids */
     random_state ^= random_state >> 12;
     random_state ^= random_state << 25;
     random_state ^= random_state >> 27;
@@ -83,7 +82,8 @@ static char *format(const char *fmt, ...) {
     return text;
 }
 
-/* Ids of one width: 19 digits that fit a BIGINT, 10^9 for each connection of each run. */
+/* Sets up the INSERT for connection `index`. All ids have 19 digits and fit in a BIGINT, and each connection of each
+ * run has its own range of 10^9 ids. */
 static void insert_sql(struct kl_bench_template_options *o, unsigned index) {
     o->first = 1000000000000000001ULL + (cfg.seed % 1000000) * 1000000000000ULL + index * 1000000000ULL;
     o->sql = format("INSERT INTO %s (id, conversation_id, role_id, content) VALUES ({n:19}, %u, 'user', '%s')",
@@ -98,6 +98,7 @@ static void select_sql(struct kl_bench_template_options *o) {
         cfg.table, width, (unsigned long long)cfg.first_id, (unsigned long long)(cfg.first_id + cfg.rows - 1));
 }
 
+/* Builds the request template of connection `index` for the configured mode. */
 static void build_request(struct conn *c, unsigned index) {
     const char *token = cfg.n_tokens ? cfg.tokens[index % cfg.n_tokens] : NULL;
     if (cfg.mode == MODE_RAW) {
@@ -152,6 +153,7 @@ static void take_response(struct conn *c, const struct kl_bench_response *r, uin
     last_body_len = r->body_len;
 }
 
+/* Reads from the connection. When the response is complete, records it and sends the next request. */
 static void on_readable(struct conn *c) {
     ssize_t n = recv(c->fd, c->in + c->in_len, sizeof(c->in) - c->in_len, 0);
     if (n < 0 && errno == EAGAIN) {
@@ -189,6 +191,7 @@ static void run_until(int ep, uint64_t end_ns) {
     }
 }
 
+/* Opens all connections, sends the first request on each, and returns the epoll descriptor. */
 static int open_connections(void) {
     int ep = epoll_create1(EPOLL_CLOEXEC);
     busy = cfg.connections;
@@ -212,6 +215,7 @@ static double own_cpu_us(void) {
     return (double)(u.ru_utime.tv_sec + u.ru_stime.tv_sec) * 1e6 + (double)(u.ru_utime.tv_usec + u.ru_stime.tv_usec);
 }
 
+/* Runs the warmup and the measurement, and prints the report. Exits if any request failed. */
 static void measure(void) {
     uint64_t start = kl_bench_now_ns();
     measure_from_ns = start + cfg.warmup_ms * 1000000;
@@ -272,7 +276,7 @@ int main(int argc, char **argv) {
     if ((cfg.mode == MODE_RAW && cfg.body == NULL) || (cfg.mode == MODE_SQL && cfg.sql == NULL)) {
         kl_bench_die("--mode raw needs --body, --mode sql needs --sql");
     }
-    if (cfg.requests > 0 || cfg.beside > 0) { /* all of them count */
+    if (cfg.requests > 0 || cfg.beside > 0) { /* Measure every request, without a warmup. */
         cfg.warmup_ms = 0;
         cfg.duration_ms = 3600000;
     }

@@ -1,7 +1,7 @@
-/* How long a subscriber waits for the rows there are: from sending `subscribe` with {} as options
- * until the last batch of the snapshot is here, unpacked or not (--gzip). Each user of --tokens has
- * --rows rows in a USER table and a connection of its own; they take turns, one subscription at a
- * time. Every snapshot must hold every row. One thread. */
+/* Measures how long a subscriber waits for its initial rows: from sending `subscribe` with the options {} until the
+ * last batch of the snapshot has arrived. --gzip enables compression. Each user of --tokens has --rows rows in a USER
+ * table and its own connection. The users subscribe in turn, one at a time, and every snapshot must contain all rows.
+ * The program is single-threaded. */
 #include "live.h"
 #include "options.h"
 #include <stdlib.h>
@@ -66,6 +66,8 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
     }
 }
 
+/* Subscribes, waits for the complete snapshot, checks its row count and unsubscribes. Returns the latency in
+ * nanoseconds. */
 static uint64_t one_snapshot(struct kl_bench_live *live, struct kl_bench_sub *s) {
     static const char end[] = "{\"type\":\"unsubscribe\",\"subscription_id\":\"s1\"}";
     char sql[256], text[512];
@@ -98,7 +100,7 @@ static void measure(struct kl_bench_results *r) {
     }
     kl_bench_samples_sort(&first);
     kl_bench_result_latencies(r, &samples);
-    kl_bench_result(r, "first_p50_us", kl_bench_samples_us(&first, 0.5)); /* of each user */
+    kl_bench_result(r, "first_p50_us", kl_bench_samples_us(&first, 0.5)); /* median of each user's first snapshot */
     kl_bench_result(r, "snapshots", (double)samples.count);
     kl_bench_result(r, "rows", (double)cfg.rows);
     kl_bench_result(r, "bytes", (double)bytes);

@@ -1,9 +1,8 @@
-/* Starts a server in an empty directory, several times: milliseconds until it has answered a first
- * query, what memory it holds then, and, with --idle-ms, its memory and processor time after doing
- * nothing.
+/* Starts a server several times in an empty directory. Measures the milliseconds until it responds to its first query,
+ * and its memory at that point. With --idle-ms, also measures its memory and CPU usage while idle.
  *
- * The port is the server's choice: the name of its root token file tells it, which it writes once
- * it listens. The clock runs from before fork until the last byte of the answer. */
+ * The server chooses the port, which this program reads from the name of the root token file that the server writes
+ * once it is listening. The time runs from before the fork until the last byte of the response. */
 #include "http.h"
 #include "options.h"
 #include <dirent.h>
@@ -42,6 +41,7 @@ static void stop_running(void) {
 
 static int remove_one(const char *path, const struct stat *st, int flag, struct FTW *ftw) { return remove(path); }
 
+/* Creates the directories for run `number`, and starts the server with its output redirected to a log file. */
 static void start_server(struct run *r, unsigned number) {
     snprintf(r->data, sizeof(r->data), "%s/start%u", cfg.dir, number);
     snprintf(r->runtime, sizeof(r->runtime), "%s/start%u.run", cfg.dir, number);
@@ -66,7 +66,7 @@ static void start_server(struct run *r, unsigned number) {
     running = r->pid;
 }
 
-/* The port of the token file, or 0 when there is none yet. */
+/* Returns the port in the name of the token file in `dir`, or 0 if there is no such file yet. */
 static int find_port(const char *folder) {
     DIR *d = opendir(folder);
     int port = 0;
@@ -83,6 +83,7 @@ static int find_port(const char *folder) {
     return port;
 }
 
+/* Polls for the token file and returns the server's port. Exits if the server exits or does not start in time. */
 static int wait_for_port(const struct run *r, uint64_t start) {
     for (;;) {
         int port = find_port(r->tokens), status;
@@ -101,6 +102,7 @@ static int wait_for_port(const struct run *r, uint64_t start) {
     }
 }
 
+/* Stops the server with SIGTERM, adds the shutdown time to `stops`, and removes the run's directories. */
 static void stop_server(struct run *r, struct kl_bench_samples *stops) {
     uint64_t start = kl_bench_now_ns();
     int status = 0;
@@ -130,6 +132,7 @@ static void idle(struct kl_bench_results *out, pid_t pid) {
     kl_bench_result(out, "idle_rss_kib", (double)kl_bench_rss_bytes(pid) / 1024);
 }
 
+/* Starts, queries and stops the server --runs times, and reports the times and the memory usage. */
 static void measure(struct kl_bench_results *out) {
     struct kl_bench_samples first = {0}, stops = {0};
     uint64_t rss = 0;

@@ -1,25 +1,26 @@
-/* Very many subscriptions on SHARED tables: the server's memory for each, and what an INSERT costs
- * that matches none of them.
+/* Measures very large numbers of subscriptions on SHARED tables: the server's memory per subscription, and the cost of
+ * an INSERT that matches none of them.
  *
- *   --levels N,N,...     so many subscriptions, each level on a table of its own, spread over
+ *   --levels N,N,...     numbers of subscriptions; each level has its own table, and is spread over
  *                        --connections
- *   --filter equality    each has a thread of its own:    WHERE thread_id = 'thread-24'
- *   --filter range       each has a range of its own:     WHERE price > 120 AND price < 125
- *   --insert-ms N        one client inserts rows that nobody asked for, a few in each table in
- *                        turn, so that the disk's moods meet all levels alike; 0: none. Mean
- *                        and processor time are those of the median few
+ *   --filter equality    each subscription has its own thread id:  WHERE thread_id = 'thread-24'
+ *   --filter range       each subscription has its own range:      WHERE price > 120 AND price < 125
+ *   --insert-ms N        for this long, one client inserts rows that match no subscription; 0 skips this.
+ *                        It alternates between the tables in small blocks, so that variations in disk
+ *                        speed affect all levels equally. Mean latency and CPU time are medians over
+ *                        the blocks.
  *
- * At the end some rows are inserted that one subscription asks for. Exactly that one must hear of
- * each, and anything that comes unasked is fatal. One thread. */
+ * At the end, it inserts some rows that each match one subscription. Only that subscription may receive the row, and
+ * any unexpected message is fatal. The program is single-threaded. */
 #include "live.h"
 #include "options.h"
 #include <stdlib.h>
 #include <string.h>
 
 #define LEVELS_MAX 5
-#define BATCH 32  /* subscriptions of a connection on their way */
-#define ACTIVE 16 /* connections that subscribe at a time */
-#define BLOCK 20  /* inserts in a row into one table */
+#define BATCH 32  /* maximum unacknowledged subscriptions per connection */
+#define ACTIVE 16 /* number of connections that subscribe concurrently */
+#define BLOCK 20  /* maximum consecutive inserts into one table */
 #define BLOCK_NS 500000000ULL
 #define ROUNDS_LEAST 3
 #define CHECKS 50
@@ -31,7 +32,7 @@
 struct level {
     uint64_t n;
     double bytes_each, subscribe_us;
-    struct kl_bench_samples inserts, means, cpu; /* of each; of each block */
+    struct kl_bench_samples inserts, means, cpu; /* latency per insert; mean latency and CPU time per block */
 };
 
 struct config {
@@ -50,7 +51,7 @@ static struct kl_bench_live live;
 static struct kl_bench_sub *conns;
 static int writer;
 static uint64_t next_id, heard;
-static char wanted[64]; /* the subscription that is to hear; empty: none */
+static char wanted[64]; /* quoted id of the subscription that should receive an event, or empty */
 static uint32_t wanted_index;
 
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
@@ -60,7 +61,7 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
     heard++;
 }
 
-/* ---- subscribing: number k of a level is on connection k % connections ---- */
+/* ---- subscribing: subscription k of a level uses connection k % connections ---- */
 
 static size_t put_subscription(char *out, unsigned level, uint64_t k) {
     char id[32], sql[TEXT_MAX / 2], text[TEXT_MAX];
@@ -75,7 +76,8 @@ static size_t put_subscription(char *out, unsigned level, uint64_t k) {
     return kl_bench_ws_put(out, KL_WS_TEXT, text, kl_bench_subscribe_text(text, sizeof(text), id, sql, NULL));
 }
 
-/* The next subscriptions of a connection that waits for none. False: it has all. */
+/* Sends the next batch of subscriptions on a connection that has no pending acknowledgments. Returns false if the
+ * connection has already sent all of its subscriptions. */
 static bool subscribe_more(struct kl_bench_sub *s, unsigned level) {
     char frames[BATCH * (TEXT_MAX + KL_WS_HEAD_MAX)];
     size_t len = 0;
@@ -91,6 +93,7 @@ static bool subscribe_more(struct kl_bench_sub *s, unsigned level) {
     return count > 0;
 }
 
+/* Creates all subscriptions of a level, on ACTIVE connections at a time, and waits for their acknowledgments. */
 static void subscribe_level(unsigned level) {
     struct kl_bench_sub *active[ACTIVE] = {0};
     unsigned next = 0, busy;
@@ -118,6 +121,7 @@ static void subscribe_level(unsigned level) {
     } while (busy > 0);
 }
 
+/* Creates a level's table and subscriptions, and records the time and the server memory per subscription. */
 static void make_level(unsigned level) {
     struct level *l = &levels[level];
     char sql[TEXT_MAX];
@@ -138,7 +142,8 @@ static void make_level(unsigned level) {
 
 /* ---- inserting ---- */
 
-/* Into the middle of what subscription k asks for, or right beside it. Returns how long it took. */
+/* Inserts a row that matches subscription `k`, or that narrowly misses it if `matching` is false. Returns the latency
+ * in nanoseconds. */
 static uint64_t insert(unsigned level, uint64_t k, bool matching) {
     char sql[TEXT_MAX];
     size_t len;
@@ -163,7 +168,7 @@ static void insert_block(unsigned level) {
         uint64_t took = insert(level, any_of(level), false);
         kl_bench_samples_add(&l->inserts, took);
         sum += took;
-        kl_bench_loop_poll(&live.loop, 0); /* pings want answers */
+        kl_bench_loop_poll(&live.loop, 0); /* respond to pings */
     } while (++n < BLOCK && kl_bench_now_ns() - start < BLOCK_NS);
     kl_bench_samples_add(&l->means, sum / n);
     kl_bench_samples_add(&l->cpu, (kl_bench_cpu_ns(cfg.pid) - cpu) / n);
@@ -171,7 +176,7 @@ static void insert_block(unsigned level) {
 
 static void insert_all(void) {
     uint64_t end = kl_bench_now_ns() + cfg.insert_ms * 1000000;
-    for (unsigned i = 0; i < cfg.n_levels; i++) { /* warms up */
+    for (unsigned i = 0; i < cfg.n_levels; i++) { /* warmup */
         insert_block(i);
         levels[i].inserts.count = levels[i].means.count = levels[i].cpu.count = 0;
     }
@@ -182,6 +187,7 @@ static void insert_all(void) {
     }
 }
 
+/* Inserts matching rows for random subscriptions of a level, and checks that each row produces exactly one event. */
 static void check(unsigned level) {
     for (unsigned i = 0; i < CHECKS && levels[level].n > 0; i++) {
         uint64_t k = any_of(level), before = heard, start = kl_bench_now_ns();
@@ -210,7 +216,8 @@ static double median_us(struct kl_bench_samples *s) {
     return kl_bench_samples_us(s, 0.5);
 }
 
-/* One figure of each level as name0, name1, ..., and how far they are apart. */
+/* Reports one value per level as name0, name1, ..., and the difference between the largest and the smallest as
+ * name_apart. */
 static void report_each(struct kl_bench_results *r, const char *name, const double *values) {
     double least = values[0], most = values[0];
     char *text;
@@ -241,6 +248,7 @@ static void report_inserts(struct kl_bench_results *r) {
     kl_bench_result(r, "inserts_each", (double)levels[0].inserts.count);
 }
 
+/* Creates all levels, measures the inserts, checks that events are delivered, and adds the results to `r`. */
 static void measure(struct kl_bench_results *r) {
     live.port = cfg.port;
     live.on_message = on_message;

@@ -1,8 +1,8 @@
-/* The time from an INSERT until a consumer holds its message, beside the live event of the same row: one write at a
- * time, a live query and a consumer of the topic on a WebSocket each. Messages are acknowledged a hundred at a time.
- * One thread.
+/* Measures the time from an INSERT until a topic consumer receives its message, compared with the live query event for
+ * the same row. Writes are sent one at a time, and the live query and the consumer each have their own WebSocket.
+ * Messages are acknowledged 100 at a time. The program is single-threaded.
  *
- * The table is USER, with the columns of bench.live; the token's owner may consume. */
+ * The table must be a USER table with the columns of bench.live, and the token's user must be allowed to consume. */
 #include "live.h"
 #include "options.h"
 #include <stdlib.h>
@@ -73,6 +73,7 @@ static void subscribe(struct kl_bench_live *live, struct kl_bench_sub *subs, con
     }
 }
 
+/* Inserts one row, and waits for its live event, its topic message and the HTTP response. */
 static void write_row(struct kl_bench_live *live, const char *table) {
     char sql[256];
     size_t len;
@@ -91,6 +92,7 @@ static void write_row(struct kl_bench_live *live, const char *table) {
     }
 }
 
+/* Creates the topic, subscribes, inserts the rows, and reports the latencies of events, messages and responses. */
 static void measure(const char *table, struct kl_bench_results *r) {
     struct kl_bench_live live = {.port = port, .on_message = on_message};
     struct kl_bench_samples parts[N_PARTS] = {0};

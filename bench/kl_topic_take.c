@@ -1,12 +1,12 @@
-/* How many messages a second the consumers of one group take and acknowledge, in batches: of a topic over HTTP or
- * WebSocket, or of a Redis stream.
+/* Measures how many messages per second the consumers of one group receive and acknowledge in batches, from a topic
+ * over HTTP or WebSocket, or from a Redis stream.
  *
- *   --mode http     POST consume, POST ack, and again
- *   --mode ws       messages are pushed, up to two batches ahead; each batch is acknowledged
- *   --mode redis    XREADGROUP, XACK, and again, over a Unix socket
- *   --mode redis2   the same, but with two batches on their way for each consumer, as with `ws`
+ *   --mode http     alternates POST consume and POST ack
+ *   --mode ws       the server pushes up to two batches ahead, and each batch is acknowledged
+ *   --mode redis    alternates XREADGROUP and XACK over a Unix socket
+ *   --mode redis2   like redis, but with two batches in flight per consumer, as with ws
  *
- * Every message is read to its end and its id is taken from it. One thread. */
+ * Every message is read completely, and its id is extracted. The program is single-threaded. */
 #include "live.h"
 #include "options.h"
 #include <ctype.h>
@@ -20,9 +20,9 @@
 #define CONSUMERS_MAX 64
 
 struct consumer {
-    struct kl_bench_conn conn; /* first */
+    struct kl_bench_conn conn; /* must be the first field */
     unsigned index;
-    bool taking; /* http, redis: the answer that comes has messages */
+    bool taking; /* in HTTP mode, true if the pending response is to a consume request */
     size_t unacknowledged;
 };
 
@@ -41,7 +41,7 @@ static void end_consumer(struct consumer *c) {
 
 /* ---- topics ---- */
 
-/* Messages in an answer, and the offset of the last one. */
+/* Returns the number of messages in a response, and stores the offset of the last one in *ret_last. */
 static size_t read_messages(const char *in, size_t len, unsigned long long *ret_last) {
     size_t n = 0;
     for (const char *end = in + len, *at; (at = memmem(in, (size_t)(end - in), "\"offset\":", 9)) != NULL; n++) {
@@ -76,6 +76,8 @@ static void acknowledge(struct consumer *c, unsigned long long last) {
             last));
 }
 
+/* Handles an HTTP response: acknowledges the messages of a consume, or requests more after an ack. Returns the number
+ * of bytes consumed. */
 static size_t take_answer(struct kl_bench_conn *conn, const char *in, size_t len) {
     struct consumer *c = (struct consumer *)conn;
     struct kl_bench_response r;
@@ -97,6 +99,7 @@ static size_t take_answer(struct kl_bench_conn *conn, const char *in, size_t len
     return r.head_len + r.body_len;
 }
 
+/* Counts the pushed messages, and acknowledges them whenever a full batch has arrived. */
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     char text[128];
     unsigned long long last = 0;
@@ -134,7 +137,8 @@ struct ids {
     size_t len[BATCH_MAX], n;
 };
 
-/* The end of the reply at `in`; NULL: not all of it is here. Texts like 1700000000000-1 are ids. */
+/* Parses the Redis reply at `in` and returns its end, or NULL if it is incomplete. Collects strings that look like
+ * stream ids, such as 1700000000000-1, in `ids`. */
 static const char *read_reply(const char *in, const char *end, struct ids *ids) {
     const char *line = in < end ? memchr(in, '\n', (size_t)(end - in)) : NULL;
     if (line == NULL) {
@@ -183,6 +187,8 @@ static void acknowledge_ids(struct consumer *c, const struct ids *ids) {
     kl_bench_send(c->conn.fd, text, (size_t)len);
 }
 
+/* Handles Redis replies: acknowledges the ids from an XREADGROUP, or reads more after an XACK. Returns the number of
+ * bytes consumed. */
 static size_t take_reply(struct kl_bench_conn *conn, const char *in, size_t len) {
     struct consumer *c = (struct consumer *)conn;
     const char *at = in, *end;
@@ -212,8 +218,9 @@ static int connect_to_redis(void) {
     return fd;
 }
 
-/* ---- the run ---- */
+/* ---- measurement ---- */
 
+/* Connects the polling consumers to KalamDB or Redis, and sends `ahead` initial requests on each connection. */
 static void start_polls(bool redis, unsigned ahead) {
     struct consumer *all = kl_bench_alloc(n_consumers * sizeof(*all));
     kl_bench_loop_init(&loop, n_consumers);
@@ -246,7 +253,7 @@ int main(int argc, char **argv) {
     } else {
         start_polls(redis, strcmp(mode, "redis2") == 0 ? 2 : 1);
     }
-    /* Until the time is over, or nothing is left. */
+    /* Run until the time is up or no messages remain. */
     while (kl_bench_now_ns() - begun < duration_ms * 1000000 && ended < n_consumers) {
         kl_bench_loop_poll(pushed ? &live.loop : &loop, 100000000);
         if (taken != before) {

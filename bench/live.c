@@ -1,9 +1,9 @@
-/* See live.h. */
+/* Implements the live query connections declared in live.h. */
 #include "live.h"
 #include <stdlib.h>
 #include <string.h>
 
-#define OPENING_MAX 128 /* connections on their way at a time */
+#define OPENING_MAX 128 /* maximum number of pending connections or subscriptions */
 #define ANSWER_TIMEOUT_NS 60000000000ULL
 #define POLL_NS 100000000
 #define MESSAGE_MAX 1024
@@ -32,6 +32,7 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
     }
 }
 
+/* Dispatches a frame by its opcode: passes messages on, responds to pings, and exits on a close frame. */
 static void on_frame(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     switch (f->opcode) {
     case KL_WS_TEXT:

@@ -1,4 +1,4 @@
-/* See loop.h. */
+/* Implements the epoll loop declared in loop.h. */
 #include "loop.h"
 #include <errno.h>
 #include <stdlib.h>
@@ -51,6 +51,8 @@ static void keep(struct kl_bench_conn *c, const char *rest, size_t len) {
     }
 }
 
+/* Reads new data after the connection's incomplete message, passes both to the callback, and saves what is not
+ * consumed. */
 static void on_readable(struct kl_bench_loop *l, struct kl_bench_conn *c) {
     if (c->kept_len > 0) {
         memcpy(l->in, c->kept, c->kept_len);

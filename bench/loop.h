@@ -1,6 +1,6 @@
-/* Many connections on one thread, as cheap for the client as it gets: epoll, one large read a
- * wake-up, whole messages to their taker. What is left of a message that has not all come is kept
- * with its connection, so that thousands of idle ones cost next to nothing. */
+/* A single-threaded epoll loop that serves many connections with minimal client overhead. Each wakeup performs one
+ * large read into a shared buffer and passes the data to the connection's callback. A connection stores only the
+ * incomplete message at the end, so thousands of idle connections use almost no memory. */
 #ifndef KL_BENCH_LOOP_H
 #define KL_BENCH_LOOP_H
 
@@ -9,8 +9,8 @@
 struct kl_bench_conn {
     int fd;
     uint32_t kept_len;
-    char *kept; /* the beginning of a message; NULL: none */
-    /* Takes the whole messages at the front of `in` and returns their length together. */
+    char *kept; /* start of an incomplete message, or NULL */
+    /* Consumes the complete messages at the start of `in`, and returns their total length. */
     size_t (*take)(struct kl_bench_conn *c, const char *in, size_t len);
 };
 
@@ -18,15 +18,14 @@ struct kl_bench_loop {
     int ep;
     char *in;
 };
-/* Raises the limit of open files for so many connections, or dies when that is not allowed. */
+/* Initializes the loop and raises the open file limit enough for `connections`. Exits if that is not permitted. */
 void kl_bench_loop_init(struct kl_bench_loop *l, unsigned connections);
-/* Listens on a connected socket. `c` stays where it is until the program ends. */
+/* Starts reading from the connected socket `fd`. `c` must stay at the same address until the program exits. */
 void kl_bench_loop_add(struct kl_bench_loop *l, struct kl_bench_conn *c, int fd,
     size_t (*take)(struct kl_bench_conn *c, const char *in, size_t len));
-/* Waits at most so long for something to read and handles what there is. A connection that the
- * server closes is fatal. */
+/* Waits up to `timeout_ns` for input, and processes what has arrived. Exits if the server closes a connection. */
 void kl_bench_loop_poll(struct kl_bench_loop *l, uint64_t timeout_ns);
-/* Handles whatever comes for so long. */
+/* Processes input for `ms` milliseconds. */
 void kl_bench_loop_run(struct kl_bench_loop *l, uint64_t ms);
 
 #endif

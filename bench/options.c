@@ -1,10 +1,11 @@
-/* See options.h. */
+/* Implements the command-line parser declared in options.h. */
 #include "options.h"
 #include <getopt.h>
 #include <stdlib.h>
 
 #define OPTIONS_MAX 32
 
+/* Converts `value` according to the option's type, and stores it in the option's variable. */
 static void set(const struct kl_bench_option *o, const char *value) {
     switch (o->type) {
     case BENCH_TEXT:
@@ -39,7 +40,7 @@ void kl_bench_options(int argc, char **argv, const struct kl_bench_option *optio
         known[n] = (struct option){options[n].name, options[n].type != BENCH_FLAG, NULL, n};
     }
     while ((i = getopt_long(argc, argv, "", known, NULL)) != -1) {
-        if (i == '?') { /* getopt_long has said what is wrong */
+        if (i == '?') { /* getopt_long has already printed the error */
             exit(1);
         }
         set(&options[i], optarg);

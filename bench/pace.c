@@ -1,11 +1,11 @@
-/* See pace.h. */
+/* Implements the write pacing declared in pace.h. */
 #include "pace.h"
 
-#define SPIN_NS 100000 /* before a write is due: a sleep takes longer than it was asked for */
+#define SPIN_NS 100000 /* busy-poll for this long before a write is due, because a sleep can overshoot */
 #define WAIT_NS 100000000
 #define TIMEOUT_NS 10000000000ULL
 
-/* UINT64_MAX: not before something has come. */
+/* Returns the time at which the next write is due, or UINT64_MAX if none can be sent until more input arrives. */
 static uint64_t next_due(const struct kl_bench_pace *p, uint64_t begin_ns, uint64_t last_ns) {
     if (p->sent == p->total) {
         return UINT64_MAX;

@@ -1,7 +1,7 @@
-/* Writes and their events, one at a time or at a steady rate.
+/* Sends writes and measures the latency of their events, either one write at a time or at a fixed rate.
  *
- * At a rate a write is sent when it is due, whatever became of those before, and time counts from
- * when it was due: so a stall is seen by every write that it delays and not only by one. */
+ * At a fixed rate, each write is sent at its scheduled time even if earlier ones are still pending, and its latency is
+ * measured from that time. A stall therefore affects the latency of every write that it delays, not just of one. */
 #ifndef KL_BENCH_PACE_H
 #define KL_BENCH_PACE_H
 
@@ -13,23 +13,26 @@ struct kl_bench_write {
 };
 
 struct kl_bench_pace {
-    uint64_t rate;     /* writes a second; 0: the next when event and answer of the last are here */
-    uint64_t pause_ns; /* without a rate: before the next */
-    uint64_t events;   /* measured; a tenth more comes before and warms up */
-    /* Sends write i. False: not before something has come. */
+    /* Writes per second. If it is 0, each write waits for the event and the response of the previous one. */
+    uint64_t rate;
+    uint64_t pause_ns; /* delay between writes if `rate` is 0 */
+    uint64_t events;   /* number of measured writes; an extra 10% are sent first as a warmup */
+    /* Sends write `i`. Returns false if it cannot be sent until more input has arrived. */
     bool (*send)(uint64_t i);
     uint64_t total, sent, heard, answered;
     struct kl_bench_write *writes;
 };
 
-/* The options --events and --rate. */
+/* Defines the options --events and --rate. */
 #define KL_BENCH_PACE(p)                                                                                               \
     KL_BENCH_NUMBER("events", &(p)->events, 1, 10000000), KL_BENCH_NUMBER("rate", &(p)->rate, 0, 1000000)
-/* Until every write has its event and its answer. */
+/* Sends all writes, and runs the loop until each has received its event and its response. */
 void kl_bench_pace_run(struct kl_bench_pace *p, struct kl_bench_loop *l);
-/* The event or the answer of write i is here. An event twice, or of no write, is fatal. */
+/* Records the arrival of the event for write `i`. Exits if the event is a duplicate or the write was never sent. */
 void kl_bench_pace_heard(struct kl_bench_pace *p, uint64_t i);
+/* Records the arrival of the response to write `i`. */
 void kl_bench_pace_answered(struct kl_bench_pace *p, uint64_t i);
+/* Adds the latency results of the measured writes to `r`. */
 void kl_bench_pace_report(const struct kl_bench_pace *p, struct kl_bench_results *r);
 
 #endif

@@ -1,9 +1,12 @@
-// pgbench against KalamDB and against PostgreSQL: the same tables, 64 clients over TCP, prepared statements, every
-// commit synced. The two take turns, and the medians of the rounds are compared. KalamDB runs without its limit on
-// the queries of one user, and three times: with hot rows; with archived ones, as those of a table without a
-// FLUSH_POLICY are after a minute; and with a cache that holds half of these.
+// Runs pgbench against KalamDB and PostgreSQL with the same tables, 64 clients over TCP, prepared statements and
+// synchronous commits. The servers run in alternation, and the medians over the rounds are compared. KalamDB's per-user
+// query rate limit is disabled. It is measured with hot rows, with archived rows (the state that a table without a
+// FLUSH_POLICY reaches over time), and with a cache that holds only half of the archived rows.
 //
-//   make bench NAME=pgwire    KL_BENCH_SECONDS=5 is how long each run lasts, KL_BENCH_ROUNDS=3, KL_BENCH_SCALE=10
+//   make bench NAME=pgwire
+//
+// KL_BENCH_SECONDS (5) is the duration of each run, KL_BENCH_ROUNDS (3) the number of rounds, and KL_BENCH_SCALE (10)
+// pgbench's scale factor.
 import { execFile } from 'node:child_process';
 import { loadavg } from 'node:os';
 import { promisify } from 'node:util';
@@ -19,7 +22,7 @@ const scale = Number(process.env.KL_BENCH_SCALE ?? 10);
 const CLIENTS = 64;
 const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
-// What pgbench -i makes.
+// The tables and rows that pgbench -i creates.
 const tables = [
   'CREATE TABLE pgbench_branches (bid INT PRIMARY KEY, bbalance INT, filler TEXT)',
   'CREATE TABLE pgbench_tellers (tid INT PRIMARY KEY, bid INT, tbalance INT, filler TEXT)',
@@ -59,7 +62,7 @@ async function compare(state: string): Promise<void> {
   console.log(state);
   for (const [script, what] of [['-S', 'one row by its key'], ['-N', 'UPDATE, SELECT and INSERT in a transaction']]) {
     const rates = sides.map((): number[] => []);
-    for (let round = -1; round < rounds; round++) { // the first fills the caches
+    for (let round = -1; round < rounds; round++) { // round -1 warms the caches
       for (const [i, port] of sides.entries()) {
         rates[i]!.push(await pgbench(port, script!));
       }

@@ -1,7 +1,10 @@
-// What row-level security costs. 1,000,000 messages in 10,000 rooms, 100,000 memberships of 2,000 people in 50 rooms
-// each; beside the same rows without policies, and PostgreSQL with the same policies. Medians of several rounds.
+// Measures the cost of row-level security. The data is 1,000,000 messages in 10,000 rooms, and 100,000 memberships of
+// 2,000 users in 50 rooms each. The baselines are the same rows without policies, and PostgreSQL with the same
+// policies. The results are medians over several rounds.
 //
-//   make bench NAME=policies    KL_BENCH_SECONDS=2 is how long each part of a round lasts, KL_BENCH_ROUNDS=5
+//   make bench NAME=policies
+//
+// KL_BENCH_SECONDS (2) is the duration of each variant in a round, and KL_BENCH_ROUNDS (5) the number of rounds.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
@@ -35,14 +38,14 @@ async function measure(program: string, ...args: string[]): Promise<Record<strin
 const load = (token: string, sql: string, expect: string) => measure('kl_load', '--mode', 'sql', '--tokens', token,
   '--connections', '1', '--duration-ms', String(seconds * 1000), '--sql', sql, '--expect', expect);
 
-/** Microseconds, as the mean of all statements. */
+/** Runs the statement on PostgreSQL with pgbench, and returns its mean latency in microseconds. */
 async function pgbench(sql: string): Promise<number> {
   const text = await run('/usr/lib/postgresql/15/bin/pgbench', '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'u0',
     '-T', String(seconds), '-f', file('pg.sql', ['\\set room random(0, 49)', sql]), 'postgres');
   return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);
 }
 
-/** The first is what the others are compared with. */
+/** Runs each variant, which returns microseconds, and prints its median and the ratio to the first variant. */
 async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {
   const times = Object.values(parts).map((): number[] => []);
   for (let round = 0; round < rounds; round++) {
@@ -55,7 +58,7 @@ async function compare(title: string, parts: Record<string, () => Promise<number
     `${median(times[i]!).toFixed(0).padStart(6)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`));
 }
 
-// ---- the rows: u0 is in the rooms 0 to 49 ----
+// ---- test data: user u0 is a member of rooms 0 to 49 ----
 
 const mine = 'room IN (SELECT room FROM t.members WHERE user_id = CURRENT_USER)';
 const tables = ['plain', 'messages'];
@@ -84,7 +87,7 @@ for (let i = 0; i < WATCHERS; i++) {
 }
 const [one, all] = [file('one', [people[0]!.token]), file('all', people.map((user) => user.token))];
 
-// ---- reading ----
+// ---- reads ----
 
 const mean = async (sql: string) => 1e6 / (await load(one, sql, '"row_count":50')).throughput!;
 const newest = (table: string, room: string) =>
@@ -101,7 +104,7 @@ await compare('the newest 50 of all 50 rooms, which the statement does not name'
   'PostgreSQL with the policy, prepared': () => pgbench(ofAll),
 });
 
-// ---- a room that is watched ----
+// ---- fan-out to the subscribers of a room ----
 
 await root.all(`CREATE TABLE t.open (id BIGINT PRIMARY KEY, body TEXT, room BIGINT DEFAULT 20000)
     WITH (ACCESS_LEVEL = 'PUBLIC');
@@ -117,7 +120,7 @@ await compare(`one INSERT until the last of ${WATCHERS} members has it, p50 (wan
   'with policies': () => fanOut('t.room', one),
 });
 
-// ---- somebody is removed ----
+// ---- removing a member ----
 
 await root.all(`INSERT INTO t.messages SELECT i, 20000, 'u0', 'some words'
     FROM generate_series(2000000, 2099999) AS g(i);

@@ -1,9 +1,9 @@
-/* What Redis takes from a write until another client hears of it, beside kl_live_bench and at the
- * same pace. Two connections over a Unix socket.
+/* Measures the time from a write to Redis until another client receives it, for comparison with kl_live_bench and at
+ * the same pace. It uses two connections over a Unix socket.
  *
- *   --mode pubsub   PUBLISH; nothing is stored
- *   --mode stream   XADD, heard through a blocking XREAD; with `appendfsync always` as durable as
- *                   KalamDB's event */
+ *   --mode pubsub   PUBLISH, which stores nothing
+ *   --mode stream   XADD, received through a blocking XREAD; with `appendfsync always`, this is as
+ *                   durable as an event of KalamDB */
 #include "options.h"
 #include "pace.h"
 #include <errno.h>
@@ -15,14 +15,16 @@
 #include <unistd.h>
 
 #define PAYLOAD 120
-#define PAUSE_NS 50000 /* until XREAD waits again, as KalamDB's subscriber always does */
+/* Delay that lets XREAD block again before the next write, because KalamDB's subscriber is always waiting. */
+#define PAUSE_NS 50000
 
 static bool send_message(uint64_t i);
 static struct kl_bench_pace pace = {.events = 3000, .send = send_message};
 static struct kl_bench_conn publisher, subscriber;
 static bool stream, subscribed;
-static unsigned long long run_ms; /* ids of the stream: this and the number of the message */
-static uint64_t in_reply, lines;  /* entries to come of an XREAD; lines of the publisher's answers */
+static unsigned long long run_ms; /* first part of each stream id; the second part is the message's number */
+/* entries remaining in the current XREAD reply; reply lines received by the publisher */
+static uint64_t in_reply, lines;
 
 static int connect_to(const char *path) {
     struct sockaddr_un addr = {.sun_family = AF_UNIX};
@@ -63,7 +65,7 @@ static bool send_message(uint64_t i) {
     return true;
 }
 
-/* PUBLISH is answered by one line, XADD by two. */
+/* Consumes the publisher's replies. A reply to PUBLISH has one line, and a reply to XADD has two. */
 static size_t take_answers(struct kl_bench_conn *c, const char *in, size_t len) {
     (void)c;
     if (in[0] == '-') {
@@ -78,8 +80,8 @@ static size_t take_answers(struct kl_bench_conn *c, const char *in, size_t len) 
     return len;
 }
 
-/* The head of what XREAD answers says how many entries follow. Returns its length; 0: not all is
- * here. */
+/* Parses the header of an XREAD reply, and stores the number of entries in in_reply. Returns the header's length, or 0
+ * if it is incomplete. */
 static size_t take_head(const char *in, size_t len) {
     static const char head[] = "*1\r\n*2\r\n$5\r\nbench\r\n*";
     const char *end = len > sizeof(head) ? memchr(in + sizeof(head), '\n', len - sizeof(head)) : NULL;
@@ -93,7 +95,8 @@ static size_t take_head(const char *in, size_t len) {
     return (size_t)(end + 1 - in);
 }
 
-/* Messages come in order, each with its mark in front and padded to PAYLOAD. */
+/* Consumes the subscriber's input. Messages arrive in order, and each starts with its number and is padded to PAYLOAD
+ * bytes. */
 static size_t take_messages(struct kl_bench_conn *c, const char *in, size_t len) {
     size_t used = 0;
     (void)c;
@@ -123,6 +126,7 @@ static size_t take_messages(struct kl_bench_conn *c, const char *in, size_t len)
     }
 }
 
+/* Connects the publisher and the subscriber, sends the paced writes, and adds their latencies to `r`. */
 static void measure(const char *path, struct kl_bench_results *r) {
     static const char subscribe[] = "*2\r\n$9\r\nSUBSCRIBE\r\n$5\r\nbench\r\n";
     struct kl_bench_loop loop;

@@ -1,8 +1,10 @@
-// Search by meaning. One user's 10,000 embeddings of 768 floats, the nearest ten by an exact scan, beside a program
-// that reads the same bytes and nothing else (bare_vectors). Then 100,000 of 384 floats with a vector index, beside the
-// library of that index alone (bare_hnsw).
+// Benchmarks vector search. First, an exact scan finds the ten nearest of one user's 10,000 embeddings of 768 floats,
+// compared with a program that only reads the same bytes (bare_vectors). Then a vector index searches 100,000
+// embeddings of 384 floats, compared with the index library alone (bare_hnsw).
 //
-//   make bench NAME=search    KL_BENCH_SECONDS=5 is how long each part lasts
+//   make bench NAME=search
+//
+// KL_BENCH_SECONDS (5) is the duration of each measurement.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
@@ -13,7 +15,7 @@ import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const token = join(makeTempDir(), 'token');
 
-// A benchmark program; the figures that it prints as name=value.
+// Runs a benchmark program, and returns the name=value results that it prints.
 async function run(program: string, ...args: string[]): Promise<Record<string, number>> {
   const { stdout } = await promisify(execFile)(join(build, 'bench', program), args, { maxBuffer: 1 << 24 });
   return Object.fromEntries([...stdout.matchAll(/(\w+)=([-\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
@@ -32,7 +34,7 @@ async function exact(server: Server): Promise<void> {
     const values = Array.from({ length: 125 }, (_, k) => `(${i + k}, ${k % 10}, '[${vector(dim)}]')`);
     await root.ok(`INSERT INTO v.notes VALUES ${values}`);
   }
-  // The query changes from one request to the next.
+  // The placeholder makes the query vector differ between requests.
   const query = `[{r:7:1000000:9999999}e-7, -${vector(dim - 1).map((x) => x.replace('-', ''))}]`;
   const ask = async (where: string) => {
     const { p50_us } = await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token,
@@ -47,7 +49,7 @@ async function exact(server: Server): Promise<void> {
   show('the same with distances', bare.distance_us!);
 }
 
-// Embeddings fill a part of their space, as in bare_hnsw.
+// Returns a generator of embeddings that occupy only a part of their space, as in bare_hnsw.
 function embeddings(dim: number): () => number[] {
   const axes = Array.from({ length: 32 }, () => Array.from({ length: dim }, () => Math.random() - 0.5));
   return () => {
@@ -70,7 +72,7 @@ async function indexed(server: Server): Promise<void> {
     await root.ok(`INSERT INTO v.pages VALUES ${Array.from({ length: 250 }, (_, k) => `(${i + k}, '[${make()}]')`)}`);
   }
   const begin = performance.now();
-  // By a client that waits as long as it takes.
+  // Build the index through kl_load, which has no client timeout.
   await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token, '--connections', '1',
     '--requests', '1', '--sql', 'SET statement_timeout = 0; CREATE INDEX ON v.pages USING hnsw (embedding)');
   const built = (performance.now() - begin) / rows;
@@ -79,7 +81,8 @@ async function indexed(server: Server): Promise<void> {
     const q = make();
     const ids = async (order: string) =>
       (await root.rows(`SELECT id FROM v.pages ORDER BY ${order} LIMIT 10`, [q])).map((r) => r[0]);
-    const all = new Set(await ids('0 + (embedding <=> $1)')); // no index serves this order
+    // this expression cannot use the index, so the result is exact
+    const all = new Set(await ids('0 + (embedding <=> $1)'));
     hits += (await ids('embedding <=> $1')).filter((id) => all.has(id)).length;
   }
   const bare = await run('bare_hnsw', '--rows', String(rows), '--dim', String(dim));

@@ -1,7 +1,10 @@
-// Search by word. 100,000 messages of twenty words with a text index, beside the same rows in PostgreSQL with a GIN
-// index over to_tsvector: a rare word, and the newest with two frequent ones. Then INSERT with and without the index.
+// Benchmarks text search on 100,000 messages of twenty words with a text index, compared with the same rows in
+// PostgreSQL with a GIN index on to_tsvector. It searches for a rare word, and for the newest messages with two
+// frequent words. Then it measures INSERT with and without the index.
 //
-//   make bench NAME=search    KL_BENCH_SECONDS=5 is how long each part lasts
+//   make bench NAME=search
+//
+// KL_BENCH_SECONDS (5) is the duration of each measurement.
 import { execFile, execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
@@ -15,7 +18,7 @@ const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const messages = 100_000;
 const [dir, token] = [makeTempDir(), join(makeTempDir(), 'token')];
 
-// Frequent words come often, as in a language; `rare0` .. `rare9999` in ten messages each.
+// Word frequencies are skewed, as in natural language. Each of `rare0000` to `rare9999` occurs in ten messages.
 const vocabulary = `invoice payment customer running shipped delivery order number please thanks meeting tomorrow
   project budget quickly university happened report attached week discuss deadline moved kitchen weather holiday
   garden window travel ticket flight hotel dinner friend family school doctor music picture letter station market
@@ -77,7 +80,7 @@ show('KalamDB: the newest 20 with two frequent words', ms(frequent.p50_us!));
 show('PostgreSQL: the same', ms(pgbench(pg, `SELECT id, body FROM t.m WHERE to_tsvector('english', body)
 @@ to_tsquery('english', 'summer & winter') ORDER BY id DESC LIMIT 20;`)));
 
-// Beside a client that searches all the time, so that the index has to keep up.
+// Measures the INSERT rate while another client searches continuously, which forces the index to stay up to date.
 async function insert(table: string): Promise<string> {
   let done = false;
   const sql = `INSERT INTO t.${table} (body) VALUES ('${body(1)}')`;

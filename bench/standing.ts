@@ -1,7 +1,10 @@
-// What standing queries cost an INSERT that matches none of them: processor time of the writers for each row, without
-// queries and with 100,000, in each way of spreading them. Also how long it takes to add them, and to start with them.
+// Measures the overhead that standing queries add to an INSERT that matches none of them. It compares the CPU time of
+// the writer threads per row without queries and with 100,000, for several distributions of the queries. It also
+// measures the time to add the queries, and to start the server with them.
 //
-//   make bench NAME=standing    KL_BENCH_QUERIES=100000 and KL_BENCH_ROWS=200000 are the sizes
+//   make bench NAME=standing
+//
+// KL_BENCH_QUERIES (100000) is the number of queries, and KL_BENCH_ROWS (200000) the number of rows.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
@@ -11,7 +14,8 @@ const queries = Number(process.env.KL_BENCH_QUERIES ?? 100_000);
 const rows = Number(process.env.KL_BENCH_ROWS ?? 200_000);
 const [ROWS_AT_ONCE, ROUNDS, CLIENTS, USERS] = [100, 5, 64, Math.ceil(queries / 10)];
 
-// Queries ask for 10 i to 10 i + 4; rows have 10 i + 7, so they lie among the queries and match none.
+// The queries match values from 10i to 10i + 4, and the rows have 10i + 7, so they fall between the queries and match
+// none.
 const cases: [string, (i: number) => string, (i: number) => string][] = [
   ['one user, equalities', (i) => `n = ${10 * i}`, () => "FOR USER 'root'"],
   ['one user, ranges', (i) => `n BETWEEN ${10 * i} AND ${10 * i + 4}`, () => "FOR USER 'root'"],
@@ -39,7 +43,7 @@ async function sendAll(server: Server, n: number, statement: (i: number) => stri
 }
 
 let lastId = 0;
-// Microseconds for each row.
+// Inserts `n` rows, and returns the CPU time of the writer threads per row, in microseconds.
 async function insert(server: Server, table: string, n: number): Promise<number> {
   const before = writersNs(server);
   const row = () => `(${++lastId}, 't${lastId % 100}', ${10 * Math.floor(Math.random() * queries) + 7})`;
@@ -71,7 +75,7 @@ for (const [name, condition, ending] of cases) {
   const current = "SELECT count(*) FROM system.topic_queries WHERE state = 'current'";
   assert.equal(Number(await server.root().value(current)), queries);
   const [without, beside]: number[][] = [[], []];
-  for (let round = 0; round < ROUNDS; round++) { // in turns, so that both meet the same machine
+  for (let round = 0; round < ROUNDS; round++) { // alternate, so that both servers run under the same machine load
     without!.push(await insert(plain, 'b.rows', rows / ROUNDS));
     beside!.push(await insert(server, 'b.rows', rows / ROUNDS));
   }

@@ -1,5 +1,5 @@
-/* Lets RocksDB compact the whole store of a server that does not run, which it else does bit by bit
- * in its own time: store_compact FOLDER. With the options that the store was last opened with. */
+/* Runs a full RocksDB compaction on the store of a stopped server, which RocksDB otherwise performs gradually in the
+ * background. The store is opened with the options that it last used. Usage: store_compact DIR */
 #include "common.h"
 #include <rocksdb/c.h>
 #include <stdlib.h>
@@ -26,7 +26,7 @@ int main(int argc, char **argv) {
         (const rocksdb_options_t *const *)cf_options, families, &error);
     check("opening it", error);
     rocksdb_compactoptions_t *how = rocksdb_compactoptions_create();
-    rocksdb_compactoptions_set_bottommost_level_compaction(how, 2); /* force */
+    rocksdb_compactoptions_set_bottommost_level_compaction(how, 2); /* 2 forces compaction of the bottom level */
     for (size_t i = 0; i < n; i++) {
         rocksdb_compact_range_cf_opt(db, families[i], how, NULL, 0, NULL, 0);
         rocksdb_column_family_handle_destroy(families[i]);

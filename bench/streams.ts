@@ -1,7 +1,8 @@
-// Durable streams beside the protocol's reference server with its store on disk: appends a second, the time from an
-// append to its reader, and catching up. One process of Node makes the load, so the fastest figures may be its own.
+// Compares durable streams with the protocol's reference server, which is configured to store its data on disk.
+// Measures appends per second, the latency from an append to its reader, and the time to catch up. A single Node.js
+// process generates the load, so the best results may be limited by the client.
 //
-//   bench/streams.ts [SECONDS]      of each measurement; 5
+//   bench/streams.ts [SECONDS]      duration of each measurement (default 5)
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { Agent, request, type IncomingMessage } from 'node:http';
@@ -32,7 +33,7 @@ async function ask(...what: Parameters<typeof open>): Promise<IncomingMessage> {
   return answer;
 }
 
-/** Each writer has a stream of its own, and waits for one append before the next. */
+/** Returns the total append rate. Each writer has its own stream, and waits for each append before sending the next. */
 async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
   const paths = Array.from({ length: writers }, (_, i) => `appends-${writers}-${i}`);
   await Promise.all(paths.map((path) => ask(peer, 'PUT', path)));
@@ -46,7 +47,7 @@ async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
   return n / ((performance.now() - began) / 1000);
 }
 
-/** Milliseconds from sending an append until its event is there, sorted. */
+/** Returns the sorted latencies from sending an append until its event arrives, in milliseconds. */
 async function delays(peer: Peer): Promise<number[]> {
   await ask(peer, 'PUT', 'followed');
   const events = await open(peer, 'GET', 'followed?offset=-1&live=sse');
@@ -62,7 +63,7 @@ async function delays(peer: Peer): Promise<number[]> {
   return all.sort((a, b) => a - b);
 }
 
-/** Milliseconds to read an answer of 2,000 appends from its beginning: the median of 21. */
+/** Returns the median time of 21 reads of a whole stream with 2,000 appends, in milliseconds. */
 async function catchUp(peer: Peer): Promise<number> {
   await ask(peer, 'PUT', 'late');
   for (let i = 0; i < 100; i++) {

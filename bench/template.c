@@ -1,5 +1,5 @@
-/* Each placeholder becomes as many '~' as it has digits; where those ended up in the request, after
- * the text was put into JSON, tells where its digits go. */
+/* Implements the request templates of template.h. Each placeholder is first replaced by one '~' per digit. After the
+ * statement has been encoded as JSON in the request, the positions of these marks show where the digits go. */
 #include "template.h"
 #include "http.h"
 #include <stdlib.h>
@@ -9,10 +9,10 @@
 #define WIDTH_MAX 19
 
 struct kl_bench_hole {
-    size_t at; /* in the request */
+    size_t at; /* offset in the request */
     unsigned width;
-    bool random, ends_row; /* {n} grows after it */
-    uint64_t min, count;   /* random only */
+    bool random, ends_row; /* if ends_row is set, the {n} counter is incremented after this placeholder */
+    uint64_t min, count;   /* lowest value and number of values of a random placeholder */
 };
 
 struct text {
@@ -41,7 +41,7 @@ static struct kl_bench_hole *add_hole(struct kl_bench_template *t) {
     return &t->holes[t->n_holes++];
 }
 
-/* At a '{'. Returns the byte after the placeholder. */
+/* Parses and records the placeholder whose '{' is at `at`, and returns a pointer to the byte after it. */
 static const char *read_hole(struct kl_bench_template *t, const char *at) {
     unsigned long long min = 0, max = 0;
     unsigned width = 0;

@@ -1,8 +1,10 @@
-// Topics beside Redis Streams, in the same run and with the same client (kl_topic_take): four consumers of a group that
-// take and acknowledge a hundred messages at a time. Then the way of one row: to a live query, and to a consumer whose
-// messages are pushed. Then INSERT at 64 clients into a table without and with a source.
+// Compares topics with Redis Streams in the same run and with the same client (kl_topic_take): four consumers of one
+// group receive and acknowledge 100 messages at a time. Then measures the latency of one row to a live query and to a
+// push consumer. Finally, measures INSERT with 64 clients into a table with and without a topic source.
 //
-//   make bench NAME=topics    KL_BENCH_SECONDS=5 is how long each part lasts
+//   make bench NAME=topics
+//
+// KL_BENCH_SECONDS (5) is the duration of each measurement.
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
@@ -14,7 +16,7 @@ const value = 'x'.repeat(120);
 const dir = makeTempDir();
 const [tokens, token] = [join(dir, 'tokens'), join(dir, 'token')];
 
-// A benchmark program; the figures that it prints as name=value.
+// Runs a benchmark program, and returns the name=value results that it prints.
 function run(program: string, ...args: string[]): Record<string, number> {
   const text = execFileSync(join(build, 'bench', program), args, { maxBuffer: 1 << 24 }).toString();
   return Object.fromEntries([...text.matchAll(/(\w+)=([\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
@@ -61,7 +63,7 @@ async function inserts(server: Server): Promise<void> {
   await server.root().ok('CREATE TOPIC bench.log');
   for (const [i, how] of ['without', 'with', 'without', 'with'].entries()) {
     await server.root().ok(`ALTER TOPIC bench.log ${how === 'with' ? 'ADD' : 'DROP'} SOURCE bench.messages ON INSERT`)
-      .catch(() => undefined); // there is none to drop at first
+      .catch(() => undefined); // the first DROP fails, because there is no source yet
     const { throughput } = run('kl_load', '--port', String(server.port), '--mode', 'insert', '--tokens', tokens,
       '--connections', '64', '--first-id', `${i + 1}0000000000000000`, '--duration-ms', String(seconds * 1000));
     show(`INSERT at 64 clients ${how} a source`, throughput!);

@@ -1,4 +1,4 @@
-/* See ws.h. */
+/* Implements the WebSocket client declared in ws.h. */
 #include "ws.h"
 #include <string.h>
 

@@ -1,5 +1,5 @@
-// Statements that nobody has seen before, beside PostgreSQL: a seed makes schemas, rows and statements.
-// bench/README.md says what is timed.
+// Compares KalamDB with PostgreSQL on randomly generated statements. A seed determines the schemas, rows and
+// statements. bench/README.md describes what is timed.
 import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { parseArgs } from 'node:util';
@@ -45,8 +45,8 @@ if (options.help || (options.sent && !manners.includes(options.sent as Manner)))
   process.exit(options.help ? 0 : 2);
 }
 
-const TURNS_MS = 100; // for the turns of one statement on both sides
-const MOST_ROWS = 5000; // of an answer
+const TURNS_MS = 100; // time budget for alternating runs of one statement on both servers
+const MOST_ROWS = 5000; // statements with larger results are skipped
 const seed = Number(options.seed ?? Math.floor(Math.random() * 2 ** 31));
 const only = options.only?.split(',');
 const timed = !options['rows-only'];
@@ -81,7 +81,7 @@ const owner = await server.createUser('postgres', 'dba');
 const client = options.policies ? await server.createUser('reader') : owner;
 await (await peer.connect()).ok('CREATE ROLE reader');
 
-/** One schema on both servers, with the connections to it. */
+/** A schema that is loaded into both servers, and the connections to it. */
 class Database {
   private readonly wires: Wire[] = [];
   private timers!: Both<WireTimer>;
@@ -135,7 +135,7 @@ class Database {
     this.wires.forEach((wire) => wire.close());
   }
 
-  /** Draws the statements and compares their answers, which also fills the caches of both sides. */
+  /** Generates the statements and compares their results, which also warms the caches of both servers. */
   async statements(): Promise<Result[]> {
     const wanted = (kinds: Kinds) => Object.keys(kinds).filter((kind) => new RegExp(options.kinds ?? '').test(kind));
     const prisma = options.quick || missing('prisma') ? undefined : await prismaKinds(this.schema, this.namespace,
@@ -190,7 +190,7 @@ class Database {
     if (manner !== 'http') {
       return [ours, theirs];
     }
-    this.http?.socket.destroy(); // the server closes those that are idle
+    this.http?.socket.destroy(); // reconnect, because the server closes idle connections
     this.http = await HttpTimer.connect(server.port, client.token, this.namespace);
     return [this.http.prepare(statement), theirs];
   }
@@ -199,7 +199,10 @@ class Database {
     return await medians(await this.prepare(x), budgetMs) as Both<number>;
   }
 
-  /** One connection inserts row after row into the server whose reader is timed. This changes the rows. */
+  /**
+   * Measures how much each reader slows down while another connection inserts rows continuously into the same server.
+   * This modifies the tables.
+   */
   async besideWriters(readers: Result[]): Promise<WriterEffect[]> {
     const { children } = this.schema;
     const writers = await this.connect();

@@ -1,20 +1,20 @@
-// What the benchmark prints, and whether its targets are met.
+// Prints the benchmark's report, and checks its targets.
 import { withLiterals, type Statement } from '../../tests/it/lib/app/draw.js';
 import { isCliff, type Work } from '../../tests/it/lib/app/sides.js';
 import { geometricMean, type Manner } from './timing.js';
 
 export type Both<T> = [ours: T, theirs: T];
 export interface Result {
-  name: string; // "2.17": the schema, and the statement's number in it
+  name: string; // schema number and statement number, such as "2.17"
   statement: Statement;
   manner: Manner;
   archived: boolean;
   difference?: string;
   work?: Both<Work>;
   ms?: Both<number>;
-  tenthMs?: Both<number>; // over a tenth of the rows
+  tenthMs?: Both<number>; // times for the same statement with a tenth of the rows
 }
-/** Medians beside a writer, as multiples of those without. */
+/** The slowdown of readers under a concurrent writer: their median times as multiples of those without the writer. */
 export interface WriterEffect {
   what: string;
   factors: Both<number>[];
@@ -53,7 +53,7 @@ function printStatement(x: Result, plans: boolean): void {
   }
 }
 
-/** Whether all targets are met. */
+/** Prints the report, and returns true if all targets are met. */
 export function report(results: Result[], writers: WriterEffect[], worst: number): boolean {
   const timed = results.filter((x) => x.ms);
   const badness = (x: Result) => (x.ms ? x.ms[0] / allowedMs(x) : rowsRatio(x));

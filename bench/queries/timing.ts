@@ -1,15 +1,15 @@
-// The time from a request's first byte to its answer's last. Requests are made beforehand and answers are not taken
-// apart, so the client costs little, and the same for both servers.
+// Measures the time from the first byte of a request to the last byte of its response. Requests are built in advance
+// and responses are not parsed, so the client's overhead is small and the same for both servers.
 import { once } from 'node:events';
 import { createConnection, type Socket } from 'node:net';
 import { asText, withLiterals, type Statement } from '../../tests/it/lib/app/draw.js';
 import { bind, close, describe, execute, message, parse, query, sync, type Wire } from '../../tests/it/lib/wire.js';
 
-/** How a statement is sent. Over HTTP it is compared with a prepared one. */
+/** The modes in which a statement can be sent. A statement over HTTP is compared with a prepared one on PostgreSQL. */
 export const manners = ['prepared', 'unnamed', 'literals', 'transaction', 'http'] as const;
 export type Manner = typeof manners[number];
 
-/** Runs a statement once; milliseconds. */
+/** Runs a statement once, and returns the elapsed milliseconds. */
 export type Run = () => Promise<number>;
 
 const [IDLE, FAILED] = ['I', 'E'].map((state) => message('Z', Buffer.from(state)));
@@ -34,7 +34,7 @@ function exchange(socket: Socket, request: Buffer, isLast: (chunk: Buffer) => bo
   });
 }
 
-/** A connection by PostgreSQL's protocol that is used for nothing else. It has one prepared statement at a time. */
+/** Times statements on a dedicated PostgreSQL protocol connection. It holds one prepared statement at a time. */
 export class WireTimer {
   constructor(private readonly wire: Wire) {
     wire.socket.removeAllListeners('data');
@@ -76,7 +76,7 @@ export class HttpTimer {
     const request = Buffer.from(`POST /v1/api/sql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n` +
       `Authorization: Bearer ${this.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`);
     return () => {
-      let left: number | undefined; // bytes; NaN when the answer comes in chunks
+      let left: number | undefined; // bytes remaining in the response; NaN if it is chunked
       return exchange(this.socket, request, (chunk) => {
         if (left === undefined) {
           const head = chunk.toString('latin1', 0, chunk.indexOf('\r\n\r\n') + 4);
@@ -90,8 +90,8 @@ export class HttpTimer {
 }
 
 /**
- * The medians of statements that take turns, `most` times or until `budgetMs` are spent, but at least 3 times.
- * The first third of the turns does not count.
+ * Runs the statements in alternation, and returns the median time of each. Stops after `maxTurns` turns or when
+ * `budgetMs` has elapsed, but runs at least 3 turns. The first third of the turns is a warmup and is discarded.
  */
 export async function medians(runs: Run[], budgetMs: number, most = 45): Promise<number[]> {
   const times = runs.map((): number[] => []);
