@@ -1,5 +1,6 @@
-/* Azure Blob: block blobs. One up to part_bytes is one request; a larger one is uploaded as blocks that a last request
- * joins. Blocks that are never joined are removed by Azure after a week. Azure checks the MD5 of what it receives. */
+/* The Azure Blob Storage backend, which uses block blobs. An object of up to part_bytes is uploaded in one request. A
+ * larger one is uploaded as blocks, which a final request commits. Azure deletes uncommitted blocks after a week, and
+ * verifies the MD5 of every request body. */
 #include "blob/internal.h"
 
 #include <openssl/evp.h>
@@ -10,7 +11,7 @@
 #define VERSION "2021-08-06"
 #define BLOCKS_MAX 50000
 
-/* ---- who asks ---- */
+/* ---- authentication ---- */
 
 static int by_name(const void *a, const void *b) {
     return strcmp(((const struct kl_web_header *)a)->name, ((const struct kl_web_header *)b)->name);
@@ -25,7 +26,8 @@ static const char *header(const struct kl_blob__request *r, const char *name) {
     return "";
 }
 
-/* Of the headers that have a line of their own only length and sum are ever sent; the rest are x-ms headers. */
+/* Appends the string to sign for Shared Key authorization. Of the standard headers that have their own line in it, only
+ * Content-Length and Content-MD5 are ever sent. All other headers that are sent are x-ms headers. */
 static void put_to_sign(const struct kl_blob *b, const struct kl_blob__request *r, struct kl_buf *out) {
     struct kl_web_header sorted[KL_LEN(r->headers)];
     unsigned n = 0;
@@ -95,7 +97,8 @@ static enum kl_rc send_body(
     return rc;
 }
 
-/* Ids of one blob's blocks have one length; those of another upload of the same path must be others. */
+/* Formats a block id. Azure requires all block ids of a blob to have the same length. The random `upload` number keeps
+ * the ids distinct from those of other uploads to the same path. */
 static void block_id(uint64_t upload, unsigned number, char out[64]) {
     char raw[32];
     struct kl_buf text = kl_buf_on(out, 64);
@@ -104,6 +107,7 @@ static void block_id(uint64_t upload, unsigned number, char out[64]) {
     out[text.len] = 0;
 }
 
+/* Uploads the source as uncommitted blocks, and appends the XML block list that commits them to `list`. */
 static enum kl_rc put_blocks(struct kl_blob *b, const char *path, struct kl_blob__source s, struct kl_buf *list,
     const struct kl_until *until, struct kl_err *err) {
     uint64_t part = kl_blob__part_bytes(b, s.size, BLOCKS_MAX), upload = kl_random_u64();
@@ -124,6 +128,7 @@ static enum kl_rc put_blocks(struct kl_blob *b, const char *path, struct kl_blob
     return list->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
+/* Uploads an object in one request or, if it exceeds part_bytes, as blocks followed by a block list. */
 static enum kl_rc azure_put(
     struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
     struct kl_blob__request r;

@@ -1,4 +1,5 @@
-/* The calls of blob.h: opening, checks of paths, and the way to the store's own operations. Any thread; blocks. */
+/* The API of blob.h: opens stores, validates paths, and dispatches to the backend. The functions block, and can be
+ * called from any thread. */
 #include "blob/internal.h"
 #include "os/os.h"
 
@@ -13,10 +14,12 @@
 #define STALL_TIMEOUT_MS 60000
 #define PART_BYTES ((uint64_t)16 << 20)
 #define ATTEMPTS 5
-#define PART_NAME_MAX 240 /* a file's name may have 255 */
+#define PART_NAME_MAX 240 /* maximum bytes in a path component; file names are limited to 255 */
 
 /* ---- paths ---- */
 
+/* Validates one path component. Returns the problem as a phrase for an error message, or NULL if the component is
+ * valid. */
 static const char *bad_part(const char *p, size_t n) {
     if (n == 0) {
         return "is empty";
@@ -41,6 +44,7 @@ static const char *bad_part(const char *p, size_t n) {
     return NULL;
 }
 
+/* Validates an object path or, if `prefix` is set, a prefix against the rules in blob.h. */
 static enum kl_rc check_path(const char *path, bool prefix, struct kl_err *err) {
     size_t len = strlen(path);
     if (prefix && len == 0) {
@@ -74,6 +78,7 @@ static const char *keep(struct kl_blob *b, const char *text, const char *otherwi
     return text ? kl_arena_dup(&b->arena, kl_slice_str(text)).ptr : NULL;
 }
 
+/* Copies the configuration into the store's arena and fills in the defaults. */
 static void copy_config(struct kl_blob *b, const struct kl_blob_config *c) {
     b->c = *c;
     b->c.name = keep(b, c->name, "");
@@ -91,6 +96,8 @@ static void copy_config(struct kl_blob *b, const struct kl_blob_config *c) {
     b->c.attempts = c->attempts ? c->attempts : ATTEMPTS;
 }
 
+/* Checks that the base directory of a filesystem store is absolute and contains no "..", and creates it if
+ * necessary. */
 static enum kl_rc open_folder(struct kl_blob *b, struct kl_err *err) {
     const char *base = b->c.base;
     if (base[0] != '/') {
@@ -163,6 +170,7 @@ enum kl_rc kl_blob_put(
     return put(b, path, s, until, err);
 }
 
+/* Uploads a local regular file. If `move` is set, the backend may rename the file instead of copying it. */
 static enum kl_rc put_file(struct kl_blob *b, const char *path, const char *file, bool move,
     const struct kl_until *until, struct kl_err *err) {
     struct stat st;
@@ -220,7 +228,7 @@ enum kl_rc kl_blob_get_file(struct kl_blob *b, const char *path, const struct kl
         return kl_fail(err, errno == EEXIST ? KL_E_EXISTS : KL_E_IO, "cannot make %s: %s", file, strerror(errno));
     }
     enum kl_rc rc = get(b, path, range, &to, until, err);
-    /* an attempt that failed may have written more than the one that did not */
+    /* A failed attempt may have written more bytes than the successful one. */
     if (rc == KL_OK && ftruncate(to.fd, (off_t)to.bytes) != 0) {
         rc = kl_fail(err, KL_E_IO, "cannot write %s: %s", file, strerror(errno));
     }
@@ -259,7 +267,7 @@ enum kl_rc kl_blob_list(struct kl_blob *b, const char *prefix, const struct kl_b
     return rc == KL_E_END ? KL_OK : kl_blob__say(b, "list", prefix, rc, err);
 }
 
-/* ---- removal ---- */
+/* ---- deleting ---- */
 
 enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err) {
     enum kl_rc rc = check_path(path, false, err);
@@ -275,7 +283,7 @@ struct removal {
     uint64_t n;
 };
 
-/* Without a check of the path: what others put there goes too. */
+/* Deletes a listed object. The path is not validated, so that objects written by other programs are deleted too. */
 static enum kl_rc remove_item(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
     struct removal *r = ctx;
     KL_TRY(r->b->ops->remove(r->b, item->path, r->until, err));

@@ -1,25 +1,24 @@
-/* Object storage: files that are written once, read whole or in part, listed and deleted, in a folder or in S3 (and
- * what speaks its protocol), Google Cloud Storage or Azure Blob, all with the same meaning. For what is archived,
- * backed up or exported.
+/* Object storage for archived rows, backups and exports. Objects are written once, read in whole or in part, listed and
+ * deleted. The semantics are the same for a local directory, S3 and compatible services, Google Cloud Storage, and
+ * Azure Blob Storage.
  *
- * Every call blocks until it is done: for pool threads, never for a loop or a writer. A store may be used by many
- * threads at once.
+ * Every call blocks, so use it only on pool threads, never on an event loop or a writer thread. Many threads may use
+ * one store concurrently.
  *
- * Paths are relative: parts of valid UTF-8 between single slashes, none of them "." or "..", no control characters or
- * backslashes, at most KL_BLOB_PATH_MAX bytes; where "a/b" is, "a" cannot be an object too. A prefix is "" or ends in
- * '/': what is below "ann/" is never below "anna/".
+ * A path is relative and has at most KL_BLOB_PATH_MAX bytes. It consists of valid UTF-8 components separated by single
+ * slashes. A component cannot be "." or "..", or contain control characters or backslashes. If the object "a/b" exists,
+ * "a" cannot be an object. A prefix is "" or ends in '/', so the prefix "ann/" never matches objects under "anna/".
  *
- * What failed for a reason that may pass (no connection, a stalled or shortened answer, 408, 429, 5xx) is tried again
- * after a random wait that doubles; everything else fails at once. Errors say what was asked of which store and what to
- * do; they never hold a secret.
+ * Transient failures (no connection, a stalled or truncated response, 408, 429, 5xx) are retried with randomized
+ * exponential backoff, and all others fail immediately. Error messages name the store and the operation, may include a
+ * hint, and never contain a secret.
  *
- * KL_E_NOT_FOUND    no such object
- * KL_E_TIMEOUT      the deadline passed
- * KL_E_CANCELLED    the caller's flag was set
- * KL_E_INVALID_INPUT  a path, range or configuration that cannot be
- * KL_E_PERMISSION_DENIED  the store refuses these credentials
- * KL_E_IO           the rest
- */
+ *   KL_E_NOT_FOUND          the object does not exist
+ *   KL_E_TIMEOUT            the deadline has passed
+ *   KL_E_CANCELLED          the caller's cancellation flag was set
+ *   KL_E_INVALID_INPUT      the path, range or configuration is invalid
+ *   KL_E_PERMISSION_DENIED  the store rejects the credentials
+ *   KL_E_IO                 any other failure */
 #ifndef KL_BLOB_H
 #define KL_BLOB_H
 
@@ -30,108 +29,125 @@
 
 enum kl_blob_type { KL_BLOB_FILESYSTEM, KL_BLOB_S3, KL_BLOB_GCS, KL_BLOB_AZURE };
 
-/* Texts may be NULL where a default is named. They are copied by kl_blob_open. */
+/* The configuration of a store. Strings that have a default may be NULL. kl_blob_open copies all strings. */
 struct kl_blob_config {
     enum kl_blob_type type;
-    const char *name;      /* what error texts call the store: its id */
-    const char *base;      /* filesystem: an absolute folder, made when missing; else "bucket" or "bucket/folder" */
-    const char *mark;      /* filesystem: see kl_blob_mark; NULL: the folder needs none */
-    const char *endpoint;  /* "https://host[:port][/path]"; NULL: the provider's */
-    const char *region;    /* s3: NULL is us-east-1 */
-    bool allow_http;       /* take "http://" for other hosts than this one */
-    bool virtual_host;     /* s3: the bucket is part of the host's name; always so without an endpoint */
-    const char *key_id;    /* s3: access key id; azure: account; gcs: e-mail of the service account */
-    const char *key;       /* s3: secret key; azure: account key in base64; gcs: private key in PEM */
-    const char *token;     /* s3: session token; azure: shared access signature, instead of a key */
-    const char *token_url; /* gcs: where tokens are made; NULL: Google's */
-    /* limits; 0: the default */
-    int64_t connect_timeout_ms; /* 10,000 */
-    int64_t stall_timeout_ms;   /* 60,000: a request that moves no byte for so long is given up and tried again */
-    uint64_t part_bytes; /* 16 MiB: what is larger is uploaded in parts of this size, or larger where the store allows
-                            too few */
-    unsigned attempts;   /* 5: of each request */
+    const char *name; /* the storage's id, used in error messages */
+    const char *base; /* filesystem: absolute directory, created if missing; other types: "bucket" or "bucket/prefix" */
+    const char *mark; /* filesystem: name of the required marker file (see kl_blob_mark), or NULL for none */
+    const char *endpoint; /* "https://host[:port][/path]", or NULL for the provider's default endpoint */
+    const char *region;   /* s3: the region; NULL means us-east-1 */
+    bool allow_http;      /* allow "http://" for hosts other than the local one */
+    /* s3: put the bucket in the host name; the default without an endpoint, unless the bucket name has dots */
+    bool virtual_host;
+    const char *key_id;    /* s3: access key id; azure: account name; gcs: email address of the service account */
+    const char *key;       /* s3: secret key; azure: account key in base64; gcs: private key in PEM format */
+    const char *token;     /* s3: session token; azure: shared access signature, used instead of a key */
+    const char *token_url; /* gcs: URL of the token endpoint, or NULL for Google's */
+    /* Limits; 0 selects the default. */
+    int64_t connect_timeout_ms; /* timeout for establishing a connection; default 10,000 */
+    /* a request that transfers no data for this long is aborted and retried; default 60,000 */
+    int64_t stall_timeout_ms;
+    /* Larger objects are uploaded in parts of this size, or in larger parts if the store limits their number. The
+     * default is 16 MiB. */
+    uint64_t part_bytes;
+    unsigned attempts; /* maximum number of attempts per request; default 5 */
 };
 
-/* `until` is looked at several times a second; any call takes NULL instead. */
+/* An open store. Calls check their `until` argument (deadline and cancellation) several times a second; it may be
+ * NULL. */
 struct kl_blob;
-/* Reaches for nothing yet, except that a folder is made. The library for the network is loaded by the first request. */
+/* Validates the configuration and opens the store, creating the base directory of a filesystem store. It does not
+ * access the network, and the HTTP library is loaded by the first request. The caller closes *ret with
+ * kl_blob_close. */
 enum kl_rc kl_blob_open(const struct kl_blob_config *c, struct kl_blob **ret, struct kl_err *err);
-void kl_blob_close(struct kl_blob *b); /* when no call is under way; accepts NULL */
-/* Puts a file into a folder that shows that it is the right one, and not the mount point of a disk that is away. Where
- * a configuration names the mark, calls fail with KL_E_IO without it, but for reading what is there. At most 64 letters
- * of a file's name. Other kinds of stores need no mark. */
+void kl_blob_close(struct kl_blob *b); /* Closes the store. No other call may be in progress. Accepts NULL. */
+/* Creates a marker file in the base directory, which distinguishes it from the mount point of an unmounted disk. If the
+ * configuration names a marker and the file is missing, all calls fail with KL_E_IO, except reads of existing objects.
+ * The name has at most 64 characters that are valid in a file name. Does nothing for remote stores. */
 enum kl_rc kl_blob_mark(struct kl_blob *b, const char *mark, struct kl_err *err);
 
-/* On KL_OK the object is durable and whole, and replaces one of that path; otherwise the old one, or none, is there. */
+/* Writes an object atomically, replacing any object at that path. On KL_OK, the object is durable. After an error, the
+ * path never holds a partial object. */
 enum kl_rc kl_blob_put(
     struct kl_blob *b, const char *path, struct kl_slice content, const struct kl_until *until, struct kl_err *err);
-/* The same with the content of a file, which must not change meanwhile. */
+/* Works like kl_blob_put with the contents of a local file, which must not change during the call. */
 enum kl_rc kl_blob_put_file(
     struct kl_blob *b, const char *path, const char *file, const struct kl_until *until, struct kl_err *err);
-/* The same with a file that the caller removes next: a folder on the same file system takes it as it is, under its new
- * name. */
+/* Works like kl_blob_put_file for a file that the caller will delete afterward. A filesystem store on the same file
+ * system renames the file instead of copying it. */
 enum kl_rc kl_blob_move_file(
     struct kl_blob *b, const char *path, const char *file, const struct kl_until *until, struct kl_err *err);
 
-/* Fewer bytes than asked for come where the object ends; a range must begin inside of it. NULL: all of it. */
+/* A byte range of an object. It must start within the object, and is truncated at the object's end. A NULL range means
+ * the whole object. */
 struct kl_blob_range {
-    uint64_t offset, length; /* length 0: to the end */
+    uint64_t offset, length; /* a length of 0 means up to the end of the object */
 };
-/* Appends to `out`, whose limit holds: KL_E_TOO_LARGE. On failure `out` is as it was. */
+/* Reads an object or a range of it and appends the bytes to `out`. Returns KL_E_TOO_LARGE if they exceed the limit of
+ * `out`. After an error, `out` has its original contents. */
 enum kl_rc kl_blob_get(struct kl_blob *b, const char *path, const struct kl_blob_range *range, struct kl_buf *out,
     const struct kl_until *until, struct kl_err *err);
-/* Into a new file, made with mode 0600; KL_E_EXISTS when there is one. Not synced. On failure it is removed. */
+/* Downloads an object or a range of it to a new file with mode 0600, without syncing it. Returns KL_E_EXISTS if the
+ * file exists. After any other error, the file is deleted. */
 enum kl_rc kl_blob_get_file(struct kl_blob *b, const char *path, const struct kl_blob_range *range, const char *file,
     const struct kl_until *until, struct kl_err *err);
-/* The object itself, open for reading, where it is a file of this machine; else KL_E_DECLINED. */
+/* Opens an object of a filesystem store for reading; the caller closes *ret_fd. Returns KL_E_DECLINED for a remote
+ * store. */
 enum kl_rc kl_blob_open_file(struct kl_blob *b, const char *path, int *ret_fd, struct kl_err *err);
+/* Gets the size of an object in bytes. */
 enum kl_rc kl_blob_size(
     struct kl_blob *b, const char *path, uint64_t *ret_bytes, const struct kl_until *until, struct kl_err *err);
 
 struct kl_blob_item {
-    const char *path; /* relative to the store's base, as given to put; until the callback returns */
+    /* path relative to the store's base, as passed to kl_blob_put; valid until the callback returns */
+    const char *path;
     uint64_t bytes;
 };
 struct kl_blob_visitor {
-    enum kl_rc (*each)(
-        void *ctx, const struct kl_blob_item *item, struct kl_err *err); /* KL_E_END: enough; the listing succeeds */
+    /* Called for each object. Returning KL_E_END stops the listing without an error. */
+    enum kl_rc (*each)(void *ctx, const struct kl_blob_item *item, struct kl_err *err);
     void *ctx;
 };
-/* Every object below the prefix, in no promised order, asked for in pages. The callback may use the store, and may
- * delete what it is shown. */
+/* Calls the visitor for every object under the prefix, in unspecified order. Remote listings are fetched page by page.
+ * The callback may use the store, and may delete the object that it is given. */
 enum kl_rc kl_blob_list(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
     const struct kl_until *until, struct kl_err *err);
 
-/* KL_OK also when there is no such object. */
+/* Deletes an object. Returns KL_OK even if the object does not exist. */
 enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err);
-/* All that is below the prefix, which must not be "". After a failure some may be left: call it again. */
+/* Deletes all objects under a non-empty prefix and sets *ret_deleted, unless it is NULL, to their number. After an
+ * error, some objects may remain, and the call can be repeated. */
 enum kl_rc kl_blob_delete_prefix(
     struct kl_blob *b, const char *prefix, uint64_t *ret_deleted, const struct kl_until *until, struct kl_err *err);
 
-/* ---- trying a store: an object is written, read, listed and deleted ---- */
+/* ---- probing a store ---- */
 struct kl_blob_probe {
     bool readable, writable, listable, deletable;
-    bool space_known; /* filesystem only */
+    bool space_known; /* total_bytes and used_bytes are set; only for filesystem stores */
     uint64_t total_bytes, used_bytes;
     int64_t latency_ms;
-    char error[760]; /* of the first step that failed; empty: none */
+    char error[760]; /* error message of the first step that failed, or empty */
 };
+/* Tests a store by writing, reading, listing and deleting a small object, and reports the outcome of each step in
+ * *ret. */
 void kl_blob_try(struct kl_blob *b, const struct kl_until *until, struct kl_blob_probe *ret);
 
-/* ---- a storage's texts (docs/sql.md): base directory, and credentials and configuration as JSON objects or NULL
- * ---- */
+/* ---- storage definitions (docs/sql.md); credentials and config are JSON objects or NULL ---- */
 struct kl_blob_texts {
     const char *id, *type, *base, *credentials, *config;
 };
-/* What ret points to lives in `arena`. Fields of limits are left 0. */
+/* Parses a storage definition into a configuration, whose strings point into `arena` or the definition. The limits are
+ * left at 0. Returns KL_E_INVALID_INPUT if the definition is invalid. */
 enum kl_rc kl_blob_read_config(
     const struct kl_blob_texts *t, struct kl_arena *arena, struct kl_blob_config *ret, struct kl_err *err);
 
-/* Credentials as they are kept: {"sealed":"…"}, AES-256-GCM with a key derived from `secret`, good for this storage id
- * only. What comes lives in `arena`. */
+/* Encrypts credentials for storage, using AES-256-GCM with a key derived from `secret`. The result has the form
+ * {"sealed":"…"}, is valid only for this storage id, and is allocated in `arena`. */
 enum kl_rc kl_blob_seal(struct kl_slice secret, const char *id, const char *credentials, struct kl_arena *arena,
     const char **ret, struct kl_err *err);
-/* KL_E_INVALID_CREDENTIALS when the secret is another one than they were sealed with. */
+/* Decrypts credentials into `arena`. Returns KL_E_INVALID_CREDENTIALS if they were encrypted with a different
+ * secret. */
 enum kl_rc kl_blob_unseal(struct kl_slice secret, const char *id, const char *sealed, struct kl_arena *arena,
     const char **ret, struct kl_err *err);
 

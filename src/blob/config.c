@@ -1,15 +1,16 @@
-/* A storage's texts as a configuration. Members that nobody knows are refused: a misspelt "endpoint" would send data
- * elsewhere. */
+/* Parses a storage definition into a configuration. Unknown JSON keys are rejected, because a misspelled "endpoint"
+ * would send data to the wrong place. */
 #include "blob/internal.h"
 #include "base/json.h"
 
 struct member {
     const char *name;
-    const char **text; /* one of these two */
+    const char **text; /* destination of the value; exactly one of `text` and `flag` is set */
     bool *flag;
     bool needed;
 };
 
+/* Reads one string or boolean member of a JSON object into its destination. `label` names the object in errors. */
 static enum kl_rc copy_member(
     const struct member *m, const char *what, struct kl_slice object, struct kl_arena *arena, struct kl_err *err) {
     struct kl_slice value = kl_json_member(object, kl_slice_str(m->name));
@@ -31,6 +32,7 @@ static enum kl_rc copy_member(
     return KL_OK;
 }
 
+/* Fails if the JSON object has a key that is not among `members`. The error lists the allowed keys. */
 static enum kl_rc check_names(
     const struct member *members, size_t n, const char *what, struct kl_slice object, struct kl_err *err) {
     struct kl_json_walk w;
@@ -54,7 +56,8 @@ static enum kl_rc check_names(
     return KL_OK;
 }
 
-/* others: members besides those are fine. */
+/* Reads the listed members from a JSON object; NULL text counts as an empty object. Other keys are an error unless
+ * `allow_unknown` is set. */
 static enum kl_rc read_object(const char *text, const char *what, const struct member *members, size_t n, bool others,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_slice object = kl_slice_str(text ? text : "{}");
@@ -70,6 +73,7 @@ static enum kl_rc read_object(const char *text, const char *what, const struct m
     return KL_OK;
 }
 
+/* Reads the CREDENTIALS object, whose keys depend on the storage type, into the configuration. */
 static enum kl_rc read_credentials(
     const char *text, struct kl_arena *arena, struct kl_blob_config *c, struct kl_err *err) {
     const struct member s3[] = {{"access_key_id", &c->key_id, NULL, true}, {"secret_access_key", &c->key, NULL, true},
@@ -81,7 +85,7 @@ static enum kl_rc read_credentials(
     switch (c->type) {
     case KL_BLOB_S3:
         return read_object(text, "CREDENTIALS", s3, KL_LEN(s3), false, arena, err);
-    case KL_BLOB_GCS: /* the file that Google gives out for a service account */
+    case KL_BLOB_GCS: /* accepts Google's service account key file as is, so unknown keys are allowed */
         return read_object(text, "CREDENTIALS", gcs, KL_LEN(gcs), true, arena, err);
     default:
         KL_TRY(read_object(text, "CREDENTIALS", azure, KL_LEN(azure), false, arena, err));
@@ -98,7 +102,7 @@ static enum kl_rc read_options(const char *text, struct kl_arena *arena, struct 
     return read_object(text, "CONFIG", all, c->type == KL_BLOB_S3 ? 4 : 2, false, arena, err);
 }
 
-/* "s3://bucket/folder" is what the catalog has for BUCKET. */
+/* Strips the scheme, because the catalog stores BUCKET in the form "s3://bucket/prefix". */
 static const char *without_scheme(const char *base) {
     const char *end = strstr(base, "://");
     return end ? end + 3 : base;

@@ -1,5 +1,5 @@
-/* Bytes on their way: sources that can be read again from any place, sinks that can forget, digests, and as much XML as
- * listings and error texts of object stores need. Any thread; blocks for files. */
+/* Sources that can be reread from any offset, sinks that can be rewound, digests, and the minimal XML parsing that
+ * listings and error responses need. The functions can be called from any thread, and block on file I/O. */
 #include "blob/internal.h"
 
 #include <errno.h>
@@ -36,6 +36,7 @@ ssize_t kl_blob__pread(const struct kl_blob__source *s, void *to, size_t n, uint
     return got;
 }
 
+/* Feeds all bytes of a source into a digest. */
 static enum kl_rc feed(EVP_MD_CTX *md, const struct kl_blob__source *s, struct kl_err *err) {
     if (s->fd < 0) {
         EVP_DigestUpdate(md, s->memory.ptr, s->memory.len);
@@ -82,7 +83,7 @@ void kl_blob__rewind(struct kl_blob__sink *s) {
     if (s->buf) {
         s->buf->len = s->start;
     }
-    s->bytes = 0; /* a file is written by position, and cut at the end */
+    s->bytes = 0; /* a file is overwritten by offset, and truncated when the download ends */
 }
 
 enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err) {
@@ -106,7 +107,7 @@ enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct 
     return KL_OK;
 }
 
-/* ---- text ---- */
+/* ---- XML ---- */
 
 static const char *find(struct kl_slice s, size_t at, const char *text) {
     return at < s.len ? memmem(s.ptr + at, s.len - at, text, strlen(text)) : NULL;
@@ -120,7 +121,7 @@ bool kl_blob__xml_element(struct kl_slice doc, size_t *at, const char *name, str
         size_t inside = (size_t)(p - doc.ptr) + strlen(open);
         *at = inside;
         if (inside >= doc.len || !strchr("> \t\r\n", doc.ptr[inside])) {
-            continue; /* a longer name, or <name/> */
+            continue; /* the tag has a longer name, or is the empty element <name/> */
         }
         const char *from = memchr(doc.ptr + inside, '>', doc.len - inside);
         if (from && from[-1] == '/') {
@@ -128,7 +129,7 @@ bool kl_blob__xml_element(struct kl_slice doc, size_t *at, const char *name, str
         }
         const char *to = from ? find(doc, (size_t)(from - doc.ptr), close) : NULL;
         if (!to) {
-            return false; /* no later one ends either */
+            return false; /* without a closing tag, no later element can be complete either */
         }
         *ret = kl_slice(from + 1, (size_t)(to - from - 1));
         *at = (size_t)(to - doc.ptr) + strlen(close);
@@ -137,7 +138,8 @@ bool kl_blob__xml_element(struct kl_slice doc, size_t *at, const char *name, str
     return false;
 }
 
-/* One "&…;" at s, into out; its length, 0 when it is none. */
+/* Decodes the XML entity ("&…;") at the start of s and appends its character to `out`. Returns the entity's length, or
+ * 0 if s does not start with a valid entity. */
 static size_t entity(struct kl_slice s, struct kl_buf *out) {
     static const struct {
         const char *name;

@@ -1,15 +1,16 @@
-/* A folder as a store. An object is a file below it; folders come with the first file in them and go with the last.
+/* The backend for a local directory. Each object is a file under the base directory. Subdirectories are created with
+ * their first file and removed with their last.
  *
- * A file is written in the folder KL_BLOB__TEMP of the base, locked meanwhile, synced and renamed, then its new folder
- * is synced: after a crash there is the old object or the new one, whole. What a crash leaves is not locked, and goes
- * with the next start's first write.
+ * A file is written in the KL_BLOB__TEMP directory under the base while it is locked. It is then synced and renamed,
+ * and its new directory is synced, so a crash leaves either the complete old object or the complete new one. Temporary
+ * files left by a crash are not locked, and the first write after a restart deletes them.
  *
- * Every folder on the way is opened by its name in the one before, never through a symbolic link: nothing below the
- * base can lead out of it.
+ * Each directory on a path is opened relative to its parent without following symbolic links, so nothing under the base
+ * can lead outside it.
  *
- * The base may be the mount point of a disk that is not mounted: an empty folder on another disk. A file in the base,
- * the store's mark, tells them apart. Without it nothing is written, and that an object is not there is not
- * believed. */
+ * The base may be the mount point of a disk that is not mounted, which looks like an empty directory. A marker file in
+ * the base detects that case. If the marker is missing, writes fail, and a missing object is reported as an I/O error
+ * instead of "not found". */
 #include "blob/internal.h"
 #include "os/os.h"
 
@@ -25,7 +26,7 @@
 #define PART_BYTES 256
 #define TEMP_BYTES 17
 #define DEPTH_MAX 100
-#define RACES_MAX 20 /* folders that go while a file is to be put there */
+#define RACES_MAX 20 /* maximum attempts of a write whose directory is removed concurrently */
 
 static enum kl_rc failed(struct kl_err *err, const char *doing) {
     int code = errno;
@@ -40,10 +41,11 @@ static enum kl_rc failed(struct kl_err *err, const char *doing) {
 
 static int sync_fd(int fd) {
     int rc = kl_fault("blob.fs.sync") ? (errno = EIO, -1) : fsync(fd);
-    return rc != 0 && errno == EINVAL ? 0 : rc; /* some file systems keep names durable by themselves */
+    /* some file systems do not support, and do not need, fsync on directories */
+    return rc != 0 && errno == EINVAL ? 0 : rc;
 }
 
-/* ---- folders ---- */
+/* ---- directories ---- */
 
 static int open_folder(int at, const char *name) {
     return openat(at, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
@@ -63,7 +65,7 @@ static enum kl_rc open_any_base(const struct kl_blob *b, int *ret, struct kl_err
     return *ret >= 0 ? KL_OK : failed(err, "the base folder cannot be opened");
 }
 
-/* Only with its mark, where the store has one. */
+/* Opens the base directory. Returns KL_E_IO if the store is configured with a marker file and that file is missing. */
 static enum kl_rc open_base(const struct kl_blob *b, int *ret, struct kl_err *err) {
     char name[PART_BYTES];
     enum kl_rc rc = open_any_base(b, ret, err);
@@ -92,7 +94,8 @@ enum kl_rc kl_blob_mark(struct kl_blob *b, const char *mark, struct kl_err *err)
     KL_TRY(open_any_base(b, &base, err));
     mark_name(mark, name);
     int fd = openat(base, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    bool there = fd < 0 && errno == EEXIST; /* a link or a pipe is as good, and nothing is written through it */
+    /* any existing entry counts, even a link or a pipe; nothing is written to it */
+    bool there = fd < 0 && errno == EEXIST;
     bool done = there || (fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && sync_fd(fd) == 0 &&
                              sync_fd(base) == 0);
     enum kl_rc rc = done ? KL_OK : failed(err, "the mark of the storage cannot be written");
@@ -105,7 +108,8 @@ enum kl_rc kl_blob_mark(struct kl_blob *b, const char *mark, struct kl_err *err)
 
 enum purpose { TO_READ, TO_REMOVE, TO_WRITE };
 
-/* The folder that `path` is in, made when something is to be written there, and the path's last part. */
+/* Opens the parent directory of `path` and sets *ret_name to the last component. TO_WRITE creates missing directories.
+ * Only TO_READ works without the marker file. */
 static enum kl_rc open_parent(
     const struct kl_blob *b, const char *path, enum purpose why, int *ret, const char **ret_name, struct kl_err *err) {
     int fd;
@@ -127,9 +131,10 @@ static enum kl_rc open_parent(
     return KL_OK;
 }
 
-/* All names first: the visitor may remove files while it is shown others. */
+/* Appends the NUL-terminated names of a directory's entries to `names`. Callers read all names first, because a visitor
+ * may delete files during the listing. */
 static enum kl_rc read_names(int fd, struct kl_buf *names, struct kl_err *err) {
-    int copy = dup(fd); /* closedir closes it */
+    int copy = dup(fd); /* closedir closes the descriptor that it is given */
     DIR *d = copy >= 0 ? fdopendir(copy) : NULL;
     if (!d) {
         if (copy >= 0) {
@@ -148,7 +153,7 @@ static enum kl_rc read_names(int fd, struct kl_buf *names, struct kl_err *err) {
     return names->failed ? kl_fail(err, KL_E_TOO_LARGE, "a folder has too many files") : rc;
 }
 
-/* ---- files under way: in KL_BLOB__TEMP below the base, locked by whoever writes them ---- */
+/* ---- temporary files: in KL_BLOB__TEMP under the base, locked while they are written ---- */
 
 static enum kl_rc open_temps(const struct kl_blob *b, int *ret, struct kl_err *err) {
     int base;
@@ -160,7 +165,7 @@ static enum kl_rc open_temps(const struct kl_blob *b, int *ret, struct kl_err *e
     return rc;
 }
 
-/* A crash leaves files that nobody has locked. */
+/* Deletes the temporary files that are not locked, which are left over from a crash. */
 static enum kl_rc fs_sweep(struct kl_blob *b, const struct kl_until *until, struct kl_err *err) {
     struct kl_buf names = {0};
     int folder;
@@ -194,6 +199,7 @@ static enum kl_rc write_step(int fd, struct kl_slice bytes, struct kl_err *err) 
     return KL_OK;
 }
 
+/* Copies a source into the file `fd` and syncs it, checking `until` between chunks. */
 static enum kl_rc copy_in(int fd, const struct kl_blob__source *s, const struct kl_until *until, struct kl_err *err) {
     kl_autofree char *step = s->fd >= 0 ? kl_xmalloc(STEP_BYTES) : NULL;
     for (uint64_t at = 0; at < s->size;) {
@@ -226,6 +232,7 @@ static enum kl_rc take_name(int from_folder, const char *from, int parent, const
     return sync_fd(parent) == 0 ? KL_OK : failed(err, "syncing the folder failed");
 }
 
+/* Writes a source to a locked temporary file, and then renames that file to `name` in the directory `parent`. */
 static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name, const struct kl_blob__source *s,
     const struct kl_until *until, struct kl_err *err) {
     char temp[TEMP_BYTES];
@@ -237,7 +244,7 @@ static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name
         fd >= 0 && flock(fd, LOCK_EX) == 0 ? copy_in(fd, s, until, err) : failed(err, "a file cannot be made");
     rc = rc == KL_OK ? take_name(folder, temp, parent, name, err) : rc;
     if (rc != KL_OK) {
-        unlinkat(folder, temp, 0); /* unless it has its name */
+        unlinkat(folder, temp, 0); /* has no effect if the rename succeeded */
     }
     if (fd >= 0) {
         close(fd);
@@ -246,7 +253,8 @@ static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name
     return rc;
 }
 
-/* false: the file is on another file system, or its new folder has gone */
+/* Tries to rename the source file into place, and sets *ret to the result. Returns false if the data must be copied
+ * instead, for example because the file is on another file system or the target directory was removed. */
 static bool move_in(
     int parent, const char *name, const struct kl_blob__source *s, enum kl_rc *ret, struct kl_err *err) {
     if (!s->move || fchmod(s->fd, 0600) != 0 || sync_fd(s->fd) != 0 || renameat(AT_FDCWD, s->move, parent, name) != 0) {
@@ -256,11 +264,12 @@ static bool move_in(
     return true;
 }
 
+/* Stores an object by moving or copying the source. Retries if a concurrent deletion removes the parent directory. */
 static enum kl_rc fs_put(
     struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
     enum kl_rc rc = KL_E_NOT_FOUND;
     if (!atomic_exchange(&b->swept, true)) {
-        (void)fs_sweep(b, until, NULL); /* what keeps it from that, the write will say */
+        (void)fs_sweep(b, until, NULL); /* ignore errors; the write below reports the same problem */
     }
     for (int i = 0; rc == KL_E_NOT_FOUND && i < RACES_MAX; i++) {
         int parent;
@@ -278,6 +287,7 @@ static enum kl_rc fs_put(
 
 /* ---- reading ---- */
 
+/* Opens an object's file and gets its size. Returns KL_E_NOT_FOUND if the path is missing or is not a regular file. */
 static enum kl_rc find_object(
     const struct kl_blob *b, const char *path, int *ret, uint64_t *ret_bytes, struct kl_err *err) {
     int parent;
@@ -301,6 +311,8 @@ static enum kl_rc find_object(
     return KL_OK;
 }
 
+/* Works like find_object, but if the object is missing and the base directory cannot be verified, returns that error
+ * instead. */
 static enum kl_rc open_object(
     const struct kl_blob *b, const char *path, int *ret, uint64_t *ret_bytes, struct kl_err *err) {
     struct kl_err why;
@@ -310,7 +322,7 @@ static enum kl_rc open_object(
         return rc;
     }
     kl_err_clear(&why);
-    if (open_base(b, &base, &why) != KL_OK) { /* it may be on the disk that is not mounted */
+    if (open_base(b, &base, &why) != KL_OK) { /* the object may be on a disk that is not mounted */
         if (err) {
             *err = why;
         }
@@ -340,6 +352,7 @@ static enum kl_rc copy_out(
     return KL_OK;
 }
 
+/* Copies an object or a range of it into the sink. */
 static enum kl_rc fs_get(struct kl_blob *b, const char *path, const struct kl_blob_range *range,
     struct kl_blob__sink *to, const struct kl_until *until, struct kl_err *err) {
     struct kl_blob__source s = {0};
@@ -366,9 +379,9 @@ static enum kl_rc fs_size(
     return KL_OK;
 }
 
-/* ---- removal ---- */
+/* ---- deleting ---- */
 
-/* Removes the folders that `path` leaves empty, from the innermost on. */
+/* Removes the parent directories of `path` that are now empty, starting with the innermost. */
 static void prune(const struct kl_blob *b, const char *path) {
     kl_autofree char *rest = kl_xstrdup(path);
     for (char *slash; (slash = strrchr(rest, '/'));) {
@@ -386,6 +399,7 @@ static void prune(const struct kl_blob *b, const char *path) {
     }
 }
 
+/* Deletes an object durably and removes its empty parent directories. A missing object is not an error. */
 static enum kl_rc fs_remove(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err) {
     int parent;
     const char *name;
@@ -410,12 +424,14 @@ struct walk {
     struct kl_blob *b;
     const struct kl_blob_visitor *visitor;
     const struct kl_until *until;
-    struct kl_buf path; /* of what is looked at, without a NUL */
+    struct kl_buf path; /* path of the current entry, not NUL-terminated */
     int depth;
 };
 
 static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err);
 
+/* Visits one directory entry: recurses into a directory, passes a regular file to the visitor, and skips internal files
+ * and everything else. */
 static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl_err *err) {
     struct stat st;
     if (fstatat(at, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
@@ -442,6 +458,7 @@ static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl
     return w->visitor->each(w->visitor->ctx, &item, err);
 }
 
+/* Visits all entries of the directory `fd` recursively, to a depth of at most DEPTH_MAX. */
 static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err) {
     struct kl_buf names = {0};
     size_t len = w->path.len;
@@ -462,7 +479,7 @@ static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err) {
 
 static enum kl_rc walk_prefix(struct walk *w, const char *prefix, struct kl_err *err) {
     int fd;
-    const char *name; /* empty: a prefix ends in '/' */
+    const char *name; /* always empty, because a prefix is empty or ends in '/' */
     enum kl_rc rc = open_parent(w->b, prefix, TO_REMOVE, &fd, &name, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

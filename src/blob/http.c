@@ -1,11 +1,11 @@
-/* One attempt of a request to a store: its address, where its body comes from, and what is kept of the answer. */
+/* Performs one attempt of an HTTP request to a store: builds the URL, supplies the body, and records the response. */
 #include "blob/internal.h"
 
 #include <errno.h>
 #include <stdlib.h>
 
-#define ERROR_TEXT_BYTES 4096        /* of an answer that is no success */
-#define TEXT_BYTES ((size_t)8 << 20) /* of a listing's page */
+#define ERROR_TEXT_BYTES 4096        /* maximum bytes kept from the body of an error response */
+#define TEXT_BYTES ((size_t)8 << 20) /* maximum size of a buffered response body, such as a listing page */
 
 struct exchange {
     struct kl_blob__request *r;
@@ -40,7 +40,8 @@ static void copy_value(char *to, size_t size, struct kl_slice v) {
     snprintf(to, size, "%.*s", KL_FMT(kl_slice(v.ptr, KL_MIN(v.len, size - 1))));
 }
 
-/* "bytes 5-9/20"; some servers name the end that was asked for, also when the object ends before. */
+/* Parses a Content-Range value such as "bytes 5-9/20". The end is clamped to the object's size, because some servers
+ * return the requested end even if the object is shorter. */
 static void read_content_range(struct kl_blob__answer *a, struct kl_slice v) {
     unsigned long long from, to, size = 0;
     char text[80];
@@ -68,6 +69,7 @@ static void on_header(void *ctx, struct kl_slice name, struct kl_slice v) {
     }
 }
 
+/* Returns the full URL of a request, which the caller frees, or NULL if memory runs out. */
 static char *url_of(const struct kl_blob *b, const struct kl_blob__request *r) {
     if (r->url) {
         return kl_xstrdup(r->url);

@@ -1,11 +1,13 @@
-/* What the files of this folder share.
+/* Declarations shared by the files in src/blob.
  *
- *   blob.c      the calls of blob.h: checks, then the operations of the store's kind
- *   fs.c        a folder                     s3.c      S3's protocol, which Google Cloud Storage speaks too
- *   azure.c     Azure Blob                   sign_*.c  who asks: signatures, tokens
- *   send.c      one request until it is answered: signing, retries, errors
- *   http.c      one attempt
- *   data.c      what is sent and received, digests, XML */
+ *   blob.c      the API of blob.h: validates arguments and dispatches to the backend
+ *   fs.c        backend for a local directory
+ *   s3.c        backend for the S3 protocol, which Google Cloud Storage also supports
+ *   azure.c     backend for Azure Blob Storage
+ *   sign_*.c    authentication: signatures and tokens
+ *   send.c      sends a request: signing, retries and error messages
+ *   http.c      performs one attempt of a request
+ *   data.c      sources, sinks, digests and XML parsing */
 #ifndef KL_BLOB_INTERNAL_H
 #define KL_BLOB_INTERNAL_H
 
@@ -15,75 +17,89 @@
 #include <stdio.h>
 #include <sys/types.h>
 
-/* ---- what is sent: memory, or a part of a file; read at positions, so that it can be sent again ---- */
+/* ---- sources: data to send, from memory or a file range; reads are positional, so they can be repeated ---- */
 struct kl_blob__source {
     struct kl_slice memory;
-    int fd; /* -1: memory */
+    int fd; /* file to read from, or -1 to read `memory` */
     uint64_t offset, size;
-    const char *move; /* the whole file under its name, which is no longer needed; else NULL */
+    const char *move; /* path of the file if the backend may rename it instead of copying it; otherwise NULL */
 };
+/* Returns a source for `size` bytes of `s`, starting at `offset`. The range must be within `s`. */
 struct kl_blob__source kl_blob__part(struct kl_blob__source s, uint64_t offset, uint64_t size);
-/* Reads at most n bytes at `at`; 0 past the end, -1 with errno. */
+/* Reads at most n bytes at offset `at`. Returns the number of bytes read, 0 at the end, or -1 with errno set. */
 ssize_t kl_blob__pread(const struct kl_blob__source *s, void *to, size_t n, uint64_t at);
 enum kl_blob__digest { KL_BLOB__MD5, KL_BLOB__SHA256 };
-/* Hexadecimal (SHA-256) or base64 (MD5), as the protocols want them. */
+/* Computes the digest of a source as a string in the form that the protocols require: hexadecimal for SHA-256, base64
+ * for MD5. */
 enum kl_rc kl_blob__digest(
     const struct kl_blob__source *s, enum kl_blob__digest kind, char out[80], struct kl_err *err);
 
-/* ---- where an object's bytes go: a buffer or a file ---- */
+/* ---- sinks: the buffer or file that receives an object's bytes ---- */
 struct kl_blob__sink {
-    struct kl_buf *buf; /* NULL: the file */
+    struct kl_buf *buf; /* destination buffer, or NULL to write to fd */
     int fd;
-    size_t start; /* of buf, when the request began */
+    size_t start; /* length of buf when the request began */
     uint64_t bytes;
 };
-void kl_blob__rewind(struct kl_blob__sink *s); /* forgets what came */
+void kl_blob__rewind(struct kl_blob__sink *s); /* Discards the bytes received so far, for example before a retry. */
+/* Appends bytes to the sink. Returns KL_E_TOO_LARGE if the buffer's limit is exceeded, and KL_E_IO if the file write
+ * fails. */
 enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err);
 
 /* ---- requests ---- */
-#define KL_BLOB__TEMP ".kl-temp"     /* folder of files under way; no path may have it */
-#define KL_BLOB__MARK ".kl-storage-" /* and a folder's mark: a file in the base; no path may begin with it */
+#define KL_BLOB__TEMP ".kl-temp" /* directory for files that are still being written; not allowed in object paths */
+/* name prefix of marker files in the base directory; not allowed in object paths */
+#define KL_BLOB__MARK ".kl-storage-"
 #define KL_BLOB__PAIRS_MAX 16
 struct kl_blob__request {
     const char *method;
-    const char *url;  /* NULL: origin and path of the store. Otherwise it goes there, unsigned */
-    const char *path; /* percent-encoded */
-    struct kl_web_header query[KL_BLOB__PAIRS_MAX]; /* in order of names */
+    /* if set, the request goes to this URL unsigned; if NULL, it goes to `path` at the store's origin */
+    const char *url;
+    const char *path;                               /* percent-encoded URL path */
+    struct kl_web_header query[KL_BLOB__PAIRS_MAX]; /* query parameters, sorted by name */
     struct kl_web_header headers[KL_BLOB__PAIRS_MAX * 2];
     unsigned n_query, n_headers;
-    const char *raw_query; /* encoded already, behind the others; NULL: none */
+    const char *raw_query; /* already encoded query string to append after the other parameters, or NULL */
     struct kl_blob__source body;
-    struct kl_blob__sink *sink; /* NULL: the answer's text */
-    struct kl_arena arena;      /* everything above */
+    /* receives the body of a successful response; if NULL, the body goes to the response's `text` */
+    struct kl_blob__sink *sink;
+    struct kl_arena arena; /* owns the request's copies of the path, the query values and the header values */
 };
 struct kl_blob__answer {
     int status;
-    uint64_t bytes;                /* Content-Length; UINT64_MAX: not said */
-    uint64_t range_from, range_to; /* Content-Range, the last byte included; from > to: not said */
+    uint64_t bytes; /* Content-Length, or UINT64_MAX if the header is absent */
+    /* inclusive bounds from Content-Range; range_from > range_to if the header is absent */
+    uint64_t range_from, range_to;
     int64_t retry_after_ms;
     char etag[200];
-    char code[80]; /* Azure says it in a header too */
+    char code[80]; /* error code from Azure's x-ms-error-code header */
     struct kl_buf text;
 };
-/* object: a path, or NULL for the bucket itself. */
+/* Initializes a request for the object at path `object`, or for the bucket itself if `object` is NULL. */
 void kl_blob__begin(struct kl_blob *b, struct kl_blob__request *r, const char *method, const char *object);
+/* Adds a query parameter. The value is copied, but the name must outlive the request. */
 void kl_blob__query(struct kl_blob__request *r, const char *name, const char *value);
+/* Adds a header with a formatted value. The name must outlive the request. */
 void kl_blob__header(struct kl_blob__request *r, const char *name, const char *fmt, ...) KL_PRINTF(3, 4);
+/* Initializes an empty response, which the caller frees with kl_blob__answer_deinit. */
 void kl_blob__answer_init(struct kl_blob__answer *a);
-/* Until an answer of 2xx, with retries. Ends the request: its memory is freed. The answer is the caller's to free, also
- * after an error. */
+/* Signs and sends a request, retrying transient failures. Returns KL_OK for a 2xx response. Always frees the request's
+ * memory. The caller frees the response, even after an error. */
 enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
     const struct kl_until *until, struct kl_err *err);
+/* Frees the body of a response. */
 void kl_blob__answer_deinit(struct kl_blob__answer *a);
-/* One attempt. KL_OK: any status. KL_E_AGAIN: no answer, which may be tried again; err says why. */
+/* Performs one attempt of a request. Returns KL_OK for a response with any status. Returns KL_E_AGAIN, with the reason
+ * in err, if no response arrived and the request can be retried. */
 enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
     const struct kl_until *until, struct kl_err *err);
+/* Returns KL_E_CANCELLED or KL_E_TIMEOUT, with a message, if the operation must stop, and KL_OK otherwise. */
 static inline enum kl_rc kl_blob__check_until(const struct kl_until *until, struct kl_err *err) {
     enum kl_rc rc = kl_until_over(until);
     return rc == KL_OK ? rc : kl_fail(err, rc, rc == KL_E_CANCELLED ? "cancelled" : "the time for it is over");
 }
 
-/* ---- stores ---- */
+/* ---- backends ---- */
 struct kl_blob__ops {
     enum kl_rc (*put)(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until,
         struct kl_err *err);
@@ -94,59 +110,71 @@ struct kl_blob__ops {
     enum kl_rc (*list)(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
         const struct kl_until *until, struct kl_err *err);
     enum kl_rc (*remove)(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err);
-    /* NULL: its objects are no files of this machine. */
+    /* Opens an object as a local file. NULL for remote backends. */
     enum kl_rc (*open)(struct kl_blob *b, const char *path, int *ret_fd, struct kl_err *err);
-    /* Removes what interrupted writes left; NULL: nothing stays. */
+    /* Deletes the leftovers of interrupted writes. NULL if the backend has nothing to clean up. */
     enum kl_rc (*sweep)(struct kl_blob *b, const struct kl_until *until, struct kl_err *err);
-    /* Adds the headers, or raw_query, that say who asks; called for each attempt. */
+    /* Adds authentication to a request, as headers or as raw_query. Called before each attempt. */
     enum kl_rc (*sign)(struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
-    /* The store refused a signature: the next one is made with a new token. NULL: there is none. */
+    /* Discards the cached access token after the store has rejected it. NULL if the backend caches no token. */
     void (*forget_token)(struct kl_blob *b);
 };
 struct kl_blob {
     const struct kl_blob__ops *ops;
-    struct kl_blob_config c; /* its texts are in arena; never changes */
+    struct kl_blob_config c; /* immutable copy of the configuration; its strings are in `arena` */
     struct kl_arena arena;
-    const char *bucket, *folder; /* folder: "" or with a '/' at its end */
-    atomic_bool swept;           /* a folder: what a crash left was looked for */
-    bool here;                   /* on this machine: no proxy */
-    const char *origin, *host;   /* "https://host:port", "host:port" */
-    const char *root;            /* percent-encoded path of the bucket, with a '/' at its end unless empty */
+    const char *bucket, *folder; /* key_prefix is the path within the bucket: either "" or a string that ends in '/' */
+    atomic_bool swept;           /* filesystem: the cleanup of temporary files from a crash has been started */
+    bool here;                   /* the endpoint is on this machine, so no proxy is used */
+    const char *origin, *host;   /* in the forms "https://host:port" and "host:port" */
+    const char *root;            /* percent-encoded URL path of the bucket; ends in '/' */
     struct kl_web *web;
     pthread_mutex_t lock;
-    char *access_token; /* guarded by lock; gcs */
+    char *access_token; /* gcs: cached access token; protected by lock */
     int64_t access_until_ns;
 };
 extern const struct kl_blob__ops kl_blob__fs, kl_blob__s3, kl_blob__gcs, kl_blob__azure;
 
-/* Prefixes what went wrong with the store and what was asked of it. Returns rc. */
+/* If rc is an error, prefixes the message with the store, the operation and the object. Returns rc. */
 enum kl_rc kl_blob__say(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err);
+/* Validates the bucket, credentials and endpoint of a remote store, and computes its address. It does not access the
+ * network. */
 enum kl_rc kl_blob__open_remote(struct kl_blob *b, struct kl_err *err);
+/* Adds a bearer token for Google Cloud Storage to the request, fetching a new token if the cached one has expired. */
 enum kl_rc kl_blob__gcs_sign(
     struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
+/* Marks the cached access token as expired, so that the next request fetches a new one. */
 void kl_blob__gcs_forget_token(struct kl_blob *b);
+/* Signs a request with AWS Signature Version 4, using the current time. */
 enum kl_rc kl_blob__s3_sign(
     struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
-/* With the time given, for tests against published examples. */
+/* Works like kl_blob__s3_sign with an explicit time in Unix seconds, so that tests can use published examples. */
 enum kl_rc kl_blob__s3_sign_at(struct kl_blob *b, struct kl_blob__request *r, int64_t now_s, struct kl_err *err);
+/* Authenticates an Azure request with the shared access signature if there is one, and with the account key
+ * otherwise. */
 enum kl_rc kl_blob__azure_sign(
     struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
-/* GET of an object with the header that names the range. Checks that what came is what was asked for. */
+/* Downloads a remote object or a range of it into the sink, and verifies that the response has the requested range. */
 enum kl_rc kl_blob__fetch(struct kl_blob *b, const char *path, const struct kl_blob_range *range,
     struct kl_blob__sink *to, const struct kl_until *until, struct kl_err *err);
+/* Gets the size of a remote object with a HEAD request. */
 enum kl_rc kl_blob__head(
     struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_until *until, struct kl_err *err);
+/* Deletes a remote object. A missing object counts as success, but a missing bucket is an error. */
 enum kl_rc kl_blob__erase(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err);
+/* Lists the remote objects under a prefix page by page, and calls the visitor for each. */
 enum kl_rc kl_blob__pages(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
     const struct kl_until *until, struct kl_err *err);
-/* How large the parts of an upload are when the store takes at most `max` of them. */
+/* Returns the part size for uploading `size` bytes to a store that accepts at most `max` parts. */
 uint64_t kl_blob__part_bytes(const struct kl_blob *b, uint64_t size, uint64_t max);
 
-/* ---- text ---- */
-/* The text of the next <name> element from *at on, entities decoded, into `arena`; NULL: none. *at moves behind it. */
+/* ---- XML ---- */
+/* Finds the next <name> element at or after offset *at, and moves *at past it. Returns its text with entities decoded,
+ * allocated in `arena`, or NULL if there is no such element. */
 const char *kl_blob__xml_next(struct kl_slice doc, size_t *at, const char *name, struct kl_arena *arena);
-/* The raw inside of the next <name> element. */
+/* Works like kl_blob__xml_next, but sets *ret to the element's undecoded contents. Returns false if there is no such
+ * element. */
 bool kl_blob__xml_element(struct kl_slice doc, size_t *at, const char *name, struct kl_slice *ret);
 
 #endif

@@ -1,8 +1,9 @@
-/* What S3's protocol and Azure's have in common: reading, size and removal of one object, items of a listing. */
+/* Operations that S3 and Azure have in common: reading an object, getting its size, deleting it, and listing
+ * objects. */
 #include "blob/internal.h"
 
-/* The range that came must be the one asked for: some servers ignore the header, and one that is cut short is no end of
- * the object. */
+/* Verifies that the response contains exactly the requested range. Some servers ignore the range header, and a
+ * truncated response must not be mistaken for the end of the object. */
 static enum kl_rc check_range(
     const struct kl_blob__answer *a, const struct kl_blob_range *range, uint64_t bytes, struct kl_err *err) {
     if (a->status != 206) {
@@ -59,7 +60,7 @@ enum kl_rc kl_blob__head(
     return rc;
 }
 
-/* An object that is not there is as good as removed; a bucket that is not there is a mistake. */
+/* A missing object counts as deleted, but a missing bucket is an error. */
 enum kl_rc kl_blob__erase(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__answer a;
@@ -74,7 +75,7 @@ enum kl_rc kl_blob__erase(struct kl_blob *b, const char *path, const struct kl_u
 
 /* ---- listing ---- */
 
-/* How the two protocols say the same. */
+/* The query parameters and XML element names that each protocol uses for listings. */
 static const struct dialect {
     struct kl_web_header query[3];
     const char *token, *next, *item, *name, *bytes;
@@ -86,12 +87,13 @@ static const struct dialect {
 struct listing {
     struct kl_blob *b;
     const struct dialect *d;
-    const char *prefix; /* with the store's folder */
+    const char *prefix; /* the listed prefix, including the store's key prefix */
     const struct kl_blob_visitor *visitor;
     const struct kl_until *until;
-    struct kl_buf next; /* the token of the next page and a NUL; empty: the first, or none */
+    struct kl_buf next; /* NUL-terminated token of the next page; empty before the first page and after the last */
 };
 
+/* Parses the XML of one listed object and passes the object to the visitor. */
 static enum kl_rc show_item(struct listing *l, struct kl_slice text, struct kl_err *err) {
     struct kl_blob_item item = {0};
     struct kl_arena arena;
@@ -110,6 +112,7 @@ static enum kl_rc show_item(struct listing *l, struct kl_slice text, struct kl_e
     return rc;
 }
 
+/* Saves the continuation token of a listing page, and visits all objects on the page. */
 static enum kl_rc show_page(struct listing *l, struct kl_slice page, struct kl_err *err) {
     struct kl_slice item;
     struct kl_arena arena;
@@ -127,6 +130,7 @@ static enum kl_rc show_page(struct listing *l, struct kl_slice page, struct kl_e
     return KL_OK;
 }
 
+/* Requests the next page of a listing and visits its objects. */
 static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__answer a;

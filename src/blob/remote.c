@@ -1,10 +1,11 @@
-/* Where a remote store is: its address from endpoint, region and bucket, checked once, before any secret is sent
- * there. */
+/* Computes the address of a remote store from its endpoint, region and bucket. The address is validated once, before
+ * any secret is sent to it. */
 #include "blob/internal.h"
 
-#define KEY_MAX 200 /* of S3, AWS's have 40 */
+#define KEY_MAX 200 /* maximum length of a key or key id; AWS secret keys have 40 characters */
 
-/* What becomes part of a header or an address. */
+/* Checks that a string that goes into a header or URL has at most `max` bytes, all printable ASCII other than space.
+ * Accepts NULL. */
 static enum kl_rc check_text(const char *what, const char *text, size_t max, struct kl_err *err) {
     for (const char *p = text; text && *p; p++) {
         if (*p <= 0x20 || *p >= 0x7f) {
@@ -25,7 +26,8 @@ static bool is_loopback(struct kl_slice host) {
            (sscanf(text, "%u.%u.%u.%u%c", &a, &b, &c, &d, &rest) == 4 && a == 127);
 }
 
-/* "scheme://host:port" and what follows. */
+/* Validates a URL of the form "scheme://host[:port][/path]" and sets *ret_host to its host and port. Plain HTTP
+ * requires `allow_http` or a loopback host. */
 static enum kl_rc check_address(
     const char *what, const char *url, bool allow_http, struct kl_slice *ret_host, struct kl_err *err) {
     bool tls = strncmp(url, "https://", 8) == 0;
@@ -46,7 +48,7 @@ static enum kl_rc check_address(
     return KL_OK;
 }
 
-/* "bucket/folder/" into its parts. */
+/* Validates the base, "bucket/prefix/", and splits it into b->bucket and b->key_prefix. */
 static enum kl_rc split_base(struct kl_blob *b, struct kl_err *err) {
     const char *base = b->c.base;
     size_t n = strcspn(base, "/"), len = strlen(base);
@@ -86,11 +88,13 @@ static const char *default_endpoint(struct kl_blob *b) {
     }
 }
 
-/* AWS wants the bucket in the host's name; one with dots has no certificate there. */
+/* Returns true if the bucket goes into the host name. AWS prefers that style, but its certificates do not cover bucket
+ * names with dots. */
 static bool is_virtual(const struct kl_blob *b) {
     return b->c.type == KL_BLOB_S3 && (b->c.virtual_host || (!b->c.endpoint && !strchr(b->bucket, '.')));
 }
 
+/* Validates the endpoint and sets the store's host, origin and root path. */
 static enum kl_rc find_place(struct kl_blob *b, struct kl_err *err) {
     const char *endpoint = b->c.endpoint ? b->c.endpoint : default_endpoint(b);
     struct kl_slice host;

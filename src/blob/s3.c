@@ -1,14 +1,14 @@
-/* S3's protocol, also that of Google Cloud Storage (its "XML API"), where only the signature is another.
+/* The backend for the S3 protocol. It also serves Google Cloud Storage, whose XML API differs only in authentication.
  *
- * An object up to part_bytes is one PUT. A larger one is uploaded in parts, at most 10,000, that become the object in
- * one step; when that fails the upload is aborted, so that nobody pays for parts that nobody sees. A crash leaves them:
- * a lifecycle rule of the bucket removes them. */
+ * An object of up to part_bytes is uploaded with one PUT. A larger one uses a multipart upload of at most 10,000 parts,
+ * which creates the object atomically. A failed upload is aborted, because its invisible parts would still be billed.
+ * Parts left by a crash must be removed by a lifecycle rule of the bucket. */
 #include "blob/internal.h"
 
 #define PARTS_MAX 10000
 #define ABORT_MS 10000
 
-/* GCS checks this sum; for S3 the signature covers the content. */
+/* Adds a Content-MD5 header for GCS to verify. S3 needs none, because its signature covers the body. */
 static enum kl_rc add_sum(const struct kl_blob *b, struct kl_blob__request *r, struct kl_err *err) {
     char sum[80];
     if (b->c.type == KL_BLOB_GCS) {
@@ -40,14 +40,14 @@ static enum kl_rc put_whole(
     return rc;
 }
 
-/* ---- in parts ---- */
+/* ---- multipart uploads ---- */
 
 struct upload {
     struct kl_blob *b;
     const char *path, *id;
     struct kl_blob__source source;
     const struct kl_until *until;
-    struct kl_buf parts; /* the body that completes it */
+    struct kl_buf parts; /* XML body of the request that completes the upload */
     struct kl_arena arena;
 };
 
@@ -67,6 +67,7 @@ static enum kl_rc begin_upload(struct upload *u, struct kl_err *err) {
     return rc;
 }
 
+/* Uploads one part and adds its number and ETag to u->parts. */
 static enum kl_rc put_part(struct upload *u, unsigned number, uint64_t offset, uint64_t size, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__answer a;
@@ -86,8 +87,9 @@ static enum kl_rc put_part(struct upload *u, unsigned number, uint64_t offset, u
     return rc;
 }
 
-/* The answer to this may get lost after the store has done it; asked again, it knows no such upload. And it may begin
- * with 200 and then say that it failed. */
+/* Completes a multipart upload. If the response to a successful attempt is lost, the retry finds no such upload, so
+ * that case counts as success if the object has the expected size. A response with status 200 can still contain an
+ * error. */
 static enum kl_rc complete(struct upload *u, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__answer a;
@@ -110,7 +112,8 @@ static enum kl_rc complete(struct upload *u, struct kl_err *err) {
     return rc;
 }
 
-/* Also when the caller gave up; what it says is of no use to anybody. */
+/* Aborts a multipart upload. It uses its own deadline so that it also runs after a cancellation or timeout. Errors are
+ * only logged. */
 static void abort_upload(struct upload *u) {
     struct kl_blob__request r;
     struct kl_blob__answer a;
@@ -136,6 +139,7 @@ static enum kl_rc put_parts(struct upload *u, struct kl_err *err) {
     return u->parts.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : complete(u, err);
 }
 
+/* Uploads an object with one PUT or, if it exceeds part_bytes, as a multipart upload. */
 static enum kl_rc s3_put(
     struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
     if (s.size <= b->c.part_bytes) {

@@ -1,12 +1,13 @@
-/* Credentials at rest: {"sealed":"…"}, base64 of
+/* Encryption of stored credentials. The format is {"sealed":"…"}, where the string is the base64 of:
  *
- *   byte 0      1, the version
- *   1..12       nonce, random
- *   13..28      tag
- *   29..        the credentials, AES-256-GCM
+ *   byte 0      version (1)
+ *   1..12       random nonce
+ *   13..28      authentication tag
+ *   29..        the credentials, encrypted with AES-256-GCM
  *
- * The key is HMAC-SHA-256 of a label under the configured secret. The storage's id is authenticated with it, so that a
- * record cannot lend its credentials to another storage. Any thread. */
+ * The key is the HMAC-SHA-256 of a fixed label, keyed with the configured secret. The storage id is authenticated as
+ * associated data, so the credentials of one storage cannot be used for another. The functions can be called from any
+ * thread. */
 #include "blob/internal.h"
 #include "base/json.h"
 
@@ -65,7 +66,8 @@ enum kl_rc kl_blob_seal(struct kl_slice secret, const char *id, const char *cred
     return KL_OK;
 }
 
-/* In clear, in the arena; NULL: not with this secret, or no room. */
+/* Decrypts credentials into the arena. Returns NULL if the data is invalid, the secret or id is wrong, or the arena is
+ * full. */
 static const char *open_text(struct kl_slice secret, const char *id, struct kl_slice sealed, struct kl_arena *arena) {
     const uint8_t *p = (const uint8_t *)sealed.ptr;
     uint8_t tag[TAG_BYTES];

@@ -1,9 +1,9 @@
-/* A request until it is answered: signed anew for each attempt, tried again when the reason may pass, and otherwise an
- * error that says what the store said.
+/* Sends a request to a remote store. Each attempt is signed again, transient failures are retried, and other failures
+ * become an error that includes the store's response.
  *
- * Waits: before the n-th further attempt a random time between 0 and min(10 s, 100 ms * 2^n), so that clients which
- * failed together do not return together; at least what the store asked for by Retry-After, when that is half a minute
- * or less. */
+ * Before retry n, counting from 0, the sender waits a random time between 0 and min(10 s, 100 ms * 2^n), so that
+ * clients that failed together do not retry together. It waits at least as long as a Retry-After header requests, up to
+ * 30 seconds. */
 #include "blob/internal.h"
 #include "base/json.h"
 
@@ -16,7 +16,7 @@
 #define LOOK_MS 50
 #define REQUEST_BYTES ((size_t)1 << 20)
 
-/* ---- building ---- */
+/* ---- building requests ---- */
 
 void kl_blob__begin(struct kl_blob *b, struct kl_blob__request *r, const char *method, const char *object) {
     *r = (struct kl_blob__request){.method = method, .body = {.fd = -1}};
@@ -27,14 +27,14 @@ void kl_blob__begin(struct kl_blob *b, struct kl_blob__request *r, const char *m
         kl_percent_encode(&path, kl_slice_str(b->folder), "/");
         kl_percent_encode(&path, kl_slice_str(object), "/");
     } else if (path.len > 1) {
-        path.len--; /* "/bucket" */
+        path.len--; /* drop the trailing slash, which leaves "/bucket" */
     }
     r->path = kl_arena_dup(&r->arena, kl_buf_view(&path)).ptr;
-    KL_ASSERT(r->path); /* a path is bounded, the arena larger */
+    KL_ASSERT(r->path); /* cannot fail, because the arena is larger than the longest path */
     kl_buf_deinit(&path);
 }
 
-/* Kept in order: S3 signs them so. */
+/* The parameters are kept sorted by name, as the S3 signature requires. */
 void kl_blob__query(struct kl_blob__request *r, const char *name, const char *value) {
     unsigned i = r->n_query++;
     KL_ASSERT(i < KL_BLOB__PAIRS_MAX);
@@ -70,7 +70,7 @@ void kl_blob__answer_init(struct kl_blob__answer *a) {
 
 void kl_blob__answer_deinit(struct kl_blob__answer *a) { kl_buf_deinit(&a->text); }
 
-/* ---- what went wrong ---- */
+/* ---- errors ---- */
 
 enum kl_rc kl_blob__say(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err) {
@@ -82,7 +82,8 @@ enum kl_rc kl_blob__say(
     return rc;
 }
 
-/* Code and message of an error in XML, or in JSON as Google's token service writes it. */
+/* Extracts the code and message from an error response, which is XML or, from Google's token service, JSON. Missing
+ * values become empty strings. */
 static void read_reason(const struct kl_blob__answer *a, struct kl_arena *arena, const char **code, const char **text) {
     size_t at = 0;
     *code = kl_blob__xml_next(kl_buf_view(&a->text), &at, "Code", arena);
@@ -96,7 +97,7 @@ static void read_reason(const struct kl_blob__answer *a, struct kl_arena *arena,
     *text = *text ? *text : "";
 }
 
-/* A store, or who pretends to be one, may send back what it was sent. */
+/* Returns true if text from a response may contain a credential. A store, or an impostor, can echo the request. */
 static bool tells_secret(const struct kl_blob *b, const char *text) {
     const char *const secrets[] = {b->c.key, b->c.token};
     for (size_t i = 0; i < KL_LEN(secrets); i++) {
@@ -119,6 +120,8 @@ static void hint(const struct kl_blob__answer *a, const char *code, struct kl_er
     }
 }
 
+/* Converts a non-2xx response to an error with a hint. The store's message is omitted if it may contain a
+ * credential. */
 static enum kl_rc refused(
     struct kl_blob *b, struct kl_blob__request *r, const struct kl_blob__answer *a, struct kl_err *err) {
     const char *code, *text;
@@ -142,8 +145,10 @@ static bool may_pass(int status) {
     return status == 408 || status == 429 || (status >= 500 && status != 501 && status != 505);
 }
 
-/* ---- trying again ---- */
+/* ---- retries ---- */
 
+/* Sleeps for the backoff time before a retry. Returns an error if the deadline passes or the caller cancels in the
+ * meantime. */
 static enum kl_rc wait_turn(
     unsigned attempt, const struct kl_blob__answer *a, const struct kl_until *until, struct kl_err *err) {
     int64_t most = KL_MIN((int64_t)BACKOFF_MS << KL_MIN(attempt, 10u), (int64_t)BACKOFF_MAX_MS);
@@ -153,7 +158,7 @@ static enum kl_rc wait_turn(
     for (int64_t left; (left = end_ns - kl_clock_mono_ns()) > 0;) {
         struct kl_err why;
         enum kl_rc rc = kl_blob__check_until(until, &why);
-        if (rc != KL_OK) { /* err keeps what the last attempt met */
+        if (rc != KL_OK) { /* keep the last attempt's error in the message */
             kl_err_prefix(err, "%s after %u attempts, the last", why.msg, attempt + 1);
             return err->rc = rc;
         }
@@ -163,7 +168,7 @@ static enum kl_rc wait_turn(
     return KL_OK;
 }
 
-/* KL_E_AGAIN: may be tried again. */
+/* Signs and sends a request once. Returns KL_E_AGAIN if the failure is transient. */
 static enum kl_rc attempt_once(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
     const struct kl_until *until, struct kl_err *err) {
     clear_answer(a);
@@ -191,7 +196,8 @@ enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct k
     for (unsigned attempt = 0;; attempt++) {
         rc = attempt_once(b, r, a, until, err);
         if (rc == KL_E_PERMISSION_DENIED && a->status == 401 && attempt < 2 && b->ops->forget_token && !r->url) {
-            /* withdrawn before its time, and another thread may have kept an old one */
+            /* The token was revoked early. Allow two retries, because another thread may cache an old token in
+             * between. */
             b->ops->forget_token(b);
             rc = KL_E_AGAIN;
         }
@@ -207,7 +213,7 @@ enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct k
         if (rc != KL_OK) {
             break;
         }
-        r->n_headers = n_headers; /* without the signature */
+        r->n_headers = n_headers; /* drop the signature headers of the previous attempt */
     }
     kl_arena_deinit(&r->arena);
     return rc;

@@ -1,6 +1,6 @@
-/* Google Cloud Storage asks for a token, which a service account gets for a signed statement about itself (RFC 7523). A
- * token is good for an hour and used until five minutes before its end. Two threads that need one at the same time may
- * both fetch one. */
+/* Authentication for Google Cloud Storage. A service account exchanges a signed JWT assertion for an access token (RFC
+ * 7523). A token is valid for an hour, and is cached until five minutes before it expires. Two threads that need a
+ * token at the same time may both fetch one. */
 #include "blob/internal.h"
 #include "base/json.h"
 
@@ -33,7 +33,8 @@ static void put_statement(const struct kl_blob *b, int64_t now_s, struct kl_buf 
     kl_buf_deinit(&claims);
 }
 
-/* Appends '.' and the signature of all that is there. */
+/* Appends '.' and the RS256 signature of the current contents of `text`. Returns false if signing fails, for example
+ * because `pem` is not an RSA private key. */
 static bool sign_statement(const char *pem, struct kl_buf *text) {
     BIO *in = BIO_new_mem_buf(pem, -1);
     EVP_PKEY *key = in ? PEM_read_bio_PrivateKey(in, NULL, NULL, NULL) : NULL;
@@ -65,6 +66,7 @@ static enum kl_rc read_token(struct kl_slice json, char **ret, int64_t *ret_life
     return good ? KL_OK : kl_fail(err, KL_E_IO, "the token service answered without a token");
 }
 
+/* Requests an access token from the token service, and gets its lifetime in seconds. The caller frees *ret. */
 static enum kl_rc fetch(
     struct kl_blob *b, char **ret, int64_t *ret_life_s, const struct kl_until *until, struct kl_err *err) {
     struct kl_blob__request r;
@@ -102,7 +104,7 @@ void kl_blob__gcs_forget_token(struct kl_blob *b) {
     pthread_mutex_unlock(&b->lock);
 }
 
-/* The token that is still good, to be freed. */
+/* Returns a copy of the cached token, which the caller frees, or NULL if there is none or it has expired. */
 static char *known_token(struct kl_blob *b) {
     pthread_mutex_lock(&b->lock);
     bool good = b->access_token && kl_clock_mono_ns() < b->access_until_ns;

@@ -1,8 +1,8 @@
-/* AWS Signature Version 4, in headers. libcurl has an option for it, but Debian 12's signs wrongly when a path holds
- * characters that are percent-encoded, '=' among them.
+/* AWS Signature Version 4, sent in headers. libcurl has an option for it, but the version in Debian 12 computes a wrong
+ * signature if the path contains percent-encoded characters such as '='.
  *
- * Signed are the method, the path, the parameters, the host, and all x-amz headers with them the SHA-256 of the body: a
- * store refuses what was changed on the way, also over plain HTTP. */
+ * The signature covers the method, the path, the query parameters, the host and all x-amz headers, including the
+ * SHA-256 of the body. A store therefore rejects a request that was modified in transit, even over plain HTTP. */
 #include "blob/internal.h"
 
 #include <openssl/evp.h>
@@ -26,7 +26,7 @@ static const char *header(const struct kl_blob__request *r, const char *name) {
     return NULL;
 }
 
-/* Those that are signed, in order of names. */
+/* The headers that are signed, sorted by name. */
 static const char *const signed_names[] = {"host", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"};
 
 static void put_names(const struct kl_blob__request *r, struct kl_buf *out) {
@@ -37,6 +37,7 @@ static void put_names(const struct kl_blob__request *r, struct kl_buf *out) {
     }
 }
 
+/* Appends the canonical request, as defined by Signature Version 4. */
 static void put_canonical(const struct kl_blob__request *r, struct kl_buf *out) {
     kl_buf_printf(out, "%s\n%s\n", r->method, r->path);
     for (unsigned i = 0; i < r->n_query; i++) {

@@ -1,4 +1,5 @@
-/* Whether a store can be used: a small object is written, read back, listed and deleted, each step said apart. */
+/* Tests whether a store is usable by writing, reading, listing and deleting a small object. Each step is reported
+ * separately. */
 #include "blob/internal.h"
 
 #include <sys/statvfs.h>
@@ -49,11 +50,12 @@ static bool try_list(
     return s.found;
 }
 
+/* Runs the four steps and records their results. The remaining steps are skipped only if the write fails. */
 static void try_steps(struct kl_blob *b, const struct kl_until *until, struct kl_blob_probe *p) {
     static const char content[] = "written, read, listed and deleted";
     struct kl_err err;
     char folder[60], path[80];
-    /* a folder of its own: one that is listed is short, whatever others left */
+    /* Use a unique directory, so that the listing is short even if earlier probes left objects behind. */
     snprintf(folder, sizeof folder, FOLDER "%016llx/", (unsigned long long)kl_random_u64());
     snprintf(path, sizeof path, "%sobject", folder);
     kl_err_clear(&err);
