@@ -1,21 +1,18 @@
-/* ALTER TABLE: every effective change but a comment makes one more schema version, a full list of
- * columns.
- * Column ids are never used twice and the survivors' ordinals never move; that is why stored rows
- * need no rewriting.
+/* ALTER TABLE. Every operation that has an effect, except for setting a comment, adds a schema version with a complete
+ * list of columns. Column IDs are never reused and ordinals never change, so stored rows need no rewriting.
  *
- * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 
-/* The next version while it is put together: a copy of the current columns, changed in place.
- * Borrows from the table. */
+/* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */
 struct next_version {
     struct kl_table spec;
-    struct kl_column *cols; /* room for one more */
+    struct kl_column *cols; /* has space for one additional column */
     size_t n_cols;
     struct kl_arena *arena;
     struct kl_catalog *catalog;
-    bool changed;      /* there is something to store */
-    bool same_version; /* it is no part of a schema version */
+    bool changed;      /* the operation had an effect, so the table must be stored */
+    bool same_version; /* the change updates the current schema version instead of adding one */
 };
 
 static bool is_system_column(struct kl_slice name) { return name.len > 0 && name.ptr[0] == '_'; }
@@ -29,6 +26,7 @@ static int find_column(const struct next_version *n, struct kl_slice name) {
     return -1;
 }
 
+/* Validates a new column and appends it, with the next unused ID and ordinal. */
 static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_column_def *def = &alter->add;
     if (is_system_column(def->name)) {
@@ -87,7 +85,8 @@ static bool index_uses(const struct kl_index *x, uint32_t column_id) {
     return false;
 }
 
-/* Indexes and conditions are made for the column as it is. */
+/* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a topic filter depends on
+ * it. `action`, such as "be dropped", completes the error message. */
 static enum kl_rc refuse_used(
     const struct next_version *n, const struct kl_column *c, const char *what, struct kl_err *err) {
     const struct kl_table *t = &n->spec;
@@ -120,7 +119,7 @@ static enum kl_rc refuse_used(
     return kl_catalog__refuse_in_filter(n->catalog, t, kl_slice_str(c->name), what, err);
 }
 
-/* Indexes and conditions go with a column of theirs. */
+/* Removes the indexes and CHECK constraints that use a column that is being dropped. */
 static enum kl_rc drop_users(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
     struct kl_table *t = &n->spec;
     size_t indexes = 0, checks = 0;
@@ -140,6 +139,7 @@ static enum kl_rc drop_users(struct next_version *n, const struct kl_column *c, 
     return KL_OK;
 }
 
+/* Drops a column together with the indexes, CHECK constraints and foreign keys that use it. */
 static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));
@@ -173,6 +173,7 @@ static enum kl_rc rename_in_checks(
     return KL_OK;
 }
 
+/* Renames a column, and updates the references to it in CHECK constraints. */
 static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "rename", alter->column, &i, err));
@@ -191,13 +192,13 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
     return n->cols[i].name ? KL_OK : kl_catalog__too_large(err);
 }
 
-/* ---- one column's properties ---- */
+/* ---- column properties ---- */
 
 static bool same_type(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
 }
 
-/* A default that a function makes has a type of its own. */
+/* A default that a function generates has a fixed type, so it is compatible with only some column types. */
 bool kl_default_fits(enum kl_default_kind kind, struct kl_type t) {
     switch (kind) {
     case KL_DEFAULT_NOW:
@@ -242,11 +243,12 @@ static enum kl_rc make_nullable(struct next_version *n, struct kl_column *c, boo
     return KL_OK;
 }
 
+/* Changes a column's base type, and casts its default and its `missing` value to the new type. */
 static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struct kl_type type, struct kl_err *err) {
     if (c->pk_pos) {
         return kl_fail(err, KL_E_EXEC, "Column '%s' is a PRIMARY KEY and its type cannot change", c->name);
     }
-    if (c->type.id == KL_T_FILE || type.id == KL_T_FILE) { /* files go with the column that holds them */
+    if (c->type.id == KL_T_FILE || type.id == KL_T_FILE) { /* the lifetime of a file is tied to its FILE column */
         kl_fail(err, KL_E_EXEC, "Column '%s' cannot change its type %s FILE", c->name,
             type.id == KL_T_FILE ? "to" : "from");
         kl_err_hint(err, "Add another column, and fill it with an UPDATE.");
@@ -266,6 +268,7 @@ static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struc
     return KL_OK;
 }
 
+/* Applies KL_ALTER_TYPE: updates a column's declaration, its base type and, if requested, its nullability. */
 static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i = -1;
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
@@ -283,7 +286,8 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
 }
 
-/* Entries of keys and indexes have a label's text, and conditions may have it. */
+/* Updates the columns of an altered enum type. Rejects renaming a label if a key, index or condition uses the column,
+ * because key and index entries contain the label's text, and conditions may contain it. */
 static enum kl_rc renew_enum(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_enum *was = alter->old_enum, *is = alter->declared.enum_type;
     for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
@@ -313,9 +317,10 @@ static enum kl_rc set_nullable(
     return make_nullable(n, &n->cols[i], nullable, err);
 }
 
+/* Returns true if two defaults are equivalent, so that replacing `a` with `b` has no effect. */
 static bool same_default(const struct kl_default *a, const struct kl_default *b) {
     if (a->kind == KL_DEFAULT_SEQUENCE) {
-        return false; /* its options are given to change it */
+        return false; /* setting sequence options always counts as a change */
     }
     bool has_value = a->kind == KL_DEFAULT_LITERAL || a->kind == KL_DEFAULT_EXPR;
     if (a->kind != b->kind || !has_value) {
@@ -344,7 +349,7 @@ static enum kl_rc set_default(
     return KL_OK;
 }
 
-/* ---- the table as a whole ---- */
+/* ---- table-level changes ---- */
 
 static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     KL_TRY(kl_name_check("table", alter->new_name, err));
@@ -368,7 +373,7 @@ static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter
     return kl_catalog__add_check(n->catalog, &n->spec, &def, n->arena, err);
 }
 
-/* DROP or VALIDATE of a key that the table has. */
+/* Drops a foreign key or marks it as validated. The key must exist. */
 static enum kl_rc change_foreign_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_table *t = &n->spec;
     KL_TRY(kl_catalog__own_foreign_keys(t, n->arena, err));
@@ -421,7 +426,7 @@ static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
     return kl_catalog__name_key(&n->spec, KL_SLICE_NONE, n->arena, err);
 }
 
-/* Where the name of an index or a CHECK constraint stands; NULL: there is none. */
+/* Returns a pointer to the name field of the index, CHECK constraint or foreign key with this name, or NULL. */
 static const char **find_constraint(struct kl_table *t, struct kl_slice name) {
     for (size_t i = 0; i < t->n_indexes + t->n_checks; i++) {
         const char **at = i < t->n_indexes ? &t->indexes[i].name : &t->checks[i - t->n_indexes].name;
@@ -433,6 +438,7 @@ static const char **find_constraint(struct kl_table *t, struct kl_slice name) {
     return key ? &t->foreign_keys[key - t->foreign_keys].name : NULL;
 }
 
+/* Renames an index, a CHECK constraint, a foreign key or the primary key. */
 static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_table *t = &n->spec;
     struct kl_slice name = alter->new_name;
@@ -457,6 +463,7 @@ static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alte
     return *at ? KL_OK : kl_catalog__too_large(err);
 }
 
+/* Sets or removes the comment on the table or on one column, without adding a schema version. */
 static enum kl_rc set_comment(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const char **at = &n->spec.comment;
     if (alter->comment.len > KL_CATALOG_COMMENT_MAX ||
@@ -496,6 +503,8 @@ static enum kl_rc set_owner(struct next_version *n, const struct kl_alter *alter
     return KL_OK;
 }
 
+/* Applies one operation to the new version. Returns KL_E_STALE_PLAN if an enum type that the operation uses has changed
+ * since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.declared.enum_type : alter->declared.enum_type;
     KL_TRY(kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e) ? KL_OK : KL_E_STALE_PLAN);
@@ -526,7 +535,7 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return add_check(n, alter, err);
     case KL_ALTER_DROP_CHECK:
         return (kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key : drop_check)(n, alter, err);
-    case KL_ALTER_VALIDATE: /* other constraints are always valid */
+    case KL_ALTER_VALIDATE: /* only foreign keys can be NOT VALID */
         return kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key(n, alter, err) : KL_OK;
     case KL_ALTER_ADD_FOREIGN_KEY:
         n->changed = true;
@@ -571,6 +580,7 @@ static enum kl_rc start(struct next_version *n, const struct kl_table *t, struct
     return KL_OK;
 }
 
+/* Stores the altered table. Appends a schema version, or updates the current one if n->same_version is set. */
 static enum kl_rc finish(struct kl_catalog *c, struct next_version *n, int64_t now_us, struct kl_err *err) {
     struct kl_table *spec = &n->spec;
     if (!n->same_version && spec->n_versions >= KL_TABLE_VERSIONS_MAX) {
@@ -583,7 +593,8 @@ static enum kl_rc finish(struct kl_catalog *c, struct next_version *n, int64_t n
     }
     memcpy(versions, spec->versions, spec->n_versions * sizeof(*versions));
     spec->versions = versions;
-    spec->updated_us = spec->type == KL_TABLE_VIEW ? spec->updated_us : now_us; /* of a view: when its text was read */
+    /* For a view, updated_us remains the time at which its query was parsed. */
+    spec->updated_us = spec->type == KL_TABLE_VIEW ? spec->updated_us : now_us;
     if (n->same_version) {
         versions[spec->n_versions - 1].cols = n->cols;
     } else {

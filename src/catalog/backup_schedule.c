@@ -1,18 +1,19 @@
-/* Records of backup schedules: what CREATE BACKUP SCHEDULE says, and how far its runs have come. They are in no
- * snapshot of the catalog, since they change with every run; what a run does is engine/backup/schedule.c.
+/* Records of backup schedules: the options of CREATE BACKUP SCHEDULE, and the state of the schedule's runs. They are
+ * not part of catalog snapshots, because they change with every run. engine/backup/schedule.c executes the runs.
  *
  *   backup schedule, key 22 name
- *     u8 format 1 | u8 1 paused, 2 with log | s namespace | s place | i64 every | i64 at | u32 keep | i64 created |
- *     i64 first | i64 next | i64 run | i64 success | u32 failures | s error | of each backup that it has: i64 moment |
- *     s job
+ *     u8 format 1 | u8 flags (1 paused, 2 with log) | s namespace | s location | i64 every | i64 at | u32 keep |
+ *     i64 created | i64 first | i64 next | i64 run | i64 success | u32 failures | s error |
+ *     for each retained backup: i64 start time | s job
  *
- * Integers are little-endian, `s` is a string (LEB128 length, bytes). Times are microseconds since 1970, 0 for never.
+ * Integers are little-endian, and `s` is a string (LEB128 length, bytes). Times are microseconds since 1970, or 0 for
+ * never.
  *
- * Reading: any thread. Writing: whoever owns the batch. */
+ * Any thread may read. Writes run on the thread that owns the batch. */
 #include "catalog/internal.h"
 
 #define FORMAT 1
-enum flag { PAUSED = 1, WITH_LOG = 2 }; /* older versions take one with a log for a paused one */
+enum flag { PAUSED = 1, WITH_LOG = 2 }; /* older servers treat a schedule with WITH_LOG as paused */
 #define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)1 << 20)
 
@@ -46,7 +47,7 @@ void kl_backup_schedule_encode(const struct kl_backup_schedule *s, struct kl_buf
 
 static enum kl_rc read_made(
     struct kl_reader *r, struct kl_arena *arena, struct kl_backup_schedule *s, struct kl_err *err) {
-    size_t most = (size_t)(r->end - r->ptr) / sizeof(int64_t); /* each begins with its moment */
+    size_t most = (size_t)(r->end - r->ptr) / sizeof(int64_t); /* upper bound: each entry starts with an i64 */
     s->made = KL_ARENA_ARRAY(arena, struct kl_backup_made, most + 1);
     if (s->made == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -96,7 +97,7 @@ enum kl_rc kl_backup_schedule_get(struct kl_batch *batch, struct kl_slice name, 
     struct kl_buf record;
     kl_buf_init(&record, RECORD_BYTES);
     enum kl_rc rc = name.len < KEY_BYTES ? kl_batch_get(batch, KL_CF_META, key_of(name, key), &record, err)
-                                         : KL_E_NOT_FOUND; /* no schedule has so long a name */
+                                         : KL_E_NOT_FOUND; /* the name is too long to exist */
     if (rc == KL_OK) {
         rc = kl_backup_schedule_decode(name, kl_buf_view(&record), arena, ret, err);
     } else if (rc == KL_E_NOT_FOUND) {
@@ -148,7 +149,7 @@ void kl_backup_schedule_folder(const struct kl_backup_schedule *s, int64_t at_us
     struct kl_buf text = kl_buf_on(moment, sizeof(moment));
     kl_rfc3339(&text, at_us);
     for (size_t i = 0; i < text.len; i++) {
-        moment[i] = moment[i] == ':' ? '-' : moment[i]; /* other systems' folders may have none in their names */
+        moment[i] = moment[i] == ':' ? '-' : moment[i]; /* some file systems do not allow colons in names */
     }
     kl_buf_printf(out, "%.*s/%.*s-%.19sZ", KL_FMT(s->location), KL_FMT(s->name), moment);
 }

@@ -1,15 +1,15 @@
-/* Opening the catalog, handing out snapshots, and the bracket around a change.
+/* Opens the catalog, provides snapshots to readers, and begins and ends changes.
  *
- * The identity record and the namespaces `default` and `dba` are in a data directory's first commit, so it has all of
- * them or is empty. Opening reads every record; a damaged one stops the start, because a server that silently lost a
- * table would answer wrongly.
+ * The first commit of a data directory contains the identity record and the namespaces `default` and `dba`, so a
+ * directory either has all of them or is empty. Opening reads every record. A corrupt record prevents startup, because
+ * a server that silently lost a table would return wrong results.
  *
- * Threads: acquire, release and version from any; begin, publish, abort and the changes from the
- * metadata writer; open and close while nobody else is there. */
+ * Threads: any thread may acquire and release snapshots and read the version. Changes, including begin, publish and
+ * abort, run on the metadata shard's writer. Open and close require exclusive access. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
-/* ---- the identity of a data directory ---- */
+/* ---- data directory identity ---- */
 
 static void put_record(struct kl_batch *b, enum kl_meta_kind kind, struct kl_slice id, struct kl_buf *rec) {
     struct kl_catalog__key key;
@@ -19,7 +19,8 @@ static void put_record(struct kl_batch *b, enum kl_meta_kind kind, struct kl_sli
     kl_buf_clear(rec);
 }
 
-/* A store that has metadata but no identity is not ours to begin afresh. */
+/* Returns KL_E_CORRUPT unless the meta column family is empty. A store that has metadata but no identity record must
+ * not be initialized as a new one. */
 static enum kl_rc check_empty(struct kl_batch *b, struct kl_err *err) {
     struct kl_iter *it = kl_batch_iter(b, &(struct kl_iter_options){.cf = KL_CF_META});
     kl_iter_seek_first(it);
@@ -92,6 +93,8 @@ static enum kl_rc load_storage(struct kl_cat *cat, struct kl_slice id, struct kl
     return KL_OK;
 }
 
+/* Decodes a table's record and adds the table to the snapshot. Returns KL_E_CORRUPT if the record is invalid, its
+ * namespace is missing or reserved, or its name is taken. */
 static enum kl_rc load_table(struct kl_cat *cat, struct kl_slice id_be, struct kl_slice rec, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, id_be);
@@ -125,13 +128,13 @@ static enum kl_rc load_topic(struct kl_cat *cat, struct kl_slice id_be, struct k
     return KL_OK;
 }
 
-/* Where records are read: snap NULL is the newest state. */
+/* The store to load records from. If `snap` is NULL, the latest state is read. */
 struct moment {
     struct kl_store *store;
     struct kl_snapshot *snap;
 };
 
-/* From the ground up: a table needs its namespace. */
+/* Record loaders in dependency order: a namespace must be loaded before its tables. */
 static const struct loader {
     enum kl_meta_kind kind;
     enum kl_rc (*load)(struct kl_cat *cat, struct kl_slice id, struct kl_slice rec, struct kl_err *err);
@@ -216,7 +219,7 @@ static struct kl_cat *acquire(struct kl_catalog *c, bool waits) {
         pthread_cond_wait(&c->published, &c->lock);
     }
     struct kl_cat *cat = c->announced ? NULL : c->current;
-    if (cat) { /* under the lock, so that publish cannot drop the last reference between the read and this */
+    if (cat) { /* Take the reference under the lock, so that a concurrent publish cannot free the snapshot first. */
         atomic_fetch_add_explicit(&cat->refs, 1, memory_order_relaxed);
     }
     pthread_mutex_unlock(&c->lock);
@@ -263,11 +266,12 @@ void kl_catalog_announce(struct kl_catalog *c) {
     pthread_mutex_lock(&c->lock);
     c->announced = true;
     pthread_mutex_unlock(&c->lock);
-    /* Whoever has taken a snapshot of rows, and compares the number after it, asks for the catalog, and waits. */
+    /* Expose the new version early. A reader that takes a store snapshot and then checks the version sees the change,
+     * calls kl_catalog_acquire, and waits there. */
     atomic_store_explicit(&c->version, kl_catalog__draft(c)->version, memory_order_seq_cst);
 }
 
-/* next NULL: it stays as it was. */
+/* Makes `next` the current snapshot, or keeps the current one if `next` is NULL, and wakes the waiting readers. */
 static void set_current(struct kl_catalog *c, struct kl_cat *next) {
     pthread_mutex_lock(&c->lock);
     struct kl_cat *old = next ? c->current : NULL;
@@ -278,7 +282,7 @@ static void set_current(struct kl_catalog *c, struct kl_cat *next) {
     }
     uint64_t version = c->current->version;
     pthread_mutex_unlock(&c->lock);
-    /* After the pointer: who sees the new number finds the new snapshot. */
+    /* Store the version after the pointer, so that a reader that sees the new version also finds the new snapshot. */
     atomic_store_explicit(&c->version, version, memory_order_release);
     kl_cat_release(old);
 }
@@ -308,7 +312,7 @@ struct kl_cat *kl_catalog__draft(struct kl_catalog *c) {
     return c->draft;
 }
 
-/* ---- what another server has changed ---- */
+/* ---- changes committed by another node ---- */
 
 static uint32_t id_of(struct kl_slice key) {
     struct kl_reader r;
@@ -316,7 +320,8 @@ static uint32_t id_of(struct kl_slice key) {
     return kl_read_be32(&r);
 }
 
-/* Names move between tables, so all that have changed go before any of them comes back. */
+/* Removes the table or topic with this key from the draft. Names can move between objects, so all changed objects must
+ * be removed before any is reloaded. */
 static void forget_record(struct kl_cat *cat, struct kl_slice key) {
     struct kl_table *table = key.ptr[0] == KL_META_TABLE ? kl_cat_table_by_id(cat, id_of(key)) : NULL;
     struct kl_topic *topic = key.ptr[0] == KL_META_TOPIC ? kl_cat_topic_by_id(cat, id_of(key)) : NULL;
@@ -330,7 +335,8 @@ static void forget_record(struct kl_cat *cat, struct kl_slice key) {
 
 static void drop_record(struct kl_cat *cat, enum kl_meta_kind kind, struct kl_slice id) {
     const struct kl_namespace *ns = kind == KL_META_NAMESPACE ? kl_cat_namespace(cat, id) : NULL;
-    if (ns != NULL && kl_slice_eq_str(id, ns->name)) { /* else the same commit has made it anew, spelled otherwise */
+    if (ns != NULL && kl_slice_eq_str(id, ns->name)) {
+        /* If only the case of the name differs, the same commit has recreated the namespace, and it must stay. */
         kl_catalog__cat_del_ns(cat, id);
     } else if (kind == KL_META_STORAGE && kl_cat_storage(cat, id)) {
         kl_catalog__cat_del_storage(cat, id);

@@ -1,17 +1,17 @@
-/* The catalog: namespaces and tables with every schema version. Durable in the meta family, held in memory as an
- * immutable snapshot that readers take by reference; a change makes the next snapshot.
+/* The catalog: namespaces, and tables with all their schema versions. Definitions are stored in the meta column family
+ * and held in memory as an immutable, reference-counted snapshot. Each change creates a new snapshot.
  *
- * Writing: only the metadata shard's writer, one change at a time:
- *     kl_catalog_begin -> one kl_cat_* operation (checks, drafts the new snapshot, puts records into the batch)
- *     -> commit the batch -> kl_catalog_publish, or kl_catalog_abort when anything failed.
- * Reading: any thread; kl_catalog_acquire/release around use. A snapshot never changes. Tables are shared between
- * snapshots and counted on their own, so a cached plan may hold a table longer than the snapshot that it came from.
+ * Writing: only the writer thread of the metadata shard changes the catalog, one change at a time:
+ *     kl_catalog_begin -> one kl_cat_* operation (validates, updates the draft snapshot, adds records to the batch)
+ *     -> commit the batch -> kl_catalog_publish, or kl_catalog_abort if any step failed.
+ * Reading: any thread, between kl_catalog_acquire and kl_cat_release. Snapshots share tables, and each table has its
+ * own reference count, so a cached plan can hold a table longer than the snapshot that it came from.
  *
- * System relations (system.*, information_schema.*) are tables of type SYSTEM in every snapshot: their columns stand in
- * catalog/system_tables.def, their rows come from whoever knows them.
+ * System relations (system.*, information_schema.*) appear in every snapshot as tables of type SYSTEM. Their columns
+ * are defined in catalog/system_tables.def, and other modules produce their rows.
  *
- * Names keep their spelling and are found in any. They have 1..64 bytes of [A-Za-z0-9_], no leading digit, and are not
- * reserved. */
+ * Names keep their case, but lookups are case-insensitive. A name has 1 to 64 bytes of [A-Za-z0-9_], does not start
+ * with a digit, and is not reserved. Column names may also contain other characters (see names.c). */
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
 
@@ -21,7 +21,7 @@
 #include "types/rows.h"
 #include <stdatomic.h>
 
-/* Ids of the system relations; those of other tables are below. */
+/* First ID of the system relations. User-defined tables have lower IDs. */
 #define KL_SYS_TABLE_BASE 0xF0000000u
 enum kl_sys_table {
 #define KL_SYS_TABLE(id, ns, name, comment) KL_SYS_INDEX_##id,
@@ -31,21 +31,22 @@ enum kl_sys_table {
 #undef KL_SYS_COL
     KL_SYS_COUNT
 };
-/* In place of a table's id, in the keys of what requests with an Idempotency-Key were answered (request/once.c). */
+/* Pseudo table ID in the keys of the stored responses to requests with an Idempotency-Key (request/idempotency.c). */
 #define KL_ANSWERS_ID 0xE0000000u
-/* Likewise, of other records that belong to a user and are erased with the user. */
+/* Pseudo table IDs of the other records that belong to a user and are erased with that user. */
 #define KL_PAST_ID 0xE0000001u    /* earlier versions of rows (engine/history/) */
-#define KL_CHANGES_ID 0xE0000002u /* the commits that replaced them */
-#define KL_CALLS_ID 0xE0000003u   /* what agents have asked for (engine/agents/) */
+#define KL_CHANGES_ID 0xE0000002u /* commits that replaced earlier row versions */
+#define KL_CALLS_ID 0xE0000003u   /* log of the calls that agents have made */
 #define KL_STREAMS_ID 0xE0000004u /* durable streams (engine/durable/) */
 #define KL_QUERIES_ID 0xE0000005u /* standing queries (engine/standing/) */
-/* In the shared scope only (engine/history/history.h). */
+/* Pseudo table IDs that occur only in the shared scope (engine/history/history.h). */
 #define KL_CHANGES_BY_USER_ID 0xE0000010u
 #define KL_ERASED_ROWS_ID 0xE0000011u
-#define KL_USAGE_ID 0xE0000020u /* storage used by a user who has a quota (engine/quota/) */
-/* Ids of tables that only one statement has, see kl_table_of_rows. */
+/* Pseudo table ID of the record that tracks the storage used by a user who has a quota (engine/quota/). */
+#define KL_USAGE_ID 0xE0000020u
+/* First ID of the transient tables that exist only within one statement. See kl_table_of_rows. */
 #define KL_ROWS_TABLE_BASE 0xFF000000u
-/* KL_SYS_NAMESPACES, KL_SYS_IS_COLUMNS ...: usable in a switch over kl_table.id */
+/* Table IDs of the system relations (KL_SYS_NAMESPACES, KL_SYS_IS_COLUMNS, ...), for use in a switch on kl_table.id. */
 enum {
 #define KL_SYS_TABLE(id, ns, name, comment) KL_SYS_##id = KL_SYS_TABLE_BASE + KL_SYS_INDEX_##id,
 #define KL_SYS_COL(id, name, type, flags)
@@ -62,10 +63,12 @@ enum kl_table_type {
     KL_TABLE_VIEW = 5
 };
 enum kl_access { KL_ACCESS_PUBLIC = 1, KL_ACCESS_PRIVATE = 2, KL_ACCESS_RESTRICTED = 3, KL_ACCESS_DBA = 4 };
-#define KL_PK_COLS_MAX 8                              /* columns of one primary key */
-#define KL_TABLE_VERSIONS_MAX 10000                   /* schema versions of one table */
-const char *kl_table_type_name(enum kl_table_type t); /* "user" */
-const char *kl_access_name(enum kl_access a);         /* "private" */
+#define KL_PK_COLS_MAX 8            /* maximum number of columns in a primary key */
+#define KL_TABLE_VERSIONS_MAX 10000 /* maximum number of schema versions per table */
+/* Returns the lowercase name of a table type, such as "user". */
+const char *kl_table_type_name(enum kl_table_type t);
+/* Returns the lowercase name of an access level, such as "private". */
+const char *kl_access_name(enum kl_access a);
 
 enum kl_default_kind {
     KL_DEFAULT_NONE,
@@ -78,101 +81,110 @@ enum kl_default_kind {
     KL_DEFAULT_EXPR,
     KL_DEFAULT_SEQUENCE,
 };
-/* How a SERIAL or identity column counts. Each partition has a counter of its own: engine/shard/sequence.h. */
+/* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (engine/shard/sequence.h). */
 struct kl_sequence {
-    enum kl_sequence_kind { KL_SEQUENCE_SERIAL, KL_SEQUENCE_BY_DEFAULT, KL_SEQUENCE_ALWAYS } kind; /* on disk */
+    /* The numeric values are stored on disk. */
+    enum kl_sequence_kind { KL_SEQUENCE_SERIAL, KL_SEQUENCE_BY_DEFAULT, KL_SEQUENCE_ALWAYS } kind;
     int64_t start, step, min;
-    int64_t max;      /* INT64_MAX: as far as the column's type goes */
-    int64_t first;    /* of counters: start, or what RESTART WITH has said */
-    int64_t since_us; /* of its definition or last RESTART: a counter from another moment begins anew */
+    int64_t max;   /* upper bound; INT64_MAX means the maximum of the column's type */
+    int64_t first; /* initial value of each counter: `start`, or the value set by RESTART WITH */
+    /* Time of the definition or the last RESTART. A counter that has a different timestamp is reset. */
+    int64_t since_us;
 };
-int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t); /* its highest value in such a column */
-bool kl_default_fits(enum kl_default_kind kind, struct kl_type t); /* whether what it makes goes into such a column */
+/* Returns the highest value that the sequence can produce in a column of type `t`. */
+int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t);
+/* Returns true if a column of type `t` can store the values that this kind of default generates. */
+bool kl_default_fits(enum kl_default_kind kind, struct kl_type t);
 struct kl_default {
     enum kl_default_kind kind;
-    struct kl_val
-        value; /* LITERAL: of the column's type (may be NULL). EXPR: the expression as TEXT, evaluated for each row.
-                  SEQUENCE: its name as TEXT, "table_column_seq", which the catalog makes */
-    struct kl_sequence sequence; /* SEQUENCE */
+    /* LITERAL: a value of the column's type, possibly NULL. EXPR: the expression as TEXT, evaluated for each row.
+     * SEQUENCE: the generated sequence name as TEXT, such as "table_column_seq". */
+    struct kl_val value;
+    struct kl_sequence sequence; /* used only by KL_DEFAULT_SEQUENCE */
 };
 
-/* What the declaration of a column says beyond its type. All zero: nothing. */
+/* Details of a column declaration beyond the base type, such as a length limit. All fields are zero if there are
+ * none. */
 struct kl_declared {
-    enum kl_declared_name { /* on disk */
+    enum kl_declared_name { /* the numeric values are stored on disk */
         KL_DECLARED_PLAIN,
         KL_DECLARED_VARCHAR,
         KL_DECLARED_CHAR,
         KL_DECLARED_JSON,
         KL_DECLARED_JSONB
     } name;
-    const struct kl_enum *enum_type; /* of a TEXT, or NULL */
+    const struct kl_enum *enum_type; /* enum type that restricts a TEXT column, or NULL */
     bool has_modifier;
-    /* Of TEXT: the most characters. Of times: digits after the point. Of a DECIMAL that asks for more digits than it
-     * gets: precision << 16 | scale. */
+    /* For TEXT, the maximum number of characters. For time types, the number of fractional digits. For a DECIMAL that
+     * was declared with more digits than are stored, precision << 16 | scale. */
     uint32_t modifier;
 };
 #define KL_DECLARED_LENGTH_MAX 10485760
-/* Makes a value of the column's type what assignment stores: times are rounded, blanks past the length cut. KL_E_TYPE:
- * the text is too long. */
+/* Adjusts a value of the column's type for assignment: rounds times, and removes trailing spaces beyond the length
+ * limit. Returns KL_E_TYPE if a string is too long or is not a label of the column's enum. */
 enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct kl_err *err);
-void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out); /* "VARCHAR(30)" */
+/* Appends the declared type as SQL, such as "VARCHAR(30)". */
+void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out);
 
 struct kl_column {
-    uint32_t id;      /* never reused within the table */
-    uint16_t ordinal; /* 1-based position as declared; survivors of a DROP COLUMN keep theirs */
+    uint32_t id;      /* column ID, never reused within the table */
+    uint16_t ordinal; /* 1-based position in the declaration; DROP COLUMN does not renumber other columns */
     const char *name;
     struct kl_type type;
     struct kl_declared declared;
     bool nullable;
-    uint8_t pk_pos; /* 1-based place in the primary key, 0 when it is no part of it */
+    uint8_t pk_pos; /* 1-based position in the primary key, or 0 if the column is not part of it */
     struct kl_default def;
-    struct kl_val missing; /* what rows written before the column existed read */
-    const char *comment;   /* or NULL */
+    struct kl_val missing; /* value returned for rows that were written before the column was added */
+    const char *comment;   /* text set by COMMENT ON, or NULL */
 };
 
-/* Its type as PostgreSQL's clients see it: with `pg`, and the length of a text as `dim`, where that can hold it. */
+/* Returns the column's type as reported to PostgreSQL clients. Sets `pg`, and stores the length limit of a string in
+ * `dim` if it fits. */
 struct kl_type kl_column_pg_type(const struct kl_column *c);
 
-/* A secondary index. Its entries live in the index family under its own id; ids come from the counter of table ids. */
+/* A secondary index. Its entries are stored in the index column family under the index's ID, which comes from the same
+ * counter as table IDs. */
 enum kl_index_state {
     KL_INDEX_BUILDING = 1,
     KL_INDEX_READY = 2
-}; /* on disk; BUILDING: kept up by writers, not yet used by reads */
+}; /* The values are stored on disk. Writers maintain a BUILDING index, but reads do not use it yet. */
 #define KL_INDEX_COLS_MAX KL_PK_COLS_MAX
-#define KL_INDEXES_MAX 32 /* of one table */
-enum kl_index_method {    /* numbers are on disk */
-    KL_INDEX_BTREE = 0,   /* entries in the order of the columns, kept up by every write */
-    KL_INDEX_TEXT = 1,    /* which rows have which words: engine/index/text.c */
-    KL_INDEX_HNSW = 2,    /* which embeddings are near each other: engine/index/vector.h */
+#define KL_INDEXES_MAX 32 /* maximum number of indexes per table */
+enum kl_index_method {    /* the numeric values are stored on disk */
+    KL_INDEX_BTREE = 0,   /* entries sorted by the indexed columns, updated by every write */
+    KL_INDEX_TEXT = 1,    /* full-text index that maps words to rows (engine/index/text.c) */
+    KL_INDEX_HNSW = 2,    /* nearest-neighbor graph of embeddings (engine/index/vector.h) */
 };
-const char *kl_index_method_name(enum kl_index_method m); /* "btree" */
-/* What the options of a vector index say: "cosine m=16 ef=128". */
+const char *kl_index_method_name(enum kl_index_method m); /* Returns the name of an index method, such as "btree". */
+/* Parsed options of a vector index. Their text form is "cosine m=16 ef=128". */
 struct kl_hnsw {
     enum kl_metric metric;
-    unsigned m;  /* neighbours of a vector in the graph */
-    unsigned ef; /* candidates that an insertion considers (ef_construction) */
+    unsigned m;  /* number of neighbors per vector in the graph */
+    unsigned ef; /* number of candidates that an insertion considers (ef_construction) */
 };
 #define KL_HNSW_M_MAX 100
 #define KL_HNSW_EF_MAX 1000
 struct kl_index {
     uint32_t id;
-    const char *name; /* unique among the indexes of its namespace */
-    bool unique;      /* per partition; NULLs are distinct */
-    bool constraint;  /* made by a UNIQUE constraint: dropped with it, not by DROP INDEX */
+    const char *name; /* index name, unique among the indexes of its namespace */
+    bool unique;      /* uniqueness is enforced per partition, and NULLs are distinct */
+    /* The index implements a UNIQUE constraint, and is dropped with the constraint rather than by DROP INDEX. */
+    bool constraint;
     enum kl_index_state state;
     enum kl_index_method method;
-    const char *options; /* of the method; TEXT: the language. Empty: it has none */
+    const char *options; /* options of the index method, such as the language of a text index; may be empty */
     int64_t created_us;
     size_t n_cols;
     uint32_t column_ids[KL_INDEX_COLS_MAX];
-    uint16_t cols[KL_INDEX_COLS_MAX]; /* the same as indexes into the current version's cols */
+    uint16_t cols[KL_INDEX_COLS_MAX]; /* positions of the indexed columns in the current version's `cols` */
 };
 struct kl_check {
-    const char *name; /* unique in the table */
-    const char *expr; /* SQL of the condition, as written */
+    const char *name; /* constraint name, unique within the table */
+    const char *expr; /* SQL text of the condition, as the user wrote it */
 };
 
-/* Row-level security, as PostgreSQL has it. All numbers are on disk. */
+/* Row-level security, modeled on PostgreSQL. The values of the following enums are stored on disk. */
 enum kl_policy_command {
     KL_POLICY_SELECT = 1,
     KL_POLICY_INSERT = 2,
@@ -180,59 +192,65 @@ enum kl_policy_command {
     KL_POLICY_DELETE = 8,
     KL_POLICY_ALL = 15
 };
-const char *kl_policy_command_name(unsigned commands); /* "SELECT", "ALL"; NULL: it is none of the five */
+/* Returns the command's name, such as "SELECT" or "ALL", or NULL if `commands` is not an enum kl_policy_command
+ * value. */
+const char *kl_policy_command_name(unsigned commands);
 enum kl_policy_role {
     KL_POLICY_TO_ANONYMOUS = 1,
     KL_POLICY_TO_USER = 2,
-    KL_POLICY_TO_SERVICE = 4, /* matters only with FORCE ROW LEVEL SECURITY */
+    KL_POLICY_TO_SERVICE = 4, /* has an effect only with FORCE ROW LEVEL SECURITY */
     KL_POLICY_TO_PUBLIC = 7
 };
-#define KL_POLICIES_MAX 64 /* of one table */
+#define KL_POLICIES_MAX 64 /* maximum number of policies per table */
 struct kl_policy {
-    const char *name; /* unique in the table */
+    const char *name; /* policy name, unique within the table */
     uint8_t commands; /* enum kl_policy_command */
-    uint8_t roles;    /* bits of enum kl_policy_role */
+    uint8_t roles;    /* bit mask of enum kl_policy_role values */
     bool restrictive;
-    const char *using, *check; /* SQL of the conditions, as written; empty: it has none */
+    const char *using, *check; /* SQL text of the USING and WITH CHECK conditions; empty if absent */
 };
 enum kl_row_security {
-    KL_ROW_SECURITY_UNSAID,   /* policies count if there are any; a PUBLIC table is read by all */
-    KL_ROW_SECURITY_ENABLED,  /* policies alone open the table to users */
-    KL_ROW_SECURITY_DISABLED, /* it is closed to users */
+    KL_ROW_SECURITY_UNSAID,   /* not set: policies apply if any exist, and all users can read a PUBLIC table */
+    KL_ROW_SECURITY_ENABLED,  /* users have only the access that policies grant */
+    KL_ROW_SECURITY_DISABLED, /* users have no access to the table */
 };
 
-/* What becomes of the rows in a SHARED table whose owner is erased. On disk. */
+/* Action for the rows of a SHARED table when their owner is erased. The values are stored on disk. */
 enum kl_on_erase { KL_ON_ERASE_DELETE, KL_ON_ERASE_SET_NULL, KL_ON_ERASE_KEEP };
-const char *kl_on_erase_name(enum kl_on_erase e); /* "SET NULL" */
+const char *kl_on_erase_name(enum kl_on_erase e); /* Returns the SQL name of the action, such as "SET NULL". */
 
-void kl_history_text(uint32_t seconds, struct kl_buf *out); /* '7 days', 'off': with the quotes */
+/* Appends a history retention period as a quoted SQL literal, such as '7 days', or 'off' for 0. */
+void kl_history_text(uint32_t seconds, struct kl_buf *out);
 
 #define KL_RETENTION_HOURS_DEFAULT 168
 struct kl_table_options {
-    enum kl_access access;                 /* SHARED */
-    enum kl_row_security row_security;     /* SHARED, shared STREAM */
-    bool force_row_security;               /* row-level security also applies to service accounts */
-    uint32_t owner_column;                 /* SHARED: id of the column that says whose a row is; 0: none does */
-    enum kl_on_erase on_erase;             /* with an owner_column */
-    bool shared_scope;                     /* STREAM: one partition for everybody */
-    uint32_t ttl_seconds;                  /* STREAM */
-    uint32_t max_buffer;                   /* STREAM: rows of one user, 0: the server's default */
-    uint32_t flush_rows, flush_interval_s; /* 0: not given */
-    uint32_t deleted_retention_hours;      /* tombstones are kept this long; default 168 */
-    uint32_t history_seconds;              /* earlier versions of rows are kept this long; 0: only for agents */
-    const char *storage_id;                /* "local" */
+    enum kl_access access;             /* access level of a SHARED table */
+    enum kl_row_security row_security; /* applies to SHARED tables and shared STREAM tables */
+    bool force_row_security;           /* row-level security also applies to service accounts */
+    uint32_t owner_column;             /* SHARED: ID of the column that names each row's owner, or 0 if there is none */
+    enum kl_on_erase on_erase;         /* used only if owner_column is set */
+    bool shared_scope;                 /* STREAM: all users share one partition */
+    uint32_t ttl_seconds;              /* STREAM: lifetime of a row */
+    uint32_t max_buffer;               /* STREAM: maximum number of rows per user, or 0 for the server's default */
+    uint32_t flush_rows, flush_interval_s; /* flush policy; 0 means that the value was not specified */
+    uint32_t deleted_retention_hours;      /* retention period of tombstones; the default is 168 */
+    /* Retention period of earlier row versions. If it is 0, history is recorded only for agents. */
+    uint32_t history_seconds;
+    const char *storage_id; /* storage for the archived rows, such as "local" */
     bool use_user_storage;
 };
 
-/* One schema version: the columns as they were. */
+/* One schema version: the columns that a table had at that version. */
 struct kl_table_version {
     uint32_t version;
     int64_t created_us;
     struct kl_column *cols;
     size_t n_cols;
     struct kl_layout layout;
-    int16_t *from_current; /* per column of the current version: index in this layout, or -1 (then `missing` applies) */
-    bool recast;           /* one of those columns got another type since */
+    /* For each column of the current version, its index in this version's layout, or -1 if it did not exist yet. In
+     * that case, readers use the column's `missing` value. */
+    int16_t *from_current;
+    bool recast; /* a later version changed the type of a column, so reads may need a cast */
 };
 
 struct kl_table {
@@ -242,189 +260,236 @@ struct kl_table {
     const char *ns, *name;
     struct kl_slice qualified; /* "ns.name" */
     struct kl_table_options options;
-    struct kl_table_version *versions; /* ascending; the last is current */
+    struct kl_table_version *versions; /* all schema versions in ascending order; the last one is current */
     size_t n_versions;
-    /* shortcuts into the current version */
+    /* The following fields are shortcuts to the current version. */
     uint32_t version;
     struct kl_column *cols;
     size_t n_cols;
-    bool has_files; /* one of them is a FILE column */
-    uint16_t *pk;   /* indexes into cols, in key order */
+    bool has_files; /* the table has at least one FILE column */
+    uint16_t *pk;   /* positions of the primary key columns in `cols`, in key order */
     size_t n_pk;
-    const char *pk_name; /* of that constraint: "table_pkey", unless has_pk_name */
+    const char *pk_name; /* name of the primary key constraint; "<table>_pkey" unless has_pk_name is set */
     bool has_pk_name;
-    struct kl_index *indexes; /* of every state, oldest first */
+    struct kl_index *indexes; /* secondary indexes, oldest first, including those that are being built */
     size_t n_indexes;
     struct kl_check *checks;
     size_t n_checks;
-    const struct kl_policy *policies; /* in the order of their names */
+    const struct kl_policy *policies; /* row-level security policies, sorted by name */
     size_t n_policies;
-    struct kl_foreign_key *foreign_keys; /* oldest first */
+    struct kl_foreign_key *foreign_keys; /* foreign keys that this table declares, oldest first */
     size_t n_foreign_keys;
-    const struct kl_qualified *children; /* tables with a foreign key to it, itself too */
+    const struct kl_qualified *children; /* tables whose foreign keys reference this table; may include itself */
     size_t n_children;
-    /* VIEW: the SELECT as written, and the namespace in which its unqualified names are found. cols are its output
-     * columns. */
+    /* For a view: the text of its query, and the namespace in which its unqualified names are resolved. `cols` holds
+     * the output columns. */
     const char *view_sql, *view_ns;
     const struct kl_layout *layout;
     int64_t created_us, updated_us;
     const char *comment;
-    /* `_seq` has this ordinal and column id, `_deleted` the next; 0 for SYSTEM. Columns added later come after them. */
+    /* system_ordinal is the ordinal and column ID of `_seq`, and `_deleted` has the next one. Columns that are added
+     * later follow these two. It is 0 for SYSTEM tables. */
     uint16_t system_ordinal, next_ordinal;
     uint32_t next_column_id;
-    struct kl_arena arena; /* owns everything above */
+    struct kl_arena arena; /* owns all memory that the fields above point to */
 };
-/* Makes the type of a query's column, which may be that of an expression alone, one that a column can have; in a view,
- * whose rows are not stored, INTERVAL too. Fails when there is none. */
+/* Converts the type of a query's output column, which may be valid only for expressions, to a valid column type.
+ * INTERVAL is allowed only in views (`stored` is false). Returns KL_E_TYPE if there is no suitable type. */
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err);
-/* Rows that a statement has made, as a table for the rest of it: type SYSTEM, in no catalog, with one reference. */
+/* Creates a transient table definition for rows that a statement has produced and reads later. The table has type
+ * SYSTEM and belongs to no catalog. The caller owns its only reference. */
 enum kl_rc kl_table_of_rows(uint32_t id, struct kl_slice name, const struct kl_sink_col *cols, size_t n,
     struct kl_table **ret, struct kl_err *err);
-/* Its rows are in the store, and archived. */
+/* Returns true for USER and SHARED tables, whose rows are written to the store and later archived. */
 static inline bool kl_table_is_stored(const struct kl_table *t) {
     return t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED;
 }
-/* It has one partition for everybody. */
+/* Returns true if all users share a single partition of the table. */
 static inline bool kl_table_is_shared(const struct kl_table *t) {
     return t->type == KL_TABLE_SHARED || t->options.shared_scope;
 }
-/* Index into cols of the column that says whose a row is; -1: there is none. */
+/* Returns the index in `cols` of the column that names each row's owner, or -1 if there is none. */
 int kl_table_owner_col(const struct kl_table *t);
-/* Administrators keep it for themselves: a SHARED table of level DBA, and every table of the namespace `dba`. */
+/* Returns true if the table is reserved for administrators: it is a SHARED table with access level DBA, or it belongs
+ * to the namespace `dba`. */
 static inline bool kl_table_is_for_admins(const struct kl_table *t) {
     return (t->type == KL_TABLE_SHARED && t->options.access == KL_ACCESS_DBA) || strcmp(t->ns, "dba") == 0;
 }
-/* Its policies say what users may do with its rows. */
+/* Returns true if policies control which rows of the table users can access. */
 static inline bool kl_table_has_row_security(const struct kl_table *t) {
     enum kl_row_security said = t->options.row_security;
     return (said == KL_ROW_SECURITY_UNSAID ? t->n_policies > 0 : said == KL_ROW_SECURITY_ENABLED) &&
            !kl_table_is_for_admins(t);
 }
-/* "public", or names with the separator between them: "anon, authenticated". */
+/* Appends "public", or the role names joined by `separator`, such as "anon, authenticated". */
 void kl_policy_roles_text(unsigned roles, const char *separator, struct kl_buf *out);
-const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name); /* NULL */
-/* How long deleted rows are kept, and files that no row names any more. */
+/* Returns the table's policy with this name, or NULL. */
+const struct kl_policy *kl_table_policy(const struct kl_table *t, const char *name);
+/* Returns the retention period of deleted rows, and of files that no row references, in milliseconds. */
 static inline int64_t kl_table_retention_ms(const struct kl_table *t) {
     uint32_t hours = t->options.deleted_retention_hours;
     return (int64_t)(hours > 0 ? hours : KL_RETENTION_HOURS_DEFAULT) * 3600 * 1000;
 }
+
+/* Adds a reference to the table. The caller must already hold one, directly or through a snapshot. */
 void kl_table_ref(struct kl_table *t);
-void kl_table_unref(struct kl_table *t);                                      /* accepts NULL */
-const struct kl_index *kl_table_index(const struct kl_table *t, uint32_t id); /* NULL */
-struct kl_hnsw kl_index_hnsw(const struct kl_index *x);                       /* of one with this method */
+/* Releases a reference, and frees the table if it was the last. Accepts NULL. */
+void kl_table_unref(struct kl_table *t);
+/* Returns the table's index with this ID, or NULL. */
+const struct kl_index *kl_table_index(const struct kl_table *t, uint32_t id);
+/* Parses the options of an index, whose method must be KL_INDEX_HNSW. */
+struct kl_hnsw kl_index_hnsw(const struct kl_index *x);
+/* Formats the options of a vector index as a string, such as "cosine m=16 ef=128". */
 void kl_hnsw_options(struct kl_hnsw h, char out[64]);
-/* Index of a column by folded name, -1 when there is none. */
+/* Returns the index in `cols` of the column with this name, ignoring case, or -1 if there is none. */
 int kl_table_col(const struct kl_table *t, struct kl_slice name);
-/* Opens row bytes with the layout of the version that wrote them. KL_E_CORRUPT for an unknown version. */
+/* Opens an encoded row with the layout of the schema version that wrote it. Returns KL_E_CORRUPT if that version is
+ * unknown. */
 enum kl_rc kl_table_open_row(const struct kl_table *t, struct kl_slice row, int64_t seq, struct kl_row_view *ret);
-/* Column of the *current* version out of such a view (cast when the type changed since, `missing` when it did not
- * exist; NULL when a deleted row's value does not fit the new type). */
+/* Reads column `col` of the *current* schema version from a row opened by kl_table_open_row. Casts the value if the
+ * column's type has changed since the row was written, and uses `missing` if the column did not exist. The result is
+ * NULL if the value of a deleted row cannot be cast to the new type. */
 enum kl_rc kl_table_get(
     const struct kl_table *t, const struct kl_row_view *v, unsigned col, struct kl_arena *arena, struct kl_val *ret);
-/* Whether a column of the current version, which `v` has too, got another type since. */
+/* Returns true if the type of the current column `col` has changed since version `v`. The column must exist in `v`. */
 bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v, unsigned col);
-/* Scope of a caller's rows. `shards`: number of user shards. Shards: 0 metadata, 1 shared, 2.. users by XXH3(user
- * id). */
+/* Shard numbers: 0 holds metadata, 1 holds shared tables, and users are distributed over the rest. */
 #define KL_SHARD_META 0
 #define KL_SHARD_SHARED 1
 #define KL_SHARD_USER0 2
+/* Returns the shard of a user, chosen by the XXH3 hash of the user ID. `user_shards` is the number of user shards. */
 uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards);
+/* Returns the scope that holds the user's rows of the table, which is the shared scope for a shared table. The result
+ * borrows `user`. The table must not be a view or a SYSTEM table. */
 struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, unsigned user_shards);
 
-/* Pseudo columns in lists of column indexes. */
+/* Values that stand for `_seq` and `_deleted` in lists of column indexes. */
 #define KL_COL_SEQ (-1)
 #define KL_COL_DELETED (-2)
 
 struct kl_namespace {
     const char *name;
-    const char *options_json; /* or NULL */
+    const char *options_json; /* namespace options as a JSON object, or NULL */
     int64_t created_us;
     uint32_t n_tables;
-    struct kl_enums *enums; /* NULL: it has none */
+    struct kl_enums *enums; /* enum types of the namespace, or NULL if it has none */
 };
 
-/* ---- what happened to a row, for live queries and topics ---- */
-enum kl_change_op { /* on disk, but for the last one */
+/* ---- row change events, for live queries and topics ---- */
+enum kl_change_op { /* all values except the last are stored on disk */
     KL_CHANGE_INSERT,
     KL_CHANGE_UPDATE,
     KL_CHANGE_DELETE,
-    KL_CHANGE_MANY, /* rows of a partition from prev_seq to seq that nobody has to hear of one by one */
+    /* Summarizes the changes to a partition from prev_seq to seq, whose rows are not reported individually. */
+    KL_CHANGE_MANY,
 };
-const char *kl_change_op_name(enum kl_change_op op); /* "insert" */
+/* Returns the operation's name, such as "insert". `op` must not be KL_CHANGE_MANY. */
+const char *kl_change_op_name(enum kl_change_op op);
 struct kl_change {
     enum kl_change_op op;
-    struct kl_table *table; /* version that wrote it; borrowed for the call */
+    struct kl_table *table; /* table definition that the row was written with; borrowed during the call */
     uint16_t shard;
-    struct kl_slice user;               /* partition owner; empty for a shared table */
-    int64_t seq;                        /* of the new version or tombstone; of an expired STREAM row: a fresh one */
-    int64_t prev_seq;                   /* version replaced or removed, 0 for an insert */
-    struct kl_slice new_row;            /* row bytes; a tombstone for DELETE; borrowed for the call */
-    struct kl_slice old_row;            /* row bytes of prev_seq; empty for an insert */
-    const struct kl_verdicts *verdicts; /* of the conditions of topic sources (kl_publisher_test), or NULL; borrowed */
+    struct kl_slice user;    /* owner of the partition; empty for a shared table */
+    int64_t seq;             /* _seq of the new version or tombstone; newly assigned for an expired STREAM row */
+    int64_t prev_seq;        /* _seq of the replaced or deleted version; 0 for an insert */
+    struct kl_slice new_row; /* encoded new row, or the tombstone for a DELETE; borrowed during the call */
+    struct kl_slice old_row; /* encoded row at prev_seq; empty for an insert */
+    /* Results of the topic source filters (see kl_publisher_test), or NULL. Borrowed. */
+    const struct kl_verdicts *verdicts;
 };
 
 /* ---- snapshots ---- */
 struct kl_catalog;
-struct kl_cat; /* one snapshot */
-/* Puts the records that a data directory begins with into the batch, unless it has them. user_shards 0: the default. */
+struct kl_cat; /* an immutable snapshot of the catalog */
+/* Adds the initial records of a new data directory to the batch, unless they already exist. If `user_shards` is 0, the
+ * default is used. */
 enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struct kl_err *err);
+/* Loads the catalog from the store, which must outlive it. Returns KL_E_CORRUPT for an invalid record, and
+ * KL_E_UNSUPPORTED if the data directory has a newer format. */
 enum kl_rc kl_catalog_open(struct kl_store *s, struct kl_catalog **ret, struct kl_err *err);
+/* Frees a catalog or a fork. No other thread may be using it. Accepts NULL. */
 void kl_catalog_close(struct kl_catalog *c);
-unsigned kl_catalog_user_shards(struct kl_catalog *c); /* fixed when the data directory was made */
+/* Returns the number of user shards, which is fixed when the data directory is created. */
+unsigned kl_catalog_user_shards(struct kl_catalog *c);
+/* Returns a reference to the current snapshot, which the caller releases with kl_cat_release. Blocks while a change is
+ * announced (see kl_catalog_announce). */
 struct kl_cat *kl_catalog_acquire(struct kl_catalog *c);
-struct kl_cat *kl_catalog_try(struct kl_catalog *c); /* the same where nothing may wait: NULL, one is being published */
-struct kl_table *kl_catalog_table(
-    struct kl_catalog *c, uint32_t id);  /* its newest version, counted; NULL: it is gone */
-void kl_cat_release(struct kl_cat *cat); /* accepts NULL */
+/* Acquires the current snapshot like kl_catalog_acquire, but returns NULL instead of waiting for an announced
+ * change. */
+struct kl_cat *kl_catalog_try(struct kl_catalog *c);
+/* Returns a new reference to the latest definition of the table, or NULL if the table has been dropped. */
+struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id);
+void kl_cat_release(struct kl_cat *cat); /* Releases a reference to a snapshot. Accepts NULL. */
+/* Returns the snapshot's version number, which changes with every catalog change. */
 uint64_t kl_cat_version(const struct kl_cat *cat);
-uint64_t kl_catalog_version(struct kl_catalog *c); /* of the newest snapshot; one atomic read */
-struct kl_table *kl_cat_table(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name); /* borrowed; NULL */
+/* Returns the version of the latest snapshot, using a single atomic read. */
+uint64_t kl_catalog_version(struct kl_catalog *c);
+/* Returns the table or view with this name, borrowed from the snapshot, or NULL. */
+struct kl_table *kl_cat_table(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
+/* Returns the table or view with this ID, borrowed from the snapshot, or NULL. */
 struct kl_table *kl_cat_table_by_id(const struct kl_cat *cat, uint32_t id);
+/* Returns the namespace with this name, borrowed from the snapshot, or NULL. */
 const struct kl_namespace *kl_cat_namespace(const struct kl_cat *cat, struct kl_slice name);
-/* The stored name of the namespace that a statement means by `written`, or `written` if there is none. "public" means
- * "default", unless an older version has made a namespace of that name. Borrowed from either. */
+/* Returns the stored name of the namespace that a statement calls `written`, or `written` itself if there is no such
+ * namespace. "public" is an alias of "default", unless an older server version created a namespace named "public". The
+ * result is borrowed from the snapshot or from `written`. */
 struct kl_slice kl_cat_resolve_namespace(const struct kl_cat *cat, struct kl_slice written);
-/* A stored name as PostgreSQL's clients see it: "public" for the namespace that this word means. */
+/* Returns the schema name that PostgreSQL clients see for a namespace: "public" for the namespace that this alias
+ * resolves to, and `ns` otherwise. */
 const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns);
-/* Temporary tables are USER tables in a namespace of their connection, which has a number in its name. */
+/* Temporary tables are USER tables in a per-connection namespace, whose name contains a number. */
 #define KL_TEMPORARY_NAME_BYTES sizeof("pg_temp_18446744073709551615")
+/* Writes the name of the temporary namespace with this number to `out`. */
 void kl_temporary_name(uint64_t number, char out[KL_TEMPORARY_NAME_BYTES]);
-uint64_t kl_temporary_number(struct kl_slice ns); /* 0: it is another namespace */
-/* The snapshot without temporary namespaces other than `own`, which may be 0. Takes the reference, and gives one. */
+/* Returns the number in the name of a temporary namespace, or 0 if `ns` is not temporary. */
+uint64_t kl_temporary_number(struct kl_slice ns);
+/* Returns a snapshot that hides all temporary namespaces except number `own`, which may be 0. Consumes the caller's
+ * reference to `cat`, and returns a reference to the result. */
 struct kl_cat *kl_cat_without_temporary(struct kl_cat *cat, uint64_t own);
-/* The index of that name in the namespace; *ret_table is its table (borrowed). NULL. */
+/* Returns the index with this name in the namespace, or NULL. On success, sets *ret_table to the index's table. Both
+ * are borrowed from the snapshot. */
 const struct kl_index *kl_cat_index(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table);
-/* The column that the sequence of this name fills; the same. */
+/* Returns the column that the named sequence belongs to, or NULL. On success, sets *ret_table to the column's table.
+ * Both are borrowed from the snapshot. */
 const struct kl_column *kl_cat_sequence(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table);
-/* In name order; system relations included. */
+/* Returns the number of namespaces, including the system namespaces. */
 size_t kl_cat_n_namespaces(const struct kl_cat *cat);
+/* Returns the i-th namespace in name order, borrowed from the snapshot. */
 const struct kl_namespace *kl_cat_namespace_at(const struct kl_cat *cat, size_t i);
+/* Returns the number of tables, including views and system relations. */
 size_t kl_cat_n_tables(const struct kl_cat *cat);
+/* Returns the i-th table in order of namespace and name, borrowed from the snapshot. */
 struct kl_table *kl_cat_table_at(const struct kl_cat *cat, size_t i);
 
-/* The next table that is not the same in both: `was` NULL, it is new; `is` NULL, it is gone. Borrowed. */
+/* Iterator over the tables that differ between two snapshots. `old_table` is NULL for a created table, and `new_table`
+ * is NULL for a dropped one. Both are borrowed. */
 struct kl_cat_diff {
     struct kl_table *was, *is;
-    size_t i, j; /* its own */
+    size_t i, j; /* private iteration state */
 };
+/* Advances `d`, which must start zeroed, to the next table that differs between `from` and `to`. Returns false if there
+ * are no more. */
 bool kl_cat_diff(const struct kl_cat *from, const struct kl_cat *to, struct kl_cat_diff *d);
 
-/* KL_E_INVALID_SQL with the contract's text. what: "namespace", "table", "column". */
+/* Validates the name of an object. `what` is the kind of object, such as "namespace", "table" or "column". Returns
+ * KL_E_INVALID_SQL with the message that the client contract specifies. */
 enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *err);
-/* Whether they are one name to PostgreSQL's parser, which folds case and cuts after 63 bytes; a name here has up to
- * 64. */
+/* Returns true if PostgreSQL's parser treats the two names as equal. The parser folds case and truncates names to 63
+ * bytes, whereas catalog names can have 64. */
 bool kl_name_same(struct kl_slice a, struct kl_slice b);
-/* Makes a name of an index or constraint of what holds the name of a column: with _ for what cannot stand in it. */
+/* Replaces each byte that is not allowed in an index or constraint name with an underscore. This is needed for names
+ * that are derived from column names. */
 void kl_name_make_plain(char *text);
-/* Whether the word is a name only in quotes: "order". */
+/* Returns true if the word is a reserved keyword, such as "order", and must be quoted to be used as a name. */
 bool kl_name_is_keyword(struct kl_slice word);
-bool kl_namespace_is_system(struct kl_slice ns); /* closed to user DDL */
+/* Returns true for system namespaces, which DDL statements cannot modify. */
+bool kl_namespace_is_system(struct kl_slice ns);
 
-/* ---- changes (metadata writer only) ---- */
+/* ---- changes (only on the metadata shard's writer thread) ---- */
 struct kl_column_def {
-    struct kl_slice name; /* folded */
+    struct kl_slice name; /* column name, already case-folded */
     struct kl_type type;
     bool nullable;
     uint8_t pk_pos;
@@ -444,56 +509,64 @@ struct kl_table_def {
     const struct kl_foreign_key_def *foreign_keys;
     size_t n_foreign_keys;
     struct kl_slice comment;
-    struct kl_slice pk_name;           /* may be empty */
-    struct kl_slice owner_column;      /* its name, for options.owner_column; empty: none */
-    struct kl_slice view_sql, view_ns; /* VIEW */
+    struct kl_slice pk_name;           /* name of the primary key constraint; empty for the default name */
+    struct kl_slice owner_column;      /* name of the column to store in options.owner_column, or empty */
+    struct kl_slice view_sql, view_ns; /* for a view: its query, and the namespace of its unqualified names */
 };
 enum kl_alter_op {
     KL_ALTER_ADD,
     KL_ALTER_DROP,
     KL_ALTER_RENAME,
     KL_ALTER_ACCESS,
-    /* column, type: the caller has checked that every value casts. Of key and index columns only `declared` changes. */
+    /* Uses `column` and `type`. The caller has verified that every value can be cast. For key and index columns, only
+     * `declared` can change. */
     KL_ALTER_TYPE,
-    KL_ALTER_SET_NOT_NULL,  /* column: the caller has checked that no row has NULL */
-    KL_ALTER_DROP_NOT_NULL, /* column */
-    KL_ALTER_SET_DEFAULT,   /* column, def */
-    KL_ALTER_DROP_DEFAULT,  /* column */
-    KL_ALTER_RENAME_TABLE,  /* new_name */
-    KL_ALTER_ADD_CHECK,  /* new_name (empty: one is made up), check: the caller has checked that no row violates it */
-    KL_ALTER_DROP_CHECK, /* column: the name of a CHECK or a foreign key */
-    KL_ALTER_ADD_FOREIGN_KEY, /* foreign_key: the caller has checked the rows, unless it is NOT VALID */
-    KL_ALTER_VALIDATE,        /* column: the name of a foreign key, whose rows the caller has checked */
-    KL_ALTER_COMMENT, /* comment (empty: none) on the table or view, or on `column`; makes no new schema version */
-    KL_ALTER_POLICY,  /* old_policy goes, policy comes; either may be NULL. The caller has checked its conditions */
-    KL_ALTER_ROW_SECURITY,       /* row_security */
-    KL_ALTER_FORCE_ROW_SECURITY, /* force */
-    KL_ALTER_ENUM,               /* columns of old_enum get declared.enum_type; for enum.c alone */
-    KL_ALTER_OWNER,              /* column (empty: none), on_erase */
-    KL_ALTER_ADD_KEY,  /* new_name (may be empty), key: the caller makes the entries of the rows in the same commit */
-    KL_ALTER_DROP_KEY, /* column: the constraint's name. The caller removes them */
-    KL_ALTER_RENAME_CONSTRAINT, /* column: the name of a constraint or an index; new_name */
-    KL_ALTER_HISTORY,           /* history_seconds */
+    KL_ALTER_SET_NOT_NULL,  /* uses `column`; the caller has verified that it contains no NULLs */
+    KL_ALTER_DROP_NOT_NULL, /* uses `column` */
+    KL_ALTER_SET_DEFAULT,   /* uses `column` and `def` */
+    KL_ALTER_DROP_DEFAULT,  /* uses `column` */
+    KL_ALTER_RENAME_TABLE,  /* uses `new_name` */
+    /* Uses `check` and `new_name`, which is generated if empty. The caller has verified that no row violates the
+     * check. */
+    KL_ALTER_ADD_CHECK,
+    KL_ALTER_DROP_CHECK,      /* `column` is the name of a CHECK constraint or a foreign key */
+    KL_ALTER_ADD_FOREIGN_KEY, /* uses `foreign_key`; the caller has verified the rows, unless it is NOT VALID */
+    KL_ALTER_VALIDATE,        /* `column` is the name of a foreign key; the caller has verified the rows */
+    /* Sets `comment` on the table or view, or on `column`. An empty comment removes it. Creates no schema version. */
+    KL_ALTER_COMMENT,
+    /* Removes `old_policy` and adds `policy`; either may be NULL. The caller has validated the policy's conditions. */
+    KL_ALTER_POLICY,
+    KL_ALTER_ROW_SECURITY,       /* uses `row_security` */
+    KL_ALTER_FORCE_ROW_SECURITY, /* uses `force` */
+    KL_ALTER_ENUM,               /* changes columns of type `old_enum` to `declared.enum_type`; used only by enum.c */
+    KL_ALTER_OWNER,              /* uses `column` (empty to remove the owner column) and `on_erase` */
+    /* Adds a primary key from `key` and the optional `new_name`. The caller writes the key entries in the same
+     * commit. */
+    KL_ALTER_ADD_KEY,
+    KL_ALTER_DROP_KEY,          /* drops the primary key whose name is `column`; the caller deletes the key entries */
+    KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
+    KL_ALTER_HISTORY,           /* uses `history_seconds` */
 };
 struct kl_alter {
     enum kl_alter_op op;
-    struct kl_column_def add;    /* ADD. NOT NULL without a default: the caller has checked that the table is empty */
-    struct kl_val missing;       /* ADD: the default evaluated once */
-    struct kl_slice column;      /* DROP, RENAME */
-    struct kl_slice new_name;    /* RENAME */
-    enum kl_access access;       /* ACCESS */
-    struct kl_type type;         /* TYPE */
-    struct kl_declared declared; /* TYPE */
-    const struct kl_slice *key;  /* ADD_KEY: its columns */
+    /* ADD: the new column. If it is NOT NULL without a default, the caller has verified that the table is empty. */
+    struct kl_column_def add;
+    struct kl_val missing;       /* ADD: value for existing rows, which is the default evaluated once */
+    struct kl_slice column;      /* name of the column or constraint that the operation applies to */
+    struct kl_slice new_name;    /* new name of the renamed or added object */
+    enum kl_access access;       /* ACCESS: the new access level */
+    struct kl_type type;         /* TYPE: the new base type */
+    struct kl_declared declared; /* TYPE: the new length, precision or enum type */
+    const struct kl_slice *key;  /* ADD_KEY: names of the key columns */
     size_t n_key;
     enum kl_alter_null {
         KL_ALTER_NULL_KEEP,
         KL_ALTER_NULL_YES,
         KL_ALTER_NULL_NO
-    } null;                  /* TYPE: MODIFY .. NULL, MODIFY .. NOT NULL */
-    struct kl_default def;   /* SET_DEFAULT */
-    struct kl_slice check;   /* ADD_CHECK: SQL text */
-    struct kl_slice comment; /* COMMENT */
+    } null;                  /* TYPE: change of nullability by MODIFY ... NULL or MODIFY ... NOT NULL */
+    struct kl_default def;   /* SET_DEFAULT: the new default */
+    struct kl_slice check;   /* ADD_CHECK: SQL text of the condition */
+    struct kl_slice comment; /* COMMENT: the new comment */
     const struct kl_foreign_key_def *foreign_key;
     const struct kl_enum *old_enum;
     const char *old_policy;
@@ -504,7 +577,7 @@ struct kl_alter {
     enum kl_on_erase on_erase;
 };
 struct kl_index_def {
-    struct kl_slice name; /* empty: one is made up as PostgreSQL does: table_col_idx, table_col_key */
+    struct kl_slice name; /* If empty, a name is generated as in PostgreSQL: table_col_idx or table_col_key. */
     const struct kl_slice *cols;
     size_t n_cols;
     bool unique, constraint;
@@ -512,81 +585,102 @@ struct kl_index_def {
     struct kl_slice options;
 };
 struct kl_check_def {
-    struct kl_slice name, expr; /* name may be empty */
+    struct kl_slice name, expr; /* constraint name (generated if empty) and SQL text of the condition */
 };
 
-/* Between begin and publish: the catalog as the change so far has left it, for whoever checks what it has done.
- * Borrowed until the next operation. */
+/* Returns a snapshot that includes the operations of the change in progress, so that the caller can validate their
+ * result. Call it between begin and publish. The snapshot is borrowed until the next operation. */
 struct kl_cat *kl_catalog_draft(struct kl_catalog *c);
+/* Starts a change, whose operations add their records to `batch`. The batch is borrowed until publish or abort. Returns
+ * KL_E_IO if the store has failed. */
 enum kl_rc kl_catalog_begin(struct kl_catalog *c, struct kl_batch *batch, struct kl_err *err);
+/* Ends the change and makes its draft the current snapshot. Call it after the batch has been committed. */
 void kl_catalog_publish(struct kl_catalog *c);
+/* Ends the change and discards its draft. Does not roll back the batch. */
 void kl_catalog_abort(struct kl_catalog *c);
-/* Before a commit that has rows of the new definitions, too: until publish or abort kl_catalog_acquire waits. So a
- * snapshot of the catalog that is acquired after one of the store knows all its rows. */
+/* Makes kl_catalog_acquire block until the change is published or aborted. Call it before a commit that also contains
+ * rows of the new definitions. A catalog snapshot that is acquired after a store snapshot can then decode all rows of
+ * that store snapshot. */
 void kl_catalog_announce(struct kl_catalog *c);
-/* What another server has committed is in the batch already: takes over its records of namespaces, storages, tables and
- * topics with these keys of the meta family. KL_E_CORRUPT. */
+/* Applies a catalog change that another node has committed and that is already in the batch. Reloads the namespace,
+ * storage, table and topic records whose meta keys are in `keys`. Returns KL_E_CORRUPT for an invalid record. */
 enum kl_rc kl_cat_reload(struct kl_catalog *c, const struct kl_map *keys, struct kl_err *err);
-/* Existing: KL_E_EXISTS; missing: KL_E_NOT_FOUND; texts as in docs/sql.md. System namespaces are refused. */
+/* Creates a namespace. This and the following operations return KL_E_EXISTS for a duplicate name and KL_E_NOT_FOUND for
+ * a missing object, with the messages in docs/sql.md. They reject changes to system namespaces. */
 enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, int64_t now_us, struct kl_err *err);
+/* Merges the members of the JSON object `json` into the namespace's options. */
 enum kl_rc kl_cat_set_namespace_options(
     struct kl_catalog *c, struct kl_slice name, struct kl_slice json, struct kl_err *err);
-enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err);  /* with its tables */
-enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err); /* them alone */
+/* Drops a namespace with all its tables, topics and enum types. */
+enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err);
+/* Drops all tables, topics and enum types of a namespace, but not the namespace itself. */
+enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err);
+/* Creates a table with its constraints, and sets *ret_id to its ID. */
 enum kl_rc kl_cat_create_table(
     struct kl_catalog *c, const struct kl_table_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
-/* ret_version: the table's version afterwards; unchanged when nothing had to change. */
+/* Applies one ALTER TABLE operation. Sets *ret_version to the resulting schema version, which stays the same if the
+ * operation had no effect. */
 enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_alter *alter, int64_t now_us, uint32_t *ret_version, struct kl_err *err);
+/* Drops a table or view, and the foreign keys that reference it. Does not delete the rows. */
 enum kl_rc kl_cat_drop_table(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
-/* CREATE [OR REPLACE] VIEW: def->type is VIEW. replace: an existing view of that name keeps its id; a table of that
- * name is KL_E_EXISTS either way. */
+/* Implements CREATE [OR REPLACE] VIEW; def->type must be KL_TABLE_VIEW. With `replace`, an existing view of that name
+ * is replaced and keeps its ID. Returns KL_E_EXISTS if a table has that name, even with `replace`. */
 enum kl_rc kl_cat_create_view(struct kl_catalog *c, const struct kl_table_def *def, bool replace, int64_t now_us,
     uint32_t *ret_id, struct kl_err *err);
-/* Indexes are no part of a schema version: making or dropping one leaves the table's version as it is, its struct
- * kl_table is another one. Name taken by a table, view or index of the namespace: KL_E_EXISTS. Table types USER and
- * SHARED only. A new index in state BUILDING (of an empty table: the caller may mark it ready in the same change). Name
- * taken: KL_E_EXISTS "relation already exists". */
+/* Creates an index in state BUILDING on a USER or SHARED table. If the table is empty, the caller may mark the index
+ * ready in the same change. Returns KL_E_EXISTS if a table, view or index of the namespace has that name.
+ *
+ * Indexes are not part of a schema version. Creating or dropping one replaces the struct kl_table, but does not change
+ * its version number. */
 enum kl_rc kl_cat_create_index(struct kl_catalog *c, struct kl_slice ns, struct kl_slice table,
     const struct kl_index_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
+/* Marks an index as ready, so that reads can use it. Returns KL_E_NOT_FOUND if it has been dropped. */
 enum kl_rc kl_cat_index_ready(struct kl_catalog *c, uint32_t table_id, uint32_t index_id, struct kl_err *err);
-/* By id, so that a failed build removes its own. KL_E_NOT_FOUND. */
+/* Drops an index, or returns KL_E_NOT_FOUND. Takes an ID rather than a name, so that a failed build cannot drop another
+ * index of the same name. */
 enum kl_rc kl_cat_drop_index(struct kl_catalog *c, uint32_t table_id, uint32_t index_id, struct kl_err *err);
-/* Storages: where cold data will live. "local" always exists and cannot be dropped. */
+/* A storage: a location for archived data. The storage "local" always exists and cannot be dropped. */
 struct kl_storage {
-    const char *id, *name, *description, *type;        /* type: filesystem, s3, gcs, azure; description may be NULL */
-    const char *base_directory, *credentials, *config; /* JSON or NULL; credentials never leave the server in clear */
+    const char *id, *name, *description, *type; /* `type` is filesystem, s3, gcs or azure. `description` may be NULL. */
+    /* `credentials` and `config` are JSON or NULL. Credentials never leave the server in plain text. */
+    const char *base_directory, *credentials, *config;
     const char *shared_template, *user_template;
     int64_t created_us, updated_us;
 };
-const struct kl_storage *kl_cat_storage(const struct kl_cat *cat, struct kl_slice id); /* borrowed; NULL */
+/* Returns the storage with this ID, borrowed from the snapshot, or NULL. */
+const struct kl_storage *kl_cat_storage(const struct kl_cat *cat, struct kl_slice id);
+/* Returns the number of storages, including "local". */
 size_t kl_cat_n_storages(const struct kl_cat *cat);
-const struct kl_storage *kl_cat_storage_at(const struct kl_cat *cat, size_t i); /* in id order */
-/* KL_E_EXISTS, KL_E_NOT_FOUND; templates are checked here (docs/sql.md). put: creates, or replaces one that exists
- * (ALTER STORAGE). */
+/* Returns the i-th storage in ID order, borrowed from the snapshot. */
+const struct kl_storage *kl_cat_storage_at(const struct kl_cat *cat, size_t i);
+/* Creates a storage or, with `replace`, alters an existing one (ALTER STORAGE). Validates the path templates
+ * (docs/sql.md). Returns KL_E_EXISTS for a duplicate ID, and KL_E_NOT_FOUND if the storage to alter does not exist. */
 enum kl_rc kl_cat_put_storage(
     struct kl_catalog *c, const struct kl_storage *s, bool replace, int64_t now_us, struct kl_err *err);
-size_t kl_cat_storage_tables(const struct kl_cat *cat, struct kl_slice id); /* that name it */
-/* Refused while a table uses it: "Cannot drop storage 'x': n table(s) still using it". */
+/* Returns the number of tables that use the storage. */
+size_t kl_cat_storage_tables(const struct kl_cat *cat, struct kl_slice id);
+/* Drops a storage. If it is in use, fails with "Cannot drop storage 'x': n table(s) still using it". */
 enum kl_rc kl_cat_drop_storage(struct kl_catalog *c, struct kl_slice id, struct kl_err *err);
 
 /* ---- topics (topic.c) ---- */
-enum kl_payload { KL_PAYLOAD_FULL, KL_PAYLOAD_KEY, KL_PAYLOAD_DIFF }; /* on disk */
-const char *kl_payload_name(enum kl_payload p);                       /* "full" */
-/* Changes of a table that become messages. */
+enum kl_payload { KL_PAYLOAD_FULL, KL_PAYLOAD_KEY, KL_PAYLOAD_DIFF }; /* the values are stored on disk */
+const char *kl_payload_name(enum kl_payload p); /* Returns the name of a payload mode, such as "full". */
+/* A topic source: one kind of change to one table, which the topic publishes as messages. */
 struct kl_topic_source {
     uint32_t table_id;
     enum kl_change_op op;
     enum kl_payload payload;
-    const char *filter; /* SQL of a condition on the row; NULL: every row */
+    const char *filter; /* SQL condition that selects the rows to publish, or NULL for all rows */
 };
 struct kl_topic_options {
     uint32_t partitions;
-    uint64_t retention_seconds, retention_bytes; /* 0: for ever, without a limit */
-    uint32_t visibility_seconds;                 /* how long a consumer may hold a message before another one gets it */
-    uint32_t max_deliveries;                     /* 0: as often as it takes */
-    const char *dead_letter; /* "ns.topic" for messages that were delivered that often; NULL: they are dropped */
-    uint32_t user_queries;   /* standing queries that each user may add for themselves */
+    uint64_t retention_seconds, retention_bytes; /* retention limits; 0 means unlimited */
+    uint32_t visibility_seconds;                 /* time that a consumer may hold a message before it is redelivered */
+    uint32_t max_deliveries;                     /* maximum number of deliveries per message; 0 means unlimited */
+    /* Topic ("ns.topic") that receives the messages that reach max_deliveries. If NULL, they are discarded. */
+    const char *dead_letter;
+    uint32_t user_queries; /* number of standing queries that each user may add to the topic */
 };
 #define KL_TOPIC_USER_QUERIES_MAX 100
 #define KL_TOPIC_PARTITIONS_MAX 1024
@@ -594,145 +688,177 @@ struct kl_topic_options {
 #define KL_TOPIC_VISIBILITY_MAX 86400
 struct kl_topic {
     _Atomic uint32_t refs;
-    uint32_t id; /* of the same counter as tables */
+    uint32_t id; /* allocated from the same counter as table IDs */
     const char *ns, *name;
     struct kl_slice qualified; /* "ns.name" */
     struct kl_topic_options options;
     const struct kl_topic_source *sources;
     size_t n_sources;
     int64_t created_us, updated_us;
-    struct kl_arena arena; /* owns everything above */
+    struct kl_arena arena; /* owns all memory that the fields above point to */
 };
+/* Adds a reference to the topic. */
 void kl_topic_ref(struct kl_topic *t);
-void kl_topic_unref(struct kl_topic *t); /* accepts NULL */
-/* Borrowed; NULL. Topics and tables have names of their own: both may be called chat.messages. */
+/* Releases a reference, and frees the topic if it was the last. Accepts NULL. */
+void kl_topic_unref(struct kl_topic *t);
+/* Returns the topic with this name, borrowed from the snapshot, or NULL. A topic and a table can have the same name,
+ * such as chat.messages. */
 struct kl_topic *kl_cat_topic(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
+/* Returns the topic with this ID, borrowed from the snapshot, or NULL. */
 struct kl_topic *kl_cat_topic_by_id(const struct kl_cat *cat, uint32_t id);
+/* Returns the number of topics. */
 size_t kl_cat_n_topics(const struct kl_cat *cat);
-struct kl_topic *kl_cat_topic_at(const struct kl_cat *cat, size_t i); /* in name order */
-/* Changes, as above. KL_E_EXISTS, KL_E_NOT_FOUND, KL_E_INVALID_SQL. */
+/* Returns the i-th topic in name order, borrowed from the snapshot. */
+struct kl_topic *kl_cat_topic_at(const struct kl_cat *cat, size_t i);
+/* Creates a topic and sets *ret_id. Returns KL_E_EXISTS for a duplicate name, KL_E_NOT_FOUND for a missing namespace,
+ * and KL_E_INVALID_SQL for an invalid name or option. This and the following modifications must be part of a change. */
 enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *options, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
-/* One source a table and operation: KL_E_EXISTS. */
+/* Adds a source to the topic. Returns KL_E_EXISTS if the topic already has a source for that table and operation. */
 enum kl_rc kl_cat_add_source(
     struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_source *source, int64_t now_us, struct kl_err *err);
+/* Removes the topic's source for a table and operation. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t table_id, enum kl_change_op op,
     int64_t now_us, struct kl_err *err);
-/* Another table takes the place of one that is replaced. */
+/* Redirects all topic sources from table `from` to table `to`, which replaces it. */
 enum kl_rc kl_cat_move_sources(struct kl_catalog *c, uint32_t from, uint32_t to, int64_t now_us, struct kl_err *err);
+/* Validates `options` and replaces the topic's options with them. */
 enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_options *options,
     int64_t now_us, struct kl_err *err);
-/* Before a topic, or a namespace (name empty), is dropped. KL_E_EXEC: a topic that stays has its dead letters there. */
+/* Checks that a topic, or a whole namespace if `name` is empty, can be dropped. Returns KL_E_EXEC if a topic that would
+ * remain sends its dead letters there. */
 enum kl_rc kl_cat_check_dead_letters(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
+/* Drops a topic's definition. The caller is responsible for calling kl_cat_check_dead_letters first. */
 void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t);
 
-/* ---- schedules of backups (backup_schedule.c) ----
- * Records of the meta family, in no snapshot. */
+/* ---- backup schedules (backup_schedule.c) ----
+ * Schedules are records in the meta column family, and are not part of catalog snapshots. */
 struct kl_backup_made {
-    int64_t at_us;       /* its folder is named after the schedule and this moment */
-    struct kl_slice job; /* that made it: its list says so too */
+    int64_t at_us;       /* start time; the backup's directory is named after the schedule and this time */
+    struct kl_slice job; /* ID of the job that created the backup, which the backup's manifest also records */
 };
 struct kl_backup_schedule {
     struct kl_slice name;
-    struct kl_slice ns;       /* empty: the whole database */
-    struct kl_slice location; /* of the folders, as in BACKUP DATABASE TO: a path, or "storage://id/path" */
+    struct kl_slice ns; /* namespace to back up, or empty for the whole database */
+    /* Parent of the backup directories, as in BACKUP DATABASE TO: a path or "storage://id/path". */
+    struct kl_slice location;
     int64_t every_us;
-    int64_t at_us; /* after midnight, UTC; -1: at any time */
-    uint32_t keep; /* newest backups; 0: all */
-    bool with_log; /* and what is written after each of them, until the next one */
+    int64_t at_us; /* time of day since midnight UTC, or -1 for any time */
+    uint32_t keep; /* number of most recent backups to retain; 0 retains all */
+    bool with_log; /* also back up the writes between each backup and the next */
     bool paused;
-    int64_t created_us; /* tells it from an earlier one of the same name */
-    int64_t first_us;   /* it is due then, and every_us after it, and so on */
-    int64_t next_us;    /* when it runs next */
-    int64_t run_us;     /* moment of the run under way; 0: none */
-    int64_t success_us; /* the same of the newest backup */
-    uint32_t failures;  /* in a row */
+    int64_t created_us; /* distinguishes this schedule from an earlier one with the same name */
+    int64_t first_us;   /* time of the first run; later runs are due at multiples of every_us after it */
+    int64_t next_us;    /* time of the next run */
+    int64_t run_us;     /* start time of the run in progress, or 0 */
+    int64_t success_us; /* start time of the latest successful run, or 0 */
+    uint32_t failures;  /* number of consecutive failed runs */
     struct kl_slice error;
-    struct kl_backup_made *made; /* what it has, oldest first; none when all are kept without a log */
+    /* Retained backups, oldest first. The list is empty if the schedule retains all backups and with_log is not set. */
+    struct kl_backup_made *made;
     size_t n_made;
 };
 #define KL_BACKUP_EVERY_MIN_US KL_US_PER_SEC
 #define KL_BACKUP_EVERY_MAX_US (366 * KL_US_PER_DAY)
 #define KL_BACKUP_KEEP_MAX 1000
 #define KL_BACKUP_SCHEDULES_MAX 1000
+/* Appends the schedule's record to `out`. */
 void kl_backup_schedule_encode(const struct kl_backup_schedule *s, struct kl_buf *out);
-/* Texts are in the arena, as in the next ones. KL_E_CORRUPT. */
+/* Decodes a schedule's record. Here and in the following functions, strings are allocated from `arena`. Returns
+ * KL_E_CORRUPT for an invalid record. */
 enum kl_rc kl_backup_schedule_decode(struct kl_slice name, struct kl_slice record, struct kl_arena *arena,
     struct kl_backup_schedule *ret, struct kl_err *err);
-/* On the metadata writer. KL_E_NOT_FOUND. */
+/* Reads a schedule through the batch, or returns KL_E_NOT_FOUND. Call it on the metadata shard's writer thread. */
 enum kl_rc kl_backup_schedule_get(struct kl_batch *batch, struct kl_slice name, struct kl_arena *arena,
     struct kl_backup_schedule *ret, struct kl_err *err);
+/* Adds the schedule's record to the batch, replacing any schedule with the same name. */
 void kl_backup_schedule_put(struct kl_batch *batch, const struct kl_backup_schedule *s);
+/* Adds the deletion of the schedule's record to the batch. */
 void kl_backup_schedule_drop(struct kl_batch *batch, struct kl_slice name);
-/* Of the backup that was begun at that moment: "place/nightly-2026-01-31T03-00-00Z". */
+/* Appends the directory of the backup that started at `at_us`, such as "location/nightly-2026-01-31T03-00-00Z". */
 void kl_backup_schedule_folder(const struct kl_backup_schedule *s, int64_t at_us, struct kl_buf *out);
-/* In name order; snap NULL: the latest. Stops at the first code that is not KL_OK. One whose record is damaged comes
- * paused, with every_us 0 and an error that says so. Any thread. */
+/* Callback of kl_backup_schedules_each. A result other than KL_OK stops the iteration. */
 typedef enum kl_rc kl_visit_backup_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err);
+/* Calls `visit` for each schedule in name order, reading from `snap`, or from the latest state if `snap` is NULL.
+ * Returns the first error. A schedule with a corrupt record is reported as paused, with every_us 0 and an explanation
+ * in `error`. Any thread. */
 enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *snap, struct kl_arena *arena,
     kl_visit_backup_schedule *visit, void *ctx, struct kl_err *err);
 
-/* ---- a transaction's own catalog (fork.c) ----
- * It is changed like the real one, between its own kl_catalog_begin and publish, and nobody else sees it. Its ids are
- * nobody else's either. One thread at a time; kl_catalog_close ends it. */
+/* ---- private catalog of a transaction (fork.c) ----
+ * kl_catalog_fork creates a fork, which is modified like the main catalog, between kl_catalog_begin and
+ * kl_catalog_publish. Its changes are invisible to other transactions, and the IDs that it allocates are globally
+ * unique. Only one thread at a time may use a fork. Free it with kl_catalog_close. */
 struct kl_catalog *kl_catalog_fork(struct kl_catalog *of);
-const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork); /* the real one that it lies over; borrowed */
-/* Lays its changes over the newest real one. KL_E_CONFLICT: others have changed one of the same definitions, or taken a
- * name; then it stays where it was. */
+/* Returns the snapshot of the main catalog that the fork is based on. The result is borrowed. */
+const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork);
+/* Reapplies the fork's changes to the latest snapshot of the main catalog. Returns KL_E_CONFLICT and leaves the fork
+ * unchanged if another transaction has changed one of the same definitions or taken one of the names. */
 enum kl_rc kl_catalog_follow(struct kl_catalog *fork, struct kl_err *err);
-/* Its changes become those of the real one, as an operation of a change there. Their records, which the fork has put
- * into a batch, have to be part of the same commit. KL_E_CONFLICT: the change has to be aborted. */
+/* Applies the fork's changes to the main catalog `c`, as an operation of its current change. The records that the fork
+ * added to a batch must be part of the same commit. After KL_E_CONFLICT, the caller must abort the change. */
 enum kl_rc kl_catalog_merge(struct kl_catalog *c, const struct kl_catalog *fork, struct kl_err *err);
-/* For savepoints. Ends in one of the two below. */
+/* State of a fork at a savepoint. Pass it to kl_catalog_restore or kl_catalog_state_release when done. */
 struct kl_catalog_state {
     struct kl_cat *base, *own;
 };
+/* Returns the fork's current state, which holds a reference to each of its two snapshots. */
 struct kl_catalog_state kl_catalog_save(struct kl_catalog *fork);
+/* Rolls the fork back to a saved state. Consumes the state's references and zeroes *s. */
 void kl_catalog_restore(struct kl_catalog *fork, struct kl_catalog_state *s);
-void kl_catalog_forget(struct kl_catalog_state *s); /* accepts one that is zero */
+void kl_catalog_forget(struct kl_catalog_state *s); /* Releases a saved state and zeroes *s. Accepts a zeroed state. */
 
-/* ---- definitions on their way through a backup (copy.c) ---- */
-/* The catalog as a store's snapshot has it; not for queries. Any thread. */
+/* ---- backup and restore of definitions (copy.c) ---- */
+/* Loads the catalog as of a store snapshot. The caller releases the result, and must not use it for queries. Any
+ * thread. */
 enum kl_rc kl_catalog_at(struct kl_catalog *c, struct kl_snapshot *snap, struct kl_cat **ret, struct kl_err *err);
-/* Their records, as the meta family has them. A table without its indexes that are still being built. Any thread. */
+/* Appends the namespace's record, in the format of the meta column family. Any thread may call the encode functions. */
 void kl_namespace_encode(const struct kl_namespace *ns, struct kl_buf *out);
+/* Appends the storage's record, including its credentials. */
 void kl_storage_encode(const struct kl_storage *s, struct kl_buf *out);
+/* Appends the table's record, omitting indexes that are still being built. Returns KL_E_TOO_LARGE if `out`
+ * overflows. */
 enum kl_rc kl_table_encode(const struct kl_table *t, struct kl_buf *out, struct kl_err *err);
-/* Ends with the names of its sources' tables, since ids do not leave. */
+/* Appends the topic's record, followed by the names of its source tables, because IDs are not portable. */
 void kl_topic_encode(const struct kl_cat *cat, const struct kl_topic *t, struct kl_buf *out);
-/* With one reference. KL_E_CORRUPT, KL_E_TOO_LARGE. */
-/* The same of a record of the meta family. names: of tables by their ids, bytes of a uint32_t -> const char *. ret_ns:
- * its namespace, in the arena. */
+/* Converts a topic's record from the meta column family to the format of kl_topic_encode. `names` maps the bytes of a
+ * uint32_t table ID to the table's name (const char *). Sets *ret_ns to the topic's namespace, allocated from
+ * `arena`. */
 enum kl_rc kl_topic_export(struct kl_slice record, const struct kl_map *names, struct kl_arena *arena,
     struct kl_slice *ret_ns, struct kl_buf *out, struct kl_err *err);
+/* Decodes a table's record. The caller owns the only reference to *ret. Returns KL_E_CORRUPT for an invalid record, and
+ * KL_E_TOO_LARGE if the definition needs too much memory. */
 enum kl_rc kl_table_decode(uint32_t id, struct kl_slice record, struct kl_table **ret, struct kl_err *err);
-/* Changes, as above. Ids: the first of n that nothing else gets. */
+/* Allocates `n` consecutive unused IDs, and sets *ret_first to the first. This and the following functions must be part
+ * of a change. */
 enum kl_rc kl_cat_take_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err);
-/* The counter of ids, if that of the store is lower than those that were given out or are in use. */
+/* Adds the ID counter to the batch if its stored value lags behind the IDs that have been allocated or are in use. */
 enum kl_rc kl_cat_store_counter(struct kl_catalog *c, struct kl_err *err);
-/* Replaces the options of a namespace that exists, or makes it. */
+/* Restores a namespace from its record. If the namespace exists, replaces its options and enum types. */
 enum kl_rc kl_cat_copy_namespace(
     struct kl_catalog *c, struct kl_slice name, struct kl_slice record, struct kl_err *err);
-/* KL_E_EXISTS: there is one with this id, which stays as it is. */
+/* Restores a storage from its record. Returns KL_E_EXISTS and changes nothing if the ID is in use. */
 enum kl_rc kl_cat_copy_storage(struct kl_catalog *c, struct kl_slice id, struct kl_slice record, struct kl_err *err);
-/* KL_E_EXISTS: there is one of this name, which stays as it is. Sources whose table is missing are left out. */
+/* Restores a topic from the output of kl_topic_encode, omitting sources whose table is missing. Returns KL_E_EXISTS and
+ * changes nothing if the topic exists. */
 enum kl_rc kl_cat_copy_topic(struct kl_catalog *c, struct kl_slice record, struct kl_err *err);
 struct kl_table_as {
     const char *ns, *name;
 };
-/* first_id becomes the table's id, those after it its indexes'. as: its new name, or NULL. The name must be free:
- * KL_E_EXISTS. */
+/* Restores a table definition. The table gets the ID `first_id`, and its indexes get the following IDs. `as` is its new
+ * name, or NULL to keep the name. Returns KL_E_EXISTS if the name is taken. */
 enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, const struct kl_table_as *as,
     uint32_t first_id, struct kl_err *err);
 
-/* JSON texts of system.schemas: columns array and options object (docs/wire.md). */
+/* Appends the columns of version `v` as the JSON array that system.schemas shows (docs/wire.md). */
 void kl_table_columns_json(const struct kl_table *t, const struct kl_table_version *v, struct kl_buf *out);
-/* Prints `o`, which is t->options or a copy with the defaults of the configuration filled in. */
+/* Appends `o` as the JSON object that system.schemas shows. `o` is t->options, or a copy with the configured defaults
+ * filled in. */
 void kl_table_options_json(const struct kl_table *t, const struct kl_table_options *o, struct kl_buf *out);
-/* A name in quotes where it needs them. */
+/* Appends an identifier, in double quotes if necessary. */
 void kl_name_print(const char *name, struct kl_buf *out);
-/* The default as DESCRIBE shows it: NOW(), 'x', 42; nothing when there is none. */
+/* Appends a column default as DESCRIBE shows it, such as NOW(), 'x' or 42. Appends nothing if there is no default. */
 void kl_default_text(const struct kl_default *d, struct kl_buf *out);
 
 #endif

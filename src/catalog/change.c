@@ -1,8 +1,7 @@
-/* Changes: namespaces, and making and dropping tables. Each operation checks everything first,
- * then writes its records into the batch and its result into the draft; a refused operation
- * leaves both as they were.
+/* Catalog operations on namespaces, and creating and dropping tables. Each operation validates its input first, and
+ * then adds its records to the batch and its result to the draft. A rejected operation leaves both unchanged.
  *
- * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 #include "base/format.h"
 #include "base/json.h"
@@ -23,8 +22,8 @@ void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns
 }
 
 enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, int64_t now_us, struct kl_err *err) {
-    /* `default` is a reserved name that everyone may use: that it exists is the more helpful
-     * answer. */
+    /* `default` is a reserved name, but all users can use that namespace, so "already exists" is the more helpful
+     * error. */
     if (!kl_slice_eq(name, KL_S("default"))) {
         KL_TRY(kl_name_check("namespace", name, err));
     }
@@ -45,7 +44,8 @@ enum kl_rc kl_catalog__find_namespace(
     return *ret ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Not found: Namespace '%.*s' not found", KL_FMT(name));
 }
 
-/* By the name as it is written: the binder writes each name in one way. */
+/* Returns the value of a JSON member, or KL_SLICE_NONE. Names are compared in their quoted form, which is safe because
+ * the binder always encodes a name identically. */
 static struct kl_slice find_member(struct kl_slice json, struct kl_slice quoted_name) {
     struct kl_json_walk w;
     struct kl_slice name, value, found = KL_SLICE_NONE;
@@ -64,7 +64,8 @@ static void put_member(struct kl_buf *out, struct kl_slice quoted_name, struct k
     kl_buf_slice(out, value);
 }
 
-/* Members of `old` with their new values, then the new members. */
+/* Writes the union of two JSON objects: the members of `old`, with values from `json` taking precedence, followed by
+ * the members that only `json` has. */
 static void merge_options(struct kl_slice old, struct kl_slice json, struct kl_buf *out) {
     struct kl_json_walk w;
     struct kl_slice name, value;
@@ -141,7 +142,7 @@ enum kl_rc kl_catalog__find_table(struct kl_catalog *c, const char *verb, struct
 }
 
 struct kl_table kl_catalog__spec(const struct kl_table *t) {
-    /* Field by field: the counter beside them moves under other threads' hands. */
+    /* Copy field by field, because assigning the struct would race with other threads on `refs`. */
     return (struct kl_table){.id = t->id,
         .type = t->type,
         .ns = t->ns,
@@ -172,7 +173,7 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .next_column_id = t->next_column_id};
 }
 
-/* Refuses what a record of the first format cannot hold. */
+/* Rejects table features that a record in KL_FORMAT_FIRST cannot represent. */
 static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
     const char *what = t->n_foreign_keys > 0 || t->n_children > 0 ? "A foreign key"
                        : t->has_pk_name                           ? "A named primary key"
@@ -204,7 +205,7 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
         struct kl_catalog__key key;
         kl_catalog__key_table(&key, t->id);
         kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), kl_buf_view(&rec));
-        kl_catalog__cat_put_table(kl_catalog__draft(c), t); /* which takes the reference over */
+        kl_catalog__cat_put_table(kl_catalog__draft(c), t); /* the draft takes ownership of the reference */
     } else {
         kl_table_unref(t);
     }
@@ -230,6 +231,7 @@ enum kl_rc kl_catalog__default_fit(
     return rc;
 }
 
+/* Checks that the primary key does not have too many columns, and that their types can be used in keys. */
 static enum kl_rc check_primary_key(const struct kl_table_def *def, struct kl_err *err) {
     unsigned seen = 0, n = 0;
     for (size_t i = 0; i < def->n_cols; i++) {
@@ -251,10 +253,11 @@ static enum kl_rc check_primary_key(const struct kl_table_def *def, struct kl_er
         seen |= 1u << (c->pk_pos - 1);
         n++;
     }
-    KL_ASSERT(seen == (1u << n) - 1); /* the parser numbers them */
+    KL_ASSERT(seen == (1u << n) - 1); /* the parser numbers the key columns consecutively from 1 */
     return KL_OK;
 }
 
+/* Validates the number and names of a new table's columns, and its primary key. */
 static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *err) {
     if (def->n_cols == 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "Table must have at least one column");
@@ -274,6 +277,7 @@ static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *e
     return check_primary_key(def, err);
 }
 
+/* Checks that the options are valid for the table's type, and stores them in *ret with defaults filled in. */
 static enum kl_rc fit_options(
     struct kl_catalog *c, const struct kl_table_def *def, struct kl_table_options *ret, struct kl_err *err) {
     struct kl_table_options o = def->options;
@@ -313,6 +317,8 @@ enum kl_rc kl_catalog__check_namespace(
     return KL_OK;
 }
 
+/* Validates a new table's name, namespace and columns. Returns KL_E_STALE_PLAN if the enum type of a column has changed
+ * since the statement was planned. */
 static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *def, struct kl_err *err) {
     KL_ASSERT(def->type >= KL_TABLE_USER && def->type <= KL_TABLE_STREAM);
     KL_TRY(refuse_system("create", def->ns, def->name, err));
@@ -335,7 +341,8 @@ enum kl_rc kl_catalog__too_large(struct kl_err *err) {
 
 const char *kl_catalog__text(struct kl_arena *arena, struct kl_slice s) { return kl_arena_dup(arena, s).ptr; }
 
-/* The columns as declared get ids and ordinals from 1; `_seq` and `_deleted` take the next two. */
+/* Builds schema version 1. The declared columns get IDs and ordinals starting at 1, and `_seq` and `_deleted` get the
+ * next two. */
 static enum kl_rc first_version(
     const struct kl_table_def *def, struct kl_arena *arena, struct kl_table *spec, struct kl_err *err) {
     struct kl_column *cols = KL_ARENA_ARRAY(arena, struct kl_column, def->n_cols);
@@ -368,7 +375,8 @@ static enum kl_rc first_version(
     return KL_OK;
 }
 
-/* UNIQUE over exactly the primary key, or over the columns of an earlier one, adds nothing. */
+/* Returns true if the UNIQUE constraint at index `at` is unnamed and has the same columns as the primary key or an
+ * earlier UNIQUE constraint. */
 static bool is_repeated(const struct kl_table_def *def, size_t at) {
     const struct kl_index_def *u = &def->uniques[at];
     size_t n_pk = 0, same = 0;
@@ -387,7 +395,7 @@ static bool is_repeated(const struct kl_table_def *def, size_t at) {
     return found && u->name.len == 0;
 }
 
-/* The table is empty, so its indexes are complete. */
+/* Adds the UNIQUE and CHECK constraints of a new table. Its indexes are ready immediately, because it is empty. */
 static enum kl_rc add_constraints(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
     struct kl_table *spec, struct kl_err *err) {
     const struct kl_table_version *v = &spec->versions[0];
@@ -438,6 +446,7 @@ enum kl_rc kl_catalog__set_owner(
     return KL_OK;
 }
 
+/* Completes `spec` from the definition, stores the table, and adds its foreign keys. */
 static enum kl_rc fill_table(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
     struct kl_table *spec, struct kl_err *err) {
     KL_TRY(first_version(def, arena, spec, err));
@@ -448,7 +457,8 @@ static enum kl_rc fill_table(struct kl_catalog *c, const struct kl_table_def *de
     KL_TRY(kl_catalog__name_key(spec, def->pk_name, arena, err));
     KL_TRY(add_constraints(c, def, arena, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
-    for (size_t i = 0; i < def->n_foreign_keys; i++) { /* now that it is there: it may reference itself */
+    for (size_t i = 0; i < def->n_foreign_keys; i++) {
+        /* Foreign keys are added after the table is stored, because they may reference the table itself. */
         struct kl_table next = kl_catalog__spec(kl_cat_table_by_id(kl_catalog__base(c), spec->id));
         KL_TRY(kl_catalog__add_foreign_key(c, &next, &def->foreign_keys[i], arena, err));
         next.foreign_keys[i].rules.not_valid = false;
@@ -472,7 +482,7 @@ enum kl_rc kl_cat_create_table(
     if (rc == KL_OK) {
         *ret_id = spec.id;
     } else {
-        kl_batch_rollback(c->batch); /* ids that were taken on the way */
+        kl_batch_rollback(c->batch); /* undo the writes so far, including those of the ID counter */
     }
     kl_arena_deinit(&arena);
     return rc;

@@ -1,4 +1,4 @@
-/* Snapshots side by side: see compare.h. */
+/* Comparison of catalog snapshots. See compare.h. */
 #include "catalog/compare.h"
 #include "catalog/internal.h"
 

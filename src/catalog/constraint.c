@@ -1,14 +1,14 @@
-/* Secondary indexes, UNIQUE and CHECK constraints of a table, and the names of relations.
+/* Secondary indexes, UNIQUE and CHECK constraints, and the names of relations.
  *
- * Tables, views and indexes of a namespace share one space of names, as in PostgreSQL. An index that was given none
- * gets table_columns_idx or, for a constraint, table_columns_key; a CHECK gets table_check; a number is appended while
- * the name is taken.
+ * As in PostgreSQL, the tables, views and indexes of a namespace must all have distinct names. An unnamed index is
+ * called table_columns_idx, or table_columns_key if it implements a constraint. An unnamed CHECK constraint is called
+ * table_check. A number is appended if the name is taken.
  *
- * The catalog does not understand conditions, but it must know which columns one names: a scanner over the words of the
- * SQL text finds them. Where it cannot tell a column from another word it takes it for a column when the answer is a
- * refusal.
+ * The catalog does not parse conditions, but it must know which columns they reference, so a simple scanner searches
+ * the words of the SQL text. The scanner is conservative: it treats an ambiguous word as a column reference, which at
+ * worst rejects a change.
  *
- * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 #include <ctype.h>
 #include <stdio.h>
@@ -42,7 +42,8 @@ enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl
     return KL_OK;
 }
 
-/* A table whose name differs in the last of 64 bytes alone: statements could not tell the two. */
+/* Returns true if a table's name matches `name` in the first 63 bytes. The parser truncates names to that length, so
+ * statements could not distinguish the two. */
 static bool table_cut_alike(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     for (size_t i = 0; name.len >= KL__MADE_NAME_MAX && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
@@ -53,7 +54,7 @@ static bool table_cut_alike(const struct kl_cat *cat, struct kl_slice ns, struct
     return false;
 }
 
-/* spec: a table that is being made or changed, whose newest indexes are in no snapshot yet; or NULL. */
+/* `spec`, unless NULL, is a table being created or altered, whose new indexes are not in a snapshot yet. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t;
@@ -84,7 +85,7 @@ enum kl_rc kl_catalog__name_key(
     return spec->pk_name ? KL_OK : kl_catalog__too_large(err);
 }
 
-/* ---- room ---- */
+/* ---- space for indexes and checks ---- */
 
 enum kl_rc kl_catalog__room(
     struct kl_table *spec, size_t indexes, size_t checks, struct kl_arena *arena, struct kl_err *err) {
@@ -117,6 +118,7 @@ static const struct kl_column *find_column(const struct kl_column *cols, size_t 
     return NULL;
 }
 
+/* Checks that the column's type suits the index method, and that the index does not already contain the column. */
 static enum kl_rc index_column(const struct kl_index *x, const struct kl_column *c, struct kl_err *err) {
     if (x->method == KL_INDEX_TEXT && c->type.id != KL_T_TEXT) {
         return kl_fail(err, KL_E_INVALID_SQL, "Column '%s' is no TEXT: a text index has the words of texts", c->name);
@@ -140,6 +142,8 @@ static enum kl_rc index_column(const struct kl_index *x, const struct kl_column 
     return rc;
 }
 
+/* Resolves the column names of `def` into x->column_ids. Also appends the names to `ret_joined`, separated by
+ * underscores, for use in a generated index name. */
 static enum kl_rc fill_columns(struct kl_index *x, const struct kl_column *cols, size_t n_cols,
     const struct kl_index_def *def, struct kl_buf *ret_joined, struct kl_err *err) {
     if (def->n_cols == 0 || def->n_cols > KL_INDEX_COLS_MAX) {
@@ -157,6 +161,7 @@ static enum kl_rc fill_columns(struct kl_index *x, const struct kl_column *cols,
     return KL_OK;
 }
 
+/* Validates and sets the index's name, or generates one from `joined` if the definition has none. */
 static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, struct kl_index *x,
     const struct kl_index_def *def, struct kl_slice joined, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);
@@ -228,7 +233,8 @@ enum kl_rc kl_cat_create_index(struct kl_catalog *c, struct kl_slice ns, struct 
     return rc;
 }
 
-/* The table with its indexes in memory of `arena`, and the place of one of them. */
+/* Prepares to modify an index. Sets *ret_spec to a copy of the table whose index array is in `arena`, and *ret_at to
+ * the position of the index in that array. */
 static enum kl_rc open_index(struct kl_catalog *c, uint32_t table_id, uint32_t index_id, struct kl_arena *arena,
     struct kl_table *ret_spec, size_t *ret_at, struct kl_err *err) {
     const struct kl_table *t = kl_cat_table_by_id(kl_catalog__base(c), table_id);
@@ -293,14 +299,14 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
     return KL_OK;
 }
 
-/* ---- the words of a condition ---- */
+/* ---- scanning conditions for column references ---- */
 
 struct words {
-    const char *at; /* behind the word */
+    const char *at; /* scan position, just after the current word */
     const char *word, *end;
-    bool quoted;   /* "like this": word and end are inside the quotes */
-    char before;   /* last character of note before the word: ':' of a cast */
-    bool after_as; /* CAST (x AS word) */
+    bool quoted;   /* the word is a quoted identifier; `word` and `end` exclude the quotes */
+    char before;   /* last significant character before the word, such as the ':' of a cast */
+    bool after_as; /* the word follows AS, as in CAST (x AS word) */
 };
 
 static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || (unsigned char)c >= 0x80; }
@@ -316,7 +322,7 @@ static const char *skip_string(const char *p) {
     return p;
 }
 
-/* $tag$ ... $tag$; anything else with a dollar is one character. */
+/* Skips a dollar-quoted string ($tag$ ... $tag$). If the dollar sign does not start one, skips only that character. */
 static const char *skip_dollar(const char *p) {
     const char *e = p + 1;
     while (is_word(*e)) {
@@ -349,7 +355,7 @@ static const char *skip_space(const char *p) {
     }
 }
 
-/* The next word; false at the end. */
+/* Advances to the next identifier or keyword, skipping literals and comments. Returns false at the end of the text. */
 static bool next_word(struct words *w) {
     w->after_as = w->word && !w->quoted && kl_slice_ieq_str(kl_slice(w->word, (size_t)(w->end - w->word)), "as");
     w->before = 0;
@@ -391,7 +397,8 @@ static bool next_word(struct words *w) {
     return false;
 }
 
-/* Words that take this place in SQL are types, functions or fields: after `::` and AS, before `(`, a string, FROM. */
+/* Returns true if the current word is a reference to `column`. An unquoted word is a type, function or field name
+ * instead if it follows `::` or AS, or if it precedes `(`, a string or FROM. */
 static bool names_column(const struct words *w, struct kl_slice column) {
     struct kl_slice word = kl_slice(w->word, (size_t)(w->end - w->word));
     if (!kl_slice_ieq(word, column)) {
@@ -434,7 +441,7 @@ enum kl_rc kl_catalog__refuse_in_filter(
     return KL_OK;
 }
 
-/* Whether it is a name without quotes. */
+/* Returns true if the name can be written without quotes. */
 static bool is_plain(struct kl_slice name) {
     bool plain = !isdigit((unsigned char)name.ptr[0]) && !kl_name_is_keyword(name);
     for (size_t i = 0; plain && i < name.len; i++) {

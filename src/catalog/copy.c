@@ -1,7 +1,7 @@
-/* Definitions that leave for a backup and come back, with every schema version, so that rows
- * written under any of them can be read again. Ids are those of the data directory that takes them in.
+/* Exports definitions to a backup and restores them. A table keeps all its schema versions, so that rows written under
+ * any of them remain readable. Restored objects get new IDs from the target data directory.
  *
- * Thread: encoding and decoding any; changes the metadata writer. */
+ * Threads: any thread may encode and decode. Changes run on the metadata shard's writer. */
 #include "catalog/internal.h"
 
 void kl_namespace_encode(const struct kl_namespace *ns, struct kl_buf *out) { kl_catalog__ns_encode(out, ns); }
@@ -22,7 +22,7 @@ enum kl_rc kl_table_encode(const struct kl_table *t, struct kl_buf *out, struct 
     return out->failed ? kl_catalog__too_large(err) : KL_OK;
 }
 
-/* s the topic's record | s "ns.table" of each source; empty: it was dropped. */
+/* Format: s topic record | for each source: s "ns.table", which is empty if the table was dropped. */
 void kl_topic_encode(const struct kl_cat *cat, const struct kl_topic *t, struct kl_buf *out) {
     struct kl_buf record = {0};
     kl_catalog__topic_encode(&record, t);
@@ -79,7 +79,8 @@ enum kl_rc kl_cat_copy_storage(struct kl_catalog *c, struct kl_slice id, struct 
     return rc;
 }
 
-static enum kl_rc check_names(struct kl_catalog *c, const struct kl_table *t, struct kl_err *err) { /* a spec */
+/* Checks that the names of a restored table and its indexes are free, and that its namespace and storage exist. */
+static enum kl_rc check_names(struct kl_catalog *c, const struct kl_table *t, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(t->ns);
     const struct kl_cat *cat = kl_catalog__base(c);
     KL_TRY(kl_name_check("table", kl_slice_str(t->name), err));
@@ -97,8 +98,9 @@ static enum kl_rc check_names(struct kl_catalog *c, const struct kl_table *t, st
     return KL_OK;
 }
 
-/* Names of indexes are unique in their namespace: messages_body_idx of a table that becomes "old" is old_body_idx.
- * NULL: no memory. */
+/* Generates an index name for a table that is restored under a new name, because index names are unique per namespace.
+ * For example, messages_body_idx becomes old_body_idx if the table becomes "old". Returns NULL if the arena is
+ * exhausted. */
 static const char *rename_index(const struct kl_cat *cat, const struct kl_table *from, const struct kl_table *to,
     const char *index, struct kl_arena *arena) {
     size_t own = strlen(from->name);
@@ -109,12 +111,13 @@ static const char *rename_index(const struct kl_cat *cat, const struct kl_table 
     return kl_catalog__make_name(cat, to, middle, is_key ? "key" : "idx", arena);
 }
 
+/* Assigns IDs and, if the table is renamed, new names to the indexes of `spec`, and then stores the table. */
 static enum kl_rc copy_table(
     struct kl_catalog *c, const struct kl_table *t, struct kl_table *spec, struct kl_arena *arena, struct kl_err *err) {
     struct kl_index indexes[KL_INDEXES_MAX];
     spec->indexes = indexes;
     for (size_t i = 0; i < t->n_indexes; i++) {
-        spec->n_indexes = i; /* that have their names */
+        spec->n_indexes = i; /* name generation must see only the indexes that are already named */
         indexes[i] = t->indexes[i];
         indexes[i].id = spec->id + 1 + (uint32_t)i;
         if (strcmp(spec->name, t->name) != 0) {
@@ -148,6 +151,8 @@ static const struct kl_table *find_qualified(const struct kl_cat *cat, struct kl
     return dot != NULL ? kl_cat_table(cat, kl_slice(name.ptr, ns), kl_slice_from(name, ns + 1)) : NULL;
 }
 
+/* Stores a restored topic under a new ID. Resolves its source tables by the names in `names`, and omits those that do
+ * not exist. */
 static enum kl_rc put_copy(struct kl_catalog *c, struct kl_topic *t, struct kl_reader *names, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(t->ns), name = kl_slice_str(t->name);
     struct kl_topic_source sources[KL_TOPIC_SOURCES_MAX];

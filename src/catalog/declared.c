@@ -1,4 +1,4 @@
-/* What a column's declaration says beyond its type: lengths, digits of seconds, how far it counts. Any thread. */
+/* Column declarations beyond the base type: string lengths, fractional seconds and sequence limits. Any thread. */
 #include "catalog/internal.h"
 #include "types/pg_type.h"
 

@@ -1,6 +1,7 @@
-/* CREATE, ALTER and DROP TYPE: the namespace's list of enums, and the copies that columns have. See enum.h.
+/* CREATE, ALTER and DROP TYPE. Maintains each namespace's list of enum types and the copies in columns. See enum.h.
  *
- * Thread: reading any; changes the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
+ * abort. */
 #include "catalog/internal.h"
 #include "base/format.h"
 
@@ -27,9 +28,9 @@ enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- the list ---- */
+/* ---- a namespace's list of types ---- */
 
-/* The namespace with these types. */
+/* Stores a new version of the namespace whose enum types are the `n` entries of `all`. */
 static enum kl_rc store_list(
     struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_enum *all, size_t n, struct kl_err *err) {
     struct kl_enums *list = NULL;
@@ -50,7 +51,8 @@ static enum kl_rc store_list(
     return KL_OK;
 }
 
-/* `was` is replaced by `is`; either may be NULL. */
+/* Replaces `old_type` with `new_type` in the namespace's list. If `old_type` is NULL, appends `new_type`. If `new_type`
+ * is NULL, removes `old_type`. */
 static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice space, const struct kl_enum *was,
     const struct kl_enum *is, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), space);
@@ -89,7 +91,7 @@ enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice name
 static enum kl_rc alter_table(
     struct kl_catalog *c, const struct kl_table *t, const struct kl_alter *alter, int64_t now_us, struct kl_err *err) {
     uint32_t version;
-    kl_table_ref((struct kl_table *)t); /* the change borrows its names */
+    kl_table_ref((struct kl_table *)t); /* keep `t` alive, because the operation replaces it while using its names */
     enum kl_rc rc = kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), alter, now_us, &version, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "table %s", t->qualified.ptr);
@@ -98,6 +100,7 @@ static enum kl_rc alter_table(
     return rc;
 }
 
+/* Drops all columns of type `e`. Without `cascade`, returns KL_E_EXEC instead if there is such a column. */
 static enum kl_rc drop_columns(
     struct kl_catalog *c, const struct kl_enum *e, bool cascade, int64_t now_us, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__draft(c);
@@ -140,7 +143,7 @@ enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, str
     return KL_OK;
 }
 
-/* ---- one type ---- */
+/* ---- operations on one type ---- */
 
 static enum kl_rc check_name_free(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     KL_TRY(kl_name_check("type", name, err));
@@ -165,7 +168,7 @@ static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t 
     return at >= 0 ? KL_OK : kl_fail(err, KL_E_EXEC, "\"%.100s\" is not an existing enum label", label);
 }
 
-/* e->labels has room for it. */
+/* Validates a label and inserts it at position `at`. e->labels must have space for KL_ENUM_LABELS_MAX entries. */
 static enum kl_rc insert_label(struct kl_enum *e, size_t at, const char *label, struct kl_err *err) {
     KL_TRY(check_new_label(e, label, err));
     if (e->n_labels == KL_ENUM_LABELS_MAX) {
@@ -189,6 +192,7 @@ static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change 
     return replace_in_list(c, x->ns, NULL, e, arena, err);
 }
 
+/* Applies RENAME, ADD VALUE or RENAME VALUE to `e`, which is a modifiable copy of the type. */
 static enum kl_rc alter_enum(
     struct kl_catalog *c, const struct kl_enum_change *x, struct kl_enum *e, struct kl_err *err) {
     size_t at = e->n_labels;
@@ -207,7 +211,8 @@ static enum kl_rc alter_enum(
     return KL_OK;
 }
 
-/* Types that are made within one microsecond differ all the same. */
+/* Returns a creation time later than that of every existing type, so that types created within the same microsecond
+ * remain distinguishable. */
 static int64_t unused_moment(const struct kl_cat *cat, int64_t now_us) {
     for (size_t i = 0; i < cat->n_ns; i++) {
         const struct kl_enums *list = cat->ns[i]->pub.enums;
@@ -218,6 +223,7 @@ static int64_t unused_moment(const struct kl_cat *cat, int64_t now_us) {
     return now_us;
 }
 
+/* Creates, alters or drops a type, and updates the columns that use it. */
 static enum kl_rc change_enum(
     struct kl_catalog *c, const struct kl_enum_change *x, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     const char *labels[KL_ENUM_LABELS_MAX];
@@ -229,7 +235,7 @@ static enum kl_rc change_enum(
     if (!found) {
         return kl_fail(err, KL_E_NOT_FOUND, "type \"%.*s\" does not exist", KL_FMT(kl_slice_head(x->name, 64)));
     }
-    const struct kl_enum *was = kl_enum_dup(found, arena); /* the list goes when it is replaced */
+    const struct kl_enum *was = kl_enum_dup(found, arena); /* copied, because replacing the list can free `found` */
     KL_TRY(was ? KL_OK : kl_catalog__too_large(err));
     if (x->op == KL_ENUM_DROP) {
         KL_TRY(drop_columns(c, was, x->cascade, now_us, err));

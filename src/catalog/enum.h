@@ -1,8 +1,9 @@
-/* Enum types. Part of catalog.h.
+/* Enum types. This header is part of catalog.h.
  *
- * A value of an enum is stored, indexed and sent as the TEXT of its label. The type lies in its namespace's record, and
- * each column of the type has a copy: so a table alone says which values it takes, and ALTER TYPE gives every such
- * table a new schema version. A renamed label is then read through the versions, as a changed type is. */
+ * An enum value is stored, indexed and sent as the TEXT of its label. The type is stored in the record of its
+ * namespace, and each column of that type has a copy, so a table definition alone determines which values are valid.
+ * ALTER TYPE therefore adds a schema version to every table that uses the type. Readers translate a renamed label by
+ * following the schema versions, as they do for a changed column type. */
 #ifndef KL_CATALOG_ENUM_H
 #define KL_CATALOG_ENUM_H
 
@@ -15,16 +16,16 @@ struct kl_table;
 
 #define KL_ENUM_LABELS_MAX 1000
 #define KL_ENUM_LABEL_BYTES 63
-#define KL_ENUMS_MAX 1000 /* of one namespace */
+#define KL_ENUMS_MAX 1000 /* maximum number of enum types per namespace */
 
 struct kl_enum {
-    uint32_t id;        /* of the same counter as tables; 0 in the copy of a column */
-    int64_t created_us; /* tells it from another one that had its name, and stays when it is renamed */
+    uint32_t id;        /* allocated from the same counter as table IDs; 0 in a column's copy */
+    int64_t created_us; /* identifies the type across renames, and distinguishes it from earlier types of that name */
     const char *ns, *name;
-    const char **labels; /* in their order */
+    const char **labels; /* labels in sort order */
     size_t n_labels;
 };
-/* All of one namespace, oldest first. Never changes. */
+/* Immutable, reference-counted list of a namespace's enum types, oldest first. */
 struct kl_enums {
     _Atomic uint32_t refs;
     struct kl_enum *all;
@@ -33,25 +34,30 @@ struct kl_enums {
     struct kl_arena arena;
 };
 
-const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name); /* NULL */
-int kl_enum_position(const struct kl_enum *e, struct kl_slice label);  /* from 0; -1: it has no such label */
-void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out); /* an array of strings */
-/* PostgreSQL's error for a text that is no label. */
+/* Returns the enum type with this name, borrowed from the snapshot, or NULL. */
+const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
+/* Returns the 0-based position of a label, or -1 if the type has no such label. */
+int kl_enum_position(const struct kl_enum *e, struct kl_slice label);
+/* Appends the labels as a JSON array of strings. */
+void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out);
+/* Returns KL_E_TYPE with PostgreSQL's message for a string that is not a label of the enum named `type`. */
 enum kl_rc kl_enum_fail(struct kl_slice type, struct kl_slice text, struct kl_err *err);
-const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *arena); /* NULL: no memory */
-/* The first column of the table that has the type; -1: none. */
+/* Copies the type, without its ID, into `arena`. Returns NULL if the arena is exhausted. */
+const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *arena);
+/* Returns the index of the table's first column of type `e`, or -1 if there is none. */
 int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e);
-/* KL_E_CONFLICT: a column's type is not as its namespace has it. */
+/* Returns KL_E_CONFLICT if any column's copy of an enum type differs from the definition in the namespace. */
 enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err);
 
 /* ---- changes ---- */
 struct kl_enum_change {
     enum kl_enum_op {
-        KL_ENUM_CREATE,       /* labels */
-        KL_ENUM_ADD_VALUE,    /* label; other: the neighbour, or NULL for the end; before */
-        KL_ENUM_RENAME_VALUE, /* label becomes other */
-        KL_ENUM_RENAME,       /* other: the new name */
-        KL_ENUM_DROP,         /* cascade: with the columns that have it */
+        KL_ENUM_CREATE, /* creates the type with `labels` */
+        /* inserts `label` after `other` (ahead of it if `before` is set), or last if `other` is NULL */
+        KL_ENUM_ADD_VALUE,
+        KL_ENUM_RENAME_VALUE, /* renames `label` to `other` */
+        KL_ENUM_RENAME,       /* renames the type to `other` */
+        KL_ENUM_DROP,         /* drops the type and, if `cascade` is set, the columns that use it */
     } op;
     struct kl_slice ns, name;
     const char **labels;
@@ -59,8 +65,8 @@ struct kl_enum_change {
     const char *label, *other;
     bool before, cascade;
 };
-/* KL_E_EXISTS: the type or label is there. KL_E_NOT_FOUND: the type is not. After an error the change has to be
- * aborted, but for these two. */
+/* Creates, alters or drops an enum type. Returns KL_E_EXISTS if the type or label already exists, and KL_E_NOT_FOUND if
+ * the type does not exist. After any other error, the caller must abort the change. */
 enum kl_rc kl_cat_change_enum(
     struct kl_catalog *c, const struct kl_enum_change *change, int64_t now_us, struct kl_err *err);
 

@@ -1,4 +1,4 @@
-/* Finding an enum type in a snapshot. Any thread. */
+/* Looks up enum types in a snapshot. Any thread. */
 #include "catalog/internal.h"
 
 const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {

@@ -1,8 +1,8 @@
-/* Enum types as bytes, and what can be asked of one.
+/* Encodes, decodes and compares enum types, and looks up their labels. The notation is defined in record.c.
  *
- *   a type      i64 created | s namespace | s name | v labels, each: s label
- *   in a namespace's record (record.c): v types, each: u32 id | the type
- *   in a column (table_record.c): the type */
+ *   type:                               i64 created | s namespace | s name | v labels, each: s label
+ *   in a namespace's record (record.c): v types, each: u32 id | type
+ *   in a column (table_record.c):       type */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
@@ -32,7 +32,8 @@ bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
     return same || a == b;
 }
 
-/* One ALTER TYPE lies between two versions, and only RENAME VALUE keeps the number of labels while it changes one. */
+/* Consecutive versions differ by at most one ALTER TYPE, and only RENAME VALUE changes a label without changing the
+ * number of labels. */
 int kl_catalog__renamed_label(const struct kl_enum *was, const struct kl_enum *is) {
     bool may_be = was && is && was != is && was->created_us == is->created_us && was->n_labels == is->n_labels;
     for (size_t i = 0; may_be && i < is->n_labels; i++) {
@@ -50,7 +51,7 @@ void kl_catalog__follow_label(const struct kl_enum *was, const struct kl_enum *i
     }
 }
 
-/* ---- one type ---- */
+/* ---- encoding of one type ---- */
 
 void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e) {
     kl_buf_le64(out, (uint64_t)e->created_us);
@@ -89,7 +90,7 @@ const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *aren
     return good ? copy : NULL;
 }
 
-/* ---- those of a namespace ---- */
+/* ---- encoding of a namespace's types ---- */
 
 void kl_catalog__enums_unref(struct kl_enums *list) {
     if (list && atomic_fetch_sub_explicit(&list->refs, 1, memory_order_acq_rel) == 1) {
@@ -106,6 +107,7 @@ void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, siz
     }
 }
 
+/* Decodes list->record into list->all. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
 static enum kl_rc decode_list(struct kl_enums *list) {
     struct kl_reader r;
     kl_reader_init(&r, list->record);

@@ -1,6 +1,7 @@
-/* Foreign keys: which ones a table can have, and how the records of child and parent follow each other's changes.
+/* Validates foreign keys, and keeps the records of child and parent tables consistent when either changes.
  *
- * Thread: reading any; changes the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
+ * abort. */
 #include "catalog/internal.h"
 
 const char *kl_key_action_name(enum kl_key_action a) {
@@ -38,7 +39,7 @@ bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *pa
     return false;
 }
 
-/* ---- a key and its two tables ---- */
+/* ---- resolving a foreign key ---- */
 
 static bool place_columns(const struct kl_table *t, const uint32_t *ids, size_t n, uint16_t *ret) {
     for (size_t i = 0; i < n; i++) {
@@ -54,7 +55,8 @@ static bool place_columns(const struct kl_table *t, const uint32_t *ids, size_t 
     return true;
 }
 
-/* Whether a unique key of the parent has exactly the referenced columns, in any order. */
+/* Returns true if `cols`, the columns of a unique key of the parent, are exactly the referenced columns in any order.
+ * Fills in r->order. */
 static bool match_unique(struct kl_reference *r, const uint16_t *cols, size_t n) {
     size_t found = 0;
     for (size_t i = 0; n == r->key->n_cols && i < n; i++) {
@@ -83,7 +85,7 @@ static bool find_unique(struct kl_reference *r) {
     return false;
 }
 
-/* False: a column or the unique key is missing. */
+/* Resolves a foreign key against its two tables. Returns false if a column or the parent's unique key is missing. */
 static bool link_tables(
     struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_reference *ret) {
     *ret = (struct kl_reference){.key = key, .child = child, .parent = parent};
@@ -114,9 +116,10 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
     return KL_OK;
 }
 
-/* ---- a new key ---- */
+/* ---- adding a foreign key ---- */
 
-/* A key is checked inside one partition, by that partition's writer. */
+/* Checks that both tables are USER tables or both are SHARED tables, and that their lifetimes match. A partition's
+ * writer enforces foreign keys, and it can only check rows within that partition. */
 static enum kl_rc check_table_types(const struct kl_table *child, const struct kl_table *parent, struct kl_err *err) {
     if (kl_temporary_number(kl_slice_str(child->ns)) != kl_temporary_number(kl_slice_str(parent->ns))) {
         return kl_fail(err, KL_E_INVALID_SQL, "a foreign key cannot join a temporary table and a permanent one");
@@ -152,6 +155,7 @@ static enum kl_rc find_columns(
     return KL_OK;
 }
 
+/* Sets *ret to the validated name of a new foreign key, or to a generated name if the definition has none. */
 static enum kl_rc name_key(const struct kl_cat *cat, const struct kl_table *child, const struct kl_foreign_key_def *def,
     struct kl_arena *arena, const char **ret, struct kl_err *err) {
     char room[KL_FOREIGN_KEY_COLS_MAX * 72];
@@ -238,7 +242,7 @@ enum kl_rc kl_catalog__drop_keys_of_column(
     return KL_OK;
 }
 
-/* ---- what keys forbid ---- */
+/* ---- changes that foreign keys prevent ---- */
 
 enum kl_rc kl_catalog__refuse_in_foreign_key(
     const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err) {
@@ -275,7 +279,7 @@ enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_ta
     return KL_OK;
 }
 
-/* ---- the other ends of a table's keys ---- */
+/* ---- updating parents and children ---- */
 
 static bool references(const struct kl_table *child, const struct kl_table *parent) {
     for (size_t i = 0; i < child->n_foreign_keys; i++) {
@@ -286,7 +290,8 @@ static bool references(const struct kl_table *child, const struct kl_table *pare
     return false;
 }
 
-/* The parent is stored even if its list stays the same: see foreign_key.h. */
+/* Rebuilds the list of tables that reference the parent `name`. Stores the parent even if the list is unchanged, so
+ * that concurrent transactions detect the new foreign key (see foreign_key.h). */
 static enum kl_rc list_children(
     struct kl_catalog *c, struct kl_qualified name, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);
@@ -309,7 +314,7 @@ static enum kl_rc list_children(
     return kl_catalog__store_spec(c, &spec, err);
 }
 
-/* Keys to `was` get its new name, or (is NULL) are dropped. */
+/* Redirects the child's foreign keys from `before` to the renamed parent `after`, or drops them if `after` is NULL. */
 static enum kl_rc follow_parent(struct kl_catalog *c, const struct kl_table *child, const struct kl_table *was,
     const struct kl_table *is, struct kl_err *err) {
     struct kl_foreign_key keys[KL_FOREIGN_KEYS_MAX];
@@ -326,6 +331,8 @@ static enum kl_rc follow_parent(struct kl_catalog *c, const struct kl_table *chi
     return kl_catalog__store_spec(c, &spec, err);
 }
 
+/* Updates the related tables after a table changed from `before` to `after`, which is NULL if it was dropped. A rename
+ * or drop affects its children and parents. An added or removed foreign key affects only its parents. */
 static enum kl_rc relink(struct kl_catalog *c, const struct kl_table *was, const struct kl_table *is,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_cat *draft = kl_catalog__draft(c);
@@ -351,7 +358,7 @@ enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *was, 
     struct kl_table *is = kl_cat_table_by_id(kl_catalog__base(c), was->id);
     struct kl_arena arena;
     if (is) {
-        kl_table_ref(is); /* the draft lets it go when it references itself */
+        kl_table_ref(is); /* keep it alive, because relinking replaces a self-referencing table in the draft */
     }
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
     enum kl_rc rc = relink(c, was, is, &arena, err);

@@ -1,8 +1,9 @@
-/* Foreign keys, as the catalog has them. Part of catalog.h.
+/* Foreign key definitions. This header is part of catalog.h.
  *
- * A key belongs to the referencing table, the child, and names the referenced table, its parent. The parent lists the
- * tables that reference it. So a write to a table without keys looks nothing up, and a transaction that has written to
- * a parent notices a new key as it notices any other change of that table. */
+ * A foreign key belongs to the referencing table (the child) and names the referenced table (the parent). The parent
+ * lists the tables that reference it. A write to a table without foreign keys therefore needs no lookup, and a
+ * transaction that has written to a parent detects a new foreign key like any other change to that table's
+ * definition. */
 #ifndef KL_CATALOG_FOREIGN_KEY_H
 #define KL_CATALOG_FOREIGN_KEY_H
 
@@ -14,7 +15,7 @@ struct kl_index;
 struct kl_table;
 
 #define KL_FOREIGN_KEY_COLS_MAX 8
-#define KL_FOREIGN_KEYS_MAX 64 /* of one child */
+#define KL_FOREIGN_KEYS_MAX 64 /* maximum number of foreign keys per table */
 
 struct kl_qualified {
     const char *ns, *name;
@@ -26,54 +27,62 @@ enum kl_key_action {
     KL_KEY_CASCADE,
     KL_KEY_SET_NULL,
     KL_KEY_SET_DEFAULT
-};                                                    /* on disk */
-const char *kl_key_action_name(enum kl_key_action a); /* "SET NULL" */
+}; /* the values are stored on disk */
+/* Returns the SQL name of a referential action, such as "SET NULL". */
+const char *kl_key_action_name(enum kl_key_action a);
 struct kl_key_rules {
     enum kl_key_action on_delete, on_update;
-    bool match_full; /* all columns are NULL, or none */
+    bool match_full; /* MATCH FULL: either all key columns are NULL or none is */
     bool deferrable, initially_deferred;
-    bool not_valid; /* rows from before it was added have not been checked */
+    bool not_valid; /* NOT VALID: rows that predate the constraint have not been checked */
 };
 struct kl_foreign_key {
-    const char *name; /* unique among the constraints of the child */
+    const char *name; /* constraint name, unique among the constraints of the child */
     struct kl_qualified parent;
     struct kl_key_rules rules;
     size_t n_cols;
     uint32_t column_ids[KL_FOREIGN_KEY_COLS_MAX], parent_column_ids[KL_FOREIGN_KEY_COLS_MAX];
 };
-/* As a statement has it. */
+/* A foreign key as declared in a statement, with unresolved names. */
 struct kl_foreign_key_def {
-    struct kl_slice name; /* empty: table_columns_fkey */
+    struct kl_slice name; /* if empty, the name table_columns_fkey is generated */
     struct kl_slice parent_ns, parent;
     struct kl_key_rules rules;
-    size_t n_cols, n_parent_cols; /* n_parent_cols 0: the primary key */
+    size_t n_cols, n_parent_cols; /* if n_parent_cols is 0, the key references the parent's primary key */
     struct kl_slice cols[KL_FOREIGN_KEY_COLS_MAX], parent_cols[KL_FOREIGN_KEY_COLS_MAX];
 };
 
-/* A key with both tables as one snapshot has them; all of it is borrowed. */
+/* A foreign key resolved to its two tables. All pointers are borrowed from one snapshot. */
 struct kl_reference {
     const struct kl_foreign_key *key;
     struct kl_table *child, *parent;
-    uint16_t cols[KL_FOREIGN_KEY_COLS_MAX], parent_cols[KL_FOREIGN_KEY_COLS_MAX]; /* indexes into their cols */
-    const struct kl_index *index;           /* the parent's unique index; NULL: its primary key */
-    uint8_t order[KL_FOREIGN_KEY_COLS_MAX]; /* for each column of that: its place in the foreign key */
+    /* Positions of the key columns in child->cols and parent->cols. */
+    uint16_t cols[KL_FOREIGN_KEY_COLS_MAX], parent_cols[KL_FOREIGN_KEY_COLS_MAX];
+    const struct kl_index *index; /* referenced unique index of the parent, or NULL for its primary key */
+    /* For each column of the referenced index or primary key, its position in the foreign key. */
+    uint8_t order[KL_FOREIGN_KEY_COLS_MAX];
 };
-const struct kl_foreign_key *kl_table_foreign_key(const struct kl_table *t, struct kl_slice name); /* NULL */
-/* KL_E_CORRUPT: the snapshot has no such parent. */
+/* Returns the table's foreign key with this name, or NULL. */
+const struct kl_foreign_key *kl_table_foreign_key(const struct kl_table *t, struct kl_slice name);
+/* Resolves a foreign key of `child` against the snapshot. Returns KL_E_CORRUPT if there is no matching parent. */
 enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key,
     struct kl_reference *ret, struct kl_err *err);
-/* The keys that reference a table: `struct kl_referencing r = {0}; while (kl_cat_next_referencing(cat, t, &r))`. */
+/* Iterator over the foreign keys that reference a table:
+ *     struct kl_referencing r = {0}; while (kl_cat_next_referencing(cat, t, &r)) ... */
 struct kl_referencing {
     struct kl_table *child;
     const struct kl_foreign_key *key;
-    size_t i, k; /* its own */
+    size_t i, k; /* private iteration state */
 };
+/* Advances `r` to the next foreign key that references `parent`. Returns false if there are no more. */
 bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *parent, struct kl_referencing *r);
-/* The key that a definition describes, if the child can have it. Borrows from cat and arena. */
+/* Validates a foreign key definition for `child`, and resolves its names into *ret, which borrows from `cat` and
+ * `arena`. Does not modify the catalog. */
 enum kl_rc kl_cat_make_foreign_key(const struct kl_cat *cat, struct kl_table *child,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_foreign_key *ret, struct kl_err *err);
-/* A change. kl_cat_copy_table leaves keys out: this gives the table of t's name those of t's keys whose parents are in
- * the namespace `only`, or (empty) all of them. The parents have been copied from the same backup. */
+/* Restores the foreign keys of `t`, which kl_cat_copy_table omits, on the table with the same name. If `only` is not
+ * empty, restores only the keys whose parent is in that namespace. The parents must have been restored from the same
+ * backup. Must be part of a change. */
 enum kl_rc kl_cat_copy_foreign_keys(
     struct kl_catalog *c, const struct kl_table *t, struct kl_slice only, struct kl_err *err);
 

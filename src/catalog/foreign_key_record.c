@@ -1,10 +1,10 @@
-/* The foreign keys in a table's record (table_record.c).
+/* Encodes and decodes the foreign key section of a table's record (table_record.c).
  *
  *   v keys, each:
- *       s name | s namespace of the parent | s its name | u8 ON DELETE | u8 ON UPDATE
+ *       s name | s parent namespace | s parent name | u8 ON DELETE | u8 ON UPDATE
  *       | u8 flags (1 MATCH FULL, 2 deferrable, 4 initially deferred, 8 NOT VALID)
- *       | v columns, each: v id in the child | v id in the parent
- *   | v tables that reference it, each: s namespace | s name */
+ *       | v columns, each: v column ID in the child | v column ID in the parent
+ *   | v tables that reference this table, each: s namespace | s name */
 #include "catalog/internal.h"
 
 enum flag { MATCH_FULL = 1, DEFERRABLE = 2, INITIALLY_DEFERRED = 4, NOT_VALID = 8, ALL_FLAGS = 15 };
@@ -52,6 +52,7 @@ static enum kl_rc decode_qualified(struct kl_reader *r, struct kl_arena *arena, 
     return kl_catalog__name_decode(r, arena, &ret->name);
 }
 
+/* Decodes one foreign key, allocating its names from `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
 static enum kl_rc decode_key(struct kl_reader *r, struct kl_arena *arena, struct kl_foreign_key *key) {
     KL_TRY(kl_catalog__name_decode(r, arena, &key->name));
     KL_TRY(decode_qualified(r, arena, &key->parent));

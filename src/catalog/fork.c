@@ -1,19 +1,19 @@
-/* A transaction's own catalog, and how its changes come into the real one.
+/* The private catalog of a transaction (a fork), and the three-way merge of its changes into the main catalog.
  *
- *     base ── operations of the transaction ──> its own
- *       └──── what others have changed ───────> newest ── the same differences ──> newest with both
+ *     base ── the transaction's operations ──> own
+ *       └──── concurrent changes ────────────> newest ── diff(base, own) ──> merged
  *
- * Definitions never change: an altered table is another object. So two snapshots tell what lies between them, and an
- * object that others have left alone is the one that the base has. Nothing else has to be kept, and a savepoint is a
- * pair of snapshots. */
+ * Definitions are immutable, so altering a table creates a new object. Comparing the pointers of two snapshots
+ * therefore yields the changes between them: an unchanged object is identical to the one in the base. No change log is
+ * needed, and a savepoint is just a pair of snapshots. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
-/* ---- the merge ---- */
+/* ---- merge state ---- */
 
 struct merge {
     const struct kl_cat *base, *own;
-    struct kl_cat *onto; /* a draft, useless after an error */
+    struct kl_cat *onto; /* draft that receives the changes; must be discarded after an error */
     struct kl_err *err;
 };
 
@@ -30,7 +30,8 @@ static bool same_namespace(const struct kl_namespace *a, const struct kl_namespa
                          kl_slice_eq(kl_slice_str(a->options_json), kl_slice_str(b->options_json)));
 }
 
-/* Tables or topics of others: those that the transaction has seen have been taken out. */
+/* Returns true if the namespace contains tables or topics. Those that the transaction dropped have already been
+ * removed, so any that remain belong to concurrent transactions. */
 static bool is_used(const struct kl_cat *cat, const struct kl_namespace *ns) {
     bool used = ns->n_tables > 0;
     for (size_t i = 0; i < cat->n_topics && !used; i++) {
@@ -39,6 +40,8 @@ static bool is_used(const struct kl_cat *cat, const struct kl_namespace *ns) {
     return used;
 }
 
+/* Applies the transaction's change to one namespace, if there is any. Returns KL_E_CONFLICT if the namespace was
+ * changed concurrently, or if the transaction dropped it and it is not empty. */
 static enum kl_rc merge_namespace(const struct merge *m, struct kl_slice name) {
     const struct kl_namespace *was = kl_cat_namespace(m->base, name), *is = kl_cat_namespace(m->own, name),
                               *now = kl_cat_namespace(m->onto, name);
@@ -60,7 +63,7 @@ static enum kl_rc merge_namespace(const struct merge *m, struct kl_slice name) {
     return KL_OK;
 }
 
-/* Tables that are gone have been taken out, others are not in yet. */
+/* Merges all namespaces. Runs after the old definitions of tables are removed and before the new ones are added. */
 static enum kl_rc merge_namespaces(const struct merge *m) {
     for (size_t i = 0; i < m->base->n_ns; i++) {
         KL_TRY(merge_namespace(m, kl_slice_str(m->base->ns[i]->pub.name)));
@@ -109,7 +112,8 @@ static enum kl_rc put_topics_in(const struct merge *m) {
 
 /* ---- tables ---- */
 
-/* A source that others have added since may name a column that is not there any more. */
+/* Returns true if a concurrently created or changed topic has a source on the table. Such a source may reference a
+ * column that the transaction has dropped. */
 static bool has_new_source(const struct merge *m, uint32_t table_id) {
     for (size_t i = 0; i < m->onto->n_topics; i++) {
         const struct kl_topic *t = m->onto->topics[i];
@@ -135,7 +139,8 @@ static enum kl_rc take_tables_out(const struct merge *m) {
     return KL_OK;
 }
 
-/* Whether others have left its name and those of its indexes free, and its id, and what it needs is there. */
+/* Returns true if the table can be added to `cat`: its ID, its name and its index names are free, and its namespace and
+ * storage exist. */
 static bool has_place(const struct kl_cat *cat, const struct kl_table *t) {
     struct kl_slice ns = kl_slice_str(t->ns);
     bool free = kl_cat_namespace(cat, ns) != NULL && kl_cat_table_by_id(cat, t->id) == NULL &&
@@ -160,7 +165,7 @@ static enum kl_rc put_tables_in(const struct merge *m) {
     return KL_OK;
 }
 
-/* What lies between base and own, onto a draft of what others have made of the base. */
+/* Applies the fork's changes since its base to `onto`, a draft that contains the concurrent changes. */
 static enum kl_rc merge(const struct kl_catalog *fork, struct kl_cat *onto, struct kl_err *err) {
     const struct merge m = {fork->base, fork->current, onto, err};
     KL_TRY(take_tables_out(&m));
@@ -171,7 +176,7 @@ static enum kl_rc merge(const struct kl_catalog *fork, struct kl_cat *onto, stru
     return kl_cat_check_enums(onto, err);
 }
 
-/* ---- the fork ---- */
+/* ---- fork operations ---- */
 
 static struct kl_cat *share(struct kl_cat *cat) {
     atomic_fetch_add_explicit(&cat->refs, 1, memory_order_relaxed);
@@ -193,7 +198,7 @@ struct kl_catalog *kl_catalog_fork(struct kl_catalog *of) {
 
 const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork) { return fork->base; }
 
-/* Takes the references over. */
+/* Replaces the fork's two snapshots, and takes ownership of the caller's references. */
 static void set_snapshots(struct kl_catalog *fork, struct kl_cat *base, struct kl_cat *current) {
     kl_cat_release(fork->base);
     kl_cat_release(fork->current);

@@ -1,13 +1,13 @@
-/* The counter of ids: tables, their indexes and topics get theirs from it, and none is ever given out twice.
+/* The counter that allocates the IDs of tables, indexes and topics. An ID is never reused.
  *
- * Transactions take ids before their commit, which stores the counter: until then only memory knows of them. So what
- * counts is the higher one of memory and store. After a start memory begins above all ids that are in use, whatever
- * the store has. */
+ * A transaction allocates IDs before it commits, and the counter is stored only by the commit. Until then, only the
+ * in-memory counter reflects them, so allocation uses the higher of the in-memory and stored values. At startup, the
+ * in-memory counter is set above all IDs in use, regardless of the stored value. */
 #include "catalog/internal.h"
 
 static void counter_key(struct kl_catalog__key *key) { kl_catalog__key(key, KL_META_COUNTER, KL_S("next_table_id")); }
 
-/* As the store has it. */
+/* Reads the stored counter through the batch. The result is 1 if the counter has never been stored. */
 static enum kl_rc read_counter(struct kl_catalog *c, uint64_t *ret, struct kl_err *err) {
     struct kl_catalog__key key;
     struct kl_buf value = {0};
@@ -76,7 +76,7 @@ static uint32_t highest_of_catalog(const struct kl_cat *cat) {
     return highest;
 }
 
-/* Of tables and indexes that were dropped, and still have rows or entries. */
+/* Finds the highest ID of a dropped table or index whose rows or entries still await cleanup, or 0 if there is none. */
 static enum kl_rc highest_of_dropped(struct kl_store *s, uint32_t *ret, struct kl_err *err) {
     const char kind = KL_META_CLEANUP;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&kind, 1)});

@@ -1,70 +1,70 @@
-/* What the files of the catalog share. Not for other folders. */
+/* Declarations shared by the files of the catalog. Other directories must not include this header. */
 #ifndef KL_CATALOG_INTERNAL_H
 #define KL_CATALOG_INTERNAL_H
 
 #include "catalog/catalog.h"
 #include <pthread.h>
 
-#define KL_CATALOG_FORMAT 1                   /* of the data directory; in KL_META_IDENTITY */
-#define KL_CATALOG_RECORD_MAX (16u << 20)     /* bytes of one record */
-#define KL_CATALOG_NS_OPTIONS_MAX (64u << 10) /* bytes of a namespace's options */
+#define KL_CATALOG_FORMAT 1                   /* format version of the data directory, stored in KL_META_IDENTITY */
+#define KL_CATALOG_RECORD_MAX (16u << 20)     /* maximum size of a record, in bytes */
+#define KL_CATALOG_NS_OPTIONS_MAX (64u << 10) /* maximum size of a namespace's options, in bytes */
 #define KL_CATALOG_USER_SHARDS_DEFAULT 8
 #define KL_CATALOG_USER_SHARDS_MAX 1024
-#define KL_CATALOG_STORAGE "local" /* the storage that is always there */
+#define KL_CATALOG_STORAGE "local" /* ID of the built-in storage, which always exists */
 #define KL_CATALOG_STORAGE_ID_MAX 64
-#define KL_CATALOG_STORAGE_TEXT_MAX (64u << 10) /* bytes of one text of a storage */
+#define KL_CATALOG_STORAGE_TEXT_MAX (64u << 10) /* maximum size of each string in a storage, in bytes */
 #define KL_CATALOG_STORAGES_MAX 1000
-#define KL_CATALOG_CHECKS_MAX 64         /* of one table */
-#define KL_CATALOG_CHECK_MAX (16u << 10) /* bytes of one condition */
+#define KL_CATALOG_CHECKS_MAX 64         /* maximum number of CHECK constraints per table */
+#define KL_CATALOG_CHECK_MAX (16u << 10) /* maximum size of a CHECK or policy condition, in bytes */
 #define KL_CATALOG_POLICY_NAME_MAX 255
 #define KL_CATALOG_COMMENT_MAX (16u << 10)
-#define KL_CATALOG_VIEW_MAX (1u << 20) /* bytes of a view's query */
+#define KL_CATALOG_VIEW_MAX (1u << 20) /* maximum size of a view's query, in bytes */
 
-/* A namespace as snapshots share it; never changes. */
+/* An immutable, reference-counted namespace that snapshots share. */
 struct kl_catalog__ns {
     _Atomic uint32_t refs;
-    struct kl_namespace pub; /* its strings follow in the same allocation */
+    struct kl_namespace pub; /* its strings are stored after this struct, in the same allocation */
 };
 
-/* A storage as snapshots share it; never changes. */
+/* An immutable, reference-counted storage that snapshots share. */
 struct kl_catalog__storage {
     _Atomic uint32_t refs;
     struct kl_storage pub;
-    struct kl_arena arena; /* its texts */
+    struct kl_arena arena; /* owns the strings of `pub` */
 };
 
-/* One snapshot. Written only while it is a draft, that is before its first publication. */
+/* A catalog snapshot. It is modified only while it is a draft, before it is published. */
 struct kl_cat {
     _Atomic uint32_t refs;
     uint64_t version;
-    struct kl_catalog__ns **ns; /* by name; one reference each */
+    struct kl_catalog__ns **ns; /* sorted by name; holds a reference to each */
     size_t n_ns, cap_ns;
-    struct kl_table **tables; /* by namespace, name; one reference each */
+    struct kl_table **tables; /* sorted by namespace and name; holds a reference to each */
     size_t n_tables, cap_tables;
-    struct kl_table **by_id; /* the same tables by id; borrowed */
+    struct kl_table **by_id; /* entries of `tables` sorted by ID; holds no references */
     size_t cap_by_id;
-    struct kl_catalog__storage **storages; /* by id; one reference each */
+    struct kl_catalog__storage **storages; /* sorted by ID; holds a reference to each */
     size_t n_storages, cap_storages;
-    struct kl_topic **topics; /* by namespace, name; one reference each */
+    struct kl_topic **topics; /* sorted by namespace and name; holds a reference to each */
     size_t n_topics, cap_topics;
 };
 
 struct kl_catalog {
-    struct kl_store *store; /* fixed */
-    unsigned user_shards;   /* fixed */
-    pthread_mutex_t lock;   /* leaf: nothing is taken while it is held */
-    struct kl_cat *current; /* guarded by lock; one reference */
-    bool announced;         /* guarded by lock; who acquires waits for `published` */
+    struct kl_store *store; /* constant after creation */
+    unsigned user_shards;   /* constant after creation */
+    pthread_mutex_t lock;   /* leaf lock: no other lock is acquired while it is held */
+    struct kl_cat *current; /* latest published snapshot; holds a reference; protected by lock */
+    bool announced;         /* while set, kl_catalog_acquire waits on `published`; protected by lock */
     pthread_cond_t published;
-    _Atomic uint64_t version; /* of current */
-    /* metadata writer only: the change under way */
+    _Atomic uint64_t version; /* version of `current`, or of the draft while a change is announced */
+    /* State of the change in progress. Only the metadata shard's writer thread accesses it. */
     bool changing;
-    struct kl_batch *batch; /* borrowed */
-    struct kl_cat *draft;   /* NULL until something changed */
-    uint32_t next_id;       /* lower ones were given out; guarded by lock, in the real catalog */
-    /* of a fork (fork.c) */
-    struct kl_catalog *of; /* the real one; NULL: this is it */
-    struct kl_cat *base;   /* one reference */
+    struct kl_batch *batch; /* receives the records of the change; borrowed */
+    struct kl_cat *draft;   /* next snapshot, or NULL until the first modification */
+    uint32_t next_id;       /* lowest unallocated ID; used only in the main catalog; protected by lock */
+    /* The following fields are set only in a fork (fork.c). */
+    struct kl_catalog *of; /* the main catalog, or NULL if this is the main catalog */
+    struct kl_cat *base;   /* snapshot of the main catalog that the fork is based on; holds a reference */
 };
 
 /* ---- record.c ---- */
@@ -73,198 +73,263 @@ struct kl_catalog__identity {
     uint16_t node, user_shards;
     int64_t created_us;
 };
+/* Appends the identity record of a data directory. */
 void kl_catalog__identity_encode(struct kl_buf *out, const struct kl_catalog__identity *id);
+/* Decodes the identity record. Returns KL_E_UNSUPPORTED for a newer format, and KL_E_CORRUPT for an invalid record. */
 enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__identity *ret, struct kl_err *err);
+/* Appends a namespace's record, including its enum types. */
 void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns);
+/* Decodes a namespace's record, or returns KL_E_CORRUPT. The caller owns the only reference to *ret. */
 enum kl_rc kl_catalog__ns_decode(
     struct kl_slice name, struct kl_slice rec, struct kl_catalog__ns **ret, struct kl_err *err);
+/* Appends a storage's record. */
 void kl_catalog__storage_encode(struct kl_buf *out, const struct kl_storage *s);
+/* Decodes a storage's record, or returns KL_E_CORRUPT. The caller owns the only reference to *ret. */
 enum kl_rc kl_catalog__storage_decode(
     struct kl_slice id, struct kl_slice rec, struct kl_catalog__storage **ret, struct kl_err *err);
 
 /* ---- table.c ---- */
-/* Whether stored values of a column read otherwise in its next version. */
+/* Returns true if a column's stored values need conversion between two consecutive schema versions, because its type
+ * changed or an enum label was renamed. */
 bool kl_catalog__is_recast(const struct kl_column *was, const struct kl_column *is);
 
 /* ---- table_record.c ---- */
-/* Needs everything but the shortcuts, layouts and from_current. `out->failed` when it is too
- * large. */
+/* Appends a table's record. Does not read the shortcuts to the current version, the layouts or from_current. Sets
+ * `out->failed` if the record is too large. */
 void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t);
-/* A table with one reference. KL_E_CORRUPT for bytes that no encoder wrote, KL_E_TOO_LARGE past
- * the memory of one table. */
+/* Decodes a table's record. The caller owns the only reference to *ret. Returns KL_E_CORRUPT for an invalid record, and
+ * KL_E_TOO_LARGE if the definition exceeds the memory limit of a table. */
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err);
-/* The immutable table that a filled struct describes: encoded and decoded again, so that memory
- * is what disk says. */
+/* Builds an immutable table by encoding `spec` and decoding the result, which guarantees that memory and disk agree. On
+ * success, the caller owns *ret and the encoded record in *rec. */
 enum kl_rc kl_catalog__table_make(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err);
 
 /* ---- declared.c ---- */
+/* Returns true if the declared type name and modifier are valid for the base type `t`. */
 bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t);
 
 /* ---- names.c ---- */
-int kl_catalog__name_cmp(const char *a, struct kl_slice b); /* as if both were in lower case */
+/* Compares two names, ignoring ASCII case. Returns a negative, zero or positive value like strcmp. */
+int kl_catalog__name_cmp(const char *a, struct kl_slice b);
 
 /* ---- enum_record.c ---- */
+/* Appends the encoding of one enum type, without its ID. */
 void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e);
+/* Decodes one enum type, allocating from `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
 enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_enum *ret);
+/* Appends the encoding of a namespace's enum types, with their IDs. */
 void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, size_t n);
-enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret); /* with one reference */
-void kl_catalog__enums_unref(struct kl_enums *list);                                /* accepts NULL */
-bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b);       /* either may be NULL */
+/* Decodes a namespace's enum types. The caller owns the only reference to *ret. */
+enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret);
+void kl_catalog__enums_unref(struct kl_enums *list); /* Releases a reference to the list. Accepts NULL. */
+/* Returns true if both are NULL, or if they have the same creation time, name and labels. */
+bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b);
+/* Returns true if the column's type is an enum with the same namespace and name as `e`. */
 static inline bool kl_catalog__has_enum(const struct kl_column *c, const struct kl_enum *e) {
     const struct kl_enum *own = c->declared.enum_type;
     return own && strcmp(own->name, e->name) == 0 && strcmp(own->ns, e->ns) == 0;
 }
-/* Of a column's types in two consecutive versions: the position of the label that was renamed, or -1; and a value of
- * the first as the second has it. */
+/* Compares a column's enum type in two consecutive schema versions. Returns the position of the label that was renamed,
+ * or -1 if there is none. Either type may be NULL. */
 int kl_catalog__renamed_label(const struct kl_enum *was, const struct kl_enum *is);
+/* Replaces *v with the new label if it is the label that was renamed between two consecutive versions of a type. */
 void kl_catalog__follow_label(const struct kl_enum *was, const struct kl_enum *is, struct kl_val *v);
 
 /* ---- enum.c ---- */
-bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum *e);             /* NULL is */
-enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err); /* with columns */
-/* For what comes from a backup: new ids for a namespace's types; TEXT for columns whose type is not as it was. */
+/* Returns true if `e` is NULL or matches the snapshot's definition of that type. */
+bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum *e);
+/* Drops all enum types of a namespace, and the columns that use them. */
+enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
+/* Assigns new IDs to the enum types of a namespace that was restored from a backup. */
 enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
+/* Converts the enum columns of a restored table to TEXT if their type is missing from the catalog or has changed. */
 enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err);
 
 /* ---- foreign_key_record.c ---- */
+/* Appends the table's foreign keys and the list of tables that reference it. */
 void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *t);
-enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table *t); /* KL_E_CORRUPT, KL_E_TOO_LARGE */
-enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, const char **ret); /* the same */
+/* Decodes the foreign keys and children of `t` into its arena. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table *t);
+/* Decodes a name of 1 to 64 bytes into `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, const char **ret);
 
 /* ---- snapshot.c ---- */
+/* Creates a namespace object with copies of the strings. The caller owns its only reference. */
 struct kl_catalog__ns *kl_catalog__ns_new(
     struct kl_slice name, struct kl_slice options_json, int64_t created_us, uint32_t n_tables);
-/* The same with the enums of another one. */
+/* Makes the newly created `ns` share the enum types of `source`, and returns `ns`. */
 struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *of);
+/* Releases a reference to the namespace. Accepts NULL. */
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns);
+/* Creates an empty snapshot with version 1. The caller owns its only reference. */
 struct kl_cat *kl_catalog__cat_new(void);
+/* Creates a draft that shares all objects of `from` and has the next version number. The caller owns it. */
 struct kl_cat *kl_catalog__cat_clone(const struct kl_cat *from);
-uint64_t kl_catalog__own_version(void);                        /* for one that only a transaction has */
-void kl_catalog__storage_unref(struct kl_catalog__storage *s); /* accepts NULL */
-/* Drafts only. put takes the reference over and replaces what has the same name (namespace) or id
- * (table). */
+/* Returns a unique version number for a private snapshot, such as that of a transaction. */
+uint64_t kl_catalog__own_version(void);
+void kl_catalog__storage_unref(struct kl_catalog__storage *s); /* Releases a reference to the storage. Accepts NULL. */
+/* Inserts a namespace, or replaces the one with the same name. Takes ownership of the caller's reference. This and the
+ * following functions may be called only on drafts. */
 void kl_catalog__cat_put_ns(struct kl_cat *cat, struct kl_catalog__ns *ns);
+/* Removes a namespace, which must exist, from the draft. */
 void kl_catalog__cat_del_ns(struct kl_cat *cat, struct kl_slice name);
+/* Inserts a table, or replaces the one with the same ID. Takes ownership of the caller's reference. */
 void kl_catalog__cat_put_table(struct kl_cat *cat, struct kl_table *t);
+/* Removes a table from the draft and releases the draft's reference, which may free the table. */
 void kl_catalog__cat_del_table(struct kl_cat *cat, struct kl_table *t);
+/* Inserts a storage, or replaces the one with the same ID. Takes ownership of the caller's reference. */
 void kl_catalog__cat_put_storage(struct kl_cat *cat, struct kl_catalog__storage *s);
+/* Removes a storage, which must exist, from the draft. */
 void kl_catalog__cat_del_storage(struct kl_cat *cat, struct kl_slice id);
 
 /* ---- change.c ---- */
-/* What the next change starts from, and the draft to change (made on first use). */
+/* Returns the snapshot that the next operation starts from: the draft if there is one, otherwise the current
+ * snapshot. */
 const struct kl_cat *kl_catalog__base(struct kl_catalog *c);
+/* Returns the modifiable draft of the change in progress, and creates it on first use. */
 struct kl_cat *kl_catalog__draft(struct kl_catalog *c);
+/* Looks up a table that is about to be modified; *ret is borrowed. Returns KL_E_NOT_FOUND if it does not exist, and
+ * KL_E_EXEC for a system table. `verb`, such as "alter", is used in the error message. */
 enum kl_rc kl_catalog__find_table(struct kl_catalog *c, const char *verb, struct kl_slice ns, struct kl_slice name,
     struct kl_table **ret, struct kl_err *err);
+/* Looks up a namespace that is about to be modified; *ret is borrowed. Returns KL_E_NOT_FOUND if it does not exist, and
+ * KL_E_EXEC for a system namespace. */
 enum kl_rc kl_catalog__find_namespace(
     struct kl_catalog *c, struct kl_slice name, const struct kl_namespace **ret, struct kl_err *err);
-/* With the foreign keys that reference it. */
+/* Drops a table and the foreign keys that reference it. */
 enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, struct kl_err *err);
-/* KL_E_NOT_FOUND, or that the namespace is the system's. */
+/* Checks that the object `name` can be created in `ns`. Returns KL_E_NOT_FOUND if the namespace does not exist, and
+ * KL_E_EXEC for a system namespace. */
 enum kl_rc kl_catalog__check_namespace(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
-/* Record into the batch, namespace into the draft (takes the reference over). */
+/* Adds the namespace's record to the batch and the namespace to the draft. Takes ownership of the caller's
+ * reference. */
 void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns);
-/* Casts a literal default to its column's type. */
+/* Copies a column's default into *ret, and casts a literal default to the column's type. */
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
-/* Programs of the first format look for names in lower case only, so that format takes no others. */
+/* Rejects a name with uppercase letters while the cluster uses KL_FORMAT_FIRST, because servers of that format look up
+ * only lowercase names. */
 enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err);
 
-/* The same table field by field, to be changed and stored again; borrows from it. */
+/* Returns a spec: a shallow copy of the table that the caller can modify and store. The copy borrows from `t`. */
 struct kl_table kl_catalog__spec(const struct kl_table *t);
-/* Encodes, decodes, puts it into batch and draft. */
+/* Builds a table from `spec`, validates its foreign keys, and adds it to the batch and the draft. */
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
+/* Returns a NUL-terminated copy of `s` in the arena, or NULL if the arena is exhausted. */
 const char *kl_catalog__text(struct kl_arena *arena, struct kl_slice s);
-/* Makes the column of this name the owner column, if it fits spec->options.on_erase. name empty: there is none. */
+/* Sets the table's owner column, after checking that the column is compatible with spec->options.on_erase. An empty
+ * name removes the owner column. */
 enum kl_rc kl_catalog__set_owner(
     struct kl_table *spec, const struct kl_column *cols, size_t n_cols, struct kl_slice name, struct kl_err *err);
+/* Reports that a table definition is too large, and returns KL_E_TOO_LARGE. */
 enum kl_rc kl_catalog__too_large(struct kl_err *err);
 
 /* ---- ids.c ---- */
-/* Above all that the catalog and what was dropped still use. */
+/* Computes the first ID above those of all tables, indexes and topics, including dropped objects that await cleanup. */
 enum kl_rc kl_catalog__first_free_id(struct kl_store *s, const struct kl_cat *cat, uint32_t *ret, struct kl_err *err);
 
 /* ---- constraint.c ---- */
-/* Whether a table, view or index of the namespace has the name. */
+/* Returns true if a table, view or index in the namespace has this name. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name);
-#define KL__MADE_NAME_MAX 63 /* of a name that is made up, as PostgreSQL's */
-/* table_middle_label, and the number unless it is 0, cut to PostgreSQL's length. NULL: no memory. */
+#define KL__MADE_NAME_MAX 63 /* maximum length of a generated name, as in PostgreSQL */
+/* Builds the name "<table>_<middle>_<label>", followed by `number` unless it is 0, and shortens it to PostgreSQL's
+ * limit. Returns NULL if the arena is exhausted. */
 const char *kl_catalog__compose_name(
     const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena);
-/* A name as PostgreSQL makes them up: the first of table_middle_label, table_middle_label1 ... that
- * is free; middle may be empty. */
+/* Generates a name as PostgreSQL does: the first unused one of table_middle_label, table_middle_label1, and so on.
+ * `middle` may be empty. Returns NULL if the arena is exhausted. */
 const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
     const char *label, struct kl_arena *arena);
-/* Gives the primary key its name; empty: table_pkey. */
+/* Sets the name of the primary key constraint. An empty name selects the default, "<table>_pkey". */
 enum kl_rc kl_catalog__name_key(
     struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err);
-/* Room in spec->indexes or spec->checks for n more than there are. */
+/* Replaces spec->indexes and spec->checks with modifiable copies that have space for `indexes` and `checks` more
+ * entries. Returns KL_E_EXEC if that would exceed the limits of a table. */
 enum kl_rc kl_catalog__room(
     struct kl_table *spec, size_t indexes, size_t checks, struct kl_arena *arena, struct kl_err *err);
-/* Both need room. cols: of the version being made. */
+/* Adds an index in state BUILDING to `spec`. `cols` are the columns of the schema version being built. The caller must
+ * have reserved space with kl_catalog__reserve. */
 enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, const struct kl_column *cols,
     size_t n_cols, const struct kl_index_def *def, struct kl_arena *arena, struct kl_err *err);
+/* Adds a CHECK constraint to `spec`. The caller must have reserved space with kl_catalog__reserve. */
 enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, const struct kl_check_def *def,
     struct kl_arena *arena, struct kl_err *err);
-/* The condition of a topic's source that names the column keeps it as it is. */
+/* Returns KL_E_EXEC if the filter of a topic source references the column. `action`, such as "be dropped", completes
+ * the error message. */
 enum kl_rc kl_catalog__refuse_in_filter(
     struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *what, struct kl_err *err);
-/* Whether the condition names the column; and the condition with the column's new name. */
+/* Returns true if the SQL expression references the column. */
 bool kl_catalog__check_uses(const char *expr, struct kl_slice column);
+/* Returns a copy of the SQL expression in which column `from` is renamed to `to`, or NULL if the result is too
+ * large. */
 const char *kl_catalog__check_rename(
     const char *expr, struct kl_slice from, struct kl_slice to, struct kl_arena *arena);
 
-/* For a name that a statement gives to a CHECK or a foreign key. KL_E_EXISTS. */
+/* Validates the explicit name of a CHECK constraint or foreign key. Returns KL_E_EXISTS if the table already has a
+ * constraint or index with that name. */
 enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl_slice name, struct kl_err *err);
 
 /* ---- foreign_key.c ---- */
-/* Makes spec->foreign_keys a copy in the arena, with room for one more. */
+/* Replaces spec->foreign_keys with a modifiable copy in the arena that has space for one more key. */
 enum kl_rc kl_catalog__own_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err);
-/* spec: of a table that the draft has. */
+/* Validates a foreign key and adds it to `spec`. The table must already exist in the draft. */
 enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *spec,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err);
+/* Removes the foreign keys that use the column from `spec`. */
 enum kl_rc kl_catalog__drop_keys_of_column(
     struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err);
+/* Returns KL_E_EXEC if one of the table's foreign keys uses the column. `action` completes the error message. */
 enum kl_rc kl_catalog__refuse_in_foreign_key(
     const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err);
-/* Before a table is stored: whether its keys, and those that reference it, still have their columns and indexes. */
+/* Checks, before a table is stored, that the columns and unique indexes that its incoming and outgoing foreign keys
+ * depend on still exist. */
 enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_table *t, struct kl_err *err);
-/* After a table was dropped or renamed, or has gained or lost keys: its parents and children follow. After an error the
- * change has to be aborted. */
+/* Updates the parents and children of a table that was dropped or renamed, or whose foreign keys changed. `before` is
+ * its previous definition. After an error, the caller must abort the change. */
 enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *was, struct kl_err *err);
-/* kl_catalog__store_spec of a table that is there, and that. */
+/* Stores a new definition of an existing table with kl_catalog__store_spec, and then calls kl_catalog__relink. */
 enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
 
 /* ---- policy.c ---- */
-/* KL_ALTER_POLICY; spec borrows from alter and arena afterwards. */
+/* Applies KL_ALTER_POLICY to `spec`, which afterwards borrows from `alter` and `arena`. */
 enum kl_rc kl_catalog__change_policy(
     struct kl_table *spec, const struct kl_alter *alter, struct kl_arena *arena, struct kl_err *err);
 
 /* ---- storage.c ---- */
+/* Adds the default definition of the storage "local" to a snapshot that is being loaded. */
 void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us);
 
 /* ---- topic_record.c ---- */
-/* Makes or replaces the topic of this id. */
+/* Adds the topic to the batch and the draft, replacing any earlier definition. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err);
+/* Appends a topic's record. */
 void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t);
+/* Decodes a topic's record, or returns KL_E_CORRUPT. The caller owns the only reference to *ret. */
 enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_topic **ret, struct kl_err *err);
-void kl_catalog__cat_put_topic(struct kl_cat *cat, struct kl_topic *t); /* a draft; takes the reference over */
+/* Inserts a topic into a draft, or replaces the one with the same name. Takes ownership of the caller's reference. */
+void kl_catalog__cat_put_topic(struct kl_cat *cat, struct kl_topic *t);
+/* Removes the topic with the name of `t` from a draft. The topic must exist. */
 void kl_catalog__cat_del_topic(struct kl_cat *cat, struct kl_topic *t);
 
 /* ---- system.c ---- */
+/* Adds the system namespaces and their relations to a snapshot that is being loaded. */
 void kl_catalog__add_system(struct kl_cat *cat, int64_t created_us);
 
-/* ---- meta keys ---- */
+/* ---- keys in the meta column family ---- */
 struct kl_catalog__key {
     char data[1 + 128];
     size_t len;
 };
+/* Builds a key that consists of the byte `kind` followed by `id`. */
 void kl_catalog__key(struct kl_catalog__key *k, enum kl_meta_kind kind, struct kl_slice id);
+/* Builds the key of a table's record. */
 void kl_catalog__key_table(struct kl_catalog__key *k, uint32_t id);
+/* Builds the key of a topic's record. */
 void kl_catalog__key_topic(struct kl_catalog__key *k, uint32_t id);
+/* Returns the key's bytes, borrowed from `k`. */
 static inline struct kl_slice kl_catalog__key_view(const struct kl_catalog__key *k) {
     return kl_slice(k->data, k->len);
 }

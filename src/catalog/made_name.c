@@ -1,9 +1,9 @@
-/* The names that keys, indexes and sequences get when none is given. Any thread. */
+/* Generates names for keys, indexes and sequences that have no explicit name. Any thread. */
 #include "catalog/internal.h"
 
 #include <stdio.h>
 
-/* The longer part is cut first until all fits, so that both stay recognisable. */
+/* Shortens the longer of `table` and `middle` until the name fits, so that both remain recognizable. */
 const char *kl_catalog__compose_name(
     const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena) {
     char tail[32];

@@ -1,5 +1,5 @@
-/* Names: which ones namespaces, tables and columns may have. The texts are read by clients. Any
- * thread. */
+/* Validates and compares the names of namespaces, tables and columns. Clients depend on the wording of the error
+ * messages. Any thread. */
 #include "catalog/internal.h"
 #include "base/format.h"
 
@@ -8,7 +8,7 @@ static const char *const reserved_namespaces[] = {"system", "sys", "root", "kala
 static const char *const system_namespaces[] = {"system", "information_schema", "pg_catalog", "datafusion"};
 static const char *const reserved_columns[] = {
     "_seq", "_deleted", "_id", "_row_id", "_rowid", "_key", "_updated", "_created", "_timestamp", "_version", "_hash"};
-/* Words that are names in quotes only, as PostgreSQL has them. */
+/* PostgreSQL's reserved keywords, which must be quoted to be used as names. */
 static const char *const keywords[] = {"all", "analyse", "analyze", "and", "any", "array", "as", "asc", "asymmetric",
     "authorization", "binary", "both", "case", "cast", "check", "collate", "collation", "column", "concurrently",
     "constraint", "create", "cross", "current_catalog", "current_date", "current_role", "current_schema",
@@ -32,7 +32,7 @@ static bool listed(const char *const *list, size_t n, struct kl_slice name) {
 static bool is_digit(char c) { return c >= '0' && c <= '9'; }
 static bool is_word(char c) { return is_digit(c) || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_'; }
 
-/* A column may have any name that can stand between quotes. */
+/* Checks the characters of a column name, which may be any valid UTF-8 without double quotes or control characters. */
 static enum kl_rc check_text(struct kl_slice name, struct kl_err *err) {
     bool ok = kl_utf8_valid(name);
     for (size_t i = 0; ok && i < name.len; i++) {

@@ -1,4 +1,4 @@
-/* The tables of pg_relations.h, made at first use. */
+/* Builds the table definitions of pg_relations.h on first use. */
 #include "catalog/pg_relations.h"
 
 #include "types/pg_type.h"
@@ -30,7 +30,7 @@ struct kl_type kl_pg_relation_type(struct kl_slice spelling) {
     return kl_pg_type(id | (array ? KL_PG_ARRAY : 0));
 }
 
-/* The columns' names point into a copy of the list, which stays. */
+/* Parses a relation's column list into `v`. The column names point into a copy of the list that is never freed. */
 static void read_columns(const struct definition *d, struct kl_table_version *v) {
     char *rest = kl_xstrdup(d->columns);
     size_t cap = 0;
@@ -49,6 +49,7 @@ static void read_columns(const struct definition *d, struct kl_table_version *v)
     }
 }
 
+/* Builds all relations, and assigns consecutive OIDs to those of information_schema. Runs once. */
 static void make_relations(void) {
     uint32_t standard_oid = FIRST_STANDARD_OID;
     for (uint32_t i = 0; i < KL_LEN(definitions); i++) {

@@ -1,5 +1,6 @@
-/* PostgreSQL's own relations, pg_catalog.def and pg_information_schema.def, as tables of type SYSTEM. They are in no
- * snapshot and live as long as the process. Any thread. */
+/* Table definitions, of type SYSTEM, for PostgreSQL's built-in relations (pg_catalog.def and
+ * pg_information_schema.def). They are not part of any snapshot, and remain valid until the process exits. Any
+ * thread. */
 #ifndef KL_CATALOG_PG_RELATIONS_H
 #define KL_CATALOG_PG_RELATIONS_H
 
@@ -9,18 +10,23 @@
 
 struct kl_pg_relation {
     uint32_t oid;
-    char kind; /* relkind: 'r' or 'v'; 0: a function that returns rows */
+    char kind; /* relkind 'r' (table) or 'v' (view), or 0 for a set-returning function */
     struct kl_table table;
     struct kl_table_version version;
 };
+/* Returns the number of built-in PostgreSQL relations. */
 size_t kl_pg_n_relations(void);
+/* Returns the i-th relation. The first call builds all definitions. */
 struct kl_pg_relation *kl_pg_relation_at(size_t i);
-struct kl_table *kl_pg_relation_named(struct kl_slice ns, struct kl_slice name); /* NULL */
-struct kl_table *kl_pg_relation_of_function(struct kl_slice name);               /* NULL */
+/* Returns the table or view with this name, or NULL. */
+struct kl_table *kl_pg_relation_named(struct kl_slice ns, struct kl_slice name);
+/* Returns the definition of the rows that a set-returning pg_catalog function produces, or NULL if it is unknown. */
+struct kl_table *kl_pg_relation_of_function(struct kl_slice name);
+/* Returns true if the table is one of PostgreSQL's built-in relations. */
 static inline bool kl_table_is_pg_relation(const struct kl_table *t) {
     return t->id >= KL_PG_TABLE_BASE && t->id < KL_ROWS_TABLE_BASE;
 }
-/* A type as the two lists spell it: "int4", "name[]". */
+/* Parses a type name as written in the two .def files, such as "int4" or "name[]". The type must exist. */
 struct kl_type kl_pg_relation_type(struct kl_slice spelling);
 
 #endif

@@ -1,6 +1,6 @@
-/* Row-level security of a table: its policies, and whether they count. Conditions are kept as text; sql/ binds them.
+/* Row-level security policies of a table. Conditions are stored as SQL text, and sql/ binds them.
  *
- * Thread: the metadata writer, as part of an ALTER TABLE (alter.c). */
+ * Thread: the metadata shard's writer, as part of an ALTER TABLE (alter.c). */
 #include "catalog/internal.h"
 
 void kl_policy_roles_text(unsigned roles, const char *separator, struct kl_buf *out) {
@@ -36,7 +36,8 @@ static enum kl_rc check_limits(const struct kl_policy *p, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Policies stand in the order of their names, as PostgreSQL tests them. list: has room for one more. */
+/* Inserts a policy into `list`, which must have space for one more. The list is sorted by name, which is the order in
+ * which PostgreSQL evaluates policies. */
 static enum kl_rc insert_policy(
     struct kl_table *spec, struct kl_policy *list, const struct kl_policy *p, struct kl_err *err) {
     KL_TRY(check_limits(p, err));
@@ -51,7 +52,8 @@ static enum kl_rc insert_policy(
         list[at] = list[at - 1];
     }
     list[at] = *p;
-    /* A PUBLIC table must not open again when its last policy for SELECT is dropped. */
+    /* Enable row-level security explicitly, so that a PUBLIC table does not become readable by all users again when its
+     * last SELECT policy is dropped. */
     if (p->commands & KL_POLICY_SELECT && spec->options.row_security == KL_ROW_SECURITY_UNSAID) {
         spec->options.row_security = KL_ROW_SECURITY_ENABLED;
     }

@@ -1,21 +1,21 @@
-/* Records of the catalog in the meta family, and how they become memory again. Integers are little-endian, `v` is a
- * LEB128 number, `s` a string (v length, bytes). A decoder accepts exactly what the encoder writes: an unknown format,
- * a value out of range, a byte too few or too many is KL_E_CORRUPT. Times are microseconds since 1970. Any thread.
+/* Encodes and decodes the catalog's records in the meta column family. Integers are little-endian, `v` is a LEB128
+ * number, and `s` is a string (v length, bytes). Times are microseconds since 1970. Decoders are strict: they return
+ * KL_E_CORRUPT for an unknown format, a value out of range, or a missing or extra byte. Any thread.
  *
  * identity, key 01
  *   u8 format 1 | u32 format of the data directory | u16 node | u16 user shards | i64 created
  *
  * namespace, key 02 name
- *   u8 format 1 | i64 created | s options (JSON object, empty: none) | [its enums: enum_record.c]
+ *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see enum_record.c]
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
- *   | s base directory | s template of shared tables | s of user tables | [s description] | [s credentials]
- *   | [s config]
+ *   | s base directory | s template for shared tables | s template for user tables | [s description]
+ *   | [s credentials] | [s config]
  *
  * counter, key 04 name: u64
  *
- * Those of tables are in table_record.c, those of topics in topic_record.c. */
+ * See table_record.c and topic_record.c for the records of tables and topics. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
@@ -52,8 +52,8 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
     kl_reader_init(&r, rec);
     uint8_t format = kl_read_u8(&r);
     struct kl_catalog__identity id = {.format = kl_read_le32(&r)};
-    /* The two formats come first in every future version too, so that an old program can tell
-     * what it met. */
+    /* Every future version must also start with these two format numbers, so that an older server can recognize a newer
+     * data directory. */
     if (!r.failed && (format > FORMAT || id.format > KL_CATALOG_FORMAT)) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "This data directory has format %u, made by a newer KalamDB; this version reads up to "

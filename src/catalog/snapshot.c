@@ -1,15 +1,14 @@
-/* Snapshots: sorted arrays of counted tables and namespaces.
+/* Catalog snapshots: sorted arrays of reference-counted tables and namespaces.
  *
- * Look-ups are binary searches: a snapshot of 10,000 tables answers in 14 comparisons, and the
- * next one is made by copying pointers. A hash map would answer a little faster and cost a
- * rebuild with every DDL; the plan cache stands before this anyway.
+ * Lookups use binary search, which takes 14 comparisons for 10,000 tables, and a new snapshot is created by copying
+ * pointers. A hash map would be slightly faster, but would have to be rebuilt for every DDL statement, and the plan
+ * cache avoids most lookups anyway.
  *
- * A snapshot is written by the metadata writer while it is a draft, and by nobody after its
- * publication. */
+ * The metadata shard's writer modifies a snapshot while it is a draft. A published snapshot is immutable. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
-#define OWN_VERSIONS (UINT64_C(1) << 63) /* of snapshots that only a transaction has */
+#define OWN_VERSIONS (UINT64_C(1) << 63) /* private snapshots, such as a transaction's, have versions above this */
 
 /* ---- namespaces ---- */
 
@@ -42,7 +41,7 @@ void kl_catalog__ns_unref(struct kl_catalog__ns *ns) {
     }
 }
 
-/* ---- searches: index of the first entry that is not before the key ---- */
+/* ---- binary searches: each returns the index of the first entry that is not less than the key ---- */
 
 static size_t find_ns(const struct kl_cat *cat, struct kl_slice name, bool *ret_found) {
     size_t lo = 0, hi = cat->n_ns;
@@ -231,7 +230,7 @@ void kl_catalog__cat_del_storage(struct kl_cat *cat, struct kl_slice id) {
     memmove(&cat->storages[i], &cat->storages[i + 1], (cat->n_storages - i) * sizeof(*cat->storages));
 }
 
-/* ---- life ---- */
+/* ---- creation and release ---- */
 
 struct kl_cat *kl_catalog__cat_new(void) {
     struct kl_cat *cat = kl_xcalloc(1, sizeof(*cat));
@@ -248,7 +247,7 @@ uint64_t kl_catalog__own_version(void) {
 struct kl_cat *kl_catalog__cat_clone(const struct kl_cat *from) {
     struct kl_cat *cat = kl_catalog__cat_new();
     cat->version = from->version + 1;
-    /* One place more than now: most changes add one thing. */
+    /* Reserve one extra slot, because most changes add one object. */
     KL_GROW(cat->ns, cat->cap_ns, from->n_ns + 1);
     KL_GROW(cat->tables, cat->cap_tables, from->n_tables + 1);
     KL_GROW(cat->by_id, cat->cap_by_id, from->n_tables + 1);
@@ -302,7 +301,7 @@ void kl_cat_release(struct kl_cat *cat) {
     free(cat);
 }
 
-/* ---- differences ---- */
+/* ---- comparing snapshots ---- */
 
 bool kl_cat_diff(const struct kl_cat *from, const struct kl_cat *to, struct kl_cat_diff *d) {
     while (d->i < from->n_tables || d->j < to->n_tables) {
@@ -345,7 +344,7 @@ void kl_catalog__cat_del_ns(struct kl_cat *cat, struct kl_slice name) {
     memmove(&cat->ns[i], &cat->ns[i + 1], (cat->n_ns - i) * sizeof(*cat->ns));
 }
 
-/* Other snapshots may hold the namespace, so another number of tables is another namespace. */
+/* Adds `by` to a namespace's table count. Replaces the namespace object, because other snapshots may share it. */
 static void count_table(struct kl_cat *cat, const char *ns_name, int by) {
     bool found;
     size_t i = find_ns(cat, kl_slice_str(ns_name), &found);

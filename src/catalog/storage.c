@@ -1,11 +1,12 @@
-/* Storages: places where cold data will live, as records of the catalog. `local`, a folder of the data directory, is
- * there from the start; it may be altered and then has a record too.
+/* Catalog records of storages, the locations of archived data. The storage `local` is a directory inside the data
+ * directory and always exists. It has a record only after it has been altered.
  *
- * A template is the path of a table's files below the storage's base: text with placeholders in any order, each at most
- * once. {namespace} and {tableName} stand in both, {userId} in that of USER tables only, {shard} may stand in both.
- * {table_name}, {namespace_id} and {user_id} are other spellings.
+ * A template is the path of a table's files relative to the storage's base. It contains placeholders in any order, each
+ * at most once. Both templates require {namespace} and {tableName}, and may contain {shard}. {userId} is required in
+ * the template for USER tables, and not allowed in the other. {table_name}, {namespace_id} and {user_id} are
+ * alternative spellings.
  *
- * Thread: changes on the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Thread: changes run on the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 #include "base/json.h"
 
@@ -33,7 +34,8 @@ static const struct placeholder *find_placeholder(const char *p) {
     return NULL;
 }
 
-/* Parts between slashes: none empty, none a way out of the base. */
+/* Checks that `path` is relative and cannot escape the base directory, and that it has no empty components, backslashes
+ * or control characters. */
 static enum kl_rc check_path(const char *title, const char *path, struct kl_err *err) {
     if (path[0] == '/') {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s: must be a relative path", title);
@@ -54,7 +56,8 @@ static enum kl_rc check_path(const char *title, const char *path, struct kl_err 
     return KL_OK;
 }
 
-/* The template with its placeholders in their first spelling. */
+/* Validates a template, and writes it to `out` with each placeholder in its canonical spelling. `required` and
+ * `allowed` are masks of placeholder bits. */
 static enum kl_rc fit_template(
     const char *title, const char *given, int required, int allowed, struct kl_buf *out, struct kl_err *err) {
     int seen = 0;
@@ -104,7 +107,7 @@ static enum kl_rc fit_templates(struct kl_storage *s, struct kl_buf *shared, str
     return KL_OK;
 }
 
-/* ---- the rest of a storage ---- */
+/* ---- validating and storing storages ---- */
 
 static enum kl_rc check_id(struct kl_slice id, struct kl_err *err) {
     bool ok = id.len > 0 && id.len <= KL_CATALOG_STORAGE_ID_MAX;
@@ -144,7 +147,8 @@ static enum kl_rc check_lengths(const struct kl_storage *s, struct kl_err *err) 
     return KL_OK;
 }
 
-/* What ALTER does not give stays. Type and place never change: files are there. */
+/* Copies the fields that ALTER STORAGE did not specify from `old`. The type and base directory never change, because
+ * existing files are stored there. */
 static void over(struct kl_storage *s, const struct kl_storage *old) {
     s->type = old->type;
     s->base_directory = old->base_directory;
@@ -157,6 +161,7 @@ static void over(struct kl_storage *s, const struct kl_storage *old) {
     s->user_template = s->user_template ? s->user_template : old->user_template;
 }
 
+/* Adds the storage's record to the batch, and its decoded copy to the draft. */
 static enum kl_rc store(struct kl_catalog *c, const struct kl_storage *s, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_catalog__key key;

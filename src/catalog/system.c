@@ -1,5 +1,5 @@
-/* The system relations as tables, from system_tables.def. Made once at open and shared by every
- * snapshot. */
+/* Builds the table definitions of the system relations from system_tables.def. They are created once when the catalog
+ * is opened, and all snapshots share them. */
 #include "catalog/internal.h"
 
 enum { KEY = 1, REQ = 2, OPT = 4 };
@@ -29,6 +29,7 @@ static const struct {
 #undef KL_SYS_COL
 };
 
+/* Builds the definition of one system relation. The caller owns the returned reference. */
 static struct kl_table *make(enum kl_sys_table index, int64_t created_us) {
     struct kl_column cols[KL_LEN(columns)];
     struct kl_table_version version = {.version = 1, .created_us = created_us, .cols = cols};
@@ -61,8 +62,8 @@ static struct kl_table *make(enum kl_sys_table index, int64_t created_us) {
         .next_column_id = (uint32_t)version.n_cols + 1};
     struct kl_buf rec;
     struct kl_table *t;
-    /* Constant data through the same door as everyone's: it cannot fail unless the list itself is
-     * wrong. */
+    /* System relations are encoded and decoded like any other table. The input is constant, so this can fail only if
+     * system_tables.def is invalid. */
     KL_ASSERT(kl_catalog__table_make(&spec, &rec, &t, NULL) == KL_OK);
     kl_buf_deinit(&rec);
     return t;

@@ -1,5 +1,5 @@
-/* A table: counted, immutable, with every schema version that may still have written a stored
- * row. Any thread. */
+/* Accessors for table definitions. A definition is immutable and reference-counted, and includes every schema version
+ * that a stored row may have been written with. Any thread. */
 #include "catalog/internal.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -109,7 +109,7 @@ int kl_table_col(const struct kl_table *t, struct kl_slice name) {
     return -1;
 }
 
-/* Versions are consecutive, so the number is the place. */
+/* Returns the schema version with this number, or NULL. Versions are consecutive, so no search is needed. */
 static const struct kl_table_version *find_version(const struct kl_table *t, uint32_t version) {
     uint32_t first = t->versions[0].version;
     return version >= first && version - first < t->n_versions ? &t->versions[version - first] : NULL;
@@ -144,8 +144,8 @@ bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v,
     return recast;
 }
 
-/* A value written under an older type is what each later MODIFY made of it in turn: DOUBLE 1.5 that
- * was an INT for a while reads 2. */
+/* Converts a value from the version that wrote it to the current version, by applying each later type change in turn.
+ * For example, the DOUBLE 1.5 reads as 2 if the column was an INT in between. */
 static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_version *written, unsigned col,
     struct kl_arena *arena, struct kl_val *v) {
     const struct kl_table_version *newest = &t->versions[t->n_versions - 1];
@@ -181,7 +181,7 @@ enum kl_rc kl_table_get(
     kl_row_get(v, (unsigned)index, ret);
     enum kl_rc rc = version->recast ? cast_through(t, version, col, arena, ret) : KL_OK;
     if (v->head.tombstone && (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT)) {
-        *ret = kl_val_null(t->cols[col].type.id); /* MODIFY asks live rows alone whether they fit */
+        *ret = kl_val_null(t->cols[col].type.id); /* MODIFY validates only live rows, not deleted ones */
         return KL_OK;
     }
     return rc;
@@ -215,7 +215,7 @@ struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, u
 
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err) {
     if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
-        *t = KL_TYPE(TEXT); /* a tsvector is text, too */
+        *t = KL_TYPE(TEXT); /* also turns a tsvector into plain TEXT */
     } else if (t->id == KL_T_DECIMAL && t->precision == 0) {
         *t = (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = t->scale != 0 ? t->scale : 10};
     } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {

@@ -1,31 +1,32 @@
-/* Records of tables: formats and rules as in record.c.
+/* Encodes and decodes table records. record.c defines the notation and the decoding rules.
  *
  * table, key 03 id (u32 big-endian)
- *   u8 format 3 (1 ends before the indexes; 1 and 2 have no "as before") | u8 type | s namespace | s name | i64 created
- *   | i64 updated | u8 access | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column,
- *   16 has a name for its key, 32 has history) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
+ *   u8 format 3 (format 1 ends before the indexes; 1 and 2 cannot mark columns as unchanged) | u8 type | s namespace
+ *   | s name | i64 created | i64 updated | u8 access
+ *   | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column, 16 has primary key name,
+ *   32 has history, 64 has foreign keys) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
  *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
- *   | [v id of the owner column | u8 on erase] | [s key's name] | [v history_seconds]
- *   | v system ordinal | v next ordinal | v next column id
+ *   | [v owner column ID | u8 on erase] | [s primary key name] | [v history_seconds]
+ *   | v system ordinal | v next ordinal | v next column ID
  *   | v versions, each:
- *       v version (consecutive) | i64 created | v columns | v how many of the first are as before, in the last version
- *       | each of the others:
- *           v id (ascending) | u8 flags (1 nullable, 2 has comment, 4 alone: the same as in the version before, nothing
- *           follows; 8 declared, 32 enum) | v ordinal (ascending) | s name | u8 type | u8 precision | u8 scale
- *           | u16 dim | u8 place in the primary key | u8 default kind | [value, for LITERAL; s, for EXPR; for SEQUENCE:
- *           u8 kind | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
- *           | [u8 declared name | v modifier + 1, or 0] | [its enum: enum_record.c]
+ *       v version (consecutive) | i64 created | v columns | v leading columns unchanged from the previous version
+ *       | each remaining column:
+ *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 declared, 32 enum; or only 4: unchanged from
+ *           the previous version, and nothing follows) | v ordinal (ascending) | s name | u8 type | u8 precision
+ *           | u8 scale | u16 dim | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
+ *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
+ *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
  *   | v indexes, each:
- *       u32 id | s name | u8 flags (1 unique, 2 constraint, 4 of a method) | u8 state | i64 created
- *       | v columns, each: v column id | [u8 method | s its options]
+ *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method) | u8 state | i64 created
+ *       | v columns, each: v column ID | [u8 method | s method options]
  *   | v checks, each: s name | s condition
- *   | [foreign keys, with flag 64: foreign_key_record.c]
+ *   | [foreign keys, with flag 64: see foreign_key_record.c]
  *   | VIEW: s query | s namespace of its unqualified names
  *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
  *     omitted if the table has no row security options or policies. The first byte is an enum kl_row_security, plus 4
  *     for FORCE (since KL_FORMAT_LIMITS)
  *
- * value, of the column's type: u8 0 for NULL, else u8 1 and kl_val_encode */
+ * A value has the column's type. It is encoded as u8 0 for NULL, or as u8 1 followed by the output of kl_val_encode. */
 #include "catalog/internal.h"
 #include "base/format.h"
 #include <stdlib.h>
@@ -69,10 +70,11 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
     return present == 0 ? !r->failed : present == 1 && kl_val_decode(r, type, ret) && kl_val_dup(arena, ret, ret);
 }
 
-/* ---- tables: out ---- */
+/* ---- encoding tables ---- */
 
+/* Appends the complete definition of a column, except for its ID. */
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
-    /* The first format has one name a type: JSONB is JSON there, and VARCHAR is TEXT. */
+    /* KL_FORMAT_FIRST has only one name per type, so it stores JSONB as JSON and VARCHAR as TEXT. */
     bool has_name = c->declared.name != KL_DECLARED_PLAIN && kl_format() >= KL_FORMAT_POSTGRES;
     bool declared = has_name || c->declared.has_modifier;
     kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
@@ -110,7 +112,8 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     }
 }
 
-/* The column with this id; *at moves on. Ids ascend on both sides. */
+/* Returns the column of `v` with this ID, or NULL. The search starts at *at and advances it, so successive calls must
+ * use ascending IDs. */
 static const struct kl_column *same_id(const struct kl_table_version *v, uint32_t id, size_t *at) {
     while (v && *at < v->n_cols && v->cols[*at].id < id) {
         ++*at;
@@ -118,12 +121,13 @@ static const struct kl_column *same_id(const struct kl_table_version *v, uint32_
     return v && *at < v->n_cols && v->cols[*at].id == id ? &v->cols[*at] : NULL;
 }
 
-/* By bytes, pointers included: an unchanged column was copied whole. A miss only costs space. */
+/* Compares two columns bytewise, including pointers, which works because an unchanged column is an exact copy. A false
+ * negative only makes the record larger. */
 static bool same_column(const struct kl_column *a, const struct kl_column *b) {
     return a == b || memcmp(a, b, sizeof(*a)) == 0;
 }
 
-/* How many columns at the beginning are those of the version before. */
+/* Returns the number of leading columns that are unchanged from the previous version. */
 static size_t count_as_before(const struct kl_table_version *v, const struct kl_table_version *before) {
     size_t n = before ? KL_MIN(v->n_cols, before->n_cols) : 0, i = 0;
     if (before && v->cols == before->cols) {
@@ -135,6 +139,7 @@ static size_t count_as_before(const struct kl_table_version *v, const struct kl_
     return i;
 }
 
+/* Appends a schema version, omitting the definitions of columns that are unchanged from `before`, which may be NULL. */
 static void encode_version(
     struct kl_buf *out, const struct kl_table_version *v, const struct kl_table_version *before) {
     size_t as_before = count_as_before(v, before), at = as_before;
@@ -155,6 +160,7 @@ static void encode_version(
 
 static bool has_keys(const struct kl_table *t) { return t->n_foreign_keys > 0 || t->n_children > 0; }
 
+/* Appends the table's access level, flags and options. */
 static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
     kl_buf_u8(out, (uint8_t)o->access);
@@ -183,6 +189,7 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+/* Appends the definition of one index. */
 static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     kl_buf_le32(out, x->id);
     kl_buf_lstr(out, kl_slice_str(x->name));
@@ -214,6 +221,8 @@ static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+/* Appends the sections that follow the schema versions: indexes, checks, foreign keys, the view's query, and
+ * policies. */
 static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_varint(out, t->n_indexes);
     for (size_t i = 0; i < t->n_indexes; i++) {
@@ -254,16 +263,16 @@ void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t) {
     encode_rest(out, t);
 }
 
-/* ---- tables: in ---- */
+/* ---- decoding tables ---- */
 
 struct decoder {
     struct kl_reader r;
     struct kl_table *t;
-    struct kl_arena *arena; /* t->arena */
-    uint8_t format;         /* of the record */
+    struct kl_arena *arena; /* points to t->arena */
+    uint8_t format;         /* format version of the record being decoded */
     bool has_keys;
-    bool full; /* the arena's budget is gone: not damage */
-    /* the columns of the newest version, in an array with room for more */
+    bool full; /* decoding failed because the arena is exhausted, not because the record is corrupt */
+    /* Columns of the most recently decoded version, in an array that may have spare capacity. */
     struct kl_column *cols;
     size_t n_cols, room;
 };
@@ -279,7 +288,7 @@ static const char *decode_text(struct decoder *d, size_t max) {
     return copy.ptr;
 }
 
-/* Of numbers that the next change counts on from: half of the range stays free for it. */
+/* Upper bound for stored numbers that later changes increment. Half of the range stays free to prevent overflow. */
 #define COUNTED_MAX (UINT32_MAX / 2)
 
 static uint64_t decode_number(struct decoder *d, uint64_t min, uint64_t max) {
@@ -302,7 +311,8 @@ static bool type_valid(struct kl_type t) {
     }
 }
 
-/* A view may also have columns of type INTERVAL: they are never stored. */
+/* Returns true if `t` is a valid column type. A view may also have INTERVAL columns, because its rows are not
+ * stored. */
 static bool column_type_valid(const struct decoder *d, struct kl_type t) {
     bool interval = t.id == KL_T_INTERVAL && !t.precision && !t.scale && !t.dim;
     return type_valid(t) || (d->t->type == KL_TABLE_VIEW && interval);
@@ -321,6 +331,7 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
     return kl_type_is_integer(c->type.id) && s->step > 0 && kl_table_is_stored(d->t);
 }
 
+/* Decodes the definition of a column that is new or changed in this version. Returns false on failure. */
 static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column *c) {
     c->nullable = flags & COLUMN_NULLABLE;
     c->ordinal = (uint16_t)decode_number(d, 1, UINT16_MAX);
@@ -367,8 +378,8 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     return !d->r.failed && !d->full && kl_catalog__declared_valid(&c->declared, c->type);
 }
 
-/* Where column i of a version is written. Versions share one array for as long as each only adds columns at its end, so
- * that hundreds of ADD COLUMN do not take memory and time by their square. NULL: no memory. */
+/* Returns the slot for column `i` of version `v`, or NULL if the arena is exhausted. Consecutive versions share one
+ * array as long as they only append columns, so that hundreds of ADD COLUMN do not cost quadratic time and memory. */
 static struct kl_column *place_column(struct decoder *d, struct kl_table_version *v, size_t i) {
     if (v->cols != d->cols || i != d->n_cols || i == d->room) {
         size_t room = v == d->t->versions ? v->n_cols : v->n_cols + v->n_cols / 2 + 4;
@@ -387,7 +398,8 @@ static struct kl_column *place_column(struct decoder *d, struct kl_table_version
     return &d->cols[i];
 }
 
-/* v->cols are those of the version before until one differs. */
+/* Decodes column `i` of version `v`. v->cols aliases the previous version's array until a column differs. Returns false
+ * on failure. */
 static bool decode_column(
     struct decoder *d, struct kl_table_version *v, const struct kl_table_version *before, size_t i, size_t *at) {
     uint32_t id = (uint32_t)decode_number(d, 1, UINT32_MAX);
@@ -399,7 +411,7 @@ static bool decode_column(
     }
     struct kl_column *c = place_column(d, v, i);
     if (c && same) {
-        memcpy(c, old, sizeof(*c)); /* not by assignment: the encoder compares the padding too */
+        memcpy(c, old, sizeof(*c)); /* assignment might skip the padding, which the encoder also compares */
         return true;
     }
     if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_DECLARED | COLUMN_ENUM))) {
@@ -411,7 +423,7 @@ static bool decode_column(
 
 static bool build_layout(struct decoder *d, struct kl_table_version *v) {
     if (d->t->type == KL_TABLE_VIEW) {
-        return true; /* has no rows of its own */
+        return true; /* a view stores no rows, so it needs no layout */
     }
     struct kl_layout_col *cols = KL_ARENA_ARRAY(d->arena, struct kl_layout_col, v->n_cols);
     if (!cols) {
@@ -425,6 +437,8 @@ static bool build_layout(struct decoder *d, struct kl_table_version *v) {
     return true;
 }
 
+/* Decodes one schema version and builds its row layout. `before` is the previous version, or NULL. Returns false on
+ * failure. */
 static bool decode_version(struct decoder *d, struct kl_table_version *v, const struct kl_table_version *before) {
     v->version = (uint32_t)decode_number(d, 1, COUNTED_MAX);
     v->created_us = (int64_t)kl_read_le64(&d->r);
@@ -455,7 +469,7 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
     return build_layout(d, v);
 }
 
-/* Ids ascend in both, so one walk over the two finds each current column's place. */
+/* Builds v->from_current. Column IDs ascend in both `v` and the current version, so a single pass suffices. */
 static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
     const struct kl_table *t = d->t;
     v->from_current = kl_arena_alloc(d->arena, t->n_cols * sizeof(*v->from_current));
@@ -472,7 +486,8 @@ static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
     return true;
 }
 
-/* Newest first: what a version differs in from the next one, all before it differ in too. */
+/* Sets the `recast` flag of each version. Works from newest to oldest, because a type change also affects all earlier
+ * versions. */
 static void mark_recast(struct kl_table *t) {
     for (size_t i = t->n_versions - 1; i-- > 0;) {
         struct kl_table_version *v = &t->versions[i];
@@ -485,6 +500,8 @@ static void mark_recast(struct kl_table *t) {
     }
 }
 
+/* Builds t->pk from the key positions of the columns. Returns false if the positions have duplicates or gaps, or if the
+ * arena is exhausted. */
 static bool map_primary_key(struct decoder *d) {
     struct kl_table *t = d->t;
     uint16_t at[KL_PK_COLS_MAX];
@@ -513,6 +530,8 @@ static bool map_primary_key(struct decoder *d) {
     return true;
 }
 
+/* Decodes the table's access level, flags and options. Returns false if they are invalid for the table's type, or on
+ * any other failure. */
 static bool decode_options(struct decoder *d) {
     struct kl_table_options *o = &d->t->options;
     uint8_t access = kl_read_u8(&d->r), flags = kl_read_u8(&d->r);
@@ -544,6 +563,7 @@ static bool decode_options(struct decoder *d) {
     return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
 
+/* Decodes the part of the record that precedes the schema versions. Returns false on failure. */
 static bool decode_head(struct decoder *d) {
     struct kl_table *t = d->t;
     d->format = kl_read_u8(&d->r);
@@ -570,7 +590,7 @@ static bool decode_head(struct decoder *d) {
     return !d->r.failed && !d->full;
 }
 
-/* The index's columns as they are now. */
+/* Sets x->cols to the positions of the indexed columns in the current version. Returns false if a column is missing. */
 static bool place_columns(const struct kl_table *t, struct kl_index *x) {
     for (size_t i = 0; i < x->n_cols; i++) {
         size_t at = 0;
@@ -583,6 +603,7 @@ static bool place_columns(const struct kl_table *t, struct kl_index *x) {
     return true;
 }
 
+/* Decodes and validates one index. Returns false on failure. */
 static bool decode_index(struct decoder *d, struct kl_index *x) {
     x->id = kl_read_le32(&d->r);
     x->name = decode_text(d, 64);
@@ -618,6 +639,7 @@ static bool decode_indexes(struct decoder *d) {
     return true;
 }
 
+/* Decodes the table's CHECK constraints. Returns false on failure. */
 static bool decode_checks(struct decoder *d) {
     size_t n = (size_t)decode_number(d, 0, KL_CATALOG_CHECKS_MAX);
     d->t->checks = KL_ARENA_ARRAY(d->arena, struct kl_check, n + 1);
@@ -637,6 +659,7 @@ static bool decode_checks(struct decoder *d) {
     return true;
 }
 
+/* Decodes the row-level security options and policies, which only shared tables can have. Returns false on failure. */
 static bool decode_policies(struct decoder *d) {
     unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED);
     d->t->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
@@ -664,7 +687,7 @@ static bool decode_policies(struct decoder *d) {
     return !d->r.failed && !d->full && kl_table_is_shared(d->t);
 }
 
-/* What format 2 added. */
+/* Decodes the sections that follow the schema versions, which exist since format 2. Returns false on failure. */
 static bool decode_rest(struct decoder *d) {
     if (d->format < FORMAT_INDEXES) {
         return true;
@@ -682,14 +705,15 @@ static bool decode_rest(struct decoder *d) {
     return !d->r.failed && !d->full && (d->r.ptr == d->r.end || decode_policies(d));
 }
 
+/* Decodes a complete record into d->t, and computes the derived fields. Returns false on failure, with d->full set if
+ * the arena is exhausted. */
 static bool decode_table(struct decoder *d) {
     struct kl_table *t = d->t;
     if (!decode_head(d)) {
         return false;
     }
     size_t n = (size_t)decode_number(d, 1, KL_TABLE_VERSIONS_MAX);
-    /* A version takes more than ten bytes: a damaged count cannot make us reserve more than the
-     * record could fill. */
+    /* Each version takes more than ten bytes, so this check prevents a corrupt count from causing a huge allocation. */
     if (d->r.failed || n > (size_t)(d->r.end - d->r.ptr) / 10) {
         return false;
     }

@@ -1,4 +1,5 @@
-/* The namespaces of temporary tables (docs/adr/060): their names, and snapshots that do not show them. Any thread. */
+/* Namespaces of temporary tables (docs/adr/060): builds and parses their names, and hides them from snapshots. Any
+ * thread. */
 #include "catalog/internal.h"
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,7 +1,8 @@
-/* What clients read about a table: the JSON of system.schemas and the text of a default. Any
- * thread. */
+/* Formats table definitions for clients: the JSON in system.schemas, and the SQL text of defaults. Any thread. */
 #include "catalog/internal.h"
 
+/* Returns the name of the SQL function that generates this kind of default. The kind must not be NONE, LITERAL or
+ * EXPR. */
 static const char *function_name(enum kl_default_kind kind) {
     switch (kind) {
     case KL_DEFAULT_NOW:
@@ -60,8 +61,8 @@ void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
 
 static void put_str(struct kl_buf *out, const char *s) { kl_json_str(out, kl_slice_str(s)); }
 
-/* The literal as it was written: a number, true, false, null, else its text. Not a result cell:
- * there BIGINT is a string. */
+/* Appends a literal default as a JSON number, boolean or null, or otherwise as a string. Unlike in query results, a
+ * BIGINT is written as a number. */
 static void literal_json(const struct kl_val *v, struct kl_buf *out) {
     if (v->null) {
         kl_buf_puts(out, "null");
@@ -107,6 +108,7 @@ void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out) {
     kl_buf_putc(out, ']');
 }
 
+/* Appends the JSON object that describes one column in system.schemas. */
 static void column_json(const struct kl_column *c, struct kl_buf *out) {
     kl_buf_printf(out, "{\"column_id\":%u,\"column_name\":", c->id);
     put_str(out, c->name);
@@ -231,7 +233,7 @@ void kl_table_options_json(const struct kl_table *t, const struct kl_table_optio
             o->ttl_seconds, o->max_buffer, o->shared_scope ? ",\"scope\":\"SHARED\"" : "");
         row_security_json(t, out);
         kl_buf_putc(out, '}');
-        return; /* lives in memory: nothing is flushed, compressed or kept after its deletion */
+        return; /* STREAM rows are held in memory, so the flush, compression and retention options do not apply */
     case KL_TABLE_SYSTEM:
         kl_buf_puts(out, "{\"table_type\":\"SYSTEM\"}");
         return;

@@ -1,14 +1,14 @@
-/* Changes of topics: which changes of which tables become messages, and how long they are kept. The messages themselves
- * are topic/'s.
+/* Catalog operations on topics. A topic's definition specifies which table changes become messages, and how long the
+ * messages are retained. The messages themselves are managed by topic/.
  *
- * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "base/format.h"
 #include "catalog/internal.h"
 
-#define FILTER_MAX (16u << 10) /* bytes of one condition */
+#define FILTER_MAX (16u << 10) /* maximum size of a source's filter, in bytes */
 #define TOPICS_MAX 10000
 
-/* Encoded and decoded again, so that memory is what disk says. */
+/* The draft receives a decoded copy of the record, which guarantees that memory and disk agree. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_topic *made;
@@ -34,7 +34,8 @@ static void split_name(const char *qualified, struct kl_slice *ret_ns, struct kl
     *ret_name = kl_slice_from(kl_slice_str(qualified), dot ? ret_ns->len + 1 : 0);
 }
 
-/* Whether a topic's dead letters would come back to it, and so never end. */
+/* Returns true if the chain of dead-letter topics that starts at `dead_letter` leads back to the topic `ns`.`name`, so
+ * that messages would circulate forever. */
 static bool is_circle(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, const char *dead_letter) {
     for (size_t i = 0; dead_letter != NULL && i <= TOPICS_MAX; i++) {
         struct kl_slice to_ns, to_name;
@@ -66,6 +67,7 @@ enum kl_rc kl_cat_check_dead_letters(
     return KL_OK;
 }
 
+/* Validates the options of the topic `ns`.`name`. Returns KL_E_INVALID_SQL if one is invalid. */
 static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *o, struct kl_err *err) {
     if (o->partitions == 0 || o->partitions > KL_TOPIC_PARTITIONS_MAX) {
@@ -151,7 +153,7 @@ enum kl_rc kl_cat_add_source(struct kl_catalog *c, struct kl_topic *t, const str
         if (s->table_id == source->table_id && s->op == source->op) {
             return kl_fail(err, KL_E_EXISTS, "This source of topic '%.*s' already exists", KL_FMT(t->qualified));
         }
-        if (kl_cat_table_by_id(kl_catalog__base(c), s->table_id)) { /* dropped tables make room */
+        if (kl_cat_table_by_id(kl_catalog__base(c), s->table_id)) { /* discard the sources of dropped tables */
             sources[n++] = *s;
         }
     }

@@ -1,10 +1,9 @@
-/* Definitions of topics as records and in snapshots.
+/* Encodes and decodes topic definitions, and maintains them in snapshots.
  *
- * Record: u8 format (1) | i64 created | i64 updated | s namespace | s name | varint partitions | varint retention
- * seconds | varint retention bytes | varint visibility seconds | varint deliveries | s dead-letter topic | varint
- * number of sources | each source: varint table id | u8 operation | u8 payload | s filter; then, unless it is 0,
- * varint queries of each user
- */
+ *   u8 format (1) | i64 created | i64 updated | s namespace | s name | varint partitions | varint retention seconds
+ *   | varint retention bytes | varint visibility seconds | varint maximum deliveries | s dead-letter topic
+ *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
+ *   | [varint standing queries per user, omitted if 0] */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
@@ -31,7 +30,7 @@ void kl_topic_unref(struct kl_topic *t) {
     }
 }
 
-/* ---- the record ---- */
+/* ---- encoding and decoding ---- */
 
 void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
     const struct kl_topic_options *o = &t->options;
@@ -59,7 +58,7 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
     }
 }
 
-/* An empty text is NULL. */
+/* Reads a string into the arena. Returns NULL if the string is empty. Sets r->failed on error. */
 static const char *read_text(struct kl_reader *r, struct kl_arena *arena) {
     struct kl_slice s = kl_read_lstr(r);
     if (r->failed || s.len == 0) {
@@ -70,6 +69,7 @@ static const char *read_text(struct kl_reader *r, struct kl_arena *arena) {
     return copy;
 }
 
+/* Decodes the topic's sources. Sets r->failed if they are invalid. */
 static void read_sources(struct kl_reader *r, struct kl_topic *t) {
     size_t n = kl_read_varint(r);
     if (r->failed || n > KL_TOPIC_SOURCES_MAX) {

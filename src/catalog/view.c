@@ -1,9 +1,10 @@
-/* Views: a query under a name. Stored as a table of type VIEW: its columns are those that the query has when the view
- * is made, its rows come from the query, which runs as whoever asks.
+/* Views. A view is stored as a table of type VIEW, whose columns are the output columns of its query at creation time.
+ * The query runs with the privileges of the user who reads the view.
  *
- * Thread: the metadata writer, between kl_catalog_begin and publish or abort. */
+ * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 
+/* Validates the number of a view's columns, and checks that their names are valid and distinct. */
 static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *err) {
     if (def->n_cols == 0 || def->n_cols > KL_ROW_MAX_COLS) {
         return kl_fail(err, KL_E_INVALID_SQL, "A view has 1 to %d columns", KL_ROW_MAX_COLS);
@@ -24,6 +25,7 @@ static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *e
     return KL_OK;
 }
 
+/* Validates a view's definition, and checks that its name is free or, with `replace`, belongs to a view. */
 static enum kl_rc check_view(struct kl_catalog *c, const struct kl_table_def *def, bool replace, struct kl_err *err) {
     const struct kl_cat *base = kl_catalog__base(c);
     KL_TRY(kl_catalog__check_namespace(c, def->ns, def->name, err));
@@ -43,6 +45,7 @@ static enum kl_rc check_view(struct kl_catalog *c, const struct kl_table_def *de
     return check_columns(def, err);
 }
 
+/* Copies the view's names, query and columns into `spec` and its only version `v`, allocating from `arena`. */
 static enum kl_rc fill_view(const struct kl_table_def *def, struct kl_arena *arena, struct kl_table_version *v,
     struct kl_table *spec, struct kl_err *err) {
     v->cols = KL_ARENA_ARRAY(arena, struct kl_column, def->n_cols);
@@ -71,8 +74,8 @@ static enum kl_rc fill_view(const struct kl_table_def *def, struct kl_arena *are
     return full ? kl_catalog__too_large(err) : KL_OK;
 }
 
-/* One version only: no row was ever written under an older one. Its number still goes up, so that a statement that was
- * planned with the old query is seen to be stale. */
+/* A view stores only its latest schema version, because it has no rows that an older one could have written. The
+ * version number still increases, so that plans based on the old query are detected as stale. */
 enum kl_rc kl_cat_create_view(struct kl_catalog *c, const struct kl_table_def *def, bool replace, int64_t now_us,
     uint32_t *ret_id, struct kl_err *err) {
     KL_ASSERT(def->type == KL_TABLE_VIEW);
