@@ -1,8 +1,8 @@
-/* Sending a browser to an address that has a secret in it.
+/* Opens a URL that contains a secret in the user's browser.
  *
- * The browser does not get that address from us, since every user of the machine can read the arguments of a process.
- * It gets one of ours, http://127.0.0.1:PORT/, where we answer with the real one: once, and to nobody but processes of
- * our own user, which the kernel's list of connections tells. */
+ * The URL is not passed as an argument, because every user of the machine can read the arguments of a process. Instead,
+ * the browser opens http://127.0.0.1:PORT/, where kalam redirects it to the real URL. The redirect is sent only once,
+ * and only to a process of the current user, according to the kernel's connection table. */
 #include "cli/internal.h"
 
 #include <arpa/inet.h>
@@ -26,7 +26,7 @@ static bool has_browser(void) {
     return ((x && x[0]) || (wayland && wayland[0])) && !(ssh && ssh[0]);
 }
 
-/* ---- the address for the browser ---- */
+/* ---- local redirect server ---- */
 
 int kl_cli__listen(int port) {
     const struct sockaddr_in here = {
@@ -42,8 +42,8 @@ int kl_cli__listen(int port) {
     return fd;
 }
 
-/* Whether a process of our user is at the other end. Columns of /proc/net/tcp: number, its address, ours, state,
- * queues, timer, retransmits, user. */
+/* Returns true if the peer socket belongs to the current user. The columns of /proc/net/tcp are: index, local address,
+ * remote address, state, queues, timer, retransmits, uid. */
 static bool is_ours(const struct sockaddr_in *peer, const struct sockaddr_in *own) {
     FILE *f = fopen("/proc/net/tcp", "re");
     char line[512];
@@ -60,14 +60,15 @@ static bool is_ours(const struct sockaddr_in *peer, const struct sockaddr_in *ow
     return ours;
 }
 
-/* Browsers open connections that they may never use. */
+/* Returns true if a GET request arrives within REQUEST_MS. Browsers open connections that they may never use. */
 static bool asks(int fd) {
     char request[4096];
     struct pollfd p = {.fd = fd, .events = POLLIN};
     return poll(&p, 1, REQUEST_MS) == 1 && recv(fd, request, sizeof request, 0) > 4 && memcmp(request, "GET ", 4) == 0;
 }
 
-/* True: the browser knows where to go. */
+/* Accepts one connection. Returns true if it was redirected to `address`; a connection from another user gets a 403
+ * response. */
 static bool answer_one(int listener, const struct sockaddr_in *own, const char *address) {
     struct sockaddr_in peer;
     socklen_t len = sizeof peer;
@@ -89,7 +90,7 @@ static bool answer_one(int listener, const struct sockaddr_in *own, const char *
     return done;
 }
 
-/* ---- the browser ---- */
+/* ---- launching the browser ---- */
 
 static bool start_browser(const struct sockaddr_in *own, pid_t *ret) {
     char url[64];

@@ -1,6 +1,6 @@
-/* Cells of a result as text for people, and JSON values written back. The schema says what a
- * number means: the same 1760000000000000 is a BIGINT or a point in time. A cell that does not fit
- * its type is shown as it came. Pure. */
+/* Formats result cells as human-readable text, and serializes JSON values. The column type determines the meaning of a
+ * number: 1760000000000000 may be a BIGINT or a timestamp. A cell that does not match its type is shown as received.
+ * This file performs no I/O. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
@@ -15,7 +15,8 @@ struct kl_type kl_cli__column_type(const json_t *column) {
     return type;
 }
 
-/* BYTES come as an array of numbers. */
+/* Appends a BYTES value, which the server sends as an array of numbers, in hex. Returns false and appends nothing if an
+ * element is not a byte. */
 static bool put_bytes(const json_t *cell, struct kl_buf *out) {
     size_t i;
     json_t *byte;
@@ -67,7 +68,7 @@ void kl_cli__cell_text(const json_t *cell, struct kl_type type, struct kl_buf *o
     kl_cli__json(cell, out);
 }
 
-/* jansson limits the depth of what it reads, and with it this recursion. */
+/* The recursion is bounded, because jansson limits the nesting depth of the JSON that it parses. */
 void kl_cli__json(const json_t *value, struct kl_buf *out) {
     size_t i;
     json_t *item;

@@ -1,4 +1,4 @@
-/* Start, choice of what to run, exit code. */
+/* Startup of kalam: parses the options, selects the command to run, and determines the exit code. */
 #include "cli/internal.h"
 
 #include <langinfo.h>
@@ -9,7 +9,8 @@
 #define EXIT_USAGE 2
 #define EXIT_INTERRUPTED 130
 
-/* Tables are Unicode whatever the locale says; only the widths of characters come from it. */
+/* Sets the locale, and forces UTF-8 for LC_CTYPE. The output is always UTF-8, and character widths come from the
+ * locale. */
 static void set_locale(void) {
     setlocale(LC_ALL, "");
     setlocale(LC_NUMERIC, "C");
@@ -50,7 +51,7 @@ static bool run_cluster(struct kl_cli *cli) {
     return ok;
 }
 
-/* --command and --file, in their order. */
+/* Runs the --command and --file options in command-line order, and stops at the first failure. */
 static bool run_given(struct kl_cli *cli) {
     bool ok = true;
     for (size_t i = 0; ok && !cli->quit && i < cli->o.n_runs; i++) {

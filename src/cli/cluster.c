@@ -1,4 +1,5 @@
-/* \cluster and kalam cluster: the servers, whether one may be stopped, and CLUSTER statements in fewer words. */
+/* Implements \cluster and `kalam cluster`, which list the nodes, check whether a node can be stopped, or run a CLUSTER
+ * statement. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
@@ -22,7 +23,8 @@ static const char *text_of(const json_t *result, const json_t *row, const char *
     return json_string_value(kl_cli__cell_of(result, row, name));
 }
 
-/* A statement that runs at every server has a row for each, and fails when one of them has. */
+/* Runs a statement and prints its result. A statement that runs on every node returns one row per node, so this returns
+ * false if any row reports a failure. */
 static bool run(struct kl_cli *cli, const char *sql) {
     struct kl_reply reply = {0};
     int64_t start_ns = kl_clock_mono_ns();
@@ -40,7 +42,9 @@ static bool run(struct kl_cli *cli, const char *sql) {
 
 /* ---- can-stop ---- */
 
-/* A server that knows no leader may be the one that is cut off: what it says of the others counts for nothing. */
+/* Appends a confirmation to `out` if the node can be stopped, and otherwise returns an error with the reason. If the
+ * queried node has no leader, the check fails, because that node may be partitioned and its view of the others is
+ * unreliable. */
 static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_buf *yes, struct kl_err *err) {
     const json_t *row, *found = NULL;
     bool has_leader = false;
@@ -63,6 +67,7 @@ static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_bu
     return KL_OK;
 }
 
+/* Runs `can-stop`. Returns true if the node can be stopped, and otherwise reports the reason as an error. */
 static bool can_stop(struct kl_cli *cli, struct kl_slice node) {
     struct kl_reply reply = {0};
     struct kl_buf yes = {0};
@@ -83,7 +88,7 @@ static bool can_stop(struct kl_cli *cli, struct kl_slice node) {
     return ok;
 }
 
-/* ---- which it is ---- */
+/* ---- dispatch ---- */
 
 bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest) {
     const struct kl_slice asks = KL_S("can-stop");

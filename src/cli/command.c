@@ -1,4 +1,4 @@
-/* Lines that start with a backslash: about the session, or short for a statement. */
+/* Backslash commands, which control the session or are shortcuts for SQL statements. */
 #include "cli/internal.h"
 
 #include <ctype.h>
@@ -57,6 +57,7 @@ static void say(struct kl_cli *cli, const char *text) {
     kl_buf_deinit(&out);
 }
 
+/* Runs a generated statement outside the open transaction, and frees `sql`. */
 static bool run_made(struct kl_cli *cli, struct kl_buf *sql) {
     struct kl_cli_source source = {.all = kl_buf_view(sql), .is_command = true};
     bool ok = sql->failed ? refuse(cli, "the statement is too long", NULL)
@@ -71,6 +72,7 @@ static bool run_fixed(struct kl_cli *cli, const char *text) {
     return run_made(cli, &sql);
 }
 
+/* Runs \subscribe. The argument is a SELECT with an optional OPTIONS clause, or a SUBSCRIBE statement. */
 static bool subscribe(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_slice sql;
     json_t *options = NULL;
@@ -94,7 +96,7 @@ static bool subscribe(struct kl_cli *cli, struct kl_slice rest) {
     return ok;
 }
 
-/* The first word of *rest, which may be quoted; moves *rest behind it. */
+/* Returns the first word of *rest, without its quotes if it has any, and advances *rest past it. */
 static struct kl_slice take_word(struct kl_slice *rest) {
     char quote = rest->len > 0 && (rest->ptr[0] == '\'' || rest->ptr[0] == '"') ? rest->ptr[0] : 0;
     size_t i = quote != 0, start = i;
@@ -106,6 +108,7 @@ static struct kl_slice take_word(struct kl_slice *rest) {
     return word;
 }
 
+/* Runs \as, which wraps a statement in EXECUTE AS USER. The user may be specified by id or by email address. */
 static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_slice user = take_word(&rest);
     while (rest.len > 0 && rest.ptr[rest.len - 1] == ';') {
@@ -122,11 +125,12 @@ static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "EXECUTE AS USER ");
     kl_text_to_sql(kl_slice_str(id), &sql);
-    kl_buf_printf(&sql, " (%.*s\n)", KL_FMT(rest)); /* the line end closes a comment */
+    kl_buf_printf(&sql, " (%.*s\n)", KL_FMT(rest)); /* the newline terminates a trailing -- comment */
     return run_made(cli, &sql);
 }
 
-/* "on", "off" or nothing, which turns it over. */
+/* Sets *value from the argument "on" or "off", or toggles it if there is no argument. Returns false after reporting an
+ * invalid argument. */
 static bool take_switch(struct kl_cli *cli, struct kl_slice rest, bool *value) {
     if (rest.len == 0) {
         *value = !*value;
@@ -193,6 +197,7 @@ static bool use(struct kl_cli *cli, struct kl_slice rest) {
     return run_made(cli, &sql);
 }
 
+/* Runs \info, which prints the connection details and the session's settings. */
 static bool info(struct kl_cli *cli, struct kl_slice rest) {
     kl_cli__describe(cli);
     struct kl_buf out = {0};
@@ -214,7 +219,8 @@ static bool info(struct kl_cli *cli, struct kl_slice rest) {
     return true;
 }
 
-/* "\health ready" fails unless the server says yes, so that a container can ask by it. */
+/* Runs \health. Returns false unless the server responds with status 200, so that the command can serve as a container
+ * health check. */
 static bool health(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_client_response answer;
     struct kl_err err = {0};
@@ -269,7 +275,8 @@ static bool include(struct kl_cli *cli, struct kl_slice rest) {
 
 #define NAMESPACES "SELECT name, created_at FROM system.namespaces ORDER BY name"
 
-/* Either a function or a statement. \l, \c and \conninfo are what fingers know from psql. */
+/* The backslash commands. Each one has either a function or an SQL statement. \l, \c and \conninfo are aliases for
+ * users of psql. */
 static const struct {
     const char *name;
     bool (*run)(struct kl_cli *cli, struct kl_slice rest);
@@ -331,7 +338,7 @@ bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line) {
     struct kl_slice rest = kl_slice_trim(kl_slice_from(line, 1));
     struct kl_slice name = take_word(&rest);
     while (name.len > 1 && (name.ptr[name.len - 1] == ';' || name.ptr[name.len - 1] == '+')) {
-        name.len--; /* \dt+ says no more than \dt */
+        name.len--; /* ignore a trailing ';' or '+', so that \dt+ is the same as \dt */
     }
     bool keeps_end = kl_slice_eq_str(name, "subscribe") || kl_slice_eq_str(name, "as");
     while (!keeps_end && rest.len > 0 && rest.ptr[rest.len - 1] == ';') {

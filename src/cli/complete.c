@@ -1,5 +1,5 @@
-/* What Tab offers: SQL words, commands, and the names of the server, asked for at the first Tab
- * and again after a statement that may have changed them. */
+/* Tab completion of SQL keywords, backslash commands and object names. The names are fetched from the server at the
+ * first Tab, and again after a statement that may have changed them. */
 #include "cli/internal.h"
 
 #include <ctype.h>
@@ -47,7 +47,7 @@ void kl_words__add(struct kl_words **words, const char *word) {
     struct kl_words *w = *words;
     for (const char *p = word; *p; p++) {
         if ((unsigned char)*p < ' ' || *p == 127) {
-            return; /* a name that cannot be typed */
+            return; /* a name with control characters cannot be typed */
         }
     }
     if (w->count < MAX_WORDS) {
@@ -56,7 +56,8 @@ void kl_words__add(struct kl_words **words, const char *word) {
     }
 }
 
-/* A name as it must be written: quoted when it would fold or not scan. */
+/* Appends an identifier, quoted unless it consists of lowercase letters, digits and underscores and does not start with
+ * a digit. */
 static void put_name(struct kl_buf *out, const char *name) {
     bool plain = islower((unsigned char)name[0]) || name[0] == '_';
     for (const char *p = name; *p; p++) {
@@ -138,8 +139,8 @@ size_t kl_words__match(const struct kl_words *words, struct kl_slice word, char 
     return kept;
 }
 
-/* Adds the names in the first two columns; failures leave them out: completion is a help, not a
- * promise. */
+/* Runs a query and adds the names that it returns to the completion words: namespace and table pairs if `tables` is
+ * set, and otherwise the first column. Errors are ignored, because completion is best effort. */
 static void fetch(struct kl_cli *cli, const char *sql, bool tables) {
     struct kl_reply reply = {0};
     if (kl_cli__query(cli, kl_slice_str(sql), &reply, NULL) != KL_OK) {
@@ -163,6 +164,7 @@ static void fetch(struct kl_cli *cli, const char *sql, bool tables) {
     kl_reply_deinit(&reply);
 }
 
+/* Adds the qualified names of all topics to the completion words. Errors are ignored. */
 static void fetch_topics(struct kl_cli *cli) {
     struct kl_reply reply = {0};
     if (kl_cli__query(cli, KL_S("SHOW TOPICS"), &reply, NULL) != KL_OK) {

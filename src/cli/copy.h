@@ -1,112 +1,138 @@
-/* Rows between files and tables: `kalam import`, `kalam export`, \copy.
+/* Transfer of rows between files and tables, for `kalam import`, `kalam export` and \copy.
  *
- *     file --> rows as they stand there (copy/copy.h) --> COPY, some megabytes at a time (copy_load.c)
+ *     file --> raw rows (copy/copy.h) --> COPY requests of a few megabytes each (copy_load.c)
  *
- * The server reads the values. Here the first rows are looked at, for the names and types of columns. */
+ * The server parses the values. The client inspects the first rows to find the names and types of the columns. */
 #ifndef KL_CLI_COPY_H
 #define KL_CLI_COPY_H
 
 #include "cli/internal.h"
 #include "types/rows.h"
 
-/* ---- a file that is read from its beginning to its end (copy_input.c) ---- */
+/* ---- sequential file input (copy_input.c) ---- */
 struct kl_copy_file {
     struct kl_copy_input in;
     int fd;
-    struct gzFile_s *packed;           /* NULL: it is not */
-    int64_t size;                      /* of the file; -1: not known */
-    char *piece;                       /* as it was read last, before it becomes UTF-8 */
-    uint64_t n_read;                   /* bytes of the file */
-    struct kl_copy_download *download; /* that fd has; NULL: none, or it has ended */
-    /* Called when a pipe brings nothing for a while, or NULL */
+    struct gzFile_s *packed;           /* zlib stream that reads fd; NULL if fd is read directly */
+    int64_t size;                      /* file size in bytes; -1 if unknown */
+    char *piece;                       /* buffer for the most recent read, before conversion to UTF-8 */
+    uint64_t n_read;                   /* number of bytes read so far, after decompression */
+    struct kl_copy_download *download; /* download that writes to fd; NULL if there is none or it has finished */
+    /* Optional callback, called when a pipe or download delivers no data for 200 ms. */
     enum kl_rc (*idle)(void *ctx, struct kl_err *err);
     void *ctx;
 };
-/* path -: standard input. encoding: as kl_copy_encoding has it; a file in UTF-16 that says so needs none. */
+/* Opens a file, a URL or "-" (standard input) and reads the first chunk. `encoding` is a result of kl_copy_encoding, or
+ * NULL for UTF-8; UTF-16 is detected by its byte order mark. The caller must call kl_copy__close, even after a
+ * failure. */
 enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_file *ret, struct kl_err *err);
+/* Closes the file, waits for its download thread if it has one, and frees its buffers. */
 void kl_copy__close(struct kl_copy_file *f);
-/* All of it in a file without a name, which is gone when *ret_fd is closed. */
+/* Copies the whole input at `path` into an unlinked temporary file, which is deleted when the caller closes *ret_fd. */
 enum kl_rc kl_copy__keep(const char *path, int *ret_fd, struct kl_err *err);
-int kl_copy__percent(const struct kl_copy_file *f); /* that is read; -1: nobody knows */
+/* Returns the percentage of the file that has been read, or -1 if the file size is unknown. */
+int kl_copy__percent(const struct kl_copy_file *f);
 
-/* copy_url.c: a file of a web server, to be read from *ret_fd. Its end says whether it came whole. */
+/* Starts downloading a URL on a background thread (copy_url.c). The caller reads the body from *ret_fd, closes that
+ * descriptor, and must call kl_copy__download_end. */
 enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_download **ret, struct kl_err *err);
+/* Waits for the download thread and frees the download. Returns the error that cut the download short, if any. */
 enum kl_rc kl_copy__download_end(struct kl_copy_download *d, struct kl_err *err);
 
-/* copy_parquet.c: DuckDB reads and writes the file */
+/* Destination for the contents of a Parquet file. DuckDB reads and writes these files (copy_parquet.c). */
 struct kl_copy_parquet {
-    /* NULL: only the columns are wanted */
+    /* Callback for each row. If it is NULL, only the column definitions are read. */
     enum kl_rc (*row)(void *ctx, const struct kl_copy_row *row, struct kl_err *err);
     void *ctx;
-    struct kl_copy_columns *columns; /* where they go; NULL: they are known */
+    struct kl_copy_columns *columns; /* receives the file's columns; NULL if the caller does not need them */
 };
+/* Reads a Parquet file and passes its columns and rows to `to`. Cells are passed as strings. */
 enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet *to, struct kl_err *err);
-/* rows: every slot of a row is a column. Closes nothing. */
+/* Writes `rows` to a Parquet file. Each slot of a row corresponds to one entry of `cols`. The caller keeps ownership of
+ * `rows`. */
 enum kl_rc kl_copy__parquet_write(
     const char *path, const struct kl_sink_col *cols, size_t n, struct kl_source *rows, struct kl_err *err);
 
 /* ---- tables (copy_table.c) ---- */
-/* "chat.messages (id, body) WHERE …": the name as SQL has it, the names of columns, and what follows. */
+/* Parses a table reference such as "chat.messages (id, body) WHERE …". Returns the table name as written in *ret_name,
+ * adds the column names to `list`, and returns the remaining text in *rest. Both slices point into `text`. */
 enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name, struct kl_copy_columns *list,
     struct kl_slice *rest, struct kl_err *err);
-/* That of the table, when it is missing; else empty. */
+/* Returns the namespace part of a qualified table name if that namespace does not exist on the server. Otherwise
+ * returns an empty slice. */
 struct kl_slice kl_copy__new_namespace(struct kl_cli *cli, struct kl_slice table);
-/* One statement, as this user when it is not NULL. */
+/* Runs one statement like kl_cli__query. If `owner` is not NULL, the statement runs as that user. */
 enum kl_rc kl_copy__ask(
     struct kl_cli *cli, const char *owner, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
+/* Adds the columns of a result schema to `to`, except for _seq and _deleted. Sets to->versioned if there is a _seq. */
 void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema);
-/* The columns that people see. Not found is no failure. */
+/* Adds the user-visible columns of a table to `to`. If the table does not exist, returns KL_OK and sets *ret_found to
+ * false. */
 enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_slice name, struct kl_copy_columns *to,
     bool *ret_found, struct kl_err *err);
 
-/* Of a STREAM table. EXPLAIN says so to everybody. */
+/* Returns true if the table is a STREAM table. The check uses EXPLAIN, which every role may run. */
 bool kl_copy__is_in_memory(struct kl_cli *cli, struct kl_slice name);
 
-/* copy_pages.c: rows that come from the server. Before it is opened, cli, owner and either query, or table with where
- * and columns, are set. */
+/* A cursor over rows fetched from the server (copy_pages.c). Before opening it, the caller sets `cli`, `owner`, and
+ * either `query`, or `table` with the optional `where` and `columns`. */
 struct kl_copy_pages {
     struct kl_cli *cli;
     const char *owner;
     struct kl_slice query;
-    struct kl_slice table, where;   /* where: the condition, or empty */
-    struct kl_copy_columns columns; /* of the rows; none before: all */
-    struct kl_copy_columns keys;    /* that pages go by; none: there is one page */
-    struct kl_buf last;             /* the last row's keys: '1', 'a' */
+    struct kl_slice table, where;   /* `where` is the filter condition, or empty */
+    struct kl_copy_columns columns; /* columns of the returned rows; leave empty to select all of them */
+    struct kl_copy_columns keys;    /* columns used for keyset pagination; if empty, there is only one page */
+    struct kl_buf last;             /* key of the last row fetched, as SQL literals: '1', 'a' */
     struct kl_reply page;
     const json_t *rows;
     size_t at, page_rows;
     bool ended;
-    uint64_t n_rows; /* that were handed out */
+    uint64_t n_rows; /* number of rows returned to the caller */
 };
+/* Opens the cursor on p->table and fetches the first page. Returns KL_E_NOT_FOUND if the table does not exist. */
 enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err);
+/* Opens the cursor on p->query and fetches all of its rows. Fails unless the query is a single statement that returns
+ * rows. */
 enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err);
-/* KL_E_END after the last. A row has at least the columns. */
+/* Returns the next row, which is valid until the next call, or KL_E_END after the last row. The row starts with
+ * p->columns, and may have key columns after them. */
 enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct kl_err *err);
-void kl_copy__close_pages(struct kl_copy_pages *p); /* also one that did not open */
+/* Frees the cursor's resources. It is safe to call this after a failed open. */
+void kl_copy__close_pages(struct kl_copy_pages *p);
 
-/* copy_guess.c: the type that holds one more cell. quotes_are_texts: "12" is no number, as in JSON. Pure. */
+/* Returns the narrowest type that can hold both the values seen so far and this cell (copy_guess.c). If
+ * `quoted_is_text` is set, a quoted value such as "12" is never a number, as in JSON. Performs no I/O. */
 struct kl_type kl_copy__guess(struct kl_type so_far, const struct kl_copy_cell *cell, bool quotes_are_texts);
 
-/* ---- rows on their way to the server (copy_load.c) ---- */
+/* ---- sending rows to the server (copy_load.c) ---- */
 struct kl_load;
 struct kl_load_options {
     struct kl_cli *cli;
-    const char *sql;                 /* COPY .. FROM STDIN, which leaves rows out */
-    const struct kl_copy_file *file; /* that the rows come from */
-    const char *id; /* the same one again: rows that are there already do not come again. NULL: they would */
-    /* A row that cannot go in. Any thread, one at a time. */
+    const char *sql; /* COPY ... FROM STDIN statement, with a REJECT_LIMIT so that invalid rows are skipped */
+    const struct kl_copy_file *file; /* source of the rows, used to report progress */
+    /* Idempotency key. The server skips rows that it has already processed under this key. If NULL, a request whose
+     * response was lost is not retried. */
+    const char *id;
+    /* Callback for each rejected row. It may run on any thread, but calls never overlap. */
     void (*refused)(void *ctx, uint64_t line, struct kl_slice raw, const char *why);
     void *ctx;
 };
-#define KL_LOAD_REFUSED_MAX 1000 /* then the import ends */
+#define KL_LOAD_REFUSED_MAX 1000 /* number of rejected rows at which the import is aborted */
+/* Creates a loader and starts its sender thread. The strings and the file in `options` must outlive the loader, which
+ * the caller frees with kl_load_end. */
 struct kl_load *kl_load_start(const struct kl_load_options *options);
-/* One row as it stands in the file. Waits while the server is behind. What fails here ends the import. */
+/* Queues one raw row, without its line ending. Blocks if the current batch is full and the previous one is still being
+ * sent. An error means that the import has failed. */
 enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, struct kl_err *err);
-/* Sends what has gathered: more may be long in coming. */
+/* Passes the queued rows to the sender thread without waiting for a full batch. Used when the input stalls. */
 enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err);
+/* Reports a rejected row through the callback, and aborts the import at KL_LOAD_REFUSED_MAX rejected rows. May be
+ * called from any thread. */
 void kl_load_refuse(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *why);
-uint64_t kl_load_done(struct kl_load *l); /* rows that are in the table */
-/* Waits for what is under way. *ret_rows: as above. Frees it. */
+uint64_t kl_load_done(struct kl_load *l); /* Returns the number of rows that the server has imported so far. */
+/* Sends the remaining rows unless `stop` is set, waits for the sender thread, and frees the loader. Sets *ret_rows to
+ * the number of imported rows, even on failure. */
 enum kl_rc kl_load_end(struct kl_load *l, bool stop, uint64_t *ret_rows, struct kl_err *err);
 
 #endif

@@ -1,19 +1,21 @@
-/* \copy, as it is typed in psql:
+/* Implements \copy, with the syntax of psql:
  *
  *     \copy chat.messages FROM 'messages.csv' CSV HEADER
  *     \copy chat.messages (id, body) TO 'bodies.csv' WITH (FORMAT csv, HEADER, DELIMITER ';')
  *     \copy (SELECT …) TO 'result.parquet'
  *
- * Without a format the name of the file decides, and CSV has a line with the names of columns; a name that says nothing
- * means PostgreSQL's text format. With CSV there is such a line when HEADER is there too, as in psql.
+ * If no format is specified, the file extension determines it, and a CSV file has a header line. An unknown extension
+ * selects PostgreSQL's text format. If CSV is specified explicitly, there is a header line only with HEADER, as in
+ * psql.
  *
- * COPY .. FROM STDIN and COPY .. TO STDOUT, which psql does with the server, are the same here. */
+ * The statements COPY ... FROM STDIN and COPY ... TO STDOUT are run in the same way as \copy. */
 #include "cli/copy.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 
-/* A word, a quoted text without its quotes, or one sign. Empty at the end. */
+/* Consumes the next token from *rest: a word, a quoted string without its quotes, or a punctuation character. Returns
+ * an empty string at the end of the input. The caller frees the result. */
 static char *take_token(struct kl_slice *rest, bool *ret_quoted) {
     struct kl_buf text = {0};
     size_t i = 0;
@@ -47,7 +49,8 @@ static bool is_word(struct kl_slice text, size_t at, const char *word) {
            kl_slice_ieq_str(kl_slice(text.ptr + at, n), word) && strchr(" \t'", text.ptr[at + n]) != NULL;
 }
 
-/* Where FROM or TO stands, outside of quotes and parentheses. */
+/* Returns the offset of the first FROM or TO outside quotes and parentheses, and stores the direction in *ret. Returns
+ * SIZE_MAX if there is none. */
 static size_t find_way(struct kl_slice text, enum kl_copy_way *ret) {
     int depth = 0;
     char quote = '\0';
@@ -69,12 +72,14 @@ static size_t find_way(struct kl_slice text, enum kl_copy_way *ret) {
     return SIZE_MAX;
 }
 
+/* Option values parsed from the command. The struct owns the strings, which kl_copy_options borrows. */
 struct texts {
     char *table, *file, *null_text, *encoding;
     bool csv, header;
 };
 
-/* After its name: a value, or for HEADER nothing. */
+/* Applies the option `name`, and consumes its value from *rest. CSV has no value, and the value of HEADER is
+ * optional. */
 static enum kl_rc take_option(
     struct kl_copy_options *o, struct texts *t, const char *name, struct kl_slice *rest, struct kl_err *err) {
     bool quoted;
@@ -116,6 +121,7 @@ static enum kl_rc take_option(
     return kl_fail(err, KL_E_UNSUPPORTED, "\\copy does not know \"%s %s\"", name, value);
 }
 
+/* Parses the options after the file name, and applies the defaults for the format and the header line. */
 static enum kl_rc take_options(struct kl_copy_options *o, struct texts *t, struct kl_slice rest, struct kl_err *err) {
     static const char *const fillers[] = {"with", "(", ")", ","};
     while (kl_slice_trim(rest).len > 0) {
@@ -135,6 +141,7 @@ static enum kl_rc take_options(struct kl_copy_options *o, struct texts *t, struc
     return KL_OK;
 }
 
+/* Parses the arguments of \copy into `o`, whose strings are owned by `t`. */
 static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct texts *t, struct kl_err *err) {
     size_t at = find_way(line, &o->way);
     if (at == SIZE_MAX) {
@@ -157,6 +164,7 @@ static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct 
     return take_options(o, t, rest, err);
 }
 
+/* Parses the arguments of \copy and runs the import or export. Fails if a transaction is open. */
 static bool run(struct kl_cli *cli, struct kl_slice line, struct kl_copy_options *o) {
     struct texts t = {0};
     struct kl_err err;
@@ -177,7 +185,7 @@ static bool run(struct kl_cli *cli, struct kl_slice line, struct kl_copy_options
 
 bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest) { return run(cli, rest, &(struct kl_copy_options){0}); }
 
-/* ---- statements ---- */
+/* ---- COPY statements ---- */
 
 static struct kl_slice without_end(struct kl_slice sql) {
     while (sql.len > 0 && (sql.ptr[sql.len - 1] == ';' || isspace((unsigned char)sql.ptr[sql.len - 1]))) {
@@ -186,7 +194,7 @@ static struct kl_slice without_end(struct kl_slice sql) {
     return sql;
 }
 
-/* The word behind FROM or TO. */
+/* Returns true if the statement copies FROM STDIN or TO STDOUT. */
 static bool is_standard(struct kl_slice text) {
     enum kl_copy_way way;
     size_t at = find_way(text, &way);
@@ -196,7 +204,8 @@ static bool is_standard(struct kl_slice text) {
     return !quoted && strcasecmp(word, way == KL_COPY_IMPORT ? "stdin" : "stdout") == 0;
 }
 
-/* From the line behind the statement up to one of \., which is passed too. */
+/* Returns the inline rows that start on the line after *pos and end before a line that contains only "\.". Advances
+ * *pos past that terminator. */
 static struct kl_slice take_data(struct kl_slice all, size_t *pos) {
     const char *end = all.ptr + all.len, *line = memchr(all.ptr + *pos, '\n', all.len - *pos), *start;
     line = start = line != NULL ? line + 1 : end;
@@ -232,7 +241,8 @@ bool kl_cli__copy_statement(
     find_way(text, &way);
     if (way == KL_COPY_IMPORT) {
         struct kl_slice data = take_data(source->all, pos);
-        bool typed = source->name == NULL && data.ptr == source->all.ptr + source->all.len; /* nothing follows it */
+        /* with no inline rows and no script, read from standard input */
+        bool typed = source->name == NULL && data.ptr == source->all.ptr + source->all.len;
         o.data = typed ? KL_SLICE_NONE : data;
         o.line = line_at(source->all, data.ptr);
         o.script = source->name;

@@ -1,19 +1,21 @@
-/* The type of a column, from the first rows of a file: the narrowest that every value there has, and that keeps each as
- * it is written. So 007 and +49 are texts, and so are numbers with more digits than a DOUBLE holds. Pure. */
+/* Infers the type of a column from the first rows of a file. The result is the narrowest type that can hold every value
+ * without losing how it is written. For example, 007 and +49 are TEXT, and so are numbers with more digits than a
+ * DOUBLE can hold. This file performs no I/O. */
 #include "cli/copy.h"
 
 #include <ctype.h>
 
 #define DOUBLE_DIGITS 15
-#define WIDE 19 /* the precision of a BIGINT guess that has seen a value which a DOUBLE would round */
+#define WIDE 19 /* precision that marks a BIGINT column with a value that a DOUBLE would round */
 
-/* PostgreSQL writes t and f. */
+/* Returns true for a Boolean literal, including the t and f that PostgreSQL writes. */
 static bool is_word(struct kl_slice text) {
     return kl_slice_ieq_str(text, "true") || kl_slice_ieq_str(text, "false") || kl_slice_eq_str(text, "t") ||
            kl_slice_eq_str(text, "f");
 }
 
-/* -12.50e3, without zeros in front. */
+/* Returns true for a number such as -12.50e3 that has no leading zeros and fits a BIGINT or a DOUBLE. Sets *ret_whole
+ * if it is an integer. */
 static bool is_number(struct kl_slice text, bool *ret_whole) {
     size_t i = text.len > 0 && text.ptr[0] == '-', digits = 0;
     bool zero = i + 1 < text.len && text.ptr[i] == '0' && isdigit((unsigned char)text.ptr[i + 1]);
@@ -33,7 +35,8 @@ static bool is_number(struct kl_slice text, bool *ret_whole) {
            (*ret_whole ? kl_parse_i64(text, &n) : digits <= DOUBLE_DIGITS && kl_parse_double(text, &d));
 }
 
-/* 2026-01-31, and what follows is a time, maybe with a zone. */
+/* Returns the temporal type that a string appears to have: DATE for 2026-01-31, TIMESTAMP if a time follows, and
+ * DATETIME if there is also a time zone. Returns TEXT for anything else. */
 static uint8_t point_type(struct kl_slice text) {
     static const char form[] = "dddd-dd-dd";
     for (size_t i = 0; form[i] != '\0'; i++) {
@@ -49,6 +52,7 @@ static uint8_t point_type(struct kl_slice text) {
     return rest.len < 6 ? KL_T_TEXT : zone ? KL_T_DATETIME : KL_T_TIMESTAMP;
 }
 
+/* Returns the type that a cell appears to have, based on its syntax alone. The caller checks that the value parses. */
 static uint8_t shape(const struct kl_copy_cell *cell, bool quotes_are_texts) {
     struct kl_slice text = cell->text;
     bool whole;
@@ -75,7 +79,7 @@ struct kl_type kl_copy__guess(struct kl_type so_far, const struct kl_copy_cell *
     if (cell->kind == KL_COPY_NULL || cell->kind == KL_COPY_ABSENT || so_far.id == KL_T_TEXT) {
         return so_far;
     }
-    /* A reader of JSON hands a value for a JSON column on as it stands, a text with its quotes. */
+    /* For a JSON column, the JSON reader passes the value on verbatim, so a string still has its quotes. */
     struct kl_type type = {.id = shape(cell, quotes_are_texts && so_far.id != KL_T_JSON)};
     kl_arena_init(&arena, 2 * KL_COPY_ROW_MAX);
     if (kl_val_parse(type, cell->text, &arena, &v, NULL) != KL_OK || !kl_copy_keeps_digits(type.id, cell->text)) {

@@ -1,5 +1,5 @@
-/* A file or pipe, read in large pieces; a file that gzip has packed is unpacked on the way, and one in another encoding
- * becomes UTF-8. */
+/* Reads a file, pipe or download in large chunks. Input that is compressed with gzip is decompressed, and input in
+ * another encoding is converted to UTF-8. */
 #include "cli/copy.h"
 
 #include <errno.h>
@@ -17,12 +17,13 @@ static enum kl_rc unpack(struct kl_copy_file *f, ssize_t *ret, struct kl_err *er
     int code = Z_OK;
     *ret = gzread(f->packed, f->piece, PIECE);
     const char *why = gzerror(f->packed, &code);
-    bool cut = code == Z_BUF_ERROR; /* the file ends before the packed text does */
+    bool cut = code == Z_BUF_ERROR; /* the file ends in the middle of the gzip stream */
     return *ret < 0 || cut ? kl_fail(err, KL_E_IO, "%s: %s", f->in.name, cut ? "the packed file is not whole" : why)
                            : KL_OK;
 }
 
-/* Excel's "Unicode text" begins with FF FE. */
+/* Adds the `n` bytes just read to the input; 0 bytes mark the end. A byte order mark at the start of the file selects
+ * UTF-16, which Excel uses for "Unicode text". */
 static enum kl_rc take_piece(struct kl_copy_file *f, size_t n, struct kl_err *err) {
     struct kl_slice piece = kl_slice(f->piece, n);
     bool marked = kl_slice_starts_with(piece, KL_S("\xff\xfe")) || kl_slice_starts_with(piece, KL_S("\xfe\xff"));
@@ -35,6 +36,8 @@ static enum kl_rc take_piece(struct kl_copy_file *f, size_t n, struct kl_err *er
     return KL_OK;
 }
 
+/* Implements kl_copy_input.read by reading the next chunk. Calls the idle callback if a pipe stalls, and checks the
+ * outcome of a download at the end of the input. */
 static enum kl_rc read_piece(struct kl_copy_input *in, struct kl_err *err) {
     struct kl_copy_file *f = KL_CONTAINER_OF(in, struct kl_copy_file, in);
     ssize_t n = 0;
@@ -79,7 +82,7 @@ static enum kl_rc open_file(const char *path, struct kl_copy_file *f, struct kl_
 
 static enum kl_rc open_url(const char *url, struct kl_copy_file *f, struct kl_err *err) {
     KL_TRY(kl_copy__download(url, &f->fd, &f->download, err));
-    f->packed = gzdopen(f->fd, "rb"); /* which reads plain files too */
+    f->packed = gzdopen(f->fd, "rb"); /* gzread also accepts uncompressed data */
     return KL_OK;
 }
 

@@ -1,30 +1,30 @@
-/* Rows into a table: requests of COPY, one after the other, with some megabytes of rows in each as they stand in the
- * file. The next one gathers while the server works on the one before.
+/* Loads rows into a table with a sequence of COPY requests, each of which carries a few megabytes of raw rows. The
+ * calling thread fills the next batch while a sender thread waits for the server to process the previous one.
  *
- * All requests of an import have one Idempotency-Key, under which the server knows how many rows it has dealt with.
- * So a request is sent again when its answer was lost, and the whole import can be done again with that id: what is
- * there does not come twice. STREAM tables know no such keys: there a lost answer ends the import.
+ * All requests of an import share one Idempotency-Key, under which the server records how many rows it has processed. A
+ * request whose response was lost can therefore be retried, and the whole import can be resumed with the same id,
+ * without duplicating rows. STREAM tables do not support idempotency keys, so for them a lost response aborts the
+ * import.
  *
- * Rows that the server leaves out are told with its answer. */
+ * The server lists the rows that it rejects in its response. */
 #include "cli/copy.h"
 
 #include <pthread.h>
 #include <stdlib.h>
 
-#define FIRST_PART                                                                                                     \
-    ((size_t)2 << 20) /* so that the server has something to do soon; each further one is twice as large */
+#define FIRST_PART ((size_t)2 << 20) /* first batch is small so that the server starts early; later ones double */
 #define PART_MAX ((size_t)32 << 20)
 #define PART_ROWS ((size_t)1 << 20)
-#define PATIENCE_MS 60000 /* with a server that is away, or has too much to do */
+#define PATIENCE_MS 60000 /* how long to retry while the server is unreachable or overloaded */
 
-/* Rows of one request. */
+/* A batch of rows that is sent in one request. */
 struct part {
-    uint64_t first; /* rows before it */
+    uint64_t first; /* number of rows in earlier batches */
     size_t n, cap;
-    int percent;        /* of the file, with them */
-    struct kl_buf text; /* all rows, each with its line end */
+    int percent;        /* percentage of the file read, including this batch */
+    struct kl_buf text; /* the rows, each followed by a newline */
     struct {
-        size_t end; /* in `text` */
+        size_t end; /* offset in `text` just past the row's newline */
         uint64_t line;
     } * rows;
 };
@@ -33,22 +33,23 @@ struct kl_load {
     struct kl_load_options o;
     struct kl_client *client;
     pthread_t thread;
-    struct part parts[2], *filling; /* filling: the caller's */
-    size_t part_bytes;              /* the caller's */
+    struct part parts[2], *filling; /* `filling` is the batch that the calling thread is filling */
+    size_t part_bytes;              /* size at which the current batch is sent; used only by the calling thread */
     pthread_mutex_t lock;
     pthread_cond_t changed;
-    /* guarded by lock */
-    struct part *sent; /* the sender's; NULL: it has none */
+    /* The next five fields are protected by lock. */
+    struct part *sent; /* batch that the sender thread is sending; NULL if it is idle */
     bool closed;
     uint64_t done, n_refused;
-    enum kl_rc rc; /* why it ends */
+    enum kl_rc rc; /* first error, which aborts the import; KL_OK if there is none */
     struct kl_err err;
-    pthread_mutex_t main_lock; /* for the session's own client */
+    pthread_mutex_t main_lock; /* serializes use of the session's own client */
 };
 
-/* ---- the sender ---- */
+/* ---- sender thread ---- */
 
-/* The session's client knows how to get a token; ours takes it from there. */
+/* Renews the token of the sender's client. Runs a trivial query on the session's client, which can obtain a new token,
+ * and then copies that token. Returns true on success. */
 static bool renew(struct kl_client *client, void *ctx) {
     struct kl_load *l = ctx;
     struct kl_reply reply = {0};
@@ -67,6 +68,7 @@ static bool is_over(struct kl_load *l) {
     return over;
 }
 
+/* Records an error unless one is already recorded, and wakes both threads. */
 static void finish(struct kl_load *l, enum kl_rc rc, const struct kl_err *err) {
     pthread_mutex_lock(&l->lock);
     if (l->rc == KL_OK) {
@@ -77,7 +79,8 @@ static void finish(struct kl_load *l, enum kl_rc rc, const struct kl_err *err) {
     pthread_mutex_unlock(&l->lock);
 }
 
-/* A cluster has lost its leader in the middle of the request: some of the rows may be in. */
+/* Returns true if the outcome of the request is unknown, because the cluster lost its leader during the request. Some
+ * of the rows may have been committed. */
 static bool is_unknown(const struct kl_reply *reply) {
     return reply->failed && (reply->http_status == 502 || strcmp(reply->code, "COMMIT_UNKNOWN") == 0);
 }
@@ -86,7 +89,8 @@ static bool is_busy(const struct kl_reply *reply) {
     return reply->failed && (reply->http_status == 429 || reply->http_status == 503);
 }
 
-/* Sends it until there is an answer that counts. */
+/* Sends a COPY request. Retries with exponential backoff while the server is overloaded, and also after a lost response
+ * if the import has an idempotency key. */
 static enum kl_rc ask(
     struct kl_load *l, const struct part *p, struct kl_slice rows, struct kl_reply *ret, struct kl_err *err) {
     const struct kl_copy_request request = {.sql = kl_slice_str(l->o.sql),
@@ -118,13 +122,13 @@ void kl_load_refuse(struct kl_load *l, uint64_t line, struct kl_slice raw, const
     }
 }
 
-/* What the answer says of this part's rows. */
+/* Updates the row count from a COPY response, and reports the rows of this batch that the server rejected. */
 static void take_answer(struct kl_load *l, const struct part *p, const struct kl_reply *reply) {
     uint64_t done = (uint64_t)json_integer_value(json_object_get(json_array_get(reply->results, 0), "row_count"));
     size_t i;
     json_t *left_out;
     pthread_mutex_lock(&l->lock);
-    l->done = l->o.id != NULL ? done : l->done + done; /* under a key the server counts all of them */
+    l->done = l->o.id != NULL ? done : l->done + done; /* with an idempotency key, the server's count is cumulative */
     pthread_mutex_unlock(&l->lock);
     json_array_foreach(json_object_get(json_array_get(reply->results, 1), "rows"), i, left_out) {
         uint64_t row = 0;
@@ -138,7 +142,8 @@ static void take_answer(struct kl_load *l, const struct part *p, const struct kl
     }
 }
 
-/* An import that is refused has got further, and an answer without rows says how far. */
+/* Handles a failed COPY request and returns KL_E_EXEC. The server may have imported part of the batch, so an empty
+ * request is sent to fetch the final row count. */
 static enum kl_rc end_refused(
     struct kl_load *l, const struct part *p, const struct kl_reply *refusal, struct kl_err *err) {
     struct kl_reply reply = {0};
@@ -163,6 +168,7 @@ static enum kl_rc send_part(struct kl_load *l, const struct part *p, struct kl_e
     return rc;
 }
 
+/* Runs the sender thread, which sends each submitted batch until the loader is closed or an error occurs. */
 static void *run_sender(void *arg) {
     struct kl_load *l = arg;
     pthread_mutex_lock(&l->lock);
@@ -187,7 +193,7 @@ static void *run_sender(void *arg) {
     return NULL;
 }
 
-/* ---- the caller's side ---- */
+/* ---- calling thread ---- */
 
 struct kl_load *kl_load_start(const struct kl_load_options *options) {
     struct kl_load *l = kl_xcalloc(1, sizeof(*l));
@@ -205,7 +211,8 @@ struct kl_load *kl_load_start(const struct kl_load_options *options) {
     return l;
 }
 
-/* The sender gets the rows once it is done with those before. */
+/* Waits until the sender thread is idle, passes it the current batch, and starts a new one. Returns the import's error
+ * if it has failed. */
 static enum kl_rc hand_over(struct kl_load *l, struct kl_err *err) {
     struct part *full = l->filling, *next = full == &l->parts[0] ? &l->parts[1] : &l->parts[0];
     pthread_mutex_lock(&l->lock);

@@ -1,8 +1,8 @@
-/* Rows of a table, page by page, or those of one statement.
+/* Fetches the rows of a table page by page, or the rows of a single query.
  *
- * A table comes in the order of its key, so that its size does not matter: each page begins behind the last key of the
- * one before. A table without a key goes by _seq, and so does one in memory, where a key may come twice. A view has
- * neither, and comes as one page. */
+ * A table is read with keyset pagination, so its size is not limited: each page starts after the last key of the
+ * previous page. Tables without a primary key are paged by _seq, and so are STREAM tables, whose keys may repeat. A
+ * view has neither a key nor _seq, so it is fetched as one page. */
 #include "cli/copy.h"
 
 #define PAGE_ROWS 20000
@@ -14,13 +14,14 @@ static void put_names(const struct kl_copy_columns *c, struct kl_buf *sql) {
     }
 }
 
+/* Appends the SELECT statement for the next page. The key columns are selected after the requested columns. */
 static void put_page(struct kl_copy_pages *p, struct kl_buf *sql) {
     kl_buf_puts(sql, "SELECT ");
     put_names(&p->columns, sql);
     kl_buf_puts(sql, p->keys.n > 0 ? ", " : "");
     put_names(&p->keys, sql);
     kl_buf_printf(sql, " FROM %.*s", KL_FMT(p->table));
-    if (p->where.len > 0) { /* the line end closes a comment */
+    if (p->where.len > 0) { /* the newline terminates a trailing -- comment */
         kl_buf_printf(sql, " WHERE (%.*s\n)", KL_FMT(p->where));
     }
     if (p->last.len > 0) {
@@ -60,7 +61,8 @@ static enum kl_rc refuse(struct kl_copy_pages *p, struct kl_err *err) {
     return KL_E_EXEC;
 }
 
-/* Pages of large rows become shorter until the server answers them. */
+/* Fetches the next page into p->page. If the response would exceed the server's size limit, halves the page size and
+ * retries. */
 static enum kl_rc ask_page(struct kl_copy_pages *p, struct kl_err *err) {
     for (;;) {
         struct kl_buf sql = {0};

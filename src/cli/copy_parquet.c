@@ -1,5 +1,6 @@
-/* Parquet files, by DuckDB, whose library is loaded when the first one is met. It may touch nothing but the folder of
- * the file. Cells are handed on as texts, which every type of ours writes so that it can read them again. */
+/* Reads and writes Parquet files with DuckDB, whose library is loaded on first use. DuckDB can access only the
+ * directory that contains the file. Cells are passed on as strings, which is lossless because every type can parse its
+ * own text form. */
 #include "cli/copy.h"
 #include "duck/duck.h"
 
@@ -8,10 +9,10 @@
 
 #define MEMORY_BYTES ((size_t)1 << 30)
 
-/* ---- an instance for one file ---- */
+/* ---- one DuckDB instance per file ---- */
 
 struct file {
-    char *path, *folder; /* absolute */
+    char *path, *folder; /* absolute paths of the file and its directory */
     const char *folders[1];
     struct kl_duck *duck;
 };
@@ -22,7 +23,8 @@ static void file_close(struct file *f) {
     free(f->folder);
 }
 
-/* The file may not be there yet, its folder must. */
+/* Creates a DuckDB instance that is restricted to the file's directory. The directory must exist, but the file need
+ * not. The caller must call file_close, even after a failure. */
 static enum kl_rc file_open(const char *path, bool copies, struct file *ret, struct kl_err *err) {
     const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
     char *folder = slash == NULL ? kl_xstrdup(".") : kl_xprintf("%.*s", (int)(slash - path) + 1, path);
@@ -59,7 +61,8 @@ static enum kl_rc begin(struct kl_sink *base, const struct kl_sink_col *cols, si
     return KL_OK;
 }
 
-/* The texts of all cells first, since they move while there are more of them. */
+/* Converts a row to strings and passes it to the row callback. The cell pointers are set in a second pass, because the
+ * text buffer may be reallocated while it grows. */
 static enum kl_rc take_row(struct kl_sink *base, const struct kl_val *vals, struct kl_err *err) {
     struct reading *r = (struct reading *)base;
     size_t start = 0;
@@ -105,8 +108,7 @@ enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet 
         kl_buf_puts(&sql, "SELECT * FROM read_parquet(");
         kl_text_to_sql(kl_slice_str(f.path), &sql);
         kl_buf_puts(&sql, to->row == NULL ? ") LIMIT 0" : ")");
-        struct kl_duck_query q = {
-            .plan_id = 1, .sql = kl_buf_view(&sql)}; /* with an id the rows come as they are read */
+        struct kl_duck_query q = {.plan_id = 1, .sql = kl_buf_view(&sql)}; /* a plan id makes DuckDB stream the rows */
         rc = kl_duck_run(f.duck, &q, &r.base, err);
     }
     kl_buf_deinit(&sql);

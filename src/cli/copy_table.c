@@ -1,10 +1,11 @@
-/* Which table is meant, and what it has. */
+/* Parses the table reference of an import or export, and looks up the table's columns. */
 #include "cli/copy.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 
-/* Up to a blank or one of `ends` outside of quotes. */
+/* Consumes and returns a name from *rest. The name ends at whitespace or at a character of `ends`, outside double
+ * quotes. */
 static struct kl_slice take_name(struct kl_slice *rest, const char *ends) {
     size_t i = 0;
     for (bool quoted = false; i < rest->len; i++) {
@@ -19,7 +20,8 @@ static struct kl_slice take_name(struct kl_slice *rest, const char *ends) {
     return name;
 }
 
-/* Quotes go, and without them so do capitals. */
+/* Adds a column with this SQL identifier as its name. Quotes are removed, and an unquoted name is folded to
+ * lowercase. */
 static void add_name(struct kl_copy_columns *to, struct kl_slice name) {
     struct kl_buf plain = {0};
     bool quoted = name.len > 0 && name.ptr[0] == '"';

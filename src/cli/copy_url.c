@@ -1,4 +1,5 @@
-/* A file of a web server, as a descriptor that can be read like a pipe. A thread brings the bytes. */
+/* Exposes an HTTP download as a descriptor that can be read like a pipe. A background thread fetches the body and
+ * writes it to a socket pair. */
 #include "cli/copy.h"
 
 #include <pthread.h>
@@ -10,7 +11,7 @@ struct kl_copy_download {
     struct kl_fetch *fetch;
     pthread_t thread;
     int to;
-    enum kl_rc rc; /* the thread's until it has ended */
+    enum kl_rc rc; /* outcome of the download; owned by the download thread until it is joined */
     struct kl_err err;
 };
 

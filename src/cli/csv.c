@@ -1,5 +1,5 @@
-/* CSV: a header line, quotes only where needed. Lines end with LF, as shells, cut and PostgreSQL have it. NULL is an
- * empty field, the empty text is "". Pure. */
+/* CSV output, with a header line, and with quotes only where they are needed. Lines end with LF, as expected by shells,
+ * cut and PostgreSQL. NULL is an empty field, and an empty string is "". This file performs no I/O. */
 #include "cli/internal.h"
 
 void kl_cli__csv_value(struct kl_buf *out, struct kl_slice text, char delimiter, const char *null_text) {

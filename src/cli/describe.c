@@ -1,13 +1,13 @@
-/* \dt and \d: tables, and what one of them has. They ask for what every role may see, and leave out what the server
- * keeps for itself. */
+/* Implements \dt and \d, which list and describe tables. Both use only queries that every role may run, and by default
+ * omit system tables and system columns. */
 #include "cli/internal.h"
 
 #include <ctype.h>
 
-/* ---- results made here ---- */
+/* ---- results built by the client ---- */
 
 struct made {
-    struct kl_reply reply; /* one result, as if the server had sent it */
+    struct kl_reply reply; /* a reply with one result, in the same form as a server reply */
     json_t *schema, *rows;
 };
 
@@ -45,7 +45,8 @@ static bool is_servers(const char *space) {
     return strcmp(space, "system") == 0 || strcmp(space, "information_schema") == 0 || strcmp(space, "dba") == 0;
 }
 
-/* An identifier as SQL folds it: quoted keeps its case, others become lower case. */
+/* Consumes an identifier from *rest and returns it in the buffer `space`. As in SQL, a quoted identifier keeps its
+ * case, and an unquoted one is folded to lowercase. */
 static struct kl_slice take_name(struct kl_slice *rest, char *space, size_t size) {
     size_t n = 0, i = 0;
     bool quoted = rest->len > 0 && rest->ptr[0] == '"';
@@ -69,7 +70,7 @@ static struct kl_slice take_name(struct kl_slice *rest, char *space, size_t size
     return kl_slice(space, n);
 }
 
-/* [namespace.]table, as SQL folds it. An empty slice: not named. */
+/* A parsed [namespace.]table pattern, with case folded as in SQL. An empty slice matches any name. */
 struct pattern {
     char first[256], second[256];
     struct kl_slice space, table;
@@ -87,7 +88,7 @@ static void take_pattern(struct kl_slice name, struct pattern *ret) {
 
 static bool is_named(struct kl_slice name, const char *text) { return name.len == 0 || kl_slice_ieq_str(name, text); }
 
-/* \dt NAME: the tables of a namespace, and those that are called so. */
+/* A single NAME matches both the tables of that name and the tables in the namespace of that name. */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest) {
     static const char *const names[] = {"namespace", "table", "type", NULL};
     struct kl_reply reply = {0};
@@ -134,6 +135,7 @@ static bool fetch(struct kl_cli *cli, struct kl_buf *sql, struct kl_reply *ret) 
     return ok;
 }
 
+/* Prints the indexes of a table, if it has any. */
 static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
     static const char *const names[] = {"index", "kind", "columns", NULL};
     struct kl_reply reply = {0};
@@ -171,7 +173,7 @@ static void put_table_filter(struct kl_buf *sql, struct kl_slice space, struct k
     put_quoted(sql, table, '\'');
 }
 
-/* Runs a SELECT and shows it, unless it gives nothing. */
+/* Runs a SELECT and prints the result, unless it has no rows. Frees `sql`. */
 static bool show_rows(struct kl_cli *cli, struct kl_buf *sql) {
     struct kl_reply reply = {0};
     bool ok = fetch(cli, sql, &reply);
@@ -185,7 +187,8 @@ static bool show_rows(struct kl_cli *cli, struct kl_buf *sql) {
 static bool show_columns(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT ");
-    kl_buf_puts(&sql, cli->format == KL_CLI_TABLE ? "" : "table_schema AS namespace, "); /* there is no title then */
+    /* only the table format has a title that shows the namespace */
+    kl_buf_puts(&sql, cli->format == KL_CLI_TABLE ? "" : "table_schema AS namespace, ");
     kl_buf_puts(&sql, "column_name AS \"column\", data_type AS type, is_nullable AS nullable, "
                       "COALESCE(column_default, '') AS \"default\" FROM information_schema.columns");
     put_table_filter(&sql, space, table);
@@ -235,7 +238,8 @@ static bool show_policies(struct kl_cli *cli, struct kl_slice space, struct kl_s
     return show_rows(cli, &sql);
 }
 
-/* Where rows are kept, when they are archived, how long deleted ones are told of. */
+/* Appends a summary of the table's options: scope, TTL, storage, archiving, retention of deleted rows, history and
+ * row-level security. */
 static void put_options(struct kl_buf *out, const json_t *options) {
     const char *storage = json_string_value(json_object_get(options, "storage_id"));
     const json_t *policy = json_object_get(options, "flush_policy");
@@ -295,7 +299,7 @@ static void show_title(
     kl_buf_deinit(&out);
 }
 
-/* row: of SHOW TABLES. */
+/* Prints the full description of one table. `row` is the table's row in `all`, the result of SHOW TABLES. */
 static bool show_table(struct kl_cli *cli, const json_t *all, const json_t *row) {
     const char *space_name = text(all, row, "namespace_id"), *table_name = text(all, row, "table_name");
     struct kl_slice space = kl_slice_str(space_name), table = kl_slice_str(table_name);
@@ -317,7 +321,7 @@ static bool no_table(struct kl_cli *cli, const struct pattern *want) {
     return false;
 }
 
-/* Each table of that name by itself: there may be one in every namespace. */
+/* Describes every matching table in turn, because an unqualified name may exist in several namespaces. */
 bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name) {
     struct kl_reply reply = {0};
     struct pattern want;

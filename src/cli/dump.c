@@ -1,7 +1,9 @@
-/* `kalam dump [NAMESPACE]`: SQL that makes the same users, tables, rows, views and topics on an empty server.
+/* Implements `kalam dump [NAMESPACE]`, which writes SQL that recreates the users, tables, rows, views and topics on an
+ * empty server.
  *
- * Rows of a USER table are written as their owner. Policies and foreign keys follow all tables and rows.
- * Topics come last, so that the rows make no messages again; standing queries tell their answers anew. */
+ * Rows of a USER table are inserted as their owner. Policies and foreign keys come after all tables and rows. Topics
+ * come after the rows, so that loading the rows does not publish messages. Standing queries do publish their results
+ * again. */
 #include "cli/dump.h"
 
 #include <errno.h>
@@ -13,7 +15,8 @@
 
 /* ---- users ---- */
 
-/* One who logs in with a password gets in again when somebody has set one. */
+/* Writes CREATE USER for every account except root. Passwords are not dumped, so a user who had one cannot log in until
+ * a new one is set. */
 static void put_users(struct kl_dump *d) {
     size_t i;
     json_t *row;
@@ -105,7 +108,7 @@ static void put_owner(struct kl_dump *d, const struct kl_copy_pages *p) {
     }
 }
 
-/* Counters go on behind the highest id. */
+/* Writes statements that advance each sequence of the table past the highest value in its column. */
 static void put_counters(struct kl_dump *d, const struct kl_copy_pages *p, const char *end) {
     size_t i;
     json_t *row;
@@ -130,6 +133,7 @@ static void put_head(struct kl_dump *d, const struct kl_copy_pages *p) {
     kl_buf_puts(&d->out, d->overrides ? ") OVERRIDING SYSTEM VALUE VALUES" : ") VALUES");
 }
 
+/* Writes the rows of one partition as batched INSERT statements, and then the statements that advance its sequences. */
 static enum kl_rc put_rows(struct kl_dump *d, struct kl_copy_pages *p, struct kl_err *err) {
     const char *end = p->owner != NULL ? ");\n" : ";\n";
     const json_t *row;
@@ -166,7 +170,8 @@ static enum kl_rc put_partition(struct kl_dump *d, struct kl_slice table, const 
     return rc;
 }
 
-/* Those of root are written by whoever runs the script. */
+/* Writes every user's partition of a USER table. Root's rows have no EXECUTE AS USER, so they belong to the user who
+ * runs the script. */
 static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     size_t i;
     json_t *row;
@@ -177,9 +182,10 @@ static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struc
     return KL_OK;
 }
 
-/* ---- tables and views, in the order in which they were made ---- */
+/* ---- tables and views, in creation order ---- */
 
-/* Where the policies and foreign keys begin, which are the last statements of a definition. */
+/* Returns the offset of the first policy or foreign key statement in a table definition, or the definition's length if
+ * there is none. These statements always come last. */
 static size_t find_policies(struct kl_slice definition) {
     struct kl_split_part part;
     size_t pos = 0;
@@ -194,6 +200,8 @@ static size_t find_policies(struct kl_slice definition) {
     return definition.len;
 }
 
+/* Writes the definition of a table or view. Its policies and foreign keys are saved in d->deferred, to be written after
+ * all rows. */
 static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SHOW CREATE TABLE %.*s", KL_FMT(table));
@@ -213,6 +221,7 @@ static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struc
     return rc;
 }
 
+/* Writes the definition of a table or view, and then its rows if it is a SHARED or USER table. */
 static enum kl_rc put_table(
     struct kl_dump *d, const char *space, const char *name, const char *kind, struct kl_err *err) {
     struct kl_buf table = {0};
@@ -255,6 +264,7 @@ static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_err *err) 
 
 /* ---- topics ---- */
 
+/* Writes the CREATE TOPIC statement for a row of system.topics. */
 static void put_topic(struct kl_dump *d, const json_t *row) {
     static const char *const options[][2] = {{"retention_seconds", "retention_seconds"},
         {"retention_max_bytes", "retention_bytes"}, {"visibility_timeout_seconds", "visibility_timeout_seconds"},
@@ -262,7 +272,7 @@ static void put_topic(struct kl_dump *d, const json_t *row) {
     const json_t *result = kl_dump__result(&d->topics);
     const char *comma = "";
     const char *name = kl_dump__text(&d->topics, row, "topic_id");
-    bool built_in = strcmp(name, "auth.mails") == 0; /* a server at which people sign up has it from its start */
+    bool built_in = strcmp(name, "auth.mails") == 0; /* a server with sign-up enabled creates this topic at startup */
     kl_buf_printf(&d->out, "\nCREATE TOPIC %s%s PARTITIONS %lld WITH (", built_in ? "IF NOT EXISTS " : "", name,
         (long long)json_integer_value(kl_cli__cell_of(result, row, "partitions")));
     for (size_t i = 0; i < KL_LEN(options); i++) {
@@ -280,6 +290,7 @@ static void put_topic(struct kl_dump *d, const json_t *row) {
     kl_buf_puts(&d->out, ");\n");
 }
 
+/* Writes the statements that set a topic's dead-letter topic and add its sources. */
 static void put_sources(struct kl_dump *d, const json_t *row) {
     const char *topic = kl_dump__text(&d->topics, row, "topic_id"),
                *dead = kl_dump__text(&d->topics, row, "dead_letter");
@@ -298,7 +309,8 @@ static void put_sources(struct kl_dump *d, const json_t *row) {
     json_decref(routes);
 }
 
-/* Each may have another one for its dead letters, so all are made before. */
+/* Writes the topics in two passes. All topics are created first, because one may be the dead-letter topic of
+ * another. */
 static void put_topics(struct kl_dump *d) {
     for (int sources = 0; sources < 2; sources++) {
         size_t i;
@@ -314,7 +326,9 @@ static void put_topics(struct kl_dump *d) {
     }
 }
 
-/* A query reads its table in the namespace in which it was added. One that is broken could not be added again. */
+/* Writes the statement that adds a standing query. Switches to the namespace in which the query was added, because its
+ * table name is resolved there; *space tracks the current namespace. A broken query is skipped, because adding it would
+ * fail. */
 static void put_query(struct kl_dump *d, const struct kl_reply *reply, const json_t *row, const char **space) {
     const char *topic = kl_dump__text(reply, row, "topic"), *user = kl_dump__text(reply, row, "user_id");
     if (strcmp(kl_dump__text(reply, row, "state"), "broken") == 0) {
@@ -336,6 +350,7 @@ static void put_query(struct kl_dump *d, const struct kl_reply *reply, const jso
     kl_buf_puts(&d->out, ";\n");
 }
 
+/* Writes the standing queries of the dumped topics in creation order, except for those of deleted users. */
 static enum kl_rc put_queries(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     const char *space = "";
@@ -354,8 +369,9 @@ static enum kl_rc put_queries(struct kl_dump *d, struct kl_err *err) {
     return rc;
 }
 
-/* ---- all of it ---- */
+/* ---- entry point ---- */
 
+/* Loads the lists of users, tables and topics, and writes the whole dump in the selected format. */
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(
         kl_dump__ask(d->cli, "SELECT * FROM system.users WHERE deleted_at IS NULL ORDER BY user_id", &d->users, err));

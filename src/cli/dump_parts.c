@@ -1,4 +1,5 @@
-/* Parts of both forms of `kalam dump`: asking, writing, namespaces and types. */
+/* Helpers for both formats of `kalam dump`: running queries, writing the output, and dumping namespaces and enum
+ * types. */
 #include "cli/dump.h"
 
 #include <errno.h>
@@ -31,6 +32,7 @@ void kl_dump__name(const struct kl_dump *d, const char *space, const char *name,
     kl_name_to_sql(kl_slice_str(name), out);
 }
 
+/* Writes a CREATE TYPE statement for each enum type in the dumped namespaces. */
 static enum kl_rc put_enums(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i, k;
@@ -66,7 +68,7 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
             continue;
         }
         n++;
-        if (strcmp(name, "default") != 0) { /* is there on every server */
+        if (strcmp(name, "default") != 0) { /* the default namespace exists on every server */
             kl_buf_puts(
                 &d->out, d->cli->o.copy.postgres ? "CREATE SCHEMA IF NOT EXISTS " : "CREATE NAMESPACE IF NOT EXISTS ");
             kl_name_to_sql(kl_slice_str(name), &d->out);

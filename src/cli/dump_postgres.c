@@ -1,7 +1,10 @@
-/* `kalam dump --postgres`: a script for psql. The server words the definitions (SHOW CREATE TABLE .. FOR POSTGRESQL).
+/* Implements `kalam dump --postgres`, which writes a script for psql. The server generates the definitions with SHOW
+ * CREATE TABLE ... FOR POSTGRESQL. The script has two parts:
  *
- *   one transaction     schemas and types; each table, its rows, its keys and indexes; the foreign keys
- *   one by one          what holds expressions, which PostgreSQL may not know: a refusal leaves the rest standing */
+ * 1. One transaction creates the schemas and types, then each table with its rows, keys and indexes, and then the
+ *    foreign keys.
+ * 2. Statements that contain expressions run individually, because PostgreSQL may not support an expression. If one of
+ *    them fails, the others still take effect. */
 #include "cli/dump.h"
 
 #include <stdlib.h>
@@ -17,7 +20,8 @@ static const char head[] = "-- kalam dump --postgres: load it into an empty data
                            "SET TIME ZONE 'UTC';\n"
                            "BEGIN;\n";
 
-/* Each is made unless it is there, as on Supabase. */
+/* Objects that dumped expressions may depend on. Each one is created if an expression contains its `word`, unless it
+ * already exists, as it does on Supabase. */
 static const struct {
     const char *word, *sql;
 } needed[] = {
@@ -45,6 +49,7 @@ static enum kl_rc put_value(struct kl_buf *out, struct kl_slice text, struct kl_
     return KL_OK;
 }
 
+/* Appends a cell in the text format of COPY. An embedding is written as a PostgreSQL array. */
 static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type, struct kl_err *err) {
     struct kl_buf text;
     if (json_is_null(cell)) {
@@ -63,7 +68,8 @@ static enum kl_rc put_cell(struct kl_buf *out, const json_t *cell, struct kl_typ
     return rc;
 }
 
-/* owner NULL: the rows of a SHARED table. */
+/* Writes the rows of one partition as COPY data. For a USER table, `owner` is appended as the last column; for a SHARED
+ * table it is NULL. */
 static enum kl_rc put_rows(struct kl_dump *d, struct kl_slice table, const char *owner, struct kl_err *err) {
     struct kl_copy_pages p = {
         .cli = d->cli, .owner = owner && strcmp(owner, "root") != 0 ? owner : NULL, .table = table};
@@ -85,6 +91,7 @@ static enum kl_rc put_rows(struct kl_dump *d, struct kl_slice table, const char 
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Writes a COPY statement with all rows of a SHARED or USER table. Writes nothing for other table types. */
 static enum kl_rc put_copy(struct kl_dump *d, struct kl_slice table, const json_t *listed, struct kl_err *err) {
     const char *kind = kl_dump__text(&d->tables, listed, "table_type");
     size_t i;
@@ -109,6 +116,8 @@ static enum kl_rc put_copy(struct kl_dump *d, struct kl_slice table, const json_
 
 /* ---- tables and views ---- */
 
+/* Writes the definition, rows and indexes of a table. Saves its foreign keys in d->deferred, and its statements with
+ * expressions in `expressions`. */
 static enum kl_rc put_table(struct kl_dump *d, const json_t *listed, struct kl_buf *expressions, struct kl_err *err) {
     struct kl_reply reply = {0};
     kl_autofree char *table = kl_xprintf("\"%s\".\"%s\"", kl_dump__text(&d->tables, listed, "namespace_id"),

@@ -1,20 +1,22 @@
-/* Errors as people read them, with the place in the statement:
+/* Formats errors for display, with their position in the statement:
  *
  *   setup.sql:3: ERROR SQL_EXECUTION_ERROR: Table not found: app.nope
  *   LINE 3: SELECT * FROM app.nope
  *                         ^
  *   HINT: …
  *
- * A long line is shown as the window around the place. Pure, but for the locale. */
+ * For a long line, only the part around the error position is shown. This file performs no I/O, but depends on the
+ * locale. */
 #include "cli/internal.h"
 
 #define DEFAULT_WIDTH 100
 
 struct line {
-    struct kl_slice text;  /* without its end */
-    size_t number, column; /* 1-based; byte offset of the place in it */
+    struct kl_slice text;  /* the line, without its newline */
+    size_t number, column; /* 1-based line number, and byte offset of the error within the line */
 };
 
+/* Returns the line that contains a byte offset, with its line number and the offset's position in that line. */
 static struct line find_line(struct kl_slice all, size_t place) {
     struct line line = {.number = 1};
     size_t start = 0, end = place;
@@ -32,10 +34,10 @@ static struct line find_line(struct kl_slice all, size_t place) {
     return line;
 }
 
-/* Cleaned text of [from, to). */
+/* Appends the bytes [from, to) of a line, with control characters escaped. */
 static void clean_part(struct kl_buf *out, struct kl_slice text, size_t from, size_t to) {
     for (size_t i = from; i < to; i++) {
-        if (text.ptr[i] == '\t') { /* a tab's width is not known: one space keeps the caret in place */
+        if (text.ptr[i] == '\t') { /* a tab's width is unknown, so a space keeps the caret aligned */
             kl_buf_putc(out, ' ');
         } else if (text.ptr[i] == '\r' && i + 1 == text.len) {
             continue;
@@ -54,10 +56,11 @@ static size_t char_start(struct kl_slice text, size_t at) {
     return at;
 }
 
+/* Appends the source line, truncated to fit the terminal, and a caret under the error position. */
 static void put_place(const struct line *line, int width, struct kl_buf *out) {
     int room = KL_MAX((width > 0 ? width : DEFAULT_WIDTH) - 12, 20);
     size_t at = char_start(line->text, line->column), from = 0;
-    if (kl_cli__width(line->text) > room) { /* two thirds of the window before the place */
+    if (kl_cli__width(line->text) > room) { /* show at most two thirds of the width before the error position */
         while (from < at && kl_cli__width(kl_slice(line->text.ptr + from, at - from)) > room * 2 / 3) {
             from += kl_utf8_char(kl_slice_from(line->text, from), NULL);
         }

@@ -1,4 +1,4 @@
-/* `kalam export TABLE FILE`: rows of a table, or of one query, into a file. */
+/* Implements `kalam export TABLE FILE`, which writes the rows of a table or a query to a file. */
 #include "cli/copy.h"
 
 #include <errno.h>
@@ -10,11 +10,11 @@
 #define DRAW_MS 100
 
 struct export {
-    struct kl_source source; /* for Parquet */
+    struct kl_source source; /* row source for the Parquet writer */
     const struct kl_copy_options *o;
     struct kl_copy_pages pages;
     FILE *file;
-    gzFile packed; /* in place of file, where its name ends with .gz */
+    gzFile packed; /* used instead of `file` if the file name ends with .gz */
     struct kl_buf out;
     struct kl_arena arena;
     int64_t drawn_ms;
@@ -41,7 +41,8 @@ static bool starts_with_word(struct kl_slice text, const char *word) {
     return text.len > n && kl_slice_ieq_str(kl_slice(text.ptr, n), word) && strchr(" \t\r\n(", text.ptr[n]) != NULL;
 }
 
-/* A statement, maybe in parentheses, or a table. */
+/* Opens the cursor for the export's argument, which is either a query, optionally in parentheses, or a table
+ * reference. */
 static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
     struct kl_copy_pages *p = &x->pages;
     struct kl_slice text = kl_slice_trim(kl_slice_str(x->o->table));
@@ -60,9 +61,9 @@ static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
     return kl_copy__open_table(p, err);
 }
 
-/* ---- texts ---- */
+/* ---- text formats ---- */
 
-/* CSV, TSV, or PostgreSQL's text. */
+/* Appends a row as a line of CSV, TSV or PostgreSQL's text format. */
 static void put_line(struct export *x, const json_t *row, char delimiter) {
     bool plain = x->o->format == KL_COPY_TEXT;
     const char *null_text = x->o->null_text != NULL ? x->o->null_text : plain ? "\\N" : "";
@@ -89,7 +90,8 @@ static void put_line(struct export *x, const json_t *row, char delimiter) {
     kl_buf_deinit(&text);
 }
 
-/* Numbers with all their digits, JSON as it is, but for line ends between its words; everything else as text. */
+/* Appends a cell as JSON. Finite numbers are unquoted and keep all their digits. JSON values are copied, with line
+ * breaks replaced by spaces. Booleans and embeddings are also unquoted, and all other values become strings. */
 static void put_json_cell(struct kl_buf *out, const json_t *cell, struct kl_type type) {
     bool infinite = json_is_string(cell) && (type.id == KL_T_DOUBLE || type.id == KL_T_FLOAT);
     bool json = type.id == KL_T_JSON || type.id == KL_T_FILE;
@@ -136,6 +138,7 @@ static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) 
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
 }
 
+/* Writes the header line, if any, and all rows in a text or JSON format. `path` is used only in error messages. */
 static enum kl_rc write_texts(struct export *x, const char *path, struct kl_err *err) {
     enum kl_copy_format format = x->o->format;
     bool lines = format != KL_COPY_JSON && format != KL_COPY_JSONL;
@@ -164,6 +167,7 @@ static enum kl_rc write_texts(struct export *x, const char *path, struct kl_err 
 
 /* ---- Parquet ---- */
 
+/* Implements kl_source.next by converting the next JSON row to typed values, which are valid until the next call. */
 static enum kl_rc next_values(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct export *x = KL_CONTAINER_OF(source, struct export, source);
     const json_t *cells;
@@ -203,8 +207,9 @@ static enum kl_rc write_parquet(struct export *x, const char *path, struct kl_er
     return rc;
 }
 
-/* ---- all of it ---- */
+/* ---- entry point ---- */
 
+/* Writes the export to a temporary file, compressed with gzip if the name of the target file ends with .gz. */
 static enum kl_rc write_to(struct export *x, const char *beside, struct kl_err *err) {
     const char *path = x->o->file, *dot = strrchr(path, '.');
     bool packs = dot != NULL && strcasecmp(dot, ".gz") == 0;
@@ -222,7 +227,8 @@ static enum kl_rc write_to(struct export *x, const char *beside, struct kl_err *
     return rc == KL_OK && !closed ? kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno)) : rc;
 }
 
-/* Beside the file first, which is there when it is whole. */
+/* Writes the export to standard output or to the target file. A file is written under a temporary name and then
+ * renamed, so that it appears only when it is complete. */
 static enum kl_rc write_file(struct export *x, struct kl_err *err) {
     const char *path = x->o->file;
     if (strcmp(path, "-") == 0) {

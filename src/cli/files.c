@@ -1,5 +1,6 @@
-/* FILE('path') in a statement: the file of this machine that is sent with it. FILE('path', 'image/png') says its type
- * too. The server is asked for FILE('1'), FILE('2') .. in their place. */
+/* Finds FILE('path') references in a statement, which name local files to upload with it. FILE('path', 'image/png')
+ * also specifies the content type. In the statement that is sent, the references are replaced by FILE('1'), FILE('2'),
+ * and so on. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
@@ -8,13 +9,13 @@ static bool is_punct(struct kl_slice token, char c) { return token.len == 1 && t
 
 static bool is_quoted(struct kl_slice t) { return t.len >= 2 && (t.ptr[0] == '\'' || t.ptr[0] == '"'); }
 
-/* After these a table follows, which may be called "file". */
+/* Returns true if a table name follows this token. That table may be named "file". */
 static bool precedes_table(struct kl_slice t) {
     return kl_slice_ieq_str(t, "into") || kl_slice_ieq_str(t, "table") || kl_slice_ieq_str(t, "update") ||
            is_punct(t, '.');
 }
 
-/* Without its quotes; a doubled one is one. */
+/* Returns the contents of a quoted token, with each doubled quote reduced to one. The caller frees the result. */
 static char *unquoted(struct kl_slice t) {
     char *text = kl_xmalloc(t.len), *to = text;
     for (size_t i = 1; i + 1 < t.len; i++) {
@@ -25,7 +26,7 @@ static char *unquoted(struct kl_slice t) {
     return text;
 }
 
-/* t[0..] are the tokens from `file` on. Returns how many make the call, 0: it is none. */
+/* Returns the number of tokens in the FILE(...) call that starts at t[0], or 0 if there is no such call. */
 static size_t call_length(const struct kl_slice *t) {
     if (!kl_slice_ieq_str(t[0], "file") || !is_punct(t[1], '(') || !is_quoted(t[2])) {
         return 0;
@@ -41,7 +42,7 @@ static void add_file(struct kl_cli_files *f, const struct kl_slice *t, size_t le
 }
 
 void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
-    struct kl_slice t[7] = {0}; /* the one before, then six */
+    struct kl_slice t[7] = {0}; /* sliding window: the previous token, then the next six */
     size_t pos = 0, taken = 0;
     *ret = (struct kl_cli_files){0};
     for (size_t i = 1; i < KL_LEN(t); i++) {

@@ -1,4 +1,4 @@
-/* Tables for terminals.
+/* Formats results as tables for a terminal, in a wide or a tall (expanded) layout.
  *
  *   wide   ┌────┬───────┐      tall   ─[ row 1 ]───
  *          │ id │ title │             id    │ 1
@@ -6,11 +6,14 @@
  *          │  1 │ hello │
  *          └────┴───────┘
  *
- * Numbers stand on the right. NULL is written as a word of its own; a text that reads NULL is put
- * in quotes, so that the two differ without colours too. When the columns are wider than the
- * terminal, the widest give way until all fit, down to MIN_COLUMN. Texts are cut; numbers, ids and
- * times would mean something else then, and stay whole as long as AUTO can print the table tall
- * instead. Tall rows are cut nowhere: long texts go on in the next line. Pure, but for the locale. */
+ * Numbers are right-aligned. A null value is printed as NULL, and the string "NULL" is quoted, so that the two differ
+ * even without color.
+ *
+ * If the table is wider than the terminal, the widest columns shrink until it fits, down to MIN_COLUMN. Strings are
+ * truncated. Truncating a number, id or timestamp would change its meaning, so in AUTO mode these are kept whole, and
+ * the tall layout is used if they do not fit. The tall layout wraps long values instead of truncating them.
+ *
+ * This file performs no I/O, but depends on the locale. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
@@ -19,8 +22,8 @@
 #define MAX_TEXT ((size_t)1 << 30)
 
 struct column {
-    bool right, exact; /* exact: a part of the value is another value */
-    int width, least;  /* least: what must not be taken away */
+    bool right, exact; /* right: right-aligned; exact: truncating a value would change its meaning */
+    int width, least;  /* current and minimum width, in terminal columns */
     struct kl_type type;
     size_t name_at, name_len;
     int name_width;
@@ -37,11 +40,12 @@ struct grid {
     const struct kl_grid_style *style;
     size_t columns, rows;
     struct column *column;
-    struct cell *cell; /* row by row */
+    struct cell *cell; /* all cells, in row-major order */
     struct kl_buf text;
     struct kl_buf *out;
 };
 
+/* Formats a cell into g->text, records its position and width in *ret, and widens the column if necessary. */
 static void put_cell(struct grid *g, const json_t *value, struct column *column, struct cell *ret) {
     ret->at = g->text.len;
     ret->null = json_is_null(value);
@@ -67,6 +71,7 @@ static bool is_exact(enum kl_type_id type) {
     return type == KL_T_INTERVAL || (kl_type_ops(type)->is_key && type != KL_T_TEXT && type != KL_T_BYTES);
 }
 
+/* Formats all column names and cells, and computes the natural width of each column. */
 static void build(struct grid *g, const json_t *schema, const json_t *rows) {
     kl_buf_init(&g->text, MAX_TEXT);
     g->columns = json_array_size(schema);
@@ -109,10 +114,11 @@ static long total_width(const struct grid *g) {
     return total;
 }
 
-/* What is left of a column where the common cap is `cap`. */
+/* Returns the width of a column limited to `cap`, but not less than the column's minimum width. */
 static int capped(const struct column *column, int cap) { return KL_MAX(KL_MIN(column->width, cap), column->least); }
 
-/* The widest columns give way together: the common cap is found by lowering it until all fit. */
+/* Shrinks the widest columns so that the table fits the terminal, using a binary search for the largest common width
+ * limit. Returns false and changes nothing if the limit would be below MIN_COLUMN. */
 static bool shrink(struct grid *g) {
     long room = g->style->width;
     if (room <= 0 || total_width(g) <= room) {
@@ -138,7 +144,7 @@ static bool shrink(struct grid *g) {
     for (size_t c = 0; c < g->columns; c++) {
         left -= capped(&g->column[c], low) + 3;
     }
-    for (size_t c = 0; c < g->columns; c++) { /* what the division left goes to the first that can use it */
+    for (size_t c = 0; c < g->columns; c++) { /* give the leftover width to the first columns that need it */
         int now = capped(&g->column[c], low), more = (int)KL_MIN(left, (long)g->column[c].width - now);
         g->column[c].width = now + more;
         left -= more;
@@ -165,12 +171,13 @@ static void put_text(struct grid *g, struct kl_slice text, int columns, const ch
     kl_buf_puts(g->out, on ? "\x1b[0m" : "");
 }
 
+/* Appends one row in the wide layout, or the header if `row` is NULL. */
 static void wide_row(struct grid *g, const struct cell *row) {
     for (size_t c = 0; c < g->columns; c++) {
         const struct column *column = &g->column[c];
         struct kl_slice text = row ? text_of(g, &row[c]) : name_of(g, c);
         int shown = KL_MIN(row ? row[c].width : column->name_width, column->width);
-        /* Cutting before a wide character can leave one column short. */
+        /* Truncating before a double-width character can leave the text one column narrower than the limit. */
         if (shown == column->width) {
             struct kl_buf probe = {0};
             shown = kl_cli__cut(&probe, text, column->width);
@@ -196,8 +203,8 @@ static void wide(struct grid *g) {
     rule(g, "└", "┴", "┘");
 }
 
-/* How much of the text stands in one line: up to the last space in its second half, else as much as there is room
- * for. */
+/* Returns the number of bytes to print on one line when wrapping text. Breaks after the last space in the second half
+ * of the line, or at the full width if there is no such space. */
 static size_t line_end(struct kl_slice text, int room) {
     size_t i = 0, space = 0;
     for (int used = 0; i < text.len;) {
@@ -225,6 +232,7 @@ static void tall_cell(struct grid *g, struct kl_slice text, int names, int room,
     }
 }
 
+/* Appends all rows in the tall layout, with one line per column and long values wrapped. */
 static void tall(struct grid *g) {
     int names = 0;
     for (size_t c = 0; c < g->columns; c++) {

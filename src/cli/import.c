@@ -1,44 +1,45 @@
-/* `kalam import FILE TABLE`: which column of the file goes where, a table for it when there is none, then the rows.
+/* Implements `kalam import FILE TABLE`: maps the file's columns to those of the table, creates the table if requested,
+ * and loads the rows.
  *
- * A row that cannot go in is named with its reason and kept in FILE.rejected, which can be imported when it is put
- * right; the others go in. */
+ * A row that cannot be imported is reported with the reason and saved in FILE.rejected, which the user can correct and
+ * import. The other rows are still imported. */
 #include "cli/copy.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-#define SAMPLE_BYTES ((size_t)8 << 20) /* where the types of a new table come from */
-#define SAMPLE_ROWS 100                /* where names are learned for one that is there */
-#define REASONS 20                     /* that are printed */
+#define SAMPLE_BYTES ((size_t)8 << 20) /* size of the sample from which column types are inferred */
+#define SAMPLE_ROWS 100                /* rows sampled for column names if the table already exists */
+#define REASONS 20                     /* maximum number of rejected rows whose reasons are printed */
 #define DRAW_MS 100
-#define KEY_EXISTS "Primary key violation" /* how the server begins that reason */
+#define KEY_EXISTS "Primary key violation" /* prefix of the server's error for a duplicate key */
 
 struct import {
     struct kl_cli *cli;
     const struct kl_copy_options *o;
     struct kl_copy_file file;
     struct kl_copy_reader reader;
-    struct kl_copy_columns names;   /* in the file */
-    struct kl_copy_columns columns; /* that are written, with the types of the table */
-    struct kl_slice table;          /* as it was given, without its list of columns */
-    struct kl_buf header;           /* of the file, for the rejected rows */
+    struct kl_copy_columns names;   /* columns of the file */
+    struct kl_copy_columns columns; /* columns to write, with the table's types */
+    struct kl_slice table;          /* table name as the user wrote it, without the column list */
+    struct kl_buf header;           /* the file's header line, copied to the file of rejected rows */
     char id[64];
     struct kl_load *load;
-    bool terminal;      /* standard error is one */
-    bool in_memory;     /* a STREAM table */
+    bool terminal;      /* true if standard error is a terminal */
+    bool in_memory;     /* true if the target is a STREAM table */
     bool checks_digits; /* rows with a value that would be rounded are rejected */
-    char *parquet;      /* where such a file is */
-    int kept;           /* what came from elsewhere, for as long as it is read; -1: nothing */
+    char *parquet;      /* local path of the Parquet file, or NULL */
+    int kept;           /* temporary copy of Parquet data from a pipe or URL; -1 if there is none */
     char *rejected_path;
     FILE *rejected;
-    uint64_t n_read, n_rejected, n_existing; /* existing: of the rejected, those whose key is there */
+    uint64_t n_read, n_rejected, n_existing; /* n_existing counts the rows rejected for a duplicate key */
     int64_t started_ms, drawn_ms;
 };
 
 static bool is_json(const struct import *m) { return m->o->format == KL_COPY_JSON || m->o->format == KL_COPY_JSONL; }
 
-/* ---- the table ---- */
+/* ---- mapping to an existing table ---- */
 
 static enum kl_rc no_column(
     struct import *m, const char *name, const struct kl_copy_columns *table, struct kl_err *err) {
@@ -58,9 +59,10 @@ static void add_target(struct import *m, const struct kl_copy_column *c, const c
     m->columns.all[m->columns.n - 1].target = kl_xstrdup(c->name);
 }
 
-/* A row of CSV has the columns of the first line, an object may have any of the table. */
+/* Maps the file's columns to those of the table, and builds m->columns. For CSV, only the columns in the header are
+ * written. For JSON, all columns of the table are written, because any object may contain any of them. */
 static enum kl_rc match(struct import *m, const struct kl_copy_columns *table, struct kl_err *err) {
-    const char **names = kl_xcalloc(table->n + 1, sizeof(*names)); /* in the file, for each column of the table */
+    const char **names = kl_xcalloc(table->n + 1, sizeof(*names)); /* for each table column, its name in the file */
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < m->names.n; i++) {
         const char *name = m->names.all[i].name;
@@ -83,9 +85,10 @@ static enum kl_rc match(struct import *m, const struct kl_copy_columns *table, s
     return rc;
 }
 
-/* ---- a new table ---- */
+/* ---- creating a table ---- */
 
-/* A file without keys gets them: by its key a row is changed, and keeps its place when it was. */
+/* Appends the column definitions of a new table. A column named id becomes the primary key. If the file has none, a
+ * generated id is added, so that rows can be updated by key and keep their order. */
 static void put_columns(const struct kl_copy_columns *c, struct kl_buf *out) {
     bool has_key = false;
     for (size_t i = 0; i < c->n; i++) {
@@ -101,6 +104,8 @@ static void put_columns(const struct kl_copy_columns *c, struct kl_buf *out) {
     }
 }
 
+/* Prints a CREATE TABLE statement for the inferred columns, prompts for confirmation unless --yes is set, and runs it.
+ * Also creates the namespace if it is missing. */
 static enum kl_rc create_table(struct import *m, struct kl_err *err) {
     struct kl_buf sql = {0};
     struct kl_reply reply = {0};
@@ -134,9 +139,9 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
     return rc;
 }
 
-/* ---- the beginning of the file ---- */
+/* ---- header and sample rows ---- */
 
-/* Reads some rows for the names and types in them, and goes back. */
+/* Reads a sample of rows to infer the column types, and for JSON the column names. Then rewinds the input. */
 static enum kl_rc read_sample(struct import *m, struct kl_err *err) {
     struct kl_copy_input *in = &m->file.in;
     bool json = is_json(m);
@@ -158,7 +163,8 @@ static enum kl_rc read_sample(struct import *m, struct kl_err *err) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* A file without names has those that are given, or the columns of the table in their order. */
+/* Sets the column names for a file without a header: the user's column list, or else all columns of the table in order.
+ * Also detects the delimiter. */
 static enum kl_rc use_names(struct import *m, const struct kl_copy_columns *table, struct kl_err *err) {
     bool given = m->names.n > 0;
     for (size_t i = 0; !given && i < table->n; i++) {
@@ -169,7 +175,8 @@ static enum kl_rc use_names(struct import *m, const struct kl_copy_columns *tabl
                                 "--no-header needs the names of the columns: \"%.*s (a, b)\"", KL_FMT(m->table));
 }
 
-/* The first line, whose names give way to those after the table. */
+/* Reads the header line, and saves it for the file of rejected rows. A column list from the user replaces the header's
+ * names, and must have the same length. */
 static enum kl_rc read_header(struct import *m, struct kl_err *err) {
     struct kl_copy_columns given = m->names;
     size_t start = m->file.in.at;
@@ -178,7 +185,7 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
     enum kl_rc rc = kl_copy_csv_header(&m->reader, err);
     m->file.in.keep = false;
     kl_buf_append(&m->header, m->file.in.data + start, m->file.in.at - start);
-    if (m->header.len > 0 && m->file.in.line_end == '\r') { /* as the rows get it */
+    if (m->header.len > 0 && m->file.in.line_end == '\r') { /* rejected rows are written with LF line endings */
         m->header.data[m->header.len - 1] = '\n';
     }
     if (given.n > 0) {
@@ -193,10 +200,12 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
     return rc;
 }
 
+/* Reads the column names and types of a Parquet file. Data from standard input or a URL is first copied to a temporary
+ * file. */
 static enum kl_rc read_parquet_names(struct import *m, struct kl_err *err) {
     const struct kl_copy_parquet to = {.columns = &m->names};
     m->parquet = kl_xstrdup(m->o->file);
-    if (strcmp(m->o->file, "-") == 0 || kl_url_is_web(m->o->file)) { /* such a file is read from its end */
+    if (strcmp(m->o->file, "-") == 0 || kl_url_is_web(m->o->file)) { /* Parquet needs a seekable file */
         free(m->parquet);
         m->parquet = NULL;
         KL_TRY(kl_copy__keep(m->o->file, &m->kept, err));
@@ -212,6 +221,7 @@ static enum kl_rc read_parquet_names(struct import *m, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Opens the input and determines the names and types of its columns, in m->names. */
 static enum kl_rc read_names(struct import *m, const struct kl_copy_columns *table, struct kl_err *err) {
     if (m->o->format == KL_COPY_PARQUET) {
         return read_parquet_names(m, err);
@@ -265,6 +275,7 @@ static enum kl_rc prepare(struct import *m, struct kl_err *err) {
 
 /* ---- rows ---- */
 
+/* Redraws the progress line, at most every DRAW_MS, if standard error is a terminal. */
 static void draw(struct import *m) {
     int64_t now = kl_clock_mono_ms();
     if (!m->terminal || now - m->drawn_ms < DRAW_MS) {
@@ -285,6 +296,8 @@ static void draw(struct import *m) {
     kl_buf_deinit(&out);
 }
 
+/* Appends a rejected row to the file of rejected rows, which is created on first use. Prints the reason for the first
+ * MAX_REASONS rows. */
 static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *why) {
     struct import *m = ctx;
     if (m->n_rejected++ == 0) {
@@ -330,6 +343,7 @@ static const char *rounded_column(const struct import *m, const struct kl_copy_r
     return NULL;
 }
 
+/* Passes a row to the loader, or rejects it if it is malformed or one of its values would be rounded. */
 static enum kl_rc take_row(void *ctx, const struct kl_copy_row *row, struct kl_err *err) {
     struct import *m = ctx;
     enum kl_rc rc = KL_OK;
@@ -363,7 +377,7 @@ static enum kl_rc take_rows(struct import *m, struct kl_err *err) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Of a pipe that brings nothing for a while. */
+/* Sends the queued rows when the input pipe has been idle for a while. */
 static enum kl_rc on_idle(void *ctx, struct kl_err *err) {
     struct import *m = ctx;
     return kl_load_flush(m->load, err);
@@ -382,6 +396,7 @@ static void put_options(const struct import *m, struct kl_buf *sql) {
     kl_buf_puts(sql, m->o->skip_existing ? ", ON_CONFLICT ignore)" : ")");
 }
 
+/* Appends the NUL-terminated COPY statement for the import, wrapped in EXECUTE AS USER if --as is set. */
 static void put_statement(const struct import *m, struct kl_buf *sql) {
     if (m->o->owner != NULL) {
         kl_buf_puts(sql, "EXECUTE AS USER ");
@@ -400,6 +415,7 @@ static void put_statement(const struct import *m, struct kl_buf *sql) {
     kl_buf_putc(sql, '\0');
 }
 
+/* Sends all rows of the file to the server. Sets *ret_rows to the number of imported rows, even on failure. */
 static enum kl_rc load(struct import *m, uint64_t *ret_rows, struct kl_err *err) {
     struct kl_buf sql = {0};
     put_statement(m, &sql);
@@ -424,8 +440,10 @@ static enum kl_rc load(struct import *m, uint64_t *ret_rows, struct kl_err *err)
     return rc;
 }
 
-/* ---- all of it ---- */
+/* ---- entry point ---- */
 
+/* Prints the numbers of imported and rejected rows. If the import failed, adds a hint to `err` that reports how many
+ * rows were imported and how to resume. */
 static void say_end(struct import *m, uint64_t rows, enum kl_rc rc, struct kl_err *err) {
     double seconds = (double)(kl_clock_mono_ms() - m->started_ms) / 1000;
     fputs(m->terminal ? "\r\x1b[K" : "", stderr);
@@ -477,7 +495,8 @@ static void import_deinit(struct import *m) {
     free(m->rejected_path);
 }
 
-/* Beside the file; of a web server's here, by its last name. */
+/* Returns the path of the file of rejected rows, which the caller frees. It is next to the input file. For a URL it is
+ * in the current directory, and is named after the last path segment. */
 static char *rejected_path(const struct kl_copy_options *o) {
     struct kl_slice file = kl_slice_str(strcmp(o->file, "-") == 0 ? "stdin" : o->file);
     if (kl_url_is_web(o->file)) {

@@ -1,5 +1,5 @@
-/* Shared inside cli/. Pure parts first (they are what the unit tests drive), then the session. One
- * thread. */
+/* Internal interfaces of cli/. The parts that perform no I/O come first, and the unit tests call them directly. The
+ * session and the commands follow. Nothing here is thread-safe unless stated otherwise. */
 #ifndef KL_CLI_INTERNAL_H
 #define KL_CLI_INTERNAL_H
 
@@ -13,359 +13,443 @@
 /* ---- options.c ---- */
 enum kl_cli_format { KL_CLI_TABLE, KL_CLI_JSON, KL_CLI_JSONL, KL_CLI_CSV };
 
-/* kalam types */
+/* Options of `kalam types`. */
 enum kl_types_format { KL_TYPES_TS, KL_TYPES_DRIZZLE, KL_TYPES_JSON_SCHEMA };
 struct kl_types_options {
     bool wanted, watch;
     enum kl_types_format format;
-    const char *output, *namespace_id; /* NULL: standard output, all of them */
-    const char *bigint;                /* NULL: string */
-    const char *queries[16];           /* patterns of files */
+    const char *output, *namespace_id; /* if NULL, the defaults are standard output and all namespaces */
+    const char *bigint;                /* TypeScript type for BIGINT; NULL means string */
+    const char *queries[16];           /* glob patterns of the source files to search for queries */
     size_t n_queries;
 };
 
-/* kalam import, kalam export, \copy, kalam dump */
+/* Options of `kalam import`, `kalam export`, \copy and `kalam dump`. */
 enum kl_copy_way { KL_COPY_NOTHING, KL_COPY_IMPORT, KL_COPY_EXPORT, KL_COPY_DUMP };
 struct kl_copy_options {
     enum kl_copy_way way;
-    const char *file, *table; /* -: standard input or output. table: also a query; of a dump, a namespace or NULL */
+    /* `file` is "-" for standard input or output. `table` may be a query for an export; for a dump it is a namespace or
+     * NULL. */
+    const char *file, *table;
     enum kl_copy_format format;
     bool format_given;
-    char delimiter;        /* 0: found */
-    const char *null_text; /* NULL: an empty cell */
-    const char *encoding;  /* its name; NULL: UTF-8 */
-    const char *create;    /* shared, user; NULL: the table is there */
-    const char *owner;     /* whose rows; NULL: one's own */
-    const char *resume;    /* id of an import that did not come to its end */
+    char delimiter;        /* field delimiter; 0 to detect it or to use the format's default */
+    const char *null_text; /* string that represents NULL; NULL for the format's default */
+    const char *encoding;  /* name of the file's encoding; NULL means UTF-8 */
+    const char *create;    /* type of the table to create, "shared" or "user"; NULL if the table must exist */
+    const char *owner;     /* user whose rows are copied; NULL for the current user */
+    const char *resume;    /* id of the interrupted import to resume, or NULL */
     bool no_header, skip_existing, yes;
-    bool postgres;        /* a dump is for PostgreSQL */
-    struct kl_slice data; /* ptr not NULL: rows that stand in a script, from this line on, in place of the file's */
+    bool postgres; /* true to write the dump for PostgreSQL */
+    /* Rows embedded in a script, starting at `line`. If ptr is not NULL, they are read instead of the file. */
+    struct kl_slice data;
     uint64_t line;
-    const char *script; /* or NULL */
+    const char *script; /* name of the script that contains the rows, or NULL */
 };
 
-/* kalam token */
+/* Options of `kalam token`. */
 enum kl_token_verb { KL_TOKEN_NO_VERB, KL_TOKEN_CREATE, KL_TOKEN_LIST, KL_TOKEN_DROP };
 struct kl_token_options {
     bool wanted;
     enum kl_token_verb verb;
-    const char *name, *user, *scope, *expires; /* NULL: not given */
-    int64_t max_reads, max_writes;             /* 0: not given */
+    const char *name, *user, *scope, *expires; /* NULL if not specified */
+    int64_t max_reads, max_writes;             /* rows per hour; 0 if not specified */
 };
 
-/* kalam show-users, kalam show-storage, kalam delete-user */
+/* Options of `kalam show-users`, `kalam show-storage` and `kalam delete-user`. */
 enum kl_users_command { KL_USERS_NOTHING, KL_USERS_SHOW, KL_USERS_STORAGE, KL_USERS_DELETE };
 struct kl_users_options {
     enum kl_users_command command;
-    const char *user; /* NULL: not given */
+    const char *user; /* NULL if not specified */
     bool immediately;
 };
 
 struct kl_cli_options {
     const char *url, *host;
-    int port; /* 0: default */
+    int port; /* 0 for the default port */
     const char *user, *password, *token, *provider;
-    int callback_port; /* of --provider; 0: default */
+    int callback_port; /* local port for the --provider redirect; 0 for the default */
     struct {
-        const char *text; /* statements, or the name of a script */
+        const char *text; /* SQL statements, or the path of a script if is_file is set */
         bool is_file;
     } runs[64];
     size_t n_runs;
-    const char **object; /* while the command line is read: where its next word goes */
+    const char **object; /* during parsing, the field that receives the next positional argument, or NULL */
     const char *subscribe;
-    const char *consume, *group, *from; /* from: earliest, latest, an offset, or NULL */
-    int64_t consume_limit;              /* 0: none */
+    const char *consume, *group, *from; /* `from` is "earliest", "latest", an offset, or NULL */
+    int64_t consume_limit;              /* maximum number of messages; 0 for no limit */
     enum kl_cli_format format;
     bool no_color, version, help;
-    bool ui, mcp;           /* kalam ui, kalam mcp */
-    const char *cluster[8]; /* kalam cluster: that word, and those behind it */
+    bool ui, mcp;           /* true if the command is `kalam ui` or `kalam mcp`, respectively */
+    const char *cluster[8]; /* the word "cluster" and the arguments after it */
     size_t n_cluster;
-    int timeout_ms;              /* 0: none */
-    int subscription_timeout_ms; /* 0: none */
+    int timeout_ms;              /* 0 for no timeout */
+    int subscription_timeout_ms; /* 0 for no timeout */
     struct kl_types_options types;
     struct kl_copy_options copy;
     struct kl_token_options agent;
     struct kl_users_options users;
 };
-/* Borrows from argv. */
+/* Parses and validates the command line. The strings in *ret point into argv. Returns KL_E_INVALID_INPUT on a usage
+ * error. */
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err);
+/* Parses the name of an output format. Returns false if the name is unknown. */
 bool kl_cli__format_parse(const char *name, enum kl_cli_format *ret);
-/* The format of a file, by its name or by the name of the format. */
+/* Determines a file format from a format name, or from the extension of a file name or URL. A trailing .gz or .rejected
+ * is ignored. Returns false if the format is unknown. */
 bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret);
+/* Returns the name of an output format, as a static string. */
 const char *kl_cli__format_name(enum kl_cli_format format);
 extern const char kl_cli__usage[];
 
 /* ---- files.c: FILE('path') ---- */
 struct kl_cli_files {
-    struct kl_buf sql; /* the statement as it is sent */
+    struct kl_buf sql; /* the statement to send, with keys instead of paths; empty if there are no files */
     struct kl_client_file *list;
     size_t n;
 };
+/* Collects the FILE('path') references in a statement, and rewrites the statement to refer to them by key. The caller
+ * frees *ret with kl_cli__files_deinit. */
 void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret);
+/* Frees the file list and the rewritten statement. */
 void kl_cli__files_deinit(struct kl_cli_files *f);
 
 /* ---- split.c ---- */
 enum kl_split_kind {
-    KL_SPLIT_NONE,      /* nothing but white space and comments is left */
-    KL_SPLIT_STATEMENT, /* up to its ';', which is part of the text */
-    KL_SPLIT_COMMAND,   /* a line that starts with a backslash, without its end */
-    KL_SPLIT_OPEN,      /* the text ends inside this statement */
+    KL_SPLIT_NONE,      /* only whitespace and comments remain */
+    KL_SPLIT_STATEMENT, /* a complete statement, including its ';' */
+    KL_SPLIT_COMMAND,   /* a line that starts with a backslash, without the newline */
+    KL_SPLIT_OPEN,      /* an incomplete statement at the end of the input */
 };
 
 struct kl_split_part {
     enum kl_split_kind kind;
     struct kl_slice text;
-    size_t offset; /* of text in the whole */
-    char open;     /* OPEN: what is missing: ; ' " $ * or ( */
+    size_t offset; /* byte offset of `text` in the input */
+    char open;     /* for KL_SPLIT_OPEN, the unterminated construct: ; ' " $ ( or * (a comment) */
 };
-/* The next part at or after *pos; moves *pos behind it. A transaction that is there from BEGIN to COMMIT or ROLLBACK is
- * one part: the server runs it in one go, and again when it loses. */
+/* Finds the next statement or backslash command at or after *pos, and advances *pos past it. A complete transaction,
+ * from BEGIN to COMMIT or ROLLBACK, is returned as one part, so that the server can run it in one request and retry it
+ * after a conflict. */
 void kl_cli__split_next(struct kl_slice all, size_t *pos, struct kl_split_part *ret);
+/* Returns true if the text starts with BEGIN or START TRANSACTION. */
 bool kl_cli__begins_transaction(struct kl_slice text);
-/* Where the statement of that number begins, counted from offset `from`, 1 being the first; SIZE_MAX: there is none. */
+/* Returns the offset of statement `number`, counting from 1 at offset `from`, or SIZE_MAX if there is no such
+ * statement. */
 size_t kl_cli__statement_at(struct kl_slice all, size_t from, size_t number);
-/* A word, a quoted text or name, or a single character; empty at the end. */
+/* Returns the next token and advances *pos past it. A token is a word, a quoted string or identifier, or a single
+ * character. Returns an empty slice at the end of the input. */
 struct kl_slice kl_cli__next_token(struct kl_slice all, size_t *pos);
-/* "SELECT … OPTIONS (last_rows = 5, …)": cuts the options off. Unknown names and values are
- * errors. *ret_options is a new object, {} without OPTIONS. */
+/* Splits "SELECT … OPTIONS (last_rows = 5, …)" into the query and its options. Returns KL_E_INVALID_SQL for an unknown
+ * option or an invalid value. The caller owns *ret_options, which is an empty object if there is no OPTIONS clause. */
 enum kl_rc kl_cli__split_options(
     struct kl_slice text, struct kl_slice *ret_sql, json_t **ret_options, struct kl_err *err);
 
 /* ---- text.c ---- */
-/* Columns on a terminal; needs a UTF-8 locale for LC_CTYPE. */
+/* Returns the display width of a string in terminal columns. LC_CTYPE must be a UTF-8 locale. */
 int kl_cli__width(struct kl_slice text);
-/* Appends text with everything that could move the cursor or turn the direction spelled out. */
+/* Appends a string, escaping control characters and bidirectional marks so that it is safe to print on a terminal. */
 void kl_cli__clean(struct kl_buf *out, struct kl_slice text);
-/* The same line by line: ends of lines stay, with `indent` behind them. */
+/* Appends a string like kl_cli__clean, but keeps its line breaks and writes `indent` after each of them. */
 void kl_cli__clean_lines(struct kl_buf *out, struct kl_slice text, const char *indent);
-/* Appends at most `columns` columns, the last an ellipsis when something is cut; returns the
- * columns written. */
+/* Appends a string, truncated with an ellipsis if it is wider than `columns`. Returns the number of columns written. */
 int kl_cli__cut(struct kl_buf *out, struct kl_slice text, int columns);
+/* Appends `columns` spaces. */
 void kl_cli__pad(struct kl_buf *out, int columns);
 
 /* ---- cell.c ---- */
-/* The type a schema entry names; KL_T_NULL when it is none that is known here. */
+/* Returns the type of a column in a result schema, or KL_T_NULL if this client does not know the type. */
 struct kl_type kl_cli__column_type(const json_t *column);
-/* As people read it: timestamps as dates, bytes as hex. NULL writes nothing. */
+/* Appends a cell in human-readable form, for example a timestamp as a date and time, and bytes as hex. Appends nothing
+ * for NULL. */
 void kl_cli__cell_text(const json_t *cell, struct kl_type type, struct kl_buf *out);
-/* Compact JSON, doubles with the digits they need. */
+/* Appends a value as compact JSON. Doubles are written with only as many digits as they need. */
 void kl_cli__json(const json_t *value, struct kl_buf *out);
 
 /* ---- grid.c ---- */
 enum kl_cli_expanded { KL_CLI_WIDE, KL_CLI_TALL, KL_CLI_AUTO };
 struct kl_grid_style {
-    int width; /* of the terminal; 0: no limit */
+    int width; /* terminal width in columns; 0 for no limit */
     bool color;
-    enum kl_cli_expanded expanded; /* AUTO: tall when the columns do not fit */
+    enum kl_cli_expanded expanded; /* KL_CLI_AUTO uses the expanded layout if the columns do not fit */
 };
-/* Rows are arrays as long as schema. */
+/* Formats rows as a table. Each row must be an array with one element per column of `schema`. */
 void kl_cli__grid(const json_t *schema, const json_t *rows, const struct kl_grid_style *style, struct kl_buf *out);
 
 /* ---- watch_order.c ---- */
-/* Rows of a live query, objects, in the order of its acknowledgement; a new array. */
+/* Sorts the row objects of a live query by `order`, the sort keys from the subscription's acknowledgment. Returns a new
+ * array, which the caller owns. */
 json_t *kl_cli__in_order(const json_t *rows, const json_t *schema, const json_t *order);
 
 /* ---- csv.c ---- */
+/* Appends one field of comma-separated CSV, quoted if necessary. An empty string is quoted to distinguish it from
+ * NULL. */
 void kl_cli__csv_field(struct kl_buf *out, struct kl_slice text);
-/* null_text: what NULL is written as. */
+/* Appends one CSV field. The field is quoted if it contains the delimiter, a quote or a line break, or if it equals
+ * `null_text`, the string that represents NULL. */
 void kl_cli__csv_value(struct kl_buf *out, struct kl_slice text, char delimiter, const char *null_text);
+/* Formats a result as CSV with a header line. */
 void kl_cli__csv(const json_t *schema, const json_t *rows, struct kl_buf *out);
 
 /* ---- json.c ---- */
-/* An array of objects; lines: one object a line. */
+/* Formats a result as a JSON array of objects, or with `lines` as one object per line. */
 void kl_cli__json_rows(const json_t *schema, const json_t *rows, bool lines, struct kl_buf *out);
 
 /* ---- error.c ---- */
 struct kl_cli_failure {
-    const char *code; /* may be NULL */
+    const char *code; /* error code; may be NULL */
     const char *message, *hint;
-    struct kl_slice all; /* the text that the place is in; empty: no place is shown */
-    size_t place;        /* offset in `all`; SIZE_MAX: unknown */
-    const char *name;    /* of the file, NULL for none */
-    int width;           /* of the terminal, 0 no limit */
+    struct kl_slice all; /* SQL text that `offset` refers to; if empty, no position is shown */
+    size_t place;        /* byte offset of the error in `source`; SIZE_MAX if unknown */
+    const char *name;    /* name of the script file, or NULL */
+    int width;           /* terminal width in columns; 0 if unknown */
     bool color;
 };
+/* Formats an error: the message, the source line with a caret under the error position, and the hint. */
 void kl_cli__failure(const struct kl_cli_failure *failure, struct kl_buf *out);
 
 /* ---- the session ---- */
-/* Where statements come from, for the places of errors. */
+/* The input that a statement came from, used to show the position of an error. */
 struct kl_cli_source {
     const char *name;
     struct kl_slice all;
-    bool is_command; /* that of a backslash: it takes no part in the open transaction */
+    bool is_command; /* true if a CLI command generated the statement, which then runs outside the open transaction */
 };
 
-struct kl_words; /* complete.c */
+struct kl_words; /* cache of names for tab completion, defined in complete.c */
 
 struct kl_cli {
     struct kl_cli_options o;
     struct kl_client *client;
     bool interactive, color, timing, local_token, quit;
-    bool no_pager;    /* \pager off */
-    bool out_failed;  /* standard output is gone */
-    bool csv_printed; /* the next CSV result needs an empty line before it */
+    bool no_pager;    /* set by \pager off */
+    bool out_failed;  /* true after a write to standard output has failed */
+    bool csv_printed; /* true after the first CSV result; later ones are preceded by a blank line */
     enum kl_cli_format format;
     enum kl_cli_expanded expanded;
-    char *namespace_id;          /* NULL: the server's default */
-    char *transaction;           /* the one that is open, or NULL */
-    bool transaction_failed;     /* it waits for ROLLBACK */
-    char *user, *role, *version; /* NULL until known */
-    char *email;                 /* of the session's own account, or NULL */
-    json_t *emails;              /* cache of users.c: the address or null, by user id */
+    char *namespace_id;          /* current namespace; NULL for the server's default */
+    char *transaction;           /* id of the open transaction, or NULL */
+    bool transaction_failed;     /* true if the open transaction has failed and must be rolled back */
+    char *user, *role, *version; /* NULL until fetched from the server */
+    char *email;                 /* email address of the session's own account, or NULL */
+    json_t *emails;              /* cache that maps a user id to its email address or null; see users.c */
     struct kl_words *words;
     int include_depth;
-    char *local_secret; /* the local root token in use */
+    char *local_secret; /* the local root token in use, or NULL */
 };
 
 /* session.c */
+/* Creates cli->client, connects, and sets up authentication with a token, a password, an identity provider or the local
+ * root token. Also installs the signal handlers. */
 enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err);
+/* Wipes and frees the session's copy of the local root token. */
 void kl_cli__forget_secret(struct kl_cli *cli);
-/* Fills user, email, role and version as far as the server tells. */
+/* Fetches cli->user, email, role and version from the server. A field that the server does not provide is left
+ * unchanged. */
 void kl_cli__describe(struct kl_cli *cli);
-/* One request, with the namespace of the session; waits while the server says "too many". */
+/* Sends one request in the session's namespace, outside any open transaction. Retries for up to 30 seconds while the
+ * server reports a rate limit. A failed statement returns KL_OK with ret->failed set. The caller frees *ret with
+ * kl_reply_deinit. */
 enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
-/* The same for what was typed, or stands in a script: it runs in the open transaction, may begin one or end it. */
+/* Sends SQL from the prompt or a script, like kl_cli__query. The SQL runs in the session's open transaction, and may
+ * begin or end one. */
 enum kl_rc kl_cli__query_typed(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
 #define KL_CLI_ROLLED_BACK "The transaction was rolled back.\n"
-/* Rolls back a transaction that is still open. False, and said so: a script has forgotten its end. */
+/* Rolls back the open transaction, if any. Returns false after reporting an error if a script ended without COMMIT. */
 bool kl_cli__end_transaction(struct kl_cli *cli);
-/* Sleeps; false when Ctrl+C came. */
+/* Sleeps for `ms` milliseconds. Returns false if interrupted by Ctrl+C. */
 bool kl_cli__rest(int ms);
-/* Where a local root token may be: of a server of this user, in two places, and of the service. Empty when unknown. */
+/* Returns the paths at which the local root token for a port may be stored: two for a server run by the current user,
+ * and one for the system service. A path that cannot be determined is empty. */
 void kl_cli__token_paths(int port, char ret[3][4096]);
 
 /* result.c */
-bool kl_cli__show(struct kl_cli *cli, const struct kl_reply *reply, double elapsed_ms); /* each result */
+/* Prints every result of a reply. Returns false if standard output has failed. */
+bool kl_cli__show(struct kl_cli *cli, const struct kl_reply *reply, double elapsed_ms);
+/* Prints one result in the current output format, through the pager if it is long. */
 void kl_cli__show_result(struct kl_cli *cli, const json_t *result, double elapsed_ms);
-/* One statement whose answer the caller shows, or not. False: failed, and said so. *ret wants kl_reply_deinit either
- * way. */
+/* Runs one statement outside the open transaction, without printing its result. Returns false after reporting an error.
+ * The caller frees *ret with kl_reply_deinit in either case. */
 bool kl_cli__fetch(struct kl_cli *cli, const char *sql, struct kl_reply *ret);
-/* The same in the open transaction, whose own tables it sees. One that has failed answers nothing: outside of it. */
+/* Runs a statement like kl_cli__fetch, but in the open transaction, so that it sees tables created there. If that
+ * transaction has failed, the statement runs outside it. */
 bool kl_cli__fetch_inside(struct kl_cli *cli, const char *sql, struct kl_reply *ret);
-/* The cell of a row under this name, or of the result's first row; NULL. */
+/* Returns the cell of `row` in the named column of `result`, or NULL if there is no such column. */
 const json_t *kl_cli__cell_of(const json_t *result, const json_t *row, const char *name);
+/* Returns the cell in the named column of the first row, or NULL if there is none. */
 const json_t *kl_cli__cell(const json_t *result, const char *name);
-bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql); /* _seq, _deleted, unless sql names it */
+/* Returns true if a column should not be displayed: the server marks it as hidden, or it is _seq or _deleted and `sql`
+ * does not mention it. */
+bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql);
+/* Removes the columns for which kl_cli__is_hidden is true from every result of the reply. */
 void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql);
-/* The server refused the statement; it gave no answer. `offset`: of the statement in its source. */
+/* Prints the error that the server returned for a statement. `offset` is the statement's byte offset in `source`. */
 void kl_cli__show_refusal(
     struct kl_cli *cli, const struct kl_reply *reply, const struct kl_cli_source *source, size_t offset);
+/* Prints the error of a request that got no reply. Adds a hint to `err` if the statement may have taken effect. */
 void kl_cli__show_no_answer(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
     const struct kl_cli_source *source, size_t offset);
 
-/* run.c; false: failed, and said so */
+/* run.c. These functions return false after reporting an error. */
+/* Runs one statement or one whole transaction, and prints the results. `offset` is its byte offset in `source`. */
 bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cli_source *source, size_t offset);
+/* Runs the statements and backslash commands of a script, and stops at the first error. `name` identifies the script in
+ * errors, and may be NULL. */
 bool kl_cli__run_text(struct kl_cli *cli, struct kl_slice text, const char *name);
+/* Runs a script file, or standard input if `path` is "-". */
 bool kl_cli__run_file(struct kl_cli *cli, const char *path);
 
 /* output.c */
-void kl_cli__complain(struct kl_cli *cli, const struct kl_err *err); /* to standard error */
+/* Prints an error and its hint to standard error. */
+void kl_cli__complain(struct kl_cli *cli, const struct kl_err *err);
+/* Sets the color and width in `failure` for the terminal, and prints the error to standard error. */
 void kl_cli__print_failure(struct kl_cli *cli, struct kl_cli_failure *failure);
-/* Both clear out. Ctrl+C ends the printing. */
-void kl_cli__print(struct kl_cli *cli, struct kl_buf *out);        /* to standard output */
-void kl_cli__print_result(struct kl_cli *cli, struct kl_buf *out); /* the same, by the pager when it is long */
-int kl_cli__terminal_width(struct kl_cli *cli);                    /* 0: none, or not known */
-/* Asks on the terminal; `usual` is what an empty line says. */
+/* Writes `out` to standard output and clears it. Ctrl+C stops the output. */
+void kl_cli__print(struct kl_cli *cli, struct kl_buf *out);
+/* Writes and clears `out` like kl_cli__print, but uses the pager if the text is longer than the screen. */
+void kl_cli__print_result(struct kl_cli *cli, struct kl_buf *out);
+/* Returns the terminal width in columns, or 0 if standard output is not a terminal or is narrower than 20 columns. */
+int kl_cli__terminal_width(struct kl_cli *cli);
+/* Prompts for confirmation and returns true for yes. An empty line selects `default_yes`. */
 bool kl_cli__confirm(const char *question, bool usual);
 
-/* command.c: a line that starts with a backslash */
+/* command.c */
+/* Runs a backslash command. Returns false after reporting an error. */
 bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line);
-/* The command for what people type at any prompt: "exit", "quit", "help", with or without a ';'. NULL: it is none of
- * them. */
+/* Returns the backslash command that corresponds to "exit", "quit" or "help", with or without a trailing ';'. Returns
+ * NULL for any other input. */
 const char *kl_cli__command_for(struct kl_slice statement);
 extern const char *const kl_cli__command_names[];
 
 /* cluster.c */
-bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest); /* \cluster */
+/* Runs \cluster or `kalam cluster` with the arguments in `rest`. Returns false on failure. */
+bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest);
 
 /* describe.c */
-bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest);         /* \dt */
-bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name); /* \d */
+/* Runs \dt, which lists the tables that match `rest`. Returns false after reporting an error. */
+bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest);
+/* Runs \d, which describes the tables that match `name`. Returns false after reporting an error. */
+bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name);
 
 /* jobs.c */
-bool kl_cli__jobs(struct kl_cli *cli, struct kl_slice rest);  /* \jobs */
-bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest); /* \flush */
-/* Shows an answer, and how the jobs do that it names, until they have ended. False: one did not end well. */
+/* Runs \jobs, which lists up to 20 unfinished or recent jobs. Returns false after reporting an error. */
+bool kl_cli__jobs(struct kl_cli *cli, struct kl_slice rest);
+/* Runs \flush, which starts flush jobs and shows their progress. Returns false on failure. */
+bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest);
+/* Shows the progress of the jobs that a reply names until they finish, or prints the reply if it names none. Returns
+ * false if a job failed or the wait was interrupted. */
 bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply);
-bool kl_cli__is_awaited(const struct kl_reply *reply); /* the answer to BACKUP or RESTORE */
-/* A running job's message without how far it is, which goes to *ret_percent; 0 when unknown. */
+/* Returns true if the reply reports that a BACKUP or RESTORE job has started. */
+bool kl_cli__is_awaited(const struct kl_reply *reply);
+/* Returns a running job's message without its progress suffix, such as "(62 %)". Stores the percentage in *ret_percent,
+ * or 0 if the message has none. */
 struct kl_slice kl_cli__progress(struct kl_slice message, int *ret_percent);
+/* Appends a progress bar, followed by the percentage. */
 void kl_cli__bar(struct kl_buf *out, int percent);
 
 /* watch.c */
+/* Runs a live query and prints its rows and changes until Ctrl+C or the subscription timeout. `id` and `options` may be
+ * NULL. Returns false on failure. */
 bool kl_cli__watch(struct kl_cli *cli, const char *sql, const char *id, json_t *options);
 
 /* topic.c */
-bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic); /* \tail */
-bool kl_cli__consume(struct kl_cli *cli);                     /* --consume, with its options */
+/* Runs \tail, which prints the latest messages of a topic and then follows it. Returns false on failure. */
+bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic);
+bool kl_cli__consume(struct kl_cli *cli); /* Runs --consume with the options in cli->o. Returns false on failure. */
 
 /* types.c */
+/* Runs `kalam types`. Returns false after reporting an error. */
 bool kl_cli__types(struct kl_cli *cli);
 
 /* import.c */
+/* Imports a file into a table. Returns false if the import failed or any row was rejected. */
 bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o);
 
 /* copy_command.c */
-bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest); /* \copy */
-/* COPY .. FROM STDIN, whose rows follow it in the text from *pos on, and COPY .. TO STDOUT. *ret_ok: as below. False:
- * it is another statement. */
+/* Runs \copy with the arguments in `rest`. Returns false on failure. */
+bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest);
+/* Runs `sql` if it is COPY ... FROM STDIN or COPY ... TO STDOUT, and stores whether it succeeded in *ret_ok. The rows
+ * for FROM STDIN are read from `source` starting at *pos, which is advanced past them. Returns false for any other
+ * statement. */
 bool kl_cli__copy_statement(
     struct kl_cli *cli, struct kl_slice sql, const struct kl_cli_source *source, size_t *pos, bool *ret_ok);
 
-/* dump.c; NULL: every namespace, standard output */
+/* dump.c */
+/* Dumps a namespace, or all namespaces if `space` is NULL, to `path`, or to standard output if `path` is NULL. Returns
+ * false after reporting an error. */
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path);
 
 /* export.c */
+/* Exports a table or a query result to a file. Returns false after reporting an error. */
 bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o);
 
 /* browser.c */
-int kl_cli__listen(int port); /* on 127.0.0.1; 0: any port. -1 with errno */
-/* Where there is a desktop. Returns when the browser has come for the address, or there is none, or over_fd (-1: none)
- * can be read, or after a minute. */
+/* Returns a socket that listens on 127.0.0.1, or -1 with errno set. Port 0 selects any free port. */
+int kl_cli__listen(int port);
+/* Opens `address` in a browser if the user has a local desktop. Returns when the browser has fetched the address or
+ * failed to start, when `done_fd` becomes readable (pass -1 for none), on Ctrl+C, or after a minute. */
 void kl_cli__open_browser(const char *address, int over_fd);
 
 /* provider.c */
-#define KL_CLI_CALLBACK_PORT 8787 /* fixed, since most providers want to know the whole address */
+/* default redirect port; it is fixed because most providers require the exact redirect URI to be registered */
+#define KL_CLI_CALLBACK_PORT 8787
+/* Logs in through the identity provider named by --provider, using a browser. Waits up to five minutes for the
+ * redirect. */
 enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err);
 
 /* ui.c */
+/* Runs `kalam ui`, which prints a one-time login URL for the console and opens it in a browser. Returns false after
+ * reporting an error. */
 bool kl_cli__ui(struct kl_cli *cli);
 
 /* token.c */
+/* Runs `kalam token create`, `list` or `drop`. Returns false after reporting an error. */
 bool kl_cli__token(struct kl_cli *cli);
 
 /* users.c */
 /* Runs kalam show-users, show-storage or delete-user. Returns false after reporting an error. */
 bool kl_cli__users(struct kl_cli *cli);
-/* Returns the id of the account that has this id or e-mail address, which the caller frees. An unknown name is returned
- * unchanged, for the server to reject. Returns NULL after reporting an error, such as an ambiguous address. */
+/* Returns the id of the account that has this id or email address. The caller frees the result. An unknown name is
+ * returned unchanged, for the server to reject. Returns NULL after reporting an error, such as an ambiguous address. */
 char *kl_cli__user_id(struct kl_cli *cli, const char *given);
-/* Returns the e-mail address of an account with a generated id, or else `id`, which may be NULL. The result is valid
- * until the next call. */
+/* Returns the email address of an account with a generated id. Otherwise returns `id`, which may be NULL. The result is
+ * valid until the next call. */
 const char *kl_cli__user_name(struct kl_cli *cli, const char *id);
 /* Replaces the ids in the column user_id of the first result with kl_cli__user_name, in the table format only. */
 void kl_cli__name_users(struct kl_cli *cli, const struct kl_reply *reply);
 
 /* mcp.c */
+/* Runs `kalam mcp`, which forwards JSON-RPC messages between standard input and output and the server, until the end of
+ * the input or Ctrl+C. Always returns true. */
 bool kl_cli__mcp(struct kl_cli *cli);
 
 /* prompt.c */
+/* Runs the interactive prompt until the user quits, and returns the exit code. */
 int kl_cli__prompt(struct kl_cli *cli);
 
 /* complete.c */
+/* Frees a list of completion words. Accepts NULL. */
 void kl_words_free(struct kl_words *words);
+/* Discards the cached completion words, so that the next completion fetches them from the server again. */
 void kl_cli__words_forget(struct kl_cli *cli);
-/* Candidates for `word`, sorted, each once: *ret is an array of *ret_n strings, both freed by the
- * caller. */
+/* Stores the sorted, distinct completions of `word` in *ret and returns their number. Fetches names from the server if
+ * they are not cached. The caller frees the array and each string. */
 size_t kl_cli__complete(struct kl_cli *cli, struct kl_slice word, char ***ret);
+/* Adds a copy of a word to the list, creating the list if *words is NULL. Ignores the word if it contains control
+ * characters or the list is full. */
 void kl_words__add(struct kl_words **words, const char *word);
+/* Adds "namespace.table" to the list, quoting each name if necessary. Either name may be NULL. */
 void kl_words__add_table(struct kl_words **words, const char *space, const char *table);
+/* Finds completions like kl_cli__complete, but without contacting the server. `words` may be NULL. */
 size_t kl_words__match(const struct kl_words *words, struct kl_slice word, char ***ret);
 
 /* signal.c */
-int kl_cli__signals_init(void); /* returns kl_cli__interrupt_fd */
-int kl_cli__interrupt_fd(void); /* becomes readable with Ctrl+C */
+/* Installs the Ctrl+C handler and ignores SIGPIPE. Returns kl_cli__interrupt_fd, or -1 on failure. */
+int kl_cli__signals_init(void);
+int kl_cli__interrupt_fd(void); /* Returns a descriptor that becomes readable when Ctrl+C is pressed. */
+/* Returns true if Ctrl+C has been pressed since the last kl_cli__interrupt_clear. */
 bool kl_cli__interrupted(void);
+/* Resets the interrupt flag and drains the interrupt descriptor. */
 void kl_cli__interrupt_clear(void);
 
 #endif

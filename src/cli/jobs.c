@@ -1,14 +1,14 @@
-/* Background jobs on the screen.
+/* Displays background jobs and their progress.
  *
- * \flush, BACKUP and RESTORE follow the jobs that they start. On a terminal those that run have a bar each, drawn again
- * at every look; one that has ended leaves a line above the bars. Elsewhere there are only those
- * lines. Ctrl+C ends the looking, not the jobs.
+ * \flush, BACKUP and RESTORE poll the jobs that they start. On a terminal, each running job has a progress bar that is
+ * redrawn after every poll, and each finished job leaves a line above the bars. If the output is not a terminal, only
+ * those lines are printed. Ctrl+C stops the polling, but not the jobs.
  *
  *   Flushed chat:topics successfully (1200 rows, 1 files), 0.1 s
  *   ████████████░░░░░░░░  62 %  Moving rows of chat.messages
- *   1 more waits
+ *   1 more job waiting
  *
- * The server writes how far a running job is at the end of its message: "Moving rows (62 %)". */
+ * The server reports the progress of a running job at the end of its message: "Moving rows (62 %)". */
 #include "cli/internal.h"
 
 #include <ctype.h>
@@ -16,10 +16,10 @@
 
 #define BAR_COLUMNS 20
 #define BARS_MAX 8
-#define LOOK_MS 100       /* on a terminal */
-#define QUIET_LOOK_MS 250 /* elsewhere */
+#define LOOK_MS 100       /* polling interval when progress bars are shown */
+#define QUIET_LOOK_MS 250 /* polling interval without progress bars */
 
-/* ---- what a running job says ---- */
+/* ---- progress of a running job ---- */
 
 struct kl_slice kl_cli__progress(struct kl_slice message, int *ret_percent) {
     size_t at = message.len;
@@ -53,13 +53,15 @@ static const char *text_at(const json_t *row, size_t column) {
     return text != NULL ? text : "";
 }
 
-/* Running ones first. In a table the message has the most room. */
+/* The queries of \jobs, which list unfinished jobs first. The table format has fewer columns, to leave space for the
+ * message. */
 #define FOR_PEOPLE "SELECT job_id, status, date_trunc('second', created_at) AS created_at, "
 #define FOR_PROGRAMS "SELECT job_id, job_type, status, created_at, finished_at, "
 #define RECENT                                                                                                         \
     "COALESCE(message, exception_trace) AS message FROM system.jobs "                                                  \
     "ORDER BY finished_at IS NOT NULL, created_at DESC LIMIT 20"
 
+/* Replaces the progress suffix in the message of each running job with a progress bar at the start of the message. */
 static void draw_bars(struct kl_reply *reply) {
     size_t i;
     json_t *row;
@@ -97,12 +99,12 @@ bool kl_cli__jobs(struct kl_cli *cli, struct kl_slice rest) {
 
 struct follow {
     struct kl_cli *cli;
-    struct kl_buf ids; /* 'FL-…', 'FL-…': those that have not ended */
-    size_t left;       /* how many those are */
+    struct kl_buf ids; /* ids of the unfinished jobs, as an SQL list: 'FL-…', 'FL-…' */
+    size_t left;       /* number of unfinished jobs */
     bool lines, bars, all_well;
-    int drawn; /* lines of bars on the screen */
+    int drawn; /* number of progress lines currently on the screen */
     size_t waiting, running;
-    struct kl_buf ended, live; /* lines */
+    struct kl_buf ended, live; /* output lines for the jobs that just finished, and for the running jobs */
 };
 
 enum { ID, PARAMETERS, STATUS, MESSAGE, ERROR, STARTED, FINISHED };
@@ -111,7 +113,7 @@ static void add_id(struct follow *f, struct kl_slice id) {
     kl_buf_printf(&f->ids, "%s'%.*s'", f->left++ > 0 ? ", " : "", KL_FMT(id));
 }
 
-/* The ids in "… Job IDs: [FL-1, FL-2]" or "… Job ID: BK-1". */
+/* Adds the job ids in a message of the form "… Job IDs: [FL-1, FL-2]" or "… Job ID: BK-1" to f->ids. */
 static void take_ids(struct follow *f, const char *message) {
     const char *at = strstr(message, "Job ID");
     at = at != NULL ? at + strcspn(at, ":") : "";
@@ -134,6 +136,7 @@ static void put_table(const json_t *row, struct kl_buf *out) {
     json_decref(parameters);
 }
 
+/* Records whether a finished job succeeded, and in the table format appends a line with its outcome to f->ended. */
 static void end_line(struct follow *f, const json_t *row) {
     const char *status = text_at(row, STATUS), *error = text_at(row, ERROR);
     bool well = strcmp(status, "completed") == 0 || strcmp(status, "skipped") == 0;
@@ -154,6 +157,7 @@ static void end_line(struct follow *f, const json_t *row) {
     kl_buf_putc(&f->ended, '\n');
 }
 
+/* Appends the progress bar and message of a running job to f->live, truncated to the terminal width. */
 static void bar_line(struct follow *f, const json_t *row) {
     struct kl_buf text = {0};
     int percent, room = kl_cli__terminal_width(f->cli) - 1;
@@ -172,6 +176,7 @@ static void bar_line(struct follow *f, const json_t *row) {
     kl_buf_deinit(&text);
 }
 
+/* Processes one row of system.jobs. Reports the job if it has finished, and otherwise keeps it for the next poll. */
 static void take_job(struct follow *f, const json_t *row) {
     const char *status = text_at(row, STATUS);
     if (!json_is_null(json_array_get(row, FINISHED))) {
@@ -189,6 +194,7 @@ static void take_job(struct follow *f, const json_t *row) {
     }
 }
 
+/* Erases the previous progress bars, prints the lines of newly finished jobs, and draws the current bars. */
 static void draw(struct follow *f) {
     struct kl_buf out = {0};
     if (f->drawn > 0) {
@@ -210,7 +216,8 @@ static void draw(struct follow *f) {
     kl_buf_deinit(&out);
 }
 
-/* One look. KL_E_PERMISSION_DENIED: whoever may start jobs need not be allowed to see them. */
+/* Fetches the status of the unfinished jobs and updates the display. Returns KL_E_PERMISSION_DENIED if the server
+ * rejects the query, because a user who may start jobs is not necessarily allowed to read system.jobs. */
 static enum kl_rc look(struct follow *f, struct kl_err *err) {
     struct kl_reply reply = {0};
     struct kl_buf sql = {0};
@@ -241,13 +248,13 @@ static void say_left(struct follow *f) {
     struct kl_buf out = {0};
     if (f->lines) {
         kl_buf_printf(&out, "%s%zu job%s on in the background: see \\jobs\n", f->bars ? "\r" : "", f->left,
-            f->left == 1 ? " goes" : "s go"); /* over the terminal's ^C */
+            f->left == 1 ? " goes" : "s go"); /* the \r overwrites the ^C that the terminal echoed */
         kl_cli__print(f->cli, &out);
     }
     kl_buf_deinit(&out);
 }
 
-/* Until all have ended, or Ctrl+C. */
+/* Polls until all jobs have finished. Returns KL_E_CANCELLED if Ctrl+C was pressed. */
 static enum kl_rc follow(struct follow *f, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     bool more = true;
@@ -258,7 +265,7 @@ static enum kl_rc follow(struct follow *f, struct kl_err *err) {
     return kl_cli__interrupted() ? KL_E_CANCELLED : rc;
 }
 
-/* In formats for programs: the statement's answer, then the jobs as they ended. */
+/* Prints the final state of the jobs as a result. Used for JSON and CSV output, after the statement's own result. */
 static bool show_ended(struct kl_cli *cli, const char *ids) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf(FOR_PROGRAMS "COALESCE(message, exception_trace) AS message FROM system.jobs "
@@ -270,6 +277,8 @@ static bool show_ended(struct kl_cli *cli, const char *ids) {
     return ok;
 }
 
+/* Waits for the jobs that a statement started, and prints their outcome. If the user may not read system.jobs, prints
+ * only the statement's result. Returns false if a job failed or the wait was interrupted. */
 static bool follow_started(struct follow *f, const struct kl_reply *started) {
     struct kl_err err = {0};
     char *all = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&f->ids)));

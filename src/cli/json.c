@@ -1,8 +1,9 @@
-/* Results for programs: an array of objects for each statement, or an object on a line of its own for each row. Cells
- * are what the server sends: BIGINT and DECIMAL as text, so that no digit is lost. Pure. */
+/* JSON output: an array of objects for each statement, or one object per line for each row. Cells keep the server's
+ * representation, in which BIGINT and DECIMAL are strings so that no digits are lost. This file performs no I/O. */
 #include "cli/internal.h"
 
-/* The second column a is a_2: a key that stands twice would hide one of them. */
+/* Appends the object key for column `c`. A repeated name gets a suffix (a, a_2, ...), because a duplicate key would
+ * hide one of the values. */
 static void put_key(const json_t *schema, size_t c, struct kl_buf *out) {
     struct kl_buf name = {0};
     const json_t *own = json_object_get(json_array_get(schema, c), "name");

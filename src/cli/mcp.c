@@ -1,8 +1,9 @@
-/* kalam mcp: MCP's transport by pipes, passed on to the server's /mcp.
+/* Implements `kalam mcp`, a bridge from the stdio transport of MCP to the server's /mcp endpoint.
  *
- * A line of standard input is a POST, and its answer, or each event of it, a line of standard output. Each call under
- * way has a thread and a connection, so that a `watch` holds up no other. To cancel a call is to close its connection.
- * Messages pass as they are; the headers that HTTP needs are made from them. */
+ * Each line of standard input becomes a POST request. The response, or each of its server-sent events, becomes a line
+ * of standard output. Each call in progress has its own thread and connection, so that a long `watch` call does not
+ * block other calls. A call is canceled by closing its connection. Messages are forwarded unchanged, and the required
+ * HTTP headers are derived from them. */
 #include "base/json.h"
 #include "cli/internal.h"
 
@@ -16,28 +17,29 @@
 
 #define CALLS_MAX 32
 #define LINE_BYTES ((size_t)16 << 20)
-#define LAST_ANSWERS_S 5 /* after the end of the input */
+#define LAST_ANSWERS_S 5 /* time to wait for pending responses after the input ends */
 #define VERSION_KEY "io.modelcontextprotocol/protocolVersion"
 
-enum { PARSE_ERROR = -32700, INVALID_REQUEST = -32600, INTERNAL_ERROR = -32603 }; /* of JSON-RPC */
+enum { PARSE_ERROR = -32700, INVALID_REQUEST = -32600, INTERNAL_ERROR = -32603 }; /* JSON-RPC error codes */
 
 struct call {
     struct bridge *bridge;
-    struct kl_client *client; /* with its connection, for the next call too; NULL: there was no call yet */
+    struct kl_client *client; /* connection, reused by later calls in this slot; NULL if the slot is unused */
     int cancel_fd;
     pthread_t thread;
     struct kl_buf message, headers;
-    struct kl_slice id;   /* as JSON, in `message`; ptr NULL: a notification */
-    bool answered;        /* by an event */
-    bool busy, cancelled; /* guarded by the bridge's lock */
+    struct kl_slice id;   /* request id as JSON, pointing into `message`; ptr is NULL for a notification */
+    bool answered;        /* true if the response has already been written as an event */
+    bool busy, cancelled; /* protected by the bridge's lock */
 };
 
 struct bridge {
     struct kl_cli *cli;
-    pthread_mutex_t lock; /* also of standard output */
+    pthread_mutex_t lock; /* also serializes writes to standard output */
     pthread_cond_t ended;
     struct call calls[CALLS_MAX];
-    char version[32]; /* quoted, as `initialize` has agreed it; empty: there was none. Guarded by lock */
+    /* Protocol version negotiated by `initialize`, as a JSON string; empty until then. Protected by lock. */
+    char version[32];
     struct kl_buf line;
 };
 
@@ -45,9 +47,10 @@ static struct kl_slice member(struct kl_slice json, const char *name) {
     return kl_json_member(json, kl_slice_str(name));
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-/* With the lock. In JSON a line break can only be white space. */
+/* Writes JSON as one line of standard output. Line breaks are replaced by spaces, which is safe because in JSON they
+ * can only be whitespace. The caller holds the lock. */
 static void write_line(struct kl_slice json) {
     for (size_t i = 0; i < json.len; i++) {
         putchar_unlocked(json.ptr[i] == '\n' || json.ptr[i] == '\r' ? ' ' : json.ptr[i]);
@@ -73,7 +76,8 @@ static void refuse_line(struct bridge *b, struct kl_slice id, int code, const ch
     kl_buf_deinit(&out);
 }
 
-/* A refusal of the door, of the token say, knows no id: the client would wait for ever. */
+/* Appends the JSON-RPC response for an HTTP response. An error from the HTTP layer, such as a rejected token, has no
+ * request id, so the id is added here. Otherwise the client would wait forever. */
 static void put_answer(struct kl_buf *out, struct kl_slice id, const struct kl_client_response *response) {
     struct kl_slice body = kl_json_valid(response->body) ? response->body : KL_S("{}"), error = member(body, "error");
     enum kl_json_kind answered = kl_json_kind(member(body, "id"));
@@ -104,6 +108,8 @@ static void take_event(void *ctx, struct kl_slice data) {
     pthread_mutex_unlock(&c->bridge->lock);
 }
 
+/* Runs the thread of one call: posts the message, and writes the response unless the call was canceled. Records the
+ * protocol version if the call is `initialize`. */
 static void *run_call(void *arg) {
     struct call *c = arg;
     struct bridge *b = c->bridge;
@@ -133,9 +139,10 @@ static void *run_call(void *arg) {
     return NULL;
 }
 
-/* ---- messages ---- */
+/* ---- requests ---- */
 
-/* Of a JSON string. A text that cannot stand in a header goes in base64, between the protocol's marks. */
+/* Appends an HTTP header whose value is the JSON string `quoted`, or nothing if that is not a string. A value that is
+ * not safe in a header is encoded as =?base64?...?=, as MCP specifies. */
 static void put_header(struct kl_buf *out, const char *name, struct kl_slice quoted, struct kl_arena *arena) {
     struct kl_slice text;
     if (kl_json_kind(quoted) != KL_JSON_STRING || kl_json_unquote(quoted, arena, &text, NULL) != KL_OK) {
@@ -150,7 +157,7 @@ static void put_header(struct kl_buf *out, const char *name, struct kl_slice quo
     kl_buf_puts(out, plain ? "\r\n" : "?=\r\n");
 }
 
-/* With the lock. */
+/* Builds the HTTP headers of a call from its message. The caller holds the lock. */
 static void make_headers(struct call *c) {
     struct kl_slice message = kl_buf_view(&c->message), params = member(message, "params");
     struct kl_slice version = member(member(params, "_meta"), VERSION_KEY), name = member(params, "name");
@@ -165,7 +172,7 @@ static void make_headers(struct call *c) {
     kl_arena_deinit(&arena);
 }
 
-/* With the lock. id ptr NULL: all of them. */
+/* Cancels the running calls that have this id, or all calls if id.ptr is NULL. The caller holds the lock. */
 static void cancel_calls(struct bridge *b, struct kl_slice id) {
     for (struct call *c = b->calls; c < b->calls + CALLS_MAX; c++) {
         if (c->busy && (id.ptr == NULL || kl_slice_eq(c->id, id))) {
@@ -175,7 +182,8 @@ static void cancel_calls(struct bridge *b, struct kl_slice id) {
     }
 }
 
-/* With the lock. False: too many are under way. */
+/* Starts a thread that forwards the message. Returns false if all call slots are busy or no eventfd can be created. The
+ * caller holds the lock. */
 static bool start_call(struct bridge *b, struct kl_slice message) {
     struct call *c = b->calls;
     eventfd_t ignored;
@@ -203,6 +211,8 @@ static bool start_call(struct bridge *b, struct kl_slice message) {
     return true;
 }
 
+/* Handles one line of input by starting a call or canceling one. Responds with a JSON-RPC error if the line is
+ * invalid. */
 static void take_line(struct bridge *b, struct kl_slice line) {
     if (!kl_json_valid(line)) {
         refuse_line(b, KL_SLICE_NONE, PARSE_ERROR, "The line is no JSON");
@@ -237,7 +247,7 @@ static void end_line(struct bridge *b) {
     kl_buf_clear(&b->line);
 }
 
-/* Until its end, or Ctrl+C. */
+/* Reads and handles lines from standard input until the end of the input or Ctrl+C. */
 static void read_input(struct bridge *b) {
     struct pollfd fds[] = {{.fd = STDIN_FILENO, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
     char bytes[65536];
@@ -256,6 +266,8 @@ static void read_input(struct bridge *b) {
     }
 }
 
+/* Waits up to DRAIN_TIMEOUT_S for the running calls, or not at all after Ctrl+C. Then cancels the remaining calls and
+ * frees all slots. */
 static void end_calls(struct bridge *b) {
     struct timespec until;
     clock_gettime(CLOCK_REALTIME, &until);

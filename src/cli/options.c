@@ -1,4 +1,4 @@
-/* The command line of kalam. Pure, but for getopt's own state. */
+/* Parses the command line of kalam. It performs no I/O, but uses the global state of getopt. */
 #include "cli/internal.h"
 
 #include <getopt.h>
@@ -270,7 +270,7 @@ static enum kl_rc add_run(struct kl_cli_options *o, bool is_file, struct kl_err 
     return KL_OK;
 }
 
-/* Of the names, which end with NULL, the place of this one. */
+/* Searches a NULL-terminated list for `name`. Returns true if it is found, and stores its index in *ret. */
 static bool find_name(const char *const *names, const char *name, int *ret) {
     int i = 0;
     while (names[i] != NULL && strcmp(names[i], name) != 0) {
@@ -324,7 +324,7 @@ static enum kl_rc parse_delimiter(char *ret, struct kl_err *err) {
                : kl_fail(err, KL_E_INVALID_INPUT, "--delimiter is one character, not \"%s\"", optarg);
 }
 
-/* What import and export have for themselves. */
+/* Applies an option that is specific to import and export. */
 static enum kl_rc take_copy_option(struct kl_copy_options *c, int which, struct kl_err *err) {
     switch (which) {
     case OPT_CREATE:
@@ -360,6 +360,7 @@ static enum kl_rc take_copy_option(struct kl_copy_options *c, int which, struct 
     }
 }
 
+/* Parses --format, whose valid values depend on the subcommand that precedes it. */
 static enum kl_rc parse_format(struct kl_cli_options *o, struct kl_err *err) {
     static const char *const types[] = {"ts", "drizzle", "json-schema", NULL};
     int at = 0;
@@ -394,6 +395,7 @@ static enum kl_rc add_queries(struct kl_types_options *t, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Applies one option returned by getopt_long. Its value, if any, is in optarg. */
 static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err *err) {
     switch (which) {
     case 'u':
@@ -496,6 +498,7 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
     }
 }
 
+/* Returns an error if general options conflict with each other or with the subcommand. */
 static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *err) {
     const char *text = NULL;
     const struct kl_types_options *t = &o->types;
@@ -531,6 +534,7 @@ static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
 
+/* Validates the options and arguments of `kalam token` and `kalam mcp`. */
 static enum kl_rc check_agent(const struct kl_cli_options *o, struct kl_err *err) {
     const struct kl_token_options *a = &o->agent;
     const char *text = NULL;
@@ -565,6 +569,8 @@ static enum kl_rc check_users(const struct kl_cli_options *o, struct kl_err *err
     return KL_OK;
 }
 
+/* Validates the options and arguments of import and export. If --format is absent, derives the format from the file
+ * name. */
 static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
     bool words = c->create || c->yes || c->owner || c->skip_existing || c->resume || c->delimiter || c->null_text ||
                  c->encoding || c->no_header;
@@ -592,7 +598,8 @@ static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
                                                   : "standard output");
 }
 
-/* kalam query SQL, kalam subscribe SQL and kalam connect [URL]: --command, --subscribe and --url in other words. */
+/* Handles `kalam query SQL`, `kalam subscribe SQL` and `kalam connect [URL]`, which are aliases for --command,
+ * --subscribe and --url. Returns true if `word` is one of these subcommands or its argument. */
 static bool take_verb(struct kl_cli_options *o, const char *word) {
     if (o->object != NULL) {
         *o->object = word;
@@ -636,7 +643,8 @@ static bool take_users_word(struct kl_users_options *u, const char *word) {
     return false;
 }
 
-/* What to do, where it is not SQL, and with what. NULL ends the arguments. */
+/* Handles a positional argument, which is a subcommand or one of its operands. Returns false if the argument is
+ * unexpected, or if it is NULL, which marks the end of argv. */
 static bool take_word(struct kl_cli_options *o, const char *word) {
     struct kl_copy_options *c = &o->copy;
     if (word != NULL && c->way == KL_COPY_DUMP && c->table == NULL) {
@@ -680,7 +688,7 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
 
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err) {
     struct kl_cli_options o = {0};
-    optind = 0; /* start over, also in getopt's hidden state */
+    optind = 0; /* 0 also resets the internal state of getopt */
     opterr = 0;
     for (;;) {
         int at = optind ? optind : 1;

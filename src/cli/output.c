@@ -1,8 +1,8 @@
-/* Standard error, and standard output: in pieces, so that Ctrl+C ends it, and through a pager where a result is longer
- * than the screen.
+/* Writes to standard output and standard error. Standard output is written in chunks so that Ctrl+C can interrupt it,
+ * and results that are longer than the screen go through a pager.
  *
- * The pager is $PAGER, by the shell; without one it is less, and without less there is none. An empty PAGER turns it
- * off. It may be left before it has read everything: that is no failure. */
+ * The pager is $PAGER, run by the shell, or less if PAGER is not set. If PAGER is empty or the pager is not installed,
+ * the output is printed directly. It is not an error if the user quits the pager before it has read everything. */
 #include "cli/internal.h"
 
 #include <errno.h>
@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #define PIECE 16384
-#define NOT_FOUND 127 /* exit code of a shell without that command */
+#define NOT_FOUND 127 /* exit code of the shell for "command not found" */
 
 static struct winsize terminal_size(void) {
     struct winsize size = {0};
@@ -51,7 +51,7 @@ void kl_cli__complain(struct kl_cli *cli, const struct kl_err *err) {
     kl_cli__print_failure(cli, &failure);
 }
 
-/* 0, or errno; EINTR: Ctrl+C came since. */
+/* Writes all of `text`. Returns 0 on success, EINTR if Ctrl+C was pressed during the call, or another errno value. */
 static int write_all(int fd, struct kl_slice text) {
     bool before = kl_cli__interrupted();
     while (text.len > 0) {
@@ -109,7 +109,7 @@ static void run_pager(const char *command, const int ends[2]) {
     dup2(ends[0], STDIN_FILENO);
     close(ends[0]);
     close(ends[1]);
-    setenv("LESS", "FRSX", 0); /* colours; lines are cut, not broken; what was seen stays */
+    setenv("LESS", "FRSX", 0); /* quit if it fits; allow colors; do not wrap; do not clear the screen */
     if (command != NULL) {
         execl("/bin/sh", "sh", "-c", command, (char *)NULL);
     } else {
@@ -118,7 +118,7 @@ static void run_pager(const char *command, const int ends[2]) {
     _exit(NOT_FOUND);
 }
 
-/* False: there is none. */
+/* Pipes text to the pager and waits for it to exit. Returns false if the pager could not be started. */
 static bool page(const char *command, struct kl_slice text) {
     int ends[2], status = 0;
     if (pipe(ends) != 0) {
@@ -130,7 +130,7 @@ static bool page(const char *command, struct kl_slice text) {
     }
     close(ends[0]);
     if (child > 0) {
-        write_all(ends[1], text); /* whoever leaves the pager has seen enough */
+        write_all(ends[1], text); /* errors are ignored, because the user may quit the pager early */
     }
     close(ends[1]);
     while (child > 0 && waitpid(child, &status, 0) < 0 && errno == EINTR) {
@@ -139,7 +139,7 @@ static bool page(const char *command, struct kl_slice text) {
 }
 
 void kl_cli__print_result(struct kl_cli *cli, struct kl_buf *out) {
-    if (kl_cli__interrupted()) { /* while it was made */
+    if (kl_cli__interrupted()) { /* Ctrl+C was pressed while the result was being formatted */
         kl_buf_clear(out);
     }
     const char *command = getenv("PAGER");

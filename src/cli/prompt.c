@@ -1,8 +1,7 @@
-/* The interactive prompt, by libedit: history, lines that add up to statements, completion,
- * questions without echo.
+/* The interactive prompt, built on libedit, with history, multi-line statements and tab completion.
  *
- * Ctrl+C at the prompt drops what was typed; while a statement runs it cancels that (see
- * signal.c). Statements that hold a password are not written to the history. */
+ * Ctrl+C at the prompt discards the current input. While a statement is running, Ctrl+C cancels it (see signal.c).
+ * Statements that may contain a password or credentials are not saved in the history. */
 #include "cli/internal.h"
 
 #include <ctype.h>
@@ -24,8 +23,8 @@ struct prompt {
     struct kl_cli *cli;
     EditLine *el;
     History *history;
-    struct kl_buf text; /* lines typed so far */
-    char open;          /* what they leave open, 0 nothing */
+    struct kl_buf text; /* input lines that have not been run yet */
+    char open;          /* unterminated construct in `text`, as in kl_split_part; 0 if none */
     char line[80];
 };
 
@@ -54,8 +53,8 @@ static bool has_secret(struct kl_slice text) {
     return false;
 }
 
-/* Whether the lines can become one: no end of a line stands in quotes, and none closes a comment.
- * */
+/* Returns true if the text can be joined into one history line without changing its meaning. That requires that no line
+ * break is inside quotes or a block comment, and that multi-line text has no -- comment. */
 static bool can_join(struct kl_slice text) {
     size_t lines = 0;
     for (size_t i = 0; i < text.len; i++) {
@@ -129,6 +128,7 @@ static size_t common_prefix(char **list, size_t n) {
     return len;
 }
 
+/* Prints up to MAX_CANDIDATES completions in columns. */
 static void show_candidates(struct prompt *p, char **list, size_t n) {
     struct kl_buf out = {0};
     int widest = 0, room = KL_MAX(kl_cli__terminal_width(p->cli), 40), used = 0;
@@ -154,6 +154,8 @@ static void show_candidates(struct prompt *p, char **list, size_t n) {
     kl_buf_deinit(&out);
 }
 
+/* Handles Tab. Extends the word before the cursor to the common prefix of its completions, or lists them if it cannot
+ * be extended. */
 static unsigned char on_tab(EditLine *el, int key) {
     struct prompt *p = NULL;
     el_get(el, EL_CLIENTDATA, &p);
@@ -163,7 +165,7 @@ static unsigned char on_tab(EditLine *el, int key) {
         start--;
     }
     struct kl_slice word = kl_slice(start, (size_t)(line->cursor - start));
-    char *typed = kl_xprintf("%.*s", KL_FMT(word)); /* the line may move while the server is asked */
+    char *typed = kl_xprintf("%.*s", KL_FMT(word)); /* copied, because the line buffer may move during the lookup */
     char **list = NULL;
     size_t typed_len = word.len, n = kl_cli__complete(p->cli, kl_slice(typed, typed_len), &list);
     unsigned char result = n == 0 ? CC_REFRESH_BEEP : CC_REFRESH;
@@ -187,8 +189,10 @@ static unsigned char on_tab(EditLine *el, int key) {
     return result;
 }
 
-/* ---- lines ---- */
+/* ---- line input ---- */
 
+/* Returns the prompt for libedit. It shows the namespace and the transaction state, or on a continuation line the
+ * construct that is still open. */
 static char *prompt_line(EditLine *el) {
     struct prompt *p = NULL;
     el_get(el, EL_CLIENTDATA, &p);
@@ -204,8 +208,8 @@ static char *prompt_line(EditLine *el) {
     return p->line;
 }
 
-/* The next character, or -1 for Ctrl+C. libedit's own reader would miss one that comes just before
- * its read and wait for another key. */
+/* Reads one character for libedit. Returns 1 on success, 0 at the end of the input, and -1 on Ctrl+C or an error. The
+ * default reader of libedit would miss a Ctrl+C that arrives just before its read, and wait for another key. */
 static int read_char(EditLine *el, wchar_t *ret) {
     mbstate_t state = {0};
     struct pollfd fds[2] = {{.fd = STDIN_FILENO, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
@@ -216,7 +220,7 @@ static int read_char(EditLine *el, wchar_t *ret) {
             return -1;
         }
         if (n <= 0) {
-            continue; /* a signal that libedit deals with */
+            continue; /* interrupted by a signal that libedit handles */
         }
         char byte;
         ssize_t got = read(STDIN_FILENO, &byte, 1);
@@ -228,13 +232,14 @@ static int read_char(EditLine *el, wchar_t *ret) {
         }
         size_t done = mbrtowc(ret, &byte, 1, &state);
         if (done == (size_t)-1) {
-            state = (mbstate_t){0}; /* not UTF-8: as if it had not been typed */
+            state = (mbstate_t){0}; /* ignore invalid UTF-8 */
         } else if (done != (size_t)-2) {
             return 1;
         }
     }
 }
 
+/* Initializes libedit, its key bindings and the history. Returns false if libedit cannot be initialized. */
 static bool prompt_open(struct prompt *p) {
     p->el = el_init("kalam", stdin, stdout, stderr);
     if (p->el == NULL) {
@@ -244,7 +249,7 @@ static bool prompt_open(struct prompt *p) {
     el_set(p->el, EL_CLIENTDATA, p);
     el_set(p->el, EL_PROMPT, prompt_line);
     el_set(p->el, EL_EDITOR, "emacs");
-    el_set(p->el, EL_SIGNAL, 1); /* it follows the size of the window, and stops and resumes */
+    el_set(p->el, EL_SIGNAL, 1); /* let libedit handle window resizing, suspend and resume */
     el_set(p->el, EL_GETCFN, read_char);
     el_set(p->el, EL_HIST, history, p->history);
     el_set(p->el, EL_ADDFN, "kalam-complete", "Complete the word", on_tab);
@@ -254,7 +259,7 @@ static bool prompt_open(struct prompt *p) {
     return true;
 }
 
-/* Runs every part of the text that is complete and keeps the rest for the next line. */
+/* Runs every complete statement and command in the input, and keeps an incomplete remainder for the next line. */
 static void run_typed(struct prompt *p) {
     size_t pos = 0, done = 0;
     struct kl_cli_source source = {.all = kl_buf_view(&p->text)};
@@ -296,8 +301,8 @@ static bool is_in_quotes(const struct prompt *p) {
     return p->open == '\'' || p->open == '"' || p->open == '$' || p->open == '*';
 }
 
-/* "exit" and the like are commands only where a statement may begin: inside of one they are names, and whoever meant
- * more is told. */
+/* Runs "exit", "quit" or "help" and returns true if the line is one of these words at the start of a statement. Inside
+ * a statement the word is ordinary SQL text, so this prints a notice and returns false. */
 static bool handle_word(struct prompt *p, struct kl_slice line) {
     const char *command = kl_cli__command_for(line);
     if (command != NULL && p->open == 0) {
@@ -315,7 +320,8 @@ static bool handle_word(struct prompt *p, struct kl_slice line) {
     return false;
 }
 
-/* In the middle of a statement a backslash line is about the typing, not part of it. */
+/* Runs a backslash command that is typed in the middle of a statement, instead of adding it to the statement. \r
+ * discards the statement. Returns false if the line is not such a command. */
 static bool handle_escape(struct prompt *p, struct kl_slice line) {
     struct kl_slice word = kl_slice_trim(line);
     if (p->open == 0 || is_in_quotes(p) || word.len == 0 || word.ptr[0] != '\\') {

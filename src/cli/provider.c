@@ -1,8 +1,9 @@
-/* --provider NAME: a login at an identity provider, in a browser, by code with PKCE (RFC 8252).
+/* Implements --provider NAME, which logs in at an identity provider in a browser, using the authorization code flow
+ * with PKCE (RFC 8252).
  *
- * The server says where the browser has to go. The provider sends it back to http://127.0.0.1:PORT/callback, where we
- * listen. Anybody on this machine can call that address, so only a request with our `state` counts. The code is of no
- * use without the verifier, which goes to the server alone. */
+ * The server supplies the authorization URL. The provider redirects the browser to http://127.0.0.1:PORT/callback,
+ * where kalam listens. Any local process can send a request there, so only a request with the expected `state` is
+ * accepted. The code is useless without the verifier, which is sent only to the KalamDB server. */
 #include "cli/internal.h"
 #include "messages/messages.h"
 
@@ -16,11 +17,11 @@
 #define PATIENCE_MS 300000
 #define REQUEST_MS 1000
 #define REQUEST_MAX 16384
-#define RANDOM_TEXT 48 /* room for 32 bytes in base64url */
+#define RANDOM_TEXT 48 /* buffer size for 32 bytes in base64url */
 
 struct login {
     char verifier[RANDOM_TEXT], challenge[RANDOM_TEXT], state[RANDOM_TEXT], redirect_uri[64];
-    struct kl_buf code, issuer, error; /* parameters of the redirect */
+    struct kl_buf code, issuer, error; /* query parameters of the provider's redirect */
 };
 
 static void encode_32(const unsigned char bytes[32], char ret[RANDOM_TEXT]) {
@@ -38,9 +39,10 @@ static void make_secrets(struct login *l) {
     encode_32(SHA256((const unsigned char *)l->verifier, strlen(l->verifier), bytes), l->challenge);
 }
 
-/* ---- to the provider ---- */
+/* ---- authorization request ---- */
 
-/* It is printed, and stands in a header. */
+/* Returns true for an HTTP or HTTPS URL that consists of visible ASCII characters, and is therefore safe to print and
+ * to put in a header. */
 static bool is_plain_address(const char *url) {
     for (const char *c = url; *c; c++) {
         if (*c <= ' ' || *c > '~') {
@@ -50,6 +52,7 @@ static bool is_plain_address(const char *url) {
     return kl_url_is_web(url);
 }
 
+/* Requests the authorization URL from the server, prints it, and opens it in a browser if possible. */
 static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int listener, struct kl_err *err) {
     struct kl_client_response response;
     struct kl_buf body = {0};
@@ -75,9 +78,9 @@ static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int li
     return rc;
 }
 
-/* ---- back from it ---- */
+/* ---- redirect from the provider ---- */
 
-/* Appends the parameter of that name, decoded. */
+/* Appends the URL-decoded value of the named query parameter, or nothing if it is absent. */
 static void take_parameter(struct kl_slice query, const char *name, struct kl_buf *out) {
     while (query.len > 0) {
         const char *end = memchr(query.ptr, '&', query.len);
@@ -98,8 +101,9 @@ static void take_parameter(struct kl_slice query, const char *name, struct kl_bu
     }
 }
 
-/* The query of "GET /callback?query HTTP/1.1"; empty for any other request. The whole head is read, since closing a
- * socket with unread bytes would cut off our answer. */
+/* Reads a request and returns the query string of "GET /callback?query HTTP/1.1", or an empty slice for any other
+ * request. All headers are read, because closing a socket with unread data would reset the connection and lose the
+ * response. */
 static struct kl_slice read_query(int fd, char request[REQUEST_MAX]) {
     static const char begin[] = "GET /callback?";
     struct pollfd p = {.fd = fd, .events = POLLIN};
@@ -114,7 +118,8 @@ static struct kl_slice read_query(int fd, char request[REQUEST_MAX]) {
     return strncmp(request, begin, strlen(begin)) == 0 ? kl_slice(query, strcspn(query, " \r\n")) : KL_SLICE_NONE;
 }
 
-/* True: it was the provider's redirect. */
+/* Accepts one connection and responds to it. If the request has the expected state, stores its parameters in `l` and
+ * returns true. */
 static bool answer_browser(int listener, struct login *l) {
     char request[REQUEST_MAX];
     struct kl_buf state = {0};
@@ -141,6 +146,7 @@ static bool answer_browser(int listener, struct login *l) {
     return is_ours;
 }
 
+/* Waits for the provider's redirect. Fails if the provider returns no code, on Ctrl+C, or after five minutes. */
 static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) {
     struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
     for (int64_t end = kl_clock_mono_ms() + PATIENCE_MS, left = PATIENCE_MS; left > 0;

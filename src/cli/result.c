@@ -1,4 +1,4 @@
-/* Answers on the screen: results in the chosen format on standard output, errors on standard error. */
+/* Prints replies: results in the selected format on standard output, and errors on standard error. */
 #include "cli/internal.h"
 
 #define MAX_OUTPUT ((size_t)2 << 30)
@@ -14,7 +14,8 @@ static void put_timing(struct kl_cli *cli, const json_t *result, double elapsed_
     }
 }
 
-/* SHOW CREATE: to be copied and run again. */
+/* Appends the result of SHOW CREATE as plain SQL, so that it can be copied and run. Returns false for any other
+ * result. */
 static bool put_definition(const json_t *schema, const json_t *rows, struct kl_buf *out) {
     size_t last = json_array_size(schema) - 1;
     const char *name = json_string_value(json_object_get(json_array_get(schema, last), "name"));
@@ -27,7 +28,8 @@ static bool put_definition(const json_t *schema, const json_t *rows, struct kl_b
     return true;
 }
 
-/* Payloads of messages are bytes for programs. People read them as the texts that most are. */
+/* Converts the payloads in a result of topic messages from bytes to strings, for display. A payload that is not valid
+ * UTF-8 is left unchanged. */
 static void show_payloads(const json_t *schema, const json_t *rows) {
     size_t c, i;
     json_t *column, *row;
@@ -43,7 +45,7 @@ static void show_payloads(const json_t *schema, const json_t *rows) {
             size_t k;
             json_t *byte;
             json_array_foreach(json_array_get(row, c), k, byte) { kl_buf_putc(&text, (char)json_integer_value(byte)); }
-            json_t *shown = json_stringn(text.len > 0 ? text.data : "", text.len); /* NULL: it is no text */
+            json_t *shown = json_stringn(text.len > 0 ? text.data : "", text.len); /* NULL if not valid UTF-8 */
             if (shown != NULL) {
                 json_array_set_new(row, c, shown);
             }
@@ -52,6 +54,8 @@ static void show_payloads(const json_t *schema, const json_t *rows) {
     }
 }
 
+/* Appends a result in the table format: its rows with a row count, or its message if it has no columns. The timing
+ * follows if it is enabled. */
 static void table_result(struct kl_cli *cli, const json_t *result, double elapsed_ms, struct kl_buf *out) {
     const json_t *schema = json_object_get(result, "schema"), *rows = json_object_get(result, "rows");
     size_t n = json_array_size(rows);
@@ -78,7 +82,8 @@ static void table_result(struct kl_cli *cli, const json_t *result, double elapse
     kl_buf_putc(out, '\n');
 }
 
-/* One array for each statement, also where there are no rows. Lines are rows and nothing else. */
+/* Appends a result as JSON. Every statement produces one array, which holds the message and row count if the statement
+ * returns no rows. With `lines`, only rows are printed. */
 static void json_result(const json_t *result, bool lines, struct kl_buf *out) {
     const json_t *schema = json_object_get(result, "schema"), *message = json_object_get(result, "message");
     if (schema != NULL) {
@@ -115,7 +120,7 @@ bool kl_cli__show(struct kl_cli *cli, const struct kl_reply *reply, double elaps
     return !cli->out_failed;
 }
 
-/* ---- columns of the server's own ---- */
+/* ---- system columns ---- */
 
 static bool mentions(struct kl_slice sql, const char *name) {
     size_t n = strlen(name);
@@ -127,8 +132,8 @@ static bool mentions(struct kl_slice sql, const char *name) {
     return false;
 }
 
-/* SELECT * ends with _seq and _deleted, which programs need to follow a table. People see them when they ask for them.
- * A live query has columns for its order alone, which nobody has asked for. */
+/* SELECT * includes _seq and _deleted, which programs need to track changes. They are displayed only if the statement
+ * mentions them. A live query also has hidden columns that are used only for sorting. */
 bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql) {
     const char *name = json_string_value(json_object_get(column, "name"));
     bool of_server = strcmp(name, "_seq") == 0 || strcmp(name, "_deleted") == 0;
@@ -151,8 +156,8 @@ void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql) {
 
 /* ---- errors ---- */
 
-/* "Statement 4 failed: …": the server counts from the beginning of the request. Where its text is shown, nobody has to
- * count. */
+/* Removes the prefix "Statement N failed: " from *message and returns N, or returns 0 if there is no such prefix. The
+ * server counts from the start of the request; the caller shows the failing statement instead of its number. */
 static size_t take_number(const char **message) {
     static const char before[] = "Statement ", behind[] = " failed: ";
     char *end = NULL;
@@ -186,7 +191,7 @@ void kl_cli__show_refusal(
     kl_cli__print_failure(cli, &failure);
 }
 
-/* Offset of the first byte that is not UTF-8, or the length. */
+/* Returns the offset of the first byte that is not valid UTF-8, or the length of the text if all of it is valid. */
 static size_t first_invalid(struct kl_slice text) {
     size_t i = 0;
     while (i < text.len) {
@@ -199,7 +204,6 @@ static size_t first_invalid(struct kl_slice text) {
     return i;
 }
 
-/* The statement got no answer. */
 void kl_cli__show_no_answer(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
     const struct kl_cli_source *source, size_t offset) {
     struct kl_cli_failure failure = {.message = err->msg, .place = SIZE_MAX, .name = source->name};
@@ -235,6 +239,8 @@ const json_t *kl_cli__cell(const json_t *result, const char *name) {
     return kl_cli__cell_of(result, json_array_get(json_object_get(result, "rows"), 0), name);
 }
 
+/* Runs one statement, optionally in the open transaction, without printing its result. Returns false after reporting an
+ * error. */
 static bool fetch(struct kl_cli *cli, const char *sql, bool inside, struct kl_reply *ret) {
     struct kl_err err = {0};
     struct kl_slice text = kl_slice_str(sql);

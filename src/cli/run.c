@@ -1,7 +1,8 @@
 /* Runs statements and scripts.
  *
- * A script is sent statement by statement, a whole transaction in one piece. The default namespace and the open
- * transaction are remembered here and sent with each statement, since a request knows nothing of the one before. */
+ * A script is sent one statement at a time, except that a complete transaction is sent in one request. Requests are
+ * stateless, so the client tracks the current namespace and the open transaction, and sends them with each
+ * statement. */
 #include "cli/internal.h"
 
 #include <errno.h>
@@ -12,9 +13,10 @@
 #define MAX_SCRIPT ((size_t)1 << 30)
 #define MAX_INCLUDE 16
 
-/* ---- results that ask for more ---- */
+/* ---- results that need further action ---- */
 
-/* SUBSCRIBE TO is answered with what to open a live query for. An object, or its text. */
+/* Runs the live query that a SUBSCRIBE TO result describes. The "subscription" cell is a JSON object, or a string that
+ * contains one. Returns false on failure. */
 static bool follow_subscription(struct kl_cli *cli, const json_t *result) {
     const json_t *cell = kl_cli__cell(result, "subscription");
     json_t *subscription = json_is_string(cell) ? json_loadb(json_string_value(cell), json_string_length(cell), 0, NULL)
@@ -34,8 +36,8 @@ static bool follow_subscription(struct kl_cli *cli, const json_t *result) {
     return ok;
 }
 
-/* A request knows no session: USE NAMESPACE is remembered here and sent with every later
- * statement. */
+/* Records the new namespace if the result comes from USE NAMESPACE. Requests are stateless, so the client sends the
+ * namespace with every later statement. */
 static void note_namespace(struct kl_cli *cli, const json_t *result) {
     static const char prefix[] = "Namespace switched to '";
     const char *message = json_string_value(json_object_get(result, "message"));
@@ -49,7 +51,8 @@ static void note_namespace(struct kl_cli *cli, const json_t *result) {
     }
 }
 
-/* An answer's results; those of SUBSCRIBE TO are followed. */
+/* Prints each result of a reply. For a result of SUBSCRIBE TO, runs the live query instead. Returns false on
+ * failure. */
 static bool show_and_subscribe(struct kl_cli *cli, const struct kl_reply *reply, double elapsed_ms) {
     size_t i;
     json_t *result;
@@ -88,7 +91,8 @@ static bool takes_word(struct kl_slice *rest, const char *word) {
     return is;
 }
 
-/* DESCRIBE [TABLE] x tells programs about columns; people want what \d shows. */
+/* Returns true, and the table name, if the statement is DESCRIBE [TABLE] x and the output format is a table. The caller
+ * then runs \d, because the server's result is meant for programs. */
 static bool describes_table(const struct kl_cli *cli, struct kl_slice sql, struct kl_slice *ret_name) {
     struct kl_slice rest = kl_slice_trim(sql);
     if (cli->format != KL_CLI_TABLE || !(takes_word(&rest, "describe") || takes_word(&rest, "desc"))) {
@@ -99,10 +103,12 @@ static bool describes_table(const struct kl_cli *cli, struct kl_slice sql, struc
         rest.len--;
     }
     *ret_name = rest;
-    return rest.len > 0 && memchr(rest.ptr, ' ', rest.len) == NULL; /* else DESCRIBE TOPIC x, or .. HISTORY */
+    return rest.len > 0 && memchr(rest.ptr, ' ', rest.len) == NULL; /* not DESCRIBE TOPIC x or DESCRIBE ... HISTORY */
 }
 
-/* SHOW TABLES answers programs, with the definition of every column: in a table nobody can read that. */
+/* Returns true if the statement is SHOW TABLES [IN namespace] and the output format is a table. The caller then runs
+ * \dt, because the server's result includes every column definition and is unreadable as a table. The caller frees
+ * *ret_pattern, which may be set even if the result is false. */
 static bool lists_tables(const struct kl_cli *cli, struct kl_slice sql, char **ret_pattern) {
     struct kl_slice rest = kl_slice_trim(sql);
     if (cli->format != KL_CLI_TABLE || !takes_word(&rest, "show") || !takes_word(&rest, "tables")) {
@@ -116,8 +122,8 @@ static bool lists_tables(const struct kl_cli *cli, struct kl_slice sql, char **r
     return in ? rest.len > 0 : rest.len == 0;
 }
 
-/* The namespace that a statement drops with all that is in it, as written; empty: it drops none, or says CASCADE and
- * so knows what it does. */
+/* Returns the name, as written, of the namespace that a DROP NAMESPACE statement drops. Returns an empty slice for
+ * other statements, and if CASCADE shows that the user intends to drop the contents. */
 static struct kl_slice dropped_namespace(struct kl_slice sql) {
     struct kl_slice rest = kl_slice_trim(sql);
     if (!takes_word(&rest, "drop") || !takes_word(&rest, "namespace")) {
@@ -135,7 +141,8 @@ static struct kl_slice dropped_namespace(struct kl_slice sql) {
     return rest.len == 0 || rest.ptr[0] == ';' ? name : KL_SLICE_NONE;
 }
 
-/* The rows of every user go with their namespace. */
+/* Prompts for confirmation before an interactive DROP NAMESPACE of a namespace that has tables, because it deletes the
+ * rows of every user. Returns false if the user declines. */
 static bool agrees_to_drop(struct kl_cli *cli, struct kl_slice sql) {
     struct kl_slice name = cli->interactive ? dropped_namespace(sql) : KL_SLICE_NONE;
     struct kl_buf text = {0};
@@ -165,7 +172,8 @@ static bool agrees_to_drop(struct kl_cli *cli, struct kl_slice sql) {
     return agrees;
 }
 
-/* What the statements before the one that failed have answered reads as if it had come to stay. */
+/* Reports that a transaction sent in one request was rolled back. Otherwise the results of the statements before the
+ * failure would suggest that their changes were committed. */
 static void tell_rollback(const struct kl_cli *cli, struct kl_slice sql, const struct kl_reply *reply) {
     const char *state = json_string_value(json_object_get(json_object_get(reply->root, "error"), "sqlstate"));
     bool unknown = state != NULL && strcmp(state, "40003") == 0;
@@ -236,6 +244,7 @@ bool kl_cli__run_text(struct kl_cli *cli, struct kl_slice text, const char *name
     return ok && !kl_cli__interrupted();
 }
 
+/* Reads a descriptor to its end into *ret. `name` is used in error messages. */
 static enum kl_rc read_all(int fd, const char *name, struct kl_buf *ret, struct kl_err *err) {
     char bytes[64 * 1024];
     for (;;) {

@@ -1,8 +1,8 @@
-/* Who we are to the server: a token, a login, or the local root token.
+/* Connects and authenticates to the server with a token, a login or the local root token, and sends the session's
+ * statements.
  *
- * The local token is sent to this machine's loopback addresses only: anywhere else, whoever
- * answers could keep it. A server writes a new one at every start, so a refused statement makes us
- * read the file once more before we give up. */
+ * The local root token is sent only to loopback addresses, because a remote host could steal it. A server writes a new
+ * token at every start, so if the token is rejected, the file is read again before the request fails. */
 #include "cli/internal.h"
 
 #include <errno.h>
@@ -28,7 +28,7 @@ void kl_cli__token_paths(int port, char ret[3][4096]) {
     const char *runtime = getenv("XDG_RUNTIME_DIR");
     char home[4000];
     ret[0][0] = ret[1][0] = '\0';
-    snprintf(ret[2], 4096, "/run/kalamdb/%d.token", port); /* of a server that runs as a service */
+    snprintf(ret[2], 4096, "/run/kalamdb/%d.token", port); /* for a server that runs as a system service */
     if (runtime && runtime[0] == '/' && snprintf(ret[0], 4096, "%s/kalamdb/%d.token", runtime, port) >= 4096) {
         ret[0][0] = '\0';
     }
@@ -37,7 +37,8 @@ void kl_cli__token_paths(int port, char ret[3][4096]) {
     }
 }
 
-/* One line of visible ASCII, from a regular file of ours; the machine's root may read the service's. */
+/* Reads a token from a file, without the trailing newline. Returns false unless it is a nonempty regular file that the
+ * current user owns. The system's root user may read any user's file, including that of the service. */
 static bool read_token(const char *path, char *ret, size_t size) {
     struct stat st;
     int fd = path[0] ? open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW) : -1;
@@ -56,8 +57,8 @@ static bool read_token(const char *path, char *ret, size_t size) {
     return n > 0;
 }
 
-/* The token of the first of the files that holds another one than we used last: a server that
- * was killed leaves its file behind. */
+/* Switches to the first token file whose token differs from the one in use, and returns false if there is none. A file
+ * may be stale, because a server that was killed does not remove it. */
 static bool find_local_token(struct kl_cli *cli) {
     char paths[3][4096], token[8192];
     bool found = false;
@@ -95,6 +96,8 @@ static enum kl_rc not_running(struct kl_cli *cli, struct kl_err *err) {
     return rc;
 }
 
+/* Authenticates as root with the token file of a local server. Fails if any of the server URLs is remote, or if no
+ * token file can be read. */
 static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
     const struct kl_url *url = kl_client_remote_url(cli->client);
     if (url != NULL && cli->o.ui) {
@@ -109,7 +112,7 @@ static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
                          "its owner in without.");
         return KL_E_INVALID_CREDENTIALS;
     }
-    KL_TRY(not_running(cli, err)); /* the better news first: without a server there is no token */
+    KL_TRY(not_running(cli, err)); /* connect first: a stopped server is the likely cause of a missing token */
     if (find_local_token(cli)) {
         cli->local_token = true;
         return KL_OK;
@@ -124,7 +127,8 @@ static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
     return KL_E_INVALID_CREDENTIALS;
 }
 
-/* Asks on the terminal, without an echo. False: there is no terminal, or no answer. */
+/* Prompts for a secret on the terminal, with echo disabled. Returns false if there is no terminal or no complete line
+ * was read. */
 static bool ask_secret(const char *question, char *ret, size_t size) {
     int fd = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY);
     struct termios old, quiet;
@@ -157,8 +161,9 @@ static bool ask_secret(const char *question, char *ret, size_t size) {
     return ok;
 }
 
+/* Logs in with the password from --password, KALAMDB_PASSWORD or a prompt, in that order. */
 static enum kl_rc login(struct kl_cli *cli, struct kl_err *err) {
-    KL_TRY(not_running(cli, err)); /* before anybody types a password */
+    KL_TRY(not_running(cli, err)); /* report a connection failure before prompting for a password */
     const char *password = cli->o.password ? cli->o.password : getenv("KALAMDB_PASSWORD");
     char typed[1024];
     if (password == NULL) {
@@ -176,7 +181,8 @@ static enum kl_rc login(struct kl_cli *cli, struct kl_err *err) {
     return rc;
 }
 
-/* A server that was started again has another token in its file. */
+/* Reloads the local root token after it was rejected, because a restarted server writes a new one. Returns true if a
+ * different token was found. */
 static bool renew_local_token(struct kl_client *client, void *ctx) {
     struct kl_cli *cli = ctx;
     return cli->local_token && find_local_token(cli);
@@ -257,8 +263,8 @@ bool kl_cli__rest(int ms) {
     return poll(&wake, 1, ms) == 0;
 }
 
-/* A script is quicker than a server may allow one user to be. A statement that was refused for that
- * did not run, so it waits for its turn. */
+/* Sends a query, and retries with exponential backoff while the server reports a rate limit, which a script can easily
+ * exceed. Retrying is safe, because a rate-limited statement has not run. */
 static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const struct kl_cli_files *files,
     struct kl_reply *ret, struct kl_err *err) {
     int64_t give_up = kl_clock_mono_ms() + RATE_LIMIT_PATIENCE_MS;
@@ -273,7 +279,7 @@ static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const st
     }
 }
 
-/* One statement that changes nothing. */
+/* Returns true if the SQL is a single SELECT, SHOW, DESCRIBE or VALUES statement, which is assumed to be read-only. */
 static bool reads(struct kl_slice sql) {
     static const char *const words[] = {"select", "show", "describe", "values"};
     const char *end = sql.len > 0 ? memchr(sql.ptr, ';', sql.len) : NULL;
@@ -307,7 +313,8 @@ enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_repl
 
 /* ---- the open transaction ---- */
 
-/* The answer names it as long as it is there. One that did not come from the statement says nothing about it. */
+/* Updates the transaction state from a reply, which carries the transaction id for as long as the transaction is open.
+ * Replies with status 401, 429 or 503 and no id are ignored, because the statement never ran. */
 static void note_transaction(struct kl_cli *cli, const struct kl_reply *reply) {
     const char *id = json_string_value(json_object_get(reply->root, "transaction_id"));
     int status = reply->http_status;
@@ -324,7 +331,7 @@ enum kl_rc kl_cli__query_typed(struct kl_cli *cli, struct kl_slice sql, struct k
     enum kl_rc rc = query(cli, sql, true, ret, err);
     if (rc == KL_OK) {
         note_transaction(cli, ret);
-    } else if (rc != KL_E_UNSUPPORTED) { /* the server has seen us go */
+    } else if (rc != KL_E_UNSUPPORTED) { /* the connection was lost, so the server aborts the transaction */
         cli->transaction_failed = cli->transaction != NULL;
     }
     return rc;
@@ -336,7 +343,7 @@ bool kl_cli__end_transaction(struct kl_cli *cli) {
     bool open = cli->transaction != NULL && !cli->interactive;
     bool failed = open && cli->transaction_failed, forgotten = open && !failed;
     if (cli->transaction != NULL) {
-        kl_cli__query_typed(cli, KL_S("ROLLBACK"), &reply, &err); /* else the server does it later */
+        kl_cli__query_typed(cli, KL_S("ROLLBACK"), &reply, &err); /* on failure, the server rolls back later */
         kl_reply_deinit(&reply);
     }
     if (forgotten) {

@@ -1,5 +1,5 @@
-/* Ctrl+C: a flag for whoever looks, and a pipe for whoever waits. The handler does nothing else.
- * Process-wide. */
+/* Process-wide handling of Ctrl+C. The signal handler only sets a flag, which loops check, and writes to a pipe, which
+ * wakes blocking waits. */
 #include "cli/internal.h"
 
 #include <errno.h>
@@ -22,10 +22,10 @@ int kl_cli__signals_init(void) {
     if (wake_pipe[0] < 0 && pipe2(wake_pipe, O_CLOEXEC | O_NONBLOCK) != 0) {
         return -1;
     }
-    struct sigaction action = {.sa_handler = on_interrupt}; /* no SA_RESTART: reads must come back */
+    struct sigaction action = {.sa_handler = on_interrupt}; /* no SA_RESTART, so that reads are interrupted */
     sigemptyset(&action.sa_mask);
     sigaction(SIGINT, &action, NULL);
-    signal(SIGPIPE, SIG_IGN); /* a closed pipe shows as a failed write */
+    signal(SIGPIPE, SIG_IGN); /* writing to a closed pipe fails with EPIPE instead */
     return wake_pipe[0];
 }
 

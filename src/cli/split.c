@@ -1,14 +1,14 @@
-/* Finds where statements end, by PostgreSQL's lexical rules: quotes, E-strings, dollar quotes,
- * nested comments, and no end inside parentheses. It understands no more than that; what a
- * statement means is the server's business. Pure.
+/* Splits SQL text into statements, following the lexical rules of PostgreSQL for quotes, E-strings, dollar quotes and
+ * nested comments. A semicolon inside parentheses does not end a statement. Parsing is left to the server. This file
+ * performs no I/O.
  *
- * Each call scans from the start of its part. An interactive caller that gets OPEN calls again
- * with more text. */
+ * Each call scans from the start of a statement. If an interactive caller gets KL_SPLIT_OPEN, it calls again with more
+ * text. */
 #include "cli/internal.h"
 
 #include <ctype.h>
 
-/* A cursor over the text; `open` is what the text ended inside of, 0 none. */
+/* A cursor over the text. `open` identifies the construct that is unterminated at the end of the text, or is 0. */
 struct scan {
     const char *p, *end;
     char open;
@@ -22,6 +22,7 @@ static void skip_line(struct scan *s) {
     }
 }
 
+/* Skips a block comment, including nested ones. Sets s->open if it is unterminated. */
 static void skip_comment(struct scan *s) {
     int depth = 0;
     while (s->p < s->end) {
@@ -41,6 +42,8 @@ static void skip_comment(struct scan *s) {
     s->open = '*';
 }
 
+/* Skips a quoted string or identifier, honoring backslash escapes if `escapes` is set. Sets s->open if it is
+ * unterminated. */
 static void skip_quoted(struct scan *s, char quote, bool escapes) {
     s->p++;
     while (s->p < s->end) {
@@ -58,7 +61,7 @@ static void skip_quoted(struct scan *s, char quote, bool escapes) {
     s->open = quote;
 }
 
-/* $tag$ … $tag$, or just a dollar sign. */
+/* Skips a dollar-quoted string ($tag$ … $tag$), or a dollar sign that does not start one, such as the parameter $1. */
 static void skip_dollar(struct scan *s) {
     const char *tag = s->p++;
     while (s->p < s->end && (isalnum((unsigned char)*s->p) || *s->p == '_' || (*s->p & 0x80))) {
@@ -78,7 +81,7 @@ static void skip_dollar(struct scan *s) {
     }
 }
 
-/* White space and comments. */
+/* Skips whitespace and comments. */
 static void skip_blank(struct scan *s) {
     while (s->p < s->end && s->open == 0) {
         if (isspace((unsigned char)*s->p)) {
@@ -104,7 +107,7 @@ static void skip_word(struct scan *s) {
     }
 }
 
-/* One token, or blanks. */
+/* Skips one token, or a run of whitespace and comments. */
 static void skip_token(struct scan *s) {
     char c = *s->p;
     const char *before = s->p;
@@ -133,7 +136,7 @@ struct kl_slice kl_cli__next_token(struct kl_slice all, size_t *pos) {
     return kl_slice(start, (size_t)(s.p - start));
 }
 
-/* From a statement's first token to behind its ';'. */
+/* Skips from the first token of a statement to just after its ';'. Sets s->open if the text ends first. */
 static void skip_statement(struct scan *s) {
     int depth = 0;
     while (s->p < s->end && s->open == 0) {
@@ -175,7 +178,8 @@ static bool ends_transaction(struct kl_slice text) {
     return kl_slice_ieq_str(first, "commit") || kl_slice_ieq_str(first, "end") || kl_slice_ieq_str(first, "abort");
 }
 
-/* Behind the end of a transaction whose BEGIN was just read, if the text has all of it. */
+/* Skips from just after BEGIN to the end of the transaction. Leaves the cursor unchanged if the text ends or a
+ * backslash command appears first. */
 static void skip_transaction(struct scan *s) {
     struct scan t = *s;
     for (;;) {
@@ -215,7 +219,7 @@ void kl_cli__split_next(struct kl_slice all, size_t *pos, struct kl_split_part *
     } while (s.open == 0 && s.p < s.end && *s.p == ';' && s.p++);
     const char *start = s.p;
     *ret = (struct kl_split_part){.kind = KL_SPLIT_NONE, .offset = (size_t)(start - all.ptr)};
-    if (s.open != 0) { /* a comment that does not end */
+    if (s.open != 0) { /* unterminated comment */
         *ret = (struct kl_split_part){KL_SPLIT_OPEN, kl_slice_from(all, *pos), *pos, s.open};
         *pos = all.len;
         return;
@@ -241,6 +245,7 @@ void kl_cli__split_next(struct kl_slice all, size_t *pos, struct kl_split_part *
 
 /* ---- OPTIONS (name = value, …) at the end of a live query ---- */
 
+/* Parses one "name = value" option and adds it to `options`. The value must be a nonnegative integer. */
 static enum kl_rc parse_option(struct scan *s, json_t *options, struct kl_err *err) {
     struct kl_slice name = next_word(s);
     static const char *const known[] = {"last_rows", "batch_size", "from"};
@@ -268,13 +273,14 @@ static enum kl_rc parse_option(struct scan *s, json_t *options, struct kl_err *e
     if (!kl_parse_i64(value, &number) || number < 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "option %s wants a whole number, not \"%.*s\"", key, KL_FMT(value));
     }
-    bool seq = strcmp(key, "from") == 0; /* as text: numbers of that size may be rounded on their way */
+    bool seq = strcmp(key, "from") == 0; /* sent as a string, because a JSON number this large may be rounded */
     json_object_set_new(options, key, seq ? json_sprintf("%lld", (long long)number) : json_integer(number));
     return KL_OK;
 }
 
+/* Parses the parenthesized option list at the cursor, which must be the end of the text. */
 static enum kl_rc parse_options(struct scan *s, json_t *options, struct kl_err *err) {
-    s->p++; /* ( */
+    s->p++; /* skip the '(' */
     for (;;) {
         skip_blank(s);
         if (s->p < s->end && *s->p == ')' && json_object_size(options) == 0) {

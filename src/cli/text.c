@@ -1,5 +1,5 @@
-/* Text on a terminal: how wide it is, how it is cut, and how it is kept from doing anything but
- * being read. Pure, but for the locale. */
+/* Measures, truncates and sanitizes strings for display on a terminal. This file performs no I/O, but depends on the
+ * locale. */
 #include "cli/internal.h"
 
 #include <wchar.h>
@@ -15,7 +15,8 @@ int kl_cli__width(struct kl_slice text) {
     return columns;
 }
 
-/* Marks that turn the direction of the text around them can make it read as something it is not. */
+/* Returns true for bidirectional control characters, which can reorder the surrounding text and disguise its
+ * content. */
 static bool turns_direction(uint32_t code) {
     return (code >= 0x202A && code <= 0x202E) || (code >= 0x2066 && code <= 0x2069) || code == 0x200E || code == 0x200F;
 }

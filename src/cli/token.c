@@ -1,5 +1,5 @@
-/* kalam token create, list and drop: the statements about tokens of agents, and the lines that hand a new one to a
- * client. */
+/* Implements `kalam token create`, `list` and `drop`, which manage agent tokens. For a new token, it also prints how to
+ * configure MCP clients. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
@@ -17,7 +17,8 @@ static void put_literal(struct kl_buf *sql, const char *before, const char *text
     }
 }
 
-/* 30d and 12h in words. Anything else is for the server to read. */
+/* Expands a duration such as 30d or 12h to "30 days" or "12 hours". Any other string is copied unchanged, for the
+ * server to parse. The caller frees the result. */
 static char *spell_duration(const char *text) {
     static const char *const units[] = {"minutes", "hours", "days", "weeks"};
     size_t digits = strspn(text, "0123456789");
@@ -29,6 +30,7 @@ static char *spell_duration(const char *text) {
     return kl_xstrdup(text);
 }
 
+/* Appends the CREATE TOKEN statement for the command-line options. */
 static void put_create(struct kl_buf *sql, const struct kl_token_options *o, const char *namespace_id) {
     kl_autofree char *expires = o->expires != NULL ? spell_duration(o->expires) : NULL;
     struct kl_buf with = {0};
@@ -49,7 +51,7 @@ static void put_create(struct kl_buf *sql, const struct kl_token_options *o, con
     kl_buf_deinit(&with);
 }
 
-/* ---- a new token ---- */
+/* ---- printing a new token ---- */
 
 static void put_cell(struct kl_buf *out, const char *before, const json_t *result, const char *name) {
     kl_buf_puts(out, before);
@@ -60,6 +62,7 @@ static void put_title(struct kl_buf *out, const char *title, bool color) {
     kl_buf_printf(out, "\n%s%s%s\n", color ? "\x1b[1m" : "", title, color ? "\x1b[0m" : "");
 }
 
+/* Appends ready-to-use configuration for common MCP clients, and a curl command that tests the token. */
 static void put_recipes(struct kl_buf *out, const char *server, const char *secret, bool color) {
     put_title(out, "Claude Code", color);
     kl_buf_printf(out,
@@ -84,7 +87,8 @@ static void put_recipes(struct kl_buf *out, const char *server, const char *secr
         server, secret);
 }
 
-/* A script gets the secret alone. It will stand in commands, so it may have only what a secret has. */
+/* Prints a new token with setup instructions, or only its secret if standard output is not a terminal. The secret is
+ * embedded in shell commands, so this fails if it contains unexpected characters. */
 static bool show_token(struct kl_cli *cli, const json_t *result) {
     static const char letters[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-";
     const char *secret = json_string_value(kl_cli__cell(result, "secret"));

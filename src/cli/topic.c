@@ -1,34 +1,34 @@
-/* Messages of a topic on the screen, a line for each, until Ctrl+C, a limit or the server's word.
+/* Prints the messages of a topic, one per line, until Ctrl+C, a limit or a server error.
  *
  *   10:00:00.123  0:17  insert  user=ann  {"id":"1","content":"hi"}      partition 0, offset 17
  *
- * With a group they are acknowledged once they are printed. Without one they are only looked at: \tail asks each
- * partition for what lies behind the last offset that it has shown. */
+ * With a consumer group, messages are acknowledged after they are printed. Without one, nothing is acknowledged, and
+ * each partition is polled for the messages after the last printed offset. */
 #include "cli/internal.h"
 #include "messages/messages.h"
 
 #include <stdlib.h>
 #include <time.h>
 
-#define WAIT_S 20       /* longest wait of one request */
-#define BATCH 100       /* messages of one request */
-#define SHOWN_FIRST 10  /* messages that \tail begins with */
-#define AGAIN_MS 1000   /* after the connection was lost */
-#define LOOK_MS 200     /* between two looks when no request can wait, and at least: */
-#define LOOK_EACH_MS 20 /* for each partition */
+#define WAIT_S 20       /* maximum long-poll time of one request */
+#define BATCH 100       /* maximum number of messages per request */
+#define SHOWN_FIRST 10  /* number of existing messages that \tail shows first */
+#define AGAIN_MS 1000   /* delay before reconnecting */
+#define LOOK_MS 200     /* minimum polling interval when long polling is not possible */
+#define LOOK_EACH_MS 20 /* polling interval per partition, used if the total exceeds POLL_MS */
 
 struct feed {
     struct kl_cli *cli;
     const char *topic, *group, *from;
     char consumer[17];
     int64_t limit, shown, end_ms;
-    bool answered;    /* a lost connection is opened again */
-    uint64_t *next;   /* without a group: by partition, the offset to go on from */
-    int n_partitions; /* without a group */
+    bool answered;    /* true after the first successful response; only then is a lost connection retried */
+    uint64_t *next;   /* next offset to read in each partition; used only without a group */
+    int n_partitions; /* number of partitions; 0 when consuming with a group */
     struct kl_buf out;
 };
 
-/* ---- a message ---- */
+/* ---- printing a message ---- */
 
 static const char *text_of(const json_t *message, const char *name) {
     return json_string_value(json_object_get(message, name));
@@ -51,7 +51,8 @@ static void put_line(struct feed *f, const json_t *m, struct kl_slice payload) {
         kl_buf_puts(out, "  user=");
         kl_cli__clean(out, kl_slice_str(kl_cli__user_name(f->cli, user)));
     }
-    if (key != NULL && op != NULL && strcmp(op, "Publish") == 0) { /* a row's payload has its key */
+    if (key != NULL && op != NULL && strcmp(op, "Publish") == 0) {
+        /* the payload of a row change already contains the key */
         kl_buf_puts(out, "  key=");
         kl_cli__clean(out, kl_slice_str(key));
     }
@@ -60,7 +61,7 @@ static void put_line(struct feed *f, const json_t *m, struct kl_slice payload) {
     kl_buf_putc(out, '\n');
 }
 
-/* As the server sends it, with the payload as JSON, or as text when it is none. */
+/* Appends the message as one line of JSON. The payload is embedded as JSON if it parses, and otherwise as a string. */
 static void put_json(struct kl_buf *out, json_t *m, struct kl_slice payload) {
     json_t *value = json_loadb(payload.ptr ? payload.ptr : "", payload.len, JSON_DECODE_ANY, NULL);
     json_object_set_new(m, "payload", value ? value : json_stringn(payload.ptr ? payload.ptr : "", payload.len));
@@ -68,6 +69,7 @@ static void put_json(struct kl_buf *out, json_t *m, struct kl_slice payload) {
     kl_buf_putc(out, '\n');
 }
 
+/* Appends the message as a line of CSV. The first message is preceded by the header line. */
 static void put_csv(struct feed *f, const json_t *m, struct kl_slice payload) {
     static const char *const names[] = {"partition_id", "offset", "timestamp_ms", "op", "user", "key"};
     for (size_t i = 0; f->shown == 0 && i < KL_LEN(names); i++) {
@@ -103,7 +105,7 @@ static void show_message(struct feed *f, json_t *m) {
 
 /* ---- requests ---- */
 
-/* {"error": text, "code": ..}, or {"error": {"message": text}}. */
+/* Converts an error response to an error. The body is {"error": text, "code": ...} or {"error": {"message": text}}. */
 static enum kl_rc take_refusal(const json_t *root, int status, struct kl_err *err) {
     const json_t *error = json_object_get(root, "error");
     const char *text = json_string_value(json_is_object(error) ? json_object_get(error, "message") : error);
@@ -111,7 +113,8 @@ static enum kl_rc take_refusal(const json_t *root, int status, struct kl_err *er
                         : kl_fail(err, KL_E_CORRUPT, "the server answered with HTTP status %d", status);
 }
 
-/* KL_E_EXEC: the server refused. KL_E_IO: it is away, or on its way there. */
+/* Posts and frees `body`, and returns the parsed response in *ret, which the caller owns. Returns KL_E_EXEC if the
+ * server rejected the request, and KL_E_IO if it is unreachable or unavailable (status 503). */
 static enum kl_rc post(struct feed *f, const char *path, struct kl_buf *body, json_t **ret, struct kl_err *err) {
     struct kl_client_response response;
     enum kl_rc rc = kl_client_post(f->cli->client, path, kl_buf_view(body), &response, err);
@@ -129,7 +132,7 @@ static enum kl_rc post(struct feed *f, const char *path, struct kl_buf *body, js
     return KL_OK;
 }
 
-/* Seconds that a request may wait for messages: 0 when other partitions have to be asked too. */
+/* Returns the long-poll time for the next request, in seconds. It is 0 if several partitions must be polled in turn. */
 static int64_t wait_seconds(const struct feed *f) {
     if (f->n_partitions > 1) {
         return 0;
@@ -139,7 +142,8 @@ static int64_t wait_seconds(const struct feed *f) {
     return KL_MAX(KL_MIN(left_ms / 1000, most), 0);
 }
 
-/* partition -1: any. `start` is JSON. */
+/* Requests up to `limit` messages from a partition, or from any partition if `partition` is -1. `start` is the starting
+ * position as JSON. */
 static enum kl_rc consume(
     struct feed *f, int partition, const char *start, int64_t limit, int64_t wait_s, json_t **ret, struct kl_err *err) {
     struct kl_buf body = {0};
@@ -162,15 +166,16 @@ static void show_messages(struct feed *f, const json_t *answer) {
     kl_cli__print(f->cli, &f->out);
 }
 
-/* ---- with a group ---- */
+/* ---- with a consumer group ---- */
 
+/* Acknowledges the messages of a response, with one request for each run of messages from the same partition. */
 static enum kl_rc acknowledge(struct feed *f, const json_t *answer, struct kl_err *err) {
     const json_t *messages = json_object_get(answer, "messages");
     for (size_t i = 0, n = json_array_size(messages); i < n; i++) {
         const json_t *m = json_array_get(messages, i), *next = json_array_get(messages, i + 1);
         int64_t partition = json_integer_value(json_object_get(m, "partition_id"));
         if (next != NULL && json_integer_value(json_object_get(next, "partition_id")) == partition) {
-            continue; /* the last one of a partition stands for those before it */
+            continue; /* acknowledging an offset also acknowledges the earlier ones in its partition */
         }
         struct kl_buf body = {0};
         json_t *done = NULL;
@@ -195,9 +200,10 @@ static enum kl_rc work(struct feed *f, struct kl_err *err) {
     return rc;
 }
 
-/* ---- without ---- */
+/* ---- without a consumer group ---- */
 
-/* How many partitions there are, and the full name. */
+/* Looks up the topic's number of partitions and its qualified name, which the caller frees. Returns false after
+ * reporting an error. */
 static bool find_topic(struct feed *f, char **ret_name) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("DESCRIBE TOPIC %s", f->topic);
@@ -213,7 +219,7 @@ static bool find_topic(struct feed *f, char **ret_name) {
     return ok;
 }
 
-/* Where to begin in a partition: at `from`, or a few messages before the end. */
+/* Sets the first offset to read in a partition, from --from or else a few messages before the end. */
 static enum kl_rc find_start(struct feed *f, int partition, struct kl_err *err) {
     json_t *answer = NULL;
     if (f->from != NULL && f->from[0] == '{') {
@@ -245,8 +251,10 @@ static enum kl_rc look(struct feed *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- both ---- */
+/* ---- main loop ---- */
 
+/* Fetches and prints messages until a limit is reached or an error occurs, and reconnects after a lost connection.
+ * Returns KL_E_CANCELLED on Ctrl+C. */
 static enum kl_rc follow(struct feed *f, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (int i = 0; rc == KL_OK && i < f->n_partitions; i++) {
@@ -266,6 +274,7 @@ static enum kl_rc follow(struct feed *f, struct kl_err *err) {
     return rc;
 }
 
+/* Initializes the feed and prints its messages until it ends. Returns false on failure. */
 static bool run_feed(struct feed *f) {
     struct kl_err err = {0};
     char *name = NULL;
@@ -280,7 +289,7 @@ static bool run_feed(struct feed *f) {
     }
     f->next = kl_xcalloc((size_t)f->n_partitions + 1, sizeof(*f->next));
     enum kl_rc rc = follow(f, &err);
-    if (rc == KL_E_CANCELLED) { /* Ctrl+C is how it ends */
+    if (rc == KL_E_CANCELLED) { /* Ctrl+C is the normal way to stop, so it is not an error */
         kl_cli__interrupt_clear();
         rc = KL_OK;
         if (f->cli->interactive) {

@@ -1,6 +1,7 @@
-/* `kalam types`: asks the server what its tables are, and what the program's queries answer, and writes it as types.
+/* Implements `kalam types`, which fetches the server's table definitions and the result columns of a program's queries,
+ * and writes them as type definitions.
  *
- * With --watch it looks again every second and writes when something has changed. */
+ * With --watch, it checks again every second and rewrites the output if anything has changed. */
 #include "cli/types.h"
 
 #include <errno.h>
@@ -14,14 +15,15 @@
 struct work {
     struct kl_cli *cli;
     struct kl_types types;
-    const char *file; /* being read */
+    const char *file; /* path of the source file being scanned */
 };
 
 /* ---- tables ---- */
 
 static char *copy_text(const json_t *text) { return json_is_string(text) ? kl_xstrdup(json_string_value(text)) : NULL; }
 
-/* Without the two that every table has. */
+/* Parses the column definitions of a table from JSON, omitting the system columns _seq and _deleted. Returns a new
+ * array. */
 static json_t *read_columns(const json_t *text) {
     json_t *all = json_loads(json_is_string(text) ? json_string_value(text) : "[]", 0, NULL), *own = json_array();
     size_t i;
@@ -67,26 +69,28 @@ static char *lengthen(char *name) {
     return longer;
 }
 
-/* The table chat.messages_new has the type ChatMessagesNew. */
+/* Returns the name of a table's insert type, which the caller frees. Underscores are appended if it collides with a row
+ * type: ChatMessagesNew may already be the row type of chat.messages_new. */
 static char *name_new_type(const struct kl_types *t, const char *type) {
     char *name = kl_xprintf("%sNew", type);
     for (size_t i = 0; i < t->n_tables; i++) {
         if (strcmp(t->tables[i].type, name) == 0) {
             name = lengthen(name);
-            i = (size_t)-1; /* from the first again */
+            i = (size_t)-1; /* restart the search */
         }
     }
     return name;
 }
 
-/* a.b_c and a_b.c would have the same name. */
+/* Assigns the identifier and type names of each table. Underscores resolve collisions, such as between a.b_c and
+ * a_b.c. */
 static void name_tables(struct kl_types *t) {
     for (size_t i = 0; i < t->n_tables; i++) {
         char *name = kl_types__variable(t->tables[i].qualified);
         for (size_t k = 0; k < i; k++) {
             if (strcmp(t->tables[k].variable, name) == 0) {
                 name = lengthen(name);
-                k = (size_t)-1; /* from the first again */
+                k = (size_t)-1; /* restart the search */
             }
         }
         t->tables[i].variable = name;
@@ -111,6 +115,8 @@ static enum kl_rc add_table(struct kl_types *t, const json_t *result, const json
     return KL_OK;
 }
 
+/* Fetches the selected tables with SHOW TABLES, sorts them and assigns their names. Fails if --namespace matches no
+ * table. */
 static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
@@ -143,6 +149,7 @@ static void take_query(void *ctx, struct kl_slice sql, struct kl_slice type, uns
         .place = kl_xprintf("%s:%u", w->file, line)};
 }
 
+/* Reads a source file and collects the queries in it. */
 static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
     struct work *w = ctx;
     struct kl_buf text;
@@ -172,6 +179,8 @@ static enum kl_rc refuse_query(const struct kl_types_query *q, const char *messa
     return kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->place, message);
 }
 
+/* Sets q->schema by running the query's probe on the server. All parameters are NULL, except that a LIMIT parameter is
+ * 0. */
 static enum kl_rc ask_schema(struct kl_cli *cli, struct kl_types_query *q, struct kl_err *err) {
     struct kl_types_probe probe;
     struct kl_reply reply = {0};
@@ -212,7 +221,8 @@ static int by_text(const void *a, const void *b) {
     return order != 0 ? order : strcmp(x->type != NULL ? x->type : "", y->type != NULL ? y->type : "");
 }
 
-/* client.sql<ChatMessages>`SELECT * FROM chat.messages`: that type is there already. */
+/* Clears the type name of each query that names a table's row type, as in client.sql<ChatMessages>`...`, so that the
+ * type is not declared twice. */
 static void drop_known_types(struct kl_types *t) {
     for (size_t i = 0; i < t->n_queries; i++) {
         for (size_t k = 0; k < t->n_tables && t->queries[i].type != NULL; k++) {
@@ -224,7 +234,8 @@ static void drop_known_types(struct kl_types *t) {
     }
 }
 
-/* The same query, with the same name, is there once; a name has one query. */
+/* Sorts the queries and removes duplicates that have the same text and type name. Fails if two different queries use
+ * the same type name. */
 static enum kl_rc tidy_queries(struct kl_types *t, struct kl_err *err) {
     size_t n = 0;
     drop_known_types(t);
@@ -264,7 +275,7 @@ static enum kl_rc ask_schemas(struct work *w, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- writing ---- */
+/* ---- output ---- */
 
 static bool has_text(const char *path, struct kl_slice text) {
     FILE *f = fopen(path, "re");
@@ -281,7 +292,8 @@ static bool has_text(const char *path, struct kl_slice text) {
     return same && at == text.len;
 }
 
-/* At once, and only when it is another text: who watches the file is not woken for nothing. */
+/* Replaces a file atomically. An unchanged file is not rewritten, so that file watchers are not triggered
+ * needlessly. */
 static enum kl_rc write_file(const char *path, struct kl_slice text, struct kl_err *err) {
     if (has_text(path, text)) {
         return KL_OK;
@@ -312,7 +324,8 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
     }
 }
 
-/* Tables and texts of queries are those of the last time, and so are the types. */
+/* Returns true if the tables and query texts have the same hash as in the previous run, in which case the output would
+ * not change. Updates *seen. */
 static bool is_same(const struct work *w, uint64_t *seen) {
     struct kl_buf out = {0};
     kl_types__typescript(&w->types, &out);
@@ -322,6 +335,7 @@ static bool is_same(const struct work *w, uint64_t *seen) {
     return now == last;
 }
 
+/* Collects the tables and queries, and writes the type definitions unless they are unchanged since the previous run. */
 static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err) {
     const char *path = w->cli->o.types.output;
     struct kl_buf out = {0};
@@ -342,7 +356,7 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     return rc;
 }
 
-/* seen: what was written last; 0: nothing. */
+/* Generates the type definitions once. *seen is the hash from the previous run, or 0 if there was none. */
 static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *err) {
     const char *bigint = cli->o.types.bigint;
     struct work w = {.cli = cli, .types.bigint = bigint != NULL ? bigint : "string"};
@@ -366,7 +380,7 @@ bool kl_cli__types(struct kl_cli *cli) {
     do {
         rc = write_once(cli, &seen, &err);
         seen = rc == KL_OK ? seen : 0;
-        if (rc != KL_OK && strcmp(err.msg, said.msg) != 0) { /* the same error is said once */
+        if (rc != KL_OK && strcmp(err.msg, said.msg) != 0) { /* do not repeat the previous error */
             kl_cli__complain(cli, &err);
         }
         said = err;

@@ -1,64 +1,80 @@
-/* `kalam types`: the tables of a server, and the queries of a program, as types for its compiler. */
+/* Internal interfaces of `kalam types`, which generates type definitions for the tables of a server and the queries of
+ * a program. */
 #ifndef KL_CLI_TYPES_H
 #define KL_CLI_TYPES_H
 
 #include "cli/internal.h"
 
-/* ---- what is written (types_print.c, types_schema.c, types_drizzle.c); pure ---- */
+/* ---- code generation (types_print.c, types_schema.c, types_drizzle.c); no I/O ---- */
 struct kl_types_table {
-    char *qualified; /* chat.messages */
-    char *variable;  /* chat_messages: unique, and an identifier */
-    char *type;      /* ChatMessages */
-    char *new_type;  /* ChatMessagesNew, what an INSERT takes: no table's type */
-    char *comment;   /* may be NULL */
-    char *kind;      /* user, shared, stream, view */
-    json_t *columns; /* as SHOW TABLES describes them, without _seq and _deleted */
+    char *qualified; /* qualified table name, such as chat.messages */
+    char *variable;  /* unique identifier for the table, such as chat_messages */
+    char *type;      /* name of the row type, such as ChatMessages */
+    char *new_type;  /* name of the type for inserts, such as ChatMessagesNew; never equal to a row type's name */
+    char *comment;   /* table comment, or NULL */
+    char *kind;      /* "user", "shared", "stream" or "view" */
+    json_t *columns; /* column definitions from SHOW TABLES, without _seq and _deleted */
 };
+/* Returns true if the table is a view. */
 static inline bool kl_types__is_view(const struct kl_types_table *t) { return strcmp(t->kind, "view") == 0; }
-/* A query of the program. */
+/* A query found in the program's source code. */
 struct kl_types_query {
-    char *sql;      /* with $1, $2 for what is filled in */
-    char *type;     /* client.sql<Name>: Name; NULL: it has none */
-    char *place;    /* file:line */
-    json_t *schema; /* of its result; NULL: it has no rows, or nobody knows */
-    bool unknown;   /* it has rows, and the server cannot be asked for their columns */
+    char *sql;      /* query text, with $1, $2, ... for interpolated values */
+    char *type;     /* the Name in client.sql<Name>; NULL if the query has no type name */
+    char *place;    /* source location, as file:line */
+    json_t *schema; /* result schema; NULL if the query returns no rows or its columns are unknown */
+    bool unknown;   /* true if the result columns cannot be determined without side effects */
 };
 struct kl_types {
-    struct kl_types_table *tables; /* by name */
+    struct kl_types_table *tables; /* sorted by qualified name */
     size_t n_tables;
-    struct kl_types_query *queries; /* by text */
+    struct kl_types_query *queries; /* sorted by SQL text */
     size_t n_queries;
-    const char *bigint; /* string, bigint or number */
+    const char *bigint; /* TypeScript type for BIGINT: "string", "bigint" or "number" */
 };
+/* Appends TypeScript declarations for the tables and queries. */
 void kl_types__typescript(const struct kl_types *t, struct kl_buf *out);
+/* Appends a JSON Schema document with one definition per table. */
 void kl_types__json_schema(const struct kl_types *t, struct kl_buf *out);
+/* Appends a Drizzle schema module for the tables. */
 void kl_types__drizzle(const struct kl_types *t, struct kl_buf *out);
-/* chat_messages for chat.messages, and ChatMessages for that. */
+/* Converts a qualified table name to an identifier, for example chat.messages to chat_messages. The caller frees the
+ * result. */
 char *kl_types__variable(const char *qualified);
+/* Converts an identifier to a type name, for example chat_messages to ChatMessages. The caller frees the result. */
 char *kl_types__type(const char *variable);
+/* Returns true if a column definition from SHOW TABLES has a default value. */
 bool kl_types__has_default(const json_t *column);
-void kl_types__key(struct kl_buf *out, const char *name);    /* of an object: quoted where it has to be */
-void kl_types__quoted(struct kl_buf *out, const char *text); /* in single quotes */
+/* Appends an object key, quoted unless it is a valid identifier. */
+void kl_types__key(struct kl_buf *out, const char *name);
+void kl_types__quoted(struct kl_buf *out, const char *text); /* Appends a single-quoted JavaScript string literal. */
+/* Appends `text` as a one-line JSDoc comment. Appends nothing if `text` is NULL or empty. */
 void kl_types__comment(struct kl_buf *out, const char *indent, const char *text);
 
 /* ---- queries in source files (types_find.c) ---- */
-/* Calls take for each x.sql`..` and x.sql<Name>`..` of a text, with its line. type: Name, or empty. Pure. */
+/* Callback for each query found in a source file. `type` is the Name in sql<Name>, or empty. The slices are valid only
+ * during the call. */
 typedef void kl_types_take(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line);
+/* Calls `on_query` for each query in a source file, such as x.sql`...` or x.sql<Name>`...`. Performs no I/O. */
 void kl_types__find(struct kl_slice source, kl_types_take *take, void *ctx);
-/* Whether a path matches: * within a folder, ** any folders, ? one character. Pure. */
+/* Returns true if a path matches a glob pattern. * matches within one directory, ** matches any number of directories,
+ * and ? matches one character. */
 bool kl_types__matches(const char *pattern, const char *path);
-/* Calls visit with each file that matches, in order. Not below node_modules, nor in folders that begin with a dot. */
+/* Calls `visit` for each file that matches a glob pattern, in alphabetical order, and stops at the first error. Skips
+ * node_modules and names that start with a dot. */
 enum kl_rc kl_types__each_file(const char *pattern,
     enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err), void *ctx, struct kl_err *err);
 
-/* ---- what a query answers (types_query.c) ---- */
-/* The statement that has the columns of this one's rows and reads none of them; empty: it has no rows. params: how many
- * it has, and which of them has to be 0, a LIMIT; 0: none. unknown: there is none that would change nothing. Pure. */
+/* ---- result columns of a query (types_query.c) ---- */
+/* A probe is a statement that has the same result columns as a query, but reads no rows. `sql` is empty if the query
+ * returns no rows. `params` is the number of parameters, and `zero` is the number of the LIMIT parameter that must be
+ * bound to 0, or 0 if there is none. `unknown` is set if no probe without side effects can be built. */
 struct kl_types_probe {
     struct kl_buf sql;
     unsigned params, zero;
     bool unknown;
 };
+/* Builds the probe for a query, without I/O. The caller frees ret->sql. */
 void kl_types__probe(struct kl_slice sql, struct kl_types_probe *ret);
 
 #endif

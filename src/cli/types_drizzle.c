@@ -1,4 +1,5 @@
-/* Tables for Drizzle: what `generateSchema` of @kalamdb/orm writes, but for the first line. */
+/* Generates a Drizzle schema. The output matches that of `generateSchema` in @kalamdb/orm, except for the first
+ * line. */
 #include "cli/types.h"
 
 #include <ctype.h>
@@ -42,9 +43,10 @@ struct modules {
     struct imports own, drizzle, pg;
 };
 
-/* ---- a column ---- */
+/* ---- columns ---- */
 
-/* The function that makes it; *ret_own: one of @kalamdb/orm. Where no other is named, it is called as the type. */
+/* Returns the name of the column builder function for a type, which by default is the type's name. Sets *ret_own if the
+ * function comes from @kalamdb/orm rather than from Drizzle. */
 static const char *function_of(struct kl_type type, const char *bigint, bool *ret_own) {
     *ret_own = type.id == KL_T_BYTES || type.id == KL_T_EMBEDDING || type.id == KL_T_FILE ||
                (type.id == KL_T_BIGINT && strcmp(bigint, "string") == 0);
@@ -82,7 +84,8 @@ static void put_arguments(struct kl_type type, const char *bigint, struct kl_buf
     }
 }
 
-/* What SHOW TABLES says of a DEFAULT, as SQL for who reads it: Drizzle sends DEFAULT. */
+/* Appends a column default from SHOW TABLES as SQL. The SQL is only informative, because Drizzle sends DEFAULT to the
+ * server. */
 static void print_default(const json_t *value, struct kl_buf *out) {
     const json_t *literal = json_object_get(value, "Literal");
     const char *call = json_string_value(json_object_get(json_object_get(value, "FunctionCall"), "name"));
@@ -123,6 +126,7 @@ static void put_default(const json_t *value, struct kl_buf *out) {
     kl_buf_deinit(&sql);
 }
 
+/* Appends the definition of a column, and records the imports that it needs. */
 static void put_column(const json_t *column, const char *bigint, struct modules *m, struct kl_buf *out) {
     const char *name = json_string_value(json_object_get(column, "column_name"));
     struct kl_type type = kl_cli__column_type(column);
@@ -145,7 +149,7 @@ static void put_column(const json_t *column, const char *bigint, struct modules 
     kl_buf_puts(out, ",\n");
 }
 
-/* ---- a table ---- */
+/* ---- tables ---- */
 
 static void put_table(const struct kl_types_table *t, const char *bigint, struct modules *m, struct kl_buf *out) {
     size_t i;

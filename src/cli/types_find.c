@@ -1,8 +1,8 @@
-/* Queries in the source files of a program: client.sql`SELECT ...`, and the first argument of calls such as
- * client.watch('SELECT ...'), with or without a type in front.
+/* Finds the queries in a program's source files: tagged templates such as client.sql`SELECT ...`, and the first
+ * argument of calls such as client.watch('SELECT ...'), with or without a type argument.
  *
- * This is no parser of TypeScript. What looks like a query in a comment line is passed over; in a string it is taken
- * for one, and the server says what is wrong with it. */
+ * This is a heuristic scanner, not a TypeScript parser. It skips apparent queries on comment lines. An apparent query
+ * inside a string is treated as a real one, and the server reports an error if it is invalid. */
 #include "cli/types.h"
 
 #include <ctype.h>
@@ -13,12 +13,12 @@
 
 #define DEPTH_MAX 64
 
-/* ---- texts ---- */
+/* ---- scanning source text ---- */
 
-/* Past a string or template that begins at `at`. */
+/* Returns the position after the string or template literal that starts at `at`. */
 static const char *skip_text(const char *at, const char *end, int depth);
 
-/* Past the brace that closes `${`. */
+/* Returns the position after the brace that closes a `${` expression, whose contents start at `at`. */
 static const char *skip_value(const char *at, const char *end, int depth) {
     for (int open = 1; at < end && depth < DEPTH_MAX; at++) {
         if (*at == '\'' || *at == '"' || *at == '`') {
@@ -46,7 +46,8 @@ static const char *skip_text(const char *at, const char *end, int depth) {
     return at < end ? at + 1 : end;
 }
 
-/* The string or template at `at`, with $1, $2 ... for its values, whose number is ret_n. */
+/* Appends the contents of the string or template literal at `at`, with $1, $2, ... for its interpolated values. Stores
+ * their number in *ret_n, and returns the position after the literal. */
 static const char *read_text(const char *at, const char *end, struct kl_buf *out, unsigned *ret_n) {
     unsigned n = 0;
     char quote = *at++;
@@ -74,7 +75,8 @@ static bool in_comment(const char *begin, const char *at) {
     return line[0] == '*' || (line[0] == '/' && (line[1] == '/' || line[1] == '*'));
 }
 
-/* <Name> in front of the text; anything else in brackets gives an empty name. */
+/* Parses an optional type argument at `at`, and returns the position after it. Sets *ret to the name in <Name>, or to
+ * an empty slice if the argument is absent or not a plain identifier. */
 static const char *read_type(const char *at, const char *end, struct kl_slice *ret) {
     const char *from = at + 1;
     int open = 0;
@@ -104,8 +106,8 @@ static const char *skip_space(const char *at, const char *end) {
     return at;
 }
 
-/* The first argument of a call, when it is one text that holds a query: not the name of a table, and not put together
- * from several. */
+/* Reads the first argument of a call into `sql`, and returns the position after it. Leaves `sql` empty unless the
+ * argument is a single literal that contains a query, rather than a table name, a concatenation or an interpolation. */
 static const char *read_argument(const char *at, const char *end, struct kl_buf *sql) {
     unsigned n = 0;
     at = skip_space(at + 1, end);
@@ -122,7 +124,7 @@ static const char *read_argument(const char *at, const char *end, struct kl_buf 
     return at;
 }
 
-/* Behind the next name of something that takes a query; NULL: there is none. */
+/* Returns the position after the next name of a function that accepts a query, or NULL if there is none. */
 static const char *find_call(const char *at, const char *end) {
     static const char *const names[] = {".sql", ".watch", ".events", "useLiveQuery"};
     for (; at < end; at++) {
@@ -165,7 +167,7 @@ bool kl_types__matches(const char *pattern, const char *path) {
     for (; *pattern; pattern++, path++) {
         if (pattern[0] == '*' && pattern[1] == '*') {
             pattern += pattern[2] == '/' ? 3 : 2;
-            for (; *path; path++) { /* from here, or from any folder below */
+            for (; *path; path++) { /* try the rest of the pattern at this level and in each subdirectory */
                 if (kl_types__matches(pattern, path)) {
                     return true;
                 }
@@ -203,7 +205,7 @@ static enum kl_rc walk_folder(const struct walk *w, const char *folder, int dept
 static enum kl_rc walk_entry(const struct walk *w, const char *path, int depth, struct kl_err *err) {
     struct stat st;
     if (lstat(path, &st) != 0) {
-        return KL_OK; /* gone meanwhile */
+        return KL_OK; /* the file was deleted during the scan */
     }
     if (S_ISDIR(st.st_mode)) {
         return walk_folder(w, path, depth + 1, err);
@@ -211,6 +213,8 @@ static enum kl_rc walk_entry(const struct walk *w, const char *path, int depth, 
     return kl_types__matches(w->pattern, path) ? w->visit(w->ctx, path, err) : KL_OK;
 }
 
+/* Visits the matching files in a directory and its subdirectories, in alphabetical order and up to DEPTH_MAX levels
+ * deep. */
 static enum kl_rc walk_folder(const struct walk *w, const char *folder, int depth, struct kl_err *err) {
     struct dirent **entries;
     int n = depth < DEPTH_MAX ? scandir(folder[0] ? folder : ".", &entries, NULL, alphasort) : 0;
@@ -235,7 +239,7 @@ enum kl_rc kl_types__each_file(const char *pattern,
     enum kl_rc (*visit)(void *ctx, const char *path, struct kl_err *err), void *ctx, struct kl_err *err) {
     struct walk w = {pattern, visit, ctx};
     size_t n = strcspn(pattern, "*?");
-    while (n > 0 && pattern[n - 1] != '/') { /* the folder that every match is in */
+    while (n > 0 && pattern[n - 1] != '/') { /* start at the deepest directory that has no wildcard */
         n--;
     }
     char *folder = kl_xprintf("%.*s", (int)n, pattern);

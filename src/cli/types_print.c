@@ -1,4 +1,5 @@
-/* Tables and queries as TypeScript and as JSON Schema. The same schema gives the same text, byte for byte. */
+/* Generates TypeScript declarations for tables and queries, and provides naming helpers for the other formats. The
+ * output is deterministic: the same schema always produces the same bytes. */
 #include "cli/types.h"
 
 #include <ctype.h>
@@ -11,7 +12,7 @@ char *kl_types__variable(const char *qualified) {
     kl_buf_puts(&out, isdigit((unsigned char)qualified[0]) ? "_" : "");
     for (const char *at = qualified; *at; at++) {
         unsigned char c = (unsigned char)*at;
-        if (c < 0x80 || c >= 0xc0) { /* one for each character, as in UTF-16 */
+        if (c < 0x80 || c >= 0xc0) { /* emit one character per UTF-16 code unit */
             kl_buf_putc(&out, isalnum(c) && c < 0x80 ? (char)c : '_');
         }
         kl_buf_puts(&out, c >= 0xf0 ? "_" : "");
@@ -73,7 +74,7 @@ void kl_types__comment(struct kl_buf *out, const char *indent, const char *text)
         if (!isspace((unsigned char)*text)) {
             kl_buf_puts(out, space ? " " : "");
             kl_buf_putc(out, *text);
-            kl_buf_puts(out, text[0] == '*' && text[1] == '/' ? " " : ""); /* it would end the comment */
+            kl_buf_puts(out, text[0] == '*' && text[1] == '/' ? " " : ""); /* break up a comment terminator */
         }
         space = isspace((unsigned char)*text);
     }
@@ -87,6 +88,7 @@ static const char *text_of(const json_t *o, const char *key) {
     return text != NULL ? text : "";
 }
 
+/* Returns the TypeScript type of a column. `bigint` is the type to use for BIGINT. */
 static const char *type_of(const json_t *column, const char *bigint) {
     switch (kl_cli__column_type(column).id) {
     case KL_T_BOOLEAN:
@@ -110,13 +112,13 @@ static const char *type_of(const json_t *column, const char *bigint) {
     case KL_T_JSON:
         return "unknown";
     case KL_T_NULL:
-        return "unknown"; /* of a newer server */
+        return "unknown"; /* a type that only a newer server has */
     default:
         return "string";
     }
 }
 
-/* That of an enum is the union of its labels. */
+/* Appends `type`, or for an enum column the union of its labels. */
 static void put_type(const json_t *column, const char *type, struct kl_buf *out) {
     size_t i;
     json_t *label, *labels = json_object_get(column, "enum_labels");
@@ -127,7 +129,7 @@ static void put_type(const json_t *column, const char *type, struct kl_buf *out)
     }
 }
 
-/* A column's type when it is written. */
+/* Returns the TypeScript type that a column accepts in an INSERT. */
 static const char *new_type_of(const json_t *column, const char *bigint) {
     return kl_cli__column_type(column).id == KL_T_EMBEDDING ? "number[] | Float32Array" : type_of(column, bigint);
 }
@@ -150,7 +152,7 @@ static void put_table(const struct kl_types *t, const struct kl_types_table *tab
     kl_buf_puts(out, "}\n");
 }
 
-/* What an INSERT takes. */
+/* Appends the interface for inserting a row, in which nullable columns and columns with a default are optional. */
 static void put_new(const struct kl_types *t, const struct kl_types_table *table, struct kl_buf *out) {
     size_t i;
     json_t *column;
@@ -209,6 +211,8 @@ static void put_row(const struct kl_types *t, const struct kl_types_query *q, st
     kl_buf_puts(out, "  }");
 }
 
+/* Appends the Queries interface, which maps the text of each query to its row type, and an alias for each named
+ * query. */
 static void put_queries(const struct kl_types *t, struct kl_buf *out) {
     kl_buf_puts(out, "\n/** A row of each query of the program, by its text. */\nexport interface Queries {\n");
     for (size_t i = 0; i < t->n_queries; i++) {

@@ -1,16 +1,18 @@
-/* What a query of a program answers, without running it: the same columns, no rows.
+/* Builds a probe for a query: a statement that has the same result columns, but returns no rows and changes nothing.
  *
- *   SELECT ..                      the same with LIMIT 0, unless it has a LIMIT. $1 there is 0
- *   INSERT .. t .. RETURNING a, b  SELECT a, b FROM t LIMIT 0; the same for UPDATE and DELETE
- *   WITH x AS (DELETE ..) ..       nothing: a LIMIT does not keep it from deleting. So too of several statements */
+ *   SELECT ..                      add LIMIT 0; if there is a LIMIT already, bind its parameter to 0
+ *   INSERT .. t .. RETURNING a, b  SELECT a, b FROM t LIMIT 0; UPDATE and DELETE are handled the same way
+ *   WITH x AS (DELETE ..) ..       no probe, because a LIMIT would not prevent the deletion
+ *   several statements             no probe */
 #include "cli/types.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 
-#define PARAMS_MAX 65535 /* of PostgreSQL's protocol */
+#define PARAMS_MAX 65535 /* parameter limit of the PostgreSQL protocol */
 
-/* Words outside of quotes and comments, and of brackets unless `inside`. */
+/* An iterator over the words of a statement. It skips quoted text and comments, and also parenthesized text unless
+ * `inside` is set. */
 struct words {
     struct kl_slice all;
     size_t at;
@@ -34,7 +36,8 @@ static size_t skip_comment(struct kl_slice s, size_t at) {
 
 static bool is_word(char c) { return isalnum((unsigned char)c) || c == '_' || c == '$' || (unsigned char)c >= 0x80; }
 
-/* Also `(`, where a bracket opens; with `inside` each bracket and semicolon. */
+/* Stores the next word in *ret, or returns false at the end. A top-level "(" also counts as a word. If `inside` is set,
+ * every parenthesis and semicolon does. */
 static bool next_word(struct words *w, struct kl_slice *ret) {
     struct kl_slice s = w->all;
     while (w->at < s.len) {
@@ -71,7 +74,8 @@ static bool is_any(struct kl_slice word, const char *const *names) {
     return *names != NULL;
 }
 
-/* Whether it is several statements, or changes rows in a bracket or behind one: WITH x AS (..) INSERT .. */
+/* Returns true if the SQL has several statements, or has an INSERT, UPDATE or DELETE directly after a parenthesis, as
+ * in WITH x AS (DELETE ...) or WITH x AS (...) INSERT. */
 static bool may_change_rows(struct kl_slice sql) {
     static const char *const writes[] = {"insert", "update", "delete", NULL};
     struct words w = {.all = sql, .inside = true};
@@ -86,7 +90,7 @@ static bool may_change_rows(struct kl_slice sql) {
     return false;
 }
 
-/* n of $n, which begins the text; 0: it is something else. */
+/* Returns n if the text starts with the parameter $n, and otherwise 0. */
 static unsigned read_param(struct kl_slice s) {
     unsigned n = 0;
     for (size_t i = 1; s.ptr[0] == '$' && i < s.len && isdigit((unsigned char)s.ptr[i]) && n <= PARAMS_MAX; i++) {
@@ -114,10 +118,11 @@ static void probe_select(struct kl_slice sql, struct kl_types_probe *ret) {
         limited = limited || kl_slice_ieq_str(word, "limit") || kl_slice_ieq_str(word, "fetch");
     }
     kl_buf_slice(&ret->sql, sql);
-    kl_buf_puts(&ret->sql, limited ? "" : "\nLIMIT 0"); /* on a line of its own: a comment may come before */
+    kl_buf_puts(&ret->sql, limited ? "" : "\nLIMIT 0"); /* on a new line, in case the query ends with a comment */
 }
 
-/* The text from the table's name to the word or bracket after it, which may be an alias. */
+/* Builds the probe for an INSERT, UPDATE or DELETE with RETURNING. The FROM clause is the text from the table name to
+ * the next keyword or parenthesis, so it includes any alias. */
 static void probe_write(struct kl_slice sql, struct kl_types_probe *ret) {
     static const char *const before[] = {"insert", "into", "update", "delete", "from", "only", NULL};
     static const char *const after[] = {

@@ -1,7 +1,8 @@
-/* Tables as JSON Schema: rows as the server writes them (docs/sql.md, Types). `required` is what an INSERT has to
- * give. */
+/* Generates a JSON Schema for each table. It describes rows in the JSON form that the server sends (see Types in
+ * docs/sql.md). `required` lists the columns that an INSERT must provide. */
 #include "cli/types.h"
 
+/* Appends the JSON Schema keywords that describe a column type. */
 static void put_type(struct kl_buf *out, struct kl_type type) {
     if (kl_type_is_temporal(type.id)) {
         kl_buf_puts(out, "\"type\": \"integer\"");
@@ -43,6 +44,7 @@ static void put_type(struct kl_buf *out, struct kl_type type) {
 
 static void put_text(struct kl_buf *out, const char *text) { kl_json_str(out, kl_slice_str(text)); }
 
+/* Appends the property for a column, with its description, nullability and enum labels. */
 static void put_column(const json_t *column, struct kl_buf *out) {
     const char *comment = json_string_value(json_object_get(column, "column_comment"));
     bool nullable = json_is_true(json_object_get(column, "is_nullable"));
@@ -63,6 +65,7 @@ static void put_column(const json_t *column, struct kl_buf *out) {
     kl_buf_puts(out, nullable ? " }, { \"type\": \"null\" }] }" : " }");
 }
 
+/* Appends the definition of a table as a member of "$defs". */
 static void put_table(const struct kl_types_table *t, struct kl_buf *out) {
     size_t i, n = 0;
     json_t *column;

@@ -1,12 +1,12 @@
-/* `kalam ui`: the console in a browser, logged in as root.
+/* Implements `kalam ui`, which opens the web console in a browser, logged in as root.
  *
- * The server gives a code for one login within a minute. It stands behind '#' in the address, so it is sent to nobody
- * but the page, which takes it out of the address. */
+ * The server issues a one-time login code that is valid for one minute. The code is placed in the URL fragment, so that
+ * the browser passes it only to the page, which then removes it from the URL. */
 #include "cli/internal.h"
 
 #include <openssl/crypto.h>
 
-/* ---- the code ---- */
+/* ---- one-time login code ---- */
 
 static enum kl_rc refused(const struct kl_client_response *response, struct kl_err *err) {
     json_t *body = json_loadb(response->body.ptr ? response->body.ptr : "", response->body.len, 0, NULL);
@@ -16,6 +16,7 @@ static enum kl_rc refused(const struct kl_client_response *response, struct kl_e
     return KL_E_INVALID_CREDENTIALS;
 }
 
+/* Checks that the server has a console, requests a login code, and writes the console URL with that code to `ret`. */
 static enum kl_rc get_address(struct kl_cli *cli, char *ret, size_t size, struct kl_err *err) {
     struct kl_client_response response;
     KL_TRY(kl_client_request(cli->client, "GET", "/ui/", KL_SLICE_NONE, &response, err));

@@ -1,12 +1,12 @@
-/* Translates between user ids and e-mail addresses.
+/* Translates between user ids and email addresses.
  *
- * Only dba and system can read system.users. For other roles, only their own address is translated. */
+ * Only the dba and system roles can read system.users. For other roles, only the user's own address is translated. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
 
-#define EMAILS_MAX 10000 /* cached addresses */
-#define LOOKUP_MAX 500   /* ids in one query */
+#define EMAILS_MAX 10000 /* maximum number of cached addresses */
+#define LOOKUP_MAX 500   /* maximum number of ids in one query */
 
 /* Fetches the session's own account if necessary, and returns true if it can read system.users. */
 static bool is_admin(struct kl_cli *cli) {
@@ -24,8 +24,8 @@ static const char *text_at(const json_t *row, size_t i) { return json_string_val
 
 /* ---- from an address to an id ---- */
 
-/* Chooses among the accounts whose id or address is `given`. An id takes precedence. Addresses are not unique, and
- * guessing could delete the wrong account, so several matches are an error. */
+/* Chooses among the accounts whose id or address is `id_or_email`. An id takes precedence. Addresses are not unique,
+ * and guessing could delete the wrong account, so several matches are an error. */
 static enum kl_rc choose_account(const json_t *rows, const char *given, const char **ret, struct kl_err *err) {
     const json_t *row;
     size_t i;

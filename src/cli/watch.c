@@ -1,14 +1,14 @@
-/* A live query on the screen: its rows first, then a line for each change, until Ctrl+C, the time
- * limit, or the server's word. The line of a change: time, sign, columns. An update shows the key
- * and what became of what. Of a long text it shows what was added, or the surroundings of the first difference.
+/* Displays a live query: first its initial rows, and then one line per change, until Ctrl+C, the time limit or a server
+ * error. Each change line has the time, a sign and the columns. An update shows the key and the old and new values. For
+ * a long string, it shows only the appended text, or the text around the first difference.
  *
  *   10:00:00.123 + id=2  body=hi
  *   10:00:02.456 ~ id=2  body=hi → hello
- *   10:00:03.789 ~ id=2  body+= and a tale that goes on
+ *   10:00:03.789 ~ id=2  body+= and some appended text
  *   10:00:04.012 - id=2  body=hello…
  *
- * _seq and _deleted are left out of tables and lines unless the query names them; --json has them always. Columns that
- * only sort the rows are never shown. */
+ * _seq and _deleted are omitted unless the query mentions them, except with --json, which always includes them. Columns
+ * that are used only for sorting are never shown. */
 #include "cli/internal.h"
 
 #include <poll.h>
@@ -17,20 +17,20 @@
 #include <unistd.h>
 
 #define CELL_ON_TERMINAL 60
-#define BEFORE_CHANGE 20 /* bytes shown before a difference */
-#define LISTEN_MS 200    /* how soon typing is noticed */
-#define STAMP_COLUMNS 16 /* 10:00:00.123 + and a gap */
+#define BEFORE_CHANGE 20 /* bytes of context shown before the first difference */
+#define LISTEN_MS 200    /* interval at which to check for keyboard input */
+#define STAMP_COLUMNS 16 /* width of "10:00:00.123 +" and the gap after it */
 
 struct watch {
     struct kl_cli *cli;
     const char *sql;
-    json_t *schema; /* of the last ack, without what is hidden */
-    json_t *all;    /* the same whole */
-    json_t *order;  /* of it; NULL: rows are shown as they come */
-    json_t *first;  /* rows that wait for the others, to be sorted */
+    json_t *schema; /* visible columns from the latest acknowledgment */
+    json_t *all;    /* all columns from the latest acknowledgment, including hidden ones */
+    json_t *order;  /* sort keys of the query; NULL to show rows in arrival order */
+    json_t *first;  /* initial rows, buffered until all have arrived and can be sorted */
     bool csv_header, said_live;
     size_t first_rows;
-    int used; /* columns of the line that is written */
+    int used; /* terminal columns used on the current output line */
     struct kl_buf out;
 };
 
@@ -56,8 +56,8 @@ static json_t *shown_columns(const json_t *schema, const char *sql) {
     return shown;
 }
 
-/* Rows come as objects; tables and CSV want them in the order of the schema. A missing column is
- * NULL. */
+/* Converts row objects to arrays in schema order, as needed for the table format. A missing column becomes NULL.
+ * Returns a new array. */
 static json_t *as_arrays(const json_t *schema, const json_t *rows) {
     size_t r, c;
     json_t *row, *column, *all = json_array();
@@ -113,6 +113,7 @@ static void put_rows(struct watch *w, const char *key, json_t *rows) {
     put_member(&w->out, key, rows);
 }
 
+/* Appends an event as one line of JSON. */
 static void json_event(struct watch *w, const struct kl_live_event *e) {
     kl_buf_printf(&w->out, "{\"event\":\"%s\",\"time\":\"", event_name(e->kind));
     kl_rfc3339(&w->out, kl_clock_wall_us());
@@ -133,6 +134,8 @@ static void json_event(struct watch *w, const struct kl_live_event *e) {
     kl_buf_puts(&w->out, "}\n");
 }
 
+/* Appends one CSV line for each row of an event, preceded by the event name and time. The first call also writes the
+ * header line. */
 static void csv_event(struct watch *w, const struct kl_live_event *e) {
     size_t i, c;
     json_t *column, *row;
@@ -165,7 +168,7 @@ static void csv_event(struct watch *w, const struct kl_live_event *e) {
     kl_buf_deinit(&cell);
 }
 
-/* ---- lines ---- */
+/* ---- table format ---- */
 
 static void value_text(const json_t *value, const json_t *column, struct kl_buf *out) {
     if (value == NULL || json_is_null(value)) {
@@ -191,7 +194,7 @@ static void put_value(struct watch *w, const json_t *value, const json_t *column
     kl_buf_deinit(&text);
 }
 
-/* Where the second text begins to differ, on the border of a character. */
+/* Returns the offset of the first character at which two strings differ. */
 static size_t first_difference(struct kl_slice a, struct kl_slice b) {
     size_t i = 0;
     while (i < a.len && i < b.len && a.ptr[i] == b.ptr[i]) {
@@ -203,7 +206,8 @@ static size_t first_difference(struct kl_slice a, struct kl_slice b) {
     return i;
 }
 
-/* "=old → new"; where either is long, "+=new end", or both from a little before the difference. */
+/* Appends a changed value as "=old → new". If either value is too long to show, appends "+=suffix" when text was only
+ * appended, and otherwise shows both values from shortly before their first difference. */
 static void put_change(struct watch *w, struct kl_slice old, struct kl_slice now) {
     bool fits = KL_MAX(kl_cli__width(old), kl_cli__width(now)) <= value_limit(w);
     size_t at = fits ? 0 : first_difference(old, now);
@@ -236,7 +240,8 @@ static void put_stamp(struct watch *w, char sign, const char *color) {
     }
 }
 
-/* Text from `at` on that does not fit the line goes to the next one, under the columns before it. */
+/* Moves the output from offset `at` to a new, indented line if it does not fit on the current line but fits on a new
+ * one. */
 static void fit_line(struct watch *w, size_t at) {
     int room = kl_cli__terminal_width(w->cli), width = 0;
     if (w->out.failed || room == 0) {
@@ -246,7 +251,7 @@ static void fit_line(struct watch *w, size_t at) {
     w->used += width;
     if (w->used > room && width <= room - STAMP_COLUMNS) {
         char *text =
-            kl_xprintf("%.*s", (int)(w->out.len - at - 2), w->out.data + at + 2); /* without the gap before it */
+            kl_xprintf("%.*s", (int)(w->out.len - at - 2), w->out.data + at + 2); /* drop the two leading spaces */
         w->out.len = at;
         kl_buf_putc(&w->out, '\n');
         kl_cli__pad(&w->out, STAMP_COLUMNS);
@@ -256,6 +261,7 @@ static void fit_line(struct watch *w, size_t at) {
     }
 }
 
+/* Appends "name=value" for a column, or its old and new values if `old` is not NULL. */
 static void put_column(struct watch *w, const json_t *column, const json_t *old, const json_t *now) {
     size_t at = w->out.len;
     kl_buf_puts(&w->out, "  ");
@@ -285,6 +291,7 @@ static void full_line(struct watch *w, const json_t *row) {
     }
 }
 
+/* Appends the primary key and the changed columns of an updated row, or all columns if the old values are unknown. */
 static void update_line(struct watch *w, const json_t *row, const json_t *old) {
     size_t c;
     json_t *column;
@@ -304,6 +311,7 @@ static void update_line(struct watch *w, const json_t *row, const json_t *old) {
     }
 }
 
+/* Appends one line for each row of an insert, update or delete event. */
 static void line_event(struct watch *w, const struct kl_live_event *e) {
     const json_t *rows = e->kind == KL_LIVE_DELETE ? e->old_values : e->rows;
     size_t i;
@@ -323,7 +331,8 @@ static void line_event(struct watch *w, const struct kl_live_event *e) {
     }
 }
 
-/* The rows to show now: sorted ones wait until all are there. */
+/* Returns a new reference to the initial rows that can be shown now. Rows of a sorted query are buffered until the last
+ * batch arrives. */
 static json_t *take_rows(struct watch *w, const struct kl_live_event *e) {
     if (w->order == NULL) {
         return json_incref(e->rows);
@@ -337,6 +346,7 @@ static json_t *take_rows(struct watch *w, const struct kl_live_event *e) {
     return sorted;
 }
 
+/* Appends a batch of initial rows as a table, and the total row count after the last batch. */
 static void rows_event(struct watch *w, const struct kl_live_event *e) {
     json_t *shown = take_rows(w, e);
     w->first_rows += json_array_size(e->rows);
@@ -357,6 +367,7 @@ static void rows_event(struct watch *w, const struct kl_live_event *e) {
     }
 }
 
+/* Formats an event for the table format. A lost connection is reported on standard error. */
 static void table_event(struct watch *w, const struct kl_live_event *e) {
     switch (e->kind) {
     case KL_LIVE_ACK:
@@ -375,6 +386,7 @@ static void table_event(struct watch *w, const struct kl_live_event *e) {
     }
 }
 
+/* Prints an event in the current output format. An acknowledgment also replaces the stored schema and sort order. */
 static void show_event(struct watch *w, const struct kl_live_event *e) {
     if (e->kind == KL_LIVE_ACK) {
         json_decref(w->schema);
@@ -397,8 +409,8 @@ static void show_event(struct watch *w, const struct kl_live_event *e) {
     kl_cli__print(w->cli, &w->out);
 }
 
-/* Lines typed at a live query reach nobody. They are taken and told of, since Ctrl+C would throw them away without a
- * word. */
+/* Discards input that was typed during a live query, and prints a notice. Otherwise Ctrl+C would discard it
+ * silently. */
 static void answer_typing(struct watch *w) {
     struct pollfd typed = {.fd = STDIN_FILENO, .events = POLLIN};
     char bytes[4096];
@@ -412,6 +424,8 @@ static void answer_typing(struct watch *w) {
     }
 }
 
+/* Prints events until the subscription timeout expires or standard output fails, and then returns KL_OK. Returns
+ * KL_E_CANCELLED on Ctrl+C, or the error that ended the live query. */
 static enum kl_rc follow(struct watch *w, struct kl_live *live, struct kl_err *err) {
     int limit = w->cli->o.subscription_timeout_ms;
     int64_t end = limit > 0 ? kl_clock_mono_ms() + limit : INT64_MAX;
@@ -445,7 +459,7 @@ bool kl_cli__watch(struct kl_cli *cli, const char *sql, const char *id, json_t *
     json_decref(w.all);
     json_decref(w.order);
     json_decref(w.first);
-    if (rc == KL_E_CANCELLED) { /* Ctrl+C is how a live query ends */
+    if (rc == KL_E_CANCELLED) { /* Ctrl+C is the normal way to stop, so it is not an error */
         kl_cli__interrupt_clear();
         if (cli->interactive) {
             fputc('\n', stdout);

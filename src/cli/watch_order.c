@@ -1,10 +1,10 @@
-/* The first rows of a live query in the order that its ORDER BY asks for: the server says how, and sends them as they
- * come. */
+/* Sorts the initial rows of a live query by its ORDER BY clause. The server sends the sort keys, but does not sort the
+ * rows. */
 #include "cli/internal.h"
 
 #include <stdlib.h>
 
-#define KEYS_MAX 16 /* the first ones; nobody sees the others decide */
+#define KEYS_MAX 16 /* further sort keys are ignored, because they rarely affect the order */
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct key {
@@ -14,7 +14,7 @@ struct key {
 };
 struct keyed_row {
     json_t *row;
-    size_t at; /* as it came */
+    size_t at; /* arrival position, used to keep the sort stable */
     struct kl_val vals[KEYS_MAX];
 };
 struct sorting {
@@ -54,6 +54,7 @@ static struct kl_val value_of(struct sorting *s, const struct key *k, const json
     return ret;
 }
 
+/* Compares two rows by the sort keys, and by arrival order if all keys are equal. */
 static int compare(const void *x, const void *y, void *ctx) {
     const struct keyed_row *a = x, *b = y;
     const struct sorting *s = ctx;
