@@ -1,9 +1,8 @@
-/* One keep-alive connection and the requests over it: plain ones, login, refresh, SQL.
+/* HTTP requests over one keep-alive connection: generic requests, login, token refresh and SQL.
  *
- * A connection is reused only when the server has been silent since the last answer; a byte or an
- * end that came meanwhile means a new one. A request that was sent is never sent again by itself:
- * when its answer is lost, whether it ran is not known, and only the caller can say whether
- * running it twice is harmless. */
+ * A connection is reused only if the server has neither sent data nor closed it since the last response. After a lost
+ * response it is unknown whether the request ran, so it is retried only if the caller has marked it as safe to
+ * repeat. */
 #include "client/internal.h"
 #include "messages/messages.h"
 
@@ -127,7 +126,7 @@ enum kl_rc kl_client_connect(struct kl_client *client, struct kl_err *err) {
 
 void kl_client_disconnect(struct kl_client *client) { kl_conn__close(&client->conn); }
 
-/* A token goes into a header line: nothing but visible ASCII may. */
+/* Returns true if a token is nonempty and contains only visible ASCII characters, so that it is safe in a header. */
 static bool token_ok(const char *token) {
     for (const char *p = token; *p; p++) {
         if (*p <= ' ' || *p > '~') {
@@ -137,13 +136,14 @@ static bool token_ok(const char *token) {
     return *token != '\0';
 }
 
-/* What a request carries: JSON, or a body that is made while it is sent. */
+/* The body of a request, which is either JSON or streamed, and any extra headers. */
 struct payload {
     struct kl_slice json;
     const struct kl_client__body *body;
-    const struct kl_client_extras *extras; /* or NULL */
+    const struct kl_client_extras *extras; /* NULL for the default headers */
 };
 
+/* Serializes the request line, the headers and any JSON body into client->out. */
 static enum kl_rc write_request(struct kl_client *client, const char *method, const char *path, const char *token,
     const struct payload *p, struct kl_err *err) {
     struct kl_buf *b = &client->out;
@@ -173,7 +173,8 @@ static enum kl_rc write_request(struct kl_client *client, const char *method, co
     return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the request is larger than 64 MiB") : KL_OK;
 }
 
-/* Takes the whole lines out of a body that is an event stream. */
+/* If the response is an event stream, passes each complete `data:` line to the callback, and removes all complete lines
+ * from the body buffer. */
 static void pass_events(struct kl_http *http, const struct kl_client_extras *extras) {
     struct kl_slice rest = kl_buf_view(&http->body);
     if (rest.len == 0 || !kl_slice_starts_with(kl_http_header(http, "content-type"), KL_S("text/event-stream"))) {
@@ -190,6 +191,7 @@ static void pass_events(struct kl_http *http, const struct kl_client_extras *ext
     http->body.len = rest.len;
 }
 
+/* Reads a complete response into client->http, and delivers server-sent events as they arrive. */
 static enum kl_rc read_response(
     struct kl_client *client, const struct payload *p, int64_t deadline, struct kl_err *err) {
     struct kl_http *http = &client->http;
@@ -208,12 +210,14 @@ static enum kl_rc read_response(
             pass_events(http, p->extras);
         }
         if (http->state == KL_HTTP_DONE && used < n) {
-            http->keep_alive = false; /* bytes that nobody asked for */
+            http->keep_alive = false; /* unexpected data follows the response, so do not reuse the connection */
         }
     }
     return KL_OK;
 }
 
+/* Sends one request and reads its response, connecting first if necessary. Disconnects afterward if the connection
+ * cannot be reused. */
 static enum kl_rc send_request(struct kl_client *client, const char *method, const char *path, const char *token,
     const struct payload *p, struct kl_client_response *ret, struct kl_err *err) {
     KL_TRY(kl_client_connect(client, err));
@@ -221,12 +225,12 @@ static enum kl_rc send_request(struct kl_client *client, const char *method, con
     int64_t deadline = kl_client__deadline(client->options.timeout_ms);
     struct kl_err write_err;
     enum kl_rc wrote = kl_conn__write(&client->conn, kl_buf_view(&client->out), deadline, &write_err);
-    OPENSSL_cleanse(client->out.data, client->out.len); /* it held a token, maybe a password */
+    OPENSSL_cleanse(client->out.data, client->out.len); /* the buffer may contain a token or password */
     if (wrote == KL_OK && p->body != NULL) {
         wrote = p->body->send(p->body, &client->conn, deadline, &write_err);
     }
-    /* A server that refuses a large request answers before it has read it all, and that answer is
-     * worth more than "broken pipe". */
+    /* A server may reject a large request before reading all of it. Read the response even after a write error, because
+     * it is more useful than "broken pipe". */
     enum kl_rc rc = wrote == KL_OK || wrote == KL_E_IO ? read_response(client, p, deadline, err) : wrote;
     if (rc != KL_OK && wrote != KL_OK && err != NULL) {
         *err = write_err;
@@ -267,7 +271,8 @@ static enum kl_rc take_tokens(struct kl_client *client, struct kl_slice body, st
     return rc;
 }
 
-/* {"error": code, "message": text}, or a message of our own when the body is something else. */
+/* Converts a failed login response to KL_E_INVALID_CREDENTIALS. Uses the message from {"error": code, "message": text},
+ * or the HTTP status if the body has another form. */
 static enum kl_rc login_refused(const struct kl_client_response *response, struct kl_err *err) {
     json_t *root = json_loadb(response->body.ptr ? response->body.ptr : "", response->body.len, 0, NULL);
     const char *message = json_string_value(json_object_get(root, "message"));
@@ -332,14 +337,15 @@ static enum kl_rc post_once(struct kl_client *client, const char *path, const st
     if (!(expired && client->refresh_token != NULL) && client->options.renew == NULL) {
         return KL_OK;
     }
-    kl_client__renew(client, expired); /* its answers have taken the place of this one, also when it failed */
+    /* Resend even if renewal fails, because the renewal may have overwritten the response that *ret points to. */
+    kl_client__renew(client, expired);
     return send_request(client, "POST", path, client->token, p, ret, err);
 }
 
 static enum kl_rc post(struct kl_client *client, const char *path, const struct payload *p,
     struct kl_client_response *ret, struct kl_err *err) {
     for (size_t i = 0;; i++) {
-        KL_TRY(kl_client_connect(client, err)); /* at every address nobody answers */
+        KL_TRY(kl_client_connect(client, err)); /* fails only if no address is reachable */
         enum kl_rc rc = post_once(client, path, p, ret, err);
         bool is_away = rc == KL_E_IO || (rc == KL_OK && ret->status >= 502 && ret->status <= 504);
         if (is_away) {

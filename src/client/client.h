@@ -1,14 +1,19 @@
-/* The client's side of the wire: SQL over HTTP/1.1 and live queries over WebSocket, plain or TLS.
+/* Client library for KalamDB: SQL over HTTP/1.1 and live queries over WebSocket, with or without TLS.
  *
- * A kl_client holds one keep-alive connection, opened when first needed and opened again after it
- * was lost. Calls block up to the timeout of the options. A client, its replies and its live
- * queries belong to one thread; many clients may live in one process, one per thread or all in
- * one. Every size that the server decides has a limit.
+ * A kl_client holds one keep-alive connection, which is opened on first use and reopened after it is lost. Calls block
+ * for up to the timeout in the options. A client, its replies and its live queries must be used by one thread at a
+ * time. A process may have many clients, on one thread or on several. Every size that the server controls has a limit.
  *
- * Failures: KL_E_IO the network, KL_E_TIMEOUT, KL_E_CANCELLED (cancel_fd became readable),
- * KL_E_CORRUPT bytes that are not what the protocol allows, KL_E_TOO_LARGE over a limit,
- * KL_E_INVALID_CREDENTIALS. A statement that the server refuses is no failure of the call: the
- * reply says so.
+ * Errors:
+ *
+ *     KL_E_IO                   network failure
+ *     KL_E_TIMEOUT              the timeout expired
+ *     KL_E_CANCELLED            cancel_fd became readable
+ *     KL_E_CORRUPT              the server violated the protocol
+ *     KL_E_TOO_LARGE            a size limit was exceeded
+ *     KL_E_INVALID_CREDENTIALS  the login or the token was rejected
+ *
+ * If the server rejects a statement, the call still succeeds, and the reply describes the error.
  *
  * A program that uses this library over TLS should ignore SIGPIPE. */
 #ifndef KL_CLIENT_H
@@ -23,171 +28,196 @@ struct kl_client;
 
 struct kl_client_options {
     struct kl_url url;
-    const struct kl_url *others; /* of the same database: when an address fails, the next one is used. Copied */
+    /* Failover addresses of the same database, which are tried in order when an address fails. The client copies
+     * them. */
+    const struct kl_url *others;
     size_t n_others;
-    int connect_timeout_ms;    /* 0: 10 s, or 3 s at each of several addresses */
-    int timeout_ms;            /* of a whole request; 0: none */
-    int cancel_fd;             /* readable: the call in progress ends with KL_E_CANCELLED. -1: none */
-    size_t max_response_bytes; /* 0: 256 MiB */
-    /* Asked when a token is refused and cannot be refreshed: sets another one and returns true.
-     * NULL: none. */
+    int connect_timeout_ms;    /* 0 means 10 s, or 3 s per address if there are several */
+    int timeout_ms;            /* timeout of a whole request; 0 for none */
+    int cancel_fd;             /* when readable, aborts the current call with KL_E_CANCELLED; -1 for none */
+    size_t max_response_bytes; /* 0 means 256 MiB */
+    /* Optional callback, called when the token is rejected and cannot be refreshed. It returns true if it has set a new
+     * token. */
     bool (*renew)(struct kl_client *client, void *ctx);
     void *renew_ctx;
 };
 
+/* Creates a client without connecting. The caller frees it with kl_client_free. */
 struct kl_client *kl_client_new(const struct kl_client_options *options);
-/* Another connection of the same user, with a way of its own to another token. */
+/* Creates a client with the same options and access token, but with its own connection and its own `renew` callback.
+ * The caller frees it with kl_client_free. */
 struct kl_client *kl_client_beside(
     const struct kl_client *client, bool (*renew)(struct kl_client *client, void *ctx), void *renew_ctx);
-void kl_client_free(struct kl_client *client);                             /* NULL is allowed */
-const struct kl_url *kl_client_url(const struct kl_client *client);        /* the address in use */
-const struct kl_url *kl_client_remote_url(const struct kl_client *client); /* one of another machine, or NULL */
-/* The bearer token of the requests that follow; copied; NULL for none. Forgets the refresh token.
- * */
+/* Closes the connection, wipes the tokens and frees the client. Accepts NULL. */
+void kl_client_free(struct kl_client *client);
+const struct kl_url *kl_client_url(const struct kl_client *client); /* Returns the address that is currently in use. */
+/* Returns the first of the client's addresses that is not local, or NULL if all are local. */
+const struct kl_url *kl_client_remote_url(const struct kl_client *client);
+/* Sets the bearer token for later requests, and discards the refresh token. The token is copied; NULL means no
+ * token. */
 void kl_client_set_token(struct kl_client *client, const char *token);
+/* Copies the access token of `client` to `with`, as kl_client_set_token does. */
 void kl_client_share_token(const struct kl_client *client, struct kl_client *with);
-/* Another cancel_fd than that of the options, from its next connection on. */
+/* Replaces the cancel_fd of the options. The change applies from the next connection. */
 void kl_client_set_cancel(struct kl_client *client, int cancel_fd);
-/* Opens the connection when there is none. Not needed before a request. */
+/* Connects unless a usable connection is already open. Calling it is optional, because requests connect as needed. */
 enum kl_rc kl_client_connect(struct kl_client *client, struct kl_err *err);
-/* Closes the connection; the next request opens another. */
+/* Closes the connection. The next request opens a new one. */
 void kl_client_disconnect(struct kl_client *client);
 
 struct kl_client_response {
     int status;
-    struct kl_slice body; /* until the next request of this client */
+    struct kl_slice body; /* valid until the client's next request */
 };
-/* One request. `json` is the body, NULL ptr for none. Any HTTP status is a success of the call. It
- * is sent once: an answer that never came back leaves open whether the server ran it. */
+/* Sends one request with the body `json`, or without a body if json.ptr is NULL. Returns KL_OK for any HTTP status. The
+ * request is never retried, because after a lost response it is unknown whether the server ran it. */
 enum kl_rc kl_client_request(struct kl_client *client, const char *method, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err);
-/* A POST that renews a refused token when that is possible (a refresh token when it has expired, else the options' way)
- * and is then sent once more, since it did not run. */
+/* Sends a POST request. If the server rejects the token, renews it if possible and sends the request once more, which
+ * is safe because it did not run. An expired token is renewed with the refresh token, and any other with the `renew`
+ * callback. */
 enum kl_rc kl_client_post(struct kl_client *client, const char *path, struct kl_slice json,
     struct kl_client_response *ret, struct kl_err *err);
-/* The same with more headers, and an answer that may be server-sent events. */
+/* Extra headers and an event callback for kl_client_post_with. */
 struct kl_client_extras {
-    const char *headers; /* lines that end with CRLF, Accept among them */
-    /* Gets the text of each `data:` line as it comes. The response has no body then. */
+    const char *headers; /* header lines, each ending with CRLF; must include Accept */
+    /* Called with the text of each `data:` line of a server-sent event stream as it arrives. These lines are removed
+     * from the response body. */
     void (*take_event)(void *ctx, struct kl_slice data);
     void *ctx;
 };
+/* Sends a POST request like kl_client_post, with extra headers and support for server-sent events. */
 enum kl_rc kl_client_post_with(struct kl_client *client, const char *path, const struct kl_client_extras *extras,
     struct kl_slice json, struct kl_client_response *ret, struct kl_err *err);
 
-/* POST /v1/api/auth/login; keeps the access and the refresh token. */
+/* Logs in with POST /v1/api/auth/login, and stores the access token and the refresh token in the client. */
 enum kl_rc kl_client_login(struct kl_client *client, const char *user, const char *password, struct kl_err *err);
-/* The same by POST /v1/api/auth/exchange, with the code of an identity provider. */
+/* Logs in with POST /v1/api/auth/exchange, and stores the tokens. `json` is the request body, with the authorization
+ * code from an identity provider. */
 enum kl_rc kl_client_exchange(struct kl_client *client, struct kl_slice json, struct kl_err *err);
-/* POST /v1/api/auth/refresh with the refresh token of the login. */
+/* Exchanges the stored refresh token for new tokens, with POST /v1/api/auth/refresh. */
 enum kl_rc kl_client_refresh(struct kl_client *client, struct kl_err *err);
+/* Returns true if the client has a refresh token. */
 bool kl_client_can_refresh(const struct kl_client *client);
 
 /* ---- SQL ---- */
 struct kl_query {
-    struct kl_slice sql;         /* UTF-8; one statement or several */
-    struct kl_slice params_json; /* a JSON array, or empty */
-    const char *namespace_id;    /* NULL: the server's default */
-    const char *key;             /* Idempotency-Key: sent again, it does not run twice. NULL: none */
-    bool reads;                  /* it may run twice: when the server is lost, the next address is asked */
-    bool keep_transaction;       /* one that is open at the end stays so; not with files */
-    const char *transaction_id;  /* the one to go on in, or NULL */
+    struct kl_slice sql;         /* one or more statements, in UTF-8 */
+    struct kl_slice params_json; /* parameters as a JSON array, or empty */
+    const char *namespace_id;    /* default namespace; NULL for the server's default */
+    const char *key;             /* Idempotency-Key, which makes the request safe to retry; NULL for none */
+    bool reads;                  /* true if the query is safe to retry at the next address after a failure */
+    bool keep_transaction;       /* keep an unfinished transaction open after the request; not with files */
+    const char *transaction_id;  /* id of the open transaction to continue, or NULL */
 };
 
-/* Owned by whoever asked; slices and json_t are the reply's. */
+/* The parsed response to an SQL request. The caller frees it with kl_reply_deinit. All strings and JSON values in it
+ * belong to the reply. */
 struct kl_reply {
     json_t *root;
-    json_t *results; /* array of objects, maybe empty, never NULL */
-    double took_ms;  /* on the server */
+    json_t *results; /* array of result objects; may be empty, but is never NULL */
+    double took_ms;  /* execution time on the server */
     int http_status;
-    bool failed; /* the fields below are set */
+    bool failed; /* true if the request failed; the fields below then describe the error */
     const char *code;
     const char *message;
-    const char *hint; /* NULL when there is none */
-    int position;     /* 1-based byte offset in the text that was sent; 0 unknown */
+    const char *hint; /* NULL if the error has no hint */
+    int position;     /* 1-based byte offset of the error in the SQL text; 0 if unknown */
 };
 
-/* kl_client_post to /v1/api/sql. With a key, too, the next address is asked when the server is lost. */
+/* Runs SQL by posting it to /v1/api/sql with kl_client_post. If the server is unavailable and the query has `read_only`
+ * or `key` set, retries at the next address. */
 enum kl_rc kl_client_query(
     struct kl_client *client, const struct kl_query *query, struct kl_reply *ret, struct kl_err *err);
-/* The same for one statement with files: FILE('key') stands for each. They are read while they are sent.
- * KL_E_NOT_FOUND: there is no such file; nothing was sent. */
+/* A local file to upload with a statement, which refers to it as FILE('key'). */
 struct kl_client_file {
     const char *key, *path;
-    const char *type; /* such as image/png; NULL: the server finds out */
+    const char *type; /* content type, such as image/png; NULL to let the server detect it */
 };
+/* Runs one statement and uploads its files, which are streamed from disk. Returns KL_E_NOT_FOUND, without sending
+ * anything, if a file cannot be opened. */
 enum kl_rc kl_client_query_files(struct kl_client *client, const struct kl_query *query,
     const struct kl_client_file *files, size_t n, struct kl_reply *ret, struct kl_err *err);
-/* COPY .. FROM STDIN with rows for it. */
+/* A COPY ... FROM STDIN statement with a batch of rows. */
 struct kl_copy_request {
     struct kl_slice sql;
-    const char *namespace_id, *key; /* as above */
-    uint64_t rows_before;           /* that earlier requests with this key brought */
-    int percent;                    /* of all rows that will have come with these, for who watches; -1: not known */
+    const char *namespace_id, *key; /* same meaning as in kl_query */
+    uint64_t rows_before;           /* number of rows sent in earlier requests with the same key */
+    int percent;                    /* progress of the import after this batch, for monitoring; -1 if unknown */
     struct kl_slice rows;
 };
+/* Sends a batch of rows to /v1/api/copy and parses the reply. Returns KL_E_TOO_LARGE if the statement does not fit in
+ * the URL. */
 enum kl_rc kl_client_copy(
     struct kl_client *client, const struct kl_copy_request *request, struct kl_reply *ret, struct kl_err *err);
-void kl_reply_deinit(struct kl_reply *reply); /* zeroed ones too */
-/* Reads the body of an answer; for those who speak HTTP themselves. */
+/* Frees the contents of a reply and zeroes it. It is safe to call this on a zeroed reply. */
+void kl_reply_deinit(struct kl_reply *reply);
+/* Parses and validates the body of an SQL response. It is public for callers that send HTTP requests themselves. */
 enum kl_rc kl_reply_parse(struct kl_slice body, int http_status, struct kl_reply *ret, struct kl_err *err);
 
-/* ---- files of other servers (fetch.c) ---- */
-bool kl_url_is_web(const char *text); /* it begins with http:// or https:// */
+/* ---- downloads from any web server (fetch.c) ---- */
+bool kl_url_is_web(const char *text); /* Returns true if the string starts with http:// or https://. */
 #define KL_FETCH_MAX_BYTES ((size_t)256 << 30)
 struct kl_fetch;
-/* GET of any address. cancel_fd as in kl_client_options. */
+/* Starts a GET request for an HTTP or HTTPS URL, following redirects. Fails unless the final status is 200. `cancel_fd`
+ * works as in kl_client_options. The caller frees *ret with kl_fetch_close. */
 enum kl_rc kl_fetch_open(const char *url, int cancel_fd, struct kl_fetch **ret, struct kl_err *err);
-/* The next bytes, until the next call. KL_E_END: there are no more. */
+/* Returns the next chunk of the body, which is valid until the next call, or KL_E_END at the end. */
 enum kl_rc kl_fetch_next(struct kl_fetch *f, struct kl_slice *ret, struct kl_err *err);
+/* Closes the connection and frees the download. */
 void kl_fetch_close(struct kl_fetch *f);
 
 /* ---- WebSocket, one message at a time ---- */
 struct kl_ws;
 
-/* GET /v1/ws with the client's token, until the server's auth_success. The connection is its own.
- * */
+/* Opens a new WebSocket connection to /v1/ws with the client's token, and waits for the server's auth_success. The
+ * caller frees *ret with kl_ws_free. */
 enum kl_rc kl_ws_open(struct kl_client *client, struct kl_ws **ret, struct kl_err *err);
-void kl_ws_free(struct kl_ws *ws); /* says goodbye without waiting; NULL is allowed */
+/* Sends a close frame without waiting for the reply, and frees the connection. Accepts NULL. */
+void kl_ws_free(struct kl_ws *ws);
+/* Sends a text message. Returns KL_E_TOO_LARGE if it exceeds 64 MiB. */
 enum kl_rc kl_ws_send(struct kl_ws *ws, struct kl_slice text, struct kl_err *err);
-/* The next message, unpacked when it was compressed, valid until the next call. Answers pings on
- * the way and sends its own, so that it must be called every few seconds. timeout_ms < 0: no end.
- * KL_E_TIMEOUT: none came, all is well; KL_E_END: the peer closed, err says with what reason. */
+/* Receives the next message, decompressed if necessary, which is valid until the next call. This function also handles
+ * pings and sends its own, so it must be called every few seconds. A negative timeout_ms waits indefinitely. Returns
+ * KL_E_TIMEOUT if no message arrived, which leaves the connection usable, and KL_E_END if the server closed the
+ * connection, with the reason in `err`. */
 enum kl_rc kl_ws_recv(struct kl_ws *ws, int timeout_ms, struct kl_slice *ret, struct kl_err *err);
 
-/* ---- a live query that survives its connection ---- */
+/* ---- live queries that reconnect automatically ---- */
 struct kl_live_options {
-    const char *id; /* NULL: one is made up */
+    const char *id; /* subscription id; NULL to generate one */
     const char *sql;
-    json_t *options; /* batch_size, last_rows, from; NULL: all rows first. Borrowed */
+    json_t *options; /* borrowed object with batch_size, last_rows or from; NULL to load all rows first */
 };
 
 enum kl_live_kind {
-    KL_LIVE_ACK,    /* schema; resync says that what was shown before is void */
-    KL_LIVE_ROWS,   /* rows of the first state, or changed since `from`; `ready` on the last */
-    KL_LIVE_INSERT, /* rows */
-    KL_LIVE_UPDATE, /* rows, old_values */
-    KL_LIVE_DELETE, /* old_values */
-    KL_LIVE_LOST,   /* the connection is gone, message says why; it is being opened again */
+    KL_LIVE_ACK,    /* subscribed; sets `schema`, and `resync` if all earlier rows must be discarded */
+    KL_LIVE_ROWS,   /* initial rows, or rows changed since `from`; `ready` is set on the last batch */
+    KL_LIVE_INSERT, /* `rows` holds the inserted rows */
+    KL_LIVE_UPDATE, /* `rows` holds the new values, and `old_values` the previous ones */
+    KL_LIVE_DELETE, /* `old_values` holds the deleted rows */
+    KL_LIVE_LOST,   /* the connection was lost and will be reopened; `message` has the reason */
 };
 
-/* Borrowed from the live query until its next call. */
+/* An event of a live query. Its pointers are valid until the next call on the live query. */
 struct kl_live_event {
     enum kl_live_kind kind;
     json_t *schema, *rows, *old_values;
-    json_t *order; /* ACK: how rows are sorted, as in the message; NULL: they are not */
+    json_t *order; /* for KL_LIVE_ACK, the sort keys as sent by the server; NULL if unsorted */
     bool ready, resync;
     const char *message;
 };
 
 struct kl_live;
 
-/* Subscribes; the client must outlive it. */
+/* Opens a WebSocket connection and subscribes. The client must outlive the live query, which the caller frees with
+ * kl_live_free. */
 enum kl_rc kl_live_start(
     struct kl_client *client, const struct kl_live_options *options, struct kl_live **ret, struct kl_err *err);
-/* The next event. KL_E_TIMEOUT: none within timeout_ms (< 0: no end). Any other failure ends the
- * live query. */
+/* Waits for the next event. Returns KL_E_TIMEOUT if none arrives within timeout_ms; a negative value waits
+ * indefinitely. Any other error ends the live query. */
 enum kl_rc kl_live_next(struct kl_live *live, int timeout_ms, struct kl_live_event *ret, struct kl_err *err);
-void kl_live_free(struct kl_live *live); /* unsubscribes; NULL is allowed */
+/* Unsubscribes, closes the connection and frees the live query. Accepts NULL. */
+void kl_live_free(struct kl_live *live);
 
 #endif

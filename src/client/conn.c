@@ -1,10 +1,9 @@
-/* A byte stream to the server: TCP or TLS on a non-blocking socket, with deadlines and a way to be
- * interrupted.
+/* A TCP or TLS connection on a non-blocking socket, with deadlines and cancellation.
  *
- * Every wait is one poll over the socket and the cancel descriptor, so that Ctrl+C ends a connect,
- * a TLS handshake, a read and a write alike. Certificates are verified against the system's
- * authorities (SSL_CERT_FILE and SSL_CERT_DIR choose others) and against the host's name or
- * address; there is no switch to turn that off. One thread at a time. */
+ * Every wait polls both the socket and the cancel descriptor, so Ctrl+C can interrupt a connect, a TLS handshake, a
+ * read or a write. Certificates are verified against the system's certificate authorities, or those in SSL_CERT_FILE
+ * and SSL_CERT_DIR, and must match the host name or address. Verification cannot be disabled. A connection must be used
+ * by one thread at a time. */
 #include "client/internal.h"
 
 #include <errno.h>
@@ -20,7 +19,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-/* Waits for `events`; KL_E_CANCELLED and KL_E_TIMEOUT as promised above. */
+/* Waits for `events` on the socket. Returns KL_E_CANCELLED if the cancel descriptor becomes readable, and KL_E_TIMEOUT
+ * at the deadline. */
 static enum kl_rc wait_for(struct kl_conn *c, short events, int64_t deadline_ms, struct kl_err *err) {
     for (;;) {
         struct pollfd fds[2] = {{.fd = c->fd, .events = events}, {.fd = c->cancel_fd, .events = POLLIN}};
@@ -45,6 +45,8 @@ static enum kl_rc wait_for(struct kl_conn *c, short events, int64_t deadline_ms,
     }
 }
 
+/* Describes a failed TLS operation in `err`, and returns KL_E_IO. A certificate verification failure takes precedence
+ * over other causes. */
 static enum kl_rc tls_error(struct kl_conn *c, const char *what, struct kl_err *err) {
     long verify = SSL_get_verify_result(c->ssl);
     if (verify != X509_V_OK) {
@@ -62,8 +64,8 @@ static enum kl_rc tls_error(struct kl_conn *c, const char *what, struct kl_err *
     return kl_fail(err, KL_E_IO, "TLS %s: %s", what, text);
 }
 
-/* After a TLS call that did not finish: waits for what it wants. KL_E_END at a clean or abrupt end
- * of the stream. */
+/* Handles a TLS call that did not complete, by waiting until the socket is readable or writable as OpenSSL requires.
+ * Returns KL_E_END if the server closed the TLS stream, and KL_E_IO on other errors. */
 static enum kl_rc tls_wait(struct kl_conn *c, int result, const char *what, int64_t deadline_ms, struct kl_err *err) {
     int saved = errno;
     switch (SSL_get_error(c->ssl, result)) {
@@ -94,6 +96,7 @@ SSL_CTX *kl_conn__tls_new(struct kl_err *err) {
     return ctx;
 }
 
+/* Performs the TLS handshake, and verifies that the certificate matches `host`, which is a name or an IP address. */
 static enum kl_rc tls_start(
     struct kl_conn *c, const char *host, SSL_CTX *ctx, int64_t deadline_ms, struct kl_err *err) {
     c->ssl = SSL_new(ctx);
@@ -119,8 +122,9 @@ static enum kl_rc tls_start(
     }
 }
 
-/* While no server listens at a port of the range that clients' ports are taken from, the kernel may give a client that
- * very port: it is then connected to itself, and keeps the server from listening there again. */
+/* Returns true if the socket is connected to itself. This can happen if no server listens on a port in the ephemeral
+ * range and the kernel assigns that same port to the client. The connection would prevent the server from binding the
+ * port again. */
 static bool is_connected_to_itself(int fd) {
     struct sockaddr_storage own = {0}, peer = {0};
     socklen_t own_len = sizeof(own), peer_len = sizeof(peer);
@@ -129,6 +133,7 @@ static bool is_connected_to_itself(int fd) {
            memcmp(&own, &peer, own_len) == 0;
 }
 
+/* Connects to one resolved address. On failure, the caller must close the socket. */
 static enum kl_rc tcp_connect(struct kl_conn *c, const struct addrinfo *ai, int64_t deadline_ms, struct kl_err *err) {
     c->fd = socket(ai->ai_family, ai->ai_socktype | SOCK_NONBLOCK | SOCK_CLOEXEC, ai->ai_protocol);
     if (c->fd < 0) {
@@ -152,7 +157,7 @@ static enum kl_rc tcp_connect(struct kl_conn *c, const struct addrinfo *ai, int6
     return problem == 0 ? KL_OK : kl_fail(err, KL_E_IO, "%s", strerror(problem));
 }
 
-/* The addresses of the host in the resolver's order, until one takes the connection. */
+/* Resolves the host and tries its addresses in the resolver's order, until one accepts the connection. */
 static enum kl_rc connect_any(struct kl_conn *c, const struct kl_url *url, int64_t deadline_ms, struct kl_err *err) {
     char port[8];
     snprintf(port, sizeof(port), "%d", url->port);
@@ -161,7 +166,7 @@ static enum kl_rc connect_any(struct kl_conn *c, const struct kl_url *url, int64
     if (rc != 0) {
         return kl_fail(err, KL_E_IO, "%s", rc == EAI_SYSTEM ? strerror(errno) : gai_strerror(rc));
     }
-    struct kl_err last; /* a refusal by one address is no error when the next one answers */
+    struct kl_err last; /* reported only if no address accepts the connection */
     enum kl_rc result = kl_fail(&last, KL_E_IO, "the host has no address");
     for (const struct addrinfo *ai = list; ai != NULL; ai = ai->ai_next) {
         result = tcp_connect(c, ai, deadline_ms, &last);

@@ -1,11 +1,12 @@
-/* A file from any web server, in pieces as it comes. Follows redirects, but none from https to http. */
+/* Downloads a file from any web server, and returns it in chunks as it arrives. Redirects are followed, except from
+ * HTTPS to HTTP. */
 #include "client/internal.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define REDIRECTS 5
-#define STALL_MS 30000 /* without a byte */
+#define STALL_MS 30000 /* timeout if no data arrives */
 #define PIECE_BYTES ((size_t)64 << 10)
 
 struct kl_fetch {
@@ -14,19 +15,21 @@ struct kl_fetch {
     SSL_CTX *tls;
     int cancel_fd;
     char *url;
-    bool handed_out; /* what http.body has */
-    uint64_t bytes;  /* before it */
+    bool handed_out; /* true if http.body has been returned to the caller */
+    uint64_t bytes;  /* number of body bytes before those in http.body */
 };
 
 bool kl_url_is_web(const char *text) {
     return strncasecmp(text, "http://", 7) == 0 || strncasecmp(text, "https://", 8) == 0;
 }
 
-/* https://host:port and the path, which may be empty. A port that is not there is that of the web. */
+/* Splits a URL into the server address and the path, which may be empty. The port defaults to 443 for HTTPS and 80 for
+ * HTTP. */
 static enum kl_rc split_url(const char *text, struct kl_url *ret, struct kl_slice *ret_path, struct kl_err *err) {
     const char *host = strstr(text, "://") + 3;
     size_t n = strcspn(host, "/?#");
-    const char *bracket = memrchr(host, ']', n), *name_end = bracket != NULL ? bracket : host; /* [::1] has colons */
+    /* skip the colons in an IPv6 address */
+    const char *bracket = memrchr(host, ']', n), *name_end = bracket != NULL ? bracket : host;
     bool has_port = memchr(name_end, ':', (size_t)(host + n - name_end)) != NULL;
     kl_autofree char *server = kl_xprintf("%.*s%s", (int)(host + n - text), text,
         has_port                             ? ""
@@ -52,7 +55,7 @@ static enum kl_rc send_get(struct kl_fetch *f, struct kl_slice path, struct kl_e
     return rc;
 }
 
-/* Some more of the answer. KL_E_END: it is whole. */
+/* Reads and parses the next part of the response. Returns KL_E_END if the response is already complete. */
 static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
     char bytes[PIECE_BYTES];
     size_t n = 0, used;
@@ -65,6 +68,7 @@ static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
                           : kl_http_feed(&f->http, kl_slice(bytes, n), &used, err);
 }
 
+/* Opens a new connection for f->url, sends the GET request, and reads the response headers. */
 static enum kl_rc ask(struct kl_fetch *f, struct kl_err *err) {
     struct kl_client_options o = {.cancel_fd = f->cancel_fd};
     struct kl_slice path;
@@ -83,7 +87,8 @@ static enum kl_rc ask(struct kl_fetch *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* The address in Location, whole or a path of the same server. */
+/* Sets f->url to the target of a redirect. The Location header must be an absolute URL or an absolute path on the same
+ * server, and must not downgrade from HTTPS to HTTP. */
 static enum kl_rc follow(struct kl_fetch *f, struct kl_err *err) {
     struct kl_slice to = kl_http_header(&f->http, "location");
     bool rooted = to.len > 0 && to.ptr[0] == '/' && !kl_slice_starts_with(to, KL_S("//"));

@@ -1,10 +1,12 @@
-/* A live query over one WebSocket, subscribed again after a loss: at the next address, when the client has several.
+/* A live query over a WebSocket connection. If the connection is lost, the query subscribes again, at the next address
+ * if the client has several.
  *
- * `seen` is the highest _seq that was handed out (or, once a load is ready, the place that the
- * server named for it), and every new subscription asks for what came after it. Before anything
- * was seen the original options are sent again. After a loss the connection is opened again
- * without end, with a wait that doubles from RETRY_FIRST_MS to RETRY_LAST_MS, until the caller
- * stops asking; a refused token ends the query, unless a refresh renews it. */
+ * `seen` is the highest _seq returned to the caller, or the position that the server reported at the end of the initial
+ * load if that is higher. Each new subscription requests the changes after `seen`. If nothing has been seen yet, the
+ * original options are sent again.
+ *
+ * Reconnection is retried for as long as the caller keeps calling kl_live_next, with a delay that doubles from
+ * RETRY_FIRST_MS to RETRY_LAST_MS. A rejected token ends the query unless it can be renewed. */
 #include "client/internal.h"
 
 #include <poll.h>
@@ -16,13 +18,13 @@
 
 struct kl_live {
     struct kl_client *client;
-    struct kl_ws *ws; /* NULL: to be opened again */
+    struct kl_ws *ws; /* NULL while disconnected */
     char *id, *sql;
     json_t *options;
-    int64_t seen; /* -1: nothing yet */
+    int64_t seen; /* _seq to resume after; -1 if nothing has been received */
     int64_t retry_at_ms;
     int retry_ms;
-    json_t *message; /* what the last event borrows from */
+    json_t *message; /* latest server message, which the latest event points into */
     struct kl_err lost;
 };
 
@@ -135,6 +137,7 @@ static enum kl_rc bad_message(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the server sent a live message that is not understood");
 }
 
+/* Converts a subscription_ack message to an event, and resets the reconnection delay. */
 static enum kl_rc take_ack(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     json_t *schema = json_object_get(live->message, "schema"), *column;
     size_t i;
@@ -153,11 +156,12 @@ static enum kl_rc take_ack(struct kl_live *live, struct kl_live_event *ret, stru
     ret->resync = json_is_true(json_object_get(live->message, "resync"));
     ret->ready = is_ready(json_object_get(live->message, "batch_control"));
     if (ret->resync) {
-        live->seen = -1; /* a loss during the load that follows must start it over */
+        live->seen = -1; /* if the connection is lost during the reload, it must restart from the beginning */
     }
     return KL_OK;
 }
 
+/* Converts an initial_data_batch message to an event, and requests the next batch unless this is the last. */
 static enum kl_rc take_batch(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     json_t *control = json_object_get(live->message, "batch_control");
     ret->kind = KL_LIVE_ROWS;
@@ -168,19 +172,20 @@ static enum kl_rc take_batch(struct kl_live *live, struct kl_live_event *ret, st
     ret->ready = is_ready(control);
     note_rows(live, ret->rows);
     if (ret->ready) {
-        /* Only now: before, the server's number may already be that of the end of the load. */
+        /* Use last_seq_id only from the last batch. In an earlier batch it may already refer to the end of the load. */
         live->seen = KL_MAX(live->seen, as_seq(json_object_get(control, "last_seq_id")));
         return KL_OK;
     }
     json_t *next = json_pack("{s:s, s:s, s:O*}", "type", "next_batch", "subscription_id", live->id, "last_seq_id",
         json_object_get(control, "last_seq_id"));
     if (next != NULL) {
-        send_json(live, next, NULL); /* a failure shows at the next read */
+        send_json(live, next, NULL); /* a send failure is detected by the next read */
         json_decref(next);
     }
     return KL_OK;
 }
 
+/* Converts a change message to an insert, update or delete event, and advances `seen`. */
 static enum kl_rc take_change(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     const char *type = json_string_value(json_object_get(live->message, "change_type"));
     ret->rows = json_object_get(live->message, "rows");
@@ -212,7 +217,8 @@ static enum kl_rc take_error(struct kl_live *live, struct kl_err *err) {
     return kl_fail(err, KL_E_EXEC, "%s: %s", code ? code : "error", message ? message : "no reason given");
 }
 
-/* One message of the server. *ret_event stays false for those that say nothing to the caller. */
+/* Parses one server message, and sets *ret_event if it produces an event in *ret. Messages of unknown types or for
+ * other subscriptions are ignored. */
 static enum kl_rc take_message(
     struct kl_live *live, struct kl_slice text, struct kl_live_event *ret, bool *ret_event, struct kl_err *err) {
     json_decref(live->message);
@@ -239,7 +245,7 @@ static enum kl_rc take_message(
     if (strcmp(type, "change") == 0) {
         return take_change(live, ret, err);
     }
-    *ret_event = false; /* newer servers may say more */
+    *ret_event = false; /* ignore message types from newer servers */
     return KL_OK;
 }
 
@@ -252,7 +258,7 @@ static void lose(struct kl_live *live, struct kl_live_event *ret) {
     *ret = (struct kl_live_event){.kind = KL_LIVE_LOST, .message = live->lost.msg};
 }
 
-/* Sleeps, unless the cancel descriptor becomes readable. */
+/* Sleeps until the monotonic time `until`. Returns KL_E_CANCELLED early if the cancel descriptor becomes readable. */
 static enum kl_rc sleep_until(struct kl_live *live, int64_t until, struct kl_err *err) {
     for (;;) {
         int64_t left = until - kl_clock_mono_ms();
@@ -269,6 +275,8 @@ static enum kl_rc sleep_until(struct kl_live *live, int64_t until, struct kl_err
 
 static bool is_loss(enum kl_rc rc) { return rc == KL_E_IO || rc == KL_E_END; }
 
+/* Reconnects and subscribes again, with exponential backoff. Returns KL_E_TIMEOUT if the time `end` is reached
+ * first. */
 static enum kl_rc reopen(struct kl_live *live, int64_t end, struct kl_err *err) {
     while (live->ws == NULL) {
         KL_TRY(sleep_until(live, KL_MIN(end, live->retry_at_ms), err));

@@ -1,6 +1,6 @@
-/* The answer to a statement, checked once so that whoever prints it can trust its shape: `results`
- * is an array of objects; where a result has rows, `schema` is an array of objects with a name,
- * `rows` an array of arrays as long as the schema. Pure; any thread. */
+/* Parses and validates the response to an SQL request, so that callers can rely on its structure. `results` is an array
+ * of objects. In a result with rows, `schema` is an array of objects that each have a name, and `rows` is an array of
+ * arrays with one element per column. This file performs no I/O, and may be used from any thread. */
 #include "client/client.h"
 
 void kl_reply_deinit(struct kl_reply *reply) {
@@ -19,6 +19,7 @@ static bool schema_ok(const json_t *schema) {
     return json_is_array(schema);
 }
 
+/* Returns true if a result is an object that has either no schema and no rows, or a valid schema and matching rows. */
 static bool result_ok(const json_t *result) {
     const json_t *schema = json_object_get(result, "schema"), *rows = json_object_get(result, "rows");
     if (!json_is_object(result)) {
@@ -48,7 +49,8 @@ static bool results_ok(const json_t *results) {
     return json_is_array(results);
 }
 
-/* The envelope of SQL errors, or of the layers before it: {"error": "CODE", "message": "text"}. */
+/* Fills in the error fields and returns true if the response contains an error. Accepts both the error object of SQL
+ * responses and the flat form {"error": "CODE", "message": "text"} of the layers in front of SQL. */
 static bool take_error(struct kl_reply *reply) {
     const json_t *error = json_object_get(reply->root, "error");
     if (error == NULL || json_is_null(error)) {

@@ -1,7 +1,7 @@
-/* Rows of a COPY statement as the body of a request. */
+/* Sends the rows of a COPY statement as a request body. The statement itself is passed in the query string. */
 #include "client/internal.h"
 
-#define MAX_PATH_BYTES ((size_t)12 << 10) /* a server may refuse longer heads */
+#define MAX_PATH_BYTES ((size_t)12 << 10) /* a server may reject a longer request header */
 
 struct rows_body {
     struct kl_client__body body;

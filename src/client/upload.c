@@ -1,4 +1,4 @@
-/* A statement with files, as multipart/form-data: files are read while they are sent. */
+/* Sends a statement with files as multipart/form-data. The files are streamed from disk. */
 #include "client/internal.h"
 
 #include <errno.h>
@@ -15,14 +15,14 @@ struct upload {
     size_t n;
     int *fds;
     uint64_t *sizes;
-    struct kl_buf *heads; /* what stands before each file */
+    struct kl_buf *heads; /* boundary and part headers that precede each file */
     struct kl_buf texts, end;
     char boundary[40];
 };
 
-/* ---- texts of the form ---- */
+/* ---- form fields and part headers ---- */
 
-/* As browsers write it: a quote and line breaks are escaped, nothing else. */
+/* Appends a field or file name, escaped as browsers do: only double quotes and line breaks are percent-encoded. */
 static void put_name(struct kl_buf *out, const char *name) {
     for (; *name != '\0'; name++) {
         const char *escaped = *name == '"' ? "%22" : *name == '\r' ? "%0D" : *name == '\n' ? "%0A" : NULL;
@@ -73,7 +73,8 @@ static enum kl_rc open_file(struct upload *u, size_t i, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Exactly the bytes that were announced. */
+/* Sends the part headers and contents of one file. Sends exactly the size that was counted in Content-Length, and fails
+ * if the file has shrunk. */
 static enum kl_rc send_file(
     const struct upload *u, size_t i, struct kl_conn *conn, int64_t deadline, struct kl_err *err) {
     kl_autofree char *piece = kl_xmalloc(PIECE_BYTES);
@@ -99,8 +100,9 @@ static enum kl_rc send_body(
     return kl_conn__write(conn, kl_buf_view(&u->end), deadline, err);
 }
 
-/* ---- the whole ---- */
+/* ---- the request ---- */
 
+/* Builds the form fields, opens all files, and computes the content type and length of the body. */
 static enum kl_rc make(struct upload *u, const struct kl_query *q, struct kl_err *err) {
     snprintf(u->boundary, sizeof(u->boundary), "kalam-%016llx%016llx", (unsigned long long)kl_random_u64(),
         (unsigned long long)kl_random_u64());

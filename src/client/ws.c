@@ -1,8 +1,8 @@
-/* A WebSocket connection to /v1/ws: handshake, messages, keep-alive.
+/* A WebSocket connection to /v1/ws, with its handshake, messages and keep-alive.
  *
- * Text messages are JSON. Binary ones are gzip of JSON, unpacked here. A ping goes out after PING_MS without anything
- * sent, which also tells the server that the client lives. A connection from which nothing came for SILENCE_MS is taken
- * for dead. Both clocks only run inside kl_ws_recv. */
+ * Text messages contain JSON. Binary messages contain gzip-compressed JSON, which is decompressed here. A ping is sent
+ * after PING_MS without outgoing data, which also shows the server that the client is alive. A connection is considered
+ * dead after SILENCE_MS without incoming data. Both timers are checked only inside kl_ws_recv. */
 #include "client/internal.h"
 #include "websocket/websocket.h"
 
@@ -18,9 +18,9 @@
 struct kl_ws {
     struct kl_conn conn;
     struct kl_ws_parser parser;
-    struct kl_buf in; /* bytes from the server; the parser has had those before `used` */
+    struct kl_buf in; /* received bytes; the parser has consumed those before `used` */
     size_t used;
-    struct kl_buf text; /* the unpacked message */
+    struct kl_buf text; /* decompressed contents of the latest binary message */
     int64_t last_in_ms, last_out_ms;
     bool closing;
 };
@@ -49,7 +49,7 @@ void kl_ws_free(struct kl_ws *ws) {
     }
     if (ws->conn.fd >= 0 && !ws->closing) {
         ws->conn.cancel_fd = -1;
-        send_frame(ws, KL_WS_CLOSE, KL_S("\x03\xe8"), GOODBYE_MS, NULL); /* 1000: a normal end */
+        send_frame(ws, KL_WS_CLOSE, KL_S("\x03\xe8"), GOODBYE_MS, NULL); /* close code 1000: normal closure */
     }
     kl_conn__close(&ws->conn);
     kl_buf_deinit(&ws->in);
@@ -60,6 +60,7 @@ void kl_ws_free(struct kl_ws *ws) {
 
 /* ---- handshake ---- */
 
+/* Sends the HTTP upgrade request, with the client's bearer token if it has one. */
 static enum kl_rc send_upgrade(
     struct kl_ws *ws, const struct kl_client *client, const char *key, int64_t deadline, struct kl_err *err) {
     struct kl_buf out;
@@ -85,6 +86,7 @@ static enum kl_rc send_upgrade(
     return rc;
 }
 
+/* Validates the response to the upgrade request. Returns KL_E_INVALID_CREDENTIALS for status 401 or 403. */
 static enum kl_rc check_upgrade(const struct kl_http *http, const char *key, struct kl_err *err) {
     if (http->status == 401 || http->status == 403) {
         return kl_fail(
@@ -102,7 +104,8 @@ static enum kl_rc check_upgrade(const struct kl_http *http, const char *key, str
     return KL_OK;
 }
 
-/* Reads the answer to the upgrade; what follows it already belongs to the frames. */
+/* Reads and validates the response to the upgrade request. Any bytes after it are WebSocket frames, and are kept in
+ * ws->in. */
 static enum kl_rc read_upgrade(struct kl_ws *ws, const char *key, int64_t deadline, struct kl_err *err) {
     struct kl_http http;
     kl_http_init(&http, 64 * 1024);
@@ -129,6 +132,7 @@ static enum kl_rc read_upgrade(struct kl_ws *ws, const char *key, int64_t deadli
     return rc;
 }
 
+/* Waits for the server's first message, which must be auth_success. Returns KL_E_INVALID_CREDENTIALS for auth_error. */
 static enum kl_rc await_auth(struct kl_ws *ws, struct kl_err *err) {
     struct kl_slice text;
     enum kl_rc rc = kl_ws_recv(ws, HANDSHAKE_MS, &text, err);
@@ -147,6 +151,7 @@ static enum kl_rc await_auth(struct kl_ws *ws, struct kl_err *err) {
     return rc;
 }
 
+/* Makes one attempt to connect, upgrade to WebSocket and authenticate. */
 static enum kl_rc open_one(struct kl_client *client, struct kl_ws **ret, struct kl_err *err) {
     struct kl_ws *ws = kl_xcalloc(1, sizeof(*ws));
     kl_ws_parser_init(&ws->parser, MESSAGE_MAX);
@@ -170,7 +175,7 @@ static enum kl_rc open_one(struct kl_client *client, struct kl_ws **ret, struct 
         rc = read_upgrade(ws, key.data, deadline, err);
     }
     kl_buf_deinit(&key);
-    ws->closing = rc != KL_OK; /* no goodbye in a language that was not agreed on */
+    ws->closing = rc != KL_OK; /* do not send a close frame if the upgrade failed */
     if (rc == KL_OK) {
         rc = await_auth(ws, err);
     }
@@ -206,7 +211,8 @@ static enum kl_rc unpack_message(struct kl_ws *ws, struct kl_slice packed, struc
     return KL_OK;
 }
 
-/* Answers the server's close frame; its payload is a code of two bytes and a reason, or nothing. */
+/* Replies to the server's close frame, and returns KL_E_END. The payload is either empty, or a two-byte close code
+ * followed by a reason. */
 static enum kl_rc end_connection(struct kl_ws *ws, struct kl_slice payload, struct kl_err *err) {
     send_frame(ws, KL_WS_CLOSE, kl_slice_head(payload, 2), SILENCE_MS, NULL);
     ws->closing = true;
@@ -217,7 +223,8 @@ static enum kl_rc end_connection(struct kl_ws *ws, struct kl_slice payload, stru
     return kl_fail(err, KL_E_END, "the server closed the connection (%d)", ws->parser.close_code);
 }
 
-/* Reads frames until a message is complete or every byte is used. */
+/* Parses the buffered frames until a message is complete, which sets *ret_done, or the buffer is exhausted. Replies to
+ * ping and close frames. */
 static enum kl_rc take_message(struct kl_ws *ws, bool *ret_done, struct kl_slice *ret, struct kl_err *err) {
     for (;;) {
         struct kl_slice in = kl_slice_from(kl_buf_view(&ws->in), ws->used);
