@@ -1,9 +1,9 @@
-/* The clock that counts from the boot of the machine (link.h). Threads: any. */
+/* Clocks that count from system boot; see link.h. Any thread. */
 #include "cluster/link.h"
 
 #include <time.h>
 
-#define READ_US 100 /* two clocks count as read at one moment */
+#define READ_US 100 /* two clock readings within this many microseconds count as simultaneous */
 #define READ_TRIES 5
 
 static int64_t read_us(clockid_t id) {

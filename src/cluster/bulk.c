@@ -1,13 +1,14 @@
-/* Files and questions between members.
+/* File transfers and requests between nodes. In the wire format, s is a length-prefixed string:
  *
- *     request   kind u8 | s name | 1 file: offset u64; 2 question: its bytes
- *     answer    s code, empty: it worked; else its text follows | file: its size u64, then bytes from the offset on;
- *               question: the answer
+ *     request    kind u8 | s name | for kind 1 (file): offset u64; for kind 2 (call): request body
+ *     response   s error code, empty on success | on failure: error message;
+ *                for a file: file size u64, then bytes from the offset on; for a call: response body
  *
- * A member that wants a file asks for one piece after the other, and rests after each for as long as it took to come:
- * so half of the link, whatever it can carry, is left to others. TLS checks that the bytes are those that were sent.
+ * A node downloads a file one chunk at a time, and pauses after each chunk for as long as the chunk took to arrive.
+ * This leaves half of the link's bandwidth to other traffic, whatever its capacity. TLS protects the integrity of the
+ * data.
  *
- * Threads: any for the calls; those of a pool for the requests of others. */
+ * Outgoing calls run on the caller's thread, and incoming ones on a pool. */
 #include "cluster/bulk.h"
 #include "cluster/channel.h"
 #include "cluster/members.h"
@@ -22,15 +23,15 @@
 #include <unistd.h>
 
 #define PIECE_BYTES ((size_t)1 << 20)
-#define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* of a request or answer, without its bytes */
+#define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* maximum size of a request or response without its body */
 #define PATIENCE_MS 10000
-#define LOST_MS 10000 /* until a file whose source cannot be reached is given up */
-#define GONE_MS 1000  /* the same while there is no link to it either: another member may have the file */
+#define LOST_MS 10000 /* time without progress after which a download is aborted */
+#define GONE_MS 1000  /* shorter limit if the Raft link is down too, since another node may have the file */
 #define AGAIN_MS 200
 #define REST_MAX_MS 2000
 #define SOURCES_MAX 32
-#define CALLS_MAX 256 /* of others that wait for a thread */
-#define IDLE_MAX 12   /* connections that wait for another question: each has a thread of the other member */
+#define CALLS_MAX 256 /* maximum number of incoming calls that wait for a thread */
+#define IDLE_MAX 12   /* maximum number of idle connections kept for reuse; each occupies a thread on the peer */
 #define IDLE_MS (PATIENCE_MS / 2)
 
 struct idle {
@@ -47,10 +48,10 @@ struct kl__bulk {
     struct kl_pool *pool;
     _Atomic bool stopped;
     pthread_mutex_t lock;
-    struct kl_peer_source sources[SOURCES_MAX]; /* guarded by lock */
-    size_t n_sources;                           /* guarded by lock */
-    struct idle idle[IDLE_MAX];                 /* guarded by lock; the newest last */
-    size_t n_idle;                              /* guarded by lock */
+    struct kl_peer_source sources[SOURCES_MAX]; /* protected by lock */
+    size_t n_sources;                           /* protected by lock */
+    struct idle idle[IDLE_MAX];                 /* idle connections, newest last; protected by lock */
+    size_t n_idle;                              /* protected by lock */
 };
 
 struct kl__bulk *kl__bulk_new(struct kl_cluster *c) {
@@ -89,7 +90,7 @@ void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s) {
     pthread_mutex_unlock(&b->lock);
 }
 
-/* ret_rest: of the name. */
+/* Finds the source for the kind at the start of `name`, and points *ret_rest at the remainder of the name. */
 static enum kl_rc find_source(
     struct kl__bulk *b, const char *name, struct kl_peer_source *ret, const char **ret_rest, struct kl_err *err) {
     const char *slash = strchr(name, '/');
@@ -106,17 +107,18 @@ static enum kl_rc find_source(
     return rc == KL_OK ? rc : kl_fail(err, rc, "nobody there knows \"%s\"", name);
 }
 
-/* ---- what others ask ---- */
+/* ---- incoming calls ---- */
 
 struct call {
     struct kl_task task;
     struct kl__bulk *bulk;
     struct kl__channel channel;
     uint16_t from;
-    char name[KL_PEER_NAME_MAX + 1]; /* of the file that is open */
-    int file;                        /* or -1 */
+    char name[KL_PEER_NAME_MAX + 1]; /* name of the currently open file */
+    int file;                        /* descriptor of the open file, or -1 */
 };
 
+/* Opens the named file through its source, unless it is already open for this connection. */
 static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err) {
     struct kl_peer_source s;
     const char *rest;
@@ -135,6 +137,7 @@ static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err
     return s.open(s.ctx, rest, &x->file, err);
 }
 
+/* Appends a success response with the file's size and the chunk that starts at `offset`. */
 static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, struct kl_buf *out, struct kl_err *err) {
     struct stat st;
     KL_TRY(open_file(x, name, err));
@@ -172,6 +175,7 @@ static enum kl_rc put_answer(
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the answer is too large") : KL_OK;
 }
 
+/* Parses one request and writes the success response to `out`. */
 static enum kl_rc answer(struct call *x, struct kl_slice request, struct kl_buf *out, struct kl_err *err) {
     char name[KL_PEER_NAME_MAX + 1];
     struct kl_reader r;
@@ -189,6 +193,8 @@ static enum kl_rc answer(struct call *x, struct kl_slice request, struct kl_buf 
                             : kl_fail(err, KL_E_UNSUPPORTED, "requests of kind %u are of a newer KalamDB", kind);
 }
 
+/* Serves the requests on an accepted channel until it closes or the node stops, then frees the call. Runs on the
+ * pool. */
 static void run_call(struct kl_task *t) {
     struct call *x = KL_CONTAINER_OF(t, struct call, task);
     struct kl_buf in, out;
@@ -221,14 +227,15 @@ void kl__bulk_take(void *ctx, uint16_t from, int fd, SSL *ssl) {
     struct call *x = kl_xcalloc(1, sizeof *x);
     *x = (struct call){.task.run = run_call, .bulk = b, .from = from, .file = -1};
     x->channel = (struct kl__channel){.fd = fd, .ssl = ssl, .patience_ms = PATIENCE_MS, .stopped = &b->stopped};
-    if (kl_pool_post(b->pool, &x->task) != KL_OK) { /* too many, or stopping: the other one tries again */
+    if (kl_pool_post(b->pool, &x->task) != KL_OK) { /* the pool is full or stopping; the peer will retry */
         kl__channel_end(&x->channel);
         free(x);
     }
 }
 
-/* ---- what this member asks ---- */
+/* ---- outgoing calls ---- */
 
+/* Opens a channel to `node` at its current address. The caller must close `ch`, even on failure. */
 static enum kl_rc dial(
     struct kl__bulk *b, uint16_t node, const struct kl_until *until, struct kl__channel *ch, struct kl_err *err) {
     struct kl_cluster *c = b->cluster;
@@ -256,10 +263,11 @@ static enum kl_rc rc_named(struct kl_slice name) {
             return (enum kl_rc)i;
         }
     }
-    return KL_E_IO; /* of another version */
+    return KL_E_IO; /* unknown code from a different version */
 }
 
-/* ret: what follows the head, of `in`. *ret_said: the error is the source's own. */
+/* Sends a request, receives the response into `in`, and points *ret at its body. Sets *ret_final if an error came from
+ * the remote source instead of the connection. */
 static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct kl_buf *in, struct kl_slice *ret,
     bool *ret_said, struct kl_err *err) {
     struct kl_reader r;
@@ -282,7 +290,8 @@ static void put_request(struct kl_buf *b, enum request_kind kind, const char *na
     kl_buf_lstr(b, kl_slice_str(name));
 }
 
-/* A connection that was lost is no code of its source. */
+/* Prefixes a connection error with the node id. Maps KL_E_END to KL_E_IO, so that a closed connection is not mistaken
+ * for a result of the remote source. */
 static enum kl_rc name_node(enum kl_rc rc, bool said, uint16_t node, struct kl_err *err) {
     if (rc != KL_OK && !said) {
         kl_err_prefix(err, "node %u", node);
@@ -308,7 +317,8 @@ static bool is_heard(void *ctx) {
     return is_linked(a->cluster, a->node);
 }
 
-/* One on which something can be read was closed by the other member. */
+/* Takes an idle connection to `node` from the cache, and closes expired ones. An idle connection that is readable was
+ * closed by the peer, and is discarded. */
 static bool take_idle(struct kl__bulk *b, uint16_t node, struct kl__channel *ret) {
     bool found = false;
     pthread_mutex_lock(&b->lock);
@@ -329,7 +339,7 @@ static bool take_idle(struct kl__bulk *b, uint16_t node, struct kl__channel *ret
     return found;
 }
 
-/* False: there is no room. */
+/* Caches a connection for reuse. Returns false if the cache is full. */
 static bool keep_idle(struct kl__bulk *b, uint16_t node, const struct kl__channel *ch) {
     pthread_mutex_lock(&b->lock);
     bool kept = b->n_idle < IDLE_MAX;
@@ -356,7 +366,7 @@ enum kl_rc kl_peer_ask(
                                                        : dial(c->bulk, q->node, q->until, &ch, err);
     if (rc == KL_OK) {
         ch.until = q->until;
-        ch.is_heard = is_heard; /* the answer may take long */
+        ch.is_heard = is_heard; /* keep waiting for a slow handler while the node is alive */
         ch.ctx = &asked;
         rc = call(&ch, kl_buf_view(&request), &in, &text, &said, err);
     }
@@ -372,23 +382,24 @@ enum kl_rc kl_peer_ask(
     return name_node(rc, said, q->node, err);
 }
 
-/* ---- a file ---- */
+/* ---- file downloads ---- */
 
 struct fetch {
     const struct kl_peer_fetch *f;
     struct kl__bulk *bulk;
     struct kl__channel channel;
     struct kl_buf request, in;
-    int fd; /* what is written */
+    int fd; /* destination file */
     uint64_t at, size;
     bool begun, said;
 };
 
+/* Writes a chunk at the current offset of the destination file, and updates the progress counter. */
 static enum kl_rc write_piece(struct fetch *x, struct kl_slice bytes, struct kl_err *err) {
     while (bytes.len > 0) {
         ssize_t n = pwrite(x->fd, bytes.ptr, bytes.len, (off_t)x->at);
         if (n < 0 && errno != EINTR) {
-            x->said = true; /* the other member has nothing to do with it */
+            x->said = true; /* a local error: do not retry, or attribute it to the peer */
             return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO, "cannot write %s: %s",
                 x->f->path, strerror(errno));
         }
@@ -401,7 +412,7 @@ static enum kl_rc write_piece(struct fetch *x, struct kl_slice bytes, struct kl_
     return KL_OK;
 }
 
-/* KL_E_END: that was all. */
+/* Downloads and writes the next chunk. Returns KL_E_END after the last one. */
 static enum kl_rc fetch_piece(struct fetch *x, struct kl_err *err) {
     struct kl_slice answer;
     struct kl_reader r;
@@ -434,7 +445,7 @@ static enum kl_rc rest(struct fetch *x, int64_t ms, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Over one connection, as far as that goes. */
+/* Downloads chunks over one new connection, until the file is complete or an error occurs. */
 static enum kl_rc fetch_pieces(struct fetch *x, struct kl_err *err) {
     enum kl_rc rc = dial(x->bulk, x->f->node, x->f->until, &x->channel, err);
     while (rc == KL_OK) {

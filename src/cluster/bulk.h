@@ -1,52 +1,57 @@
-/* Files between members, and questions that take a while. Each call has a connection of its own, so that nothing large
- * stands before a heartbeat, and takes at most half of the link.
+/* File transfers and long-running requests between nodes. Each call uses its own connection, so that large messages
+ * never delay a Raft heartbeat. A file transfer uses at most half of the link's bandwidth.
  *
- * A name is KIND/REST: "archive/default/7/000012.parquet". Each kind has a source, at every member. What has a name
- * never changes; a changed file gets another one.
+ * Files and requests are addressed by a name of the form KIND/REST, such as "archive/default/7/000012.parquet". Every
+ * node registers one source for each kind. A named file is immutable: a changed file gets a new name.
  *
- * All calls block: for pools and threads of one's own, not for loops, the writer or the cluster's thread. */
+ * All calls block. Use them on pools or dedicated threads, never on an event loop, the writer thread or the cluster
+ * thread. */
 #ifndef KL_CLUSTER_BULK_H
 #define KL_CLUSTER_BULK_H
 
 #include "cluster/cluster.h"
 
 #define KL_PEER_NAME_MAX 2048
-#define KL_PEER_TEXT_MAX ((size_t)64 << 20) /* of a question, and of an answer */
+#define KL_PEER_TEXT_MAX ((size_t)64 << 20) /* maximum size of a request or response body */
 
-/* Both functions are called on threads that may wait, several at a time, until kl_cluster_stop. Either may be NULL. An
- * error goes to the member that asked, with its code and text. */
+/* Callbacks that serve one kind of name to other nodes. They run concurrently on threads that may block, until
+ * kl_cluster_stop. Either may be NULL. If a callback fails, the requesting node receives the error code and message. */
 struct kl_peer_source {
-    const char *kind; /* without '/' */
-    /* rest: of the name, from another member: check it before it becomes a path. The file is closed for the source. */
+    const char *kind; /* first component of the names that this source serves; contains no '/' */
+    /* Opens the file for `rest`, the part of the name after the kind. `rest` comes from another node, so validate it
+     * before using it as a path. The caller closes the returned descriptor. */
     enum kl_rc (*open)(void *ctx, const char *rest, int *ret_fd, struct kl_err *err);
     enum kl_rc (*answer)(void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer,
         struct kl_err *err);
     void *ctx;
 };
-/* Once for each kind, soon after the cluster was opened: until then KL_E_NOT_FOUND is the answer to its names. Copies
- * `s`, not what it points to. */
+/* Registers a source. Call this once for each kind, soon after kl_cluster_open; until then, requests for that kind fail
+ * with KL_E_NOT_FOUND. Makes a shallow copy of `s`. */
 void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s);
 
-/* A file from another member. KL_E_NOT_FOUND: it has none of that name. KL_E_IO: it is not reachable, or was lost for
- * longer than a second. KL_E_DISK_FULL: here. Or what its source said. */
+/* Arguments for downloading a file from another node. */
 struct kl_peer_fetch {
-    uint16_t node; /* who has it */
+    uint16_t node; /* node to download from */
     const char *name;
-    const char *path;             /* PATH.part while it comes: what has this name is whole, and on the disk */
-    const struct kl_until *until; /* or NULL */
-    _Atomic uint64_t *bytes;      /* grows as they come; or NULL */
+    const char *path;             /* destination; written as PATH.part, and renamed when complete and synced */
+    const struct kl_until *until; /* deadline and cancellation flag, or NULL */
+    _Atomic uint64_t *bytes;      /* progress counter to which received bytes are added, or NULL */
 };
+/* Downloads a file from another node. Returns KL_E_NOT_FOUND if that node has no such file, KL_E_IO if it is
+ * unreachable or stays disconnected for more than a second, KL_E_DISK_FULL if the local disk is full, or the error of
+ * the remote source. */
 enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err);
 
-/* A question to a member's source, whose `answer` runs there meanwhile. It may have run although the call fails.
- * Appends to `answer`. KL_E_IO: the member is not reachable, or has been silent for some seconds.
- * The connection is kept for some seconds, for the next question. */
+/* A request to the `handle` callback of a source on another node. */
 struct kl_peer_question {
     uint16_t node;
     const char *name;
     struct kl_slice text;
-    const struct kl_until *until; /* has a deadline: nobody else notices that a member is stuck */
+    const struct kl_until *until; /* must have a deadline, because nothing else detects a stuck handler */
 };
+/* Sends a request to another node and appends the response body to `response`. The handler may have run even if the
+ * call fails. Returns KL_E_IO if the node is unreachable or has not responded for several seconds. The connection stays
+ * open for a few seconds, so that the next request can reuse it. */
 enum kl_rc kl_peer_ask(
     struct kl_cluster *c, const struct kl_peer_question *q, struct kl_buf *answer, struct kl_err *err);
 

@@ -1,9 +1,10 @@
-/* Changes that an administrator asks for (members.h).
+/* Administrative operations on the cluster; see members.h.
  *
- * A change takes several events. The caller's thread posts one step to the cluster's thread, waits for its verdict, and
- * posts it again after a pause until it is done. So nothing of a change is left there when the caller gives up.
+ * An operation spans several Raft events. The caller's thread posts a step to the cluster thread, waits for its result,
+ * and repeats it after a pause until the operation is done. The cluster thread therefore holds no state that would need
+ * cleanup if the caller times out.
  *
- * Threads: steps run on the cluster's; the public functions on the caller's. */
+ * Steps run on the cluster thread, and the public functions on the caller's thread. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
@@ -11,17 +12,18 @@
 
 #define PAUSE_MS 5
 #define INVITED_MS 1000
-#define QUIET_MS 500 /* that a handover waits for a moment without a commit under way */
+#define QUIET_MS 500 /* how long a leadership transfer waits for a pause between commits */
 
 struct change {
     struct kl_task task;
     struct kl_cluster *c;
-    enum kl_rc (*step)(struct change *x, int64_t now_ms); /* KL_E_AGAIN: not yet, and `err` says why */
+    /* returns KL_E_AGAIN, with the reason in `err`, to be retried */
+    enum kl_rc (*step)(struct change *x, int64_t now_ms);
     uint16_t node;
-    const struct kl_cluster_peer *peer; /* that joins */
+    const struct kl_cluster_peer *peer; /* the node to add */
     uint64_t index;
     int64_t since_ms;
-    bool begun; /* something was set going: the loss of the lead does not mean that nothing has happened */
+    bool begun; /* the operation has started, so it may take effect even if leadership is lost */
     enum kl_rc rc;
     struct kl_err *err;
     sem_t stepped;
@@ -36,6 +38,8 @@ static void on_step(struct kl_task *t) {
     sem_post(&x->stepped);
 }
 
+/* Repeats x->step on the cluster thread until it returns a result other than KL_E_AGAIN. Returns that result, or
+ * KL_E_TIMEOUT. */
 static enum kl_rc run(struct change *x) {
     int64_t patience_ms = x->c->commit_timeout_ms + 4 * x->c->election_ms;
     x->task.run = on_step;
@@ -57,7 +61,8 @@ static enum kl_rc run(struct change *x) {
     return x->err->rc = x->rc == KL_E_AGAIN ? KL_E_TIMEOUT : x->rc;
 }
 
-/* One that was just elected leads once it has all that was committed before. */
+/* Checks that this node acts as the leader. Returns KL_E_AGAIN if it was elected but has not yet committed the entries
+ * of earlier terms. */
 static enum kl_rc need_lead(struct change *x) {
     return x->c->told_term                      ? KL_OK
            : x->c->state.role == KL_ROLE_LEADER ? kl_fail(x->err, KL_E_AGAIN, "The leader has no majority")
@@ -70,9 +75,10 @@ static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
     return KL_E_NOT_FOUND;
 }
 
-/* ---- another leader ---- */
+/* ---- leadership transfer ---- */
 
-/* node 0: the active one that is the fittest, and then the furthest. */
+/* Selects the target of a leadership transfer, which must be active. If `node` is 0, picks the fittest node, and among
+ * equals the one with the longest log. */
 static enum kl_rc choose_leader(
     const struct kl_cluster_state *s, uint16_t node, const struct kl_cluster_member **ret, struct kl_err *err) {
     const struct kl_cluster_member *m = kl_cluster_find(s, node);
@@ -90,6 +96,8 @@ static enum kl_rc choose_leader(
                                             node, kl_cluster_status(s, m));
 }
 
+/* Runs one step of a leadership transfer. Returns KL_OK, with the new leader in x->node, once the transfer is
+ * complete. */
 static enum kl_rc step_hand_over(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     const struct kl_cluster_state *s = &c->state;
@@ -105,7 +113,7 @@ static enum kl_rc step_hand_over(struct change *x, int64_t now_ms) {
     }
     KL_TRY(choose_leader(s, x->node, &to, x->err));
     if (!c->proposed || now_ms - x->since_ms > QUIET_MS) {
-        x->begun = kl__core_hand_over(c->core, now_ms, to->id) || x->begun; /* refused while one is under way */
+        x->begun = kl__core_hand_over(c->core, now_ms, to->id) || x->begun; /* fails while a transfer is in progress */
     }
     return kl_fail(x->err, KL_E_AGAIN, "Node %u has not taken the lead: its log says why", to->node);
 }
@@ -117,8 +125,10 @@ enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *r
     return KL_OK;
 }
 
-/* ---- a server more ---- */
+/* ---- adding a node ---- */
 
+/* Fails unless all voters are responsive. A larger cluster with an offline voter would lose quorum at the next
+ * failure. */
 static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_err *err) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     for (size_t i = kl__peers_voters(c, voters); i-- > 0;) {
@@ -140,7 +150,8 @@ static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_
     return KL_OK;
 }
 
-/* A member that is dialled gives up its connection for the new one, which is then refused. */
+/* Fails if the new node's address belongs to a connected member. Dialing that address would make the member drop its
+ * working connection for one that is then rejected. */
 static enum kl_rc refuse_if_address_is_taken(const struct change *x) {
     const struct kl_cluster_state *s = &x->c->state;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
@@ -152,7 +163,8 @@ static enum kl_rc refuse_if_address_is_taken(const struct change *x) {
     return KL_OK;
 }
 
-/* The peer is dialled and its hello accepted for as long as steps come; join.c makes it a member. */
+/* Dials the new node and accepts its hello for as long as steps are repeated; join.c then makes it a member. Returns
+ * KL_E_AGAIN, with a description of the current state, unless a check fails. */
 static enum kl_rc invite(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     struct kl__link_state link;
@@ -204,9 +216,9 @@ enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *pe
     return run(&(struct change){.c = c, .step = step_add, .node = peer->node, .peer = peer, .err = err});
 }
 
-/* ---- a server less ---- */
+/* ---- removing a node ---- */
 
-/* The change is committed by the voters that stay. */
+/* Fails unless a quorum of the remaining voters is active, because they must commit the removal. */
 static enum kl_rc check_majority_stays(const struct kl_cluster *c, uint16_t goes, struct kl_err *err) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     size_t n = kl__peers_voters(c, voters), stay = 0, active = 0;
@@ -229,6 +241,7 @@ static enum kl_rc check_majority_stays(const struct kl_cluster *c, uint16_t goes
                            goes, away);
 }
 
+/* Fails if the node to remove is online and may hold the only copy of files that another node still lacks. */
 static enum kl_rc check_files_stay(
     const struct kl_cluster_state *s, const struct kl_cluster_member *goes, struct kl_err *err) {
     for (const struct kl_cluster_member *m = s->members; kl_cluster_is_heard(goes) && m < s->members + s->n_members;
@@ -246,6 +259,7 @@ static enum kl_rc check_files_stay(
     return KL_OK;
 }
 
+/* Runs one step of removing a node. Returns KL_OK once the removal is committed. */
 static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
@@ -263,7 +277,7 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
         if (m->leads) {
             return KL_E_DECLINED;
         }
-        /* one that never was a member has no id: its node id stands for it */
+        /* A peer that was never a member has no Raft id, so its tombstone uses the node id. */
         x->begun = kl__core_set_role(c->core, now_ms, id ? id : x->node, KL__REMOVED, x->err) == KL_OK;
     }
     return x->begun ? kl_fail(x->err, KL_E_AGAIN, "The others have not agreed yet: look at system.cluster")
@@ -276,7 +290,7 @@ enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err 
     return KL_OK;
 }
 
-/* ---- a shorter log ---- */
+/* ---- purging the log ---- */
 
 static enum kl_rc step_purge(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;

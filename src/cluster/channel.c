@@ -1,4 +1,5 @@
-/* Blocking connections: sockets that do not block, and poll(), so that a thread notices when it shall end. */
+/* Blocking channels. They use non-blocking sockets and poll(), so that a waiting thread notices shutdown and
+ * cancellation. */
 #include "cluster/channel.h"
 
 #include <errno.h>
@@ -9,7 +10,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define LOOK_MS 100 /* whether it shall end */
+#define LOOK_MS 100 /* interval between checks for shutdown, cancellation and timeouts */
 #define MESSAGE_HEAD 4
 
 static enum kl_rc lost(int problem, struct kl_err *err) {
@@ -17,7 +18,7 @@ static enum kl_rc lost(int problem, struct kl_err *err) {
                    : kl_fail(err, KL_E_END, "it closed the connection");
 }
 
-/* Until the socket can go on. */
+/* Waits until the socket is ready for `events`. Fails on shutdown, cancellation or timeout. */
 static enum kl_rc wait_for(struct kl__channel *ch, short events, struct kl_err *err) {
     struct pollfd p = {.fd = ch->fd, .events = events};
     int64_t since_ms = kl__now_ms();
@@ -38,7 +39,7 @@ static enum kl_rc wait_for(struct kl__channel *ch, short events, struct kl_err *
     return n > 0 ? KL_OK : lost(errno, err);
 }
 
-/* After a TLS call that returned n <= 0. KL_OK: again. */
+/* Handles a TLS call that returned n <= 0 by waiting for the socket. Returns KL_OK if the call should be retried. */
 static enum kl_rc go_on(struct kl__channel *ch, int n, struct kl_err *err) {
     int problem = errno;
     switch (SSL_get_error(ch->ssl, n)) {
@@ -71,7 +72,7 @@ static enum kl_rc write_all(struct kl__channel *ch, struct kl_slice s, struct kl
     return KL_OK;
 }
 
-/* Appends n bytes, for which there is room. */
+/* Reads exactly n bytes and appends them to `b`, which must have space reserved for them. */
 static enum kl_rc read_all(struct kl__channel *ch, struct kl_buf *b, size_t n, struct kl_err *err) {
     for (size_t end = b->len + n; b->len < end;) {
         forget_errors();
@@ -110,7 +111,7 @@ enum kl_rc kl__channel_receive(struct kl__channel *ch, struct kl_buf *ret, struc
     return read_all(ch, ret, len, err);
 }
 
-/* ---- the beginning ---- */
+/* ---- connection setup ---- */
 
 static enum kl_rc send_frame(struct kl__channel *ch, uint8_t type, struct kl_slice body, struct kl_err *err) {
     struct kl_buf b = {0};
@@ -136,7 +137,7 @@ static enum kl_rc read_frame(struct kl__channel *ch, uint8_t *ret_type, struct k
     return read_all(ch, body, len, err);
 }
 
-/* The peer's hello comes before it says that it has taken the connection. */
+/* Reads frames until the peer accepts or rejects the channel, skipping the hello that it sends first. */
 static enum kl_rc wait_until_taken(struct kl__channel *ch, struct kl_err *err) {
     struct kl_buf body = {0};
     uint8_t type = 0;
@@ -152,6 +153,7 @@ static enum kl_rc wait_until_taken(struct kl__channel *ch, struct kl_err *err) {
     return rc;
 }
 
+/* Resolves `address` and opens a TCP connection, trying each resolved address in turn. */
 static enum kl_rc connect_to(struct kl__channel *ch, const char *address, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV}, *list = NULL;
@@ -179,7 +181,7 @@ static enum kl_rc connect_to(struct kl__channel *ch, const char *address, struct
     return rc;
 }
 
-/* In clear, before TLS: which key it is. */
+/* Exchanges the plaintext greeting, which selects the key for the TLS handshake. */
 static enum kl_rc greet(
     struct kl__channel *ch, const struct kl__keys *keys, const struct kl__key **ret_key, struct kl_err *err) {
     char greeting[KL__GREETING_BYTES + 1], verdict[KL__VERDICT_BYTES];
@@ -199,6 +201,7 @@ static enum kl_rc greet(
     return kl__verdict_read(keys, kl_slice(verdict, sizeof verdict), ret_key, err);
 }
 
+/* Performs the client side of the TLS handshake, and verifies that the peer used the pre-shared key. */
 static enum kl_rc secure(struct kl__channel *ch, SSL_CTX *tls, const struct kl__key *key, struct kl_err *err) {
     ch->ssl = SSL_new(tls);
     if (!ch->ssl || SSL_set_fd(ch->ssl, ch->fd) != 1) {

@@ -1,34 +1,41 @@
-/* A connection to another member for calls that wait, each end on a thread of its own. It begins like the others
- * (hello.c); then the one who dialled says that it is one of these, and link.c gives the accepted end away. */
+/* A channel is a connection to another node for blocking calls, with a dedicated thread at each end. It starts with the
+ * usual handshake (hello.c). The dialing node then identifies the connection as a channel, and link.c hands the
+ * accepted socket to another thread. */
 #ifndef KL_CLUSTER_CHANNEL_H
 #define KL_CLUSTER_CHANNEL_H
 
 #include "cluster/link.h"
 
 struct kl__channel {
-    int fd; /* -1: none */
+    int fd; /* socket, or -1 if not connected */
     SSL *ssl;
-    int64_t patience_ms;         /* with a silent peer; 0: as long as `until` lets it */
-    bool (*is_heard)(void *ctx); /* or NULL. True: the peer lives, and may take longer than that */
+    int64_t patience_ms; /* how long the peer may send nothing; 0 means that only `until` applies */
+    /* Optional callback. If it returns true, the peer is known to be alive, and the wait continues past timeout_ms. */
+    bool (*is_heard)(void *ctx);
     void *ctx;
     const struct kl_until *until;
-    const _Atomic bool *stopped; /* ends whatever waits, with KL_E_SHUTTING_DOWN */
+    const _Atomic bool *stopped; /* when set, aborts any wait with KL_E_SHUTTING_DOWN */
 };
 
 struct kl__dial {
-    const char *address; /* host:port */
+    const char *address; /* address of the peer, as host:port */
     SSL_CTX *tls;
     const struct kl__keys *keys;
     const struct kl__hello *self;
 };
-/* Takes the fields of `ch` from patience_ms on as they are. Whatever it returns, kl__channel_end follows. */
+/* Connects to a peer and performs the handshake. The caller first sets timeout_ms and the later fields of `ch`, and
+ * must call kl__channel_close afterward, even on failure. */
 enum kl_rc kl__channel_dial(struct kl__channel *ch, const struct kl__dial *d, struct kl_err *err);
-/* At the other end, first: tells that it was taken. */
+/* Notifies the dialing node that the channel was accepted. This must be the first call on the accepting side. */
 enum kl_rc kl__channel_accept(struct kl__channel *ch, struct kl_err *err);
+/* Closes the socket and frees the TLS session. Safe to call on a closed channel. */
 void kl__channel_end(struct kl__channel *ch);
 
-/* A message is its length, u32, and that many bytes. KL_E_END: the peer has closed the connection. */
+/* Sends one message, framed as a u32 length and that many bytes. Returns KL_E_END if the peer has closed the
+ * connection. */
 enum kl_rc kl__channel_send(struct kl__channel *ch, struct kl_slice message, struct kl_err *err);
-enum kl_rc kl__channel_receive(struct kl__channel *ch, struct kl_buf *ret, struct kl_err *err); /* within its limit */
+/* Reads the next message into `ret`, replacing its contents. Returns KL_E_TOO_LARGE if the message exceeds the buffer's
+ * limit, or KL_E_END if the peer has closed the connection. */
+enum kl_rc kl__channel_receive(struct kl__channel *ch, struct kl_buf *ret, struct kl_err *err);
 
 #endif

@@ -1,7 +1,8 @@
-/* Checkpoints for members that are being filled (fill.h): at most one for each, until it says that it has all of it, or
- * nobody has asked for a while. They are hard links, which hold the disk of files that the store has replaced.
+/* The sending side of snapshot transfers; see snapshot_transfer.h. Each receiving node has at most one checkpoint,
+ * which is kept until that node releases it or it has been unused for a while. Checkpoints consist of hard links, so
+ * they pin the disk space of files that the store has since replaced.
  *
- * Threads: the pool of calls, unless it says otherwise. */
+ * Functions run on the pool that serves bulk calls, unless noted otherwise. */
 #include "cluster/bulk.h"
 #include "cluster/fill.h"
 #include "cluster/members.h"
@@ -20,13 +21,13 @@ struct kl__checkpoints {
     struct kl_cluster *cluster;
     char *folder;
     uint64_t source;
-    pthread_mutex_t lock;     /* of the folder's content */
-    uint64_t number;          /* of the last one; guarded by lock */
-    _Atomic int64_t stale_ms; /* from when on the folder may go */
+    pthread_mutex_t lock;     /* protects the contents of the checkpoint directory */
+    uint64_t number;          /* number of the latest checkpoint; protected by lock */
+    _Atomic int64_t stale_ms; /* time after which the checkpoint directory may be removed */
     _Atomic uint64_t bytes;
 };
 
-/* ---- who the members were at its last entry ---- */
+/* ---- membership as of the checkpoint's last entry ---- */
 
 struct base_call {
     struct kl_task task;
@@ -37,7 +38,7 @@ struct base_call {
     sem_t done;
 };
 
-static void on_base(struct kl_task *t) { /* on the cluster's thread */
+static void on_base(struct kl_task *t) { /* runs on the cluster thread */
     struct base_call *x = KL_CONTAINER_OF(t, struct base_call, task);
     x->known = x->cluster->core && !x->cluster->out && kl__core_base(x->cluster->core, x->at.index, x->ret);
     sem_post(&x->done);
@@ -57,8 +58,9 @@ static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct k
     return x.known ? KL_OK : kl_fail(err, KL_E_AGAIN, "the members have changed while the checkpoint was made");
 }
 
-/* ---- questions ---- */
+/* ---- requests ---- */
 
+/* Appends the name and size of each regular file in `path` to the response, and records the total size. */
 static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct kl_buf *answer, struct kl_err *err) {
     DIR *dir = opendir(path);
     bool ok = dir != NULL;
@@ -93,6 +95,7 @@ static enum kl_rc make(struct kl__checkpoints *g, const char *folder, struct kl_
     return put_files(g, path, answer, err);
 }
 
+/* Handles "checkpoint/new" and "checkpoint/end". Both first remove the requesting node's previous checkpoint. */
 static enum kl_rc answer_member(
     void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
     struct kl__checkpoints *g = ctx;
@@ -121,7 +124,7 @@ static enum kl_rc open_file(void *ctx, const char *rest, int *ret_fd, struct kl_
     return KL_OK;
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 struct kl__checkpoints *kl__checkpoints_new(struct kl_cluster *c) {
     struct kl__checkpoints *g = kl_xcalloc(1, sizeof *g);
@@ -168,7 +171,7 @@ static void measure(char *folder, uint64_t *ret_count, uint64_t *ret_bytes) {
     FTS *walk = fts_open((char *[]){folder, NULL}, FTS_PHYSICAL | FTS_NOCHDIR, NULL);
     *ret_count = *ret_bytes = 0;
     for (FTSENT *f; walk && (f = fts_read(walk));) {
-        *ret_count += f->fts_info == FTS_D && f->fts_level == 2; /* NODE/NUMBER */
+        *ret_count += f->fts_info == FTS_D && f->fts_level == 2; /* each checkpoint is a directory NODE/NUMBER */
         *ret_bytes += f->fts_info == FTS_F ? (uint64_t)f->fts_statp->st_size : 0;
     }
     if (walk) {

@@ -1,21 +1,22 @@
-/* The time of day of a member. Order, leases and cursors don't depend on it; NOW(), the expiry of tokens and the time
- * in ids do, and one id from tomorrow would make all later ones count on from there.
+/* The node's wall clock. Ordering, leases and cursors do not depend on it, but NOW(), token expiry and the timestamps
+ * in ids do. A single id from the future would make all later ids continue from that time.
  *
- * So the process does not read the machine's time of day. It counts from the boot, and adds the time at which that was.
- * This base is looked at twenty times a second: it is the machine's own while that is within 5 s of the majority's, and
- * else the majority's. A clock that jumps is thus compared before anybody has seen its new time.
+ * The process therefore does not read the system's wall clock directly. It adds the time since boot to a base, the
+ * wall-clock time at boot. The base is checked 20 times per second. It follows the system clock while that is within 5
+ * s of the quorum's time, and the quorum's time otherwise. A jump of the system clock is thus validated before any code
+ * sees the new time.
  *
- * The majority's time is the median of the voters' clocks, as the links measured them last: a member that is away still
- * counts. Of an even number it is the middle one that is closer to the time so far.
+ * The quorum's time is the median of the voters' clocks as the links last measured them, including voters that are now
+ * offline. With an even number of clocks, it is the middle value that is closer to the current process time.
  *
- * Thread: the cluster's; the clocks themselves any. */
+ * Runs on the cluster thread. Any thread may read the process clock. */
 #include "cluster/node.h"
 
 #include <stdlib.h>
 
-#define STEP_US 1000 /* a smaller change of the base is noise */
+#define STEP_US 1000 /* smaller changes of the base are treated as noise */
 
-/* ---- the time of the process ---- */
+/* ---- the process clock ---- */
 
 static _Atomic int64_t process_base_us;
 
@@ -43,22 +44,23 @@ static void set_time(struct kl_cluster *c, int64_t base_us) {
     }
 }
 
-/* ---- the majority's time ---- */
+/* ---- the quorum's time ---- */
 
 static int by_value(const void *a, const void *b) {
     int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
     return (x > y) - (x < y);
 }
 
-/* By how much it is ahead of this machine's. False: no majority was measured. Until this member has a time, that of
- * another one decides between two middle clocks; without any, the earlier counts, which cannot harm ids. */
+/* Computes how far the quorum's time is ahead of the system clock. Returns false if too few clocks have been measured.
+ * Until this node has a validated time, a peer's validated clock decides between the two middle values. If there is
+ * none, the earlier value is used, which cannot harm ids. */
 static bool find_majority(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
     const struct kl_cluster_state *s = &c->state;
     int64_t offsets[KL_LEN(s->members)], so_far_us = INT64_MIN;
     size_t n = 0, all = 0;
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];
-        bool counts = m->votes || !s->members[0].votes; /* a new member does not know who votes */
+        bool counts = m->votes || !s->members[0].votes; /* a new member does not know yet which nodes are voters */
         all += counts;
         if (counts && (i == 0 || (m->round_trip_us > 0 && m->report.room >= 0))) {
             offsets[n++] = m->clock_offset_us;
@@ -76,7 +78,8 @@ static bool find_majority(const struct kl_cluster *c, int64_t own_base_us, int64
     return true;
 }
 
-/* The warning ends at half of its limit, so that a clock at the limit does not fill the log. */
+/* Records the clock skew and logs when it crosses a threshold. A warning clears only below half of its threshold, so
+ * that a skew near the threshold does not flood the log. */
 static void note_error(struct kl_cluster *c, int64_t offset_us) {
     int64_t error_ms = llabs(offset_us) / 1000, warn_ms = KL_CLUSTER_CLOCK_WARN_MS / (c->warned_clock_ms ? 2 : 1);
     int64_t limit_ms = error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? KL_CLUSTER_CLOCK_WRONG_MS
@@ -101,7 +104,8 @@ static void note_error(struct kl_cluster *c, int64_t offset_us) {
 void kl__node_look_at_clocks(struct kl_cluster *c) {
     int64_t own_base_us = kl__boot_time_us(), offset_us;
     kl__node_describe(c);
-    if (llabs(kl__boot_time_us() - own_base_us) >= STEP_US) { /* it was set just now: the offsets may be from before */
+    if (llabs(kl__boot_time_us() - own_base_us) >= STEP_US) {
+        /* the system clock was just set, so the offsets may be outdated */
         return;
     }
     if (find_majority(c, own_base_us, &offset_us)) {

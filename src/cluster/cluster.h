@@ -1,7 +1,8 @@
-/* One Raft group over several servers. An entry is committed when a majority has it on disk; every member gets all
- * committed entries, in one order. To this folder an entry is bytes.
+/* A single Raft group that spans several nodes. An entry is committed when a quorum has it on disk, and every node
+ * receives all committed entries in the same order. This library treats entries as opaque bytes.
  *
- * A member is its Raft id, a cluster its incarnation; addresses are looked up at each attempt and never stored. */
+ * A member is identified by its Raft id, and a cluster by its incarnation. Addresses are resolved on each connection
+ * attempt and are never persisted. */
 #ifndef KL_CLUSTER_H
 #define KL_CLUSTER_H
 
@@ -9,123 +10,147 @@
 
 struct kl_cluster;
 
-/* A place in the log. Index 0: nothing. */
+/* A position in the Raft log. Index 0 means no entry. */
 struct kl_position {
     uint64_t index, term;
 };
 
-/* A committed entry. Its bytes live until the last holder gives it back. */
+/* A committed log entry. It is reference counted, and its bytes stay valid until the last reference is released. */
 struct kl_log_entry {
     struct kl_position at;
-    struct kl_slice bytes; /* empty: a barrier or a change of members, which has to be noted as applied and no more */
+    struct kl_slice bytes; /* empty for a barrier or membership change, which only needs to be marked as applied */
 };
-void kl_log_entry_unref(struct kl_log_entry *e); /* any thread; accepts NULL */
+void kl_log_entry_unref(struct kl_log_entry *e); /* Releases one reference. Accepts NULL. Any thread. */
 
-/* What is left of a disk. LOW: enough for deletions and the server's own records. */
+/* Level of free disk space. KL_SPACE_LOW leaves only enough for deletions and the server's internal records. */
 enum kl_room { KL_ROOM_AMPLE, KL_ROOM_LOW, KL_ROOM_NONE };
 
-/* Called on the cluster's thread; they post to the writer and return at once. */
+/* Callbacks into the engine. They run on the cluster thread, so they must post any work to the writer thread and return
+ * immediately. */
 struct kl_cluster_ops {
-    /* In order, each once after a start, and on this member's own disk too. Not those that kl_cluster_commit waits for.
-     * One without bytes may come after a later entry of this member's own: skip it. The callee holds the entries from
-     * now on. */
+    /* Delivers committed entries in order, each once per process start, after they are also on the local disk. Entries
+     * that kl_cluster_commit waits for are excluded. An empty entry may arrive after a later entry that this node
+     * proposed; skip it in that case. The callee takes over the references. */
     void (*committed)(void *ctx, struct kl_log_entry *const *entries, size_t n);
-    /* leads: this member leads in that term, and has been given every entry committed before. */
+    /* Reports a role change. If `is_leader` is true, this node is the leader of `term`, and all entries committed
+     * earlier have been delivered. */
     void (*role)(void *ctx, bool leads, uint64_t term);
-    /* Once: its log or its disk has failed, and this member takes no part any more. Let the process end: started again,
-     * it may be able to. */
+    /* Called once if the log or the disk has failed and this node has stopped participating in the cluster. The process
+     * should exit, because a restart may succeed. */
     void (*failed)(void *ctx, const struct kl_err *err);
-    enum kl_room (*room)(void *ctx); /* of the store, twenty times a second. NULL: ample */
-    /* The time of day was set back by seconds or more, to that of the majority. With this function the member sets
-     * kl_clock_wall_us() of its process (clock.c); NULL: it leaves it alone. */
+    /* Returns the store's free space level. Polled 20 times per second. If NULL, space is assumed to be ample. */
+    enum kl_room (*room)(void *ctx);
+    /* Called when the wall clock was set back by several seconds or more to match the quorum's time. If this callback
+     * is set, the node controls kl_clock_wall_us() for the whole process (clock.c). If it is NULL, the clock is left
+     * unchanged. */
     void (*clock_went_back)(void *ctx);
-    /* Once: this member lacked entries that the leader no longer has, a checkpoint of the leader's store is here, and
-     * the member takes no part any more. Close the store, and start again with kl_cluster_install. */
+    /* Called once when a snapshot transfer is complete: this node lacked entries that the leader had compacted, and now
+     * has a checkpoint of the leader's store. The node has stopped participating. Close the store, and restart with
+     * kl_cluster_install_snapshot. */
     void (*filled)(void *ctx);
-    /* Unlike the others on a thread that may wait. Makes the folder `path`: files that are the store as of the entry
-     * *ret, which is at least applied_index of kl_cluster_state. Files *.sst never change. */
+    /* Creates the directory `path` with a checkpoint of the store as of entry *ret, whose index is at least the
+     * applied_index of kl_cluster_state. The .sst files in it are immutable. Unlike the other callbacks, this one runs
+     * on a thread that may block. */
     enum kl_rc (*checkpoint)(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err);
 };
 
 struct kl_cluster_peer {
-    uint16_t node;                   /* 1 to 1023 */
-    const char *rpc_addr, *api_addr; /* host:port; URL */
+    uint16_t node;                   /* node id, from 1 to 1023 */
+    const char *rpc_addr, *api_addr; /* host:port for cluster traffic, and the URL for clients */
 };
-/* A setting that has to be the same at all members. */
+/* A setting that must have the same value on all nodes. */
 #define KL_CLUSTER_SETTINGS_MAX 32
 struct kl_cluster_setting {
-    const char *name; /* static */
-    uint64_t digest;  /* of its value */
+    const char *name; /* setting name, with static lifetime */
+    uint64_t digest;  /* hash of the setting's value */
 };
 struct kl_cluster_options {
-    const char *folder; /* data/raft: log and member file */
+    const char *folder; /* directory of the Raft log and the member file (data/raft) */
     const char *cluster_id;
     struct kl_cluster_peer self;
-    const struct kl_cluster_peer *peers; /* without itself */
+    const struct kl_cluster_peer *peers; /* the other nodes, excluding this one */
     size_t n_peers;
-    struct kl_slice secret;            /* connections are made with a key derived from it */
-    struct kl_slice previous_secret;   /* also accepted, so that members can change theirs one by one; or empty */
-    int64_t heartbeat_ms, election_ms; /* election_ms: the least time without a leader until one is elected */
+    struct kl_slice secret;            /* shared secret from which the connection key is derived */
+    struct kl_slice previous_secret;   /* also accepted, so that nodes can rotate the secret one by one; may be empty */
+    int64_t heartbeat_ms, election_ms; /* heartbeat interval, and minimum time without a leader before an election */
     int64_t commit_timeout_ms;
-    bool no_lease;           /* each read waits for a round of heartbeats, so that none depends on a clock */
-    int64_t replace_ms;      /* a member that comes back without its data takes its own place after so long; 0: never */
-    uint64_t log_keep_bytes; /* of the log, for members that are away */
-    bool has_data;           /* the store is a single server's: it has applied no entry, and is not empty */
+    bool no_lease; /* disables lease reads: each read waits for a heartbeat round, and so does not depend on clocks */
+    /* delay before a node that returns without its data replaces its old membership; 0 means never */
+    int64_t replace_ms;
+    uint64_t log_keep_bytes; /* amount of log to retain for nodes that are offline */
+    bool has_data;           /* the store holds a standalone server's data: it is not empty, but has applied no entry */
     const struct kl_cluster_setting *settings;
     size_t n_settings;
-    struct kl_position applied; /* the last entry that the store has: the next ones are given to `committed` */
+    struct kl_position applied; /* last entry in the store; later entries are delivered to `committed` */
     const struct kl_cluster_ops *ops;
     void *ctx;
 };
-/* Opens the log and starts the threads. Borrows nothing of `o` but ops and ctx. KL_E_CORRUPT: the log is damaged, and
- * the member must not go on with it. */
+/* Opens the Raft log and starts the threads. Copies everything from `o` except ops and ctx, which it borrows. Returns
+ * KL_E_CORRUPT if the log is corrupt; the node must not continue with that log. */
 enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster **ret, struct kl_err *err);
-void kl_cluster_stop(
-    struct kl_cluster *c); /* hands the lead over if it has it; waiting commits end; no more calls of ops */
-void kl_cluster_free(struct kl_cluster *c); /* accepts NULL */
-/* Before the store is opened: whether a checkpoint waits in the log's folder, and putting it in the place of the folder
- * `store`. After a failure or a crash it still waits. */
+/* Stops the node, transferring leadership first if it is the leader. Waiting commits return, and no callback runs
+ * afterward. */
+void kl_cluster_stop(struct kl_cluster *c);
+void kl_cluster_free(struct kl_cluster *c); /* Stops the node if necessary, and frees it. Accepts NULL. */
+/* Returns true if the log directory holds a received checkpoint that is not installed yet. Call this before opening the
+ * store. */
 bool kl_cluster_is_filled(const char *folder);
+/* Replaces the directory `store` with the received checkpoint. Call this before opening the store. After a failure or a
+ * crash the checkpoint is still pending, and the call can be repeated. */
 enum kl_rc kl_cluster_install(const char *folder, const char *store, struct kl_err *err);
 
-/* On the writer, one at a time; blocks. Takes the bytes out of `entry`, which has not failed and has no charge.
- * KL_OK: committed, apply it now. KL_E_NOT_LEADER: nothing happened, and nothing will.
- * KL_E_COMMIT_UNKNOWN: the lead was lost meanwhile, or commit_timeout_ms is over; if it was committed, it comes by
- * `committed`. `role` has said that this member follows: run no command until it leads again. */
+/* Proposes an entry and blocks until its outcome is known. Writer thread only, one entry at a time. Takes over the
+ * memory of `entry`, which must not have failed or be charged to a budget.
+ *
+ * KL_OK means that the entry is committed, and the caller must apply it now. KL_E_NOT_LEADER means that the entry was
+ * not appended and will never be committed. KL_E_COMMIT_UNKNOWN means that leadership was lost or commit_timeout_ms
+ * expired; if the entry is committed anyway, `committed` delivers it. In that case `role` has already reported a
+ * follower, and no command may run until it reports a leader again. */
 enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err);
 
-/* Any thread, no lock: this member leads, and no other can have committed anything that it does not know. */
+/* Returns true if this node is the leader and holds a valid lease, so that no other node can have committed entries
+ * that it lacks. Lock-free; any thread. */
 bool kl_cluster_may_read(const struct kl_cluster *c);
-/* The task is posted to `loop` once this member has applied all that was committed when this was called, or it is known
- * that there is no leader (then `*ret_ok` is false). for_leader: also when this member does not lead, or no longer. */
+/* Posts the task to `loop` once this node has applied everything that was committed at the time of the call. Sets
+ * `*ret_ok` to false if the barrier fails, for example because there is no leader. With for_leader, the barrier also
+ * fails if this node is not the leader or loses leadership. */
 void kl_cluster_when_read(struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok);
-/* Any thread, no lock: this member has applied all that was committed so long ago. INT64_MAX: not known. */
+/* Returns an upper bound on the age of this node's state: it has applied everything that was committed that many
+ * milliseconds ago. Returns INT64_MAX if that is unknown. Lock-free; any thread. */
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c);
-/* A number for what the leader tells beside the log. It comes to the others with each answer to kl_cluster_when_read,
- * before the task is posted. Any thread, no lock. */
+/* Sets the sequence number of the data that the leader replicates outside the log (engine/shard/relay.h). Followers
+ * receive it with each response to a read barrier, before the barrier's task is posted. Lock-free; any thread. */
 void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number);
+/* Returns the relay sequence number from the leader's latest read barrier response. Lock-free; any thread. */
 uint64_t kl_cluster_heard_beside(const struct kl_cluster *c);
-void kl_cluster_applied(struct kl_cluster *c, struct kl_position p); /* the writer has applied all up to p */
-void kl_cluster_durable(struct kl_cluster *c, struct kl_position p); /* the store has all up to p on its disk */
+/* Records that the writer thread has applied all entries up to `p`. */
+void kl_cluster_applied(struct kl_cluster *c, struct kl_position p);
+/* Records that the store has all entries up to `p` on disk, so that the log may discard them. Any thread. */
+void kl_cluster_durable(struct kl_cluster *c, struct kl_position p);
 
-/* Any thread, no lock. The room that a majority of the members has, of those that are heard. */
+/* Returns the free space level that a quorum has, counting only responsive nodes. Lock-free; any thread. */
 enum kl_room kl_cluster_room(const struct kl_cluster *c);
-/* KL_E_DISK_FULL, naming the members, when the majority has less room than `needed`. */
+/* Returns KL_E_DISK_FULL, with a message that names the affected nodes, if the quorum has less free space than
+ * `needed`. */
 enum kl_rc kl_cluster_check_room(struct kl_cluster *c, enum kl_room needed, struct kl_err *err);
-/* Any thread, no lock: this member's disk is full, and the others go on without it. */
+/* Returns true if this node's disk is full while the other nodes continue to commit. Lock-free; any thread. */
 bool kl_cluster_falls_behind(const struct kl_cluster *c);
 
-#define KL_CLUSTER_CLOCK_WARN_MS 250   /* that a clock is away from the majority's */
-#define KL_CLUSTER_CLOCK_WRONG_MS 5000 /* beyond it the member takes the majority's time, and lets others lead */
+#define KL_CLUSTER_CLOCK_WARN_MS 250 /* clock skew from the quorum's time at which a warning is logged */
+/* clock skew above which a node adopts the quorum's time and yields leadership */
+#define KL_CLUSTER_CLOCK_WRONG_MS 5000
 
-/* For an erasure: no file in the folder keeps a byte of the entries up to `index`, which this member has applied, or of
- * a checkpoint. The first call returns at once. The second blocks, and succeeds when an entry that was committed after
- * the first is durable here and has reached all members. KL_E_TIMEOUT. */
+/* Starts removing from the log directory every byte of the entries up to `index`, for an erasure. This node must have
+ * applied those entries. Returns immediately. */
 void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index);
+/* Deletes all checkpoints and blocks until the log directory holds no byte of the entries up to `index`. That happens
+ * once an entry committed after kl_cluster_scrub_begin is durable on this node and has reached all nodes. Returns
+ * KL_E_TIMEOUT if `until` expires first. */
 enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err);
 
-/* What each member tells the others of itself. -1: not known. A new figure is a word at the end of this list, and its
- * value in engine/report.c: members of different versions talk to each other, and skip what they don't know. */
+/* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space. Add a new metric at
+ * the end of this list, and set its value in engine/report.c. The order must not change, because nodes of different
+ * versions exchange reports and skip trailing metrics that they do not know. */
 #define KL_CLUSTER_FIGURES(F)                                                                                          \
     F(applied_index)                                                                                                   \
     F(lag_entries)                                                                                                     \
@@ -146,61 +171,73 @@ struct kl_cluster_report {
     KL_CLUSTER_FIGURES(KL_CLUSTER_FIGURE)
     char hostname[64], version[32], os[32], arch[32];
 };
-extern const struct kl_cluster_report kl_cluster_no_report; /* nothing is known */
-/* Of this member; its index, lag and fill_percent are set here. The others hear it within half a second. Any thread. */
+extern const struct kl_cluster_report kl_cluster_no_report; /* a report in which every metric is unknown */
+/* Sets this node's report, which the other nodes receive within half a second. The library fills in the indexes, the
+ * lag and transfer_percent itself. Any thread. */
 void kl_cluster_tell(struct kl_cluster *c, const struct kl_cluster_report *r);
 
-/* For people and for passing requests on; any thread. */
+/* Cluster state for monitoring and for forwarding requests. Any thread may read it with kl_cluster_state. */
 enum kl_cluster_role { KL_ROLE_FOLLOWER, KL_ROLE_CANDIDATE, KL_ROLE_LEADER };
 struct kl_cluster_member {
     uint16_t node;
-    uint8_t place; /* 0: this member. Below 9, and its own for as long as this process runs */
+    uint8_t place; /* index below 9 that identifies the node for the life of this process; 0 is the local node */
     uint64_t id;
     char rpc_addr[256], api_addr[256];
     bool leads, votes, reachable;
-    unsigned newest_format;                 /* that its program knows (base/format.h); 0: it was never heard */
-    uint64_t last_index;                    /* at the leader: the last entry that the member is known to have; else 0 */
-    int64_t silent_ms;                      /* since it was heard; -1: never */
-    int64_t round_trip_us, clock_offset_us; /* 0: never measured; by how much its machine's clock is ahead */
-    struct kl_cluster_report report;        /* as it told it last */
-    uint32_t other_settings;                /* a bit for each that differs from this member's */
+    /* newest data format that the node's binary supports (base/format.h); 0 if it never connected */
+    unsigned newest_format;
+    uint64_t last_index; /* on the leader, the node's match index; otherwise 0 */
+    int64_t silent_ms;   /* time since data was last received from the node; -1 if never */
+    /* round-trip time (0 if never measured), and how far the node's system clock is ahead of the local one */
+    int64_t round_trip_us, clock_offset_us;
+    struct kl_cluster_report report; /* latest report received from the node */
+    uint32_t other_settings;         /* one bit for each setting that differs from the local value */
 };
 struct kl_cluster_state {
     enum kl_cluster_role role;
     uint64_t term;
-    uint16_t leader;      /* node id; 0: none is known */
-    uint16_t vote;        /* the node that this member has voted for in that term; 0: none */
-    uint64_t first_index; /* entries before it may be gone from this member's log */
+    uint16_t leader;      /* node id of the leader; 0 if unknown */
+    uint16_t vote;        /* node that the local node voted for in the current term; 0 if none */
+    uint64_t first_index; /* entries before this index may have been compacted from the local log */
     uint64_t last_index, commit_index, applied_index;
     size_t n_members;
-    struct kl_cluster_member members[9]; /* the first is this one */
+    struct kl_cluster_member members[9]; /* all nodes; the first is the local one */
 };
+/* Copies the most recently published cluster state. Any thread. */
 void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret);
-const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s); /* one of its members; or NULL */
-/* This member has no data yet, or too old ones, and knows it: reads fail at once, and are for the leader to answer. */
+/* Returns the leader's element of s->members, or NULL if no leader is known. */
+const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s);
+/* Returns true if this node knows that it needs a snapshot transfer, because it has no data or is too far behind. Reads
+ * then fail immediately, and must be forwarded to the leader. */
 static inline bool kl_cluster_is_filling(const struct kl_cluster_state *s) {
     return s->n_members > 0 && s->members[0].report.fill_percent >= 0;
 }
 
-#define KL_CLUSTER_BEHIND 10000 /* entries that a member may lack and be current: some seconds of the busiest cluster */
-/* A server by itself is like a member that is always heard. `m` is one of `s`. */
-const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* active, … */
-int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m);  /* entries; -1: unknown */
-int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* percent; -1: current */
-/* Appends why the member must not be stopped now, or nothing. */
+/* Number of entries that a node may lag and still count as caught up. This is a few seconds of traffic in a very busy
+ * cluster. */
+#define KL_CLUSTER_BEHIND 10000
+/* Returns the status of `m`, an element of s->members: "offline", "catching_up", "joining" or "active". A standalone
+ * server is treated as a member that is always responsive. */
+const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
+/* Returns the number of committed entries that the node has not applied, or -1 if that is unknown. */
+int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
+/* Returns the node's catch-up progress in percent, or -1 if it is caught up. */
+int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
+/* Appends the reason why it is unsafe to stop node `m` now. Appends nothing if stopping it is safe. */
 void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why);
-/* Appends the names of the settings that the member has otherwise than this one, or nothing. */
+/* Appends the comma-separated names of the settings that differ between node `m` and the local node, if any. */
 void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names);
-/* Since a majority was heard, this member among it; -1: never. */
+/* Returns the time since the local node last had contact with a quorum, counting itself, or -1 if it never had. */
 int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s);
 
-struct kl_cluster_stats {     /* since the start; any thread */
-    uint64_t elections;       /* leaders that this member has seen come */
-    uint64_t unknown_commits; /* that ended with KL_E_COMMIT_UNKNOWN */
-    uint64_t log_bytes;       /* of the entries that the log has now */
+struct kl_cluster_stats {     /* Statistics since the node started. */
+    uint64_t elections;       /* number of new leaders that this node has observed */
+    uint64_t unknown_commits; /* number of commits that returned KL_E_COMMIT_UNKNOWN */
+    uint64_t log_bytes;       /* total size of the entries that are currently in the log */
     struct kl_histogram_sum log_sync_ns;
-    struct kl_histogram_sum commit_ns, read_ns; /* kl_cluster_commit; kl_cluster_when_read */
+    struct kl_histogram_sum commit_ns, read_ns; /* latencies of kl_cluster_commit and kl_cluster_read_barrier */
 };
+/* Copies the current statistics into `ret`. Any thread. */
 void kl_cluster_stats(struct kl_cluster *c, struct kl_cluster_stats *ret);
 
 #endif

@@ -1,13 +1,13 @@
-/* One connection to another member, from the socket to whole frames, and back.
+/* One connection to another node: the handshake, and conversion between socket bytes and frames.
  *
- *     DIALLING -> GREETING -> SECURING -> MEETING -> OPEN       each ends by kl__link_drop()
- *                                           \-----> REFUSING    until the peer has read why
+ *     DIALING -> GREETING -> SECURING -> AWAITING_HELLO -> OPEN       any state ends with kl__link_drop()
+ *                                                 \------> REFUSING   until the peer has read the reason
  *
- * Messages are not stored for a peer that is slow: at most 64 MB of entries wait for it, which others hold too, and the
- * bytes of some small frames. The rest is dropped, and Raft sends it again. Large entries leave in parts, between which
- * small frames pass.
+ * Buffering for a slow peer is bounded: at most 64 MB of entries, which are shared with other holders, and some small
+ * frames. Further messages are dropped, and Raft retransmits them. Large entries are sent in parts, so that small
+ * frames can be interleaved.
  *
- * Thread: the loop's. */
+ * Runs on the event loop's thread. */
 #include "cluster/conn.h"
 
 #include <errno.h>
@@ -23,23 +23,23 @@
 #define READ_BYTES (16u << 10)
 #define READS_AT_ONCE 64
 #define WRITES_AT_ONCE 256
-#define OUT_LOW (64u << 10) /* below it, entries that wait are added */
+#define OUT_LOW (64u << 10) /* queued entries are copied to the output buffer while it holds less than this */
 #define OUT_MAX (4u << 20)
 #define APPENDS_MAX 1024
 #define APPEND_BYTES_MAX (64u << 20)
 
-/* An append that waits to be sent, or is being sent. */
+/* An AppendEntries message that is queued or partially sent. */
 struct append {
     struct append *next;
-    uint64_t previous;  /* index before its first entry */
-    struct kl_buf head; /* empty once it is sent */
-    size_t left;        /* bytes of entries */
-    unsigned n, at;     /* the entry that is sent next */
+    uint64_t previous;  /* index that precedes the message's first entry */
+    struct kl_buf head; /* encoded message header; empty once it has been sent */
+    size_t left;        /* number of entry bytes still to send */
+    unsigned n, at;     /* number of entries, and the one to send next */
     size_t at_byte;
     struct kl__entry *entries[];
 };
 
-/* ---- what waits to be sent ---- */
+/* ---- send queue ---- */
 
 static void free_append(struct append *a) {
     for (unsigned i = 0; i < a->n; i++) {
@@ -65,7 +65,7 @@ static void put_entry_bytes(struct kl__conn *c, struct append *a, size_t n) {
     }
 }
 
-/* The next frame of the first append. */
+/* Writes the next frame of the first queued AppendEntries message to the output buffer. */
 static void put_append_frame(struct kl__conn *c) {
     struct append *a = c->appends;
     size_t n = KL_MIN(a->left, KL__PART_BYTES);
@@ -106,7 +106,8 @@ static void watch(struct kl__conn *c, int events) {
     }
 }
 
-/* Before a TLS call. To clear OpenSSL's queue takes far longer than to see that it is empty. */
+/* Clears errno and OpenSSL's error queue before a TLS call. Checks the queue first, because that is much faster than
+ * clearing it. */
 static void forget_errors(void) {
     if (ERR_peek_error() != 0) {
         ERR_clear_error();
@@ -120,7 +121,8 @@ static enum kl_rc tls_failed(struct kl_err *err) {
     return kl_fail(err, KL_E_IO, "%s", reason ? reason : "it closed the connection");
 }
 
-/* After a TLS call that ended with n <= 0. KL_OK: it goes on when the socket is readable, or writable. */
+/* Classifies a TLS call that returned n <= 0. Returns KL_OK if it can be retried once the socket is readable, or
+ * writable if *ret_writable was set. */
 static enum kl_rc tls_paused(struct kl__conn *c, int n, bool *ret_writable, struct kl_err *err) {
     switch (SSL_get_error(c->ssl, n)) {
     case SSL_ERROR_WANT_READ:
@@ -135,6 +137,7 @@ static enum kl_rc tls_paused(struct kl__conn *c, int n, bool *ret_writable, stru
     }
 }
 
+/* Writes buffered frames and queued entries until none remain, the socket would block, or WRITES_AT_ONCE is reached. */
 static enum kl_rc write_some(struct kl__conn *c, struct kl_err *err) {
     bool more = false;
     for (int i = 0;; i++) {
@@ -146,7 +149,7 @@ static enum kl_rc write_some(struct kl__conn *c, struct kl_err *err) {
             c->out_at = 0;
             break;
         }
-        if (i == WRITES_AT_ONCE) { /* others have their turn */
+        if (i == WRITES_AT_ONCE) { /* yield to other connections */
             more = true;
             break;
         }
@@ -162,7 +165,8 @@ static enum kl_rc write_some(struct kl__conn *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* For callers that must not drop the connection: the loop finds out that it is broken. */
+/* Starts writing, for callers that must not drop the connection. After an error it shuts the socket down, so that the
+ * event loop detects the failure later. */
 static void write_soon(struct kl__conn *c) {
     struct kl_err err;
     if (!(c->events & UV_WRITABLE) && write_some(c, &err) != KL_OK) {
@@ -178,7 +182,8 @@ void kl__conn_frame(struct kl__conn *c, uint8_t type, struct kl_slice body) {
     }
 }
 
-/* While others wait, an append without entries says nothing new, and one that does not go further is a repetition. */
+/* While other messages are queued, an empty message is redundant, and one that does not start at a later index is a
+ * retransmission. Both are dropped. */
 void kl__conn_append(struct kl__conn *c, const struct kl__message *m) {
     const struct raft_append_entries *ae = &m->raft.append_entries;
     size_t bytes = 0;
@@ -222,12 +227,13 @@ static enum kl_rc take_frames(struct kl__conn *c, struct kl_err *err) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* With read-ahead a short frame takes one system call in place of three. No poll tells of what OpenSSL has read ahead,
- * so all of that is taken; when others should have their turn, it gets no more. */
+/* Reads and dispatches the available frames. Read-ahead reduces a short frame from three system calls to one. Polling
+ * does not report data that OpenSSL has buffered, so the loop drains it all, and turns read-ahead off when it must
+ * yield to other connections. */
 static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
     bool writable = false;
     for (int i = 0; i == 0 || SSL_has_pending(c->ssl); i++) {
-        KL_ASSERT(kl_buf_reserve(&c->in, READ_BYTES)); /* a frame and a read fit */
+        KL_ASSERT(kl_buf_reserve(&c->in, READ_BYTES)); /* the buffer's limit allows one frame plus one read */
         SSL_set_read_ahead(c->ssl, c->state == OPEN && i < READS_AT_ONCE);
         forget_errors();
         int n = SSL_read(c->ssl, c->in.data + c->in.len, READ_BYTES);
@@ -241,8 +247,9 @@ static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- from the socket to the hello ---- */
+/* ---- connection setup ---- */
 
+/* Advances the TLS handshake. When it completes, verifies that the pre-shared key was used and sends the hello. */
 static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
     struct kl_buf b = {0};
     bool writable = false;
@@ -253,7 +260,7 @@ static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
         watch(c, writable ? UV_WRITABLE : UV_READABLE);
         return KL_OK;
     }
-    if (!SSL_session_reused(c->ssl)) { /* a certificate proves nothing here */
+    if (!SSL_session_reused(c->ssl)) { /* only the pre-shared key authenticates a peer; a certificate does not */
         return kl_fail(err, KL_E_PERMISSION_DENIED, "it does not have the secret that it named");
     }
     c->state = MEETING;
@@ -279,7 +286,8 @@ static enum kl_rc start_tls(struct kl__conn *c, const struct kl__key *key, struc
     return handshake(c, err);
 }
 
-/* A few bytes on a new socket: there is room for them. */
+/* Sends plaintext and frees the buffer. A new socket always has space for these few bytes, so a short write is an
+ * error. */
 static enum kl_rc send_clear(struct kl__conn *c, struct kl_buf *b, struct kl_err *err) {
     ssize_t n = send(c->fd, b->data, b->len, MSG_NOSIGNAL);
     bool sent = n == (ssize_t)b->len;
@@ -295,7 +303,8 @@ static enum kl_rc greet(struct kl__conn *c, struct kl_err *err) {
     return send_clear(c, &b, err);
 }
 
-/* Reads no byte of what follows: that is for TLS. */
+/* Reads the peer's greeting or greeting reply, then starts TLS. Never reads past it, because the following bytes belong
+ * to TLS. */
 static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
     size_t wanted = c->dialled ? KL__VERDICT_BYTES : KL__GREETING_BYTES;
     const struct kl__key *key;
@@ -322,6 +331,7 @@ static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
     return start_tls(c, key, err);
 }
 
+/* Handles socket readiness according to the connection's state. */
 static enum kl_rc go_on(struct kl__conn *c, int events, struct kl_err *err) {
     switch (c->state) {
     case DIALLING:
@@ -336,11 +346,12 @@ static enum kl_rc go_on(struct kl__conn *c, int events, struct kl_err *err) {
     }
 }
 
+/* Handles a poll event on the socket, and drops the connection after an error. */
 static void on_ready(uv_poll_t *poll, int status, int events) {
     struct kl__conn *c = poll->data;
     struct kl_err err;
     enum kl_rc rc;
-    if (status < 0) { /* libuv tells no more than that there is an error */
+    if (status < 0) { /* libuv reports only that an error occurred, so get the cause from the socket */
         int problem = 0;
         socklen_t len = sizeof problem;
         getsockopt(c->fd, SOL_SOCKET, SO_ERROR, &problem, &len);
@@ -357,6 +368,7 @@ static socklen_t address_len(const struct sockaddr *a) {
     return a->sa_family == AF_INET6 ? sizeof(struct sockaddr_in6) : sizeof(struct sockaddr_in);
 }
 
+/* Creates a connection for a socket and starts polling it. Closes the socket and returns NULL on failure. */
 static struct kl__conn *watched(
     const struct kl__links_options *o, SSL_CTX *tls, int fd, const struct sockaddr *a, bool dialled) {
     struct kl__conn *c = kl_xcalloc(1, sizeof *c);

@@ -1,4 +1,5 @@
-/* One connection to another member, for link.c alone, which knows whose it is. Thread: the loop's. */
+/* One connection to another node. Only link.c uses this interface, and it tracks which peer the connection belongs to.
+ * Event loop thread only. */
 #ifndef KL_CLUSTER_CONN_H
 #define KL_CLUSTER_CONN_H
 
@@ -10,21 +11,21 @@
 enum kl__conn_state { DIALLING, GREETING, SECURING, MEETING, OPEN, REFUSING };
 
 struct kl__conn {
-    /* link.c's */
+    /* Fields managed by link.c. */
     struct kl__conn *next;
     struct kl__links *links;
-    struct kl__peer *peer; /* NULL: not known yet */
-    int64_t deadline_ms;   /* until it is open */
+    struct kl__peer *peer; /* NULL until the peer has identified itself */
+    int64_t deadline_ms;   /* time by which the connection must reach the OPEN state */
     int64_t ping_ms;
-    struct kl__arrival arrival; /* an append that is not whole yet */
-    uint16_t given_from;        /* the node that wants it for calls that wait; 0: it stays here */
+    struct kl__arrival arrival; /* partially received AppendEntries message */
+    uint16_t given_from; /* node that requested this connection as a blocking channel; 0 for a normal connection */
 
-    /* read by link.c, but for `state` after SECURING, which it sets */
+    /* Fields set by conn.c and read by link.c. After the TLS handshake, link.c sets `state`. */
     enum kl__conn_state state;
     int64_t heard_ms;
-    char address[80]; /* of the other end, for people */
+    char address[80]; /* remote address, for log messages */
 
-    /* conn.c's */
+    /* Fields private to conn.c. */
     const struct kl__links_options *o;
     SSL_CTX *tls;
     SSL *ssl;
@@ -33,21 +34,25 @@ struct kl__conn {
     bool dialled;
     struct kl_buf in, out;
     size_t out_at;
-    struct append *appends, **appends_end; /* that wait */
+    struct append *appends, **appends_end; /* queue of AppendEntries messages to send */
     size_t n_appends, append_bytes;
 };
 
-/* Takes the socket, also when it returns NULL: the loop cannot watch it. */
+/* Creates a connection for an accepted socket, and takes ownership of `fd`. Returns NULL, after closing the socket, if
+ * the event loop cannot poll it. */
 struct kl__conn *kl__conn_new(const struct kl__links_options *o, SSL_CTX *tls, int fd, const struct sockaddr *a);
+/* Starts a non-blocking connection attempt to `a`. Returns NULL if that fails immediately. */
 struct kl__conn *kl__conn_dial(const struct kl__links_options *o, SSL_CTX *tls, const struct sockaddr *a);
-void kl__conn_free(struct kl__conn *c); /* when the loop has let go of it */
-/* Both drop what there is no room for. */
-void kl__conn_append(struct kl__conn *c, const struct kl__message *m); /* of type RAFT_APPEND_ENTRIES */
+/* Frees the connection. Call this only after the event loop has closed its poll handle. */
+void kl__conn_free(struct kl__conn *c);
+/* Queues a RAFT_APPEND_ENTRIES message for sending, or drops it if the queue is full. */
+void kl__conn_append(struct kl__conn *c, const struct kl__message *m);
+/* Queues a frame for sending, or drops it if the output buffer is full. */
 void kl__conn_frame(struct kl__conn *c, uint8_t type, struct kl_slice body);
 
-/* link.c: a frame has come; an error ends the connection. */
+/* Handles a received frame; an error closes the connection. Implemented in link.c. */
 enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err);
-/* link.c: the connection is over; frees it. */
+/* Closes and frees a connection that has failed or ended. Implemented in link.c. */
 void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why);
 
 #endif

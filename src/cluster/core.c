@@ -1,23 +1,25 @@
-/* Around libraft's raft_step(), which knows index and term of the entries and decides about votes and commits: here are
- * the entries themselves, what has to be on disk before what is said, and the rules.
+/* A wrapper around libraft's raft_step(), which tracks only the index and term of entries and decides votes and
+ * commits. This file stores the entries themselves, persists state before the messages that depend on it are sent, and
+ * enforces additional rules.
  *
- * A rule is a condition of raft_step() that its documentation does not name, or a fault of it that can be avoided from
- * outside. Each has a fault point, so that tests/sim can leave it out and has to notice. */
+ * A comment that starts with "Rule" describes an undocumented precondition of raft_step(), or a workaround for a bug in
+ * it. Each rule has a fault point that disables it, and tests/sim must detect the resulting failure. */
 #include "cluster/core_internal.h"
 
 #include <inttypes.h>
 
-#define MEMORY_BYTES ((size_t)64 << 20) /* of entries that are kept after they are on disk */
+#define MEMORY_BYTES ((size_t)64 << 20) /* size of the cache of entries that are already on disk */
 #define MESSAGE_BYTES ((size_t)16 << 20)
-#define ANSWER_VERSION 2 /* of struct raft_append_entries_result, as libraft 0.22.1 sends it */
-/* After a conflict libraft goes back one entry a round trip, so that a long uncommitted end of a log would keep a
- * member away for long. */
+#define ANSWER_VERSION 2 /* version of struct raft_append_entries_result that libraft 0.22.1 sends */
+/* Limits the uncommitted tail of the log. After a conflict libraft backs up one entry per round trip, so a long tail
+ * would take a follower a long time to repair. */
 #define UNCOMMITTED_ENTRIES 64
-#define HOLD_BACK_ELECTIONS 5 /* timeouts: the others have tried twice by then */
+/* election timeouts to wait when holding back; the other members have tried twice by then */
+#define HOLD_BACK_ELECTIONS 5
 
 /* ---- entries ---- */
 
-/* Entries from `index` on are void. */
+/* Discards the entries from `index` on, both from the cache and from the pending appends. */
 static void cut(struct kl__core *c, uint64_t index) {
     kl__window_cut(&c->window, index);
     for (size_t i = c->n_unsynced; i-- > 0 && c->unsynced[i].last >= index;) {
@@ -25,7 +27,8 @@ static void cut(struct kl__core *c, uint64_t index) {
     }
 }
 
-/* References to entries from `index` on, out of memory or the log. Returns how many: 0 when the disk fails. */
+/* Gets references to up to n entries starting at `index`, from the cache or from disk. Returns the count, or 0 if the
+ * disk fails. */
 static unsigned get(struct kl__core *c, uint64_t index, struct kl__entry **ret, unsigned n) {
     KL_ASSERT(index > 0 && index + n <= c->window.last + 1);
     if (index < c->window.first) {
@@ -43,7 +46,7 @@ static void give_back(struct kl__entry **entries, unsigned n) {
     }
 }
 
-/* libraft keeps the terms, and has no function for them. */
+/* libraft tracks the terms of entries but has no accessor for them, so this reads its internal trail. */
 uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index) {
     const struct raft_trail *t = &c->raft.trail;
     uint64_t term = 0;
@@ -60,7 +63,7 @@ uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index) {
     return term;
 }
 
-/* ---- what a step asks for ---- */
+/* ---- output of a step ---- */
 
 static void save_vote(struct kl__core *c) {
     uint64_t term = raft_current_term(&c->raft), vote = raft_voted_for(&c->raft);
@@ -71,11 +74,12 @@ static void save_vote(struct kl__core *c) {
     c->vote = vote;
 }
 
-/* `given` has the entries of the event, from index `first` on. */
+/* Caches the new entries of a step and queues them for the log. `event_entries` holds the event's entries, starting at
+ * index `first`. */
 static void save_entries(
     struct kl__core *c, const struct raft_update *u, struct kl__entry *const *given, uint64_t first) {
     struct kl__entry *barrier = NULL, *const *entries = &barrier;
-    if (u->entries.batch == &c->raft.barrier) { /* libraft's own, at the start of a lead */
+    if (u->entries.batch == &c->raft.barrier) { /* libraft's no-op entry at the start of a leader's term */
         barrier = kl__entry_new(
             KL__ENTRY_BARRIER, (struct kl_position){u->entries.index, c->raft.barrier.term}, &(struct kl_buf){0});
         raft_free(c->raft.barrier.buf.base);
@@ -107,8 +111,10 @@ static bool votes(const struct raft_configuration *members, uint64_t member) {
     return s && s->role == RAFT_VOTER;
 }
 
-/* Rule: a member that loses its vote gets that entry when it is committed. Until then its vote may be needed, and it
- * would not give it any more. Returns how many of the n entries behind `prev` the member may have. */
+/* Returns how many of the n entries after `prev` may be sent to the member.
+ *
+ * Rule: a voter that is being demoted receives that change only after it is committed. Until then its vote may be
+ * needed, and it would refuse to vote once it had the entry. */
 static unsigned without_change(const struct kl__core *c, uint64_t member, uint64_t prev, unsigned n) {
     uint64_t change = c->raft.configuration_uncommitted_index;
     bool loses = change && !votes(&c->raft.configuration, member) && votes(&c->raft.configuration_committed, member);
@@ -124,8 +130,8 @@ static struct kl__answer *find_answer(struct kl__core *c, uint64_t member) {
     return NULL;
 }
 
-/* A member whose disk is full, or that needs a checkpoint, gets heartbeats in place of entries, and no more than it
- * needs: libraft would send the entries again after each answer. False: nothing is sent. */
+/* Turns the message into a rate-limited heartbeat if the follower's disk is full or it needs a snapshot. Otherwise
+ * libraft would resend the entries after every response. Returns false if nothing should be sent. */
 static bool spare_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
     struct kl__answer *to = find_answer(c, member);
     if (!to || !(to->is_full || to->is_behind) || a->n_entries == 0) {
@@ -140,6 +146,7 @@ static bool spare_member(struct kl__core *c, uint64_t member, struct raft_append
     return true;
 }
 
+/* Attaches the entries to an AppendEntries message, up to MESSAGE_BYTES, and sends it. */
 static void send_entries(struct kl__core *c, struct kl__message *m) {
     struct raft_append_entries *a = &m->raft.append_entries;
     struct kl__entry *entries[KL__MESSAGE_ENTRIES];
@@ -152,7 +159,7 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     if (a->n_entries) {
         n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
     }
-    /* What is left out, the member will find missing and ask for. */
+    /* If entries are omitted, the follower detects the gap and the leader resends them. */
     for (a->n_entries = 0; a->n_entries < n && (a->n_entries == 0 || bytes < MESSAGE_BYTES); a->n_entries++) {
         bytes += kl__entry_bytes(entries[a->n_entries]);
     }
@@ -162,10 +169,11 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     give_back(entries, n);
 }
 
+/* Sends a message from libraft, after adding the entries, clock and capacity that it needs. */
 static void send(struct kl__core *c, const struct raft_message *raft) {
     struct kl__message m = {.raft = *raft};
     struct raft_request_vote_result *vote = &m.raft.request_vote_result;
-    if (raft->server_id == 0) { /* an answer for a leader that was forgotten: see hear_candidate */
+    if (raft->server_id == 0) { /* a response to a leader whose id on_request_vote has cleared */
         return;
     }
     switch (raft->type) {
@@ -177,8 +185,8 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
         m.raft.append_entries_result.capacity = c->is_full ? 0 : UINT16_MAX;
         break;
     case RAFT_REQUEST_VOTE_RESULT:
-        /* Rule: a refused pre-vote tells a higher term. libraft repeats the candidate's, so that a member with the
-         * better log and one with the higher term could ask each other in vain for ever. */
+        /* Rule: a rejected pre-vote carries the voter's term if that is higher. libraft echoes the candidate's term, so
+         * a member with the better log and a member with the higher term could reject each other forever. */
         if (vote->pre_vote && !vote->vote_granted && !kl_fault("core.prevote_term")) {
             vote->term = KL_MAX(vote->term, c->term);
         }
@@ -208,6 +216,8 @@ static void note_role(struct kl__core *c) {
 
 /* ---- steps ---- */
 
+/* Runs raft_step() for one event, then persists its vote and entries and sends its messages. Returns KL_E_CORRUPT if
+ * libraft rejects the event. */
 static enum kl_rc step(
     struct kl__core *c, struct raft_event *event, struct kl__entry *const *given, uint64_t first, struct kl_err *err) {
     struct raft_update u;
@@ -217,7 +227,7 @@ static enum kl_rc step(
     if (status != 0) {
         return kl_fail(err, KL_E_CORRUPT, "the log of this member contradicts its cluster: %s", raft_strerror(status));
     }
-    save_vote(c); /* before anything is sent */
+    save_vote(c); /* the term and vote must be on disk before any message is sent */
     if (u.flags & RAFT_UPDATE_ENTRIES) {
         save_entries(c, &u, given, first);
     }
@@ -240,16 +250,16 @@ enum kl_rc kl__core_happen(
     struct kl__core *c, struct raft_event *event, struct kl__entry *const *given, uint64_t first, struct kl_err *err) {
     uint64_t term = c->term;
     KL_TRY(step(c, event, given, first, err));
-    /* Rule: a change of members counts as committed as soon as the commit index covers it, whether or not the entry is
-     * on this disk yet. Otherwise a later change, or a conflict, finds it open and takes it back. */
+    /* Rule: a membership change counts as committed as soon as the commit index covers it, even if the entry is not on
+     * the local disk yet. Otherwise a later change or a log conflict would treat it as uncommitted and roll it back. */
     uint64_t change = c->raft.configuration_uncommitted_index;
     if (change && change <= c->raft.commit_index && !kl_fault("core.members_committed")) {
         struct raft_event committed = {.type = RAFT_CONFIGURATION, .configuration.index = change};
         copy_members(&c->raft.configuration, &committed.configuration.conf);
         KL_TRY(step(c, &committed, NULL, 0, err));
     }
-    /* Rule: the random delay of elections is drawn anew in each term. libraft keeps the first one, so a member that
-     * drew a long one would make every failover long. */
+    /* Rule: the election timeout is randomized again in each term. libraft keeps its first value, so a member that drew
+     * a long timeout would make every failover slow. */
     if (c->term != term && c->raft.state != RAFT_LEADER && !kl_fault("core.redraw")) {
         raft_set_election_timeout(&c->raft, (unsigned)c->election_ms);
     }
@@ -292,7 +302,7 @@ void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
 
 /* ---- messages ---- */
 
-/* The entries for libraft, which frees `batch` when it has no use for them. */
+/* Converts entries to libraft's representation. libraft frees `batch` if it does not accept the entries. */
 static struct raft_entry *for_raft(struct kl__core *c, struct kl__entry *const *entries, unsigned n, void *batch) {
     KL_GROW(c->raft_entries, c->raft_entries_cap, n);
     for (unsigned i = 0; i < n; i++) {
@@ -305,6 +315,7 @@ static struct raft_entry *for_raft(struct kl__core *c, struct kl__entry *const *
     return c->raft_entries;
 }
 
+/* Passes a received message to libraft, together with its n entries. */
 static enum kl_rc receive(struct kl__core *c, const struct raft_message *raft, struct kl__entry *const *entries,
     unsigned n, struct kl_err *err) {
     struct raft_message m = *raft;
@@ -318,12 +329,13 @@ static enum kl_rc receive(struct kl__core *c, const struct raft_message *raft, s
     m.append_entries.entries = for_raft(c, entries, n, batch);
     m.append_entries.n_entries = n;
     enum kl_rc rc = kl__core_happen(c, &event, entries, m.append_entries.prev_log_index + 1, err);
-    if (c->appends != appends) { /* it took the entries, and leaves them to us */
+    if (c->appends != appends) { /* libraft accepted the entries, so it has not freed the batch */
         raft_free(batch);
     }
     return rc;
 }
 
+/* Returns true if an AppendEntries message has consecutive indexes, consistent terms and valid membership entries. */
 static bool is_well_formed(const struct raft_append_entries *a, struct kl__entry *const *entries) {
     uint64_t term = a->prev_log_term;
     struct kl__member members[KL__MAX_MEMBERS];
@@ -351,7 +363,7 @@ static enum kl_rc check_committed(const struct kl__core *c, const struct raft_ap
     for (unsigned i = 0; i <= a->n_entries && a->prev_log_index + i <= commit; i++) {
         uint64_t index = a->prev_log_index + i, term = i > 0 ? entries[i - 1]->shown.at.term : a->prev_log_term;
         uint64_t own = kl__core_term_of(c, index);
-        /* Terms never fall, which bounds the term of an entry that the log has already discarded. */
+        /* Terms never decrease, which bounds the term of an entry that has already been compacted. */
         if ((own != 0 && own != term) || term > kl__core_term_of(c, commit)) {
             return kl_fail(
                 err, KL_E_CORRUPT, "the leader of term %llu lacks the committed entry %" PRIu64, a->term, index);
@@ -360,8 +372,9 @@ static enum kl_rc check_committed(const struct kl__core *c, const struct raft_ap
     return KL_OK;
 }
 
-/* Rule: of a message, what this member knows to be committed is cut off. A late one from before the log's beginning
- * would be appended again. All leaders have what is committed, so the rest follows on it. */
+/* Rule: entries that this member knows to be committed are stripped from a message. Otherwise a delayed message from
+ * before the log's base would be appended again. Every leader has all committed entries, so the rest of the message
+ * follows on from them. */
 static void cut_committed(struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries) {
     uint64_t commit = c->raft.commit_index;
     if (a->prev_log_index >= commit || kl_fault("core.old_entries")) {
@@ -374,9 +387,9 @@ static void cut_committed(struct kl__core *c, struct raft_append_entries *a, str
     a->prev_log_term = kl__core_term_of(c, commit);
 }
 
-/* Rule: a leader of an older term is told the newer one, and nothing about entries. libraft refuses the entry before
- * those that were sent, and names a last one at random: if that was entry 0, and the leader has been elected again when
- * it hears it, it takes this for consent. */
+/* Rule: a leader with a stale term is sent only the newer term, and no log information. libraft would reject the
+ * preceding index and report an arbitrary last index. If the preceding index was 0, and the leader is reelected before
+ * the response arrives, it would interpret the response as an acknowledgment. */
 static void refuse(struct kl__core *c, uint64_t leader) {
     struct raft_message m = {.type = RAFT_APPEND_ENTRIES_RESULT, .server_id = leader};
     bool as_libraft = kl_fault("core.old_leader");
@@ -387,6 +400,7 @@ static void refuse(struct kl__core *c, uint64_t leader) {
     send(c, &m);
 }
 
+/* Validates an AppendEntries message, records the contact with the leader, and passes the entries to libraft. */
 static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
     struct raft_message part = m->raft;
     struct raft_append_entries *a = &part.append_entries;
@@ -406,11 +420,12 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
     c->heard_ms = c->now_ms;
     KL_TRY(check_committed(c, a, entries, err));
     cut_committed(c, a, &entries);
-    if (c->is_full) { /* it hears, and votes by what it has */
+    if (c->is_full) { /* with a full disk, treat the message as a heartbeat; the member still votes based on its log */
         a->n_entries = 0;
         a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
     }
-    /* Rule: a message is cut before each change of members, for which libraft notes the index of the first entry. */
+    /* Rule: a message is split before each membership change, because libraft records the index of the message's first
+     * entry as the index of the change. */
     unsigned left = a->n_entries;
     do {
         unsigned n = left ? 1 : 0;
@@ -444,7 +459,7 @@ static void note_answer(struct kl__core *c, const struct kl__message *m) {
 static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, uint64_t match) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
     const struct kl__answer *a = find_answer(c, m->raft.server_id);
-    bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX; /* refuse() reports only a term */
+    bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX; /* reject_stale_leader() reports only a term */
     return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
 }
 
@@ -457,7 +472,8 @@ static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, s
             c->ops->stale(c->ctx, m->raft.server_id);
             return KL_OK;
         }
-        /* Rule: a refusal of what the member is known to have is late. libraft would go back behind it. */
+        /* Rule: a rejection of entries that the follower is known to have is a delayed message, and is ignored. libraft
+         * would otherwise back up past the match index. */
         if (r->rejected && (r->rejected <= match || r->last_log_index < match) && !kl_fault("core.late_refusal")) {
             return KL_OK;
         }
@@ -471,19 +487,20 @@ static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, s
     return KL_OK;
 }
 
+/* Passes a RequestVote message to libraft, subject to the voting rules below. */
 static enum kl_rc hear_candidate(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
-    /* Rule: no vote until a leader that this member heard before its start has lost its lease. */
+    /* Rule: after a restart, a member does not vote until any leader that it acknowledged before has lost its lease. */
     if (!c->may_vote && c->now_ms - c->started_ms < c->election_ms * 105 / 100 && !kl_fault("core.vote_after_start")) {
         return KL_OK;
     }
-    /* Rule: a leader that was silent for the timeout is none. libraft waits for its own random one, so that a failover
-     * would take the longer of two. */
+    /* Rule: a follower forgets its leader after the minimum election timeout without contact. libraft waits for the
+     * follower's own randomized timeout, so a failover would take the longer of two timeouts. */
     if (c->raft.state == RAFT_FOLLOWER && c->now_ms - c->heard_ms >= c->election_ms &&
         !kl_fault("core.silent_leader")) {
         c->raft.follower_state.current_leader.id = 0;
     }
-    /* Rule: a member votes even if it has not heard yet that it may. The candidate can be the only one who knows, and
-     * have no majority without it. */
+    /* Rule: a member votes even if it has not yet received its promotion to voter. The candidate may be the only member
+     * that has that entry, and may need this vote for a quorum. */
     struct raft_server *self = find_member(&c->raft.configuration, c->raft.id);
     int role = self ? self->role : RAFT_VOTER;
     if (self && !kl_fault("core.standby_votes")) {
@@ -496,7 +513,8 @@ static enum kl_rc hear_candidate(struct kl__core *c, const struct kl__message *m
     return rc;
 }
 
-/* The message may be from before the member got its checkpoint. */
+/* Handles InstallSnapshot by requesting a snapshot transfer, unless the message is stale. It may have been sent before
+ * this member installed its snapshot. */
 static void hear_behind(struct kl__core *c, uint64_t leader, const struct raft_install_snapshot *s) {
     if (s->term >= c->term && !kl__core_has(c, (struct kl_position){s->last_index, s->last_term})) {
         c->ops->behind(c->ctx, leader);
@@ -515,18 +533,18 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
         return hear_answer(c, m, err);
     case RAFT_REQUEST_VOTE:
         return hear_candidate(c, m, err);
-    case RAFT_REQUEST_VOTE_RESULT: /* libraft looks at a candidate's state, whether or not it is one */
+    case RAFT_REQUEST_VOTE_RESULT: /* libraft accesses candidate state without checking the role */
         return c->raft.state == RAFT_CANDIDATE ? receive(c, &m->raft, NULL, 0, err) : KL_OK;
     case RAFT_TIMEOUT_NOW:
         return receive(c, &m->raft, NULL, 0, err);
-    case RAFT_INSTALL_SNAPSHOT: /* libraft would empty the log before the checkpoint is there */
+    case RAFT_INSTALL_SNAPSHOT: /* not passed to libraft, which would clear the log before the snapshot arrives */
         hear_behind(c, m->raft.server_id, &m->raft.install_snapshot);
         return KL_OK;
     }
     return kl_fail(err, KL_E_INVALID_INPUT, "a message of kind %d", (int)m->raft.type);
 }
 
-/* ---- at the leader ---- */
+/* ---- leader operations ---- */
 
 bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e) {
     kl__core_tick(c, now_ms);
@@ -541,7 +559,7 @@ bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e) {
 
 bool kl__core_hand_over(struct kl__core *c, int64_t now_ms, uint64_t to) {
     kl__core_tick(c, now_ms);
-    c->hand_over_term = c->term; /* the other may be elected before this one's lease ends */
+    c->hand_over_term = c->term; /* disables the lease, since the target may be elected before it expires */
     struct raft_event event = {.type = RAFT_TRANSFER, .transfer.server_id = to};
     return c->raft.state == RAFT_LEADER && kl__core_happen(c, &event, NULL, 0, NULL) == KL_OK;
 }
@@ -553,7 +571,7 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member) {
 
 int64_t kl__core_heard_ms(const struct kl__core *c) {
     const struct raft_configuration *members = &c->raft.configuration;
-    int64_t clocks[KL__MAX_MEMBERS] = {0}; /* of all that vote, the newest first */
+    int64_t clocks[KL__MAX_MEMBERS] = {0}; /* acknowledgment times of all voters, newest first */
     unsigned voters = 0;
     if (!kl__core_leads(c)) {
         return 0;
@@ -586,7 +604,7 @@ void kl__core_ask_all(struct kl__core *c, int64_t now_ms) {
         struct raft_message m = {.type = RAFT_APPEND_ENTRIES, .server_id = c->raft.configuration.servers[i].id};
         uint64_t match = kl__core_match(c, m.server_id), term = kl__core_term_of(c, match);
         m.append_entries.term = c->term;
-        if (term) { /* else behind entry 0, which everybody has */
+        if (term) { /* otherwise use index 0 as the previous entry, which matches every log */
             m.append_entries.prev_log_index = match;
             m.append_entries.prev_log_term = term;
             m.append_entries.leader_commit = KL_MIN(match, c->raft.commit_index);
@@ -597,7 +615,7 @@ void kl__core_ask_all(struct kl__core *c, int64_t now_ms) {
     }
 }
 
-/* ---- what came of it ---- */
+/* ---- results ---- */
 
 struct kl__entry *kl__core_committed(struct kl__core *c) {
     uint64_t end = KL_MIN(c->raft.commit_index, c->raft.last_stored);

@@ -1,13 +1,14 @@
-/* One member of a Raft group without disk, network, clock or thread: all of them come through a table of functions, so
- * that the same code runs in a server and in a simulated cluster. Elections, replication and commits are libraft's
- * raft_step(); core.c keeps the entries and the rules without which that loses data or stands still.
+/* The state machine of one Raft member. It has no disk, network, clock or thread of its own and performs all I/O
+ * through callbacks, so the same code runs in a server and in the simulator. libraft's raft_step() implements
+ * elections, replication and commitment. core.c stores the entries and adds the rules without which libraft would lose
+ * data or stall.
  *
- * One thread at a time owns a core. Times are milliseconds of the caller's monotonic clock, which also counts while the
- * machine sleeps (CLOCK_BOOTTIME), and never go back. The functions of the table are called from inside the core's own
- * functions and must not call back. After each call the owner
- *   - takes what kl__core_committed() gives, as far as the writer has room,
- *   - compares kl__core_leads() with what it was,
- *   - arranges for kl__core_timeout() at kl__core_deadline_ms(). */
+ * Only one thread may use a core at a time. Times are milliseconds on the caller's monotonic clock, which must keep
+ * counting during system suspend (CLOCK_BOOTTIME) and never decrease. Callbacks run inside the core's functions and
+ * must not reenter the core. After each call, the owner must:
+ *   - fetch entries with kl__core_committed(), as long as the writer thread can accept them,
+ *   - check whether kl__core_leader_term() has changed,
+ *   - schedule kl__core_timeout() for kl__core_deadline_ms(). */
 #ifndef KL_CLUSTER_CORE_H
 #define KL_CLUSTER_CORE_H
 
@@ -16,33 +17,38 @@
 
 struct kl__core;
 
-#define KL__MESSAGE_ENTRIES 1024 /* in one message, and on their way to one member */
+#define KL__MESSAGE_ENTRIES 1024 /* maximum number of entries per message, and in flight to one member */
 
-/* A message to or from the member `raft.server_id`. Connections carry every field of the message's kind, `version` too:
- * without it a pre-vote counts as a vote. Exceptions: `server_address` is not sent and may be NULL on receipt,
- * `append_entries.entries` is unused, and of `install_snapshot` the fields `conf` and `data` are not set. */
+/* A Raft message to or from the member `raft.server_id`. The transport must carry every field of the message type,
+ * including `version`, without which a pre-vote would count as a real vote. The exceptions are `server_address` (not
+ * sent, and may be NULL on receipt), `append_entries.entries` (unused), and the `conf` and `data` fields of
+ * `install_snapshot` (not set). */
 struct kl__message {
     struct raft_message raft;
-    struct kl__entry *const *entries; /* append_entries.n_entries of them, held by the caller */
-    int64_t clock_ms; /* RAFT_APPEND_ENTRIES: the leader's clock. RAFT_APPEND_ENTRIES_RESULT: the newest one heard of
-                         it in that term. Both are sent; otherwise 0 */
-    uint64_t commit_index; /* of the leader: beside a heartbeat in place of a part, which may not name all of it */
+    struct kl__entry *const *entries; /* array of append_entries.n_entries entries; the caller holds the references */
+    /* In RAFT_APPEND_ENTRIES, the leader's clock. In RAFT_APPEND_ENTRIES_RESULT, the latest leader clock that the
+     * follower has received in that term. It is transmitted for both, and is 0 in other messages. */
+    int64_t clock_ms;
+    /* The leader's actual commit index. Set in a heartbeat that stands in for a partially received message, because
+     * leader_commit is capped there. */
+    uint64_t commit_index;
 };
 
 struct kl__core_ops {
-    /* May lose the message. Holds the entries that it keeps. */
+    /* Sends a message, which may be lost. The callee must take references to any entries that it keeps. */
     void (*send)(void *ctx, const struct kl__message *m);
-    /* On disk when it returns. */
+    /* Persists the term and vote. They must be on disk when the callback returns. */
     void (*vote)(void *ctx, uint64_t term, uint64_t vote);
-    /* Entries for the log, from entries[0]->shown.at.index on; what the log had from there on is void. Returns at once
-     * and holds the entries. kl__core_persisted(number) follows, in order; numbers rise by one. */
+    /* Appends entries to the log at entries[0]->shown.at.index, replacing any entries from that index on. The callee
+     * takes references and returns immediately. It later reports completions in order with kl__core_persisted(number);
+     * `number` increases by one with each call. */
     void (*append)(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n);
-    /* Up to n entries from `index` on, out of the log; they are on its disk. Gives references. Returns how many it
-     * read, at least one, or 0 when the disk fails. */
+    /* Reads up to n persisted entries from the log, starting at `index`, and passes their references to the caller.
+     * Returns the number read, which is 0 only if the disk fails. */
     unsigned (*read)(void *ctx, uint64_t index, struct kl__entry **ret_entries, unsigned n);
-    /* The leader has no longer what this member lacks: it needs a checkpoint. Called again and again until then. Drop a
-     * checkpoint whose last entry the log has, or had before it forgot its beginning: a majority may count on what
-     * follows. */
+    /* Reports that the leader has compacted entries that this member lacks, so it needs a snapshot. The call repeats
+     * until the member has one. Discard a snapshot whose last entry is in the log, or was before compaction, because a
+     * quorum may depend on the entries after it. */
     void (*behind)(void *ctx, uint64_t leader);
     /* Called at the leader when a member no longer has entries that it acknowledged in this term. Replication to that
      * member cannot continue, and the call repeats with each of its responses. */
@@ -50,115 +56,135 @@ struct kl__core_ops {
 };
 
 struct kl__core_options {
-    uint64_t id;                       /* this member, not 0 */
-    int64_t heartbeat_ms, election_ms; /* without a leader for election_ms, up to twice that: an election */
-    uint32_t seed;                     /* of the elections' random delays */
+    uint64_t id; /* Raft id of this member; not 0 */
+    /* An election starts after a random time between election_ms and twice that without contact from a leader. */
+    int64_t heartbeat_ms, election_ms;
+    uint32_t seed; /* seed for the randomized election timeouts */
     const struct kl__core_ops *ops;
     void *ctx;
-    uint64_t term, vote;     /* as `vote` had them last; 0 at the first start */
-    struct kl_position base; /* entries up to here are in the store and may be gone from the log */
-    struct kl_slice members; /* who they were there, see kl__members_encode; empty without a base */
-    uint64_t members_index;  /* of the entry that made them so */
-    uint64_t applied;        /* the writer has all entries up to here: kl__core_committed goes on behind */
+    uint64_t term, vote;     /* values last persisted by the `vote` callback; 0 at the first start */
+    struct kl_position base; /* entries up to this position are in the store, and may have been compacted */
+    struct kl_slice members; /* membership at `base`, from kl__members_encode; empty if there is no base */
+    uint64_t members_index;  /* index of the entry that established that membership */
+    uint64_t applied;        /* last entry that the writer has applied; kl__core_committed continues after it */
 };
+/* Creates a core. Pass it the log with kl__core_recovered, then call kl__core_start. */
 struct kl__core *kl__core_new(const struct kl__core_options *o);
-void kl__core_free(struct kl__core *c); /* accepts NULL */
-/* Between new and start: what the log on disk has, in the order in which it was written. An entry voids those from its
- * index on. Bytes are needed of KL__ENTRY_MEMBERS alone. */
+void kl__core_free(struct kl__core *c); /* Frees the core and releases its entries. Accepts NULL. */
+/* Adds an entry from the log on disk. Call this between kl__core_new and kl__core_start, in the order in which the
+ * entries were written. An entry replaces all earlier ones from its index on. `bytes` is needed only for
+ * KL__ENTRY_MEMBERS. */
 void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes);
-void kl__core_recovered_cut(struct kl__core *c, uint64_t index); /* entries from `index` on are void */
+void kl__core_recovered_cut(struct kl__core *c, uint64_t index); /* Discards the recovered entries from `index` on. */
 /* Sets the highest commit index that the log recorded, in order to detect a leader that lacks committed entries. */
 void kl__core_recovered_commit(struct kl__core *c, uint64_t index);
-/* KL_E_CORRUPT: what was recovered is no log of this member. */
+/* Starts the core. Returns KL_E_CORRUPT if the recovered entries do not form a valid log for this member. */
 enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err);
 
 /* ---- events ---- */
 
-/* KL_E_CORRUPT: this member's log contradicts what is committed. It must stop, and not start again with this data.
- * KL_E_INVALID_INPUT: no member sends such a message. Nothing happened. */
+/* Processes a message from another member. Returns KL_E_CORRUPT if this member's log conflicts with committed entries;
+ * the member must then stop and never restart with this data. Returns KL_E_INVALID_INPUT, without changing any state,
+ * if the message is malformed. */
 enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl__message *m, struct kl_err *err);
-void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number); /* all appends up to `number` */
+/* Records that all appends up to `number` are on disk. */
+void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number);
+/* Runs the election or heartbeat timeout. Call this at kl__core_deadline_ms(). */
 void kl__core_timeout(struct kl__core *c, int64_t now_ms);
-/* A member whose disk is full takes no more entries. It hears the leader and votes, and catches up later. */
+/* Sets whether the disk is full. While it is, the member accepts no entries, but still handles heartbeats and votes. It
+ * catches up later. */
 void kl__core_set_full(struct kl__core *c, bool is_full);
-/* A member that holds back stands for election only when the others have had time for it, in vain. */
+/* Sets whether the member delays its candidacy. If so, it starts an election only after the other members have had time
+ * to elect a leader and failed. */
 void kl__core_hold_back(struct kl__core *c, bool holds_back);
-int64_t kl__core_deadline_ms(const struct kl__core *c); /* changes with every event */
+/* Returns the time at which kl__core_timeout is due. Every event may change it. */
+int64_t kl__core_deadline_ms(const struct kl__core *c);
 
-/* At the leader: sends it to all, and holds it. Sets e->shown.at; nobody else may have the entry before. It is
- * committed when kl__core_committed() gives an entry of this index and term. False: nothing happened, since this member
- * does not lead, is handing over, or 64 entries are under way. */
+/* Appends an entry on the leader, takes a reference to it, and replicates it. Sets e->shown.at, so the entry must not
+ * be shared yet. The entry is committed when kl__core_committed() returns one with the same index and term. Returns
+ * false, with no effect, if this member is not the leader, is transferring leadership, or has 64 uncommitted
+ * entries. */
 bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e);
-/* Lets another member lead; 0: the one that is the furthest. False: this member does not lead, or nobody can. */
+/* Starts a leadership transfer to `to`, or to the most up-to-date member if `to` is 0. Returns false if this member is
+ * not the leader or no member can take over. */
 bool kl__core_hand_over(struct kl__core *c, int64_t now_ms, uint64_t to);
 
-/* ---- what came of it ---- */
+/* ---- results ---- */
 
-/* The next committed entry, each once and in order, when it is on this member's own disk too. The caller holds it.
- * NULL: none yet. */
+/* Returns the next committed entry that is also on the local disk, or NULL if there is none yet. Each entry is returned
+ * once, in log order. The caller owns the reference. */
 struct kl__entry *kl__core_committed(struct kl__core *c);
-/* The term in which this member leads and kl__core_committed() has given all that was committed before; else 0. */
+/* Returns the current term if this member is the leader and kl__core_committed() has returned all entries from earlier
+ * terms. Otherwise returns 0. */
 uint64_t kl__core_leads(const struct kl__core *c);
 
-/* Until this time no other member can have committed anything, so that what is applied here is the newest. 0: not
- * known. Only while kl__core_leads(). */
+/* Returns the time at which the leader lease expires. Until then no other member can commit, so the locally applied
+ * state is the newest. Returns 0 if there is no lease, and always if kl__core_leader_term() is 0. */
 int64_t kl__core_lease_ms(const struct kl__core *c);
-/* The same without trust in clocks: the time at which the newest message was sent that a majority has answered. A read
- * that came before it, and sees all that was committed when it came, is exact. */
+/* Returns the send time of the newest message that a quorum has acknowledged. A read that arrived before that time is
+ * linearizable if it sees everything that was committed when it arrived. Unlike the lease, this does not rely on clock
+ * rates. */
 int64_t kl__core_heard_ms(const struct kl__core *c);
-/* A heartbeat now: it moves that time on, and tells the others the commit index. */
+/* Sends a heartbeat to all members immediately. This advances kl__core_quorum_ack_ms() and propagates the commit
+ * index. */
 void kl__core_ask_all(struct kl__core *c, int64_t now_ms);
 
 struct kl__core_state {
     enum raft_state role;
-    uint64_t term, leader; /* leader 0: none is known */
+    uint64_t term, leader; /* current term, and Raft id of the leader (0 if unknown) */
     uint64_t last_index, stored_index, commit_index;
-    uint64_t vote;          /* in that term */
-    uint64_t members_index; /* of the entry that made the newest members; 0: none are known */
+    uint64_t vote;          /* member voted for in the current term */
+    uint64_t members_index; /* index of the latest membership entry; 0 if the membership is unknown */
 };
+/* Copies the core's current role, term and log indexes into `ret`. */
 void kl__core_state(const struct kl__core *c, struct kl__core_state *ret);
-struct kl_position kl__core_last(const struct kl__core *c); /* of the log */
-/* At the leader: the last entry that a member is known to have on disk; else 0. */
+struct kl_position kl__core_last(const struct kl__core *c); /* Returns the position of the last entry in the log. */
+/* Returns a member's match index, which is the last entry known to be on its disk. Returns 0 if this member is not the
+ * leader. */
 uint64_t kl__core_match(const struct kl__core *c, uint64_t member);
 
-/* ---- members ---- */
+/* ---- membership ---- */
 
 #define KL__MAX_MEMBERS 16
 struct kl__member {
     uint64_t id;
     bool votes;
-    bool removed; /* no member: its id is kept, until the list needs the place */
+    bool removed; /* tombstone of a former member; kept until the list needs the slot */
 };
-/* The bytes of an entry of KL__ENTRY_MEMBERS. The first entry of a log is one, with term 1, and its founders all write
- * the same: a member that does not know the members votes for nobody. */
+/* Appends the payload of a KL__ENTRY_MEMBERS entry to `out`. The first entry of a log is such an entry, with term 1.
+ * All founding members write it identically, because a member cannot vote until it knows the membership. */
 void kl__members_encode(const struct kl__member *members, size_t n, struct kl_buf *out);
-bool kl__members_decode(
-    struct kl_slice bytes, struct kl__member ret[KL__MAX_MEMBERS], size_t *ret_n); /* false: not such */
-size_t kl__core_members(const struct kl__core *c,
-    struct kl__member ret[KL__MAX_MEMBERS]); /* the newest that are known, without removed ones */
-size_t kl__core_committed_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]); /* with them */
+/* Decodes the payload of a KL__ENTRY_MEMBERS entry. Returns false if it is malformed. */
+bool kl__members_decode(struct kl_slice bytes, struct kl__member ret[KL__MAX_MEMBERS], size_t *ret_n);
+/* Copies the latest known membership, committed or not, without removed members. Returns the count. */
+size_t kl__core_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]);
+/* Copies the committed membership, including removed members. Returns the count. */
+size_t kl__core_committed_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]);
 
-/* At the leader: one step of a member, which comes and goes as one that does not vote. KL_OK: submitted.
- * KL_E_OVERLOADED: not yet, for the reason that err tells; try again. KL_E_NOT_LEADER. KL_E_INVALID_INPUT: no such
- * step, or the leader itself, which has to hand over first. KL__REMOVED is one step from any role, and KL__OUT the only
- * one behind it; a removed member is sent nothing. */
+/* Membership states. A member joins and leaves through KL__STANDBY (non-voter), one step at a time. KL__REMOVED can be
+ * reached from any state and leads only to KL__OUT. No messages are sent to a removed member. */
 enum kl__role { KL__OUT, KL__STANDBY, KL__VOTER, KL__REMOVED };
+/* Submits a membership change that moves `member` by one step. Returns KL_E_NOT_LEADER on other members than the
+ * leader, and KL_E_OVERLOADED, with the reason in `err`, if the caller should retry later. Returns KL_E_INVALID_INPUT
+ * if the step is invalid or `member` is the leader, which must transfer leadership first. */
 enum kl_rc kl__core_set_role(
     struct kl__core *c, int64_t now_ms, uint64_t member, enum kl__role role, struct kl_err *err);
-/* The next step on the way of `member` to its vote, in the place of `old` (0: of nobody), which goes first. False: it
- * votes. */
+/* Computes the next membership change toward making `member` a voter. If `old` is not 0, it is the member being
+ * replaced, and is removed first. Returns false if no step remains. */
 bool kl__core_next_step(
     const struct kl__core *c, uint64_t member, uint64_t old, uint64_t *ret_member, enum kl__role *ret_role);
 
-/* ---- a log that forgets its beginning ---- */
+/* ---- log compaction ---- */
 
-/* Whether the log has this committed entry, or had it once. */
+/* Returns true if the log contains the committed entry `at`, or contained it before compaction. */
 bool kl__core_has(const struct kl__core *c, struct kl_position at);
-/* What a start needs to know of `index` when entries up to there are gone. The caller deinits ret->members. False: the
- * entry is not known to be committed and given yet, or the members have changed since: ask for a later one. */
+/* Builds the base that a restart needs once the entries up to `index` are compacted. The caller deinitializes
+ * ret->members. Returns false if the entry has not been committed and delivered yet, or if the membership has changed
+ * since; retry with a later index. */
 bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log_base *ret);
-/* The store has everything up to the base on disk, and the log begins with `first` from now on, at most one behind it.
- * Who lacks earlier entries needs a checkpoint. False: a later base is known already. */
+/* Compacts the log so that it starts at `first`, which is at most one past the base. The store must have everything up
+ * to the base on disk. Members that lack earlier entries will need a snapshot. Returns false if the core already has
+ * this base or a later one. */
 bool kl__core_forget(struct kl__core *c, int64_t now_ms, const struct kl__raft_log_base *base, uint64_t first);
 
 #endif

@@ -1,4 +1,4 @@
-/* What the files of the core share. */
+/* Declarations shared by core.c, core_members.c and core_start.c. */
 #ifndef KL_CLUSTER_CORE_INTERNAL_H
 #define KL_CLUSTER_CORE_INTERNAL_H
 
@@ -6,16 +6,17 @@
 #include "cluster/window.h"
 
 struct kl__unsynced {
-    uint64_t number, last; /* last: the highest index of that append that no later one has replaced */
+    uint64_t number, last; /* append number, and the highest index of that append that no later append has replaced */
 };
 
+/* The leader's view of one follower, based on its responses in the current term. */
 struct kl__answer {
     uint64_t member;
-    int64_t clock_ms;  /* of the newest message that the member has answered in this term */
-    bool is_full;      /* as that answer said */
-    int64_t spared_ms; /* when it was last sent a heartbeat in place of entries */
-    int64_t match_ms;  /* when its match index last rose */
-    bool is_behind;    /* by its last answer its log ends before this one's begins */
+    int64_t clock_ms;  /* send time of the newest message that the member has acknowledged in this term */
+    bool is_full;      /* the member's latest response reported a full disk */
+    int64_t spared_ms; /* when the member was last sent a heartbeat instead of entries */
+    int64_t match_ms;  /* when the member's match index last increased */
+    bool is_behind;    /* the member's log ends before the leader's log begins, according to its latest response */
 };
 
 struct kl__core {
@@ -23,42 +24,46 @@ struct kl__core {
     const struct kl__core_ops *ops;
     void *ctx;
     int64_t election_ms, now_ms, started_ms;
-    uint64_t term, vote; /* on disk */
-    bool may_vote;       /* since the start, any leader from before it must have lost its lease */
+    uint64_t term, vote; /* term and vote as persisted on disk */
+    bool may_vote;       /* no leader lease can predate this start, so the member may vote immediately */
 
-    bool is_full;    /* the disk */
-    bool holds_back; /* in elections */
+    bool is_full;    /* the local disk is full */
+    bool holds_back; /* the member delays its candidacy in elections */
 
     struct kl__window window;
-    uint64_t given; /* the last that kl__core_committed() gave */
+    uint64_t given; /* index of the last entry that kl__core_committed() returned */
     struct kl__entry *read[64];
-    unsigned read_next, read_end; /* committed ones, read for kl__core_committed() */
+    unsigned read_next, read_end; /* range of `read` that kl__core_committed() has prefetched but not returned */
 
-    uint64_t appends; /* the last one's number */
+    uint64_t appends; /* number of the latest append */
     struct kl__unsynced *unsynced;
     size_t n_unsynced, unsynced_cap;
 
-    uint64_t heard_term; /* a follower's leader */
+    uint64_t heard_term; /* term of the latest AppendEntries message received */
     int64_t heard_clock_ms, heard_ms;
 
-    uint64_t lead_term, lead_from; /* of the leader: its own barrier, or what was committed before */
+    /* On the leader: its term, and the index that must be delivered before it serves. That is its barrier entry, or the
+     * last entry committed before its election. */
+    uint64_t lead_term, lead_from;
     uint64_t hand_over_term;
     struct kl__answer answers[KL__MAX_MEMBERS];
     size_t n_answers;
 
-    struct raft_entry *raft_entries; /* for the library, which copies what it needs */
+    struct raft_entry *raft_entries; /* scratch array passed to libraft, which copies what it needs */
     size_t n_recovered, raft_entries_cap;
     uint64_t recovered_first;
     uint64_t recovered_commit; /* may exceed libraft's commit index, which restarts at the store's last entry */
     struct raft_snapshot_metadata base;
 };
 
-/* 0: the entry is before the log's beginning or behind its end. */
+/* Returns the term of the entry at `index`, or 0 if the index is outside the log. */
 uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index);
+/* Converts a libraft configuration to a member list, including removed members. Returns the count. */
 size_t kl__members_of(const struct raft_configuration *members, struct kl__member ret[KL__MAX_MEMBERS]);
+/* Advances the core's clock to `now_ms`. An earlier time is ignored. */
 void kl__core_tick(struct kl__core *c, int64_t now_ms);
-/* One event, and what libraft wants to be told after it. `given` has the entries of the event, from index `first` on.
- * */
+/* Passes one event to libraft, followed by any events that must result from it. `event_entries` holds the event's
+ * entries, starting at index `first`. */
 enum kl_rc kl__core_happen(
     struct kl__core *c, struct raft_event *event, struct kl__entry *const *given, uint64_t first, struct kl_err *err);
 

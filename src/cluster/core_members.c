@@ -1,10 +1,10 @@
-/* Members that come and go, and a log that forgets its beginning. */
+/* Membership changes and log compaction in the Raft core. */
 #include "cluster/core_internal.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define CLOSE_ENTRIES 64 /* behind the leader's last */
+#define CLOSE_ENTRIES 64 /* maximum number of entries that a member may lag and still be promoted to voter */
 
 size_t kl__core_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]) {
     size_t all = kl__members_of(&c->raft.configuration, ret), n = 0;
@@ -20,8 +20,9 @@ size_t kl__core_committed_members(const struct kl__core *c, struct kl__member re
     return kl__members_of(r->configuration_uncommitted_index ? &r->configuration_committed : &r->configuration, ret);
 }
 
-/* Rule: the members change only when an entry of the leader's own term is committed. Else two leaders could change one
- * member each, and have majorities that do not meet. libraft makes such an entry only if something is open. */
+/* Rule: the membership may change only after the leader has committed an entry in its own term. Otherwise two leaders
+ * could each change one member and end up with disjoint quorums. libraft appends such an entry only if there are
+ * uncommitted entries, so this function submits a barrier when needed. */
 static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *err) {
     uint64_t commit = c->raft.commit_index;
     if (c->raft.configuration_uncommitted_index) {
@@ -38,7 +39,8 @@ static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *
     return kl_fail(err, KL_E_OVERLOADED, "this member has just begun to lead");
 }
 
-/* It has the last change too: a member that does not find itself in its list gives no vote. */
+/* Returns true if the member is close enough to the leader to become a voter. It must also have the latest membership
+ * change, because a member that is absent from its own configuration does not vote. */
 static bool has_caught_up(const struct kl__core *c, uint64_t member) {
     uint64_t match = kl__core_match(c, member);
     return match + CLOSE_ENTRIES >= c->window.last && match >= c->raft.configuration_committed_index;
@@ -52,7 +54,8 @@ static enum kl__role role_of(const struct kl__member *m) {
     return m->removed ? KL__REMOVED : m->votes ? KL__VOTER : KL__STANDBY;
 }
 
-/* As the list will be. False: no such step. */
+/* Applies a role change to the member list, evicting the oldest tombstone if the list overflows. Returns false if the
+ * transition is not allowed. */
 static bool change_list(struct kl__member *members, size_t *n, uint64_t id, enum kl__role role) {
     size_t at = 0;
     while (at < *n && members[at].id != id) {
@@ -113,7 +116,8 @@ static enum kl__role find_role(const struct kl__core *c, uint64_t id) {
     return KL__OUT;
 }
 
-/* Rule: a member that is replaced goes before the new one comes. Four voters of whom one is dead bear no other loss. */
+/* Rule: a replaced member is removed before its replacement is added. With four voters of which one is dead, the
+ * cluster could not tolerate another failure. */
 bool kl__core_next_step(
     const struct kl__core *c, uint64_t member, uint64_t old, uint64_t *ret_member, enum kl__role *ret_role) {
     enum kl__role has = find_role(c, member), old_has = find_role(c, old);
@@ -135,7 +139,7 @@ bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log
     const struct raft *r = &c->raft;
     struct kl__member members[KL__MAX_MEMBERS];
     uint64_t term = kl__core_term_of(c, index);
-    /* libraft believes that a log which begins behind entry 1 still has it */
+    /* libraft assumes that a log with base 1 still contains entry 1, so the base must be at least 2. */
     if (index < 2 || term == 0 || index > c->given || index < r->configuration_committed_index) {
         return false;
     }

@@ -1,4 +1,4 @@
-/* From what is on disk to a core that runs, and its end. */
+/* Creates a Raft core, restores it from persistent state, and frees it. */
 #include "cluster/core_internal.h"
 
 #include <inttypes.h>
@@ -11,19 +11,21 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     size_t n;
     KL_ASSERT(o->id != 0 && o->heartbeat_ms > 0 && o->election_ms > o->heartbeat_ms && o->election_ms <= INT_MAX / 2);
     KL_ASSERT(raft_init(&c->raft, NULL, NULL, o->id, "") == 0);
-    c->raft.tracer = NULL; /* it would format each message into static memory that all cores of a process share */
+    /* the default tracer formats messages into static memory that all cores in a process share */
+    c->raft.tracer = NULL;
     raft_seed(&c->raft, o->seed);
     raft_set_pre_vote(&c->raft, true);
     raft_set_heartbeat_timeout(&c->raft, (unsigned)o->heartbeat_ms);
     raft_set_election_timeout(&c->raft, (unsigned)o->election_ms);
-    raft_set_install_snapshot_timeout(&c->raft, (unsigned)o->election_ms); /* then it looks where the member is */
+    /* after this timeout, the leader probes the follower's log again */
+    raft_set_install_snapshot_timeout(&c->raft, (unsigned)o->election_ms);
     raft_set_max_inflight_entries(&c->raft, KL__MESSAGE_ENTRIES);
     c->ops = o->ops;
     c->ctx = o->ctx;
     c->election_ms = o->election_ms;
     c->term = o->term;
     c->vote = o->vote;
-    c->may_vote = o->term <= 1; /* a new member, or a founder: there was no leader yet */
+    c->may_vote = o->term <= 1; /* a new or founding member cannot have acknowledged a leader yet */
     c->given = o->applied;
     kl__window_init(&c->window, 1);
     c->base = (struct raft_snapshot_metadata){o->base.index, o->base.term, {0}, o->members_index};
@@ -57,7 +59,8 @@ void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_
 
 void kl__core_recovered_commit(struct kl__core *c, uint64_t index) { c->recovered_commit = index; }
 
-/* libraft trusts what it is given. */
+/* Validates the recovered entries, because libraft does not check its input. Returns KL_E_CORRUPT if they are
+ * inconsistent. */
 static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     uint64_t term = 0, first = c->recovered_first, base = c->base.index, last = first + c->n_recovered - 1;
     struct kl__member members[KL__MAX_MEMBERS];
@@ -83,7 +86,8 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* What the store has is committed. libraft is told so as of a snapshot; the log may have the same entries. */
+/* Advances the base to the last applied entry. Everything in the store is committed, and libraft learns this from the
+ * snapshot metadata. The log may still contain the same entries. */
 static void raise_base(struct kl__core *c) {
     for (uint64_t i = 0; i < c->n_recovered && c->recovered_first + i <= c->given; i++) {
         const struct raft_entry *e = &c->raft_entries[i];
@@ -100,8 +104,8 @@ static void raise_base(struct kl__core *c) {
     }
 }
 
-/* Rule: the only voter begins a new term at each start. libraft lets it lead in the old one, where others may have had
- * entries of it that it has lost. */
+/* Rule: a sole voter starts a new term at each startup. libraft would let it remain leader in the old term, although
+ * other members may have received entries of that term that it has lost. */
 static void begin_term(struct kl__core *c) {
     struct kl__member members[KL__MAX_MEMBERS];
     size_t n = kl__members_of(&c->base.configuration, members), voters = 0;
@@ -147,7 +151,7 @@ enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err
             .entries = c->raft_entries,
             .n_entries = (unsigned)c->n_recovered}};
     enum kl_rc rc = kl__core_happen(c, &event, NULL, 0, err);
-    c->base.configuration = (struct raft_configuration){0}; /* the library's now */
+    c->base.configuration = (struct raft_configuration){0}; /* libraft now owns the configuration */
     forget_recovered(c);
     return rc;
 }

@@ -1,4 +1,4 @@
-/* Entries in memory, and the list of members as bytes. */
+/* In-memory log entries, and the encoding of membership entries. */
 #include "cluster/core.h"
 
 #include <inttypes.h>
@@ -23,7 +23,7 @@ void kl_log_entry_unref(struct kl_log_entry *e) {
     }
 }
 
-/* ---- members: the bytes are libraft's, which reads them itself ---- */
+/* ---- membership entries; they use libraft's encoding, because libraft also parses them ---- */
 
 #define MEMBERS_VERSION 1
 
@@ -32,7 +32,7 @@ void kl__members_encode(const struct kl__member *members, size_t n, struct kl_bu
     struct raft_buffer bytes;
     raft_configuration_init(&list);
     for (size_t i = 0; i < n; i++) {
-        char name[24]; /* libraft wants an address, and no two alike */
+        char name[24]; /* libraft requires a unique address for each member */
         snprintf(name, sizeof(name), "%" PRIu64, members[i].id);
         int role = members[i].removed ? RAFT_SPARE : members[i].votes ? RAFT_VOTER : RAFT_STANDBY;
         KL_ASSERT(raft_configuration_add(&list, members[i].id, name, role) == 0);

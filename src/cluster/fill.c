@@ -1,12 +1,12 @@
-/* This member is filled with a checkpoint (fill.h).
+/* The receiving side of snapshot transfers; see snapshot_transfer.h.
  *
- *     not wanted --the leader lacks entries--> wanted: one attempt after the other --whole--> marked, and out
- *          ^-------------entries come------------'
+ *     idle --the leader has compacted needed entries--> downloading, with retries --complete--> marked and halted
+ *       ^----------------log entries arrive------------------'
  *
- * Until the mark it stays a member that hears and votes with its old log, over its old store. An attempt that fails, or
- * a crash, leaves the files that have come for the next one.
+ * Until the marker file is written, the node keeps handling heartbeats and voting with its old log and store. After a
+ * failed attempt or a crash, the files that were already downloaded are kept for the next attempt.
  *
- * Threads: the cluster's decides; one of its own fetches, and removes what is not needed any more. */
+ * The cluster thread makes all decisions. A dedicated thread downloads files and removes obsolete ones. */
 #include "cluster/fill.h"
 #include "cluster/bulk.h"
 
@@ -19,12 +19,12 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define MAKE_MS (120 * 1000) /* for the giver to write out its store */
+#define MAKE_MS (120 * 1000) /* time allowed for the sender to flush its store and create the checkpoint */
 #define END_MS 2000
-#define SILENT_MS 3000 /* after which the giver counts as lost */
-#define AGAIN_MS 200   /* after a failure; twice as long after each further one */
+#define SILENT_MS 3000 /* time without data after which the sender counts as lost */
+#define AGAIN_MS 200   /* initial retry delay; doubles after each failure */
 #define AGAIN_MAX_MS 10000
-#define SPARE_BYTES ((uint64_t)128 << 20) /* of the disk, for the log and for opening the new store */
+#define SPARE_BYTES ((uint64_t)128 << 20) /* free disk space to leave for the log and for opening the new store */
 #define NAME_MAX_BYTES 200
 
 struct file {
@@ -33,9 +33,9 @@ struct file {
     bool is_here;
 };
 
-/* The fetching thread's while `busy`, else the cluster's. */
+/* One download attempt. The download thread owns it while `busy` is set, and the cluster thread otherwise. */
 struct attempt {
-    uint16_t giver; /* not written while busy */
+    uint16_t giver; /* node to download from; not modified while busy */
     uint64_t source, number;
     struct kl__raft_log_base base;
     struct file *files;
@@ -46,29 +46,31 @@ struct attempt {
 
 struct kl__fill {
     struct kl_cluster *cluster;
-    char *in, *source, *old; /* paths */
+    char *in, *source, *old; /* paths of the download directory, the file with its source id, and the replaced store */
     struct kl_pool *pool;
     struct kl_task work, done;
-    struct attempt attempt; /* giver 0: the work is to remove */
-    bool removes_in;        /* of that work */
+    struct attempt attempt; /* current job; if its sender is 0, the job only removes obsolete files */
+    bool removes_in;        /* the cleanup job also removes the download directory */
     _Atomic bool cancelled;
     _Atomic uint64_t bytes, total_bytes;
 
-    /* the cluster thread's */
+    /* Owned by the cluster thread. */
     bool wanted, busy;
     bool has_in, has_old;
-    bool in_is_stale; /* entries have come since */
+    bool in_is_stale; /* log entries have arrived since the download, so its files are obsolete */
     int64_t again_ms, pause_ms;
-    struct kl_err told; /* the last failure in the log */
+    struct kl_err told; /* last failure that was logged */
 };
 
-/* ---- an attempt ---- */
+/* ---- download attempts ---- */
 
 static bool is_plain(struct kl_slice name) {
     return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
            !memchr(name.ptr, 0, name.len);
 }
 
+/* Parses the response to "checkpoint/new" into `a`. Returns false if it is malformed, lists no files, or contains an
+ * unsafe file name. */
 static bool decode_list(struct kl_slice answer, struct attempt *a) {
     struct kl_reader r;
     kl_reader_init(&r, answer);
@@ -104,7 +106,8 @@ static enum kl_rc ask_for_list(struct kl__fill *f, struct kl_err *err) {
     return rc;
 }
 
-/* Files of another source mean something else under the same names. */
+/* Prepares the download directory and records the checkpoint's source id. Files from a different source are deleted,
+ * because the same names would have different contents. */
 static enum kl_rc take_source(struct kl__fill *f, struct kl_err *err) {
     struct kl_slice source = kl_slice(&f->attempt.source, sizeof f->attempt.source);
     struct kl_buf had = {0};
@@ -130,7 +133,7 @@ static bool keep_file(struct attempt *a, const char *name, const struct stat *st
     return false;
 }
 
-/* Of what an earlier attempt has fetched, only files of this checkpoint stay. */
+/* Deletes the files from earlier attempts, except for .sst files that belong to the current checkpoint. */
 static enum kl_rc sort_out(struct kl__fill *f, struct kl_err *err) {
     DIR *dir = opendir(f->in);
     bool ok = dir != NULL;
@@ -146,7 +149,8 @@ static enum kl_rc sort_out(struct kl__fill *f, struct kl_err *err) {
     return rc;
 }
 
-/* A disk that the checkpoint fills would end the member's log too. */
+/* Initializes the progress counters and checks that the checkpoint fits on the disk. Filling the disk would also stop
+ * the node's log. */
 static enum kl_rc measure(struct kl__fill *f, struct kl_err *err) {
     const struct attempt *a = &f->attempt;
     struct statvfs fs;
@@ -195,13 +199,15 @@ static enum kl_rc fetch_checkpoint(struct kl__fill *f, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Removes obsolete files and runs the download attempt, if any, then notifies the cluster thread. Runs on the download
+ * thread. */
 static void run_work(struct kl_task *t) {
     struct kl__fill *f = KL_CONTAINER_OF(t, struct kl__fill, work);
     (void)kl_dir_remove(f->old);
     kl__checkpoints_sweep(f->cluster->checkpoints);
     if (f->attempt.giver) {
         struct kl_buf nothing = {0};
-        struct kl_err ignored; /* the giver removes it by itself, later */
+        struct kl_err ignored; /* if the release fails, the sender removes the checkpoint after a timeout */
         f->attempt.rc = fetch_checkpoint(f, &f->attempt.err);
         atomic_store(&f->cancelled, false);
         (void)ask(f, "checkpoint/end", END_MS, &nothing, &ignored);
@@ -213,7 +219,7 @@ static void run_work(struct kl_task *t) {
     kl__node_post(f->cluster, &f->done);
 }
 
-/* ---- on the cluster's thread ---- */
+/* ---- cluster thread ---- */
 
 static void clear_attempt(struct attempt *a) {
     kl_buf_deinit(&a->base.members);
@@ -230,7 +236,8 @@ static void post_work(struct kl__fill *f, uint16_t giver) {
     f->busy = kl_pool_post(f->pool, &f->work) == KL_OK;
 }
 
-/* The mark voids the log, so the member confirms nothing after it: not even when it is not sure to be on the disk. */
+/* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker invalidates the log, so
+ * the node must acknowledge nothing afterward, even if the write failed and may not be on disk. */
 static void mark(struct kl__fill *f) {
     struct kl_cluster *c = f->cluster;
     struct kl__core_state s;
@@ -262,6 +269,8 @@ static void note_failure(struct kl__fill *f) {
     f->pause_ms = KL_MIN(2 * f->pause_ms, AGAIN_MAX_MS);
 }
 
+/* Handles a finished job on the cluster thread. After a download, schedules a retry, or discards or commits the
+ * snapshot. */
 static void on_done(struct kl_task *t) {
     struct kl__fill *f = KL_CONTAINER_OF(t, struct kl__fill, done);
     struct kl_cluster *c = f->cluster;
@@ -269,7 +278,8 @@ static void on_done(struct kl_task *t) {
     if (f->attempt.giver && f->wanted && !c->out) {
         if (f->attempt.rc != KL_OK) {
             note_failure(f);
-        } else if (kl__core_has(c->core, f->attempt.base.at)) { /* a majority may count on the entries behind it */
+        } else if (kl__core_has(c->core, f->attempt.base.at)) {
+            /* discard the snapshot: a quorum may depend on the entries after it */
             kl__fill_end(f);
         } else {
             mark(f);
@@ -282,7 +292,7 @@ void kl__fill_begin(struct kl__fill *f, uint16_t leader) {
     if (!f->wanted) {
         kl_log_warn(
             "cluster", "the log of node %u no longer has all that this server lacks: it fetches a checkpoint", leader);
-        f->cluster->reported_ms = 0; /* the others hear of it at once */
+        f->cluster->reported_ms = 0; /* send a report to the other nodes immediately */
         f->wanted = true;
         f->in_is_stale = false;
         f->again_ms = 0;
@@ -322,7 +332,7 @@ int kl__fill_percent(const struct kl__fill *f) {
     return !f->wanted ? -1 : total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 struct kl__fill *kl__fill_new(struct kl_cluster *c) {
     struct kl__fill *f = kl_xcalloc(1, sizeof *f);
@@ -338,7 +348,7 @@ struct kl__fill *kl__fill_new(struct kl_cluster *c) {
     return f;
 }
 
-void kl__fill_stop(struct kl__fill *f) { kl_pool_stop(f->pool); /* its calls end with those of bulk.c */ }
+void kl__fill_stop(struct kl__fill *f) { kl_pool_stop(f->pool); /* kl__bulk_stop aborts a running download */ }
 
 void kl__fill_free(struct kl__fill *f) {
     kl_pool_free(f->pool);

@@ -1,16 +1,19 @@
-/* A member that lacks entries which the leader's log no longer has is filled with a checkpoint of the leader's store.
+/* Snapshot transfer. A node that lacks entries which the leader has compacted receives a checkpoint of the leader's
+ * store instead.
  *
- *     checkpoint.c   gives one: out/NODE/NUMBER/ in the log's folder
- *     fill.c         fetches one into in/, and writes the file `filled` when it is whole; the server starts again
- *     install.c      at a start that finds `filled`: in/ becomes the store, and the log begins behind it
+ *     checkpoint.c          sender: creates the checkpoint in out/NODE/NUMBER/ under the log directory
+ *     snapshot_transfer.c   receiver: downloads it into in/, writes the marker file `filled`, and restarts
+ *     install.c             at a startup that finds `filled`: makes in/ the store and starts the log after it
  *
- *     question "checkpoint/new"   answer: source u64 | number u64 | base | for each file: s name, size u64
- *     question "checkpoint/end"   the member needs its checkpoint no more
+ * The protocol runs over bulk.h (s is a length-prefixed string):
+ *
+ *     request "checkpoint/new"   response: source u64 | number u64 | base | for each file: s name, size u64
+ *     request "checkpoint/end"   the receiver no longer needs its checkpoint
  *     file "checkpoint/NODE/NUMBER/NAME"
- *     base                        index u64 | term u64 | index of the members u64 | s members
+ *     base                       index u64 | term u64 | membership index u64 | s members
  *
- * `source` is random for each start of the giver. Files *.sst of one source never change, so a member that has to ask
- * again keeps those that it has. */
+ * `source` is chosen at random each time the sender starts. The .sst files of one source are immutable, so a receiver
+ * that has to retry keeps those that it already has. */
 #ifndef KL_CLUSTER_FILL_H
 #define KL_CLUSTER_FILL_H
 
@@ -18,31 +21,47 @@
 
 /* ---- checkpoint.c ---- */
 
+/* Creates the sender's state and registers the "checkpoint" source with the cluster. */
 struct kl__checkpoints *kl__checkpoints_new(struct kl_cluster *c);
+/* Frees the sender's state. Checkpoints on disk are left in place. */
 void kl__checkpoints_free(struct kl__checkpoints *g);
-uint64_t kl__checkpoints_bytes(const struct kl__checkpoints *g); /* of the last one that was made; any thread */
-/* Whether some lie around that nobody has asked for in a long time, or that are from before the start. Any thread. */
+/* Returns the size of the most recently created checkpoint. Any thread. */
+uint64_t kl__checkpoints_bytes(const struct kl__checkpoints *g);
+/* Returns true if there are checkpoints that have not been accessed for a long time, or that predate this process. Any
+ * thread. */
 bool kl__checkpoints_are_stale(const struct kl__checkpoints *g);
-void kl__checkpoints_sweep(struct kl__checkpoints *g); /* removes them; blocks */
-void kl__checkpoints_clear(struct kl__checkpoints *g); /* all: a member that fetches one asks again; blocks */
+void kl__checkpoints_sweep(struct kl__checkpoints *g); /* Removes the checkpoints if they are stale. Blocks. */
+/* Removes all checkpoints; a node that is downloading one will request a new one. Blocks. */
+void kl__checkpoints_clear(struct kl__checkpoints *g);
 
-/* ---- fill.c; on the cluster's thread, but for new, stop and free ---- */
+/* ---- snapshot_transfer.c; cluster thread only, except for new, stop and free ---- */
 
+/* Creates the receiver's state and its download thread. */
 struct kl__fill *kl__fill_new(struct kl_cluster *c);
+/* Stops the download thread. Call kl__bulk_stop first, which aborts a running download. */
 void kl__fill_stop(struct kl__fill *f);
+/* Frees the receiver's state. */
 void kl__fill_free(struct kl__fill *f);
-void kl__fill_begin(struct kl__fill *f, uint16_t leader); /* each time that the leader says it is needed */
-void kl__fill_end(struct kl__fill *f);                    /* entries have come, so it is not */
+/* Starts or retries a download. Called each time the leader reports that this node needs a snapshot. */
+void kl__fill_begin(struct kl__fill *f, uint16_t leader);
+/* Cancels the transfer, because log entries have arrived and the snapshot is not needed. */
+void kl__fill_end(struct kl__fill *f);
+/* Cancels a download whose sender is unresponsive, and schedules the removal of obsolete files. Call periodically. */
 void kl__fill_tick(struct kl__fill *f, int64_t now_ms);
-int kl__fill_percent(const struct kl__fill *f); /* -1: the member is not being filled */
+/* Returns the download progress in percent, or -1 if no snapshot is needed. */
+int kl__fill_percent(const struct kl__fill *f);
 
 /* ---- install.c ---- */
 
+/* Appends the wire encoding of a log base to `b`. */
 void kl__base_encode(struct kl_buf *b, const struct kl__raft_log_base *base);
-bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret); /* the caller deinits ret->members always */
-/* Writes `filled`: from now on the member's log is void, but for term and vote. */
+/* Decodes a log base, and returns false if it is malformed. The caller must deinitialize ret->members in either
+ * case. */
+bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret);
+/* Writes the marker file `filled`. From then on the node's log is invalid, except for its term and vote. */
 enum kl_rc kl__install_mark(const char *folder, const struct kl__raft_log_found *log, struct kl_err *err);
-/* A log without entries begins behind log->base, with that term and vote. On disk when it returns. */
+/* Initializes an empty log so that it starts after log->base, with the given term and vote. The change is on disk when
+ * the function returns. */
 enum kl_rc kl__log_begin_behind(
     struct kl__raft_log *l, const char *folder, const struct kl__raft_log_found *log, struct kl_err *err);
 

@@ -1,16 +1,18 @@
-/* A member with a full disk or a wrong clock lets a fitter one lead.
+/* Leader preference: a node with a full disk or a skewed clock yields leadership to a fitter node.
  *
- * While it hears such a one it holds back in elections. It is elected all the same when nobody else has its entries;
- * then it hands over as soon as the other has them, and its engine never begins to lead. Where that fails, or nobody is
- * fitter, it leads: that is better than no leader.
+ * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
+ * of its entries. It then transfers leadership as soon as the fitter node has caught up, without ever notifying its
+ * engine that it is the leader. If the transfer fails or no node is fitter, it acts as the leader, which is better than
+ * having none.
  *
- * Thread: the cluster's. */
+ * Runs on the cluster thread. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
-#define AGAIN_ELECTIONS 10 /* timeouts between two handovers: one that fails holds writes up for a timeout */
-#define WAIT_ELECTIONS 3   /* that the engine of an elected member waits for a fitter one, or for the time of day */
-#define CLOSE_ENTRIES 64   /* behind the leader's last */
+/* election timeouts between two transfers; a failed transfer blocks writes for one timeout */
+#define AGAIN_ELECTIONS 10
+#define WAIT_ELECTIONS 3 /* election timeouts that a new leader waits for a fitter node or for the quorum's time */
+#define CLOSE_ENTRIES 64 /* maximum number of entries that a successor may lag behind the leader */
 
 int kl__unfitness(const struct kl_cluster_member *m) {
     return 4 * (m->report.room >= KL_ROOM_NONE) + 2 * (m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS) +
@@ -30,7 +32,8 @@ static bool hears_fitter(const struct kl_cluster_state *s) {
     return false;
 }
 
-/* At the leader: the fittest of the others that could take over at once, and of those the furthest. */
+/* On the leader, returns the fittest node that could take over immediately, preferring the longest log among equals.
+ * Returns NULL if there is none. */
 static const struct kl_cluster_member *find_fittest(const struct kl_cluster_state *s) {
     const struct kl_cluster_member *best = NULL;
     for (size_t i = 1; i < s->n_members; i++) {
@@ -61,7 +64,8 @@ void kl__node_give_way(struct kl_cluster *c, int64_t now_ms) {
     }
 }
 
-/* A handover would leave the verdict on an entry unknown: the next proposal begins it, unless this one is stuck. */
+/* A leadership transfer would leave the outcome of a pending proposal unknown. It is therefore deferred to the next
+ * proposal, unless the pending one is stuck. */
 void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms) {
     const struct kl_cluster_state *s = &c->state;
     const struct kl_cluster_member *m = s->role == KL_ROLE_LEADER ? find_fittest(s) : NULL;

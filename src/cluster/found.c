@@ -1,23 +1,23 @@
-/* Who belongs to the cluster: its foundation, who is refused, and the list for people.
+/* Bootstraps the cluster, decides which peers may connect, and publishes the cluster state.
  *
- * A new member has an identity and no core. When all configured peers are connected and none of them is in a cluster,
- * one founds it, and makes the incarnation:
+ * A new node has an identity but no core. When all configured peers are connected and none of them is in a cluster, one
+ * node bootstraps the cluster and creates the incarnation:
  *
- *     all are empty                  the lowest node id. Each writes the list of all as the first entry of its log; a
- *                                    founder that missed it is told when it comes back
- *     one has a single server's data  that one, as the only member. Its log begins behind the data, so that the others
- *                                    need a checkpoint
+ * - If all nodes are empty, the one with the lowest node id does so. Every node writes the full membership as the first
+ *   entry of its log. A founding member that missed the announcement receives it when it reconnects.
+ * - If one node has a standalone server's data, it bootstraps the cluster as the only member. Its log starts after that
+ *   data, so the other nodes need a snapshot.
  *
- * join.c has what happens to members that come later.
+ * join.c handles nodes that join later.
  *
- * Thread: the cluster's. */
+ * Runs on the cluster thread. */
 #include "cluster/fill.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-/* The first entry of the log, which all founders write alike. */
+/* Writes and syncs the first log entry, which is identical on all founding members. */
 static enum kl_rc write_first(
     struct kl_cluster *c, struct kl_position at, struct kl_slice members, struct kl_err *err) {
     struct kl_buf bytes = {0};
@@ -28,7 +28,8 @@ static enum kl_rc write_first(
     return kl__raft_log_vote(c->log, at.term, 0) ? KL_OK : kl_fail(err, KL_E_IO, "the log cannot be written");
 }
 
-/* members: entry 1. Without them and without a base the log is empty, and the leader sends what it needs. */
+/* Initializes the log, saves the incarnation and starts the core. `members` is the payload of entry 1. With neither
+ * that entry nor a base, the log starts empty and the leader sends everything. */
 static enum kl_rc begin_log(struct kl_cluster *c, struct kl__incarnation incarnation,
     const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err) {
     KL_TRY(members.len ? write_first(c, (struct kl_position){1, 1}, members, err) : KL_OK);
@@ -66,7 +67,8 @@ void kl__node_send_founded(struct kl_cluster *c, uint64_t to) {
     kl__core_state(c->core, &s);
     kl_buf_le32(&b, c->identity.incarnation.number);
     kl_buf_le64(&b, c->identity.incarnation.random);
-    if (s.members_index == 1) { /* a founder may be needed for the first election */
+    if (s.members_index == 1) {
+        /* include the initial membership, since the first election may need this member's vote */
         kl__members_encode(list, kl__core_members(c->core, list), &b);
     }
     kl__links_frame(c->links, to, KL__FRAME_FOUNDED, kl_buf_view(&b));
@@ -126,10 +128,10 @@ void kl__node_founded(struct kl_cluster *c, struct kl_slice body) {
 static bool is_member(struct kl_cluster *c, uint64_t id) {
     struct kl__member list[KL__MAX_MEMBERS];
     size_t n = kl__core_members(c->core, list);
-    return n == 0 || is_in(list, n, id); /* 0: not known yet */
+    return n == 0 || is_in(list, n, id); /* n is 0 while the membership is unknown */
 }
 
-/* A checkpoint would take the place of the data. */
+/* Rejects the connection if node `a` has standalone data that a snapshot from node `b` would overwrite. */
 static enum kl_rc check_data(const struct kl__hello *a, const struct kl__hello *b, struct kl_err *err) {
     if (a->has_data && b->has_data) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
@@ -174,7 +176,7 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
             c->seen_data[i] = peer->has_data;
         }
     }
-    c->kept_ms = 0; /* it hears at once who leads */
+    c->kept_ms = 0; /* send the next retain frame immediately, so that the peer learns which node is the leader */
     kl__peers_connected(c, peer);
     c->reported_ms = 0;
     if (!c->core && !c->out) {
@@ -184,8 +186,9 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
     }
 }
 
-/* ---- state for others ---- */
+/* ---- published state ---- */
 
+/* Fills in the addresses, connection state, voter flag and match index of one node. */
 static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *p, struct kl_cluster_member *ret) {
     struct kl__member list[KL__MAX_MEMBERS];
     size_t n = c->core ? kl__core_members(c->core, list) : 0;
@@ -199,7 +202,8 @@ static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *
     } else {
         struct kl__link_state s;
         kl__links_state(c->links, p->node, &s);
-        ret->id = s.id ? s.id : kl__peers_member(c, p->node); /* never heard since the start */
+        /* use the membership if the peer has not connected since startup */
+        ret->id = s.id ? s.id : kl__peers_member(c, p->node);
         ret->reachable = s.connected;
         ret->newest_format = s.newest_format;
         ret->silent_ms = s.silent_ms;
@@ -240,7 +244,7 @@ void kl__node_describe(struct kl_cluster *c) {
     s.vote = core.vote & KL__NODE_MAX;
     s.first_index = c->log_first;
     s.last_index = core.last_index;
-    s.commit_index = KL_MAX(core.commit_index, c->heard_commit); /* also what this member still lacks */
+    s.commit_index = KL_MAX(core.commit_index, c->heard_commit); /* includes entries that this node still lacks */
     for (size_t i = 0; i <= c->n_peers; i++) {
         if (i == 0 || kl__peers_is_shown(c, i - 1)) {
             struct kl_cluster_member *m = &s.members[s.n_members++];

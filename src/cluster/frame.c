@@ -1,22 +1,26 @@
-/* Bytes between members, inside TLS. Integers are little-endian, and fields are written one by one.
+/* The wire format between nodes, inside TLS. Integers are little-endian, and fields are not padded.
  *
- *     frame      length of the body u32 | type u8 | flags u8, 0 | group u16, 0 | body
- *     ping       the sender's monotonic clock in us, i64
- *     pong       the same number | time of day in us, i64
- *     part       the leader's clock i64 | bytes
+ *     frame                  body length u32 | type u8 | flags u8, 0 | group u16, 0 | body
+ *     ping                   sender's monotonic clock in microseconds, i64
+ *     pong                   the value from the ping | wall-clock time in microseconds, i64
+ *     part                   leader's clock i64 | bytes
  *
- *     append     clock i64 | version u8 | term u64 | previous index u64 | its term u64 | commit index u64 |
- *                n u16 | n times: kind u8, term u64, length u32 | bytes of the entries, at most 256 KB
- *     appended   clock i64 | version u8 | term u64 | rejected u64 | last index u64 | features u16 | capacity u16
- *     vote       version u8 | term u64 | candidate u64 | last index u64 | its term u64 | disrupt u8 | pre-vote u8
- *     voted      version u8 | term u64 | granted u8 | pre-vote u8 | features u16 | capacity u16
- *     snapshot   version u8 | term u64 | last index u64 | its term u64 | configuration index u64
- *     take over  version u8 | term u64 | last index u64 | its term u64
+ *     AppendEntries          clock i64 | version u8 | term u64 | previous index u64 | previous term u64 |
+ *                            commit index u64 | n u16 | n times: kind u8, term u64, length u32 |
+ *                            entry payloads, at most 256 KB
+ *     AppendEntries result   clock i64 | version u8 | term u64 | rejected u64 | last index u64 | features u16 |
+ *                            capacity u16
+ *     RequestVote            version u8 | term u64 | candidate u64 | last index u64 | last term u64 | disrupt u8 |
+ *                            pre-vote u8
+ *     RequestVote result     version u8 | term u64 | granted u8 | pre-vote u8 | features u16 | capacity u16
+ *     InstallSnapshot        version u8 | term u64 | last index u64 | last term u64 | configuration index u64
+ *     TimeoutNow             version u8 | term u64 | last index u64 | last term u64
  *
- * Later versions may add fields at the end of all but appends, whose entries are there: what follows is passed over.
+ * Later versions may append fields to any Raft message except AppendEntries, which ends with the payloads. Receivers
+ * ignore trailing bytes.
  *
- * More bytes of entries than an append holds follow in parts. Other frames may pass between them, but no other append:
- * one that came before its predecessor would be refused. */
+ * Payload bytes that do not fit into the AppendEntries frame follow in part frames. Other frames may be interleaved
+ * with the parts, but not another AppendEntries message, which would be rejected if it overtook its predecessor. */
 #include "cluster/link.h"
 
 #include <stdlib.h>
@@ -53,8 +57,9 @@ enum kl_rc kl__frame_next(struct kl_slice *in, struct kl__frame *ret, struct kl_
     return KL_OK;
 }
 
-/* ---- messages out ---- */
+/* ---- encoding messages ---- */
 
+/* Encodes an AppendEntries message and the headers of its entries, without their payloads. */
 static void put_append(struct kl_buf *b, const struct kl__message *m) {
     const struct raft_append_entries *a = &m->raft.append_entries;
     KL_ASSERT(a->n_entries <= KL__MESSAGE_ENTRIES);
@@ -135,7 +140,7 @@ void kl__message_encode(struct kl_buf *b, const struct kl__message *m) {
     KL_UNREACHABLE();
 }
 
-/* ---- messages in ---- */
+/* ---- decoding messages ---- */
 
 static bool read_flag(struct kl_reader *r) {
     uint8_t v = kl_read_u8(r);
@@ -143,6 +148,8 @@ static bool read_flag(struct kl_reader *r) {
     return v == 1;
 }
 
+/* Reads the entry headers of an AppendEntries message and sums their lengths in a->wanted. Sets r->failed if they are
+ * invalid. */
 static void read_heads(struct kl__arrival *a, struct kl_reader *r) {
     struct raft_append_entries *m = &a->m.raft.append_entries;
     unsigned n = kl_read_le16(r);
@@ -205,6 +212,8 @@ static void read_voted(struct raft_request_vote_result *v, struct kl_reader *r) 
     v->capacity = kl_read_le16(r);
 }
 
+/* Decodes a Raft message of the given type into a->m. Sets r->failed if the type is unknown or the message is
+ * malformed. */
 static void read_message(struct kl__arrival *a, unsigned type, struct kl_reader *r) {
     struct raft_message *m = &a->m.raft;
     m->type = (enum raft_message_type)type;
@@ -239,7 +248,8 @@ static void read_message(struct kl__arrival *a, unsigned type, struct kl_reader 
     }
 }
 
-/* Makes the entries that are whole, and room for the next one. False: there is no memory. */
+/* Creates the entries whose payloads are complete, and reserves space for the next one. Returns false if memory is
+ * exhausted. */
 static bool complete_entries(struct kl__arrival *a) {
     unsigned n = a->m.raft.type == RAFT_APPEND_ENTRIES ? a->m.raft.append_entries.n_entries : 0;
     while (a->done < n) {
@@ -293,7 +303,8 @@ struct kl__message kl__arrival_heartbeat(const struct kl__arrival *a) {
     struct raft_append_entries *h = &m.raft.append_entries;
     m.commit_index = h->leader_commit;
     h->n_entries = 0;
-    h->leader_commit = KL_MIN(h->leader_commit, h->prev_log_index); /* what follows there may be another leader's */
+    /* later local entries may be from another leader, and must not be committed */
+    h->leader_commit = KL_MIN(h->leader_commit, h->prev_log_index);
     m.entries = NULL;
     return m;
 }

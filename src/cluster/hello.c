@@ -1,20 +1,22 @@
-/* Who is at the other end of a connection: keys, the greeting in clear that chooses one, TLS, and the hello inside it.
+/* Peer authentication: key derivation, the plaintext greeting that selects a key, TLS, and the hello frame inside TLS.
  *
- * Members prove that they have the cluster's secret by TLS 1.3 with a pre-shared key, made of the secret and the
- * cluster id; there are no certificates. TLS alone could only say that a handshake failed. So the one who dials first
- * names the protocol and its keys, and is told which key to use, or what differs:
+ * Nodes prove that they know the cluster's secret with TLS 1.3 and a pre-shared key, which is derived from the secret
+ * and the cluster id. There are no certificates. A failed TLS handshake would not reveal its cause, so the dialing node
+ * first sends its protocol version and the names of its keys. The reply selects a key or reports the mismatch:
  *
- *     dials    "KLDB" | protocol u16 | 0 u16 | twice: name of the secret, 8 bytes; name of the key, 8 bytes
- *     answers  "KLDB" | protocol u16 | verdict u8 | number of the key u8
+ *     greeting   "KLDB" | protocol u16 | 0 u16 | twice: name of the secret, 8 bytes; name of the key, 8 bytes
+ *     reply      "KLDB" | protocol u16 | status u8 | index of the key u8
  *
- * The second key is that of the previous secret, so that secrets can change member by member; without one the first is
- * sent again. Names are HMACs: they tell nothing but whether two members have the same. Inside TLS both say hello:
+ * The second key is derived from the previous secret, so that the secret can be rotated one node at a time. Without a
+ * previous secret, the first key is repeated. The names are HMACs, and reveal only whether two nodes have the same
+ * value. Inside TLS, both nodes send a hello:
  *
  *     node u16 | Raft id u64 | incarnation: number u32, random u64 | s rpc address | s api address |
- *     newest format u16
+ *     has data u8 | newest format u16
  *
- * Integers are little-endian, s is a LEB128 length and bytes; later protocols may append fields. Greeting, hello and
- * refusal are the same in every format (base/format.h), so that an old program can be told why it is refused. */
+ * Integers are little-endian, and s is a LEB128 length followed by bytes. Later protocol versions may append fields.
+ * The greeting, hello and rejection are identical in every data format (base/format.h), so that an old binary can
+ * report why it was rejected. */
 #include "cluster/link.h"
 
 #include <openssl/crypto.h>
@@ -27,7 +29,7 @@
 
 static const uint8_t cipher_id[2] = {0x13, 0x01};
 
-enum verdict { WELCOME, OTHER_PROTOCOL, OTHER_SECRET, OTHER_CLUSTER, NO_MEMBER }; /* the last is never sent */
+enum verdict { WELCOME, OTHER_PROTOCOL, OTHER_SECRET, OTHER_CLUSTER, NO_MEMBER }; /* NOT_KALAMDB is never sent */
 
 /* ---- keys ---- */
 
@@ -57,7 +59,7 @@ void kl__keys_init(struct kl__keys *k, const char *cluster_id, struct kl_slice s
 
 void kl__keys_deinit(struct kl__keys *k) { OPENSSL_cleanse(k, sizeof *k); }
 
-/* ---- the greeting in clear ---- */
+/* ---- plaintext greeting ---- */
 
 void kl__greeting_put(struct kl_buf *b, const struct kl__keys *k) {
     kl_buf_puts(b, MAGIC);
@@ -69,6 +71,7 @@ void kl__greeting_put(struct kl_buf *b, const struct kl__keys *k) {
     }
 }
 
+/* Converts a greeting status into an error that describes the mismatch, or KL_OK. `protocol` is the peer's version. */
 static enum kl_rc explain(enum verdict v, unsigned protocol, struct kl_err *err) {
     switch (v) {
     case WELCOME:
@@ -87,7 +90,8 @@ static enum kl_rc explain(enum verdict v, unsigned protocol, struct kl_err *err)
     return kl_fail(err, KL_E_INVALID_INPUT, "it is no member of a KalamDB cluster");
 }
 
-/* The first of the dialling member's keys that is one of ours. */
+/* Finds the first of the dialing node's keys that matches a local key, and returns its index in both lists. Otherwise
+ * reports whether the secret or the cluster id differs. */
 static enum verdict find_key(const struct kl__keys *k, struct kl_reader r, unsigned *ret_number, unsigned *ret_own) {
     enum verdict v = OTHER_SECRET;
     for (unsigned i = 0; i < KL_LEN(k->list); i++) {
@@ -140,7 +144,7 @@ enum kl_rc kl__verdict_read(
 
 /* ---- TLS ---- */
 
-/* The key of this connection as a session that OpenSSL resumes. */
+/* Wraps the connection's pre-shared key in a session for OpenSSL to resume. Returns NULL on failure. */
 static SSL_SESSION *session_of(SSL *ssl) {
     const struct kl__key *key = SSL_get_app_data(ssl);
     SSL_SESSION *s = SSL_SESSION_new();
@@ -154,7 +158,7 @@ static SSL_SESSION *session_of(SSL *ssl) {
 }
 
 static int on_dial(SSL *ssl, const EVP_MD *md, const unsigned char **id, size_t *id_len, SSL_SESSION **ret) {
-    (void)md; /* there is one cipher, and so one digest */
+    (void)md; /* only one cipher is enabled, so the digest is fixed */
     *id = (const unsigned char *)IDENTITY;
     *id_len = strlen(IDENTITY);
     *ret = session_of(ssl);
@@ -163,7 +167,7 @@ static int on_dial(SSL *ssl, const EVP_MD *md, const unsigned char **id, size_t 
 
 static int on_accept(SSL *ssl, const unsigned char *id, size_t id_len, SSL_SESSION **ret) {
     *ret = kl_slice_eq_str(kl_slice(id, id_len), IDENTITY) ? session_of(ssl) : NULL;
-    return 1; /* without a session there is no certificate either: the handshake fails */
+    return 1; /* without a session the handshake fails, because there is no certificate */
 }
 
 SSL_CTX *kl__tls_new(void) {
@@ -173,7 +177,8 @@ SSL_CTX *kl__tls_new(void) {
         SSL_CTX_free(ctx);
         return NULL;
     }
-    SSL_CTX_set_options(ctx, SSL_OP_IGNORE_UNEXPECTED_EOF); /* frames have lengths: a cut one is noticed */
+    /* frames are length-prefixed, so truncation is detected anyway */
+    SSL_CTX_set_options(ctx, SSL_OP_IGNORE_UNEXPECTED_EOF);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
     SSL_CTX_set_psk_use_session_callback(ctx, on_dial);

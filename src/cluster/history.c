@@ -1,4 +1,4 @@
-/* The cluster's log, read again: history.h. */
+/* Read access to applied entries of the Raft log; see history.h. */
 #include "cluster/history.h"
 #include "cluster/node.h"
 
@@ -9,12 +9,13 @@ int64_t kl_cluster_log_id(struct kl_cluster *c) {
     pthread_mutex_lock(&c->lock);
     const struct kl__incarnation i = c->shown_hello.incarnation;
     pthread_mutex_unlock(&c->lock);
-    return (int64_t)(XXH3_64bits_withSeed(&i.random, sizeof i.random, i.number) >> 12) + 1; /* exact in JSON */
+    /* 52 bits, so that a JSON number represents it exactly */
+    return (int64_t)(XXH3_64bits_withSeed(&i.random, sizeof i.random, i.number) >> 12) + 1;
 }
 
 void kl_cluster_keep(struct kl_cluster *c, uint64_t index) { atomic_store(&c->first_wanted, index); }
 
-/* An applied entry is on this member's disk, and is never replaced. */
+/* This is safe without involving the core, because an applied entry is on the local disk and is never replaced. */
 enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_entry *ret[KL_CLUSTER_READ_MAX],
     size_t *ret_n, struct kl_err *err) {
     struct kl__entry *entries[KL_CLUSTER_READ_MAX];

@@ -1,9 +1,10 @@
-/* A checkpoint that is whole takes the place of the store (fill.h), at a start, before the store is opened.
+/* Replaces the store with a completely downloaded checkpoint (snapshot_transfer.h). This happens at startup, before the
+ * store is opened, if the marker file `filled` exists:
  *
- *     filled   "KLFL" | version u8, 1 | term u64 | vote u64 | base | xxh3 u64
+ *     "KLFL" | version u8, 1 | term u64 | vote u64 | base | xxh3 u64
  *
- * The member has confirmed nothing since it wrote that file. Each step can be done again, and the file goes last: so a
- * start after a crash at any point finishes the work. */
+ * The node has acknowledged nothing since it wrote the marker. Every step is idempotent and the marker is removed last,
+ * so after a crash at any point the next startup completes the installation. */
 #include "cluster/fill.h"
 
 #include <dirent.h>
@@ -37,7 +38,7 @@ bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret) {
            ret->members_index > 0 && ret->members_index <= ret->at.index && kl__members_decode(members, list, &n);
 }
 
-/* ---- the mark ---- */
+/* ---- marker file ---- */
 
 static char *mark_path(const char *folder) { return kl_xprintf("%s/filled", folder); }
 
@@ -84,7 +85,8 @@ static enum kl_rc move(const char *from, const char *to, struct kl_err *err) {
     return kl_file_sync_name(from, err);
 }
 
-/* The old store is removed later, while the server runs. */
+/* Moves the downloaded checkpoint into the place of the store. The old store is moved aside, and deleted later while
+ * the server runs. */
 static enum kl_rc swap_store(const char *folder, const char *store, struct kl_err *err) {
     kl_autofree char *in = kl_xprintf("%s/in", folder), *old = kl_xprintf("%s/old", folder);
     if (!kl_path_exists(in)) {
@@ -104,7 +106,7 @@ enum kl_rc kl__log_begin_behind(
     kl_autofree char *path = kl_xprintf("%s/base", folder);
     struct kl__raft_log_base base = {log->base.at, log->base.members_index, {0}};
     kl_buf_slice(&base.members, kl_buf_view(&log->base.members));
-    unlink(path); /* so that it tells whether the new one was written */
+    unlink(path); /* so that the file's existence shows that the new base was written */
     kl__raft_log_forget(l, &base, base.at.index + 1);
     bool ok = kl__raft_log_vote(l, log->term, log->vote) && kl_path_exists(path);
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "the log in %s cannot be written", folder);
@@ -141,7 +143,7 @@ static enum kl_rc replace_log(const char *folder, const struct kl__raft_log_foun
     return rc;
 }
 
-/* ---- the whole ---- */
+/* ---- public functions ---- */
 
 bool kl_cluster_is_filled(const char *folder) {
     kl_autofree char *path = mark_path(folder);

@@ -1,14 +1,16 @@
-/* Members that come with new data: one that lost its disk, or one more in cluster.peers of all.
+/* Adds nodes that connect with an empty data directory: either a node that lost its disk, or a new node that all others
+ * list in cluster.peers.
  *
- * The leader takes one step at a time, each a change of the members that has to be committed:
+ * The leader makes one membership change at a time, and each must be committed before the next:
  *
- *     a member with the same node id is away    it loses its vote, then its place, when it was away for replace_ms
- *     nobody has the node id                    the new one becomes a member without a vote, and gets all data
- *     the new one has caught up                 it votes
+ * 1. If an old member has the same node id and has been offline for replace_ms, it is demoted and then removed.
+ * 2. Once the node id is free, the new node is added as a non-voter and receives all data.
+ * 3. When the new node has caught up, it is promoted to voter.
  *
- * So there is never a vote that nobody can give: four voters of whom one is gone would not bear another loss.
+ * This order avoids growing the quorum while a voter is dead. Four voters, one of them dead, could not tolerate another
+ * failure.
  *
- * Thread: the cluster's. */
+ * Runs on the cluster thread. */
 #include "cluster/node.h"
 
 static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl__role role) {
@@ -16,10 +18,11 @@ static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl_
     struct kl_err err;
     if (kl__core_set_role(c->core, now_ms, id, role, &err) == KL_OK) {
         kl_log_info("cluster", "node %u %s", (unsigned)(id & KL__NODE_MAX), became[role]);
-    } /* else the next call tries again */
+    } /* otherwise the next call retries */
 }
 
-/* Up to three voters each one helps. One more than that needs all the others. */
+/* Returns true if a voter may be added. Up to three voters, each additional one helps. Beyond that, all existing voters
+ * must be reachable. */
 static bool may_have_one_more_voter(const struct kl_cluster *c) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     size_t n = kl__peers_voters(c, voters), reachable = 0;
@@ -29,6 +32,7 @@ static bool may_have_one_more_voter(const struct kl_cluster *c) {
     return n < 3 || reachable == n;
 }
 
+/* Advances the connected peer c->peers[i] by one step toward becoming a voter, if it needs one and may join. */
 static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
     struct kl__link_state s;
     uint64_t id, member = kl__peers_member(c, c->peers[i].node);
@@ -54,7 +58,7 @@ void kl__node_join(struct kl_cluster *c, int64_t now_ms) {
         if (c->told_term && !c->out) {
             join_peer(c, i, now_ms);
         } else {
-            c->present_ms[i] = now_ms; /* the next leader counts from its election */
+            c->present_ms[i] = now_ms; /* a new leader measures offline time from its election */
         }
     }
 }

@@ -1,25 +1,26 @@
-/* What may go from the log: entries that the store has on its disk, and that no member needs. A member that is away
- * holds log_keep_bytes at most, and needs a checkpoint after that. One that is there holds more: it is on its way.
- * The log of a backup holds log_keep_bytes at most, too (history.h).
+/* Log compaction. An entry can be discarded when the store has it on disk and no member needs it. For an offline
+ * member, at most log_keep_bytes are retained; beyond that it needs a snapshot. More is retained for an online member,
+ * because it is catching up. For a backup that archives the log (history.h), the limit is also log_keep_bytes.
  *
- * The leader knows how far all are, and tells all that are connected now and then: so the next leader has the same
- * entries, and a server that is no member yet knows where to pass requests on to.
+ * The leader knows every member's progress, and periodically sends a retain frame to all connected peers. As a result,
+ * the next leader has the same entries, and a node that is not a member yet knows where to forward requests.
  *
- *     keep   first entry that is needed u64 | term u64
+ *     retain   first needed index u64 | term u64
  *
- * Thread: the cluster's, unless it says otherwise. */
+ * Runs on the cluster thread unless noted otherwise. */
 #include "cluster/members.h"
 #include "cluster/fill.h"
 
 #define TELL_MS 500
-#define STARTING_MS (120 * 1000)          /* that a member may be silent while it starts from its checkpoint */
-#define PRESENT_BYTES ((uint64_t)1 << 30) /* more for a member that is there, and as much as a checkpoint has */
+#define STARTING_MS (120 * 1000) /* how long a node may be disconnected while it restarts from a snapshot */
+/* extra log retained for an online member, on top of the size of a checkpoint */
+#define PRESENT_BYTES ((uint64_t)1 << 30)
 
-void kl_cluster_durable(struct kl_cluster *c, struct kl_position p) { /* any thread */
+void kl_cluster_durable(struct kl_cluster *c, struct kl_position p) { /* may be called on any thread */
     atomic_store(&c->durable, p.index);
 }
 
-/* ---- at the leader ---- */
+/* ---- leader ---- */
 
 static bool is_present(struct kl_cluster *c, uint64_t id) {
     for (size_t i = 0; i < c->n_peers; i++) {
@@ -32,7 +33,8 @@ static bool is_present(struct kl_cluster *c, uint64_t id) {
     return false;
 }
 
-/* A member's last entry stays: what follows is sent with its term. */
+/* Returns the first index that a member or a backup still needs. A member's last entry is retained too, because
+ * AppendEntries needs its term. */
 static uint64_t first_needed(struct kl_cluster *c) {
     struct kl__member list[KL__MAX_MEMBERS];
     uint64_t more = PRESENT_BYTES + kl__checkpoints_bytes(c->checkpoints), first = c->given;
@@ -58,7 +60,7 @@ static void tell_all(struct kl_cluster *c) {
     }
 }
 
-/* ---- everywhere ---- */
+/* ---- all nodes ---- */
 
 void kl__node_take_keep(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
     struct kl_reader r;

@@ -1,11 +1,11 @@
-/* Who is connected to whom.
+/* Maintains one connection to each peer.
  *
- * The member with the lower node id dials; the other one does when nobody has come for 2 s. A peer's newest connection
- * is the one that counts. When one ends, the next attempt comes after 0.1 s, then later and later, up to 2 s; names are
- * looked up each time, and all addresses are tried. Nothing is stored for a peer that is away. One that says nothing
- * for 5 s, not even an answer to a ping, is taken for gone.
+ * The node with the lower id dials. The other node dials too if it has had no connection for 2 s. A peer's newest
+ * connection replaces any older one. After a connection closes, retries back off from 0.1 s to 2 s; each one resolves
+ * the host name again and tries all of its addresses. Nothing is queued for a disconnected peer. A connection is closed
+ * if nothing arrives on it for 5 s, not even a response to a ping.
  *
- * Thread: the loop's. */
+ * Runs on the event loop's thread. */
 #include "cluster/conn.h"
 
 #include <errno.h>
@@ -18,29 +18,29 @@
 #define TICK_MS 100
 #define RETRY_MIN_MS 100
 #define RETRY_MAX_MS 2000
-#define UNASKED_MS 2000 /* without a connection, until the member dials whose turn it is not */
-#define MEET_MS 5000    /* until two members know each other */
+#define UNASKED_MS 2000 /* time without a connection after which the node with the higher id also dials */
+#define MEET_MS 5000    /* time limit for completing the handshake */
 #define PING_MS 1000
 #define SILENT_MS 5000
-#define TWIN_MS 1500     /* without a word, until a member is believed to have moved */
-#define REFUSE_MS 1000   /* for the peer to read why */
-#define STRANGERS_MAX 32 /* connections of which it is not known yet whose they are */
+#define TWIN_MS 1500     /* idle time after which a hello from a new address counts as a move, not a duplicate node */
+#define REFUSE_MS 1000   /* time for a rejected peer to read the reason */
+#define STRANGERS_MAX 32 /* maximum number of connections that have not identified their node yet */
 #define ADDRESSES_MAX 8
 
 struct kl__peer {
     struct kl__links *links;
     uint16_t node;
-    char *rpc_addr;                      /* empty: it is not dialled */
-    char said_addr[KL__ADDRESS_MAX + 1]; /* rpc_addr of its hello */
-    bool tried;                          /* it was dialled since the start */
+    char *rpc_addr;                      /* address to dial; empty if the peer is not dialed */
+    char said_addr[KL__ADDRESS_MAX + 1]; /* rpc_addr from the peer's hello */
+    bool tried;                          /* the peer has been dialed at least once since startup */
     struct kl__conn *open, *dialling;
     uv_getaddrinfo_t lookup;
     bool looking_up;
     struct sockaddr_storage addresses[ADDRESSES_MAX];
     unsigned n_addresses, next_address;
     int64_t retry_ms, pause_ms;
-    int64_t heard_ms;     /* when its last connection ended; 0: never heard */
-    int64_t boot_time_us; /* of this machine, by the peer's time of day */
+    int64_t heard_ms;     /* when the peer's last closed connection last received data; 0 if there was none */
+    int64_t boot_time_us; /* boot time of the local machine, according to the peer's wall clock */
     struct kl__link_state shown;
 };
 
@@ -51,14 +51,14 @@ struct kl__links {
     SSL_CTX *tls;
     int listen_fd;
     uv_poll_t listen;
-    bool full; /* no descriptor was left for a connection: the next look is at the next tick */
+    bool full; /* accept() failed, usually for lack of descriptors; polling resumes at the next tick */
     struct kl__conn *conns;
     unsigned strangers;
     struct kl_delayed tick;
     bool stopped;
     int64_t started_ms, tick_ms;
-    char stranger_problem[KL__PROBLEM_MAX + 1]; /* the last one that was told */
-    char twin_problem[KL__PROBLEM_MAX + 1];     /* the same */
+    char stranger_problem[KL__PROBLEM_MAX + 1]; /* last logged error of an unidentified connection */
+    char twin_problem[KL__PROBLEM_MAX + 1];     /* last logged duplicate node warning */
 };
 
 static struct kl__peer *find_peer(const struct kl__links *l, uint64_t node) {
@@ -98,16 +98,16 @@ void kl__links_frame(struct kl__links *l, uint64_t to, uint8_t type, struct kl_s
     }
 }
 
-/* ---- how a connection ends ---- */
+/* ---- closing connections ---- */
 
-/* The next attempt is soon, then later and later. */
+/* Schedules the next connection attempt, with exponential backoff and jitter. */
 static void retry_later(struct kl__peer *p) {
     int64_t pause = KL_MAX(p->pause_ms, RETRY_MIN_MS);
     p->pause_ms = KL_MIN(pause * 2, RETRY_MAX_MS);
     p->retry_ms = kl__now_ms() + pause / 2 + (int64_t)kl_random_below((uint64_t)pause / 2 + 1);
 }
 
-/* Tells people, but not again what they know. */
+/* Logs a connection error unless it repeats the previous one. `p` is NULL for an unidentified connection. */
 static void tell(struct kl__links *l, struct kl__peer *p, const char *address, const char *why) {
     char *told = p ? p->shown.problem : l->stranger_problem, text[KL__PROBLEM_MAX + 1];
     snprintf(text, sizeof text, "%s", why);
@@ -144,7 +144,7 @@ void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why) {
     struct kl__peer *p = c->peer;
     unlink_conn(c);
     c->links->strangers -= p == NULL;
-    if (c->state != REFUSING && (p || rc != KL_E_END)) { /* strangers that say nothing are of no interest */
+    if (c->state != REFUSING && (p || rc != KL_E_END)) { /* do not log unidentified connections that simply close */
         tell(c->links, p, c->address, why);
     }
     if (p && p->open == c) {
@@ -157,16 +157,17 @@ void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why) {
     if (p && p->dialling == c) {
         p->dialling = NULL;
         p->pause_ms = rc == KL_E_PERMISSION_DENIED ? RETRY_MAX_MS : p->pause_ms;
-        if (p->next_address == p->n_addresses) { /* else the next address is tried at once */
+        if (p->next_address == p->n_addresses) { /* otherwise the next address is tried without delay */
             retry_later(p);
         }
     }
     uv_close((uv_handle_t *)&c->poll, on_closed);
 }
 
-/* ---- two members meet ---- */
+/* ---- hello exchange ---- */
 
-/* A copy of a member's data directory has its id too: it differs by its address, while the first one still speaks. */
+/* Rejects a second server with the node id of a connected peer, and warns that peer. A copy of a data directory has the
+ * same Raft id too, so it is recognized by its different address while the original is still responding. */
 static enum kl_rc check_twin(const struct kl__peer *p, const struct kl__hello *h, struct kl_err *err) {
     if (!p->open || (p->shown.id == h->id &&
                         (kl_slice_eq_str(h->rpc_addr, p->said_addr) || kl__now_ms() - p->open->heard_ms > TWIN_MS))) {
@@ -178,6 +179,7 @@ static enum kl_rc check_twin(const struct kl__peer *p, const struct kl__hello *h
     return KL_E_PERMISSION_DENIED;
 }
 
+/* Validates a peer's hello and returns the matching peer. On failure, `err` holds the reason to send to the peer. */
 static enum kl_rc check_hello(
     struct kl__conn *c, const struct kl__hello *h, struct kl__peer **ret, struct kl_err *err) {
     struct kl__links *l = c->links;
@@ -204,6 +206,8 @@ static void refuse(struct kl__conn *c, const struct kl_err *err) {
     kl__conn_frame(c, KL__FRAME_REFUSED, kl_slice_str(err->msg));
 }
 
+/* Handles the first frame of a connection. Depending on the hello, the connection is rejected, handed off as a channel,
+ * or becomes the peer's open connection. */
 static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     struct kl__hello h;
     struct kl__peer *p = NULL;
@@ -215,7 +219,7 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
         refuse(c, err);
         return KL_OK;
     }
-    if (f->type == KL__FRAME_CHANNEL) { /* it leaves this thread when the loop has let go of it */
+    if (f->type == KL__FRAME_CHANNEL) { /* on_closed hands the socket off once the event loop has released it */
         c->given_from = h.node;
         return kl_fail(err, KL_E_END, "it is given away");
     }
@@ -238,14 +242,15 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
     return KL_OK;
 }
 
-/* ---- what an open connection brings ---- */
+/* ---- frames on an open connection ---- */
 
 static void deliver(struct kl__conn *c, struct kl__message m) {
     m.raft.server_id = c->peer->shown.id;
     c->links->o.ops->message(c->links->o.ctx, &m);
 }
 
-/* Others than appends may come between the parts of an append. */
+/* Handles the first frame of a Raft message, and delivers the message if it is complete. Other message types may arrive
+ * between the parts of an AppendEntries message. */
 static enum kl_rc take_message(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     struct kl__arrival other = {0};
     bool appends = f->type == KL__FRAME_RAFT + RAFT_APPEND_ENTRIES;
@@ -287,8 +292,8 @@ static void answer_ping(struct kl__conn *c, struct kl_slice ping) {
     kl__conn_frame(c, KL__FRAME_PONG, kl_buf_view(&b));
 }
 
-/* The peer read its clock between ping and pong. The earlier measure stays as far as it fits into that span, so that a
- * slow answer makes it no worse. */
+/* Updates the round-trip time and clock estimate from a pong. The peer read its clock between the ping and the pong, so
+ * the previous estimate is only clamped to that interval. A slow response therefore cannot make it worse. */
 static void take_pong(struct kl__conn *c, struct kl_slice body) {
     struct kl_reader r;
     kl_reader_init(&r, body);
@@ -336,7 +341,7 @@ enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct 
     return KL_OK;
 }
 
-/* ---- dialling ---- */
+/* ---- dialing ---- */
 
 static void add_conn(struct kl__links *l, struct kl__conn *c, struct kl__peer *p) {
     c->links = l;
@@ -397,7 +402,8 @@ bool kl__split_address(const char *text, char host[KL__ADDRESS_MAX + 1], char po
     return name.len > 0;
 }
 
-/* Numbers are read here; names are asked for on a thread of libuv's. */
+/* Resolves the peer's address. A numeric address is parsed immediately, and a host name is resolved on a libuv
+ * thread. */
 static void look_up(struct kl__peer *p) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV}, *list = NULL;
@@ -412,8 +418,9 @@ static void look_up(struct kl__peer *p) {
     p->looking_up = uv_getaddrinfo(kl_loop_uv(p->links->o.loop), &p->lookup, on_lookup, host, port, &hints) == 0;
 }
 
-/* Else a member that the others do not know, or look for elsewhere, would never learn why nobody comes. One that starts
- * with data asks all at once: they may have gone on without it, and it must hear that before it is elected. */
+/* Returns true if this node may dial the peer now. The node with the higher id dials after a delay, so that it learns
+ * the reason if the others do not know it or have the wrong address. A node that starts with cluster data dials all
+ * peers immediately, because it must find out before an election whether they have continued without it. */
 static bool may_dial(const struct kl__peer *p, int64_t now_ms) {
     const struct kl__hello *self = p->links->o.self;
     return p->node > self->node || (self->incarnation.number && !p->tried && !p->heard_ms) ||
@@ -434,7 +441,7 @@ static void dial_when_due(struct kl__peer *p, int64_t now_ms) {
     }
 }
 
-/* ---- the loop's side ---- */
+/* ---- event loop callbacks ---- */
 
 static void check_conn(struct kl__conn *c, int64_t now_ms) {
     if (c->state != OPEN) {
@@ -449,15 +456,17 @@ static void check_conn(struct kl__conn *c, int64_t now_ms) {
     }
 }
 
-/* Members introduce themselves in milliseconds: who only holds a place makes room for them. */
+/* Evicts the oldest unauthenticated connection. Real nodes identify themselves within milliseconds, so idle connections
+ * cannot lock them out. */
 static void drop_oldest_stranger(struct kl__links *l) {
     struct kl__conn *oldest = NULL;
-    for (struct kl__conn *c = l->conns; c; c = c->next) { /* the newest is the first */
+    for (struct kl__conn *c = l->conns; c; c = c->next) { /* the list is ordered from newest to oldest */
         oldest = c->peer ? oldest : c;
     }
     kl__link_drop(oldest, KL_E_END, "");
 }
 
+/* Accepts all pending connections. After an unexpected error, pauses accepting until the next tick. */
 static void on_connection(uv_poll_t *poll, int status, int events) {
     struct kl__links *l = poll->data;
     struct sockaddr_storage a;
@@ -481,10 +490,12 @@ static void on_connection(uv_poll_t *poll, int status, int events) {
     }
 }
 
+/* Checks timeouts, sends pings, dials disconnected peers and resumes accepting. Runs every TICK_MS. */
 static void on_tick(struct kl_task *t) {
     struct kl__links *l = KL_CONTAINER_OF(t, struct kl__links, tick.task);
     int64_t now_ms = kl__now_ms();
-    bool slept = now_ms - l->tick_ms > SILENT_MS / 2; /* this process did not run: nobody else was silent */
+    /* this process was suspended, so do not blame the peers for the gap */
+    bool slept = now_ms - l->tick_ms > SILENT_MS / 2;
     l->tick_ms = now_ms;
     for (struct kl__conn *c = l->conns, *next; c; c = next) {
         next = c->next;
@@ -517,7 +528,8 @@ static int listen_at(const struct sockaddr *a, socklen_t len) {
     return -1;
 }
 
-/* At the own address if that is a number of this machine, else at all: the name that others use may be a proxy's. */
+/* Listens on the configured address if it is a numeric address of this machine. Otherwise listens on all interfaces,
+ * because the address that peers use may belong to a proxy. */
 static enum kl_rc start_listening(struct kl__links *l, const char *address, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV}, *list = NULL;
@@ -537,7 +549,7 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
         struct sockaddr_in6 all6 = {.sin6_family = AF_INET6, .sin6_port = number, .sin6_addr = in6addr_any};
         struct sockaddr_in all4 = {.sin_family = AF_INET, .sin_port = number};
         l->listen_fd = listen_at((struct sockaddr *)&all6, sizeof all6);
-        if (l->listen_fd < 0 && errno != EADDRINUSE) { /* without IPv6 */
+        if (l->listen_fd < 0 && errno != EADDRINUSE) { /* fall back to IPv4 if IPv6 is unavailable */
             l->listen_fd = listen_at((struct sockaddr *)&all4, sizeof all4);
         }
     }
@@ -546,6 +558,7 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
                : kl_fail(err, KL_E_IO, "cannot listen for other members at %s: %s", address, strerror(errno));
 }
 
+/* Validates the configured peers and adds them to the links. */
 static enum kl_rc add_peers(struct kl__links *l, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     for (size_t i = 0; i < l->o.n_peers; i++) {
@@ -623,7 +636,7 @@ void kl__links_stop(struct kl__links *l) {
     kl_loop_take_back(l->o.loop, &l->tick);
     uv_close((uv_handle_t *)&l->listen, NULL);
     while (l->conns) {
-        l->conns->state = REFUSING; /* nothing to tell */
+        l->conns->state = REFUSING; /* suppresses the log message */
         kl__link_drop(l->conns, KL_E_END, "");
     }
 }

@@ -1,12 +1,13 @@
-/* Who this member is: the file `member` in the log's folder. Not in the store, since a checkpoint of that goes to
- * others.
+/* The node's identity, stored in the file `member` in the log directory. It is not kept in the store, because
+ * checkpoints of the store are copied to other nodes.
  *
  *     "KLMB" | version u8, 1 | Raft id u64 | incarnation: number u32, random u64 | s cluster id
  *
- * A Raft id is the node's id in the last 10 bits and 50 random ones before it. A server that lost its disk is therefore
- * another member, and cannot vote as the one that has forgotten its votes.
+ * A Raft id has the node id in its low 10 bits, and 50 random bits above them. A server that has lost its disk
+ * therefore becomes a different member, and cannot vote again under the identity whose votes it has forgotten.
  *
- * The file `retired` beside it is a sentence: why this member must never take part again. */
+ * If the file `retired` exists in the same directory, it holds the reason why this member must never participate
+ * again. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
@@ -34,6 +35,7 @@ enum kl_rc kl__identity_save(
     return rc;
 }
 
+/* Parses the member file, and checks that it belongs to the configured cluster and node. */
 static enum kl_rc decode(struct kl_slice file, const char *path, const char *cluster_id, uint16_t node,
     struct kl__identity *ret, struct kl_err *err) {
     struct kl_reader r;
@@ -81,7 +83,7 @@ struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c) {
     return (struct kl_incarnation){kl__cluster_of(&own), own.number};
 }
 
-/* ---- a member that has ended for good ---- */
+/* ---- permanently retired members ---- */
 
 enum kl_rc kl__identity_check_retired(const char *folder, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/retired", folder);

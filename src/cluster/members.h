@@ -1,63 +1,76 @@
-/* Changes that an administrator asks for: another leader, a server more, a server less, a shorter log.
+/* Administrative operations: transferring leadership, adding and removing nodes, and purging the log.
  *
- * All calls block for some seconds at most: for pools, not for loops, the writer or the cluster's thread.
- * KL_E_NOT_LEADER: this member does not lead, and nothing has happened. KL_E_EXEC: refused, and `err` says what to do.
- * KL_E_TIMEOUT: not done in time, for the reason in `err`. */
+ * These calls block for up to several seconds. Use them on pools, never on an event loop, the writer thread or the
+ * cluster thread. KL_E_NOT_LEADER means that this node is not the leader and nothing was changed. KL_E_EXEC means that
+ * the operation was rejected, and KL_E_TIMEOUT that it did not finish in time; `err` gives the reason. */
 #ifndef KL_CLUSTER_MEMBERS_H
 #define KL_CLUSTER_MEMBERS_H
 
 #include "cluster/cluster.h"
 
-/* Returns when that node leads. node 0: any other one. */
+/* Transfers leadership to `node`, or to any other node if `node` is 0. Returns once the new leader is known. */
 enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err);
-/* Returns when the server is a member; it gets its vote when it has caught up. May be repeated. */
+/* Adds a node, and returns once it is a member. It becomes a voter later, when it has caught up. Idempotent. */
 enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *peer, struct kl_err *err);
-/* Returns when the server is no member any more, and joins no more by itself. May be repeated. KL_E_DECLINED, without a
- * text: it could go, but it is this one, the leader: hand over, and ask the next. */
+/* Removes a node, and returns once the removal is committed. The node cannot rejoin automatically. Idempotent. Returns
+ * KL_E_DECLINED, without a message, if the node could be removed but is the local leader; transfer leadership and
+ * repeat the call on the new leader. */
 enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err);
 
-/* Members that are away hold no entries up to `upto` in the log any more, and need a checkpoint. *ret: up to where this
- * member's log is gone now, at most `upto`; what its store has not written out stays. */
+/* Stops retaining the entries up to `upto` for offline nodes, which will then need a snapshot. Sets *ret to the index
+ * up to which the local log is now compacted, at most `upto`. Entries that the store has not flushed are kept. */
 enum kl_rc kl_cluster_purge(struct kl_cluster *c, uint64_t upto, uint64_t *ret, struct kl_err *err);
 
-/* At any member: removes the checkpoints that it has made for others, unless one of them is being filled. */
+/* Number and size of the checkpoints that kl_cluster_clear found and removed. */
 struct kl_cleared {
     bool has_folder;
     uint64_t found, found_bytes, cleared, cleared_bytes;
 };
+/* Removes the checkpoints that this node has created for others. Fails if a snapshot transfer may still need them.
+ * Works on any node. */
 enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct kl_err *err);
+/* Returns the directory of the checkpoints for other nodes. The string is owned by the cluster. */
 const char *kl_cluster_checkpoints_folder(const struct kl_cluster *c);
 
-/* ---- a majority that is lost for good ---- */
+/* ---- recovery from permanent loss of quorum ---- */
 
 struct kl_recovered {
-    uint32_t incarnation;     /* the new one */
-    struct kl_position last;  /* of the log as it was */
-    struct kl_buf last_write; /* the newest entry with bytes, or empty; zeroed and deinited by the caller */
+    uint32_t incarnation;    /* number of the new incarnation */
+    struct kl_position last; /* last entry of the log before the recovery */
+    /* payload of the newest non-empty entry, if any; the caller zeroes and deinitializes it */
+    struct kl_buf last_write;
 };
-/* Makes this member the only one of the next incarnation, with all that its log has. Instead of kl_cluster_open, in a
- * process that has locked the data directory. Refused while a peer answers. */
+/* Starts the next incarnation with this node as its only member, keeping the node's entire log. Call this instead of
+ * kl_cluster_open, in a process that has locked the data directory. Fails if any peer is still running. */
 enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err);
 
-/* ---- any thread, at once ---- */
+/* ---- non-blocking functions; any thread ---- */
 
-/* KL_E_CLUSTER_UNAVAILABLE: most voters have been silent for seconds. `err` names them, and says what to do. */
+/* Returns KL_E_CLUSTER_UNAVAILABLE if so many voters have been unresponsive for seconds that there is no quorum. The
+ * message names them and explains how to recover. */
 enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err);
 
-#define KL_CLUSTER_SILENT_MS 1500 /* then a member counts as away: each says something every second */
-const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node); /* or NULL */
-bool kl_cluster_is_heard(const struct kl_cluster_member *m); /* it is connected, and not silent */
-bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m); /* of its status */
-/* Since when this member leads, by kl_clock_mono_ms. 0: it does not, or has not heard a majority for
- * KL_CLUSTER_SILENT_MS, so that another one may. */
+/* time without a message after which a node counts as offline; every node pings once per second */
+#define KL_CLUSTER_SILENT_MS 1500
+/* Returns the element of s->members with the given node id, or NULL. */
+const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node);
+/* Returns true if the node is connected and has sent data within KL_CLUSTER_SILENT_MS. */
+bool kl_cluster_is_heard(const struct kl_cluster_member *m);
+/* Returns true if the node's status is "active": it is responsive, caught up and a voter. */
+bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
+/* Returns the kl_clock_mono_ms time at which this node became the leader. Returns 0 if it is not the leader, or has had
+ * no contact with a quorum for KL_CLUSTER_SILENT_MS, so that another node may have been elected. */
 int64_t kl_cluster_led_since_ms(struct kl_cluster *c);
 struct kl_incarnation {
-    uint32_t cluster; /* made when it was founded; a recovery keeps it */
-    uint32_t number;  /* 1, and one more after each recovery; 0: this member is in no cluster yet */
+    uint32_t cluster; /* cluster identifier, chosen at bootstrap and preserved by a recovery */
+    uint32_t number;  /* starts at 1 and increases with each recovery; 0 if this node is not in a cluster yet */
 };
+/* Returns the incarnation of the cluster that this node belongs to. */
 struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c);
-/* For some minutes after this call, and after a server has become active, clients are shared out among the servers. */
+/* Starts a period of a few minutes during which clients are redistributed among the nodes. Such a period also starts
+ * whenever a node becomes active. */
 void kl_cluster_rebalance(struct kl_cluster *c);
+/* Returns true while clients are being redistributed; see kl_cluster_rebalance. */
 bool kl_cluster_is_balancing(const struct kl_cluster *c);
 
 #endif

@@ -1,14 +1,14 @@
-/* The thread that drives a member: between the core, the log, the connections and the writer.
+/* The main logic of the cluster thread, which connects the Raft core, the log, the connections and the writer thread.
  *
- *     writer   kl_cluster_commit  --propose-->            <--committed, role--
- *     cluster  core.c: every message, sync and timeout goes in; settle() sees what came of it
- *     log      raft_log.c         --synced-->             <--append, vote--
+ *     writer thread    proposes entries with kl_cluster_commit; receives the `committed` and `role` callbacks
+ *     cluster thread   passes each message, sync and timeout to core.c; kl__node_after_event handles the results
+ *     log thread       receives appends and votes (raft_log.c); reports completed syncs
  *
- * The writer waits for one entry at a time. It gets its verdict directly, all other entries by `committed`. At most 64
- * MB of those are given to it before it has applied them. When the verdict takes longer than commit_timeout_ms the
- * engine loses the lead, until it is known what became of the entry.
+ * The writer proposes one entry at a time and receives its result directly. All other entries arrive through
+ * `committed`, with at most 64 MB delivered but not yet applied. If a commit takes longer than commit_timeout_ms, the
+ * engine acts as a follower until the entry's outcome is known.
  *
- * open.c starts the thread; found.c has how a member gets its core. */
+ * open.c starts the thread, and bootstrap.c creates the core of a new member. */
 #include "cluster/fill.h"
 
 #include <inttypes.h>
@@ -25,7 +25,7 @@ static void drop_out_by_log(struct kl_cluster *c) {
     kl__node_drop_out(c, &err);
 }
 
-/* ---- what the core wants ---- */
+/* ---- callbacks of the core ---- */
 
 static struct kl__told *find_told(struct kl_cluster *c, uint64_t member) {
     size_t i = 0;
@@ -33,14 +33,15 @@ static struct kl__told *find_told(struct kl_cluster *c, uint64_t member) {
         i++;
     }
     if (i == c->n_told) {
-        i = c->n_told < KL_LEN(c->told) ? c->n_told++ : 0; /* 0: of members, most have gone */
+        /* if the table is full, reuse slot 0; most slots belong to former members */
+        i = c->n_told < KL_LEN(c->told) ? c->n_told++ : 0;
         c->told[i] = (struct kl__told){member, 0};
     }
     return &c->told[i];
 }
 
-/* Followers hear of a commit only when the leader's writer has applied it. Else a read there could see a row that a
- * later read by the leader's lease does not. */
+/* Returns the commit index to send to followers, which is capped at what the leader's writer has applied. Otherwise a
+ * read on a follower could see a row that a later lease read on the leader does not. */
 static uint64_t commit_to_tell(const struct kl_cluster *c, uint64_t commit_index) {
     return c->told_term ? KL_MIN(commit_index, atomic_load(&c->applied)) : commit_index;
 }
@@ -64,7 +65,7 @@ static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_cluster *c = ctx;
     c->vote_waits = !c->out && !kl__raft_log_vote(c->log, term, vote);
     if (c->vote_waits && atomic_load(&c->log_failed)) {
-        drop_out_by_log(c); /* so that no message leaves */
+        drop_out_by_log(c); /* halt before any message that depends on the vote is sent */
     }
 }
 
@@ -103,14 +104,16 @@ static void core_stale(void *ctx, uint64_t member) {
 
 static const struct kl__core_ops core_ops = {core_send, core_vote, core_append, core_read, core_behind, core_stale};
 
-/* ---- what came of an event ---- */
+/* ---- handling the results of an event ---- */
 
-/* The writer's own entry is its own to apply. */
+/* Returns true if `e` is the pending proposal, which the writer applies itself without the `committed` callback. */
 static bool is_proposed(struct kl_cluster *c, const struct kl__entry *e) {
     return c->proposed && c->proposed->shown.at.index == e->shown.at.index &&
            c->proposed->shown.at.term == e->shown.at.term;
 }
 
+/* Delivers committed entries to the writer in batches, until UNAPPLIED_MAX bytes are outstanding, and completes the
+ * pending proposal. */
 static void give_committed(struct kl_cluster *c, uint64_t applied) {
     struct kl_log_entry *batch[GIVE_AT_ONCE];
     size_t n = 0;
@@ -137,12 +140,14 @@ static void give_committed(struct kl_cluster *c, uint64_t applied) {
     }
 }
 
-/* Large entries may take longer, by a second for each MB. */
+/* Returns true if the pending proposal has exceeded commit_timeout_ms. Large entries get an extra second per MB. */
 static bool is_overdue(struct kl_cluster *c) {
     return c->proposed && (kl_clock_mono_ns() - c->proposed_ns) / 1000000 >
                               c->commit_timeout_ms + (int64_t)(c->proposed->bytes.len >> 10);
 }
 
+/* Notifies the engine when it gains or loses leadership. After a commit times out, the engine stays a follower until
+ * that entry is committed or the term changes. */
 static void tell_role(struct kl_cluster *c) {
     uint64_t term = kl__core_leads(c->core);
     if (term == c->told_term && is_overdue(c)) {
@@ -163,7 +168,7 @@ static void tell_role(struct kl_cluster *c) {
     }
 }
 
-/* True: again in a millisecond. */
+/* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
 static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
     struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
     if (c->state.leader && kl_cluster_is_filling(&c->state)) {
@@ -179,8 +184,8 @@ static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, 
     return kl__reads_wait(&c->reads) && kl__reads_advance(&c->reads, &v);
 }
 
-/* Whether a member has entries of which it was not told that they are committed: one that is slow to confirm them gets
- * there after the others. From now on it counts as told. */
+/* Returns true if a follower has entries that it does not know to be committed, and marks the commit index as sent to
+ * it. This can happen repeatedly, because a slow follower acknowledges entries later than the quorum. */
 static bool take_untold(struct kl_cluster *c, uint64_t commit_index) {
     struct kl__member members[KL__MAX_MEMBERS];
     bool any = false;
@@ -195,8 +200,8 @@ static bool take_untold(struct kl_cluster *c, uint64_t commit_index) {
     return any;
 }
 
-/* Followers hear what is committed with the next entries. When none come they are told, so that they do not lag by a
- * heartbeat. True: in a millisecond. */
+/* Propagates the commit index. Followers normally learn it with the next entries; if none follow, an extra heartbeat
+ * avoids a lag of one heartbeat interval. Returns true if it must be called again in a millisecond. */
 static bool spread_commit(struct kl_cluster *c, uint64_t commit_index, int64_t now_ms) {
     if (commit_index != c->commit_index) {
         c->commit_index = commit_index;
@@ -226,7 +231,6 @@ static void post_news(struct kl_cluster *c) {
     }
 }
 
-/* After each event. */
 void kl__node_settle(struct kl_cluster *c) {
     int64_t now_ms = kl__now_ms();
     uint64_t applied = atomic_load(&c->applied);
@@ -248,7 +252,8 @@ void kl__node_settle(struct kl_cluster *c) {
     bool wants = kl__reads_wait(&c->reads) || c->unapplied_bytes >= UNAPPLIED_MAX || (c->told_term && !serves);
     atomic_store(&c->lease_ms, serves && !c->no_lease ? kl__core_lease_ms(c->core) : 0);
     atomic_store(&c->wants_applied, wants);
-    if (wants && atomic_load(&c->applied) != applied) { /* it moved before the writer could see that it matters */
+    if (wants && atomic_load(&c->applied) != applied) {
+        /* `applied` changed before the writer could see wants_applied */
         post_news(c);
     }
     arm_timer(c, soon ? now_ms + 1 : kl__core_deadline_ms(c->core), now_ms);
@@ -264,11 +269,12 @@ static void on_timer(struct kl_task *t) {
     kl__node_settle(c);
 }
 
-/* ---- news of other threads ---- */
+/* ---- notifications from other threads ---- */
 
 static void on_news(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, news);
-    atomic_store(&c->news_posted, false); /* before the looks: later news is posted again */
+    /* clear the flag before reading, so that a later change posts the task again */
+    atomic_store(&c->news_posted, false);
     uint64_t synced = atomic_load(&c->synced);
     if (atomic_load(&c->log_failed)) {
         drop_out_by_log(c);
@@ -302,12 +308,12 @@ void kl_cluster_applied(struct kl_cluster *c, struct kl_position p) {
     }
 }
 
-/* ---- the writer's side ---- */
+/* ---- proposals from the writer thread ---- */
 
 static void on_propose(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, propose);
     int64_t now_ms = kl__now_ms();
-    kl__node_give_way(c, now_ms); /* now that no entry is under way */
+    kl__node_give_way(c, now_ms); /* a safe time to transfer leadership, because no proposal is pending */
     if (!c->told_term || !kl__core_submit(c->core, now_ms, c->proposal)) {
         c->verdict = KL_E_NOT_LEADER;
         sem_post(&c->decided);
@@ -363,7 +369,7 @@ void kl_cluster_when_read(
     }
 }
 
-/* ---- reads: questions between members ---- */
+/* ---- read index messages ---- */
 
 static void ask_how_far(void *ctx, uint64_t leader, uint64_t ticket) {
     struct kl_cluster *c = ctx;
@@ -390,7 +396,7 @@ static void ask_all(void *ctx) {
 
 static const struct kl__reads_ops reads_ops = {ask_how_far, answer_so_far, ask_all, kl_loop_post};
 
-/* ---- the beginning of a cluster, and of a member ---- */
+/* ---- startup ---- */
 
 static void log_found(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
     struct kl_cluster *c = ctx;
@@ -404,6 +410,7 @@ static void log_found(void *ctx, enum kl__entry_type type, struct kl_position at
 
 static void ignore_found(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {}
 
+/* Creates the Raft core from the log's persistent state, without starting it. */
 static void make_core(struct kl_cluster *c, const struct kl__raft_log_found *f) {
     if (c->has_data) {
         atomic_store(&c->applied, KL__DATA_INDEX);

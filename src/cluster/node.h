@@ -1,4 +1,4 @@
-/* A member's state, and the functions that the files around it share. Thread: the cluster's. */
+/* The state of a node, and the internal functions that operate on it. Cluster thread only, unless noted otherwise. */
 #ifndef KL_CLUSTER_NODE_H
 #define KL_CLUSTER_NODE_H
 
@@ -8,67 +8,79 @@
 
 #include <semaphore.h>
 
-/* ---- member.c: who this member is, the file `member` beside the log ---- */
+/* ---- member.c: the node's identity, stored in the file `member` in the log directory ---- */
 
 struct kl__identity {
-    uint64_t id;                        /* Raft's */
-    struct kl__incarnation incarnation; /* number 0: not in a cluster yet */
+    uint64_t id;                        /* Raft id of this member */
+    struct kl__incarnation incarnation; /* number is 0 if the node is not in a cluster yet */
 };
-/* Makes the file when there is none. KL_E_CORRUPT; KL_E_INVALID_INPUT: it belongs to another cluster or node. */
+/* Loads the identity, or creates a new one if the file does not exist. Returns KL_E_CORRUPT if the file is corrupt, or
+ * KL_E_INVALID_INPUT if it belongs to another cluster or node. */
 enum kl_rc kl__identity_load(
     const char *folder, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err);
+/* Writes the identity file atomically. */
 enum kl_rc kl__identity_save(
     const char *folder, const char *cluster_id, const struct kl__identity *i, struct kl_err *err);
 
-/* A member that must never take part again writes down why. KL_E_PERMISSION_DENIED: this one has. */
+/* Returns KL_E_PERMISSION_DENIED, with the recorded reason, if this data directory was retired and must never
+ * participate in the cluster again. */
 enum kl_rc kl__identity_check_retired(const char *folder, struct kl_err *err);
-void kl__node_retire(struct kl_cluster *c, const struct kl_err *why); /* and drops out */
+/* Marks the data directory as permanently retired, records the reason, and stops the node's participation. */
+void kl__node_retire(struct kl_cluster *c, const struct kl_err *why);
 
-/* ---- reads.c: reads that wait until this member has applied what was committed when they came ---- */
+/* ---- reads.c: read barriers, which wait until this node has applied everything committed before the read ---- */
 
-struct kl__reads_ops {                                        /* called by kl__reads_advance */
-    void (*ask)(void *ctx, uint64_t leader, uint64_t ticket); /* how far? */
+struct kl__reads_ops {                                        /* Callbacks that kl__reads_advance invokes. */
+    void (*ask)(void *ctx, uint64_t leader, uint64_t ticket); /* requests the read index from the leader */
     void (*answer)(void *ctx, uint64_t to, uint64_t ticket, uint64_t index);
-    void (*ask_all)(void *ctx);                               /* a round of heartbeats */
-    void (*post)(struct kl_loop *loop, struct kl_task *then); /* a read has ended */
+    void (*ask_all)(void *ctx);                               /* sends a round of heartbeats */
+    void (*post)(struct kl_loop *loop, struct kl_task *then); /* posts the task of a completed or failed read */
 };
 
-/* What is known at this moment. */
+/* The node's current state, as input for kl__reads_advance. */
 struct kl__reads_view {
     int64_t now_ms;
-    bool leads;                 /* this member does, and knows all that is committed */
-    uint64_t leader;            /* else: who does, or 0 */
-    int64_t lease_ms, heard_ms; /* of the core */
+    bool leads;                 /* this node is the leader and knows all committed entries */
+    uint64_t leader;            /* Raft id of the leader if that is another node; otherwise 0 */
+    int64_t lease_ms, heard_ms; /* results of kl__core_lease_ms and kl__core_quorum_ack_ms */
     uint64_t commit_index, applied;
-    bool is_full; /* entries may never be applied: a read that lacks some fails at once */
+    bool is_full; /* the disk is full, so a read that needs unapplied entries fails immediately */
 };
 
 struct kl__read;
 struct kl__reads {
     struct kl__read *first, **end;
-    uint64_t ticket, answered, leader; /* of the last question */
+    /* latest ticket sent, highest ticket with a response, and the latest request's recipient */
+    uint64_t ticket, answered, leader;
     int64_t asked_ms, round_ms;
-    int64_t patience_ms; /* after which a read fails */
+    int64_t patience_ms; /* time after which a waiting read fails */
     struct kl_histogram took_ns;
-    _Atomic int64_t fresh_ms; /* when the newest read came that has ended well; 0: none has */
+    _Atomic int64_t fresh_ms; /* arrival time of the newest successful read; 0 if there was none */
     const struct kl__reads_ops *ops;
     void *ctx;
 };
+/* Initializes an empty queue of reads. Borrows `ops` and `ctx`. */
 void kl__reads_init(struct kl__reads *r, int64_t patience_ms, const struct kl__reads_ops *ops, void *ctx);
+/* Queues a local read barrier; see kl_cluster_read_barrier. When it finishes, `*ret_ok` is set and `then` is posted to
+ * `loop`. */
 void kl__reads_add(
     struct kl__reads *r, struct kl_loop *loop, struct kl_task *then, bool for_leader, bool *ret_ok, int64_t now_ms);
-void kl__reads_refresh(struct kl__reads *r, int64_t now_ms); /* now and then: keeps fresh_ms recent without readers */
+/* Queues an internal read if needed to keep caught_up_ms recent while there are no readers. Call periodically. */
+void kl__reads_refresh(struct kl__reads *r, int64_t now_ms);
+/* Queues a read index request from the member `from`. */
 void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms);
+/* Assigns the read index from the leader's response to the waiting reads that `ticket` covers. */
 void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index);
-/* After each event, and now and then. True: again in a millisecond. */
+/* Completes the reads that are ready or have timed out. Call this after each event and periodically. Returns true if it
+ * must be called again in a millisecond. */
 bool kl__reads_advance(struct kl__reads *r, const struct kl__reads_view *v);
-bool kl__reads_wait(const struct kl__reads *r); /* there are any */
-void kl__reads_end(struct kl__reads *r);        /* all fail */
+bool kl__reads_wait(const struct kl__reads *r); /* Returns true if any reads are waiting. */
+void kl__reads_end(struct kl__reads *r);        /* Fails all waiting reads. */
 
-/* ---- a member ---- */
+/* ---- node state ---- */
 
 enum { KL__FRAME_FOUNDED = KL__FRAME_NODE, KL__FRAME_HOW_FAR, KL__FRAME_SO_FAR, KL__FRAME_KEEP, KL__FRAME_REPORT };
-enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* peers.c */
+enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* frames that peers.c handles */
 /* Sent by the leader, without a body, to a member that has lost acknowledged entries. Older servers ignore it. */
 enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
 
@@ -76,12 +88,12 @@ enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
     "If a majority of the other nodes is intact, move this data directory away and start the node with an empty one. " \
     "Do not delete single log files. See docs/operating/cluster-repair.md."
 
-/* The log of a cluster that a single server founds begins behind this entry, which stands for its data. Not entry 1:
- * libraft would believe that it still has that. */
+/* In a cluster that is bootstrapped from a standalone server, this entry represents the existing data, and the log
+ * starts after it. It cannot be entry 1, because libraft assumes that a log with base 1 still contains that entry. */
 #define KL__DATA_INDEX 2
 
 struct kl_cluster {
-    /* constant */
+    /* Fields that are constant after kl_cluster_open. */
     char *folder, *cluster_id;
     struct kl_cluster_peer self;
     const struct kl_cluster_ops *ops;
@@ -95,208 +107,259 @@ struct kl_cluster {
     struct kl__raft_log *log;
     struct kl_task start, stop;
     struct kl__bulk *bulk;
-    struct kl__checkpoints *checkpoints; /* see fill.h */
+    struct kl__checkpoints *checkpoints; /* see snapshot_transfer.h */
     struct kl__fill *fill;
     bool has_data;
 
     struct kl__identity identity;
     struct kl__hello hello;
-    struct kl__identity seen[KL__PEERS_MAX]; /* as the peers introduced themselves last */
-    bool seen_data[KL__PEERS_MAX];           /* has_data of the same */
-    struct kl__core *core;                   /* NULL: not in a cluster yet, or out of it */
-    bool out;                                /* it can go on no more */
-    bool is_unreadable;                      /* the last look into its log found nothing */
-    int64_t stop_ms;                         /* when it ends at the latest; 0: it goes on */
-    struct kl_delayed timer;                 /* for the core's next deadline */
+    struct kl__identity seen[KL__PEERS_MAX]; /* identity from each peer's latest hello */
+    bool seen_data[KL__PEERS_MAX];           /* has_data flag from each peer's latest hello */
+    struct kl__core *core;                   /* NULL while the node is not a member of a cluster */
+    bool out;                                /* the node has stopped participating in the cluster */
+    bool is_unreadable;                      /* the last read from the log failed */
+    int64_t stop_ms;                         /* deadline for shutting down; 0 if the node is not stopping */
+    struct kl_delayed timer;                 /* fires at the core's next deadline */
     struct kl_delayed tick;
     int64_t timer_ms;
     uint64_t told_synced;
     uint64_t stale_member; /* the last member that was logged as having lost entries */
 
-    /* peers.c */
-    struct kl_cluster_peer peers[KL__PEERS_MAX]; /* those of cluster.peers first; addresses may be empty */
+    /* State of peers.c. */
+    /* known peers, those from cluster.peers first; addresses may be empty */
+    struct kl_cluster_peer peers[KL__PEERS_MAX];
     size_t n_peers, n_configured, n_active;
-    uint16_t invited; /* by CLUSTER JOIN */
+    uint16_t invited; /* node that CLUSTER JOIN is currently adding */
     int64_t invited_until_ms, peers_told_ms;
-    _Atomic int64_t balance_until_ms; /* any thread */
+    _Atomic int64_t balance_until_ms; /* end of the client rebalancing period; any thread */
 
-    /* recover.c */
+    /* State of recover.c. */
     int64_t started_ms, no_majority_said_ms;
-    char no_majority[448]; /* a sentence, or empty; written under lock */
+    char no_majority[448]; /* error message while quorum is lost, otherwise empty; written under lock */
 
-    /* keep.c */
-    uint64_t given_up;  /* CLUSTER PURGE: entries up to here are not kept for members that are away */
-    uint64_t needed;    /* the first entry that another member may need, as the leader sees it */
-    uint64_t log_first; /* those before may be gone from the log */
+    /* State of compaction.c. */
+    uint64_t given_up;  /* set by CLUSTER PURGE: entries up to this index are not retained for offline nodes */
+    uint64_t needed;    /* first entry that another node may need, according to the leader */
+    uint64_t log_first; /* entries before this index may have been compacted */
     struct {
         uint16_t node;
         uint64_t term;
         int64_t at_ms;
-    } keeper; /* the leader that said so last */
+    } keeper; /* the leader that sent the latest KL__FRAME_RETAIN */
     int64_t kept_ms;
 
-    /* join.c */
-    int64_t present_ms[KL__PEERS_MAX]; /* at the leader: when the member with this node id was connected last */
+    /* State of join.c. */
+    int64_t present_ms[KL__PEERS_MAX]; /* on the leader, when the member with each peer's node id was last connected */
 
-    /* report.c */
-    struct kl_cluster_report reports[KL__PEERS_MAX];             /* of the peers */
-    int64_t reported_ms;                                         /* 0: the next report is due */
-    struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* constant */
+    /* State of report.c. */
+    struct kl_cluster_report reports[KL__PEERS_MAX]; /* latest report from each peer */
+    int64_t reported_ms;                             /* when the last report was sent; 0 forces the next one */
+    struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* settings to compare with peers; constant */
     size_t n_settings;
     uint32_t other_settings[KL__PEERS_MAX];
 
-    /* room.c */
-    enum kl_room room;                  /* this member's */
-    bool vote_waits;                    /* for room in the log: no message may leave */
-    _Atomic enum kl_room majority_room; /* any thread reads it */
-    _Atomic bool falls_behind;          /* the same */
+    /* State of disk_space.c. */
+    enum kl_room room;                  /* free space level of this node */
+    bool vote_waits;                    /* a vote is waiting for space in the log, so no Raft message may be sent */
+    _Atomic enum kl_room majority_room; /* free space level of the quorum; any thread may read it */
+    _Atomic bool falls_behind;          /* see kl_cluster_falls_behind; any thread may read it */
 
-    /* clock.c */
-    int64_t time_base_us;    /* the cluster's time of day at the boot of this machine */
-    int64_t clock_error_ms;  /* of the machine's clock; -1: no majority was heard yet, and the time is a guess */
-    int64_t warned_clock_ms; /* the limit that it was last said to be beyond, or 0 */
+    /* State of clock.c. */
+    int64_t time_base_us;    /* cluster wall-clock time at which this machine booted */
+    int64_t clock_error_ms;  /* skew of the system clock from the quorum's time; -1 until a quorum has been measured */
+    int64_t warned_clock_ms; /* skew threshold of the current warning, or 0 */
 
-    /* fitness.c */
-    uint64_t successor;  /* at the leader: a member that is fitter; 0: none */
-    int64_t follower_ms; /* when this member was last seen not to lead */
+    /* State of fitness.c. */
+    uint64_t successor;  /* on the leader, a member that is better suited to be leader; 0 if none */
+    int64_t follower_ms; /* last time at which this node was not the leader */
     int64_t gave_way_ms;
 
-    /* given to the writer */
-    uint64_t told_term;    /* in which the engine leads; 0: it follows */
-    uint64_t lead_from;    /* what it has to have applied before it can serve reads as the leader */
-    uint64_t given;        /* index of the last entry */
-    uint64_t commit_index; /* when the last event was over */
-    int64_t commit_ms;     /* since when */
+    /* State that has been passed to the writer thread. */
+    uint64_t told_term;    /* term in which the engine acts as leader; 0 if it is a follower */
+    uint64_t lead_from;    /* index that the writer must apply before the leader can serve reads */
+    uint64_t given;        /* index of the last entry delivered to the writer */
+    uint64_t commit_index; /* commit index after the last event */
+    int64_t commit_ms;     /* when commit_index last changed */
     struct kl__told {
         uint64_t member, commit;
-    } told[KL__MAX_MEMBERS]; /* how much each member was told to be committed, of what it was sent */
+        /* for each member, the highest commit index sent to it, capped at the entries sent to it */
+    } told[KL__MAX_MEMBERS];
     size_t n_told;
-    uint64_t heard_commit;  /* the highest that a leader has told: this member's own is at most its last entry */
-    size_t unapplied_bytes; /* at most, of entries up to `given` */
+    uint64_t heard_commit;  /* highest commit index received from a leader; may exceed the local log */
+    size_t unapplied_bytes; /* upper bound on the size of the delivered entries that are not applied yet */
 
-    /* the writer's entry */
-    struct kl__entry *proposed; /* NULL: none waits */
+    /* The entry that the writer thread is waiting for. */
+    struct kl__entry *proposed; /* NULL if no commit is in progress */
     int64_t proposed_ns;
-    struct kl_position unknown; /* one whose verdict took too long */
+    struct kl_position unknown; /* entry whose commit timed out, and whose outcome is still unknown */
     struct kl__reads reads;
 
-    /* between the writer and this thread: who has them follows from the semaphore */
+    /* Shared by the writer thread and the cluster thread. The semaphore determines which of them owns these fields. */
     struct kl_task propose;
     struct kl__entry *proposal;
     enum kl_rc verdict;
     sem_t decided;
 
-    /* any thread */
+    /* Fields that any thread may access. */
     struct kl_task news; /* posted when `synced` or `applied` has changed */
     _Atomic bool news_posted, wants_applied, log_failed;
     _Atomic uint64_t synced, applied, durable;
-    _Atomic uint64_t first_wanted;               /* see kl_cluster_keep */
-    _Atomic uint64_t elections, unknown_commits; /* counted by this thread */
-    struct kl_histogram commit_ns;               /* the same */
-    _Atomic int64_t lease_ms;                    /* until then this member may answer reads from its own state */
-    _Atomic int64_t led_since_ms;                /* of kl_clock_mono_ms; 0: it does not lead */
+    _Atomic uint64_t first_wanted;               /* see kl_cluster_retain_log */
+    _Atomic uint64_t elections, unknown_commits; /* statistics; written only by the cluster thread */
+    struct kl_histogram commit_ns;               /* commit latency; written only by the cluster thread */
+    _Atomic int64_t lease_ms;                    /* time until which this node may serve reads without a read barrier */
+    /* kl_clock_mono_ms time at which this node became leader; 0 if it is not the leader */
+    _Atomic int64_t led_since_ms;
     _Atomic uint64_t told_beside, heard_beside;
     pthread_mutex_t lock;
-    bool closed;                   /* guarded by lock: nothing can be posted any more */
-    struct kl_cluster_state state; /* guarded by lock: a copy for others */
-    struct kl__hello shown_hello;  /* the same */
-    struct kl_err log_error;       /* guarded by lock */
-    struct kl_cluster_report own;  /* guarded by lock */
+    bool closed;                   /* no further tasks can be posted; protected by lock */
+    struct kl_cluster_state state; /* copy of the state for other threads; protected by lock */
+    struct kl__hello shown_hello;  /* copy of `hello` for other threads; protected by lock */
+    struct kl_err log_error;       /* error from the log thread; protected by lock */
+    struct kl_cluster_report own;  /* report set by kl_cluster_set_report; protected by lock */
 };
 
 /* ---- state.c: any thread ---- */
 
-bool kl__node_post(struct kl_cluster *c, struct kl_task *t);              /* false: the thread takes nothing more */
-enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err); /* names the leader */
+/* Posts a task to the cluster thread. Returns false if the node is stopping. */
+bool kl__node_post(struct kl_cluster *c, struct kl_task *t);
+/* Returns KL_E_NOT_LEADER, with a message that includes the leader's URL if it is known. */
+enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err);
 
-/* ---- verdict.c: how things end ---- */
+/* ---- step_down.c: ending a proposal, leadership, or participation ---- */
 
-void kl__node_decide(struct kl_cluster *c, enum kl_rc verdict); /* wakes the writer, if its entry waits */
+/* Completes the pending proposal, if any, with the given result and wakes the writer thread. */
+void kl__node_decide(struct kl_cluster *c, enum kl_rc verdict);
+/* Revokes the lease, notifies the engine that it is a follower, and fails a pending proposal with
+ * KL_E_COMMIT_UNKNOWN. */
 void kl__node_end_lead(struct kl_cluster *c);
+/* Stops participating in the cluster after a fatal error, and invokes the `failed` callback. Idempotent. */
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err);
 
-/* ---- node.c: between core, log and writer ---- */
+/* ---- node.c: connects the core, the log and the writer thread ---- */
 
-void kl__node_init(struct kl_cluster *c);                               /* before its thread runs */
-enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err); /* the same; a member gets its core */
-void kl__node_settle(struct kl_cluster *c);                             /* after each event */
-/* Makes the core over a log that was just begun. members: its entry 1, or empty. */
+/* Initializes the node's tasks and read queue. Call this before the cluster thread starts. */
+void kl__node_init(struct kl_cluster *c);
+/* Opens and replays the log, and starts the core if the node is already a member. Call this before the cluster thread
+ * starts. */
+enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err);
+/* Delivers committed entries and updates the role, reads, lease and timer. Call this after each event. */
+void kl__node_settle(struct kl_cluster *c);
+/* Creates and starts the core for a newly initialized log. `members` is the payload of entry 1, or empty. */
 enum kl_rc kl__node_begin(
     struct kl_cluster *c, const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err);
 
-/* ---- keep.c: what may go from the log ---- */
+/* ---- compaction.c: log compaction ---- */
 
-void kl__node_take_keep(struct kl_cluster *c, uint64_t from, struct kl_slice body); /* KL__FRAME_KEEP */
-void kl__node_forget(struct kl_cluster *c, int64_t now_ms);                         /* now and then */
-/* This member hears no heartbeats, since it has no log or is about to start again, and c->keeper leads. */
+/* Handles a KL__FRAME_RETAIN frame from the leader. */
+void kl__node_take_keep(struct kl_cluster *c, uint64_t from, struct kl_slice body);
+/* Compacts the log as far as possible; the leader also announces what to retain. Call periodically. */
+void kl__node_forget(struct kl_cluster *c, int64_t now_ms);
+/* Returns true if this node takes no part in replication, because it has no log or is about to restart, but knows from
+ * c->retain_sender which node is the leader. */
 bool kl__node_waits_outside(const struct kl_cluster *c);
 
-/* ---- report.c: what members tell each other of themselves ---- */
+/* ---- report.c: status reports between nodes ---- */
 
+/* Returns this node's current report, with the lag computed against `commit_index`. */
 struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t commit_index);
-void kl__node_report(struct kl_cluster *c, int64_t now_ms);                           /* now and then */
-void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body); /* KL__FRAME_REPORT */
+/* Sends this node's report to all peers if one is due. Call periodically. */
+void kl__node_report(struct kl_cluster *c, int64_t now_ms);
+/* Handles a KL__FRAME_REPORT frame from a peer. */
+void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body);
 
-/* ---- room.c, clock.c, fitness.c: full disks, wrong clocks, and who should lead; by `state` ---- */
+/* ---- disk_space.c, clock.c, fitness.c: full disks, clock skew and leader preference, based on `state` ---- */
 
-void kl__node_look_at_room(struct kl_cluster *c);                    /* now and then */
-void kl__node_start_clock(struct kl_cluster *c);                     /* before its thread runs */
-void kl__node_look_at_clocks(struct kl_cluster *c);                  /* now and then */
-void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms); /* the same */
-/* Lower is fitter to lead; 0: nothing speaks against it. */
+/* Updates the free space levels of this node and of the quorum. Call periodically. */
+void kl__node_look_at_room(struct kl_cluster *c);
+/* Initializes the node's wall clock. Call this before the cluster thread starts. */
+void kl__node_start_clock(struct kl_cluster *c);
+/* Compares the system clock with the quorum's time, and adjusts the process clock. Call periodically. */
+void kl__node_look_at_clocks(struct kl_cluster *c);
+/* Yields leadership, or delays candidacy, if another node is better suited. Call periodically. */
+void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms);
+/* Returns a penalty for a full disk or a skewed clock. Nodes with a lower penalty are preferred as leader; 0 is
+ * best. */
 int kl__unfitness(const struct kl_cluster_member *m);
-uint64_t kl__node_fittest_other(const struct kl_cluster *c);  /* at the leader; 0: nobody could take over now */
-void kl__node_give_way(struct kl_cluster *c, int64_t now_ms); /* hands over, if it should */
-bool kl__node_may_begin_lead(const struct kl_cluster *c, int64_t now_ms); /* elected: the engine may be told */
+/* On the leader, returns the Raft id of the best successor, or 0 if no node could take over now. */
+uint64_t kl__node_fittest_other(const struct kl_cluster *c);
+/* Transfers leadership to c->successor, if there is one and no transfer was attempted recently. */
+void kl__node_give_way(struct kl_cluster *c, int64_t now_ms);
+/* Returns true if this newly elected node may notify the engine that it is the leader. */
+bool kl__node_may_begin_lead(const struct kl_cluster *c, int64_t now_ms);
 
-/* ---- peers.c: the other servers, and which of them belong ---- */
+/* ---- peers.c: known peers and their membership ---- */
 
-uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node); /* its id in the newest list; 0: none */
-uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed); /* in the committed one */
-bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node); /* it is a member, or may become one */
-bool kl__peers_is_shown(const struct kl_cluster *c, size_t i);      /* in kl_cluster_state */
+/* Returns the Raft id of `node` in the latest membership, or 0 if it is not a member. */
+uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node);
+/* Returns the Raft id of `node` in the committed membership, or 0. With `removed`, finds its tombstone instead. */
+uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed);
+/* Returns true if `node` is a member or is allowed to become one. */
+bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node);
+/* Returns true if c->peers[i] should be listed in kl_cluster_state. */
+bool kl__peers_is_shown(const struct kl_cluster *c, size_t i);
 struct kl__voter {
     uint16_t node;
-    const struct kl_cluster_member *shown; /* of c->state; NULL: a server with other data has its node id now */
+    /* element of c->state; NULL if a server with different data now has this node id */
+    const struct kl_cluster_member *shown;
 };
-size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]); /* by node id */
-enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err);          /* unless it has a place */
-/* False: it has no place, or they are no addresses. */
+/* Copies the voters of the latest membership, sorted by node id. Returns the count. */
+size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]);
+/* Adds `node` to c->peers unless it is already there. Returns KL_E_EXEC if no slot is free. */
+enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err);
+/* Sets a peer's addresses. Returns false if the peer is unknown or the addresses are invalid. */
 bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr);
+/* Adds a connecting peer, or returns KL_E_PERMISSION_DENIED if it is new and not allowed to join. */
 enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);
+/* Records the addresses from a peer's hello, unless cluster.peers configures them. */
 void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer);
-void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body); /* KL__FRAME_PEERS */
-void kl__peers_take_removed(struct kl_cluster *c, uint64_t from);     /* KL__FRAME_REMOVED */
+/* Handles a KL__FRAME_PEERS frame by recording the addresses of unconfigured, disconnected peers. */
+void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body);
+/* Handles a KL__FRAME_REMOVED frame by retiring this node. */
+void kl__peers_take_removed(struct kl_cluster *c, uint64_t from);
+/* Synchronizes the peers and their dial addresses with the membership, and sends the peer list when due. Call
+ * periodically. */
 void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
 
-/* ---- recover.c: a majority that is lost, and incarnations ---- */
+/* ---- recover.c: loss of quorum, and incarnations ---- */
 
-void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms); /* now and then */
-/* Refuses a peer of another incarnation; this member retires when its own is the older one. */
+/* Detects and logs a loss of quorum, for kl_cluster_check_majority. Call periodically. */
+void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms);
+/* Rejects a peer from a different incarnation. If the local incarnation is the older one, also retires this node. */
 enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);
 /* Retires this member because its log conflicts with that of `leader`. `conflict` is the core's error. */
 void kl__node_retire_conflict(struct kl_cluster *c, uint64_t leader, const struct kl_err *conflict);
 /* Retires this member because `leader` found that it has lost acknowledged entries (KL__FRAME_STALE). */
 void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader);
 
-/* ---- join.c: members that come with new data ---- */
+/* ---- join.c: nodes that join with an empty data directory ---- */
 
-void kl__node_join(struct kl_cluster *c, int64_t now_ms); /* now and then */
+/* On the leader, advances each joining node by one membership change. Call periodically. */
+void kl__node_join(struct kl_cluster *c, int64_t now_ms);
+/* Sends the incarnation, and the initial membership if it is still current, to the new member `to`. */
 void kl__node_send_founded(struct kl_cluster *c, uint64_t to);
 
-/* ---- bulk.c: files and questions between members ---- */
+/* ---- bulk.c: file transfers and requests between nodes ---- */
 
+/* Creates the state for bulk calls, including the pool that serves incoming ones. */
 struct kl__bulk *kl__bulk_new(struct kl_cluster *c);
-void kl__bulk_stop(struct kl__bulk *b); /* calls of others end, own ones soon */
+void kl__bulk_stop(struct kl__bulk *b); /* Stops serving incoming calls. Outgoing calls fail shortly afterward. */
+/* Closes the idle connections and frees the state. */
 void kl__bulk_free(struct kl__bulk *b);
-void kl__bulk_take(void *ctx, uint16_t from, int fd, SSL *ssl); /* of kl__links_ops */
+/* Takes ownership of an accepted channel and serves it on the pool. Implements kl__links_ops.channel. */
+void kl__bulk_take(void *ctx, uint16_t from, int fd, SSL *ssl);
 
-/* ---- found.c: who belongs to the cluster ---- */
+/* ---- bootstrap.c: bootstrapping the cluster and admitting peers ---- */
 
-enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err); /* of kl__links_ops */
+/* Decides whether a peer may connect. Implements kl__links_ops.hello. */
+enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err *err);
+/* Records a new connection, and continues the bootstrap if it was waiting for this peer. Implements
+ * kl__links_ops.connected. */
 void kl__node_connected(void *ctx, const struct kl__hello *peer);
-void kl__node_found(struct kl_cluster *c);                         /* if it is time, and this member's turn */
-void kl__node_founded(struct kl_cluster *c, struct kl_slice body); /* KL__FRAME_FOUNDED */
-void kl__node_describe(struct kl_cluster *c);                      /* for kl_cluster_state */
+/* Bootstraps the cluster if all peers are connected, none is in a cluster, and this node is the designated founder. */
+void kl__node_found(struct kl_cluster *c);
+/* Handles a KL__FRAME_BOOTSTRAP frame by initializing the log and starting the core. */
+void kl__node_founded(struct kl_cluster *c, struct kl_slice body);
+void kl__node_describe(struct kl_cluster *c); /* Publishes the current state for kl_cluster_state. */
 
 #endif

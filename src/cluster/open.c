@@ -1,6 +1,6 @@
-/* A member is opened and closed here, and its thread hands each frame and each tick to the file that it is for.
+/* Opens and closes a node, and dispatches incoming frames and periodic ticks to the other files.
  *
- * Threads: the owner's opens and closes; all else runs on the cluster's. */
+ * Opening and closing run on the owner's thread, and everything else on the cluster thread. */
 #include "cluster/fill.h"
 
 #include <stdlib.h>
@@ -8,8 +8,10 @@
 
 #define TICK_MS 50
 
-/* ---- what the connections bring ---- */
+/* ---- incoming messages ---- */
 
+/* Passes a Raft message to the core. Logs a malformed message, and retires this node if its log conflicts with the
+ * sender's. */
 static void on_message(void *ctx, const struct kl__message *m) {
     struct kl_cluster *c = ctx;
     struct kl_err err;
@@ -29,7 +31,8 @@ static void on_message(void *ctx, const struct kl__message *m) {
     kl__node_settle(c);
 }
 
-/* A short answer would read as index 0, and let reads pass that have to wait. */
+/* Handles the leader's read index response. A truncated response is ignored, because it would decode as index 0 and
+ * could release reads that must wait. */
 static void take_so_far(struct kl_cluster *c, struct kl_slice body) {
     struct kl_reader r;
     kl_reader_init(&r, body);
@@ -49,6 +52,7 @@ static void take_how_far(struct kl_cluster *c, uint64_t from, struct kl_slice bo
     }
 }
 
+/* Dispatches a non-Raft frame to its handler. Unknown types are ignored. */
 static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
     struct kl_cluster *c = ctx;
     if (f->type == KL__FRAME_FOUNDED) {
@@ -84,7 +88,8 @@ static void end_here(struct kl_cluster *c) {
     kl_loop_stop(c->loop);
 }
 
-/* Another member shall lead first, so that nobody waits for an election. */
+/* Begins the shutdown. A leader first transfers leadership, so that clients do not have to wait for an election
+ * timeout. */
 static void on_stop(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, stop);
     int64_t now_ms = kl__now_ms();
@@ -95,6 +100,7 @@ static void on_stop(struct kl_task *t) {
     }
 }
 
+/* Runs all periodic work every TICK_MS, and completes a requested shutdown. */
 static void on_tick(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, tick.task);
     kl__reads_refresh(&c->reads, kl__now_ms());
@@ -118,10 +124,11 @@ static void on_tick(struct kl_task *t) {
 static void on_start(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, start);
     kl_thread_name("cluster");
-    setpriority(PRIO_PROCESS, 0, -5); /* this thread's, where that is allowed: a late heartbeat costs an election */
+    /* Raise this thread's priority if permitted, because a late heartbeat causes an election. */
+    setpriority(PRIO_PROCESS, 0, -5);
     kl__links_start(c->links);
     if (!c->core) {
-        kl__node_found(c); /* without peers it is now */
+        kl__node_found(c); /* a node without peers bootstraps immediately */
     }
     on_tick(&c->tick.task);
 }
@@ -135,6 +142,7 @@ static void free_peer(struct kl_cluster_peer *p) {
     free((char *)p->api_addr);
 }
 
+/* Derives the connection keys, builds this node's hello, and opens the listening socket. */
 static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_options *o, struct kl_err *err) {
     struct kl__link_peer peers[KL__PEERS_MAX];
     if (o->secret.len == 0) {
@@ -161,6 +169,7 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
     return kl__links_new(&lo, &c->links, err);
 }
 
+/* Allocates a node and initializes it from the options, without opening the log or starting the cluster thread. */
 static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     struct kl_cluster *c = kl_xcalloc(1, sizeof *c);
     c->folder = kl_xstrdup(o->folder);

@@ -1,13 +1,14 @@
-/* The other servers: those of cluster.peers, and those that this member learns of while it runs.
+/* The table of peers: the nodes in cluster.peers, and those that this node discovers at run time.
  *
- * The list of members in the log says who belongs, and has no addresses. A member that cluster.peers does not name gets
- * a place here as soon as the list has it; its addresses come from its hello, from CLUSTER JOIN, or from a peer that is
- * connected to it. The list also keeps the ids of removed members, so that no configuration brings them back.
+ * The membership in the Raft log is authoritative, but contains no addresses. A member that is not in cluster.peers
+ * gets a slot as soon as it appears in the membership. Its addresses come from its hello, from CLUSTER JOIN, or from a
+ * peer that is connected to it. The membership also keeps tombstones of removed members, so that no configuration file
+ * can bring them back. This file uses two frames:
  *
- *     peers     for each that the sender is connected to: node u16 | s rpc address | s api address
- *     removed   empty: the receiver is no member any more
+ *     peers     for each node that the sender is connected to: node u16 | s rpc address | s api address
+ *     removed   empty body; the receiver is no longer a member
  *
- * A peer that was heard keeps its place in c->peers until the process ends. Thread: the cluster's. */
+ * A peer that has ever connected keeps its slot in c->peers until the process exits. Runs on the cluster thread. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
@@ -15,9 +16,9 @@
 #include <stdlib.h>
 
 #define TELL_MS 250
-#define BALANCE_MS (180 * 1000) /* at one client in a hundred a second, a third of all can move twice */
+#define BALANCE_MS (180 * 1000) /* long enough to move a third of all clients twice, at 1% of the clients per second */
 
-/* ---- who belongs ---- */
+/* ---- membership ---- */
 
 static uint64_t find_id(const struct kl__member *list, size_t n, uint16_t node, bool removed) {
     for (size_t i = 0; i < n; i++) {
@@ -52,7 +53,8 @@ bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node) {
            (place_of(c, node) < c->n_configured && !kl__peers_committed(c, node, true));
 }
 
-/* A member that is behind does not know the newest ones yet, and one of them may lead. */
+/* Connected cluster nodes are listed even if they are not in the local membership, because a lagging node may not know
+ * the newest members yet, and one of them may be the leader. */
 bool kl__peers_is_shown(const struct kl_cluster *c, size_t i) {
     struct kl__link_state s;
     uint16_t node = c->peers[i].node;
@@ -79,7 +81,7 @@ size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX
     return n;
 }
 
-/* ---- places and addresses ---- */
+/* ---- slots and addresses ---- */
 
 static void set_text(const char **text, struct kl_slice to) {
     if (!kl_slice_eq_str(to, *text)) {
@@ -88,7 +90,8 @@ static void set_text(const char **text, struct kl_slice to) {
     }
 }
 
-/* That of a server which was invited, and never answered. */
+/* Reuses for `node` the slot of a server that was invited but never connected. Returns false if there is no such
+ * slot. */
 static bool take_unused_place(struct kl_cluster *c, uint16_t node) {
     for (size_t i = c->n_configured; i < c->n_peers; i++) {
         struct kl_cluster_peer *p = &c->peers[i];
@@ -136,7 +139,7 @@ bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slic
 static bool is_learned(const struct kl_cluster *c, uint16_t node) { return place_of(c, node) >= c->n_configured; }
 
 enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
-    /* With an incarnation it is a member, or has to be told that it is none. */
+    /* A peer with an incarnation is either a member, or must be connected in order to learn that it was removed. */
     if (peer->incarnation.number || kl__peers_may_join(c, peer->node)) {
         return kl__peers_add(c, peer->node, err);
     }
@@ -152,7 +155,7 @@ void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer) {
     }
 }
 
-/* ---- what members tell each other ---- */
+/* ---- frames between peers ---- */
 
 void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body) {
     struct kl_reader r;
@@ -179,13 +182,15 @@ void kl__peers_take_removed(struct kl_cluster *c, uint64_t from) {
     kl__node_retire(c, &err);
 }
 
-/* Without its id in the list, only a leader that is sure of the lead knows that a peer is no member. */
+/* Returns true if the peer is known to have been removed. Without a tombstone, only a leader with a valid lease can be
+ * sure that the peer is not a member. */
 static bool is_removed(const struct kl_cluster *c, size_t i) {
     uint16_t node = c->peers[i].node;
     return c->seen[i].id == kl__peers_committed(c, node, true) ||
            (c->seen[i].incarnation.number && kl_cluster_may_read(c) && !kl__peers_may_join(c, node));
 }
 
+/* Sends the addresses of all reachable nodes to each peer, or a removal notice to a peer that was removed. */
 static void tell_peers(struct kl_cluster *c) {
     struct kl_buf list = {0};
     for (size_t i = 1; i < c->state.n_members; i++) {
@@ -204,7 +209,7 @@ static void tell_peers(struct kl_cluster *c) {
     kl_buf_deinit(&list);
 }
 
-/* ---- clients are shared out anew when the servers that can take them have changed ---- */
+/* ---- client rebalancing after the set of active nodes grows ---- */
 
 void kl_cluster_rebalance(struct kl_cluster *c) { atomic_store(&c->balance_until_ms, kl__now_ms() + BALANCE_MS); }
 
@@ -221,7 +226,7 @@ static void note_active(struct kl_cluster *c) {
     c->n_active = n;
 }
 
-/* ---- now and then ---- */
+/* ---- periodic work ---- */
 
 void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
     struct kl__member list[KL__MAX_MEMBERS];
@@ -229,7 +234,7 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
     for (size_t i = c->core ? kl__core_members(c->core, list) : 0; i-- > 0;) {
         uint16_t node = list[i].id & KL__NODE_MAX;
         if (node != c->self.node && kl__peers_add(c, node, &err) != KL_OK) {
-            break; /* its hello is refused with this text */
+            break; /* the node receives the same error when its hello is rejected */
         }
     }
     for (size_t i = 0; i < c->n_peers; i++) {

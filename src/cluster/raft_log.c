@@ -1,8 +1,8 @@
-/* The log's thread, its files, and reading them.
+/* The log thread, the management of segment files, and reading entries from them.
  *
- * A full disk. Records are written only into room that was allocated before, and a reserve of a sixteenth of a segment
- * is allocated beyond them. An append that does not fit waits in memory, with all later ones, until there is room.
- * Votes pass it: the last sixteenth of the reserve is theirs. */
+ * To survive a full disk, records are written only into preallocated space, and a reserve of 1/16 of a segment is
+ * allocated beyond them. An append that does not fit waits in memory, with all later appends, until space is available.
+ * Votes bypass that queue, and the last 1/16 of the reserve is set aside for them. */
 #include "cluster/raft_log_internal.h"
 
 #include <errno.h>
@@ -16,18 +16,18 @@
 #include <xxhash.h>
 
 #define RESERVE_PART 16
-#define SPARE_SEGMENTS 8 /* free on the disk, or no file is kept ahead of its use */
-#define FULL_DISK_MS 200 /* between two attempts */
+#define SPARE_SEGMENTS 8 /* the next segment is prepared only if the disk has space for this many segments */
+#define FULL_DISK_MS 200 /* retry interval while the disk is full */
 
 enum job_kind { JOB_APPEND, JOB_VOTE, JOB_FORGET, JOB_SEAL };
 struct job {
     struct kl_task task;
     enum job_kind kind;
-    uint64_t number, commit;       /* JOB_APPEND */
-    uint64_t term, vote;           /* JOB_VOTE */
-    int *answer;                   /* under the lock: 0 becomes 1 when it is on disk, -1 when it won't be */
-    struct kl__raft_log_base base; /* JOB_FORGET */
-    uint64_t first;                /* JOB_SEAL: the index */
+    uint64_t number, commit; /* append number and commit index, for JOB_APPEND */
+    uint64_t term, vote;     /* values to persist, for JOB_VOTE */
+    int *answer; /* changes from 0 to 1 when the vote is on disk, or to -1 if it is not; protected by lock */
+    struct kl__raft_log_base base; /* new base, for JOB_COMPACT */
+    uint64_t first;                /* first index to keep for JOB_COMPACT, or the index to seal for JOB_SEAL */
     unsigned n;
     struct kl__entry *entries[];
 };
@@ -42,15 +42,18 @@ static void broken(struct kl__raft_log *l, const char *doing, const char *path) 
     }
 }
 
-/* ---- writing, on the log's thread ---- */
+/* ---- writing, on the log thread ---- */
 
+/* Writes the output buffer to the current segment without syncing. Retries while the disk is full, unless the log is
+ * closing. */
 static void write_out(struct kl__raft_log *l) {
     size_t offset = l->at - l->out.len;
     for (size_t done = 0; done < l->out.len && l->err.rc == KL_OK;) {
         ssize_t n = kl_fault("raft_log.write")
                         ? (errno = EIO, -1)
                         : pwrite(l->fd, l->out.data + done, l->out.len - done, (off_t)(offset + done));
-        if (n < 0 && is_disk_full() && !kl_mailbox_closed(&l->jobs)) { /* a file system that allocates nothing ahead */
+        if (n < 0 && is_disk_full() && !kl_mailbox_closed(&l->jobs)) {
+            /* possible on file systems without preallocation */
             l->room = KL_ROOM_NONE;
             usleep(FULL_DISK_MS * 1000);
         } else if (n < 0 && errno != EINTR) {
@@ -101,8 +104,8 @@ static uint64_t free_bytes(const struct kl__raft_log *l) {
 
 static bool has_spare_room(const struct kl__raft_log *l) { return free_bytes(l) / SPARE_SEGMENTS >= l->segment_bytes; }
 
-/* The next segment is filled with zeros while this one is: a file that has its size already syncs sooner. When there is
- * no room for it, it is made when it is needed. */
+/* Zero-fills part of the next segment while the current one is being written, because a file that already has its final
+ * size syncs faster. If disk space is short, the file is instead created on demand. */
 static void fill_next(struct kl__raft_log *l) {
     static const char zeros[WRITE_BYTES];
     size_t n = KL_MIN(WRITE_BYTES, l->segment_bytes - KL_MIN(l->segment_bytes, l->next_bytes));
@@ -117,7 +120,8 @@ static void fill_next(struct kl__raft_log *l) {
     }
 }
 
-/* A segment that is not needed any more has its size, too. Its records are of another number, and mean nothing. */
+/* Recycles an obsolete segment as the next one, since it already has the full size, or deletes it. Its old records are
+ * harmless, because their checksums are seeded with a different segment number. */
 static void use_again(struct kl__raft_log *l, uint32_t segment) {
     kl_autofree char *old = kl__segment_path(l->folder, segment), *path = next_path(l);
     struct stat st;
@@ -132,6 +136,7 @@ static void use_again(struct kl__raft_log *l, uint32_t segment) {
     }
 }
 
+/* Buffers one record for the current segment, and adds it to the extent index if it is an entry. */
 static void put(struct kl__raft_log *l, struct kl__record r) {
     size_t bytes = KL__RECORD_BYTES + r.bytes.len;
     if (l->err.rc != KL_OK) {
@@ -151,8 +156,8 @@ static void put(struct kl__raft_log *l, struct kl__record r) {
     }
 }
 
-/* The file gets room up to `end`; its size stays. The disk is looked at first, since an allocation that fails keeps
- * what it got. */
+/* Preallocates a file up to `end` without changing its size. Returns false if the disk is full. Checks the free space
+ * first, because a failed fallocate() keeps what it has allocated. */
 static bool allocate(const struct kl__raft_log *l, int fd, size_t *allocated, size_t end) {
     if (*allocated >= end) {
         return true;
@@ -165,13 +170,14 @@ static bool allocate(const struct kl__raft_log *l, int fd, size_t *allocated, si
     return true;
 }
 
-/* Room for `bytes` and the reserve, in steps of a quarter of that. */
+/* Preallocates `bytes` plus the reserve, in steps of a quarter of the reserve. Sets lacks_reserve if that fails. */
 static void keep_reserve(struct kl__raft_log *l, int fd, size_t *allocated, size_t bytes) {
     size_t reserve = l->segment_bytes / RESERVE_PART;
     l->lacks_reserve = *allocated < bytes + reserve && !allocate(l, fd, allocated, bytes + reserve + reserve / 4);
 }
 
-/* Whether the next segment can begin. The first one after a start does so with an eighth of the reserve too. */
+/* Preallocates the next segment, and returns true if it can be started. The first segment after startup needs only an
+ * eighth of the reserve. */
 static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
     l->lacks_reserve = true;
     l->next_allocated = KL_MAX(l->next_allocated, l->next_bytes);
@@ -186,6 +192,7 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
     return !l->lacks_reserve || (l->fd < 0 && allocate(l, l->next_fd, &l->next_allocated, least));
 }
 
+/* Syncs and closes the current segment, makes the prepared file the new one, and writes the current vote to it. */
 static void begin_segment(struct kl__raft_log *l) {
     kl_autofree char *path = kl__segment_path(l->folder, l->segment + 1), *next = next_path(l);
     struct stat st;
@@ -200,7 +207,7 @@ static void begin_segment(struct kl__raft_log *l) {
         return;
     }
     if (l->fd >= 0) {
-        (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0); /* gives its reserve back */
+        (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0); /* releases the preallocated reserve */
         close(l->fd);
     }
     l->segment++;
@@ -214,7 +221,8 @@ static void begin_segment(struct kl__raft_log *l) {
     put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
 }
 
-/* Whether records of `bytes` can be put, and leave `spare`. Without room for the next segment this one goes on. */
+/* Ensures space for `bytes` of records, starting a new segment if needed. Returns false if less than `spare` would
+ * remain. If there is no space for a new segment, the current one keeps growing. */
 static bool make_room(struct kl__raft_log *l, size_t bytes, size_t spare) {
     if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= KL__RECORD_BYTES)) {
         keep_reserve(l, l->fd, &l->allocated, l->at + bytes);
@@ -240,8 +248,9 @@ static void put_entries(struct kl__raft_log *l, const struct job *j) {
     }
 }
 
-/* The base is on disk before anything goes that a start without it would miss. When it cannot be written, as on a full
- * disk, all stays until the next time. */
+/* Persists the new base, then removes the segments before j->first. The base must be written first, because a restart
+ * would otherwise miss those entries. If it cannot be written, for example on a full disk, nothing is removed until the
+ * next attempt. */
 static void forget(struct kl__raft_log *l, struct job *j) {
     struct kl_buf bytes = {0};
     kl_autofree char *path = kl_xprintf("%s/base", l->folder);
@@ -273,7 +282,8 @@ static void forget(struct kl__raft_log *l, struct job *j) {
     }
 }
 
-/* The file that was to come next may be an old segment. Without room for a new one nothing happens. */
+/* Starts a new segment for an erasure. The prepared file is discarded, because it may be a recycled segment with old
+ * data. Does nothing if there is no space for a new file. */
 static void seal(struct kl__raft_log *l, uint64_t index) {
     uint32_t before = l->segment;
     if (index <= l->sealed_index || l->err.rc != KL_OK) {
@@ -290,14 +300,14 @@ static void seal(struct kl__raft_log *l, uint64_t index) {
 }
 
 static size_t bytes_of_append(const struct job *j) {
-    size_t bytes = KL__RECORD_BYTES; /* of a cut */
+    size_t bytes = KL__RECORD_BYTES; /* allow for a truncation record */
     for (unsigned i = 0; i < j->n; i++) {
         bytes += KL__RECORD_BYTES + j->entries[i]->bytes.len;
     }
     return bytes;
 }
 
-/* The vote and the appends that wait, as far as there is room. Those that were put are added to `done`. */
+/* Writes the pending vote and as many queued appends as fit on the disk. Adds the written appends to `done`. */
 static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
     size_t for_votes = l->segment_bytes / RESERVE_PART / RESERVE_PART;
     if (l->vote_waits && make_room(l, KL__RECORD_BYTES, 0)) {
@@ -317,6 +327,7 @@ static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
     }
 }
 
+/* Queues an append, or processes another job after writing the earlier appends. Adds processed jobs to `done`. */
 static void take_job(struct kl__raft_log *l, struct job *j, struct kl_task **done) {
     if (j->kind == JOB_APPEND) {
         j->task.next = NULL;
@@ -338,7 +349,7 @@ static void take_job(struct kl__raft_log *l, struct job *j, struct kl_task **don
     *done = &j->task;
 }
 
-/* Answers and frees them. Returns the highest number of an append. */
+/* Wakes the threads that wait for these jobs, and frees the jobs. Returns the highest append number among them. */
 static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
     uint64_t number = 0;
     while (first) {
@@ -359,7 +370,7 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
     return number;
 }
 
-/* Everything that waits, and one sync for it. Without jobs: another attempt to get room. */
+/* Processes a list of jobs with a single sync. With an empty list, retries allocating disk space. */
 static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     struct kl_task *done = NULL;
     if (!first) {
@@ -397,7 +408,7 @@ void *kl__raft_log_run(void *arg) {
     }
 }
 
-/* ---- for others ---- */
+/* ---- functions for other threads ---- */
 
 static void post(struct kl__raft_log *l, struct job j, struct kl__entry *const *entries) {
     struct job *job = kl_xmalloc(sizeof(*job) + j.n * sizeof(*entries));

@@ -1,4 +1,4 @@
-/* What the two files of the log share: raft_log_start.c reads it at a start, raft_log.c writes it from then on. */
+/* State shared by raft_log_start.c, which reads the log at startup, and raft_log.c, which writes it afterward. */
 #ifndef KL_CLUSTER_RAFT_LOG_INTERNAL_H
 #define KL_CLUSTER_RAFT_LOG_INTERNAL_H
 
@@ -7,7 +7,7 @@
 
 #define SEGMENT_BYTES ((size_t)64 << 20)
 #define WRITE_BYTES ((size_t)1 << 20)
-#define LARGEST_SEGMENT ((size_t)UINT32_MAX) /* with a single large entry */
+#define LARGEST_SEGMENT ((size_t)UINT32_MAX) /* a single large entry can make a segment this large */
 #define JOBS 1024
 
 struct kl__raft_log {
@@ -21,30 +21,31 @@ struct kl__raft_log {
     bool runs;
     uint64_t replayed_commit; /* see kl__raft_log_commit */
 
-    /* the thread's, and the owner's until it runs */
-    uint32_t first_segment, segment;        /* segment 0: none yet */
-    int fd, folder_fd;                      /* fd: the segment's, or -1 */
-    int next_fd;                            /* the file that becomes the next segment, or -1 */
-    size_t next_bytes;                      /* of it that are on disk */
-    size_t at;                              /* the segment's end, with what is still in `out` */
-    size_t allocated, next_allocated;       /* of both files: so much can be written whatever becomes of the disk */
-    struct kl_task *appends, **appends_end; /* that wait for room */
+    /* Owned by the log thread, or by the log's owner until that thread starts. */
+    uint32_t first_segment, segment; /* numbers of the oldest and the current segment; `segment` is 0 if none exists */
+    int fd, folder_fd;               /* current segment (or -1), and the log directory */
+    int next_fd;                     /* file that will become the next segment, or -1 */
+    size_t next_bytes;               /* number of bytes of the next segment's file that are already written */
+    size_t at;                       /* end offset of the current segment, including the bytes buffered in `out` */
+    /* bytes allocated for the current and the next file, which can be written even if the disk fills up */
+    size_t allocated, next_allocated;
+    struct kl_task *appends, **appends_end; /* queue of appends that are waiting for disk space */
     bool vote_waits, lacks_reserve;
     struct kl_buf out;
     uint64_t last, term, vote, synced_to;
-    uint32_t sealed_segment; /* the first that has no byte of the entries up to sealed_index */
+    uint32_t sealed_segment; /* first segment that contains no byte of the entries up to sealed_index */
     uint64_t sealed_index;
-    bool keeps_all;    /* its beginning could not be cut off the last time */
-    struct kl_err err; /* nothing is written any more when it has a code */
+    bool keeps_all;    /* the last compaction could not write the base */
+    struct kl_err err; /* first fatal error; once it is set, nothing more is written */
 
     _Atomic enum kl_room room;
     _Atomic uint64_t scrubbed;
     struct kl_histogram sync_ns;
     pthread_mutex_t lock;
     pthread_cond_t voted;
-    struct kl__extents extents; /* guarded by lock */
+    struct kl__extents extents; /* index from entries to file positions; protected by lock */
 };
 
-void *kl__raft_log_run(void *log); /* the thread */
+void *kl__raft_log_run(void *log); /* Runs the log thread until the log is closed. `log` is the struct kl__raft_log. */
 
 #endif

@@ -1,9 +1,10 @@
-/* The log at a start: what its files have, and where it ends. Thread: the owner's.
+/* Log recovery at startup: reads the segments and finds the end of the log. Runs on the owner's thread.
  *
- * A record that is not whole ends the log if it was never synced: the power failed as it was written. If it was, the
- * disk has lost what this member has confirmed, and others may have counted on it. Later records tell the two apart,
- * which say how far the log was synced when they were written; a segment is begun after the one before is synced to its
- * end. Each start begins a new segment, so that nothing behind a torn end can ever be taken for new. */
+ * An invalid record that was never synced is a torn write from a power failure, and marks the end of the log. An
+ * invalid record that was synced is corruption: the disk has lost data that this node acknowledged and that a quorum
+ * may depend on. Later records distinguish the two cases, because each one stores how far the log was synced when it
+ * was written, and a segment is started only after the previous one is fully synced. Each startup begins a new segment,
+ * so that stale bytes after a torn write can never be mistaken for new records. */
 #include "cluster/raft_log_internal.h"
 
 #include <dirent.h>
@@ -19,6 +20,8 @@ static enum kl_rc damaged(const struct kl__raft_log *l, uint64_t position, struc
         (uint32_t)(position >> 32), (uint32_t)position);
 }
 
+/* Applies one record to the log's state, and reports entries and truncations to `each`. Returns KL_E_CORRUPT if an
+ * entry's index is out of sequence. */
 static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record *r, uint64_t from, uint64_t to,
     kl__raft_log_each *each, void *ctx) {
     l->replayed_commit = KL_MAX(l->replayed_commit, r->commit);
@@ -44,11 +47,11 @@ static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record 
     return KL_OK;
 }
 
-/* Whether a whole record behind `at` says that the log was synced further than that. */
+/* Returns true if a valid record after the offset `at` shows that the log had been synced past that offset. */
 static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
     struct kl__record r;
     for (size_t i = at + 1; i + KL__RECORD_BYTES <= bytes.len; i++) {
-        /* Most bytes are zeros: those of a length are looked at first. */
+        /* Most bytes are zero, so check for a nonzero length before parsing. */
         if ((bytes.ptr[i] || bytes.ptr[i + 1] || bytes.ptr[i + 2] || bytes.ptr[i + 3]) &&
             kl__record_get(kl_slice_from(bytes, i), segment, &r) && r.synced > kl__position(segment, at)) {
             return true;
@@ -57,6 +60,8 @@ static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
     return false;
 }
 
+/* Replays the valid records of one segment. Returns KL_E_CORRUPT if synced data is missing from it or from the previous
+ * segment. */
 static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struct kl_slice bytes,
     kl__raft_log_each *each, void *ctx, struct kl_err *err) {
     struct kl__record r;
@@ -78,12 +83,12 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
     return KL_OK;
 }
 
-/* What was read counts as synced from now on. A torn end goes. */
+/* Truncates any torn write from the last segment and syncs the file, so that all replayed records are durable. */
 static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
     kl_autofree char *path = kl__segment_path(l->folder, l->segment);
     int fd = open(path, O_WRONLY | O_CLOEXEC);
     bool ok = fd >= 0 && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
-    if (l->at == 0) { /* it is begun anew */
+    if (l->at == 0) { /* the segment is empty, so its number is reused */
         l->segment--;
     }
     if (!ok) {
@@ -123,7 +128,7 @@ enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, 
 
 uint64_t kl__raft_log_commit(const struct kl__raft_log *l) { return l->replayed_commit; }
 
-/* Each segment begins with a vote, so the last one that has anything has the last vote. */
+/* Reads the latest term and vote. Every segment starts with a vote record, so the last non-empty segment has them. */
 static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *found, struct kl_err *err) {
     struct kl_buf file;
     struct kl__record r;
@@ -143,6 +148,7 @@ static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *f
     return rc;
 }
 
+/* Reads and verifies the file `base`. Leaves *base unchanged if the file does not exist. */
 static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_base *base, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/base", l->folder);
     struct kl_buf file = {0};
@@ -163,6 +169,7 @@ static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_ba
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Scans the log directory for the lowest and highest segment numbers. */
 static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
     DIR *dir = opendir(l->folder);
     if (!dir) {

@@ -1,10 +1,11 @@
-/* Reads that have to see all that was committed when they came, at any member.
+/* Read barriers (Raft's ReadIndex), which let a read on any node see everything that was committed before it arrived.
  *
- * The leader knows how far that is: its own commit index, once it is sure that it still leads. It is by its lease, or
- * when a majority has answered a message that was sent after the read had come. Other members ask it, one question for
- * all reads that wait, and then wait until they have applied so much themselves.
+ * The read index is the leader's commit index, once the leader has confirmed that it is still the leader. It confirms
+ * this with its lease, or when a quorum acknowledges a message that was sent after the read arrived. A follower
+ * requests the read index from the leader, with one request for all waiting reads, and then waits until it has applied
+ * that index.
  *
- *     new -> asked (ticket) -> known (index) -> applied: the reader's task is posted */
+ *     new -> requested (has a ticket) -> read index known -> applied: the reader's task is posted */
 #include "cluster/node.h"
 
 #include <stdlib.h>
@@ -15,12 +16,12 @@
 struct kl__read {
     struct kl__read *next;
     int64_t came_ms, came_ns;
-    uint64_t ticket; /* of the question that answers it; 0: none yet */
-    uint64_t index;  /* 0: not known */
-    uint64_t from;   /* a member that asks; 0: the reader is here */
+    uint64_t ticket; /* ticket of the read index request that covers this read; 0 if none was sent yet */
+    uint64_t index;  /* read index; 0 while unknown */
+    uint64_t from;   /* Raft id of the requesting follower; 0 for a local read */
     struct kl_loop *loop;
-    struct kl_task *then; /* NULL, without `from`: nobody waits for it */
-    bool for_leader;      /* it fails as soon as this member does not lead */
+    struct kl_task *then; /* task to post on completion; NULL for a remote or internal read */
+    bool for_leader;      /* the read fails as soon as this node is not the leader */
     bool *ret_ok;
 };
 
@@ -60,7 +61,7 @@ void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int
 }
 
 void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index) {
-    if (ticket > r->ticket) { /* of a question from before the machine's start */
+    if (ticket > r->ticket) { /* a response to a request from before the machine rebooted */
         return;
     }
     r->answered = KL_MAX(r->answered, ticket);
@@ -71,7 +72,8 @@ void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index) {
     }
 }
 
-/* Whether the read is over. */
+/* Completes the read if it is ready or has failed, by posting its task or responding to the follower. Returns true if
+ * the read can be freed. */
 static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
     bool late = v->now_ms - read->came_ms >= r->patience_ms || (read->for_leader && !v->leads);
     if (read->from) {
@@ -93,8 +95,9 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
     return ok || late;
 }
 
-/* At the leader. Messages of the same millisecond may have been sent before the read came: true, if it is too early for
- * a round. */
+/* On the leader, assigns the read index if leadership is confirmed, and otherwise starts a heartbeat round. Returns
+ * true if the round must wait for the next millisecond, because messages with the read's timestamp may have been sent
+ * before it arrived. */
 static bool settle(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
     if (v->now_ms < v->lease_ms || read->came_ms < v->heard_ms) {
         read->index = v->commit_index;
@@ -107,13 +110,14 @@ static bool settle(struct kl__reads *r, struct kl__read *read, const struct kl__
     return false;
 }
 
-/* At another member: one question at a time, for all reads that have come by then. */
+/* On a follower, requests the read index for all waiting reads. Only one request is in flight at a time. */
 static void ask(struct kl__reads *r, const struct kl__reads_view *v) {
     bool under_way = r->answered < r->ticket && r->leader == v->leader && v->now_ms - r->asked_ms < ASK_AGAIN_MS;
     if (under_way || v->leader == 0) {
         return;
     }
-    r->ticket = KL_MAX(r->ticket + 1, (uint64_t)v->now_ms << 16); /* above those from before a restart */
+    /* exceeds the tickets from before a process restart */
+    r->ticket = KL_MAX(r->ticket + 1, (uint64_t)v->now_ms << 16);
     r->leader = v->leader;
     r->asked_ms = v->now_ms;
     for (struct kl__read *read = r->first; read; read = read->next) {

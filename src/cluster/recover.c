@@ -1,10 +1,10 @@
-/* A majority that is lost: what each member says of it, and the recovery that makes one of them the only voter.
+/* Loss of quorum: detecting and reporting it, and the recovery that makes one surviving node the only voter.
  *
- * A recovery begins the next incarnation. It writes that into the file `member` first, and then appends the new list of
- * members: after a crash in between, the member has no majority and the old ones no longer accept it, so the recovery
- * is simply run again. The other order could let a second leader speak to the old members.
+ * A recovery starts the next incarnation. It writes the incarnation to the file `member` first, and then appends the
+ * new membership. After a crash between the two steps, the node has no quorum and the old members reject it, so the
+ * recovery can simply be run again. The opposite order could let a second leader contact the old members.
  *
- * Threads: the cluster's; a recovery runs in a process that does nothing else. */
+ * Runs on the cluster thread, except for the recovery, which runs in a dedicated process. */
 #include "cluster/channel.h"
 #include "cluster/members.h"
 #include "cluster/node.h"
@@ -12,14 +12,14 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define AWAY_MS 3000 /* longer than an election, and than most restarts */
+#define AWAY_MS 3000 /* time until a voter is reported as offline; longer than an election and most restarts */
 #define SAY_AGAIN_MS 60000
 #define ASK_MS 3000
-#define LOOK_BACK 64 /* entries, for the last one that is a write */
+#define LOOK_BACK 64 /* number of entries to search backward for the last write */
 
-/* ---- while it is missing ---- */
+/* ---- detecting loss of quorum ---- */
 
-/* Appends the voters that are away. False: the others are a majority. */
+/* Appends a description of each offline voter. Returns true if the remaining voters do not form a quorum. */
 static bool name_away(const struct kl_cluster *c, int64_t now_ms, struct kl_buf *out) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     size_t n = kl__peers_voters(c, voters), away = 0;
@@ -69,7 +69,7 @@ enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err) {
     return rc;
 }
 
-/* ---- members of two incarnations meet ---- */
+/* ---- nodes from different incarnations ---- */
 
 enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
     const struct kl__incarnation *own = &c->identity.incarnation, *other = &peer->incarnation;
@@ -114,18 +114,19 @@ void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader) {
     kl__node_retire(c, &err);
 }
 
-/* ---- the recovery ---- */
+/* ---- recovery ---- */
 
 struct recovery {
     const struct kl_cluster_options *o;
     struct kl__identity identity;
     struct kl__raft_log *log;
-    struct kl__raft_log_found found; /* with the newest list of members */
+    struct kl__raft_log_found found; /* persistent state of the log, updated with the latest membership */
     uint64_t last_index;
     struct kl_err log_error;
 };
 
-/* A server that still runs may have more, and may have a majority with another one. */
+/* Fails if any configured peer responds. A running node may have a longer log, and may still form a quorum with another
+ * node. */
 static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err) {
     const struct kl_cluster_options *o = r->o;
     const struct kl__hello self = {.node = o->self.node,
@@ -168,6 +169,7 @@ static void note_entry(void *ctx, enum kl__entry_type type, struct kl_position a
 static void ignore_synced(void *ctx, uint64_t number) {}
 static void note_failure(void *ctx, const struct kl_err *err) { ((struct recovery *)ctx)->log_error = *err; }
 
+/* Opens and replays the log, and returns its last position and last write in `ret`. Fails if the log has no data. */
 static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct kl_err *err) {
     const struct kl__raft_log_options o = {
         .folder = r->o->folder, .synced = ignore_synced, .failed = note_failure, .ctx = r};
@@ -189,7 +191,7 @@ static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct 
     return ret->last.index > 1 ? KL_OK : kl_fail(err, KL_E_EXEC, "this server has not got any data of its cluster yet");
 }
 
-/* This member alone; removed ones stay removed. */
+/* Encodes a membership with this node as the only voter. Tombstones of removed members are preserved. */
 static void encode_alone(const struct recovery *r, struct kl_buf *out) {
     struct kl__member old[KL__MAX_MEMBERS], list[KL__MAX_MEMBERS] = {{.id = r->identity.id, .votes = true}};
     size_t n_old = 0, n = 1;
@@ -202,6 +204,7 @@ static void encode_alone(const struct recovery *r, struct kl_buf *out) {
     kl__members_encode(list, n, out);
 }
 
+/* Saves the next incarnation, then appends the single-node membership at `index` in a new term and syncs it. */
 static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct kl_err *err) {
     struct kl__incarnation *i = &r->identity.incarnation;
     const struct kl_position at = {index, r->found.term + 1};
@@ -212,7 +215,8 @@ static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct k
     KL_TRY(kl__identity_save(r->o->folder, r->o->cluster_id, &r->identity, err));
     encode_alone(r, &members);
     struct kl__entry *e = kl__entry_new(KL__ENTRY_MEMBERS, at, &members);
-    bool ok = kl__raft_log_vote(r->log, at.term, r->identity.id); /* no entry has a term above the log's */
+    /* persist the term first, since no entry may have a higher term than the log */
+    bool ok = kl__raft_log_vote(r->log, at.term, r->identity.id);
     if (ok) {
         kl__raft_log_append(r->log, 0, &e, 1, 0);
         ok = kl__raft_log_vote(r->log, at.term, r->identity.id);

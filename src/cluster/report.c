@@ -1,9 +1,10 @@
-/* What members tell each other of themselves, twice a second: for people, and for decisions that need no agreement.
+/* Status reports, which nodes send to each other twice per second. They are used for monitoring and for decisions that
+ * need no consensus.
  *
- *     report   n u8 | n figures, i64 each, in the order of KL_CLUSTER_FIGURES | hostname, version, os, arch: each with
- *              its length as a varint | n u8 | n settings: name, with its length; digest u64
+ *     report   n u8 | n metrics, i64 each, in the order of KL_CLUSTER_METRICS | hostname, version, os, arch, each
+ *              with a varint length | n u8 | n settings: name with a varint length, digest u64
  *
- * A member of another version sends more figures or fewer. Thread: the cluster's. */
+ * A node of a different version may send more or fewer metrics. Runs on the cluster thread. */
 #include "cluster/members.h"
 #include "cluster/fill.h"
 
@@ -43,7 +44,8 @@ static void encode_settings(const struct kl_cluster *c, struct kl_buf *b) {
     }
 }
 
-/* A bit for each of this member's settings. One that only one of the two knows does not differ. */
+/* Reads a peer's settings and returns a bit for each local setting that differs. Settings that only one of the nodes
+ * knows are ignored. */
 static uint32_t compare_settings(const struct kl_cluster *c, struct kl_reader *in) {
     uint32_t other = 0;
     for (size_t n = kl_read_u8(in); n > 0; n--) {
@@ -136,7 +138,7 @@ void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice b
     }
 }
 
-/* ---- what people make of it ---- */
+/* ---- derived status, for monitoring ---- */
 
 bool kl_cluster_is_heard(const struct kl_cluster_member *m) {
     return m->reachable && m->silent_ms < KL_CLUSTER_SILENT_MS;
@@ -144,7 +146,7 @@ bool kl_cluster_is_heard(const struct kl_cluster_member *m) {
 
 int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     if (kl_cluster_is_heard(m) && m->report.lag_entries >= 0) {
-        return m->report.lag_entries; /* its own index and the leader's at one moment */
+        return m->report.lag_entries; /* computed from an applied index and a commit index that were read together */
     }
     int64_t has = KL_MAX(m->report.applied_index, (int64_t)m->last_index);
     return has > 0 ? KL_MAX((int64_t)s->commit_index - has, 0) : -1;
@@ -216,11 +218,11 @@ int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s) {
     return least;
 }
 
-/* ---- how current this member is; any thread ---- */
+/* ---- staleness of the local state; any thread ---- */
 
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
     int64_t fresh_ms = c->reads.fresh_ms;
-    return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* both are rounded down */
+    return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* add 1 because both times are rounded down */
 }
 
 int64_t kl_cluster_led_since_ms(struct kl_cluster *c) {

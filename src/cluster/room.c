@@ -1,19 +1,22 @@
-/* Full disks. Members tell each other how much room they have; the majority's decides what can be written.
+/* Handling of full disks. Nodes report their free space level to each other, and the level of the quorum determines
+ * what can be written.
  *
- *     this member   the majority   what happens
- *     low           ample          it lets another one lead (fitness.c)
- *     none          ample or low   it takes no entries, hears and votes, and catches up later
- *     any           low            the engine refuses what adds data
- *     any           none           the engine refuses all commands; members take entries into their logs' reserve,
- *                                  so that a new leader gets its barrier and reading goes on
+ *     this node   quorum         effect
+ *     low         ample          the node yields leadership (fitness.c)
+ *     none        ample or low   the node accepts no entries, but handles heartbeats and votes; it catches up later
+ *     any         low            the engine rejects commands that add data
+ *     any         none           the engine rejects all commands; nodes write entries into the reserve of their logs,
+ *                                so that a new leader can commit its barrier and reads continue
  *
- * Thread: the cluster's, unless cluster.h says otherwise. */
+ * Runs on the cluster thread, unless cluster.h states otherwise. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
-/* Members that are away have no room; but a missing majority is not a matter of disks. */
+/* Returns the best free space level that a quorum of responsive voters has. If there is no responsive quorum, returns
+ * KL_SPACE_AMPLE, because disk space is not the cause. */
 static enum kl_room room_of_majority(const struct kl_cluster_state *s) {
-    size_t voters = 0, heard = 0, with[KL_ROOM_NONE] = {0}; /* with[r]: heard ones that have at least r */
+    /* with[r] counts the responsive voters with level r or better */
+    size_t voters = 0, heard = 0, with[KL_ROOM_NONE] = {0};
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];
         bool counts = m->votes && kl_cluster_is_heard(m);

@@ -1,10 +1,10 @@
-/* Entries that have to be gone from the disk, not only from the log: those of a user who is erased.
+/* Physically removes log entries from the disk, for the erasure of a user.
  *
- * The log goes on in a new file, and keep.c lets the older ones go as soon as no member needs them. They are removed
- * then, not used again. Checkpoints hold the same bytes: those for other members go here, and fill.c removes this
- * member's own once entries come.
+ * The log switches to a new segment, and compaction.c discards the older segments as soon as no member needs them. They
+ * are then deleted instead of recycled. Checkpoints contain the same data: this file deletes those created for other
+ * nodes, and snapshot_transfer.c deletes a downloaded one once log entries arrive.
  *
- * Threads: any that may wait. */
+ * Runs on any thread that may block. */
 #include "cluster/fill.h"
 
 #include <stdlib.h>
@@ -25,7 +25,7 @@ static bool has_checkpoint(const struct kl_cluster *c) {
 }
 
 enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err) {
-    kl_cluster_scrub_begin(c, index); /* the server may have started again since */
+    kl_cluster_scrub_begin(c, index); /* repeat the call, since the server may have restarted in the meantime */
     kl__checkpoints_clear(c->checkpoints);
     while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
         enum kl_rc rc = kl_until_over(until);

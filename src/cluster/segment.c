@@ -1,4 +1,4 @@
-/* Records as bytes, and where they lie. */
+/* Encoding of log records, and the extent index that locates them; see segment.h. */
 #include "cluster/segment.h"
 
 #include <stdlib.h>
@@ -23,7 +23,8 @@ void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t seg
     }
 }
 
-/* What of the head can be told before the checksum is made: recovery tries every byte behind a torn record. */
+/* Returns true if the record's header is plausible. This cheap check precedes the checksum, because recovery tries
+ * every byte offset after a torn record. */
 static bool may_be_record(const struct kl__record *r, uint16_t group) {
     bool is_entry = r->kind == KL__RECORD_ENTRY;
     return r->kind >= KL__RECORD_ENTRY && r->kind <= KL__RECORD_CUT && group == 0 && (is_entry || r->bytes.len == 0) &&
@@ -58,7 +59,7 @@ char *kl__segment_path(const char *folder, uint32_t segment) { return kl_xprintf
 void kl__extents_add(struct kl__extents *x, uint64_t index, uint64_t from, uint64_t to) {
     struct kl__extent *e = x->n ? &x->items[x->n - 1] : NULL;
     KL_ASSERT(!e || (index == e->last + 1 && from >= e->to));
-    /* Entries that were cut lie behind the last one, so what follows it is another extent. */
+    /* Truncated entries may lie between the last extent and this entry, in which case a new extent starts. */
     if (e && e->to == from && from - e->from < EXTENT_BYTES) {
         e->last = index;
         e->to = to;

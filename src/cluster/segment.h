@@ -1,24 +1,24 @@
-/* How the log lies in its files, and where each entry is.
+/* The file format of the Raft log, and the in-memory index that locates entries.
  *
- * A segment is a file `log-NNNNNNNN`, numbered without a gap. It holds records, one behind the other:
+ * A segment is a file named `log-NNNNNNNN`; segments are numbered consecutively. Each holds a sequence of records:
  *
  *     length u32 | kind u8 | type u8 | group u16 | index u64 | term u64 | commit u64 | synced u64 | bytes | xxh3 u64
  *
- *     length  of the whole record; 0: nothing was written here
- *     kind    1 entry; 2 vote: `term`, and for whom in `index`; 3 cut: entries from `index` on are void
- *     type    of an entry: enum kl__entry_type
- *     group   0
- *     commit  the commit index that was known
- *     synced  the position up to which the log was on disk then: segment << 32 | offset
- *     xxh3    of all before it, seeded with the segment's number: files are used again without being emptied
+ *     length  size of the whole record; 0 marks unwritten space
+ *     kind    1: entry; 2: vote in `term` for the member in `index`; 3: truncation of the entries from `index` on
+ *     type    for an entry, its enum kl__entry_type
+ *     group   always 0
+ *     commit  commit index at the time of writing
+ *     synced  position up to which the log was synced at the time of writing: segment << 32 | offset
+ *     xxh3    checksum of the preceding fields, seeded with the segment number because files are recycled uncleared
  *
- * A segment begins with the vote of then, so that older ones are not needed for it. */
+ * Every segment starts with the current vote, so that the vote survives the removal of older segments. */
 #ifndef KL_CLUSTER_SEGMENT_H
 #define KL_CLUSTER_SEGMENT_H
 
 #include "cluster/entry.h"
 
-#define KL__RECORD_BYTES 48 /* without the entry's */
+#define KL__RECORD_BYTES 48 /* size of a record without its payload */
 
 enum kl__record_kind { KL__RECORD_ENTRY = 1, KL__RECORD_VOTE = 2, KL__RECORD_CUT = 3 };
 struct kl__record {
@@ -27,27 +27,34 @@ struct kl__record {
     uint64_t index, term, commit, synced;
     struct kl_slice bytes;
 };
+/* Appends a record, with its checksum for the given segment, to `out`. */
 void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t segment);
-/* Reads the record at the beginning. Returns its length; 0: there is no whole one. */
+/* Parses the record at the start of `from`. Returns its length, or 0 if it is incomplete or invalid. */
 size_t kl__record_get(struct kl_slice from, uint32_t segment, struct kl__record *ret);
 
+/* Combines a segment number and a byte offset into one ordered position. */
 static inline uint64_t kl__position(uint32_t segment, size_t offset) { return (uint64_t)segment << 32 | offset; }
-char *kl__segment_path(const char *folder, uint32_t segment); /* to be freed */
+/* Returns the path of a segment file. The caller frees it. */
+char *kl__segment_path(const char *folder, uint32_t segment);
 
-/* Entries that lie together: a part of one segment, about 64 KB long. */
+/* A run of entries that are stored contiguously in one segment, about 64 KB long. */
 struct kl__extent {
-    uint64_t first, last, from, to; /* entries; positions */
+    uint64_t first, last, from, to; /* inclusive range of entry indexes, and start and end position */
 };
-/* In order of entries and of positions. One owner at a time. */
+/* A list of extents, sorted by both index and position. Not thread-safe. */
 struct kl__extents {
     struct kl__extent *items;
     size_t n, cap;
 };
+/* Records that the entry `index`, which must follow the last one, is stored between the positions `from` and `to`. */
 void kl__extents_add(struct kl__extents *x, uint64_t index, uint64_t from, uint64_t to);
-void kl__extents_cut(struct kl__extents *x, uint64_t index);    /* entries from `index` on are void */
-void kl__extents_forget(struct kl__extents *x, uint64_t first); /* those that end before it */
-/* The newest entry behind which there are at least so many bytes, within an extent's length; 0: none. */
+void kl__extents_cut(struct kl__extents *x, uint64_t index); /* Removes the entries from `index` on. */
+/* Removes the extents that end before the entry `first`. */
+void kl__extents_forget(struct kl__extents *x, uint64_t first);
+/* Returns the newest index that is followed by at least `bytes` of log, accurate to one extent, or 0 if there is
+ * none. */
 uint64_t kl__extents_before(const struct kl__extents *x, uint64_t bytes);
+/* Finds the extent that contains the entry `index`. Returns false if there is none. */
 bool kl__extents_find(const struct kl__extents *x, uint64_t index, struct kl__extent *ret);
 
 #endif

@@ -1,4 +1,4 @@
-/* A member as other threads see it, and their way to its thread. Threads: any. */
+/* Access to a node's published state, and posting tasks to the cluster thread. Any thread. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 

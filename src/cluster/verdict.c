@@ -1,6 +1,7 @@
-/* How the writer's entry, the engine's lead and the member itself end. Each takes the smaller ones with it.
+/* Ends the pending proposal, the engine's leadership, or the node's participation in the cluster. Each of these also
+ * ends the ones listed before it.
  *
- * Thread: the cluster's. */
+ * Runs on the cluster thread. */
 #include "cluster/node.h"
 
 void kl__node_decide(struct kl_cluster *c, enum kl_rc verdict) {
@@ -13,7 +14,8 @@ void kl__node_decide(struct kl_cluster *c, enum kl_rc verdict) {
     }
 }
 
-/* The engine hears that it follows before the writer has its answer: no command comes between. */
+/* The engine is notified before the writer is woken, so that no command can run in between as if this node were still
+ * the leader. */
 void kl__node_end_lead(struct kl_cluster *c) {
     atomic_store(&c->lease_ms, 0);
     if (c->told_term) {
@@ -24,7 +26,8 @@ void kl__node_end_lead(struct kl_cluster *c) {
     kl__node_decide(c, KL_E_COMMIT_UNKNOWN);
 }
 
-/* The others go on without it: what it might still say could be wrong. */
+/* The node stops sending Raft messages, because its state can no longer be trusted. The other nodes continue without
+ * it. */
 void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err) {
     if (!c->out) {
         c->out = true;

@@ -1,4 +1,4 @@
-/* A ring of references. */
+/* A ring buffer of references to the newest log entries; see window.h. */
 #include "cluster/window.h"
 
 #include <stdlib.h>
@@ -42,7 +42,7 @@ void kl__window_cut(struct kl__window *w, uint64_t index) {
     for (; w->last >= index && w->last >= w->first; w->last--) {
         let_go(w, w->last);
     }
-    if (w->last >= index) { /* it reaches back behind what is in memory */
+    if (w->last >= index) { /* the truncation starts before the first cached entry */
         w->first = index;
         w->last = index - 1;
     }
