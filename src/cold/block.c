@@ -1,9 +1,8 @@
-/* Blocks: the rows of one row group in memory, counted, never changed. And the cache of those that
- * were read: least recently used out first, by bytes.
+/* Blocks, which hold the rows of one row group in memory, and their cache. Blocks are immutable and reference-counted.
+ * The cache has a size limit in bytes and evicts the least recently used block first.
  *
- * A block in the cache is known by the segment's storage, path and checksum, so that a path that is
- * used again for another file is another block. Who holds a block keeps its memory, listed or
- * not. */
+ * The cache key includes the segment's storage, path and checksum, so reusing a path for a different file cannot return
+ * a stale block. A block stays in memory as long as it is referenced, even after eviction. */
 #include "cold/internal.h"
 
 #include <stdlib.h>
@@ -85,14 +84,15 @@ void kl_cold__cache_init(struct kl_cold__cache *c, size_t max_bytes) {
 
 void kl_cold__cache_deinit(struct kl_cold__cache *c) {
     while (c->oldest) {
-        KL_ASSERT(atomic_load(&c->oldest->refs) == 1); /* somebody still has it */
+        KL_ASSERT(atomic_load(&c->oldest->refs) == 1); /* all other references must have been released */
         drop_oldest(c);
     }
     kl_map_deinit(&c->blocks);
     pthread_mutex_destroy(&c->lock);
 }
 
-/* With the lock. Counted for the caller; NULL. */
+/* Looks up a block and marks it as most recently used. Returns a new reference to it, or NULL. The caller holds the
+ * lock. */
 static struct kl_block *find(struct kl_cold__cache *c, const struct kl_cold__key *key) {
     struct kl_block *b = kl_map_get(&c->blocks, key_view(key));
     if (b) {

@@ -1,7 +1,7 @@
-/* Instances of DuckDB, lent to whoever writes a file.
+/* A pool of DuckDB instances for writing segment files.
  *
- * An instance costs some 10 ms to make and serves one thread at a time, so those that were made are
- * kept and handed from thread to thread. */
+ * Creating an instance takes about 10 ms, and an instance serves one thread at a time, so instances are kept and reused
+ * across threads. */
 #include "cold/internal.h"
 
 #include <stdlib.h>

@@ -1,130 +1,146 @@
-/* Segments: rows that have left the hot store, as Parquet files. This folder writes them, reads them back as row bytes,
- * keeps what was read in memory, and encodes what is known of each. When rows leave, which of them still live, and
- * where the files lie is the engine's.
+/* Segments: rows that were archived from the hot store to Parquet files. This module writes the files, reads them back
+ * as row bytes, caches what it has read, and encodes each segment's metadata. The engine decides when rows are
+ * archived, which of them are still live, and where the files are stored.
  *
- * A segment holds rows of one partition in the order of _seq. The ranges of _seq of a partition's segments do not
- * overlap, so a row's _seq says where it is. Tombstones are rows too. A file is never changed.
+ * A segment holds rows of one partition, including tombstones, in _seq order. The _seq ranges of a partition's segments
+ * do not overlap, so a row's _seq identifies its segment. Files are immutable.
  *
- * A file's columns: `_seq` BIGINT, `_deleted` BOOLEAN, `_origin_seq` and `_prev_seq` BIGINT (NULL for a row that was
- * never updated), then the table's under the names that they had when it was written. ZSTD, row groups of
- * KL_COLD_GROUP_ROWS. Any tool that reads Parquet reads it.
+ * A file has the columns `_seq` BIGINT, `_deleted` BOOLEAN, and `_origin_seq` and `_prev_seq` BIGINT (NULL if the row
+ * was never updated), followed by the table's columns under the names that they had at the time of writing. It uses
+ * ZSTD compression and row groups of KL_COLD_GROUP_ROWS rows, and any Parquet reader can read it.
  *
- * Calls that read or write files block: for pool threads, never for a loop or a writer. Any thread. */
+ * The functions are thread-safe. Those that access files block, so call them only on pool threads, never on an event
+ * loop or a writer thread. */
 #ifndef KL_COLD_H
 #define KL_COLD_H
 
 #include "catalog/catalog.h"
 #include "duck/duck.h"
 
-#define KL_COLD_GROUP_ROWS 2048 /* of one row group; the last one of a file has fewer */
-#define KL_COLD_BOUND_BYTES                                                                                            \
-    64 /* of a text or blob among the statistics; longer ones are cut, the upper bound then raised */
+#define KL_COLD_GROUP_ROWS 2048 /* maximum number of rows in a row group */
+/* Maximum length of a text or bytes bound in the statistics. Longer values are truncated, and a truncated upper bound
+ * is rounded up. */
+#define KL_COLD_BOUND_BYTES 64
 
-/* ---- what is known of a segment ---- */
+/* ---- segment metadata ---- */
 struct kl_segment_col {
     uint32_t column_id;
     uint64_t nulls;
-    struct kl_val min,
-        max; /* of its column's type; null: not known, since no value is there or the type has no order */
+    /* Bounds in the column's type. A NULL bound is unknown, because the column has no values or its type has no
+     * order. */
+    struct kl_val min, max;
 };
-/* What reading one row group takes: its pages, and its entry in the footer. The last part is what the footer has before
- * and after the entries; it has no checksum. */
+/* The sizes of the two pieces needed to read one row group: its pages and its footer entry. A segment's last part
+ * instead holds the sizes of the footer before and after the entries, and has no checksum. */
 struct kl_segment_part {
     uint64_t bytes, footer_bytes;
-    uint64_t checksum; /* of both, XXH3, 64 bits */
+    uint64_t checksum; /* 64-bit XXH3 of the pages followed by the footer entry */
 };
 struct kl_segment {
-    int64_t first_seq, last_seq; /* the range that it covers */
-    uint64_t number;             /* rises within the partition */
-    uint32_t schema_version;     /* its columns are those of this version of the table */
-    uint64_t rows, tombstones;   /* tombstones are among the rows */
-    uint64_t bytes, checksum;    /* of the file; XXH3, 64 bits */
+    int64_t first_seq, last_seq; /* inclusive range of _seq values that the segment covers */
+    uint64_t number;             /* increases with each segment of the partition */
+    uint32_t schema_version;     /* version of the table whose columns the file has */
+    uint64_t rows, tombstones;   /* the row count includes the tombstones */
+    uint64_t bytes, checksum;    /* size and 64-bit XXH3 of the whole file */
     int64_t created_us;
-    const char *storage_id, *path; /* of the object; relative to the storage */
+    const char *storage_id, *path; /* location of the file; the path is relative to the storage */
     const int64_t *group_ends;     /* highest _seq of each row group */
     size_t n_groups;
-    const struct kl_segment_part *parts; /* n_groups + 1 */
+    const struct kl_segment_part *parts; /* has n_groups + 1 elements */
     const struct kl_segment_col *cols;
     size_t n_cols;
 };
-/* The record without first_seq's key part: the key (scope | table | last_seq) is the caller's. Version 1; see
- * segment.c. */
+/* Appends the metadata record of a segment in format version 1 (see segment.c). The record omits last_seq, which is
+ * part of the key that the caller builds: scope | table | last_seq. */
 void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out);
-/* What ret points to lives in the arena or in `record`. KL_E_CORRUPT; KL_E_TOO_LARGE: past the arena's budget. */
+/* Decodes a metadata record. The result points into the arena and into `record`. Returns KL_E_CORRUPT if the record is
+ * malformed, and KL_E_TOO_LARGE if the arena's budget is exceeded. */
 enum kl_rc kl_segment_decode(struct kl_slice record, int64_t last_seq, struct kl_arena *arena, struct kl_segment *ret);
 
-/* What is known of a column that the table has now. false: nothing. */
+/* Gets the segment's statistics for column `col` of the current table version. Returns false if none apply, for example
+ * because the column's type has changed. */
 bool kl_segment_column(
     const struct kl_table *table, const struct kl_segment *s, size_t col, struct kl_segment_col *ret);
 
 /* ---- writing and reading ---- */
 struct kl_cold;
 struct kl_cold_options {
-    const char *const *folders; /* absolute; files are read and written below them only */
+    const char *const *folders; /* absolute paths of the only directories under which files may be accessed */
     size_t n_folders;
-    size_t memory_bytes; /* of one reader or writer; 0: 256 MiB */
-    size_t cache_bytes;  /* of blocks; 0: none is kept longer than somebody holds it */
+    size_t memory_bytes; /* memory limit of one DuckDB instance; 0 means 256 MiB */
+    size_t cache_bytes;  /* size of the block cache; with 0, a block is freed as soon as its last user releases it */
 };
-struct kl_cold *kl_cold_new(const struct kl_cold_options *o); /* opens nothing yet */
-void kl_cold_free(struct kl_cold *c);                         /* every block must be released; accepts NULL */
+/* Creates the segment reader and writer, without starting DuckDB yet. The caller frees it with kl_cold_free. */
+struct kl_cold *kl_cold_new(const struct kl_cold_options *o);
+/* Frees the object and its cache. All blocks must have been released. Accepts NULL. */
+void kl_cold_free(struct kl_cold *c);
 
 struct kl_cold_write {
-    const struct kl_table *table;  /* its current version becomes the segment's */
-    struct kl_source *rows;        /* slots: _seq, _deleted, origin _seq, previous _seq (0: none), then every column;
-                                      ascending. The caller closes it */
-    const char *file;              /* a new file */
-    const _Atomic bool *cancelled; /* may be NULL */
+    const struct kl_table *table; /* the segment is written with this table's current schema version */
+    /* Rows in ascending _seq order, with the slots _seq, _deleted, origin _seq, previous _seq (0 if none), and then all
+     * columns. The caller closes the source. */
+    struct kl_source *rows;
+    const char *file;              /* path of the file to create, which must not exist */
+    const _Atomic bool *cancelled; /* optional cancellation flag */
 };
-/* On KL_OK the file is whole and synced (its folder is not), and ret holds everything that it can know: not number,
- * storage_id, path, created_us; first_seq is that of the first row. No row: KL_E_END and no file. After any failure
- * there is no file. */
+/* Writes rows to a new Parquet file. On KL_OK, the file is complete and synced, but its directory is not synced. *ret,
+ * which points into `arena`, is filled in except for number, storage_id, path and created_us; first_seq is the _seq of
+ * the first row. Returns KL_E_END if there are no rows. No new file remains unless the result is KL_OK. */
 enum kl_rc kl_cold_write(struct kl_cold *c, const struct kl_cold_write *w, struct kl_arena *arena,
     struct kl_segment *ret, struct kl_err *err);
 
-/* Rows of one row group, as row bytes that kl_table_open_row takes. Immutable and counted. */
+/* The rows of one row group, as row bytes for kl_table_open_row. A block is immutable and reference-counted. */
 struct kl_block;
+/* Adds a reference to a block that the caller already holds. */
 void kl_block_ref(struct kl_block *b);
-void kl_block_release(struct kl_block *b); /* accepts NULL */
+/* Releases a reference, and frees the block if it was the last one. Accepts NULL. */
+void kl_block_release(struct kl_block *b);
+/* Returns the number of rows in the block. */
 size_t kl_block_rows(const struct kl_block *b);
-/* i-th row, ascending by _seq; borrowed from the block. */
+/* Returns the bytes of row i, borrowed from the block, and sets *ret_seq. Rows are in ascending _seq order. */
 struct kl_slice kl_block_row(const struct kl_block *b, size_t i, int64_t *ret_seq);
-/* Index of the first row with a _seq >= seq; kl_block_rows when there is none. */
+/* Returns the index of the first row whose _seq is >= seq, or the number of rows if there is none. */
 size_t kl_block_find(const struct kl_block *b, int64_t seq);
+/* Returns the memory used by the block, in bytes. */
 size_t kl_block_bytes(const struct kl_block *b);
 
-/* The block if it is in memory, else NULL. Never blocks for long. */
+/* Returns the cached block of a row group, which the caller releases, or NULL if it is not cached. It does no I/O. */
 struct kl_block *kl_cold_cached(struct kl_cold *c, const struct kl_segment *s, size_t group);
-/* Reads it when it is not. table: any version since the segment's. Two who ask for the same block at once may both read
- * it; the result is the same. KL_E_CORRUPT: the file is not what was written; names the segment. KL_E_NOT_FOUND: there
- * is no such file. */
+/* Gets the block of a row group from the cache, or reads it from `file`. The caller releases *ret. `table` may have the
+ * segment's schema version or any later one. Concurrent callers may both read the same block, with the same result.
+ * Returns KL_E_CORRUPT if the file differs from what was written, and KL_E_NOT_FOUND if it does not exist. Errors name
+ * the segment. */
 enum kl_rc kl_cold_block(struct kl_cold *c, const struct kl_table *table, const struct kl_segment *s, const char *file,
     size_t group, struct kl_block **ret, struct kl_err *err);
-/* ---- reading many rows: for queries that DuckDB runs ---- */
-/* Whether a SELECT over the file gives the columns that the table has now, without work of our own:
- * none has another type since, none was added with a value for the rows that were there. */
+/* ---- bulk reads for queries that DuckDB runs ---- */
+/* Returns true if a plain SELECT on the file yields the table's current columns. That requires that no column has
+ * changed its type since, and that none was added with a default for existing rows. */
 bool kl_cold_is_plain(const struct kl_table *table, const struct kl_segment *s);
-/* Appends "SELECT columns, _seq, _deleted FROM read_parquet([files])" for live rows. All segments are
- * plain and of one schema version. dead: DuckDB's name of a relation with the _seq of those that are
- * dead; NULL: there are none. */
+/* Appends "SELECT columns, _seq, _deleted FROM read_parquet([files])", restricted to live rows. All segments must
+ * satisfy kl_cold_is_plain and have the same schema version. `dead` names a DuckDB relation with the _seq values of
+ * replaced or deleted rows, or is NULL if there are none. */
 void kl_cold_select(const struct kl_table *table, const struct kl_segment *segments, const char *const *files, size_t n,
     const char *dead, struct kl_buf *out);
 
-/* Compares a file with its segment's size and checksum: KL_E_CORRUPT, KL_E_NOT_FOUND. */
+/* Verifies a file against its segment's size and checksum. Returns KL_E_CORRUPT on a mismatch, and KL_E_NOT_FOUND if
+ * the file does not exist. */
 enum kl_rc kl_cold_verify(const struct kl_segment *s, const char *file, struct kl_err *err);
 
 struct kl_cold_stats {
     uint64_t cache_bytes, cache_hits, cache_misses;
 };
+/* Gets the size and the hit and miss counters of the block cache. */
 void kl_cold_stats(struct kl_cold *c, struct kl_cold_stats *ret);
 
-/* ---- manifest.json, for people and other tools; docs/sql.md, "Archived rows", describes it ---- */
+/* ---- manifest.json, for users and external tools; see "Archived rows" in docs/sql.md ---- */
 struct kl_manifest {
     const struct kl_table *table;
-    struct kl_slice user;              /* empty: SHARED */
-    const struct kl_segment *segments; /* ascending */
+    struct kl_slice user;              /* owner of the partition; empty for a SHARED table */
+    const struct kl_segment *segments; /* the partition's segments in ascending _seq order */
     size_t n_segments;
     int64_t now_us;
 };
+/* Appends the contents of manifest.json for one partition. */
 void kl_manifest_json(const struct kl_manifest *m, struct kl_buf *out);
 
 #endif

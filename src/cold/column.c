@@ -1,15 +1,16 @@
-/* The values of one column of a row group, out of its pages.
+/* Decodes the values of one column of a row group from its Parquet pages.
  *
- * It reads what DuckDB makes of the options in write.c, and nothing else: data pages of the first
- * version, ZSTD, every column optional, one encoding for each type.
+ * It supports only what DuckDB writes with the options in write.c: version 1 data pages, ZSTD compression, optional
+ * (nullable) columns, and one encoding per type.
  *
- *   page: header (thrift.h) | in ZSTD: [repetition levels, of an embedding] definition levels, values
- *   levels: u32 length | runs of equal ones, and stretches that are packed bit by bit. 0: the value is NULL and stored
- *   nowhere an embedding of n floats has n levels; the first of a row has the repetition level 0. One that is NULL has
- *   a single level, in older files n
+ *   page:    Thrift header | ZSTD-compressed: [repetition levels, for an embedding] definition levels, values
+ *   levels:  u32 length | run-length encoded and bit-packed runs
  *
- * The encodings: https://github.com/apache/parquet-format/blob/master/Encodings.md
- * Bytes may be damaged all the same: every length is compared with what is there. */
+ * A definition level of 0 means that the value is NULL and is not stored. An embedding of n floats has n levels, and
+ * the first one in a row has repetition level 0. A NULL embedding has a single level, or n levels in older files.
+ *
+ * The input may be corrupt despite its checksum, so every length is checked against the available bytes.
+ * Specification: https://github.com/apache/parquet-format/blob/master/Encodings.md */
 #include "cold/internal.h"
 
 #include <endian.h>
@@ -18,13 +19,13 @@
 enum { PLAIN = 0, DELTA_BINARY_PACKED = 5, DELTA_LENGTH_BYTE_ARRAY = 6, BYTE_STREAM_SPLIT = 9 };
 enum { BOOLEAN, INT32, INT64, INT96, FLOAT, DOUBLE, BYTE_ARRAY, FIXED_LEN_BYTE_ARRAY };
 #define DATA_PAGE 0
-#define SLACK 16 /* bytes behind a page: packed numbers are read eight bytes at a time */
+#define SLACK 16 /* padding after a decompressed page, because bit-packed numbers are read eight bytes at a time */
 
-/* The values of a page that are not NULL. */
+/* The non-NULL values of a page. */
 struct values {
     size_t n;
-    int64_t *numbers;  /* integers; of texts: where each ends, after a 0 */
-    const char *bytes; /* everything else; the texts one behind the other */
+    int64_t *numbers;  /* integer values or, for byte arrays, a 0 followed by the end offset of each value */
+    const char *bytes; /* values of all other types; byte arrays are concatenated */
 };
 
 unsigned kl_cold__physical(struct kl_type t) {
@@ -58,7 +59,8 @@ unsigned kl_cold__physical(struct kl_type t) {
 
 static struct kl_slice levels_of(struct kl_reader *r) { return kl_read_bytes(r, kl_read_le32(r)); }
 
-/* width: bits of a level, 1 or 2. */
+/* Decodes n repetition or definition levels of `width` bits (1 or 2) into `out`. Returns false if the data is
+ * malformed. */
 static bool read_levels(struct kl_reader *page, unsigned width, uint8_t *out, size_t n) {
     struct kl_reader r;
     kl_reader_init(&r, levels_of(page));
@@ -67,7 +69,7 @@ static bool read_levels(struct kl_reader *page, unsigned width, uint8_t *out, si
         if (count == 0 || count > UINT32_MAX) {
             return false;
         }
-        if (head & 1) { /* eight at a time, and more than there are */
+        if (head & 1) { /* bit-packed run: groups of eight levels, the last of which may be padded */
             struct kl_slice packed = kl_read_bytes(&r, count * width);
             for (size_t bit = 0; i < n && bit < packed.len * 8; bit += width) {
                 out[i++] = (uint8_t)packed.ptr[bit / 8] >> bit % 8 & ((1 << width) - 1);
@@ -82,7 +84,7 @@ static bool read_levels(struct kl_reader *page, unsigned width, uint8_t *out, si
     return !r.failed && !page->failed;
 }
 
-/* The number of `width` bits from that bit on. */
+/* Returns the `width`-bit number that starts at bit offset `bit` of p. */
 static inline uint64_t bits_at(const char *p, size_t bit, unsigned width) {
     uint64_t low;
     unsigned shift = bit % 8;
@@ -96,7 +98,8 @@ static inline uint64_t bits_at(const char *p, size_t bit, unsigned width) {
 
 static uint64_t unzigzag(uint64_t v) { return v >> 1 ^ (0 - (v & 1)); }
 
-/* Numbers as differences from one to the next, less the smallest of a block, packed in miniblocks. */
+/* Decodes n integers in the DELTA_BINARY_PACKED encoding: differences between consecutive values, minus the block's
+ * smallest difference, bit-packed in miniblocks. */
 static bool read_deltas(struct kl_reader *r, int64_t *out, size_t n) {
     uint64_t block = kl_read_varint(r), minis = kl_read_varint(r), total = kl_read_varint(r);
     uint64_t last = unzigzag(kl_read_varint(r));
@@ -123,7 +126,7 @@ static bool read_deltas(struct kl_reader *r, int64_t *out, size_t n) {
     return true;
 }
 
-/* Lengths as above, then all bytes. */
+/* Decodes the DELTA_LENGTH_BYTE_ARRAY encoding: delta-encoded lengths, followed by the concatenated bytes. */
 static bool read_texts(struct kl_reader *r, struct values *v) {
     v->numbers[0] = 0;
     if (!read_deltas(r, v->numbers + 1, v->n)) {
@@ -140,7 +143,8 @@ static bool read_texts(struct kl_reader *r, struct values *v) {
     return true;
 }
 
-/* All first bytes of the numbers, then all second ones, ... */
+/* Decodes the BYTE_STREAM_SPLIT encoding, which stores the first bytes of all values, then all second bytes, and so
+ * on. */
 static bool read_split(struct kl_reader *r, struct values *v, size_t size, struct kl_arena *arena) {
     struct kl_slice split = kl_read_bytes(r, v->n * size);
     char *joined = r->failed ? NULL : kl_arena_alloc(arena, split.len);
@@ -156,6 +160,8 @@ static bool read_split(struct kl_reader *r, struct values *v, size_t size, struc
     return true;
 }
 
+/* Decodes the v->n non-NULL values of a page. Returns false if the data is malformed or the encoding is not the one
+ * expected for the physical type. */
 static bool read_values(
     struct kl_reader *r, unsigned physical, uint64_t encoding, struct values *v, struct kl_arena *arena) {
     if (v->n == 0) {
@@ -184,7 +190,7 @@ static __int128 big_endian(const char *p) {
     return (__int128)((unsigned __int128)be64toh(half[0]) << 64 | be64toh(half[1]));
 }
 
-/* The i-th; what it borrows lies in the page or the arena. */
+/* Returns non-NULL value i of a page. The result may point into the decompressed page or other arena memory. */
 static struct kl_val value_at(struct kl_type t, const struct values *v, size_t i) {
     float f;
     double d;
@@ -222,6 +228,8 @@ struct header {
     uint64_t bytes, packed_bytes, n_levels, encoding;
 };
 
+/* Parses a page header and advances r past it. Returns false if the header is malformed or is not that of a data
+ * page. */
 static bool read_header(struct kl_reader *r, struct header *ret) {
     struct kl_thrift_field header = {0}, data = {0};
     struct kl_reader in = *r;
@@ -251,7 +259,7 @@ static bool unpack(struct kl_reader *r, const struct header *h, struct kl_arena 
     return true;
 }
 
-/* Levels of embeddings: keeps the first of each row. How many there are. */
+/* Compacts the definition levels of an embedding column to the first level of each row. Returns the number of rows. */
 static size_t keep_first(const uint8_t *repetition, uint8_t *levels, size_t n) {
     size_t rows = 0;
     for (size_t i = 0; i < n; i++) {
@@ -261,7 +269,8 @@ static size_t keep_first(const uint8_t *repetition, uint8_t *levels, size_t n) {
     return rows;
 }
 
-/* One level a row: whether it has a value. ret_values: how many there are of the column's physical type. */
+/* Decodes a page's levels into one definition level per row, which is nonzero if the row has a value. Sets *ret_values
+ * to the number of physical values in the page. */
 static bool read_rows(struct kl_reader *page, const struct kl_cold__column *c, size_t n_levels, struct kl_arena *arena,
     uint8_t **ret_levels, size_t *ret_rows, size_t *ret_values) {
     bool floats = c->type.id == KL_T_EMBEDDING;
@@ -280,10 +289,11 @@ static bool read_rows(struct kl_reader *page, const struct kl_cold__column *c, s
     return true;
 }
 
-/* One page: the values of ret_rows rows, from that row on. */
+/* Decodes one page into c->vals, starting at row `first`, and sets *ret_rows to its number of rows. Returns false if
+ * the page is malformed. */
 static bool read_page(
     const struct kl_cold__column *c, struct kl_reader *r, size_t first, size_t *ret_rows, struct kl_arena *arena) {
-    size_t each = c->type.id == KL_T_EMBEDDING ? c->type.dim : 1; /* values of a row that is not NULL */
+    size_t each = c->type.id == KL_T_EMBEDDING ? c->type.dim : 1; /* physical values per non-NULL row */
     size_t rows, at = 0;
     struct header h;
     struct kl_reader page;

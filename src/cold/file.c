@@ -1,10 +1,10 @@
-/* A segment's bytes: synced and summed up after writing, read and compared later.
+/* Access to segment files: syncs and checksums a file after writing, and verifies the checksums when reading.
  *
- *   "PAR1" | pages of each row group | footer | u32 length of the footer | "PAR1"
- *   footer: head | number of row groups | an entry for each | tail
+ *   file:    "PAR1" | pages of each row group | footer | u32 length of the footer | "PAR1"
+ *   footer:  head | number of row groups | one entry per row group | tail
  *
- * Each row group has a checksum, over its pages and its entry: it is read by itself, and no damaged
- * byte is looked at. Any thread; blocks. */
+ * Each row group has a checksum over its pages and its footer entry, so it can be read on its own and verified before
+ * any of it is parsed. The functions block, and can be called from any thread. */
 #include "cold/internal.h"
 
 #include <endian.h>
@@ -35,6 +35,7 @@ static enum kl_rc open_file(const char *file, int *ret_fd, uint64_t *ret_bytes, 
     return KL_OK;
 }
 
+/* Reads exactly `bytes` bytes at file offset `from`. Returns KL_E_CORRUPT if the file is too short. */
 static enum kl_rc read_at(int fd, uint64_t from, size_t bytes, char *out, struct kl_err *err) {
     while (bytes > 0) {
         ssize_t n = pread(fd, out, bytes, (off_t)from);
@@ -53,13 +54,14 @@ static enum kl_rc read_at(int fd, uint64_t from, size_t bytes, char *out, struct
     return KL_OK;
 }
 
-/* ---- after writing ---- */
+/* ---- checksums of a new file ---- */
 
 struct sums {
     XXH3_state_t *whole, *part;
 };
 
-/* A stretch of the file into the sum of the whole and, unless part is false, that of a part. */
+/* Adds a range of the file to the checksum of the whole file and, if `part` is set, to that of the current row
+ * group. */
 static enum kl_rc add(const struct sums *sums, int fd, uint64_t from, uint64_t bytes, bool part, struct kl_err *err) {
     char step[STEP_BYTES];
     while (bytes > 0) {
@@ -75,6 +77,7 @@ static enum kl_rc add(const struct sums *sums, int fd, uint64_t from, uint64_t b
     return KL_OK;
 }
 
+/* Computes the checksums of all row groups and of the whole file in one pass. */
 static enum kl_rc sum_up(const struct sums *sums, int fd, struct kl_slice footer, struct kl_segment_part *parts,
     struct kl_segment *s, struct kl_err *err) {
     const char *entry = footer.ptr + footer.len - parts[s->n_groups].footer_bytes;
@@ -97,6 +100,7 @@ static enum kl_rc sum_up(const struct sums *sums, int fd, struct kl_slice footer
     return KL_OK;
 }
 
+/* Reads the footer of an open file, and fills in the segment's row groups and checksums. */
 static enum kl_rc describe(int fd, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     char end[END_BYTES];
     uint32_t len;
@@ -135,7 +139,7 @@ enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_seg
     return rc;
 }
 
-/* ---- for reading ---- */
+/* ---- reading a row group ---- */
 
 static enum kl_rc check_size(uint64_t have, uint64_t want, struct kl_err *err) {
     return have == want ? KL_OK
@@ -176,7 +180,7 @@ enum kl_rc kl_cold__read_group(
     return KL_OK;
 }
 
-/* ---- all of it ---- */
+/* ---- verifying a whole file ---- */
 
 static enum kl_rc verify(int fd, uint64_t bytes, uint64_t want, struct kl_err *err) {
     struct sums sums = {.whole = XXH3_createState()};

@@ -1,13 +1,15 @@
-/* Where a Parquet file's row groups are, as its footer says.
+/* Finds the row groups of a Parquet file by parsing its footer.
  *
- * The footer is a struct (thrift.h). Its field 4 lists the row groups, an entry each; everything else
- * is looked at only to find its end. What is read of an entry is about its first
- * column, _seq: field 3 (its metadata) has the place of its first page (9) and statistics (12) with
- * the highest value (5). The format: https://github.com/apache/parquet-format
+ * The footer is a Thrift struct (thrift.c) whose field 4 is a list with one entry per row group. The other fields are
+ * only skipped. From each entry, only the first column, _seq, is read: its metadata (field 3) contains the offset of
+ * its first page (field 9) and statistics (field 12) with the maximum value (field 5).
  *
- * The bytes come from a file that was just written; damage is an error all the same. */
+ * Although the file was just written, malformed input is reported as an error.
+ * Specification: https://github.com/apache/parquet-format */
 #include "cold/internal.h"
 
+/* Reads the offset of a row group's first page and its highest _seq from its footer entry. The _seq is -1 if the
+ * statistic does not have eight bytes. */
 static void read_entry(struct kl_reader *r, int64_t *ret_page, int64_t *ret_last_seq) {
     struct kl_thrift_field group = {0}, column = {0}, metadata = {0}, statistics = {0};
     unsigned type;
@@ -27,7 +29,8 @@ static void read_entry(struct kl_reader *r, int64_t *ret_page, int64_t *ret_last
     }
 }
 
-/* The entries, one after the other. A group's pages reach to those of the next one. */
+/* Reads all n footer entries and computes the sizes of their parts. A row group's pages extend to the first page of the
+ * next group. Returns false if an entry is malformed or out of order. */
 static bool read_entries(
     struct kl_reader *r, uint64_t data_end, int64_t *ends, struct kl_segment_part *parts, size_t n) {
     int64_t before = KL_COLD__MAGIC;

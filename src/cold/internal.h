@@ -1,107 +1,120 @@
-/* Shared inside cold/ only. */
+/* Declarations shared by the files in src/cold. */
 #ifndef KL_COLD_INTERNAL_H
 #define KL_COLD_INTERNAL_H
 
 #include "cold/cold.h"
 #include "os/os.h"
 
-/* ---- cold.c: instances of DuckDB, lent for one file at a time ---- */
+/* ---- cold.c: a pool of DuckDB instances, each borrowed to write one file ---- */
 #define KL_COLD__INSTANCES 2
 
 struct kl_cold__cache {
     pthread_mutex_t lock;
-    struct kl_map blocks;             /* the rest guarded by lock */
-    struct kl_block *newest, *oldest; /* by last use */
+    struct kl_map blocks;             /* blocks by key; this and the following fields are protected by lock */
+    struct kl_block *newest, *oldest; /* ends of the LRU list */
     size_t bytes, max_bytes;
     uint64_t hits, misses;
 };
 struct kl_cold {
-    char **folders; /* with size_t n_folders below: for good */
+    char **folders; /* directories that DuckDB may access; immutable after kl_cold_new */
     size_t n_folders, memory_bytes;
     pthread_mutex_t lock;
     pthread_cond_t returned;
-    struct kl_duck *idle[KL_COLD__INSTANCES]; /* these guarded by lock */
+    struct kl_duck *idle[KL_COLD__INSTANCES]; /* the idle instances and the two counters below are protected by lock */
     size_t n_idle, n_lent;
     struct kl_cold__cache cache;
 };
-/* Waits while too many are lent. */
+/* Gets an idle DuckDB instance or creates one. Blocks while KL_COLD__INSTANCES instances are in use. */
 enum kl_rc kl_cold__borrow(struct kl_cold *c, struct kl_duck **ret, struct kl_err *err);
+/* Returns a borrowed instance to the pool. `d` is NULL if creating the instance failed. */
 void kl_cold__give_back(struct kl_cold *c, struct kl_duck *d);
 
-/* The columns that come before the table's. */
+/* The system columns that precede the table's columns in a file. */
 enum { KL_COLD__SEQ, KL_COLD__DELETED, KL_COLD__ORIGIN, KL_COLD__PREV, KL_COLD__FIRST };
 extern const struct kl_sink_col kl_cold__head[KL_COLD__FIRST];
-const struct kl_table_version *kl_cold__version(const struct kl_table *t, uint32_t version); /* NULL */
+/* Returns the given schema version of a table, or NULL if the table has no such version. */
+const struct kl_table_version *kl_cold__version(const struct kl_table *t, uint32_t version);
 
-/* ---- stats.c: nulls and bounds of one column, from its values one by one ---- */
+/* ---- stats.c: incremental null count and bounds of one column ---- */
 struct kl_cold__stats {
     struct kl_type type;
-    bool ordered; /* the type has an order that is worth knowing */
-    bool any;     /* min and max have a value */
+    bool ordered; /* the type has an order, so bounds are computed */
+    bool any;     /* min and max have been set */
     uint64_t nulls;
-    struct kl_val min, max; /* texts and bytes: in the arrays below, as far as they go */
-    bool min_cut, max_cut;  /* a value with these bytes went on behind them */
+    struct kl_val min, max; /* text and bytes bounds point into the arrays below, and may be truncated */
+    bool min_cut, max_cut;  /* the bound is a truncated prefix of a longer value */
     char min_bytes[KL_COLD_BOUND_BYTES + 1], max_bytes[KL_COLD_BOUND_BYTES + 1];
 };
+/* Initializes empty statistics for a column of the given type. */
 void kl_cold__stats_init(struct kl_cold__stats *s, struct kl_type type);
+/* Updates the null count and the bounds with one value. */
 void kl_cold__stats_add(struct kl_cold__stats *s, const struct kl_val *v);
-/* false when the arena's budget is exceeded. */
+/* Finishes the statistics and copies them to *ret, with the bounds in `arena`. Returns false if the arena's budget is
+ * exceeded. */
 bool kl_cold__stats_end(
     struct kl_cold__stats *s, uint32_t column_id, struct kl_arena *arena, struct kl_segment_col *ret);
 
-/* ---- footer.c, file.c: a segment's bytes ---- */
-#define KL_COLD__MAGIC 4 /* bytes before the first row group */
-/* Fills in group_ends, n_groups and parts without checksums. data_end: where the footer begins. */
+/* ---- footer.c, file.c: the layout of a segment file ---- */
+#define KL_COLD__MAGIC 4 /* size of the magic number that precedes the first row group */
+/* Parses a Parquet footer into s->group_ends, s->n_groups and s->parts, which are allocated in `arena`. The checksums
+ * are not computed; *ret_parts is a writable pointer to the parts for adding them. `data_end` is the file offset of the
+ * footer. */
 enum kl_rc kl_cold__read_footer(struct kl_slice footer, uint64_t data_end, struct kl_arena *arena, struct kl_segment *s,
     struct kl_segment_part **ret_parts, struct kl_err *err);
-/* Syncs the file and fills in what its bytes say: bytes, checksum, group_ends, n_groups, parts. */
+/* Syncs a newly written file, and fills in the fields of *s that derive from its contents: bytes, checksum, group_ends,
+ * n_groups and parts. */
 enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err);
-/* What reading one row group takes; compared with its checksum. Errors name no segment. */
+/* The pages and the footer entry of one row group, in memory. */
 struct kl_cold__group {
-    char *bytes; /* to be freed */
+    char *bytes; /* buffer that holds `pages` and `entry`; the caller frees it */
     struct kl_slice pages, entry;
-    uint64_t at; /* of the pages in the file */
+    uint64_t at; /* file offset of the pages */
 };
+/* Reads a row group from a file and verifies its checksum. Error messages do not name the segment. */
 enum kl_rc kl_cold__read_group(
     const struct kl_segment *s, const char *file, size_t group, struct kl_cold__group *ret, struct kl_err *err);
 
-/* ---- column.c: one column of a row group ---- */
-unsigned kl_cold__physical(struct kl_type t); /* the type that Parquet has for it */
+/* ---- column.c: decoding one column of a row group ---- */
+unsigned kl_cold__physical(struct kl_type t); /* Returns the Parquet physical type that stores a column type. */
 struct kl_cold__column {
     struct kl_type type;
     size_t n_rows;
-    struct kl_val *vals; /* one a row */
+    struct kl_val *vals; /* output array with one value per row */
 };
-/* Texts and bytes lie in the arena then. false: damaged, or not as write.c has it made. */
+/* Decodes a column's pages into c->vals. Variable-length values point into the arena. Returns false if the pages are
+ * corrupt or were not written with the options in write.c. */
 bool kl_cold__read_column(const struct kl_cold__column *c, struct kl_slice pages, struct kl_arena *arena);
 
 /* ---- block.c ---- */
-/* Identity of a block in the cache. */
+/* The cache key of a block. */
 struct kl_cold__key {
     uint64_t path[2], checksum, group;
 };
 struct kl_block {
-    _Atomic uint32_t refs; /* the cache has one while it lists the block */
+    _Atomic uint32_t refs; /* reference count; the cache holds one reference while the block is cached */
     struct kl_buf rows;
     size_t n_rows;
     struct kl_cold__place {
         int64_t seq;
-        size_t end; /* of its bytes */
+        size_t end; /* end offset of the row's bytes in `rows` */
     } * places;
-    struct kl_block *newer, *older; /* with key guarded by the cache's lock */
+    struct kl_block *newer, *older; /* LRU list links; these and `key` are protected by the cache's lock */
     struct kl_cold__key key;
 };
+/* Initializes an empty block cache that holds at most max_bytes. */
 void kl_cold__cache_init(struct kl_cold__cache *c, size_t max_bytes);
+/* Frees the cache and its blocks, which must have no other references. */
 void kl_cold__cache_deinit(struct kl_cold__cache *c);
-/* Lists it, or, when somebody was faster, releases it and returns theirs. */
+/* Adds a block to the cache, if it fits, and returns it. If another thread has already added the same block, releases
+ * `b` and returns a reference to the cached block instead. */
 struct kl_block *kl_cold__cache_put(
     struct kl_cold__cache *c, const struct kl_segment *s, size_t group, struct kl_block *b);
 
 /* ---- thrift.c ---- */
 
-/* Structs in Thrift's compact protocol, as Parquet's footer and page headers are: fields with a type and the distance
- * to the number of the field before, numbers as LEB128. Damage sets the reader's `failed`.
- * The format: https://github.com/apache/thrift/blob/master/doc/specs/thrift-compact-protocol.md */
+/* A reader for Thrift's compact protocol, which Parquet uses for its footer and page headers. Each field has a type and
+ * the difference from the previous field's id, and numbers are LEB128. Malformed input sets the reader's `failed` flag.
+ * Specification: https://github.com/apache/thrift/blob/master/doc/specs/thrift-compact-protocol.md */
 enum {
     KL_THRIFT_TRUE = 1,
     KL_THRIFT_FALSE,
@@ -117,15 +130,17 @@ enum {
     KL_THRIFT_STRUCT
 };
 struct kl_thrift_field {
-    unsigned type, id; /* zero where a struct begins */
+    unsigned type, id; /* type and id of the field read last; both are zero at the start of a struct */
 };
 
-/* Number of elements, and their type. */
+/* Reads a list header. Returns the number of elements and sets *ret_type to their type. */
 uint64_t kl_thrift__list(struct kl_reader *r, unsigned *ret_type);
-/* An I16, I32 or I64 that is not negative. */
+/* Reads and returns an I16, I32 or I64. A negative value marks the reader as failed. */
 uint64_t kl_thrift__size(struct kl_reader *r);
+/* Skips one value of the given type, including any nested values. */
 void kl_thrift__skip(struct kl_reader *r, unsigned type);
-/* Goes on in a struct to the field of that number and type, past those before it. */
+/* Advances within a struct to the field with this id and type, skipping the fields before it. Marks the reader as
+ * failed if there is no such field. */
 void kl_thrift__enter(struct kl_reader *r, struct kl_thrift_field *at, unsigned id, unsigned type);
 
 #endif

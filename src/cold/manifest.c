@@ -1,4 +1,5 @@
-/* manifest.json: what lies beside it, for people and other tools. The server does not read it. */
+/* Generates manifest.json, which describes the segment files in its directory for users and external tools. The server
+ * does not read it. */
 #include "cold/internal.h"
 
 static struct kl_slice last_part(const char *path) {

@@ -1,12 +1,13 @@
-/* One row group of a Parquet file into row bytes.
+/* Converts one row group of a Parquet file to row bytes.
  *
- * The rows are encoded under the schema version that the segment was written with, exactly as the
- * hot store had them: whoever reads a row need not know where it comes from. */
+ * The rows are encoded with the segment's schema version, exactly as they were in the hot store, so readers do not need
+ * to know where a row came from. */
 #include "cold/internal.h"
 
 #include <stdlib.h>
 
-/* `duck/` ends a chunk at 8 MiB and a row; 1,024 small columns of 2,048 rows add 32 MiB. */
+/* Memory limit for a block. `duck/` ends a chunk with the row that exceeds 8 MiB, and 2,048 rows of 1,024 small columns
+ * add 32 MiB. */
 #define BLOCK_BYTES_MAX ((size_t)128 << 20)
 #define ZSTD_CODEC 6
 
@@ -19,14 +20,15 @@ const struct kl_table_version *kl_cold__version(const struct kl_table *t, uint32
     return NULL;
 }
 
-/* ---- its columns ---- */
+/* ---- decoding columns ---- */
 
-/* What the row group's entry says of one. */
+/* The metadata of one column chunk, from the row group's footer entry. */
 struct chunk {
     uint64_t physical, codec, at, bytes;
     struct kl_slice name;
 };
 
+/* Parses the metadata of the next column chunk and advances r past it. Returns false if it is malformed. */
 static bool read_chunk(struct kl_reader *r, struct chunk *ret) {
     struct kl_thrift_field column = {0}, metadata = {0};
     struct kl_reader in = *r;
@@ -35,7 +37,8 @@ static bool read_chunk(struct kl_reader *r, struct chunk *ret) {
     kl_thrift__enter(&in, &metadata, 1, KL_THRIFT_I32);
     ret->physical = kl_thrift__size(&in);
     kl_thrift__enter(&in, &metadata, 3, KL_THRIFT_LIST);
-    uint64_t depth = kl_thrift__list(&in, &type); /* an embedding has three names, one in the other */
+    /* length of the column's schema path, which has three names for an embedding */
+    uint64_t depth = kl_thrift__list(&in, &type);
     ret->name = kl_read_lstr(&in);
     for (uint64_t i = 1; i < depth && !in.failed; i++) {
         kl_read_lstr(&in);
@@ -58,9 +61,9 @@ static struct kl_sink_col column_at(const struct kl_table_version *v, size_t i) 
 struct reading {
     const struct kl_table_version *version;
     struct kl_cold__group group;
-    struct kl_arena arena; /* unpacked pages */
+    struct kl_arena arena; /* holds the decompressed pages */
     size_t n_cols, n_rows;
-    struct kl_val *vals; /* column by column, and behind them one row */
+    struct kl_val *vals; /* values in column-major order, followed by scratch space for one row */
 };
 
 static enum kl_rc other_columns(const struct reading *r, struct kl_err *err) {
@@ -83,6 +86,7 @@ static enum kl_rc read_column(struct reading *r, const struct chunk *c, size_t i
     return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "column \"%.*s\" cannot be read", KL_FMT(col.name));
 }
 
+/* Parses the row group's footer entry and decodes all columns into r->vals, which the caller frees. */
 static enum kl_rc read_columns(struct reading *r, struct kl_err *err) {
     struct kl_thrift_field f = {0};
     struct kl_reader entry;
@@ -111,7 +115,7 @@ static enum kl_rc read_columns(struct reading *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* ---- its rows ---- */
+/* ---- encoding rows ---- */
 
 static bool read_head(const struct reading *r, const struct kl_val *vals, struct kl_row_head *ret) {
     const struct kl_val *seq = &vals[KL_COLD__SEQ], *deleted = &vals[KL_COLD__DELETED];
@@ -127,6 +131,7 @@ static bool read_head(const struct reading *r, const struct kl_val *vals, struct
            ret->prev_seq >= 0 && ret->prev_seq <= seq->i;
 }
 
+/* Encodes the decoded columns as rows of the block, checking that the _seq values ascend. */
 static enum kl_rc make_rows(const struct reading *r, struct kl_block *b, struct kl_err *err) {
     struct kl_val *vals = r->vals + r->n_rows * r->n_cols;
     b->places = kl_xmalloc(r->n_rows * sizeof(*b->places));
@@ -141,12 +146,13 @@ static enum kl_rc make_rows(const struct reading *r, struct kl_block *b, struct 
         KL_TRY(kl_row_encode(&r->version->layout, &head, vals + KL_COLD__FIRST, &b->rows, err));
         b->places[b->n_rows++] = (struct kl_cold__place){head.seq, b->rows.len};
     }
-    b->rows.data = kl_xrealloc(b->rows.data, b->rows.len); /* blocks stay for long */
+    /* shrink the buffer, because a block can stay in the cache for a long time */
+    b->rows.data = kl_xrealloc(b->rows.data, b->rows.len);
     b->rows.cap = b->rows.len;
     return KL_OK;
 }
 
-/* ---- the block ---- */
+/* ---- loading a block ---- */
 
 static struct kl_block *new_block(void) {
     struct kl_block *b = kl_xcalloc(1, sizeof(*b));
@@ -155,6 +161,7 @@ static struct kl_block *new_block(void) {
     return b;
 }
 
+/* Reads a row group from a file into a new block, which the caller releases. */
 static enum kl_rc read_group(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
     struct kl_block **ret, struct kl_err *err) {
     struct reading r = {.version = kl_cold__version(table, s->schema_version)};

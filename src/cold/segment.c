@@ -1,26 +1,26 @@
-/* The record of a segment. Integers are little-endian, `v` is a LEB128 number, `s` a string (v
- * length, bytes). A decoder accepts what the encoder writes: an unknown format, a value out of
- * range, a byte too few or too many is KL_E_CORRUPT. Any thread.
+/* The metadata record of a segment. Integers are little-endian, `v` is a LEB128 number, and `s` is a string (v length,
+ * bytes). The decoder is strict: an unknown format, a value out of range, or missing or extra bytes cause KL_E_CORRUPT.
+ * The functions can be called from any thread.
  *
- *   u8 format 1 | v last _seq (that of the key) less the first | v number | v schema version
- *   v rows | v tombstones | v bytes of the file | u64 checksum of it | i64 created (microseconds)
+ *   u8 format 1 | v last _seq (from the key) minus first _seq | v number | v schema version
+ *   v rows | v tombstones | v file size | u64 file checksum | i64 creation time (microseconds)
  *   s storage | s path
- *   v row groups, each:
- *     v highest _seq less that of the group before (the first: less the segment's first _seq)
- *     v bytes of its pages | v bytes of its entry in the footer | u64 checksum of both
- *   v bytes of the footer before the entries | v bytes after them | u64 0
- *   v columns, each:
- *     v column id less that of the column before | v nulls
- *     u8 type | u8 scale | u8 bounds (1 min, 2 max) | [value min] | [value max]
+ *   v number of row groups, and for each:
+ *     v highest _seq minus that of the previous group (for the first group, minus the segment's first _seq)
+ *     v size of its pages | v size of its footer entry | u64 checksum of both
+ *   v size of the footer before the entries | v size after them | u64 0
+ *   v number of columns, and for each:
+ *     v column id minus that of the previous column | v nulls
+ *     u8 type | u8 scale | u8 bounds (1 min, 2 max) | [min] | [max]
  *
- * value: kl_val_encode */
+ * The bounds are encoded with kl_val_encode. */
 #include "cold/internal.h"
 
 #define FORMAT 1
 #define PATH_MAX_BYTES 4096
 enum { HAS_MIN = 1, HAS_MAX = 2 };
 
-/* ---- out ---- */
+/* ---- encoding ---- */
 
 static void encode_parts(struct kl_buf *out, const struct kl_segment *s) {
     int64_t before = s->first_seq;
@@ -37,6 +37,7 @@ static void encode_parts(struct kl_buf *out, const struct kl_segment *s) {
     }
 }
 
+/* Appends the statistics of all columns, whose ids must be ascending. */
 static void encode_cols(struct kl_buf *out, const struct kl_segment *s) {
     uint32_t before = 0;
     kl_buf_varint(out, s->n_cols);
@@ -75,7 +76,7 @@ void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out) {
     encode_cols(out, s);
 }
 
-/* ---- in ---- */
+/* ---- decoding ---- */
 
 static bool decode_bound(struct kl_reader *r, uint8_t scale, struct kl_val *v) {
     struct kl_type type = {.id = v->type, .scale = scale};
@@ -96,6 +97,7 @@ static bool decode_col(struct kl_reader *r, struct kl_segment_col *c) {
     return ok && !r->failed && (c->min.null || c->max.null || kl_val_cmp(&c->min, &c->max) <= 0);
 }
 
+/* Decodes and validates the column statistics, allocating them in the arena. */
 static enum kl_rc decode_cols(struct kl_reader *r, struct kl_arena *arena, struct kl_segment *s) {
     s->n_cols = kl_read_varint(r);
     if (r->failed || s->n_cols > KL_ROW_MAX_COLS) {
@@ -118,9 +120,10 @@ static enum kl_rc decode_cols(struct kl_reader *r, struct kl_arena *arena, struc
     return KL_OK;
 }
 
+/* Decodes and validates the row groups and parts, allocating them in the arena. */
 static enum kl_rc decode_parts(struct kl_reader *r, struct kl_arena *arena, struct kl_segment *s) {
     s->n_groups = kl_read_varint(r);
-    /* each takes eleven bytes at least */
+    /* Each row group takes at least 11 bytes of the record, which bounds the allocation. */
     if (r->failed || s->n_groups == 0 || s->n_groups > (size_t)(r->end - r->ptr) / 11) {
         return KL_E_CORRUPT;
     }
@@ -130,7 +133,7 @@ static enum kl_rc decode_parts(struct kl_reader *r, struct kl_arena *arena, stru
         return KL_E_TOO_LARGE;
     }
     int64_t at = s->first_seq;
-    uint64_t room = s->bytes; /* parts do not overlap */
+    uint64_t room = s->bytes; /* parts do not overlap, so their total size cannot exceed the file size */
     for (size_t i = 0; i <= s->n_groups; i++) {
         if (i < s->n_groups) {
             uint64_t more = kl_read_varint(r);

@@ -1,4 +1,4 @@
-/* Segments as a relation of a query that DuckDB runs. */
+/* Builds the SQL that exposes segment files as a relation in a DuckDB query. */
 #include "cold/internal.h"
 
 bool kl_cold_is_plain(const struct kl_table *table, const struct kl_segment *s) {
@@ -10,7 +10,7 @@ bool kl_cold_is_plain(const struct kl_table *table, const struct kl_segment *s) 
     return plain;
 }
 
-/* A name as read_parquet takes it, which would see wildcards in it. */
+/* Appends a file name as a string literal for read_parquet, escaping quotes and glob characters. */
 static void put_file(struct kl_buf *sql, const char *file) {
     kl_buf_putc(sql, '\'');
     for (const char *p = file; *p; p++) {

@@ -1,8 +1,8 @@
-/* Bounds of a column's values, for whoever wants to leave out segments that cannot match.
+/* Computes the bounds of a column's values, which let a scan skip segments that cannot match.
  *
- * Invariant: min <= every value <= max in the order of kl_val_cmp. So NaN, which is above all, is a
- * maximum. Of texts and bytes only the first KL_COLD_BOUND_BYTES are looked at; what was cut off
- * makes no difference below, and above is made up for at the end: the last character is raised. */
+ * The invariant is min <= every value <= max in the order of kl_val_cmp. NaN sorts after all other values, so it can be
+ * a maximum. For text and bytes, only the first KL_COLD_BOUND_BYTES are considered. A truncated minimum is still a
+ * lower bound, and a truncated maximum is made an upper bound at the end by incrementing its last character. */
 #include "cold/internal.h"
 
 static bool is_bytes(uint8_t id) { return kl_type_repr(id) >= KL_REPR_TEXT; }
@@ -62,7 +62,7 @@ void kl_cold__stats_add(struct kl_cold__stats *s, const struct kl_val *v) {
     }
 }
 
-/* Start of the last character. */
+/* Returns the offset of the last character of a non-empty UTF-8 string. */
 static size_t last_char(const char *s, size_t len) {
     size_t at = len - 1;
     while (at > 0 && (s[at] & 0xC0) == 0x80) {
@@ -71,19 +71,19 @@ static size_t last_char(const char *s, size_t len) {
     return at;
 }
 
-/* Without the character that the cut went through. */
+/* Returns the length of a truncated UTF-8 string without its incomplete last character, if it has one. */
 static uint32_t whole_chars(const char *s, uint32_t len) {
     return len == 0 || kl_utf8_valid(kl_slice(s, len)) ? len : (uint32_t)last_char(s, len);
 }
 
-/* Raises the last character that can be raised and drops what follows it: above everything that
- * begins with s. false: there is nothing above. */
+/* Increments the last character that can be incremented and drops the rest, so that the result sorts after every string
+ * that starts with s. Returns false if no such string exists. */
 static bool raise_text(char *s, uint32_t *len) {
     while (*len > 0) {
         size_t at = last_char(s, *len);
         uint32_t code;
         kl_utf8_char(kl_slice(s + at, *len - at), &code);
-        code = code == 0xD7FF ? 0xE000 : code + 1; /* no surrogates */
+        code = code == 0xD7FF ? 0xE000 : code + 1; /* skip the surrogate range */
         struct kl_buf room = kl_buf_on(s + at, KL_COLD_BOUND_BYTES + 1 - at);
         *len = (uint32_t)at;
         if (code <= 0x10FFFF) {
@@ -108,7 +108,7 @@ static bool raise_bytes(char *s, uint32_t *len) {
     return false;
 }
 
-/* Makes bounds of what is there of the bytes. */
+/* Turns truncated text or bytes prefixes into valid bounds. The maximum becomes NULL if there is no upper bound. */
 static void close_bytes(struct kl_cold__stats *s) {
     bool text = s->type.id == KL_T_TEXT;
     if (text && s->min_cut) {
@@ -132,9 +132,10 @@ bool kl_cold__stats_end(
     return kl_val_dup(arena, &s->min, &ret->min) && kl_val_dup(arena, &s->max, &ret->max);
 }
 
-/* ---- reading them ---- */
+/* ---- reading statistics ---- */
 
-/* Rows from before a column was there all read its `missing`. */
+/* If a column was added after the segment was written, all of the segment's rows have its `missing` value, which is
+ * then both bounds. */
 bool kl_segment_column(
     const struct kl_table *table, const struct kl_segment *s, size_t col, struct kl_segment_col *ret) {
     const struct kl_table_version *v = kl_cold__version(table, s->schema_version);

@@ -1,8 +1,9 @@
+/* A minimal reader for Thrift's compact protocol; see internal.h. */
 #include "cold/internal.h"
 
 #define DEPTH_MAX 16
 
-/* false: the struct ends here. */
+/* Reads the next field header into *f. Returns false at the end of the struct or on malformed input. */
 static bool next_field(struct kl_reader *r, struct kl_thrift_field *f) {
     uint8_t head = kl_read_u8(r);
     f->type = head & 15;
@@ -31,7 +32,8 @@ static void skip(struct kl_reader *r, unsigned type, unsigned depth);
 static void skip_list(struct kl_reader *r, unsigned depth) {
     unsigned type;
     for (uint64_t n = kl_thrift__list(r, &type); n > 0 && !r->failed; n--) {
-        if (type <= KL_THRIFT_FALSE) { /* a byte each here, within the head of a field elsewhere */
+        if (type <= KL_THRIFT_FALSE) {
+            /* a boolean takes one byte in a list; in a struct, it is part of the field header */
             kl_read_u8(r);
         } else {
             skip(r, type, depth);
@@ -39,6 +41,8 @@ static void skip_list(struct kl_reader *r, unsigned depth) {
     }
 }
 
+/* Skips one value recursively. Marks the reader as failed for an unsupported type or if the nesting reaches
+ * DEPTH_MAX. */
 static void skip(struct kl_reader *r, unsigned type, unsigned depth) {
     struct kl_thrift_field f = {0};
     switch (depth < DEPTH_MAX ? type : 0) {
@@ -68,7 +72,7 @@ static void skip(struct kl_reader *r, unsigned type, unsigned depth) {
             skip(r, f.type, depth + 1);
         }
         return;
-    default: /* Parquet has no maps */
+    default: /* includes maps, which Parquet does not use */
         r->failed = true;
         return;
     }

@@ -1,10 +1,11 @@
-/* Rows into a Parquet file.
+/* Writes rows to a Parquet file.
  *
- * DuckDB pulls the rows through a source that takes notes as they pass. It writes a row group for
- * each chunk that it is handed (ROW_GROUP_SIZE 1), and `duck/` ends a chunk at KL_COLD_GROUP_ROWS
- * rows or some 8 MiB: so a row group is bounded in bytes too. Where the groups lie in the file is
- * then read from the file itself. There are no dictionaries: DuckDB's take -0 for 0, and without
- * them files are smaller and sooner written. column.c reads what comes of these options. */
+ * DuckDB pulls the rows through a source that collects statistics. It writes one row group per input chunk
+ * (ROW_GROUP_SIZE 1), and `duck/` ends a chunk at KL_COLD_GROUP_ROWS rows or about 8 MiB, so the size of a row group is
+ * bounded too. The positions of the row groups are then read back from the file.
+ *
+ * Dictionary encoding is disabled, because DuckDB's dictionaries treat -0 as 0, and because files are smaller and
+ * faster to write without it. column.c can decode only the output of these options. */
 #include "cold/internal.h"
 
 #include <stdlib.h>
@@ -13,15 +14,15 @@
 struct notes {
     struct kl_source base;
     const struct kl_cold_write *w;
-    struct kl_cold__stats *stats; /* one a column */
+    struct kl_cold__stats *stats; /* one element per column of the table */
     uint64_t rows, tombstones;
     int64_t first_seq, last_seq;
 };
 
-/* ---- the way in ---- */
+/* ---- input rows ---- */
 
-/* What says nothing is NULL: Parquet keeps that in no space; of a tombstone origin 0 does say something (store.h).
- * false: a row cannot follow itself. */
+/* Replaces default lineage values with NULL, which takes no space in Parquet. An origin of 0 is kept in a tombstone,
+ * where it has a meaning (store.h). Returns false if the lineage is inconsistent with the row's _seq. */
 static bool shorten_lineage(struct kl_val *row) {
     int64_t seq = row[KL_COLD__SEQ].i;
     struct kl_val *origin = &row[KL_COLD__ORIGIN], *prev = &row[KL_COLD__PREV];
@@ -30,6 +31,7 @@ static bool shorten_lineage(struct kl_val *row) {
     return (origin->null || (origin->i >= 0 && origin->i < seq)) && (prev->null || (prev->i > 0 && prev->i <= seq));
 }
 
+/* Reads the next input row, validates its order and lineage, and adds it to the statistics. */
 static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
     struct notes *n = (struct notes *)base;
     KL_TRY(n->w->rows->next(n->w->rows, row, err));
@@ -50,8 +52,8 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     return KL_OK;
 }
 
-static void leave_open(struct kl_source *base) { /* both sources are the caller's */
-}
+/* nothing to close: the caller owns this source and the one that it wraps */
+static void leave_open(struct kl_source *base) {}
 
 static enum kl_rc open_rows(
     void *ctx, size_t scan, const unsigned *needed, size_t n, struct kl_source **ret, struct kl_err *err) {
@@ -65,7 +67,7 @@ static enum kl_rc open_rows(
     return KL_OK;
 }
 
-/* ---- what comes back: the number of rows ---- */
+/* ---- the result of COPY: a row count ---- */
 
 struct count {
     struct kl_sink base;
@@ -87,7 +89,7 @@ static void count_end(struct kl_sink *base, uint64_t n_rows) {}
 
 static void count_message(struct kl_sink *base, uint64_t n_rows, struct kl_slice message) {}
 
-/* ---- the file ---- */
+/* ---- running COPY ---- */
 
 static void put_file(struct kl_buf *sql, const char *file) {
     kl_buf_putc(sql, '\'');
@@ -98,6 +100,7 @@ static void put_file(struct kl_buf *sql, const char *file) {
     kl_buf_putc(sql, '\'');
 }
 
+/* Writes all input rows to the file with a COPY statement on a borrowed DuckDB instance, and checks the row count. */
 static enum kl_rc copy_rows(struct kl_cold *c, struct notes *notes, struct kl_err *err) {
     struct kl_duck *d;
     KL_TRY(kl_cold__borrow(c, &d, err));
@@ -134,8 +137,9 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct notes *notes, struct kl_er
     return rc;
 }
 
-/* ---- all of it ---- */
+/* ---- writing a segment ---- */
 
+/* Copies the collected counts and column statistics into the segment's metadata. */
 static enum kl_rc describe(struct notes *notes, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     const struct kl_table *t = notes->w->table;
     struct kl_segment_col *cols = KL_ARENA_ARRAY(arena, struct kl_segment_col, t->n_cols);
@@ -154,6 +158,8 @@ static enum kl_rc describe(struct notes *notes, struct kl_arena *arena, struct k
     return KL_OK;
 }
 
+/* Writes and syncs the file, and fills in the segment's metadata. Returns KL_E_END if there are no rows. The caller
+ * deletes the file after a failure. */
 static enum kl_rc write_segment(
     struct kl_cold *c, struct notes *notes, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     const struct kl_cold_write *w = notes->w;
