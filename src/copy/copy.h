@@ -1,119 +1,136 @@
-/* Rows of text files: CSV, TSV, PostgreSQL's text format, JSON. For COPY on the server and `kalam import`.
+/* Parses rows from text files in CSV, TSV, JSON and PostgreSQL's text format, for COPY on the server and for `kalam
+ * import`.
  *
- *     bytes, in pieces of any size --> rows of cells --> values of the columns' types (values.c)
+ *     bytes, in chunks of any size --> rows of cells --> values of the columns' types (values.c)
  *
- * Whoever reads a file lets the input fetch more by itself (kl_copy_input.read). Whoever is given pieces adds them, and
- * is told KL_E_AGAIN when the next row is not whole yet. */
+ * A caller that reads a file sets kl_copy_input.read, and the input then fetches more data as needed. A caller that
+ * receives chunks adds them with kl_copy_add, and gets KL_E_AGAIN if the next row is still incomplete. */
 #ifndef KL_COPY_H
 #define KL_COPY_H
 
 #include "base/map.h"
 #include "types/types.h"
 
-/* Parquet is here by name only: DuckDB reads it. */
+/* File formats. Parquet is only listed here; DuckDB reads it. */
 enum kl_copy_format { KL_COPY_CSV, KL_COPY_TSV, KL_COPY_JSON, KL_COPY_JSONL, KL_COPY_PARQUET, KL_COPY_TEXT };
 
-/* ---- text that is read from its beginning to its end (input.c) ---- */
+/* ---- buffered sequential input (input.c) ---- */
 struct kl_copy_decoder;
 struct kl_copy_input {
-    const char *name; /* for errors */
-    char *data;       /* what was read and is not passed yet begins at `at` */
+    const char *name; /* name of the input, for error messages */
+    char *data;       /* the buffer; unconsumed input starts at offset `at` */
     size_t at, len, cap;
-    bool keep, ended;                /* keep: so that it can begin again */
-    uint64_t line;                   /* of `at`, from 1 */
-    uint64_t passed;                 /* bytes before `data` */
-    char line_end;                   /* LF; CR where lines end with that alone; 0: no line was read yet */
-    struct kl_copy_decoder *decoder; /* of what comes by kl_copy_add; NULL: it is UTF-8 */
-    /* Reads some more behind `len`, or sets `ended`. NULL: more comes by kl_copy_add */
+    bool keep, ended;                /* keep: retain consumed input, so that reading can restart */
+    uint64_t line;                   /* 1-based line number at `at` */
+    uint64_t passed;                 /* number of bytes of the file that precede `data` */
+    char line_end;                   /* LF, or CR if lines end with CR alone; 0 until it is detected */
+    struct kl_copy_decoder *decoder; /* converts the input of kl_copy_add to UTF-8; NULL if it already is */
+    /* Appends more data after `len`, or sets `ended`. NULL if data arrives through kl_copy_add. */
     enum kl_rc (*read)(struct kl_copy_input *in, struct kl_err *err);
 };
-/* Text in memory, which stays there, as if it were the rest of a file. */
+/* Initializes an input that reads a string as if it were the rest of a file, starting at line number `line`. The string
+ * is borrowed. */
 void kl_copy_open_text(struct kl_slice text, const char *name, uint64_t line, struct kl_copy_input *ret);
+/* Frees the buffer and the decoder of an input. */
 void kl_copy_input_deinit(struct kl_copy_input *in);
-/* Room for n more bytes behind `len`. What was passed makes room, unless it is kept; what was read may move. */
+/* Makes space for n more bytes after `len`. Discards consumed input unless `keep` is set. Pointers into the buffer
+ * become invalid. */
 void kl_copy_room(struct kl_copy_input *in, size_t n);
+/* Appends a chunk of input, and converts it to UTF-8 if an encoding is set. */
 void kl_copy_add(struct kl_copy_input *in, struct kl_slice piece);
-/* ENCODING 'WIN1252' as iconv calls it: a constant. NULL: UTF-8. (decode.c) */
+/* Maps an encoding name such as WIN1252 to iconv's name, which is a constant string, or to NULL for UTF-8. Returns
+ * KL_E_INVALID_INPUT for an unknown name. Defined in decode.c. */
 enum kl_rc kl_copy_encoding(struct kl_slice name, const char **ret, struct kl_err *err);
-/* Everything that is added from now on is in this one. */
+/* Sets the encoding of all input that is added from now on. `encoding` is a result of kl_copy_encoding. */
 enum kl_rc kl_copy_decode_from(struct kl_copy_input *in, const char *encoding, struct kl_err *err);
-/* The mark that some programs put before UTF-8. */
+/* Skips a UTF-8 byte order mark at the start of the input. */
 void kl_copy_skip_mark(struct kl_copy_input *in);
-/* KL_E_END: there is no more. KL_E_AGAIN: more has to be added. */
+/* Reads more input. Returns KL_E_END at the end of the input, or KL_E_AGAIN if the caller must add more with
+ * kl_copy_add. */
 enum kl_rc kl_copy_more(struct kl_copy_input *in, struct kl_err *err);
+/* Consumes n bytes, and updates the line number. */
 void kl_copy_pass(struct kl_copy_input *in, size_t n);
-/* The length up to the next line end, from `from` on; its whole length when the text ends before. */
+/* Finds the first line terminator at or after offset `from`, and stores its offset in *ret. Both offsets are relative
+ * to `at`. If the input ends first, stores the remaining length. Reads more input as needed. */
 enum kl_rc kl_copy_line_end(struct kl_copy_input *in, size_t from, size_t *ret, struct kl_err *err);
 
 /* ---- rows ---- */
 #define KL_COPY_ROW_MAX ((size_t)16 << 20)
-#define KL_COPY_CELLS_MAX 10000 /* of a row without names; many more than a table has columns */
+#define KL_COPY_CELLS_MAX 10000 /* maximum number of cells in a CSV or text row; far more than a table has columns */
 
 enum kl_copy_kind {
     KL_COPY_NULL,
-    KL_COPY_ABSENT, /* the column's default */
+    KL_COPY_ABSENT, /* no value was given, so the column's default applies */
     KL_COPY_PLAIN,
-    KL_COPY_QUOTED, /* a text in any case */
+    KL_COPY_QUOTED, /* quoted in the file, so always a string */
 };
 struct kl_copy_cell {
     enum kl_copy_kind kind;
     struct kl_slice text;
 };
 struct kl_copy_column {
-    char *name;          /* in the file */
-    char *target;        /* in the table, when that is another one, else NULL */
-    struct kl_type type; /* NULL: not known yet */
+    char *name;          /* column name in the file */
+    char *target;        /* column name in the table if it differs, otherwise NULL */
+    struct kl_type type; /* KL_T_NULL if the type is not known yet */
     bool not_null, key;
 };
 struct kl_copy_columns {
     struct kl_copy_column *all;
     size_t n, cap;
-    bool versioned; /* of a table, whose rows have a _seq */
+    bool versioned; /* the columns belong to a table whose rows have a _seq */
 };
+/* Appends a column with a copy of `name`. */
 void kl_copy_add_column(struct kl_copy_columns *c, struct kl_slice name, struct kl_type type, bool not_null);
+/* Frees the columns and their names, and leaves the list empty. */
 void kl_copy_columns_free(struct kl_copy_columns *c);
-/* SIZE_MAX: there is none. `hint`: where it probably is. */
+/* Returns the index of the column with exactly this name, or SIZE_MAX. The search starts at index `hint`. */
 size_t kl_copy_find_column(const struct kl_copy_columns *c, struct kl_slice name, size_t hint);
-/* The same, where "Order Date" means order_date. */
+/* Works like kl_copy_find_column, but falls back to comparing normalized names, so "Order Date" matches order_date. */
 size_t kl_copy_match_column(const struct kl_copy_columns *c, struct kl_slice name, size_t hint);
-/* What a column is called whose name in a file is this one: order_date. Without letters: column_3. */
+/* Converts a name from a file to a column name, such as order_date. A name without letters or digits becomes column_N,
+ * where N is position + 1. The caller frees the result. */
 char *kl_copy_column_name(struct kl_slice name, size_t place);
 
-/* Borrowed until the next one is read. */
+/* One parsed row. Its contents are valid until the next row is read. */
 struct kl_copy_row {
-    struct kl_copy_cell *cells; /* one for each column */
-    const char *fault;          /* why it cannot be read; NULL: it can */
-    uint64_t line;              /* where it begins, from 1; in Parquet, which row it is */
-    struct kl_slice raw;        /* as it stands in the file, without its line end */
+    struct kl_copy_cell *cells; /* one cell per column */
+    const char *fault;          /* the reason why the row is invalid, or NULL if it is valid */
+    uint64_t line;              /* 1-based line on which the row starts; for Parquet, the row number */
+    struct kl_slice raw;        /* the row's original text, without the line terminator */
 };
 
 struct kl_copy_reader {
     struct kl_copy_input *in;
     enum kl_copy_format format;
-    char delimiter;                /* 0: whichever the first line has most of */
-    char quote;                    /* CSV */
-    const char *null_text;         /* what a cell without quotes has for NULL */
-    struct kl_copy_columns *names; /* with types, once they are known */
-    bool learns;                   /* JSON: a name that is new is another column */
-    struct kl_map places;          /* JSON, unless it learns: of `names`, from 1 on, by name and by plain name */
-    bool whole;                    /* rows are wanted as they stand: they have no cells, and few faults */
+    char delimiter;                /* 0 means use the most frequent candidate in the first line */
+    char quote;                    /* quote character for CSV */
+    const char *null_text;         /* the unquoted text that represents NULL */
+    struct kl_copy_columns *names; /* the columns, with their types once these are known */
+    bool learns;                   /* for JSON: add a column for each unknown key */
+    /* For JSON with fixed columns: maps exact and normalized names to 1-based indexes into `names`. */
+    struct kl_map places;
+    bool whole; /* return only the raw text of rows, without cells and with few checks */
     struct kl_copy_seen {
-        size_t at, first_line, depth; /* depth: in CSV the quotes so far */
+        size_t at, first_line, depth; /* in CSV, depth is the number of quotes so far */
         bool quoted;
-    } seen; /* of a row whose end has not come: what was looked through already */
+    } seen; /* scan progress within an incomplete row, to avoid rescanning it */
     struct kl_copy_cell *cells;
     size_t n_cells, cap_cells;
-    struct kl_arena arena; /* for cells that are not borrowed from the file */
+    struct kl_arena arena; /* holds the cells that cannot borrow from the input */
     char reason[256];
 };
+/* Initializes a reader with the default options of the format. The reader borrows `in`. */
 void kl_copy_reader_init(struct kl_copy_reader *r, struct kl_copy_input *in, enum kl_copy_format format);
+/* Frees the memory of a reader, but not its input or column list. */
 void kl_copy_reader_deinit(struct kl_copy_reader *r);
-/* KL_E_END: there are no more. KL_E_AGAIN: see kl_copy_more. */
+/* Reads the next row. Returns KL_E_END after the last row, and KL_E_AGAIN if more input must be added. A malformed row
+ * is returned with `fault` set. */
 enum kl_rc kl_copy_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err);
-/* The names in the first line of a CSV file, into r->names. */
+/* Reads the header line of a CSV file, and appends its column names to r->names. */
 enum kl_rc kl_copy_csv_header(struct kl_copy_reader *r, struct kl_err *err);
+/* Detects the line terminator, and the delimiter unless it is already set. */
 enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err);
-/* A value as the text format has it; not NULL, which is \N. */
+/* Appends a non-NULL value, escaped for PostgreSQL's text format. The caller writes NULL as \N. */
 void kl_copy_put_text(struct kl_buf *out, struct kl_slice text, char delimiter);
 
 /* ---- type inference (digits.c) ---- */
@@ -123,18 +140,23 @@ bool kl_copy_keeps_digits(uint8_t type, struct kl_slice text);
 /* Counts the digits that a DECIMAL needs before and after the point. Returns false if the string is not a number. */
 bool kl_copy_count_digits(struct kl_slice text, int64_t *ret_whole, int64_t *ret_scale);
 
-/* ---- inside copy/ ---- */
+/* ---- private to copy/ ---- */
+/* Converts a chunk to UTF-8 with the input's decoder, and appends it to the buffer. */
 void kl_copy__decode(struct kl_copy_input *in, struct kl_slice piece);
+/* Frees a decoder. Accepts NULL. */
 void kl_copy__decoder_free(struct kl_copy_decoder *d);
-/* Sets the input's line_end, before anything else is read. KL_E_AGAIN: see kl_copy_more. */
+/* Detects the line terminator of the input, which must precede all other reading. Returns KL_E_AGAIN if more input must
+ * be added. */
 enum kl_rc kl_copy__find_line_end(struct kl_copy_reader *r, struct kl_err *err);
-/* The next cell of the row. Why it cannot have one more; NULL: it has. */
+/* Appends a cell to the current row. Returns NULL on success, or an error message if the row has too many cells. */
 const char *kl_copy__add_cell(struct kl_copy_reader *r, struct kl_copy_cell cell);
-/* Why its cells are no row; NULL: they are one. */
+/* Returns NULL if the current row has one cell per column, or an error message otherwise. */
 const char *kl_copy__check_count(struct kl_copy_reader *r);
+/* Implements kl_copy_next for CSV and TSV. */
 enum kl_rc kl_copy__csv_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err);
+/* Implements kl_copy_next for PostgreSQL's text format. */
 enum kl_rc kl_copy__text_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err);
-/* JSON lines, and objects in an array or one after the other */
+/* Implements kl_copy_next for JSON lines, an array of objects, or a sequence of objects. */
 enum kl_rc kl_copy__json_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err);
 
 #endif

@@ -1,9 +1,9 @@
-/* CSV as PostgreSQL reads it: an empty cell is NULL, "" is the empty text, a quote inside quotes is doubled, and a
- * quoted cell may have line ends. TSV is the same with tabs. */
+/* Parses CSV as PostgreSQL does: an empty cell is NULL, "" is the empty string, a quote inside quotes is doubled, and a
+ * quoted cell may contain newlines. TSV is the same with tabs as delimiters. */
 #include "copy/copy.h"
 
-/* The end of the record that begins here: the first line end with an even number of quotes before it. False: a quote is
- * never closed, and the record is the first line alone. */
+/* Finds the end of the current record, which is the first line terminator after an even number of quotes. If a quote is
+ * never closed, *ret_closed is false and the record is only its first line. */
 static enum kl_rc find_end(
     struct kl_copy_reader *r, size_t *ret, bool *ret_quotes, bool *ret_closed, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
@@ -37,7 +37,7 @@ static const char *add_cell(struct kl_copy_reader *r, struct kl_slice text, bool
                                     text});
 }
 
-/* Why the record is none; NULL: it is one. */
+/* Splits a record that has no quotes into cells. Returns NULL on success, or an error message. */
 static const char *split_plain(struct kl_copy_reader *r, struct kl_slice record) {
     const char *at = record.ptr, *end = at + record.len, *next, *fault = NULL;
     while (fault == NULL && (next = memchr(at, r->delimiter, (size_t)(end - at))) != NULL) {
@@ -47,7 +47,8 @@ static const char *split_plain(struct kl_copy_reader *r, struct kl_slice record)
     return fault != NULL ? fault : add_cell(r, kl_slice(at, (size_t)(end - at)), false);
 }
 
-/* A cell with quotes somewhere in it, from `at` on, its text to `to`; returns its end. */
+/* Parses the cell at `at`, which may have quotes anywhere, and copies its unquoted text to *to. Returns the end of the
+ * cell. */
 static const char *take_mixed(
     const struct kl_copy_reader *r, const char *at, const char *end, char **to, bool *ret_quoted) {
     bool inside = false;
@@ -65,7 +66,8 @@ static const char *take_mixed(
     return at;
 }
 
-/* The same for a cell that stands there as its text, with quotes around it or none; NULL: it is no such cell. */
+/* Parses the cell at `at` without copying, if it has no quotes or only one enclosing pair. Returns the end of the cell,
+ * or NULL if it needs unescaping. */
 static const char *take_whole(
     const struct kl_copy_reader *r, const char *at, const char *end, struct kl_slice *ret, bool *ret_quoted) {
     *ret_quoted = at < end && *at == r->quote;
@@ -79,10 +81,10 @@ static const char *take_whole(
     return memchr(start, r->quote, ret->len) == NULL ? stop : NULL;
 }
 
-/* The same. */
+/* Splits a record that contains quotes into cells. Returns NULL on success, or an error message. */
 static const char *split_quoted(struct kl_copy_reader *r, struct kl_slice record) {
     const char *at = record.ptr, *end = at + record.len, *next, *fault = NULL;
-    char *to = NULL; /* room for the rest of the record */
+    char *to = NULL; /* buffer for the unescaped cells of this record; allocated on first use */
     for (bool more = true; more && fault == NULL; at = next + 1) {
         struct kl_slice text;
         bool quoted;
@@ -102,7 +104,7 @@ static const char *split_quoted(struct kl_copy_reader *r, struct kl_slice record
     return fault;
 }
 
-/* The next record that is no empty line, split. */
+/* Reads the next record and splits it into cells. Skips empty lines unless there is exactly one column. */
 static enum kl_rc take_record(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     size_t end = 0;
@@ -134,7 +136,7 @@ static enum kl_rc take_record(struct kl_copy_reader *r, struct kl_copy_row *ret,
     return KL_OK;
 }
 
-/* Whichever the first line has most of, unless it is known. */
+/* Unless the delimiter is set, chooses the candidate that occurs most often in the first line. */
 enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err) {
     static const char all[] = ",;\t|";
     size_t end, most = 0;

@@ -1,7 +1,7 @@
-/* Text of other encodings becomes UTF-8 on its way in, before anything looks for rows in it. By iconv, which keeps no
- * state between characters in any of these encodings.
+/* Converts input in other encodings to UTF-8 before it is split into rows. It uses iconv, which keeps no state between
+ * characters in any of these encodings.
  *
- * Bytes that are no character become one byte that UTF-8 never has: so their row is refused, and no other. */
+ * An invalid byte is replaced with a byte that never occurs in UTF-8, so that only its row is rejected. */
 #include "copy/copy.h"
 
 #include <errno.h>
@@ -10,9 +10,10 @@
 
 #define NO_CHARACTER '\xff'
 #define PIECE 4096
-#define CHARACTER_MAX 8 /* bytes, in any of them */
+#define CHARACTER_MAX 8 /* maximum bytes per character in any supported encoding */
 
-/* PostgreSQL's names, also without the signs in them: win1252, WIN-1252. Windows writes its own. */
+/* Maps PostgreSQL's encoding names to iconv's. Case and punctuation are ignored (win1252, WIN-1252), and the prefix
+ * "windows" is accepted for WIN. */
 static const struct {
     const char *name, *iconv;
 } encodings[] = {{"UTF8", NULL}, {"UNICODE", NULL}, {"UTF16", "UTF-16"}, {"UTF16LE", "UTF-16LE"},
@@ -28,7 +29,7 @@ static const struct {
 
 struct kl_copy_decoder {
     iconv_t from;
-    char tail[CHARACTER_MAX]; /* of the piece before: a character whose end has not come */
+    char tail[CHARACTER_MAX]; /* incomplete character at the end of the previous chunk */
     size_t n_tail;
 };
 
@@ -70,7 +71,7 @@ enum kl_rc kl_copy_decode_from(struct kl_copy_input *in, const char *encoding, s
         return KL_OK;
     }
     iconv_t from = iconv_open("UTF-8", encoding);
-    if (from == (iconv_t)-1) { /* NOLINT: how iconv says it */
+    if (from == (iconv_t)-1) { /* NOLINT: this is how iconv_open reports failure */
         return kl_fail(err, KL_E_UNSUPPORTED, "this system cannot read %s: it lacks glibc's modules (gconv)", encoding);
     }
     in->decoder = kl_xcalloc(1, sizeof(*in->decoder));
@@ -85,7 +86,7 @@ void kl_copy__decoder_free(struct kl_copy_decoder *d) {
     }
 }
 
-/* Text that ends within a character has that as its tail. */
+/* Converts `text` and appends it to the buffer. Saves an incomplete character at its end in the decoder's tail. */
 static void decode(struct kl_copy_input *in, struct kl_slice text) {
     struct kl_copy_decoder *d = in->decoder;
     char *from = (char *)text.ptr;
@@ -112,7 +113,7 @@ static void decode(struct kl_copy_input *in, struct kl_slice text) {
 
 void kl_copy__decode(struct kl_copy_input *in, struct kl_slice piece) {
     struct kl_copy_decoder *d = in->decoder;
-    while (d->n_tail > 0 && piece.len > 0) { /* one byte after the other, until the character is whole */
+    while (d->n_tail > 0 && piece.len > 0) { /* add one byte at a time until the pending character is complete */
         char text[CHARACTER_MAX + 1];
         size_t n = d->n_tail;
         memcpy(text, d->tail, n);

@@ -3,21 +3,21 @@
 
 #include <ctype.h>
 
-#define DOUBLE_DIGITS 15 /* that every DOUBLE preserves, within the next limit */
+#define DOUBLE_DIGITS 15 /* significant digits that a DOUBLE always preserves, for exponents within DOUBLE_EXPONENT */
 #define DOUBLE_EXPONENT 300
-#define DOUBLE_DIGITS_MAX 17 /* that any DOUBLE has */
-#define EXPONENT_MAX 100000  /* larger exponents are treated as this one */
-#define BIGINT_DIGITS 18     /* that always fit */
+#define DOUBLE_DIGITS_MAX 17 /* maximum number of significant digits of a DOUBLE */
+#define EXPONENT_MAX 100000  /* larger exponents are clamped to this */
+#define BIGINT_DIGITS 18     /* any number with this many digits fits in a BIGINT */
 #define TIME_FRACTION_DIGITS 6
 
-/* A number as 0.digits * 10^point. */
+/* A parsed number in the form 0.digits * 10^point. */
 struct number {
     char digits[DOUBLE_DIGITS_MAX]; /* the first significant digits, padded with zeros */
-    int64_t n_significant;          /* without leading and trailing zeros */
+    int64_t n_significant;          /* number of digits, excluding leading and trailing zeros */
     int64_t point, scale;           /* scale: digits after the point, including trailing zeros */
 };
 
-/* Parses what follows the e of a number. */
+/* Parses the exponent after the "e" of a number, and clamps its magnitude to EXPONENT_MAX. */
 static bool parse_exponent(struct kl_slice text, int64_t *ret) {
     if (!kl_parse_i64(kl_slice_from(text, text.len > 0 && text.ptr[0] == '+'), ret)) {
         return false;
@@ -30,7 +30,7 @@ static bool parse_exponent(struct kl_slice text, int64_t *ret) {
 static bool parse_number(struct kl_slice text, struct number *ret) {
     struct kl_slice s = kl_slice_trim(text);
     size_t i = s.len > 0 && (s.ptr[0] == '-' || s.ptr[0] == '+');
-    int64_t n = 0, exponent = 0; /* n: digits from the first nonzero one on */
+    int64_t n = 0, exponent = 0; /* n counts the digits, starting at the first nonzero one */
     bool has_point = false, has_digit = false;
     *ret = (struct number){0};
     memset(ret->digits, '0', sizeof(ret->digits));

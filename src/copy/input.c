@@ -1,4 +1,4 @@
-/* The part of a file that is in memory: from the row under way to what was read last. */
+/* The input buffer, which holds the part of a file from the current row to the last byte read. */
 #include "copy/copy.h"
 
 #include <stdlib.h>
@@ -8,7 +8,7 @@ void kl_copy_open_text(struct kl_slice text, const char *name, uint64_t line, st
 }
 
 void kl_copy_input_deinit(struct kl_copy_input *in) {
-    if (in->cap > 0) { /* else it is somebody's text */
+    if (in->cap > 0) { /* otherwise the data is borrowed */
         free(in->data);
     }
     kl_copy__decoder_free(in->decoder);

@@ -1,15 +1,18 @@
-/* Objects as rows. In JSON lines each has a line of its own, so that a broken one takes no other with it; else they
- * stand in an array or one after the other.
+/* Reads JSON objects as rows. In JSON lines, each object is on its own line, so a malformed object does not affect the
+ * others. Otherwise the objects are in an array, or follow each other directly.
  *
- * A value of a JSON column is taken as it stands, every other as its text: "2026-01-31", 12.50, [0.1,0.2]. */
+ * A JSON column receives the raw JSON of its value. Every other column receives the value's text, such as 2026-01-31,
+ * 12.50 or [0.1,0.2]. */
 #include "base/json.h"
 #include "copy/copy.h"
 
 #include <ctype.h>
 #include <stdio.h>
 
-/* ---- where an object ends ---- */
+/* ---- finding the end of an object ---- */
 
+/* Scans for the end of an object, resuming from the state in s. Returns true if it is found, with s->at just past
+ * it. */
 static bool scan_object(struct kl_copy_seen *s, struct kl_slice text) {
     for (; s->at < text.len; s->at++) {
         char c = text.ptr[s->at];
@@ -28,7 +31,8 @@ static bool scan_object(struct kl_copy_seen *s, struct kl_slice text) {
     return false;
 }
 
-/* An object that begins here; its line when it is none, or has no end. */
+/* Finds the length of the object at the current position. If there is no object, or it is unterminated, uses the rest
+ * of the line. */
 static enum kl_rc object_end(struct kl_copy_reader *r, size_t *ret, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     while (in->data[in->at] == '{' && r->seen.at <= KL_COPY_ROW_MAX) {
@@ -45,7 +49,7 @@ static enum kl_rc object_end(struct kl_copy_reader *r, size_t *ret, struct kl_er
     return kl_copy_line_end(in, 0, ret, err);
 }
 
-/* Past blanks, and past what stands between the objects of an array. */
+/* Skips whitespace and, unless the format is JSON lines, the brackets and commas of an enclosing array. */
 static enum kl_rc skip_between(struct kl_copy_reader *r, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     for (;;) {
@@ -64,7 +68,8 @@ static enum kl_rc skip_between(struct kl_copy_reader *r, struct kl_err *err) {
 
 /* ---- values ---- */
 
-/* Bytes as the server writes them and as JSON.stringify does. Not every array or object is some. */
+/* Converts bytes in JSON, as written by the server or by JSON.stringify, to the text form of BYTES. Fails for any other
+ * array or object. */
 static enum kl_rc take_bytes(struct kl_slice value, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
     struct kl_val json = kl_val_str(KL_T_JSON, value), bytes;
     struct kl_buf text = {0};
@@ -75,7 +80,8 @@ static enum kl_rc take_bytes(struct kl_slice value, struct kl_arena *arena, stru
     return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "it is longer than 16 MiB");
 }
 
-/* Microseconds since 1970 are how the server itself writes these types. */
+/* Converts an integer in a temporal column to the type's text form, because the server writes these types as numbers
+ * (microseconds or days since 1970). Returns other values unchanged. */
 static struct kl_slice servers_text(struct kl_slice value, struct kl_type type, struct kl_arena *arena) {
     struct kl_buf text = {0};
     int64_t n;
@@ -88,6 +94,7 @@ static struct kl_slice servers_text(struct kl_slice value, struct kl_type type, 
     return copy;
 }
 
+/* Converts a JSON value to a cell for a column of the given type. */
 static enum kl_rc take_value(struct kl_copy_reader *r, struct kl_type type, struct kl_slice value,
     struct kl_copy_cell *ret, struct kl_err *err) {
     enum kl_json_kind kind = kl_json_kind(value);
@@ -107,7 +114,7 @@ static enum kl_rc take_value(struct kl_copy_reader *r, struct kl_type type, stru
     return KL_OK;
 }
 
-/* What a column is called itself counts more than what another one's name means. */
+/* Builds the map from names to columns. Exact names are added last, so they take precedence over normalized names. */
 static void index_names(struct kl_copy_reader *r) {
     const struct kl_copy_columns *c = r->names;
     for (size_t i = c->n; i > 0; i--) {
@@ -119,7 +126,8 @@ static void index_names(struct kl_copy_reader *r) {
     }
 }
 
-/* The same as kl_copy_match_column, which takes too long for every value of a wide table. */
+/* Works like kl_copy_match_column, but uses a hash map, because a linear search for every value is too slow for wide
+ * tables. */
 static size_t match_name(struct kl_copy_reader *r, struct kl_slice name, size_t hint) {
     if (hint < r->names->n && kl_slice_eq_str(name, r->names->all[hint].name)) {
         return hint;
@@ -132,10 +140,11 @@ static size_t match_name(struct kl_copy_reader *r, struct kl_slice name, size_t 
         kl_autofree char *plain = kl_copy_column_name(name, hint);
         place = (size_t)kl_map_get(&r->places, kl_slice_str(plain));
     }
-    return place - 1; /* SIZE_MAX: there is none */
+    return place - 1; /* yields SIZE_MAX if there is no such column */
 }
 
-/* While the columns are not known each new name is one. */
+/* Returns the index of the column for a key, or SIZE_MAX. While columns are being discovered, an unknown key adds a
+ * column. */
 static size_t find_name(struct kl_copy_reader *r, struct kl_slice name, size_t hint) {
     size_t at = r->learns ? kl_copy_find_column(r->names, name, hint) : match_name(r, name, hint);
     if (at == SIZE_MAX && r->learns) {
@@ -145,7 +154,7 @@ static size_t find_name(struct kl_copy_reader *r, struct kl_slice name, size_t h
     return at;
 }
 
-/* A cell for each column, in which nothing was found yet. */
+/* Extends the current row to one cell per column. New cells are marked as absent. */
 static void add_cells(struct kl_copy_reader *r) {
     KL_GROW(r->cells, r->cap_cells, r->names->n + 1);
     while (r->n_cells < r->names->n) {
@@ -153,6 +162,7 @@ static void add_cells(struct kl_copy_reader *r) {
     }
 }
 
+/* Stores the members of an object in the cells of their columns. Returns NULL on success, or an error message. */
 static const char *take_members(struct kl_copy_reader *r, struct kl_slice object) {
     struct kl_json_walk w;
     struct kl_slice key, value, name;

@@ -1,4 +1,4 @@
-/* The next row, whatever the format. */
+/* Reads the next row by dispatching to the parser for the reader's format. */
 #include "copy/copy.h"
 
 enum kl_rc kl_copy_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {

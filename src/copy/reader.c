@@ -1,4 +1,4 @@
-/* Columns by name, and what the readers of all text formats have. */
+/* Column lookup by name, and the code that the readers of all formats share. */
 #include "copy/copy.h"
 
 #include <ctype.h>
@@ -74,13 +74,14 @@ void kl_copy_reader_deinit(struct kl_copy_reader *r) {
     free(r->cells);
 }
 
-/* A CR ends lines where no LF does, as in files of old Macs. Neither counts inside quotes, or behind the backslash of
- * the text format. */
+/* Uses CR as the line terminator if the input has CR but no LF, as in classic Mac OS files. Ignores both characters
+ * inside quotes, and after a backslash in the text format. */
 enum kl_rc kl_copy__find_line_end(struct kl_copy_reader *r, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     struct kl_copy_seen *s = &r->seen;
     bool quotes = r->format == KL_COPY_CSV || r->format == KL_COPY_TSV, escapes = r->format == KL_COPY_TEXT;
-    in->line_end = r->format == KL_COPY_JSON ? '\n' : in->line_end; /* lines only count there */
+    /* in JSON, line terminators are used only for line numbers */
+    in->line_end = r->format == KL_COPY_JSON ? '\n' : in->line_end;
     while (in->line_end == '\0') {
         struct kl_slice text = kl_slice(in->data + in->at, in->len - in->at);
         for (; s->at < text.len && in->line_end == '\0'; s->at++) {

@@ -1,5 +1,5 @@
-/* PostgreSQL's text format, which \copy and COPY have without any other, and MySQL writes into files: tabs between the
- * cells, \N for NULL, and a backslash before what would mean something else. */
+/* PostgreSQL's text format, which is the default for \copy and COPY, and which MySQL also uses for exported files.
+ * Cells are separated by tabs, \N means NULL, and a backslash escapes special characters. */
 #include "copy/copy.h"
 
 static int digit(char c, int base) {
@@ -7,7 +7,7 @@ static int digit(char c, int base) {
     return value < base ? value : -1;
 }
 
-/* \101 or \x41: at most so many digits. */
+/* Reads up to `max_digits` digits of an octal or hex escape, such as \101 or \x41, and returns the byte. */
 static char take_code(const char **at, const char *end, int base, int most) {
     int code = 0;
     for (int i = 0; i < most && *at < end && digit(**at, base) >= 0; i++) {
@@ -16,7 +16,7 @@ static char take_code(const char **at, const char *end, int base, int most) {
     return (char)code;
 }
 
-/* What follows a backslash. */
+/* Consumes the escape sequence after a backslash, and returns the byte that it represents. */
 static char take_escaped(const char **at, const char *end) {
     static const char names[] = "bfnrtv", signs[] = "\b\f\n\r\t\v";
     char c = **at;
@@ -44,7 +44,7 @@ static bool unescape(struct kl_slice *cell, struct kl_arena *arena) {
     return text != NULL;
 }
 
-/* A delimiter with a backslash before it is part of the cell. */
+/* Returns the length of the first cell. A delimiter that follows a backslash is part of the cell. */
 static size_t cell_end(struct kl_slice text, char delimiter) {
     for (size_t i = 0; i < text.len; i++) {
         if (text.ptr[i] == '\\') {
@@ -56,6 +56,7 @@ static size_t cell_end(struct kl_slice text, char delimiter) {
     return text.len;
 }
 
+/* Splits a line into cells and unescapes them. Returns NULL on success, or an error message. */
 static const char *split(struct kl_copy_reader *r, struct kl_slice record) {
     const char *fault = NULL;
     for (bool more = true; more && fault == NULL;) {
@@ -81,7 +82,7 @@ static bool is_escaped(const char *text, size_t at) {
     return (at - before) % 2 == 1;
 }
 
-/* The first line end that no backslash makes part of a cell. */
+/* Finds the first line terminator that is not escaped with a backslash. */
 static enum kl_rc find_end(struct kl_copy_reader *r, size_t *ret, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     for (;;) {
@@ -94,7 +95,7 @@ static enum kl_rc find_end(struct kl_copy_reader *r, size_t *ret, struct kl_err 
     }
 }
 
-/* A line of \. is the end, wherever the file ends. */
+/* A line that contains only \. ends the data, even if the file continues. */
 enum kl_rc kl_copy__text_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     size_t end;
